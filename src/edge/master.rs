@@ -284,7 +284,7 @@ impl Master {
         let (next, output) = match stage {
             Stage::Greeted => {
                 let situation = self.situation(hello);
-                self.double = situation.is_double();
+                self.double = situation.is_double(record.offered);
                 let verdict = situation.decide();
                 let told = MasterOutput::Decided(situation.group, verdict);
                 (Stage::Decided(verdict.owner), Some(told))

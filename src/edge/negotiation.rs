@@ -96,13 +96,15 @@ impl Situation {
         self.group.master_holds && self.edge.epoch < self.group.epoch
     }
 
-    /// Both sides have been in charge at once, or may have been.
+    /// Both sides have been in charge at once, or may have been. `offered`: the newest assignment that the log knows of.
     #[must_use]
-    pub fn is_double(&self) -> bool {
+    pub fn is_double(&self, offered: Epoch) -> bool {
         let Hello { owner, alone, runs, .. } = self.edge;
         // What it did is void, and it did not know that.
         let acted_on = self.edge_is_fenced() && owner == Some(Side::Edge);
-        self.group.master_holds && (runs || alone || acted_on || self.edge_is_newer())
+        // For an offer that it knows of the group has waited, whether or not it heard the answer.
+        let unknown = self.edge_is_newer() && self.edge.epoch > offered;
+        self.group.master_holds && (runs || alone || acted_on || unknown)
     }
 
     /// The edge has agreed to have it, in an assignment that is not in force in the log.
@@ -164,7 +166,7 @@ mod tests {
             assert_eq!(decide(true, false, loads, open), verdict(Side::Edge, Rule::Devices));
         }
         assert_eq!(decide(true, true, false, false), verdict(Side::Edge, Rule::Devices));
-        assert!(situation(true, true, false, false).is_double());
+        assert!(situation(true, true, false, false).is_double(Epoch(3)));
         assert_eq!(decide(false, true, false, true), verdict(Side::Edge, Rule::Window));
         assert_eq!(decide(false, true, false, false), verdict(Side::Master, Rule::Holds));
         assert_eq!(decide(false, false, true, false), verdict(Side::Edge, Rule::Loading));

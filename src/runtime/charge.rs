@@ -35,6 +35,7 @@ pub(super) fn charge_json(assigned: &Assigned) -> Value {
         "who": who, "alone": record.alone == 1, "epoch": record.epoch.get(),
         "since": time_text(assigned.since), "by": assigned.by.to_string(),
         "incidents": record.incidents.get(),
+        "offer": (record.offered != record.epoch).then(|| record.offered.get()),
         "profile": profile.name(), "lease_s": profile.lease_ns().map(|ns| ns / Nanos::SECOND),
     })
 }

@@ -44,7 +44,9 @@ pub fn charge_text(charge: &Value) -> String {
         None | Some(0) => String::new(),
         Some(number) => format!("; BOTH SIDES were in charge at once, {number} times: see `ack`"),
     };
-    format!("{who}{alone}, since {since} (epoch {}){by}{incidents}", charge["epoch"])
+    let offer = charge["offer"].as_u64().map(|epoch| format!("; {epoch} is offered"));
+    let offer = offer.unwrap_or_default();
+    format!("{who}{alone}, since {since} (epoch {}{offer}){by}{incidents}", charge["epoch"])
 }
 
 fn text_of(value: &Value) -> &str {

@@ -218,6 +218,11 @@ pub(crate) fn edge_has(shown: &Value) -> bool {
     shown["in_charge"]["who"] == "edge" && shown["edge"]["connected"] == true
 }
 
+/// Both sides have agreed to that, and know it.
+pub(crate) fn is_strict(shown: &Value) -> bool {
+    shown["in_charge"]["profile"] == "strict" && shown["in_charge"]["offer"].is_null()
+}
+
 #[test]
 fn e1_e4_e6_e8_e12_a_link_is_cut_and_an_edge_dies_p() {
     let mut site = Site::new("10s");
@@ -269,7 +274,7 @@ fn e4_e6_a_strict_edge_stops_before_the_group_takes_over_p() {
     assert_eq!(first["in_charge"]["profile"], "seed");
     let lead = site.leader();
     site.done(lead, &["edit", "london", "--profile", "strict"]);
-    let agreed = site.until("both have agreed", |shown| shown["in_charge"]["profile"] == "strict");
+    let agreed = site.until("both have agreed", is_strict);
     assert_eq!(
         (&agreed["in_charge"]["who"], &agreed["in_charge"]["lease_s"]),
         (&json!("edge"), &json!(10))

@@ -246,6 +246,22 @@ fn e24_another_profile_counts_when_both_sides_have_agreed_to_it() {
     stage.until(TAKEN, 10_000);
 }
 
+/// The edge has written an offer down, and its answer is lost. That it is ahead of the log then says nothing of who acted when.
+#[test]
+fn e20_e24_an_agreement_that_never_arrived_is_no_incident() {
+    let mut stage = Stage::with(|plan| plan.guards = 0);
+    let before = stage.edge().expect("it acts").epoch;
+    stage.strike(Fault::Path(0, [true, false], false));
+    stage.strike(Fault::Profile(0, STRICT, 10_000));
+    stage.wait(1_000);
+    assert!(stage.edge().expect("it acts").epoch > before, "{}", stage.text());
+    stage.until(NOBODY, 11_000);
+    stage.until(TAKEN, 20_000);
+    stage.strike(Fault::Path(0, UP, false));
+    stage.until(EDGE, 8_000);
+    assert_eq!(stage.raised(), 0, "never both: {}", stage.text());
+}
+
 /// Seeds 38098 and 54602 of the campaign: the offer is in the log, and the edge, which never sees it, goes by its old lease.
 #[test]
 fn e24_a_looser_profile_that_an_edge_has_not_heard_of_does_not_shorten_its_lease() {
