@@ -8,8 +8,10 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::types::Nanos;
 
-/// Requests that one side has open at most; also how many answers the other keeps.
+/// Requests that one side has open at most.
 pub const CALLS_MAX: usize = 1024;
+/// Requests that the other side remembers: behind one that is slow, many come and go.
+const KEPT_MAX: usize = 2 * CALLS_MAX;
 
 /// Number of a request, from 1.
 pub type CallId = u64;
@@ -140,7 +142,7 @@ pub enum Verdict<R> {
     Wait,
     /// This is the answer.
     Say(Response<R>),
-    /// It breaks the protocol: too many are open, or it has ended.
+    /// It breaks the protocol: it has ended.
     Void,
 }
 
@@ -151,21 +153,22 @@ pub struct Served<R> {
     /// By request: what was answered, or that it is being done.
     kept: BTreeMap<CallId, Option<R>>,
     ended_below: CallId,
+    /// The highest one that was forgotten before it had ended: up to there, what is not kept may have been done.
+    forgotten: CallId,
 }
 
 impl<R: Clone> Served<R> {
     /// Which start of the side that answers it is.
     #[must_use]
     pub const fn new(life: Life) -> Self {
-        Self { life, kept: BTreeMap::new(), ended_below: 1 }
+        Self { life, kept: BTreeMap::new(), ended_below: 1, forgotten: 0 }
     }
 
     /// A request came.
     pub fn take<T>(&mut self, request: &Request<T>) -> Verdict<R> {
         if request.ended_below > self.ended_below {
             self.ended_below = request.ended_below;
-            // What is still being done is forgotten when it is done.
-            self.kept.retain(|id, result| *id >= request.ended_below || result.is_none());
+            self.kept = self.kept.split_off(&request.ended_below);
         }
         let id = request.id;
         match self.kept.get(&id) {
@@ -174,23 +177,44 @@ impl<R: Clone> Served<R> {
             None if id < self.ended_below => Verdict::Void,
             // Another life of this side had it: it may have done it.
             None if request.sent_to != self.life => Verdict::Say(Response { id, result: None }),
-            None if self.kept.len() >= CALLS_MAX => Verdict::Void,
+            None if id <= self.forgotten => Verdict::Say(Response { id, result: None }),
             None => {
+                self.make_room();
                 self.kept.insert(id, None);
                 Verdict::Do
             }
         }
     }
 
+    /// Forgets the oldest answer, which has most likely arrived, or else the oldest request that may have ended.
+    fn make_room(&mut self) {
+        if self.kept.len() < KEPT_MAX {
+            return;
+        }
+        let mut later = self.kept.range(self.ended_below.saturating_add(1)..);
+        let oldest = later.clone().find(|(_, result)| result.is_some()).or_else(|| later.next());
+        if let Some((&id, _)) = oldest {
+            self.forget(id);
+        }
+    }
+
+    fn forget(&mut self, id: CallId) {
+        self.kept.remove(&id);
+        self.forgotten = self.forgotten.max(id);
+    }
+
     /// A request was done. Returns the answer, unless nobody waits for it any more.
     pub fn done(&mut self, id: CallId, result: R) -> Option<Response<R>> {
-        if id < self.ended_below {
-            self.kept.remove(&id);
-            return None;
+        if let Some(kept) = self.kept.get_mut(&id) {
+            *kept = Some(result.clone());
         }
-        let kept = self.kept.get_mut(&id)?;
-        *kept = Some(result.clone());
-        Some(Response { id, result: Some(result) })
+        (id >= self.ended_below).then_some(Response { id, result: Some(result) })
+    }
+
+    /// Nobody will ever know what came of a request. Returns the answer, now and whenever it is asked again.
+    pub fn lost(&mut self, id: CallId) -> Response<R> {
+        self.forget(id);
+        Response { id, result: None }
     }
 }
 
@@ -336,5 +360,30 @@ mod tests {
         assert_eq!((calls.send(), calls.deadline()), (None, Nanos(5)));
         assert_eq!(calls.expired::<u64>(Nanos(5)), Some((1, End::NotSent)));
         assert!(calls.ask(0, Nanos(9)).is_some(), "there is room again");
+    }
+
+    #[test]
+    fn e23_one_slow_request_and_many_without_an_answer_hold_up_no_others() {
+        for answers in [true, false] {
+            let (mut calls, mut served) = (Calls::default(), Served::new(1));
+            calls.connected(1);
+            calls.ask(0, Nanos(u64::MAX));
+            assert_eq!(served.take(&calls.send().expect("the slow one")), Verdict::Do);
+            let mut first = None;
+            for number in 1..5 * CALLS_MAX as u64 {
+                calls.ask(number, Nanos(number));
+                let request = calls.send().expect("the next one");
+                assert_eq!(served.take(&request), Verdict::Do, "request {number}");
+                if answers {
+                    calls.answered(served.done(request.id, 7).expect("it is waited for"));
+                } else {
+                    calls.expired::<u64>(Nanos(number));
+                }
+                first.get_or_insert(request);
+            }
+            let again = served.take(&first.expect("there was one"));
+            assert_eq!(again, Verdict::Say(Response { id: 2, result: None }), "never twice");
+            assert_eq!(served.done(1, 9), Some(Response { id: 1, result: Some(9) }));
+        }
     }
 }

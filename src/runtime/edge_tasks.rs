@@ -70,7 +70,7 @@ impl EdgeTasks {
         let (id, token) = self.open.remove(&number)?;
         match end {
             Some(end) => self.served.done(id, Told { end, token: Some(token) }),
-            None => Some(Response { id, result: None }),
+            None => Some(self.served.lost(id)),
         }
     }
 }

@@ -123,7 +123,7 @@ impl LocationDesk {
                     let Some((_, served)) = self.tasks.served.get_mut(&location) else { continue };
                     let answer = match response(id, end) {
                         Response { result: Some(told), .. } => served.done(id, told),
-                        unknown => Some(unknown),
+                        Response { result: None, .. } => Some(served.lost(id)),
                     };
                     if let Some(answer) = answer {
                         self.answer_edge(&location, answer);

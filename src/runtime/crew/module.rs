@@ -21,6 +21,8 @@ const LINE_BYTES_MAX: usize = 4096;
 const LOG_BYTES_MAX: u64 = 1024 * 1024;
 /// What a module has not read yet of what it is to do, at most, bytes.
 const WAITING_BYTES_MAX: usize = 1024 * 1024;
+/// Tasks that a module has not answered, at most.
+const OPEN_MAX: usize = 8192;
 /// A line that begins so is for the program that runs the module.
 const WORD: &str = "quorate: ";
 
@@ -130,6 +132,9 @@ impl Running {
         let (_, waiting) = self.input.as_mut().ok_or("its driver takes no tasks")?;
         if waiting.len() > WAITING_BYTES_MAX {
             return Err("it does not read what it is to do");
+        }
+        if self.open.len() >= OPEN_MAX {
+            return Err("it does not answer what it is asked: `reload` it");
         }
         waiting.extend_from_slice(format!("{} {line}\n", self.next).as_bytes());
         self.open.insert(self.next, asker);
