@@ -157,7 +157,7 @@ fn ask(how: &How, wanted: impl FnOnce(&mut LocationClient, Duration) -> ClientEn
             Ok(code)
         });
     }
-    match told.token.map(|token| token.claim) {
+    match told.charge.map(|charge| charge.token.claim) {
         Some(Claim::Failover) => {
             complain(&"note: the group acts by itself, for the edge is silent");
         }

@@ -2,14 +2,17 @@
 
 use std::io::{self, Write};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Subcommand;
 use quorate::edge::Act;
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate::runtime::terminal::{complain, with_stdout};
-use quorate::runtime::{LocationCaller, LocationError, LocationRequest, RequestEnd};
+use quorate::runtime::{ClientEnd, LocationCaller, LocationError, LocationRequest, RequestEnd};
 use serde_json::{Map, Value, json};
+
+use super::node::stop_on_signals;
 
 /// How often a module is asked what it has written.
 const LISTEN_INTERVAL: Duration = Duration::from_millis(200);
@@ -26,6 +29,8 @@ pub(crate) struct Within {
 #[derive(Subcommand)]
 pub(crate) enum Asked {
     /// Has a module do something, wherever it runs, and prints what it says; exit code 1: it was not done, 3: nobody knows
+    ///
+    /// Ctrl-C cancels it and waits to hear whether that came in time; a second one does not wait.
     Exec {
         /// Id of the module
         module: String,
@@ -121,7 +126,7 @@ impl Within {
 }
 
 /// Who was asked, and what came of it.
-type Ends = Vec<(String, RequestEnd)>;
+type Ends = Vec<(String, ClientEnd)>;
 
 /// Has it done, and prints what came of it.
 pub(crate) fn run(
@@ -129,6 +134,12 @@ pub(crate) fn run(
     caller: &LocationCaller,
     as_json: bool,
 ) -> Result<u8, LocationError> {
+    let cancel = Arc::default();
+    let only_listens = matches!(asked, Asked::Status { .. } | Asked::Debug { .. });
+    if !only_listens && let Err(code) = stop_on_signals(&cancel) {
+        return Ok(code);
+    }
+    let caller = &caller.clone().cancelled_by(cancel);
     let one = |request: &LocationRequest, within: &Within| {
         let end = caller.request(request, within.time())?;
         Ok(vec![(request.target.clone(), end)])
@@ -190,10 +201,10 @@ fn repository(
     then: &Then,
 ) -> Result<Ends, LocationError> {
     let location = &request.target;
-    let end = caller.request(request, then.within.time())?;
-    let mut ends = vec![(location.clone(), end.clone())];
-    if end.is_done() {
-        caller.edit(("location", location), json!({"commit": end.text()}))?;
+    let told = caller.request(request, then.within.time())?;
+    let mut ends = vec![(location.clone(), told.clone())];
+    if let RequestEnd::Done(commit) = told.end {
+        caller.edit(("location", location), json!({"commit": commit}))?;
         if then.reload {
             ends.extend(all(caller, ("location", location), Act::Reload, &then.within)?);
         }
@@ -211,8 +222,8 @@ pub(crate) const fn exit_code(end: &RequestEnd) -> u8 {
 }
 
 /// Prints what came of each, and returns the worst exit code. One that is done says only what it was asked for.
-fn tell(ends: &[(String, RequestEnd)], as_json: bool) -> u8 {
-    let worst = ends.iter().map(|(_, end)| exit_code(end)).max().unwrap_or(EXIT_DONE);
+fn tell(ends: &[(String, ClientEnd)], as_json: bool) -> u8 {
+    let worst = ends.iter().map(|(_, told)| exit_code(&told.end)).max().unwrap_or(EXIT_DONE);
     if as_json {
         return with_stdout(|out| {
             if let [(_, end)] = ends {
@@ -224,6 +235,7 @@ fn tell(ends: &[(String, RequestEnd)], as_json: bool) -> u8 {
             Ok(worst)
         });
     }
+    let ends: Vec<_> = ends.iter().map(|(id, told)| (id, &told.end)).collect();
     let line = |id: &str, end: &RequestEnd| {
         if ends.len() == 1 { end.to_string() } else { format!("{id}: {end}") }
     };

@@ -84,7 +84,9 @@ impl<T: Clone> Calls<T> {
         let id = self.next;
         self.next += 1;
         self.open.insert(id, Open { body, until, sent_to: None });
-        self.due.push_back(id);
+        if self.up.is_some() {
+            self.due.push_back(id);
+        }
         Some(id)
     }
 
@@ -110,6 +112,21 @@ impl<T: Clone> Calls<T> {
                 return Some(Request { id, ended_below, sent_to, body: open.body.clone() });
             }
         }
+    }
+
+    /// A request is wanted no more. One that has not left ends here. For one that has, `recall` goes out under its number, also
+    /// on later links, and the other side answers what came of it.
+    pub fn cancel<R>(&mut self, id: CallId, recall: T) -> Option<End<R>> {
+        let open = self.open.get_mut(&id)?;
+        if open.sent_to.is_none() {
+            self.open.remove(&id);
+            return Some(End::NotSent);
+        }
+        open.body = recall;
+        if !self.due.contains(&id) {
+            self.due.push_back(id);
+        }
+        None
     }
 
     /// An answer came. None: its request has ended already.
@@ -385,5 +402,20 @@ mod tests {
             assert_eq!(again, Verdict::Say(Response { id: 2, result: None }), "never twice");
             assert_eq!(served.done(1, 9), Some(Response { id: 1, result: Some(9) }));
         }
+    }
+
+    #[test]
+    fn e23_what_is_cancelled_is_never_sent_again() {
+        let mut calls = Calls::default();
+        calls.connected(1);
+        calls.ask("lost on its way", Nanos(9));
+        assert!(calls.send().is_some());
+        calls.broken();
+        calls.ask("waits", Nanos(9));
+        assert_eq!(calls.cancel::<()>(1, "recall"), None, "the other side may have it");
+        assert_eq!(calls.cancel::<()>(2, "recall"), Some(End::NotSent));
+        calls.connected(1);
+        let sent = core::iter::from_fn(|| calls.send()).map(|request| (request.id, request.body));
+        assert_eq!(sent.collect::<Vec<_>>(), [(1, "recall")]);
     }
 }

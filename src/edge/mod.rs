@@ -57,7 +57,9 @@ pub use outpost::{Outpost, OutpostOutput, next_life};
 pub use profile::{Assignment, Profile};
 pub use reception::{Reception, Refused, Route, Step};
 pub use site::{Site, SiteInput, SiteOutput, SiteRecord};
-pub use task::{Act, EndFrame, TASK_TEXT_BYTES_MAX, Task, TaskEnd, TaskFrame, Told, is_task_text};
+pub use task::{
+    Act, Charge, EndFrame, TASK_TEXT_BYTES_MAX, Task, TaskEnd, TaskFrame, Told, is_task_text,
+};
 pub use token::{Claim, Epoch, Side, Token};
 pub use watch::{
     BEAT_NS, RETRY_NS, RETRY_SPREAD_NS, SILENCE_NS, SiteWatch, TIMEOUT_MIN_NS, WatchOutput,

@@ -37,11 +37,13 @@ pub enum Act {
     Reset = 9,
     /// A module does something of its own for one of another location.
     Call = 10,
+    /// The task of the same number is wanted no more.
+    Cancel = 11,
 }
 
 impl Act {
     /// All, in the order of their numbers.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Exec,
         Self::Status,
         Self::Output,
@@ -53,6 +55,7 @@ impl Act {
         Self::Pull,
         Self::Reset,
         Self::Call,
+        Self::Cancel,
     ];
 
     /// The one with this number.
@@ -76,6 +79,7 @@ impl Act {
             Self::Pull => "pull",
             Self::Reset => "reset",
             Self::Call => "call",
+            Self::Cancel => "cancel",
         }
     }
 
@@ -122,19 +126,28 @@ pub enum TaskEnd {
     Untaken(String),
 }
 
+/// By what right a side has something done.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct Charge {
+    /// With what it is in charge: the claim says whether both sides have agreed, or whether it acts by itself.
+    pub token: Token,
+    /// For how long it has not heard the other side, ms: so old is what it knows of that one.
+    pub age_ms: u64,
+}
+
 /// What came of it, and by what right.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Told {
     /// What came of it.
     pub end: TaskEnd,
-    /// With what the side that was asked was in charge then. None: it was not, or nobody was asked.
-    pub token: Option<Token>,
+    /// Of the side that was asked, when it took the task. None: it was not in charge, or nobody was asked.
+    pub charge: Option<Charge>,
 }
 
 impl Told {
     /// Nothing was done, for this reason.
     pub fn untaken(why: impl Into<String>) -> Self {
-        Self { end: TaskEnd::Untaken(why.into()), token: None }
+        Self { end: TaskEnd::Untaken(why.into()), charge: None }
     }
 }
 
@@ -211,9 +224,11 @@ pub struct EndFrame {
     pub epoch: U64,
     /// Likewise.
     pub incarnation: U64,
+    /// For how long that side had not heard the other one, ms; else 0.
+    pub age: U64,
 }
 
-const _: () = assert!(size_of::<EndFrame>() == 32);
+const _: () = assert!(size_of::<EndFrame>() == 40);
 
 const DONE: u8 = 1;
 const FAILED: u8 = 2;
@@ -223,21 +238,21 @@ const CLAIM: u8 = 4;
 
 /// The facts of an answer.
 pub(super) fn answer_facts(answer: &Response<Told>) -> u8 {
-    let Some(Told { end, token }) = &answer.result else { return 0 };
+    let Some(Told { end, charge }) = &answer.result else { return 0 };
     let end = match end {
         TaskEnd::Done(_) => DONE,
         TaskEnd::Failed(_) => FAILED,
         TaskEnd::Untaken(_) => UNTAKEN,
     };
-    end + CLAIM * token.map_or(0, |token| token.claim as u8 + 1)
+    end + CLAIM * charge.map_or(0, |charge| charge.token.claim as u8 + 1)
 }
 
 /// What follows the head of an answer.
 pub(super) fn append_answer(head: WordFrame, answer: &Response<Told>, to: &mut Vec<u8>) {
-    let token = answer.result.as_ref().and_then(|told| told.token);
-    let [epoch, incarnation] =
-        token.map_or([0, 0], |token| [token.epoch.0, token.incarnation]).map(U64::new);
-    to.extend_from_slice(EndFrame { head, epoch, incarnation }.as_bytes());
+    let charge = answer.result.as_ref().and_then(|told| told.charge);
+    let words = |Charge { token, age_ms }| [token.epoch.0, token.incarnation, age_ms];
+    let [epoch, incarnation, age] = charge.map_or([0; 3], words).map(U64::new);
+    to.extend_from_slice(EndFrame { head, epoch, incarnation, age }.as_bytes());
     if let Some(Told { end, .. }) = &answer.result {
         let (TaskEnd::Done(text) | TaskEnd::Failed(text) | TaskEnd::Untaken(text)) = end;
         to.extend_from_slice(text.as_bytes());
@@ -249,19 +264,20 @@ pub(super) fn read_answer(bytes: &[u8]) -> Result<Response<Told>, EdgeFrameError
     let (frame, text) = EndFrame::read_from_prefix(bytes).map_err(|_| EdgeFrameError("length"))?;
     let (head, text) = (frame.head, text_of(text)?);
     let (epoch, incarnation) = (Epoch(frame.epoch.get()), frame.incarnation.get());
-    let token = match usize::from(head.facts / CLAIM) {
-        0 if (epoch, incarnation) == (Epoch(0), 0) => None,
+    let age_ms = frame.age.get();
+    let charge = match usize::from(head.facts / CLAIM) {
+        0 if (epoch, incarnation, age_ms) == (Epoch(0), 0, 0) => None,
         claim => {
             let claim = Claim::ALL.get(claim.wrapping_sub(1)).ok_or(EdgeFrameError("token"))?;
-            Some(Token { epoch, claim: *claim, incarnation })
+            Some(Charge { token: Token { epoch, claim: *claim, incarnation }, age_ms })
         }
     };
     let end = match head.facts % CLAIM {
         DONE => Some(TaskEnd::Done(text)),
         FAILED => Some(TaskEnd::Failed(text)),
         UNTAKEN => Some(TaskEnd::Untaken(text)),
-        _ if text.is_empty() && token.is_none() => None,
+        _ if text.is_empty() && charge.is_none() => None,
         _ => return Err(EdgeFrameError("facts")),
     };
-    Ok(Response { id: head.number.get(), result: end.map(|end| Told { end, token }) })
+    Ok(Response { id: head.number.get(), result: end.map(|end| Told { end, charge }) })
 }

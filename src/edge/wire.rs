@@ -21,7 +21,7 @@ use crate::frame::locations::{Record, RecordId, is_id};
 use crate::limits::LOCATION_RECORDS_MAX;
 
 /// The version of this conversation.
-const VERSION: u8 = 1;
+const VERSION: u8 = 2;
 /// Longest frame, bytes.
 pub const EDGE_FRAME_BYTES_MAX: usize = size_of::<CallFrame>() + TASK_TEXT_BYTES_MAX;
 const _: () = assert!(size_of::<TaskFrame>() <= size_of::<CallFrame>());
@@ -61,7 +61,7 @@ const LOG: u8 = 20;
 pub struct WordFrame {
     /// Bytes of the whole frame.
     pub length: U16,
-    /// 1.
+    /// 2.
     pub version: u8,
     /// What it is.
     pub kind: u8,
@@ -136,7 +136,7 @@ pub enum EdgeFrame {
     Word(Word),
     /// The node: so many records follow, and are all that the group knows of the location.
     List(usize),
-    /// The node: one of them.
+    /// The node: one of them. The edge: its ledger.
     Record(Box<Record>),
     /// The node, in this leadership: this is wanted.
     Task(u64, Box<Request<Task>>),
@@ -392,7 +392,7 @@ mod tests {
     use zerocopy::FromZeros;
 
     use super::*;
-    use crate::edge::{Act, Claim, Here, LOG_START_BYTES, Pointed, TaskEnd, Token};
+    use crate::edge::{Act, Charge, Claim, Here, LOG_START_BYTES, Pointed, TaskEnd, Token};
     use crate::frame::locations::{Body, ModuleRecord, Ordered, Text};
     use crate::types::{Chain, Position};
 
@@ -453,12 +453,13 @@ mod tests {
         let request = Request { id: 9, ended_below: 7, sent_to: 5 << 32, body };
         all.push(EdgeFrame::Call(Box::new(request)));
         let said = || "it is \u{e9}".to_owned();
-        let token = |claim| Some(Token { epoch: Epoch(7), claim, incarnation: 5 << 32 });
+        let token = |claim| Token { epoch: Epoch(7), claim, incarnation: 5 << 32 };
+        let charge = |claim| Some(Charge { token: token(claim), age_ms: 4321 });
         for result in [
             None,
-            Some(Told { end: TaskEnd::Done(String::new()), token: token(Claim::Granted) }),
-            Some(Told { end: TaskEnd::Failed(said()), token: token(Claim::Failover) }),
-            Some(Told { end: TaskEnd::Done(said()), token: token(Claim::Autonomous) }),
+            Some(Told { end: TaskEnd::Done(String::new()), charge: charge(Claim::Granted) }),
+            Some(Told { end: TaskEnd::Failed(said()), charge: charge(Claim::Failover) }),
+            Some(Told { end: TaskEnd::Done(said()), charge: charge(Claim::Autonomous) }),
             Some(Told::untaken(said())),
         ] {
             all.push(EdgeFrame::Answer(Response { id: 9, result }));

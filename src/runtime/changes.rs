@@ -85,7 +85,7 @@ impl<E: Storage> ControlThread<E> {
             } else if now < one.next {
                 self.orders.locations.changes.push(one);
             } else if let Some(end) = self.change_now(now, &one) {
-                let told = Told { end, token: None };
+                let told = Told { end, charge: None };
                 self.orders.locations.answer_change(link, id, Some(told));
             } else {
                 one.next = now.plus(AGAIN_NS);

@@ -20,10 +20,7 @@ use self::log::LogDesk;
 pub use self::log::LogKeeping;
 use super::certificates::Trust;
 use super::control_thread::ControlWaker;
-use super::crew::{
-    Answer, CrewKeeper, CrewLink, CrewNews, CrewOptions, CrewOrder, CrewProgram, OwnCrew,
-    OwnModules,
-};
+use super::crew::{Answer, CrewLink, CrewNews, CrewOptions, CrewOrder, OwnModules, open_crew};
 use super::dialling::{Attempt, Greeted};
 use super::driving::want;
 use super::edge_calls::{CalledBy, EdgeCalls, called};
@@ -178,25 +175,12 @@ fn crew(
     ended: &Arc<AtomicBool>,
 ) -> io::Result<Option<(JoinHandle<()>, CrewLink)>> {
     let EdgeOptions { drivers, modules, guard_key, program, .. } = options.clone();
-    let named = |name: &str| thread::Builder::new().name(name.into());
-    if let Some(modules) = modules {
-        if drivers.is_some() {
-            return Err(io::Error::other(
-                "its modules are within this process, or programs: not both",
-            ));
-        }
-        let owner = (Arc::clone(waker), Arc::clone(ended));
-        let (crew, link) = OwnCrew::open(modules, guard_key.as_deref(), owner)?;
-        return Ok(Some((named("quorate-modules").spawn(|| crew.run())?, link)));
-    }
-    if drivers.is_none() && guard_key.is_none() {
-        return Ok(None);
-    }
     let folder = options.data_dir.join(MODULES_FOLDER);
-    let program = CrewProgram { program, options: CrewOptions { folder, drivers, guard_key } };
-    let (keeper, link) = CrewKeeper::open(program, Arc::clone(waker), Arc::clone(ended))?;
-    let keeper = named("quorate-modules").spawn(|| keeper.run())?;
-    Ok(Some((keeper, link)))
+    let options = CrewOptions { folder, drivers, guard_key };
+    let Some((crew, link)) = open_crew((Some(program), modules), options, waker, ended)? else {
+        return Ok(None);
+    };
+    Ok(Some((thread::Builder::new().name("quorate-modules".into()).spawn(crew)?, link)))
 }
 
 impl EdgeProcess<'_> {
@@ -396,8 +380,8 @@ impl EdgeProcess<'_> {
 
     /// A module here is to do something.
     fn take_task(&mut self, now: Nanos, asker: u64, request: &Request<Task>) {
-        let charge = match (&self.crew, self.driven.1) {
-            (Some(_), Some(token)) => Ok(token),
+        let charge = match (&self.crew, self.charge(now)) {
+            (Some(_), Some(charge)) => Ok(charge),
             (None, _) => Err(NO_MODULES),
             (_, None) => Err("the edge is not in charge now"),
         };

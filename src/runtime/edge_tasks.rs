@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::crew::CrewOrder;
-use crate::edge::{CallId, Life, Request, Response, Served, Serving, Task, TaskEnd, Token, Told};
+use super::crew::{CANCELLED, CrewOrder};
+use crate::edge::{
+    Act, CallId, Charge, Life, Request, Response, Served, Serving, Task, TaskEnd, Told,
+};
 
 /// The tasks of an edge.
 #[derive(Debug)]
@@ -13,7 +15,7 @@ pub(super) struct EdgeTasks {
     asker: u64,
     served: Served<Told>,
     /// What is being done: its number at the modules, the asker's, and with what the edge was in charge then.
-    open: BTreeMap<u64, (CallId, Token)>,
+    open: BTreeMap<u64, (CallId, Charge)>,
     next: u64,
 }
 
@@ -39,21 +41,28 @@ impl EdgeTasks {
         &mut self,
         asker: u64,
         request: &Request<Task>,
-        charge: Result<Token, &str>,
+        charge: Result<Charge, &str>,
     ) -> Taken {
         if asker != self.asker {
             // What the last one asked is still done, and nobody hears of it.
             (self.asker, self.served) = (asker, Served::new(self.life));
             self.open.clear();
         }
+        let cancels = request.body.act == Act::Cancel;
         match self.served.take(request) {
             Serving::Do => {}
+            Serving::Wait if cancels => {
+                let open = self.open.iter().find(|(_, (id, _))| *id == request.id);
+                return open.map_or(Taken::Wait, |(&number, _)| {
+                    Taken::Order(CrewOrder::task(0, number, &request.body))
+                });
+            }
             Serving::Wait => return Taken::Wait,
             Serving::Say(answer) => return Taken::Say(answer),
             Serving::Void => return Taken::Void,
         }
-        let token = match charge {
-            Ok(token) => token,
+        let charge = match if cancels { Err(CANCELLED) } else { charge } {
+            Ok(charge) => charge,
             Err(why) => {
                 let answer = self.served.done(request.id, Told::untaken(why));
                 return answer.map_or(Taken::Wait, Taken::Say);
@@ -61,15 +70,15 @@ impl EdgeTasks {
         };
         let number = self.next;
         self.next += 1;
-        self.open.insert(number, (request.id, token));
+        self.open.insert(number, (request.id, charge));
         Taken::Order(CrewOrder::task(0, number, &request.body))
     }
 
     /// A module has answered; None: it has ended before. Returns what is to be said.
     pub(super) fn done(&mut self, number: u64, end: Option<TaskEnd>) -> Option<Response<Told>> {
-        let (id, token) = self.open.remove(&number)?;
+        let (id, charge) = self.open.remove(&number)?;
         match end {
-            Some(end) => self.served.done(id, Told { end, token: Some(token) }),
+            Some(end) => self.served.done(id, Told { end, charge: Some(charge) }),
             None => Some(self.served.lost(id)),
         }
     }

@@ -27,6 +27,7 @@ pub use self::asking::{ExecuteError, Executed};
 pub use self::folder::ENGINE_FILE;
 use super::config::{ConfigErrors, Layers, Settings};
 use super::control_thread::Ended;
+use super::crew::OwnModules;
 use super::environment::{Environment, Host, Transport};
 use super::host_client::{ConnectError, ConnectOptions, HostClient};
 use super::host_reader::HostReader;
@@ -90,6 +91,7 @@ struct Laid {
     files: Vec<PathBuf>,
     keys: Vec<(String, String)>,
     stderr: bool,
+    modules: Option<OwnModules>,
 }
 
 #[derive(Clone, Debug)]
@@ -153,7 +155,8 @@ impl std::error::Error for EngineError {
 
 impl EngineBuilder {
     fn new(base: Base) -> Self {
-        let start = Laid { base, files: Vec::new(), keys: Vec::new(), stderr: false };
+        let start =
+            Laid { base, files: Vec::new(), keys: Vec::new(), stderr: false, modules: None };
         Self { environment: Host, start }
     }
 }
@@ -169,6 +172,12 @@ impl<E> EngineBuilder<E> {
     /// Lays a TOML file of settings over those that the engine has; it need not hold all of them.
     pub fn config_file(mut self, path: impl AsRef<Path>) -> Self {
         self.start.files.push(path.as_ref().to_owned());
+        self
+    }
+
+    /// Runs these modules for the locations that the group is in charge of, while this node leads.
+    pub fn modules(mut self, modules: OwnModules) -> Self {
+        self.start.modules = Some(modules);
         self
     }
 
@@ -204,6 +213,7 @@ impl<E: Environment> EngineBuilder<E> {
             quiet: !start.stderr,
             listener: Some(listener),
             outlet: Some(outlet),
+            modules: start.modules,
             ..NodeOptions::default()
         };
         let node = Node::start_in(&environment, &settings, service, options);

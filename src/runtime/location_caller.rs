@@ -6,6 +6,8 @@ use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -25,6 +27,7 @@ pub(super) const TRIES_MAX: u32 = 16;
 pub struct LocationCaller {
     socket: PathBuf,
     patience: Duration,
+    cancel: Arc<AtomicBool>,
 }
 
 /// Why something is not as it was wanted.
@@ -59,7 +62,18 @@ impl LocationCaller {
     /// By way of the node with this admin socket; a change is waited for so long.
     #[must_use]
     pub fn new(socket: &Path, patience: Duration) -> Self {
-        Self { socket: socket.into(), patience }
+        Self { socket: socket.into(), patience, cancel: Arc::default() }
+    }
+
+    /// The same, whose requests are cancelled once `cancel` is set, by any thread. Each still ends with what is true of it: not
+    /// done if no module had it yet, else as the module says.
+    #[must_use]
+    pub fn cancelled_by(self, cancel: Arc<AtomicBool>) -> Self {
+        Self { cancel, ..self }
+    }
+
+    pub(super) fn is_cancelled(&self) -> bool {
+        self.cancel.load(Ordering::Acquire)
     }
 
     pub(super) fn socket(&self) -> &Path {

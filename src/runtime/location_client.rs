@@ -15,12 +15,12 @@ use super::client_file::ClientFile;
 use super::dialling::{Attempt, Greeted};
 use super::edge_line::EdgeLine;
 use super::location_caller::drawn;
-use super::location_requests::RequestEnd;
+use super::location_requests::{ClientEnd, RequestEnd};
 use super::location_secret::Signed;
 use super::pinned::pinned_client;
 use crate::edge::{
     Ask, BEAT_NS, CALL_MS, CallId, Change, EdgeFrame, Hail, Pointed, Pointer, Refused, Route,
-    SILENCE_NS, Side, Step, TaskEnd, Token, Told, Word, is_task_text,
+    SILENCE_NS, Side, Step, Word, is_task_text,
 };
 use crate::frame::locations::{RecordId, is_id};
 use crate::io::clock::HostClock;
@@ -33,47 +33,8 @@ const GRACE_NS: u64 = 2 * Nanos::SECOND;
 /// What stands where a side is: an edge has no number.
 const EDGE: NodeId = NodeId(0);
 
-/// What came of a request, and by what right.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ClientEnd {
-    /// What came of it.
-    pub end: RequestEnd,
-    /// With what the side that had it done was in charge: its claim says whether both sides had agreed, or whether it acted by
-    /// itself. None: nobody did anything, or nobody knows.
-    pub token: Option<Token>,
-}
-
-impl ClientEnd {
-    /// The same for programs.
-    #[must_use]
-    pub fn json(&self) -> Value {
-        let mut told = self.end.json();
-        told["token"] = self.token.map(|token| token.to_string()).into();
-        told["authority"] = self.token.map(|token| token.claim.name()).into();
-        told
-    }
-
-    const fn without_token(end: RequestEnd) -> Self {
-        Self { end, token: None }
-    }
-}
-
-impl From<Option<Told>> for ClientEnd {
-    fn from(told: Option<Told>) -> Self {
-        let Some(Told { end, token }) = told else {
-            return Self::without_token(unknown("it may have been done, or may still be"));
-        };
-        let end = match end {
-            TaskEnd::Done(text) => RequestEnd::Done(text),
-            TaskEnd::Failed(text) => RequestEnd::Failed(text),
-            TaskEnd::Untaken(text) => RequestEnd::NotDone(text),
-        };
-        Self { end, token }
-    }
-}
-
 const fn not_done(why: String) -> ClientEnd {
-    ClientEnd::without_token(RequestEnd::NotDone(why))
+    ClientEnd::without_charge(RequestEnd::NotDone(why))
 }
 
 fn unknown(why: &str) -> RequestEnd {
@@ -178,7 +139,7 @@ impl LocationClient {
             let wanted = frame(self.asked, left.min(*CALL_MS.end()), pass_on);
             let refused = match self.ask(side, &wanted, until) {
                 Said::Ended(end) => {
-                    if !pass_on && end.token.is_some() {
+                    if !pass_on && end.charge.is_some() {
                         self.file.pointed(side, "");
                     }
                     return end;
@@ -201,7 +162,7 @@ impl LocationClient {
                 Step::Ask => {}
                 Step::AskAgain => sleep(PAUSE),
                 Step::GiveUp => {
-                    return ClientEnd::without_token(RequestEnd::Offline(why.join("; ")));
+                    return ClientEnd::without_charge(RequestEnd::Offline(why.join("; ")));
                 }
             }
         }
@@ -236,7 +197,7 @@ impl LocationClient {
                 Ok(None) => return nothing("elects somebody".into()),
                 Err(error) => {
                     let why = format!("it may have been done, but the connection is lost: {error}");
-                    return Said::Ended(ClientEnd::without_token(unknown(&why)));
+                    return Said::Ended(ClientEnd::without_charge(unknown(&why)));
                 }
             }
         }

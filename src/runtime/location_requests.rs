@@ -6,13 +6,13 @@ use std::path::PathBuf;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::admin::{ask_leader, with_the_leader};
-use super::crew::{FILE_BYTES_MAX, is_file_name};
+use super::crew::{CANCELLED, FILE_BYTES_MAX, is_file_name};
 use super::location_caller::{LocationCaller, LocationError, TRIES_MAX, drawn, text_of};
 use super::location_secret::digits;
-use crate::edge::{Act, TASK_TEXT_BYTES_MAX};
+use crate::edge::{Act, Charge, TASK_TEXT_BYTES_MAX, TaskEnd, Told};
 use crate::frame::crc::crc32c;
 
 /// How often it is looked what came of one.
@@ -100,6 +100,55 @@ impl fmt::Display for RequestEnd {
     }
 }
 
+impl From<Option<TaskEnd>> for RequestEnd {
+    fn from(end: Option<TaskEnd>) -> Self {
+        match end {
+            Some(TaskEnd::Done(text)) => Self::Done(text),
+            Some(TaskEnd::Failed(text)) => Self::Failed(text),
+            Some(TaskEnd::Untaken(text)) => Self::NotDone(text),
+            None => Self::Unknown("it may have been done, or may still be".into()),
+        }
+    }
+}
+
+/// What came of a request, and by what right.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ClientEnd {
+    /// What came of it.
+    pub end: RequestEnd,
+    /// Of the side that had it done. None: nobody did anything, or nobody knows.
+    pub charge: Option<Charge>,
+}
+
+impl ClientEnd {
+    /// The same for programs.
+    #[must_use]
+    pub fn json(&self) -> Value {
+        let mut told = self.end.json();
+        told["token"] = self.charge.map(|charge| charge.token.to_string()).into();
+        told["authority"] = self.charge.map(|charge| charge.token.claim.name()).into();
+        told["age_ms"] = self.charge.map(|charge| charge.age_ms).into();
+        told
+    }
+
+    fn of(told: &Value) -> Self {
+        let charge = text_of(&told["token"]).parse().ok().zip(told["age_ms"].as_u64());
+        let charge = charge.map(|(token, age_ms)| Charge { token, age_ms });
+        Self { end: RequestEnd::of(told), charge }
+    }
+
+    pub(super) const fn without_charge(end: RequestEnd) -> Self {
+        Self { end, charge: None }
+    }
+}
+
+impl From<Option<Told>> for ClientEnd {
+    fn from(told: Option<Told>) -> Self {
+        let charge = told.as_ref().and_then(|told| told.charge);
+        Self { end: told.map(|told| told.end).into(), charge }
+    }
+}
+
 /// Something that is wanted.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LocationRequest {
@@ -126,14 +175,15 @@ impl LocationRequest {
         Self { method: method.into(), ..Self::new(Act::Exec, module, text) }
     }
 
-    fn order(&self, number: u64, within: Duration) -> String {
-        let Self { act, target, method, text } = self;
+    /// The order by which it is wanted, with its own `act`, or no more, with [`Act::Cancel`].
+    fn order(&self, act: Act, number: u64, within: Duration) -> String {
+        let Self { target, method, text, .. } = self;
         let word = match act {
             Act::Part => "part",
             act if act.only_tells() => "look",
             _ => "task",
         };
-        let kind = if act.is_of_location() { "location" } else { "module" };
+        let kind = if self.act.is_of_location() { "location" } else { "module" };
         let within = u64::try_from(within.as_millis()).unwrap_or(u64::MAX).max(1);
         let mut order = json!({"act": act.name(), "text": text, "order": number});
         order[kind] = (&**target).into();
@@ -154,7 +204,7 @@ impl LocationCaller {
         &self,
         request: &LocationRequest,
         within: Duration,
-    ) -> Result<RequestEnd, LocationError> {
+    ) -> Result<ClientEnd, LocationError> {
         let ends = self.requests(std::slice::from_ref(request), within)?;
         Ok(ends.into_iter().next().expect("one request has one end"))
     }
@@ -167,13 +217,15 @@ impl LocationCaller {
         &self,
         requests: &[LocationRequest],
         within: Duration,
-    ) -> Result<Vec<RequestEnd>, LocationError> {
+    ) -> Result<Vec<ClientEnd>, LocationError> {
         let mut open = Vec::new();
         for request in requests {
             let (number, until) = (drawn(), Instant::now() + within + GRACE);
-            let order = request.order(number, within);
+            let order = request.order(request.act, number, within);
             let refused = |why: &str| Err(RequestEnd::NotDone(why.to_owned()));
-            open.push(if order.len() > ORDER_BYTES_MAX {
+            open.push(if self.is_cancelled() {
+                refused(CANCELLED)
+            } else if order.len() > ORDER_BYTES_MAX {
                 refused("the text is too long for one request: pass the rest by a file")
             } else {
                 match ask_leader(self.socket(), &order) {
@@ -186,15 +238,30 @@ impl LocationCaller {
                 }
             });
         }
-        let wait = |(number, until)| self.wait(number, until);
-        Ok(open.into_iter().map(|one| one.map_or_else(|end| end, wait)).collect())
+        let mut recalls: Vec<_> = requests
+            .iter()
+            .zip(&open)
+            .filter_map(|(request, one)| {
+                Some(request.order(Act::Cancel, one.as_ref().ok()?.0, within))
+            })
+            .collect();
+        let mut wait = |(number, until)| self.wait(number, until, &mut recalls);
+        Ok(open
+            .into_iter()
+            .map(|one| one.map_or_else(ClientEnd::without_charge, &mut wait))
+            .collect())
     }
 
-    fn wait(&self, number: u64, until: Instant) -> RequestEnd {
-        let unknown = |why: &str| RequestEnd::Unknown(why.to_owned());
+    /// `recalls` are given as soon as nothing is wanted any more.
+    fn wait(&self, number: u64, until: Instant, recalls: &mut Vec<String>) -> ClientEnd {
         loop {
+            if self.is_cancelled() {
+                for recall in recalls.drain(..) {
+                    let _ = ask_leader(self.socket(), &recall); // its end says whether that helped
+                }
+            }
             match ask_leader(self.socket(), &format!("tasks {number}")) {
-                Ok(answer) if !answer["end"].is_null() => return RequestEnd::of(&answer["end"]),
+                Ok(answer) if !answer["end"].is_null() => return ClientEnd::of(&answer["end"]),
                 Ok(answer) if answer["refused"] != true => {}
                 _ => return unknown("who leads now does not know of it: it may have been done"),
             }
@@ -245,8 +312,7 @@ impl LocationCaller {
             module["how"] = if module["stopped"] == true {
                 json!({"state": "stopped"})
             } else {
-                let told = ends.next().filter(RequestEnd::is_done);
-                told.and_then(|end| serde_json::from_str(end.text()).ok()).unwrap_or_default()
+                ends.next().and_then(|told| how(&told)).unwrap_or_default()
             };
         }
         Ok(modules)
@@ -261,7 +327,7 @@ impl LocationCaller {
         module: &str,
         files: &[PathBuf],
         within: Duration,
-    ) -> Result<RequestEnd, LocationError> {
+    ) -> Result<ClientEnd, LocationError> {
         let until = Instant::now() + within;
         let mut names = Vec::new();
         for path in files {
@@ -285,9 +351,11 @@ impl LocationCaller {
             }
             for some in parts.chunks(PARTS_MAX) {
                 let ends = self.requests(some, until.saturating_duration_since(Instant::now()))?;
-                if let Some(end) = ends.into_iter().find(|end| !end.is_done()) {
+                if let Some(end) = ends.into_iter().map(|told| told.end).find(|end| !end.is_done())
+                {
                     // Parts alone change nothing.
-                    return Ok(RequestEnd::NotDone(format!("{name}: {end}")));
+                    let end = RequestEnd::NotDone(format!("{name}: {end}"));
+                    return Ok(ClientEnd::without_charge(end));
                 }
             }
         }
@@ -305,7 +373,7 @@ impl LocationCaller {
         system: &str,
         runs: bool,
         within: Duration,
-    ) -> Result<Vec<(String, RequestEnd)>, LocationError> {
+    ) -> Result<Vec<(String, ClientEnd)>, LocationError> {
         let until = Instant::now() + within;
         let mut modules = self.modules("system", system)?;
         modules.retain(|module| module["always"] != true);
@@ -337,19 +405,20 @@ impl LocationCaller {
     }
 
     /// Waits until a module runs, or nothing of it does.
-    fn settle(&self, module: &str, runs: bool, until: Instant) -> RequestEnd {
+    fn settle(&self, module: &str, runs: bool, until: Instant) -> ClientEnd {
         let ask = LocationRequest::new(Act::Status, module, "");
         loop {
-            let end = self.request(&ask, STATUS_PATIENCE);
-            let end = end.unwrap_or_else(|error| RequestEnd::Unknown(error.to_string()));
+            let told = self.request(&ask, STATUS_PATIENCE);
+            let ClientEnd { end, charge } = told.unwrap_or_else(|why| unknown(&why.to_string()));
             let how: Value = serde_json::from_str(end.text()).unwrap_or_default();
             let state = text_of(&how["state"]);
             if end.is_done() && state == if runs { "up" } else { "none" } {
-                return RequestEnd::Done(if runs { "it is up" } else { "it has stopped" }.into());
+                let end = RequestEnd::Done(if runs { "it is up" } else { "it has stopped" }.into());
+                return ClientEnd { end, charge };
             }
-            if Instant::now() >= until {
+            if Instant::now() >= until || self.is_cancelled() {
                 let why = if end.is_done() { format!("it is {state}") } else { end.to_string() };
-                return RequestEnd::Unknown(format!("it is wanted, and not so yet: {why}"));
+                return unknown(&format!("it is wanted, and not so yet: {why}"));
             }
             sleep(LOOK_INTERVAL);
         }
@@ -360,6 +429,18 @@ impl LocationCaller {
     pub fn listen(&self, module: &str) -> ModuleListener<'_> {
         ModuleListener { caller: self, module: module.into(), at: String::new() }
     }
+}
+
+fn unknown(why: &str) -> ClientEnd {
+    ClientEnd::without_charge(RequestEnd::Unknown(why.to_owned()))
+}
+
+/// How a module is, and by what right that is said.
+fn how(told: &ClientEnd) -> Option<Value> {
+    let RequestEnd::Done(text) = &told.end else { return None };
+    let (mut how, told): (Map<_, _>, _) = (serde_json::from_str(text).ok()?, told.json());
+    how.extend(["authority", "token", "age_ms"].map(|key| (key.to_owned(), told[key].clone())));
+    Some(how.into())
 }
 
 fn stage(module: &Value) -> usize {
@@ -383,7 +464,7 @@ impl ModuleListener<'_> {
     pub fn hear(&mut self) -> Result<(Vec<String>, u64), RequestEnd> {
         let request = LocationRequest::new(Act::Output, &self.module, &self.at);
         let end = self.caller.request(&request, STATUS_PATIENCE);
-        let end = end.unwrap_or_else(|error| RequestEnd::NotDone(error.to_string()));
+        let end = end.map_or_else(|error| RequestEnd::NotDone(error.to_string()), |told| told.end);
         if !end.is_done() {
             return Err(end);
         }

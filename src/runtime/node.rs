@@ -25,6 +25,7 @@ use self::wiring::{Bells, Ready, wire};
 use super::certificates::CertificateFileError;
 use super::config::Settings;
 use super::control_thread::{Ended, SourceError};
+use super::crew::OwnModules;
 use super::environment::{Environment, Host, Storage};
 use super::events::EventSink;
 use super::key_file::KeyFileError;
@@ -60,6 +61,8 @@ pub struct NodeOptions {
     pub outlet: Option<Outlet>,
     /// The program `quorate`, which runs the modules of locations in a process of its own. None: this node runs none.
     pub crew: Option<PathBuf>,
+    /// Modules within this process, in the place of those.
+    pub modules: Option<OwnModules>,
     /// So often in a row it has ended to go on alone ([`Ended::Alone`]), and did not: it waits ever longer before it does again.
     pub alone_tries: u32,
 }

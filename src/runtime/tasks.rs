@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::crew::{CrewOrder, Want};
+use super::crew::{CANCELLED, CrewOrder, Want};
 use super::edge_calls::response;
 use super::edge_door::DoorOrder;
 use super::location_desk::LocationDesk;
+use super::location_requests::ClientEnd;
 use super::module_calls::Caller;
 use crate::edge::{
-    Act, Calls, End, Life, LinkId, Response, Served, Task, TaskEnd, Token, Told, is_task_text,
+    Act, Calls, Charge, End, Life, LinkId, Response, Served, Task, TaskEnd, Told, is_task_text,
 };
 use crate::frame::locations::{RecordId, RecordKind, is_id};
 use crate::types::Nanos;
@@ -50,7 +51,9 @@ struct Asked {
     /// Until then it is to be done; or that is known.
     until: Nanos,
     /// It is done on this node, which was in charge with that.
-    here: Option<Token>,
+    here: Option<Charge>,
+    /// The module, or the location.
+    target: RecordId,
     /// How long that is known, ns.
     kept_ns: u64,
 }
@@ -70,19 +73,6 @@ fn target_of(order: &Value) -> Option<(RecordId, bool)> {
     id("module").map(|id| (id, false)).or_else(|| Some((id("location")?, true)))
 }
 
-/// What came of a task, for programs.
-fn end_json(end: End<Told>) -> Value {
-    let Some(Told { end, token }) = response(0, end).result else {
-        return json!({"end": "unknown", "text": "it may have been done, or may still be"});
-    };
-    let (name, text) = match end {
-        TaskEnd::Done(text) => ("done", text),
-        TaskEnd::Failed(text) => ("failed", text),
-        TaskEnd::Untaken(text) => ("not_done", text),
-    };
-    json!({"end": name, "text": text, "token": token.map(|token| token.to_string())})
-}
-
 impl Tasks {
     fn end(&mut self, now: Nanos, number: u64, end: End<Told>) {
         if let Some(asked) = self.asked.get_mut(&number).filter(|asked| asked.end.is_none()) {
@@ -90,7 +80,8 @@ impl Tasks {
             // Who is told does not ask for it.
             let kept_ns = if caller.is_some() { 0 } else { asked.kept_ns };
             self.called.extend(caller.map(|caller| (caller, end.clone())));
-            (asked.end, asked.until) = (Some(end_json(end)), now.plus(kept_ns));
+            (asked.end, asked.until) =
+                (Some(ClientEnd::from(response(0, end).result).json()), now.plus(kept_ns));
         }
     }
 
@@ -136,8 +127,8 @@ impl Tasks {
 
     /// A module on this node has answered; None: it has ended before.
     pub(super) fn done_here(&mut self, now: Nanos, number: u64, end: Option<TaskEnd>) {
-        let token = self.asked.get(&number).and_then(|asked| asked.here);
-        let end = end.map_or(End::Unknown, |end| End::Answered(Told { end, token }));
+        let charge = self.asked.get(&number).and_then(|asked| asked.here);
+        let end = end.map_or(End::Unknown, |end| End::Answered(Told { end, charge }));
         self.end(now, number, end);
     }
 
@@ -185,7 +176,7 @@ fn task_of(word: &str, order: &Value) -> Result<Task, String> {
     let act = Act::ALL.into_iter().find(|act| act.name() == name && order_of(*act) == word);
     let act = act.ok_or_else(|| format!("{word} does not take {name:?}"))?;
     let (target, _) = target_of(order)
-        .filter(|(_, is_location)| *is_location == act.is_of_location())
+        .filter(|(_, is_location)| *is_location == act.is_of_location() || act == Act::Cancel)
         .ok_or("a task is for a module, and one for a repository for a location")?;
     let method = match act {
         act if act.has_method() => RecordId::new(text("method")).filter(is_id),
@@ -233,13 +224,35 @@ impl LocationDesk {
         let order: Value = serde_json::from_str(order).map_err(|why| why.to_string())?;
         let number = order["order"].as_u64().filter(|number| *number != 0);
         let number = number.ok_or("an order has a number")?;
+        let task = task_of(word, &order)?;
+        if task.act == Act::Cancel {
+            return self.cancel_task(now, number, &task);
+        }
         if self.tasks.asked.contains_key(&number) {
             return Ok(());
         }
-        let task = task_of(word, &order)?;
         let within = order["within_ms"].as_u64().filter(|within| WITHIN_MS.contains(within));
         let within = within.ok_or("a task may take from 1 ms to an hour")?;
         self.start_task(now, number, task, within)
+    }
+
+    /// A task is wanted no more. It ends with what is true of it: it may be done by now.
+    fn cancel_task(&mut self, now: Nanos, number: u64, recall: &Task) -> Result<(), String> {
+        // Who may order this was judged by the target that the order names.
+        let asked = self.tasks.asked.get(&number).filter(|asked| asked.target == recall.target);
+        let asked = asked.ok_or("this node knows of no such task")?;
+        if let (Some(_), Some(crew)) = (asked.here, &self.crew) {
+            crew.order(CrewOrder::Cancel { number });
+        }
+        let unsent = self.tasks.calls.values_mut().find_map(|(calls, numbers)| {
+            let (&id, _) = numbers.iter().find(|(_, of)| **of == number)?;
+            calls.cancel::<Told>(id, recall.clone())?;
+            numbers.remove(&id)
+        });
+        if unsent.is_some() {
+            self.tasks.end(now, number, End::Answered(Told::untaken(CANCELLED)));
+        }
+        Ok(())
     }
 
     /// Has a task done, which is known by this number from now on.
@@ -260,6 +273,7 @@ impl LocationDesk {
         if self.tasks.asked.len() >= TASKS_MAX {
             return Err("too many tasks are open, or have just ended".into());
         }
+        let (target, sight) = (task.target, self.masters.sight(now, &location));
         let until = now.plus(within_ms * Nanos::MILLISECOND);
         let kept_ns = if task.act.only_tells() { TOLD_NS } else { KEPT_NS };
         let drives = |want: &&Want| want.location == location.as_str() && want.token.is_some();
@@ -272,8 +286,9 @@ impl LocationDesk {
             let asked = calls.ask(task, until).ok_or("too many tasks of that location are open")?;
             numbers.insert(asked, number);
         }
-        let here = here.map(|(_, token)| token);
-        self.tasks.asked.insert(number, Asked { end: None, until, here, kept_ns });
+        let age_ms = sight.map_or(0, |sight| sight.silent_ns / Nanos::MILLISECOND);
+        let here = here.map(|(_, token)| Charge { token, age_ms });
+        self.tasks.asked.insert(number, Asked { end: None, until, here, target, kept_ns });
         Ok(())
     }
 

@@ -152,7 +152,7 @@ fn offsets_and_sizes_are_the_compilers() {
         fields!(KnockFrame: head location proof),
         fields!(TaskFrame: head asker ended_below sent_to target method),
         fields!(CallFrame: head ended_below sent_to system name method within index reserved),
-        fields!(EndFrame: head epoch incarnation),
+        fields!(EndFrame: head epoch incarnation age),
         fields!(HailFrame: head location name key voucher proof),
         fields!(AskFrame: head target method within reserved),
         fields!(PointerFrame: head silent),

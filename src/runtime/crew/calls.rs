@@ -12,7 +12,7 @@ use crate::frame::locations::RecordId;
 use crate::types::Nanos;
 
 /// Whoever looks for the other module elsewhere has so much longer to say what came of it, ns.
-const GRACE_NS: u64 = 2 * Nanos::SECOND;
+pub(super) const GRACE_NS: u64 = 2 * Nanos::SECOND;
 
 /// A module that waits for an answer.
 #[derive(Clone, Copy, Debug)]
@@ -90,12 +90,7 @@ impl CrewProcess {
 impl Place {
     /// The module that is called so, if it is to run here.
     fn find(&self, call: &ModuleCall) -> Option<RecordId> {
-        self.token?;
-        let is_meant = |order: &&super::message::ModuleOrder| {
-            (&*order.system, &*order.name, order.index)
-                == (call.system.as_str(), call.name.as_str(), call.index)
-        };
-        RecordId::new(&self.want.modules.iter().find(is_meant)?.id)
+        self.token.and_then(|_| self.want.find(call))
     }
 
     fn running(&mut self, group: u32) -> Option<&mut Running> {

@@ -29,6 +29,8 @@ pub(super) enum Known {
     Expire,
     /// Modules of other locations call it.
     Call,
+    /// A task that it has is wanted no more.
+    Cancel,
 }
 
 /// What the file says.

@@ -6,8 +6,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::said::cut;
-use crate::edge::{ModuleCall, TASK_TEXT_BYTES_MAX, Task, TaskEnd, is_task_text};
+use crate::edge::{Act, ModuleCall, TASK_TEXT_BYTES_MAX, Task, TaskEnd, is_task_text};
 use crate::frame::locations::{ModuleRecord, RecordId};
+
+/// Why a task is not done that was wanted no more before a module had it.
+pub(in crate::runtime) const CANCELLED: &str = "it was cancelled";
 
 /// A module that is to run, as its record says.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -59,6 +62,8 @@ pub(in crate::runtime) enum CrewOrder {
     Speak { place: usize, location: String, epoch: u64, silence_ns: u64, guards: Vec<SocketAddr> },
     /// Something is wanted of a module, or of the repository; `act` is the number of that.
     Task { place: usize, number: u64, act: u8, target: String, method: String, text: String },
+    /// The task of that number is wanted no more. It is answered as ever, by what came of it.
+    Cancel { number: u64 },
     /// What came of a call to a module elsewhere.
     Called { number: u64, end: Answer },
     /// All modules are to stop, and then this process.
@@ -67,6 +72,9 @@ pub(in crate::runtime) enum CrewOrder {
 
 impl CrewOrder {
     pub(in crate::runtime) fn task(place: usize, number: u64, task: &Task) -> Self {
+        if task.act == Act::Cancel {
+            return Self::Cancel { number };
+        }
         let [target, method] = [task.target, task.method].map(|id| id.to_string());
         let (act, text) = (task.act as u8, task.text.clone());
         Self::Task { place, number, act, target, method, text }
@@ -77,15 +85,15 @@ impl CrewOrder {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(in crate::runtime) struct CallOrder {
-    system: String,
-    name: String,
+    pub(super) system: String,
+    pub(super) name: String,
     #[serde(default = "first")]
-    index: u16,
-    method: String,
+    pub(super) index: u16,
+    pub(super) method: String,
     #[serde(default)]
-    text: String,
+    pub(super) text: String,
     #[serde(default = "ten_seconds")]
-    within_ms: u32,
+    pub(super) within_ms: u32,
 }
 
 const fn first() -> u16 {
@@ -180,6 +188,15 @@ pub(in crate::runtime) struct Want {
     pub(in crate::runtime) pause_ms: u64,
     /// Another one is about to start them: they are to end at once.
     pub(in crate::runtime) hurry: bool,
+}
+
+impl Want {
+    /// The module that is called so.
+    pub(super) fn find(&self, call: &ModuleCall) -> Option<RecordId> {
+        let meant = (call.system.as_str(), call.name.as_str(), call.index);
+        let is_meant = |order: &&ModuleOrder| (&*order.system, &*order.name, order.index) == meant;
+        RecordId::new(&self.modules.iter().find(is_meant)?.id)
+    }
 }
 
 /// To the owner.

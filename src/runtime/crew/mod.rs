@@ -11,6 +11,7 @@ mod place;
 mod process;
 mod repository;
 mod requests;
+mod runner;
 mod said;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,10 +28,12 @@ use mio::unix::pipe;
 use mio::{Events, Interest, Poll, Token as PollToken, Waker};
 
 pub(super) use self::files::{FILE_BYTES_MAX, is_file_name};
-pub(super) use self::message::{Answer, CallOrder, CrewNews, CrewOrder, ModuleOrder, Want};
-pub(super) use self::own::OwnCrew;
+pub(super) use self::message::{
+    Answer, CANCELLED, CallOrder, CrewNews, CrewOrder, ModuleOrder, Want,
+};
 pub use self::own::{LocationModule, ModuleCharge, OwnModules};
 pub use self::process::{CrewOptions, run_crew};
+pub(super) use self::runner::{CrewRunner, open_crew};
 use crate::io::clock::HostClock;
 use crate::io::process::{end_group, running};
 use crate::link::Wake;
@@ -178,6 +181,7 @@ impl CrewKeeper {
                 self.owner.wake();
             }
             CrewOrder::Task { .. }
+            | CrewOrder::Cancel { .. }
             | CrewOrder::Called { .. }
             | CrewOrder::Speak { .. }
             | CrewOrder::End => {}

@@ -151,11 +151,22 @@ impl Running {
             Answer::Untaken(text) => ("not_done", text),
             Answer::Unknown => ("unknown", "it may have been done".into()),
         };
-        // One that does not read, or cannot, is told nothing more.
+        self.tell(&format!("answer {number} {how} {text}\n"));
+    }
+
+    /// Tells it that a task is wanted no more, if it has that one.
+    pub(super) fn cancel(&mut self, asker: Asker) {
+        if let Some((number, _)) = self.open.iter().find(|(_, of)| **of == asker) {
+            self.tell(&format!("cancel {number}\n"));
+        }
+    }
+
+    /// One that does not read, or cannot, is told nothing more.
+    fn tell(&mut self, line: &str) {
         if let Some((_, waiting)) = &mut self.input
             && waiting.len() <= WAITING_BYTES_MAX
         {
-            waiting.extend_from_slice(format!("answer {number} {how} {text}\n").as_bytes());
+            waiting.extend_from_slice(line.as_bytes());
             self.send();
         }
     }

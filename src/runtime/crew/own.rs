@@ -1,20 +1,26 @@
-//! Modules within the process of their owner, for programs that embed an edge. Each has a thread of its own, so that none holds
-//! up another one, or who is in charge.
+//! Modules within the process of their owner, for programs that embed an edge or a node. Each has a thread of its own, so that
+//! none holds up another one, or who is in charge.
 
-use core::fmt;
+mod calls;
+mod module;
+mod running;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::thread::{self, JoinHandle};
+use std::thread;
 use std::time::Duration;
 
-use crossbeam_channel::{Receiver, Sender, TrySendError, bounded, unbounded};
+use crossbeam_channel::{Receiver, Sender, TrySendError, bounded};
 use mio::{Events, Poll, Waker};
 use serde_json::json;
 
+use self::calls::{Calling, Line};
+pub use self::module::{LocationModule, ModuleCharge, OwnModules};
+use self::running::{Asker, Owner, Running, Wanted};
 use super::message::{Answer, CrewNews, CrewOrder, ModuleOrder, Want};
 use super::{CrewLink, END_NS, QUEUE, WAKER};
 use crate::edge::{
@@ -28,206 +34,11 @@ use crate::types::Nanos;
 
 /// Longest sleep, and while modules are ending.
 const SLEEP: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(2));
-/// Requests that may wait for one module.
-const WAITING: usize = 64;
 /// How often the guards are shown the token, ns, and how long one may take to answer.
 const SHOW_NS: u64 = 2 * Nanos::SECOND;
 const GUARD_PATIENCE: Duration = Duration::from_secs(2);
 /// After so long it is told that a module does not end.
 const TERMS: Terms = Terms { stop_ns: 10 * Nanos::SECOND, check_ns: 0 };
-
-/// A module of a location within this process: it is there while its side is in charge of the location, and dropped when that is
-/// over. The other side starts only when it has been dropped, so it must not go on with anything behind that.
-///
-/// ```
-/// use quorate::runtime::{EdgeOptions, LocationModule, ModuleCharge, OwnModules};
-///
-/// struct Lamp(ModuleCharge);
-///
-/// impl LocationModule for Lamp {
-///     fn run(&mut self, method: &str, text: &str) -> Result<String, String> {
-///         match method {
-///             "dim" => Ok(format!("{} is at {text}, by {}", self.0.address, self.0.token())),
-///             _ => Err(format!("a lamp does not {method}")),
-///         }
-///     }
-/// }
-///
-/// /// With `quorate location module create lamp --system room --driver lamp`.
-/// fn with_a_lamp(options: EdgeOptions) -> EdgeOptions {
-///     let modules = OwnModules::default().with("lamp", |charge| Ok(Box::new(Lamp(charge))));
-///     EdgeOptions { modules: Some(modules), ..options }
-/// }
-/// ```
-pub trait LocationModule: Send {
-    /// It is to do something that an operator, a client or another module wants, who hears what it returns: one line.
-    ///
-    /// # Errors
-    /// Why it could not be done.
-    fn run(&mut self, method: &str, text: &str) -> Result<String, String>;
-
-    /// It is to forget what it only keeps to be quick.
-    fn expire(&mut self) {}
-}
-
-/// What a module is told of itself. When anything of it changes but the token, the module is dropped and made anew.
-#[derive(Clone, Debug)]
-pub struct ModuleCharge {
-    /// Id of its location.
-    pub location: String,
-    /// Its own.
-    pub id: String,
-    /// That of its system.
-    pub system: String,
-    /// What others call it.
-    pub name: String,
-    /// Which one of that name it is.
-    pub index: u16,
-    /// Where what it drives is reached.
-    pub address: String,
-    token: Arc<Mutex<Token>>,
-}
-
-impl ModuleCharge {
-    /// By what its side is in charge now: whatever it does to a device carries that.
-    #[must_use]
-    pub fn token(&self) -> Token {
-        *self.token.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn change(&self, token: Token) {
-        *self.token.lock().unwrap_or_else(PoisonError::into_inner) = token;
-    }
-}
-
-type Make = dyn Fn(ModuleCharge) -> Result<Box<dyn LocationModule>, String> + Send + Sync;
-
-/// The modules that a program has, by the names of their drivers.
-#[derive(Clone, Default)]
-pub struct OwnModules(BTreeMap<String, Arc<Make>>);
-
-impl fmt::Debug for OwnModules {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_set().entries(self.0.keys()).finish()
-    }
-}
-
-impl OwnModules {
-    /// The same, with one more. `make` is called on the thread of the module, and says why there can be none.
-    #[must_use]
-    pub fn with<F>(mut self, driver: &str, make: F) -> Self
-    where
-        F: Fn(ModuleCharge) -> Result<Box<dyn LocationModule>, String> + Send + Sync + 'static,
-    {
-        self.0.insert(driver.to_owned(), Arc::new(make));
-        self
-    }
-}
-
-/// To the owner, from any thread.
-#[derive(Clone)]
-struct Owner {
-    news: Sender<CrewNews>,
-    owner: Arc<dyn Wake>,
-}
-
-impl Owner {
-    fn tell(&self, news: CrewNews) {
-        // Where the owner has ended nobody waits for it.
-        let _ = self.news.send(news);
-        self.owner.wake();
-    }
-
-    fn answer(&self, number: u64, end: Answer) {
-        self.tell(CrewNews::Answered { number, end: end.fitted() });
-    }
-}
-
-/// Something that a module is to do.
-struct Wanted {
-    number: u64,
-    act: Act,
-    method: String,
-    text: String,
-}
-
-/// What a module is to do. When it ends, also by a panic, nobody waits for it any longer.
-struct Mailbox {
-    wanted: Receiver<Wanted>,
-    doing: Option<u64>,
-    owner: Owner,
-}
-
-impl Mailbox {
-    fn serve(&mut self, module: &mut dyn LocationModule, ends: &AtomicBool) {
-        while let Ok(Wanted { number, act, method, text }) = self.wanted.recv() {
-            if ends.load(Ordering::Acquire) {
-                return self.owner.answer(number, Answer::untaken("it has ended"));
-            }
-            self.doing = Some(number);
-            let end = if act == Act::Expire {
-                module.expire();
-                Ok(String::new())
-            } else {
-                module.run(&method, &text)
-            };
-            self.doing = None;
-            self.owner.answer(number, Answer::of(end));
-        }
-    }
-}
-
-impl Drop for Mailbox {
-    fn drop(&mut self) {
-        if let Some(number) = self.doing {
-            self.owner.answer(number, Answer::Unknown);
-        }
-        for Wanted { number, .. } in self.wanted.try_iter() {
-            self.owner.answer(number, Answer::untaken("it has ended"));
-        }
-    }
-}
-
-/// One that was started.
-struct Running {
-    thread: JoinHandle<()>,
-    /// None: it is to end.
-    to: Option<Sender<Wanted>>,
-    ends: Arc<AtomicBool>,
-    charge: ModuleCharge,
-    /// It is made.
-    is_up: Arc<AtomicBool>,
-    since: Nanos,
-}
-
-impl Running {
-    fn start(now: Nanos, make: Arc<Make>, charge: ModuleCharge, owner: &Owner) -> io::Result<Self> {
-        let (to, wanted) = bounded(WAITING);
-        let [ends, is_up] = [(); 2].map(|()| Arc::new(AtomicBool::new(false)));
-        let (own, ready, its) = (charge.clone(), Arc::clone(&is_up), Arc::clone(&ends));
-        let mut mailbox = Mailbox { wanted, doing: None, owner: owner.clone() };
-        let thread =
-            thread::Builder::new().name(format!("module-{}", charge.id)).spawn(move || {
-                let id = own.id.clone();
-                match make(own) {
-                    Ok(mut module) => {
-                        ready.store(true, Ordering::Release);
-                        mailbox.serve(&mut *module, &its);
-                    }
-                    Err(why) => {
-                        let text = format!("module {id:?} is not started: {why}");
-                        mailbox.owner.tell(CrewNews::Told { text });
-                    }
-                }
-            })?;
-        Ok(Self { thread, to: Some(to), ends, charge, is_up, since: now })
-    }
-
-    fn end(&mut self) {
-        self.ends.store(true, Ordering::Release);
-        self.to = None;
-    }
-}
 
 /// A location.
 #[derive(Default)]
@@ -254,6 +65,7 @@ struct Common {
     owner: Owner,
     /// Which place's guards were shown which token, and what a guard has seen that refuses it.
     shown: Sender<(usize, Token, Option<Token>)>,
+    calls: Sender<Calling>,
     waker: Arc<Waker>,
 }
 
@@ -314,8 +126,9 @@ impl Place {
     fn turn(&mut self, now: Nanos, common: &Common) {
         let over = self.running.iter().filter(|(_, running)| running.thread.is_finished());
         for id in over.map(|(id, _)| *id).collect::<Vec<_>>() {
-            let running = self.running.remove(&id);
-            if running.is_some_and(|running| running.thread.join().is_err()) {
+            let Some(mut running) = self.running.remove(&id) else { continue };
+            running.end(); // what it has left behind calls nobody in its name
+            if running.thread.join().is_err() {
                 let text = format!("module {id:?} has panicked");
                 common.owner.tell(CrewNews::Told { text });
             }
@@ -378,11 +191,11 @@ impl Place {
         let driver = &order.driver;
         let make = common.modules.0.get(driver);
         let make = make.ok_or_else(|| format!("this program has no module {driver:?}"))?;
-        let ModuleOrder { system, name, index, address, .. } = order.clone();
-        let (location, token) = (self.want.location.clone(), Arc::new(Mutex::new(token)));
-        let charge =
-            ModuleCharge { location, id: id.to_string(), system, name, index, address, token };
-        let running = Running::start(now, Arc::clone(make), charge, &common.owner);
+        let (calls, waker, ends) =
+            (common.calls.clone(), Arc::clone(&common.waker), Arc::default());
+        let line = Line { place: self.want.place, calls, waker, ends: Arc::clone(&ends) };
+        let charge = ModuleCharge::new(&self.want.location, order, token, line);
+        let running = Running::start(now, Arc::clone(make), charge, ends, &common.owner);
         self.running.insert(id, running.map_err(|error| error.to_string())?);
         *self.starts.entry(id).or_default() += 1;
         Ok(())
@@ -420,23 +233,20 @@ impl Place {
         }
     }
 
-    /// What is wanted of a module. None: it answers itself.
-    fn request(&self, now: Nanos, target: &str, wanted: Wanted) -> Option<Answer> {
-        let id = RecordId::new(target).unwrap_or_default();
-        let running = self.running.get(&id);
-        match wanted.act {
-            Act::Status => return Some(Answer::Done(self.status(now, &id))),
-            Act::Exec | Act::Expire => {}
-            Act::Call => return Some(Answer::untaken("no other location may call it")),
-            _ => return Some(Answer::untaken("it is a part of its edge's program")),
-        }
-        let why =
-            match running.and_then(|running| running.to.as_ref()).map(|to| to.try_send(wanted)) {
-                Some(Ok(())) => return None,
-                Some(Err(TrySendError::Full(_))) => "too many requests wait for it",
-                Some(Err(TrySendError::Disconnected(_))) | None => "it does not run here",
-            };
-        Some(Answer::untaken(why))
+    /// Something is wanted of a module.
+    fn request(&self, now: Nanos, id: &RecordId, wanted: Wanted, owner: &Owner) {
+        let mailbox = self.running.get(id).and_then(|running| running.to.as_ref());
+        let (wanted, why) = match (wanted.act, mailbox) {
+            (Act::Status, _) => return owner.end(wanted.asker, Answer::Done(self.status(now, id))),
+            (Act::Exec | Act::Call | Act::Expire, Some(to)) => match to.try_send(wanted) {
+                Ok(()) => return,
+                Err(TrySendError::Full(wanted)) => (wanted, "too many requests wait for it"),
+                Err(TrySendError::Disconnected(wanted)) => (wanted, "it has ended"),
+            },
+            (Act::Exec | Act::Call | Act::Expire, None) => (wanted, "it does not run here"),
+            _ => (wanted, "it is a part of the program that runs it"),
+        };
+        owner.end(wanted.asker, Answer::untaken(why));
     }
 
     /// As of modules that are processes.
@@ -466,6 +276,10 @@ pub(in crate::runtime) struct OwnCrew {
     shown: Receiver<(usize, Token, Option<Token>)>,
     ended: Arc<AtomicBool>,
     places: BTreeMap<usize, Place>,
+    calls: Receiver<Calling>,
+    /// Calls that the owner has, by their numbers, and until when somebody waits for each; the last such number.
+    open: BTreeMap<u64, (Sender<Answer>, Nanos)>,
+    called: u64,
 }
 
 impl OwnCrew {
@@ -480,10 +294,19 @@ impl OwnCrew {
         let waker = Arc::new(Waker::new(poll.registry(), WAKER)?);
         let (to_crew, orders) = bounded(QUEUE);
         let (news, from_crew) = bounded(QUEUE);
-        let (to_shown, shown) = unbounded();
-        let owner = Owner { news, owner };
-        let common = Common { modules, key, owner, shown: to_shown, waker: Arc::clone(&waker) };
-        let crew = Self { common, poll, orders, shown, ended, places: BTreeMap::new() };
+        let (to_shown, shown) = bounded(QUEUE);
+        let (to_calls, calls) = bounded(QUEUE);
+        let owner = Owner::new(news, owner);
+        let common = Common {
+            modules,
+            key,
+            owner,
+            shown: to_shown,
+            calls: to_calls,
+            waker: Arc::clone(&waker),
+        };
+        let (places, open) = (BTreeMap::new(), BTreeMap::new());
+        let crew = Self { common, poll, orders, shown, ended, places, calls, open, called: 0 };
         Ok((crew, CrewLink { news: from_crew, orders: to_crew, waker }))
     }
 
@@ -516,6 +339,7 @@ impl OwnCrew {
             for place in self.places.values_mut() {
                 place.turn(now, &self.common);
             }
+            self.take_calls(now);
             let rests = self.places.values().all(|place| place.running.is_empty());
             if end_by.is_some_and(|by| rests || now >= by) {
                 return;
@@ -527,14 +351,13 @@ impl OwnCrew {
         match order {
             CrewOrder::Want(want) => self.places.entry(want.place).or_default().take(now, want),
             CrewOrder::Task { place, number, act, target, method, text } => {
-                let answer = match (self.places.get(&place), Act::of(act)) {
+                let owner = &self.common.owner;
+                let (asker, id) = (owner.asks(number), RecordId::new(&target).unwrap_or_default());
+                match (self.places.get(&place), Act::of(act)) {
                     (Some(place), Some(act)) => {
-                        place.request(now, &target, Wanted { number, act, method, text })
+                        place.request(now, &id, Wanted { asker, act, method, text }, owner);
                     }
-                    _ => Some(Answer::untaken("no module runs there")),
-                };
-                if let Some(answer) = answer {
-                    self.common.owner.answer(number, answer);
+                    _ => owner.end(asker, Answer::untaken("no module runs there")),
                 }
             }
             CrewOrder::Speak { place, location, epoch, silence_ns, guards } => {
@@ -550,8 +373,13 @@ impl OwnCrew {
                     }
                 });
             }
-            // These modules call nobody by way of their owner.
-            CrewOrder::Called { .. } | CrewOrder::End => {}
+            CrewOrder::Cancel { number } => self.common.owner.cancels(number),
+            CrewOrder::Called { number, end } => {
+                if let Some((answer, _)) = self.open.remove(&number) {
+                    self.common.owner.end(Asker::Module(answer), end);
+                }
+            }
+            CrewOrder::End => {}
         }
     }
 }

@@ -211,6 +211,10 @@ impl CrewProcess {
                 };
                 self.common.answers.extend(answer.map(|answer| (asker, answer)));
             }
+            CrewOrder::Cancel { number } => {
+                let modules = self.places.values_mut().flat_map(|place| place.modules.values_mut());
+                modules.for_each(|module| module.cancel(Asker::Owner(number)));
+            }
             CrewOrder::Called { number, end } => {
                 self.common.answers.push((Asker::Call(number), end));
             }

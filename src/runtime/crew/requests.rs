@@ -63,6 +63,7 @@ impl Place {
             }
             Act::Reload => return self.reload(now, &id, wanted, common),
             Act::Commit | Act::Pull | Act::Reset => Err("a module has no repository of its own"),
+            Act::Cancel => Err("that is no task"),
         };
         taken.err().map(Answer::untaken)
     }
@@ -166,6 +167,15 @@ impl Module {
         match &mut self.process {
             Process::Runs(running, _) => running.ask(asker, line),
             Process::None | Process::Clearing(..) => Err("it does not run now"),
+        }
+    }
+
+    /// Tells it that a task is wanted no more, if it has that one and can make something of it.
+    pub(super) fn cancel(&mut self, asker: Asker) {
+        if let Process::Runs(running, driver) = &mut self.process
+            && driver.knows(Known::Cancel)
+        {
+            running.cancel(asker);
         }
     }
 

@@ -9,8 +9,8 @@ use std::thread::{self, JoinHandle};
 
 use super::{EdgeOptions, EdgeProcess, NO_MODULES};
 use crate::edge::{
-    Act, Ask, CALLS_MAX, CallId, Change, EdgeFrame, End, LinkId, ModuleCall, Pointed, Pointer,
-    Reception, Response, Task, TaskEnd, Token, Told,
+    Act, Ask, CALLS_MAX, CallId, Change, Charge, EdgeFrame, End, LinkId, ModuleCall, Pointed,
+    Pointer, Reception, Response, Task, TaskEnd, Told,
 };
 use crate::frame::locations::{Body, Record, RecordId};
 use crate::link::Wake;
@@ -43,7 +43,7 @@ struct Open {
     link: LinkId,
     id: CallId,
     /// With what the edge was in charge then.
-    token: Token,
+    charge: Charge,
     until: Nanos,
 }
 
@@ -180,10 +180,10 @@ impl EdgeProcess<'_> {
     }
 
     fn ask_from_client(&mut self, now: Nanos, link: LinkId, ask: Ask) {
-        let charge = self.charge();
+        let charge = self.charge(now);
         let (id, linked) = (ask.id, self.outpost.is_linked());
         let refused = match (Reception::of(charge.is_some(), linked, ask.pass_on), charge) {
-            (Reception::Here, Some(token)) => self.have_done(now, (link, token), ask).err(),
+            (Reception::Here, Some(charge)) => self.have_done(now, (link, charge), ask).err(),
             (Reception::PassOn | Reception::Here, _) => match call_of(self.records.known(), &ask) {
                 Some(call) => {
                     let refused = self.calls.ask(now, CalledBy::Client(link, id), call);
@@ -202,19 +202,20 @@ impl EdgeProcess<'_> {
     }
 
     /// With what the edge is in charge, if it is.
-    fn charge(&self) -> Option<Token> {
-        if self.crew.is_some() { self.driven.1 } else { self.outpost.site().drives() }
+    pub(super) fn charge(&self, now: Nanos) -> Option<Charge> {
+        let token = if self.crew.is_some() { self.driven.1 } else { self.outpost.site().drives() };
+        Some(Charge { token: token?, age_ms: self.outpost.silent_ns(now) / Nanos::MILLISECOND })
     }
 
     /// A client wants a module to be otherwise. It is at once, and the group hears of it.
     fn change_from_client(&mut self, now: Nanos, link: LinkId, change: Change) {
         let id = change.order;
-        let Some(token) = self.charge() else { return self.point(now, link, id) };
+        let Some(right) = self.charge(now) else { return self.point(now, link, id) };
         let told = match self.records.change(&self.options.data_dir, change) {
             Ok(()) => {
                 self.drive_anew();
                 let text = "it is so here, and the group will hear of it".to_owned();
-                Told { end: TaskEnd::Done(text), token: Some(token) }
+                Told { end: TaskEnd::Done(text), charge: Some(right) }
             }
             Err(why) => Told::untaken(why),
         };
@@ -255,7 +256,7 @@ impl EdgeProcess<'_> {
     fn have_done(
         &mut self,
         now: Nanos,
-        (link, token): (LinkId, Token),
+        (link, charge): (LinkId, Charge),
         ask: Ask,
     ) -> Result<(), &'static str> {
         let (Some(clients), Some(crew)) = (&mut self.clients, &self.crew) else {
@@ -268,7 +269,7 @@ impl EdgeProcess<'_> {
         let until = now.plus(u64::from(within_ms) * Nanos::MILLISECOND);
         let number = clients.next;
         clients.next += 1;
-        clients.open.insert(number, Open { link, id, token, until });
+        clients.open.insert(number, Open { link, id, charge, until });
         crew.order(CrewOrder::task(0, number, &Task { act: Act::Exec, target, method, text }));
         Ok(())
     }
@@ -279,9 +280,9 @@ impl EdgeProcess<'_> {
             return false;
         };
         // One that took too long was answered.
-        if let Some(Open { link, id, token, .. }) = clients.open.remove(&number) {
+        if let Some(Open { link, id, charge, .. }) = clients.open.remove(&number) {
             let end = Option::from(end.clone());
-            let told = |end| End::Answered(Told { end, token: Some(token) });
+            let told = |end| End::Answered(Told { end, charge: Some(charge) });
             clients.answer(link, id, end.map_or(End::Unknown, told));
         }
         true

@@ -1,6 +1,5 @@
 //! The threads of a node, joined by their mailboxes, and where they run.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::thread::{self, JoinHandle};
@@ -37,7 +36,7 @@ use crate::runtime::certificates::Credentials;
 use crate::runtime::config::{EdgeSettings, Scheduling, Settings};
 use crate::runtime::control_dropped::ControlDropped;
 use crate::runtime::control_thread::{ControlThread, Ended, Sources};
-use crate::runtime::crew::{CrewKeeper, CrewLink, CrewOptions, CrewProgram};
+use crate::runtime::crew::{CrewLink, CrewOptions, CrewRunner, open_crew};
 use crate::runtime::disk_desk::DiskDesk;
 use crate::runtime::edge_door::EdgeDoor;
 use crate::runtime::edge_log::EdgeLog;
@@ -233,7 +232,7 @@ struct Edges<D: Disk> {
     /// Where their edges connect.
     door: Option<EdgeDoor>,
     /// What keeps their modules going.
-    crew: Option<CrewKeeper>,
+    crew: Option<CrewRunner>,
     /// What reads the group's log for them.
     log: Option<EdgeLog<D>>,
 }
@@ -266,7 +265,7 @@ fn order_desk<S: Service, D: Disk + Clone>(
     (disk, shared, control, ended): (&D, &Shared, &Arc<dyn Wake>, &Arc<AtomicBool>),
 ) -> Result<(Edges<D>, OrderDesk), NodeError> {
     let mut orders = OrderDesk::new(settings, state);
-    let (crew, link) = crew_keeper(settings, options.crew.clone(), control, ended)?.unzip();
+    let (crew, link) = crew_keeper(settings, options, control, ended)?.unzip();
     orders.locations.crew = link;
     let (Some(listen), Some(file)) = (settings.edge.listen, &settings.keys.certificate) else {
         return Ok((Edges { door: None, crew, log: None }, orders));
@@ -284,19 +283,15 @@ fn order_desk<S: Service, D: Disk + Clone>(
 /// What runs the modules of locations that the group is in charge of, if this node has any, or can ask guards.
 fn crew_keeper(
     settings: &Settings,
-    program: Option<PathBuf>,
+    options: &NodeOptions,
     control: &Arc<dyn Wake>,
     ended: &Arc<AtomicBool>,
-) -> Result<Option<(CrewKeeper, CrewLink)>, NodeError> {
+) -> Result<Option<(CrewRunner, CrewLink)>, NodeError> {
     let EdgeSettings { drivers, guard_key, .. } = settings.edge.clone();
-    let Some(program) = program.filter(|_| drivers.is_some() || guard_key.is_some()) else {
-        return Ok(None);
-    };
     let folder = settings.node.data_dir.join(MODULES_FOLDER);
-    let options = CrewOptions { folder, drivers, guard_key };
-    let opened =
-        CrewKeeper::open(CrewProgram { program, options }, Arc::clone(control), Arc::clone(ended));
-    opened.map(Some).map_err(host("making a wake-up"))
+    let which = (options.crew.clone(), options.modules.clone());
+    open_crew(which, CrewOptions { folder, drivers, guard_key }, control, ended)
+        .map_err(host("preparing for the modules of locations"))
 }
 
 /// How the threads sleep, and who wakes them.
@@ -487,7 +482,7 @@ impl<E: Environment, S: Service + Clone + 'static> Threads<E, S> {
             others.push(named("edge-log").spawn(move || log.run())?);
         }
         if let Some(crew) = edges.crew {
-            others.push(named("modules").spawn(move || crew.run())?);
+            others.push(named("modules").spawn(crew)?);
         }
         let (control_cpu, told) = (placement.control_cpu, refusals);
         let control = named("control").spawn(move || {
