@@ -3,6 +3,9 @@
 //! CRC-32C (Castagnoli, RFC 3720 §12.1), started from the checksum of the frame before, over: length, term, kind, flags,
 //! version, sequence, timestamp (the header without its own checksum field), the frame's position, and the payload.
 
+#[cfg(target_arch = "x86_64")]
+mod instruction;
+
 use crc_fast::{CrcAlgorithm, Digest};
 
 use super::FrameHeader;
@@ -11,6 +14,13 @@ use crate::types::{Chain, Position};
 /// Bytes of the header and the position that are checksummed.
 const COVERED_BYTES: usize = 36;
 
+/// Those bytes: the length, the rest of the header, and the position.
+#[derive(Clone, Copy)]
+struct Covered {
+    length: u32,
+    words: [u64; 4],
+}
+
 /// The checksum of a frame that stands at `position` behind a frame whose checksum is `before`.
 ///
 /// `payload` is empty for padding, whose body is neither stored nor chained.
@@ -18,28 +28,25 @@ const COVERED_BYTES: usize = 36;
 #[must_use]
 pub fn chain(before: Chain, header: &FrameHeader, position: Position, payload: &[u8]) -> Chain {
     let [first, sequence, timestamp] = header.words();
-    // Each word joins the upper half of one field with the lower half of the next.
-    let words = [
-        u64::from(header.length()) | first << 32,
-        first >> 32 | sequence << 32,
-        sequence >> 32 | timestamp << 32,
-        timestamp >> 32 | position.0 << 32,
-    ];
-    let mut covered = [0_u8; COVERED_BYTES];
-    let (head, last) = covered.as_chunks_mut::<8>();
-    for (bytes, word) in head.iter_mut().zip(words) {
-        *bytes = word.to_le_bytes();
+    let covered =
+        Covered { length: header.length(), words: [first, sequence, timestamp, position.0] };
+    #[cfg(target_arch = "x86_64")]
+    if let Some(crc) = instruction::chain(before.0, covered, payload) {
+        return Chain(crc);
     }
-    last.copy_from_slice(&((position.0 >> 32) as u32).to_le_bytes());
-    Chain(crc32c_of_two(before.0, &covered, payload))
+    Chain(by_library(before.0, covered, payload))
 }
 
-/// With one state for both parts: making one is a good part of the cost of a small frame. Not to be inlined: what is done
-/// before and after it is a handful of instructions, this is hundreds.
+/// With one state for both parts: making one is a good part of the cost. Not to be inlined: what is done before and after it
+/// is a handful of instructions, this is hundreds.
 #[inline(never)]
-fn crc32c_of_two(before: u32, covered: &[u8; COVERED_BYTES], payload: &[u8]) -> u32 {
+fn by_library(before: u32, covered: Covered, payload: &[u8]) -> u32 {
+    let mut bytes = [0; COVERED_BYTES];
+    let (length, words) = bytes.split_at_mut(size_of::<u32>());
+    length.copy_from_slice(&covered.length.to_le_bytes());
+    words.copy_from_slice(covered.words.map(u64::to_le_bytes).as_flattened());
     let mut digest = digest(before);
-    digest.update(covered);
+    digest.update(&bytes);
     digest.update(payload);
     digest.finalize() as u32
 }
@@ -86,7 +93,7 @@ mod tests {
     fn a_frame_is_checksummed_as_documented_whatever_its_length() {
         let payload: Vec<u8> = (0..3000_u32).map(|n| ((n * 7) >> 3) as u8).collect();
         let position = Position(0x0123_4567_89AB_CDE0);
-        for length in (0..300).chain([1000, 1023, 1024, 1408, 3000]) {
+        for length in (0..600).chain([1000, 1023, 1024, 1408, 3000]) {
             let (sequence, time) =
                 (Sequence(0xFEDC_BA98_7654_3210), Timestamp(0x1122_3344_5566_7788));
             let header = FrameHeader::new(
