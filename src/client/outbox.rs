@@ -9,6 +9,7 @@ use super::Request;
 use crate::limits::LANE_MESSAGE_HEADER_BYTES as HEADER_BYTES;
 use crate::stream::endpoint::Outgoing;
 use crate::stream::message::{RequestHeader, message_span};
+use crate::stream::room::Room;
 use crate::types::{ClientSequence, Position};
 
 /// There is no room for a message now.
@@ -39,7 +40,7 @@ impl Record {
 /// The ring. Never allocates after construction.
 #[derive(Clone, Debug)]
 pub(crate) struct Outbox {
-    memory: Box<[u8]>,
+    memory: Room,
     records: VecDeque<Record>,
     records_max: usize,
     /// Requests without an answer.
@@ -59,7 +60,7 @@ impl Outbox {
     /// A ring of `bytes` for at most `records_max` messages.
     pub(crate) fn new(bytes: usize, records_max: usize) -> Self {
         Self {
-            memory: vec![0; bytes].into_boxed_slice(),
+            memory: Room::new(bytes),
             records: VecDeque::with_capacity(records_max),
             records_max,
             unanswered: 0,
@@ -67,7 +68,7 @@ impl Outbox {
         }
     }
     /// Room for a message of `length` bytes, header included, in one piece.
-    pub(crate) fn find_room(&self, length: u32) -> Result<Place, OutboxFull> {
+    pub(crate) fn find_room(&mut self, length: u32) -> Result<Place, OutboxFull> {
         if self.records.len() == self.records_max {
             return Err(OutboxFull);
         }
@@ -76,14 +77,16 @@ impl Outbox {
             (Some(first), Some(last)) => (first.offset, last.offset + last.span),
             _ => (0, 0),
         };
-        let at_end = self.memory.len() - end;
+        let at_end = self.memory.size() - end;
         // What is held either lies in one piece, with room behind it and before it, or leaves room in the middle.
         let offset = if self.records.is_empty() || first < end {
             if at_end >= span { Some(end) } else { (first >= span).then_some(0) }
         } else {
             (first - end >= span).then_some(end)
         };
-        offset.map(|offset| Place { offset, length }).ok_or(OutboxFull)
+        let offset = offset.ok_or(OutboxFull)?;
+        self.memory.part(offset..offset + span); // from now on it can be read
+        Ok(Place { offset, length })
     }
     /// The payload bytes of a place.
     pub(crate) fn payload(&self, place: Place) -> &[u8] {
@@ -91,13 +94,13 @@ impl Outbox {
     }
     /// The payload bytes of a place, to be written.
     pub(crate) fn payload_mut(&mut self, place: Place) -> &mut [u8] {
-        &mut self.memory[place.offset + HEADER_BYTES..place.offset + place.length as usize]
+        self.memory.part(place.offset + HEADER_BYTES..place.offset + place.length as usize)
     }
     /// The message at `place` is complete but for its header, and is the next one of the lane.
     pub(crate) fn push(&mut self, place: Place, header: RequestHeader, request: Option<Request>) {
         let header = RequestHeader { length: place.length.into(), ..header };
         let span = message_span(place.length) as usize;
-        let message = &mut self.memory[place.offset..place.offset + span];
+        let message = self.memory.part(place.offset..place.offset + span);
         message[..HEADER_BYTES].copy_from_slice(header.as_bytes());
         message[place.length as usize..].fill(0);
         let (start, offset, answered) = (self.tail, place.offset, request.is_none());

@@ -23,6 +23,7 @@ use crate::stream::network::{Destination, Network};
 use crate::stream::pool::Pool;
 use crate::stream::prng::Prng;
 use crate::stream::redirect::parse_redirect;
+use crate::stream::room::Room;
 use crate::types::{ClientSequence, Leadership, Nanos, Sequence, SessionId};
 
 /// Memory for replies under way, in bytes, and the piece in which it is given out.
@@ -69,7 +70,7 @@ pub(super) struct Session {
     pub(super) outbox: Outbox,
     pool: Pool,
     /// Where replies are put together that lie in pieces.
-    reply: Box<[u8]>,
+    reply: Room,
     /// Number of the next command and the next query.
     next_command: ClientSequence,
     next_query: u64,
@@ -112,7 +113,7 @@ impl Session {
             end: LaneEnd::new(&settings.end, 0, nonce),
             outbox: Outbox::new(settings.buffer_bytes, records_max),
             pool: Pool::new(POOL_BYTES, POOL_CHUNK_BYTES),
-            reply: vec![0; REPLY_BYTES_MAX].into_boxed_slice(),
+            reply: Room::new(REPLY_BYTES_MAX),
             next_command,
             next_query: 1,
             answered_through: ClientSequence(next_command.0 - 1),
@@ -375,7 +376,7 @@ impl Session {
             let reply = if let Some(reply) = message.payload.contiguous() {
                 reply
             } else {
-                message.payload.copy_to(&mut self.reply[..bytes]);
+                message.payload.copy_to(self.reply.part(0..bytes));
                 &self.reply[..bytes]
             };
             let verdict = judge(&header);

@@ -92,13 +92,13 @@ impl Agenda {
     pub(super) fn next(&mut self) -> Option<(Nanos, Next)> {
         // Asked for all that happens. Without optimisation each call counts, and an iterator makes some for each alarm.
         let (alarms, mut first, mut place) = (&self.alarms[..], 0, 1);
+        let mut rings = alarms[0];
         while place < alarms.len() {
-            if alarms[place] < alarms[first] {
-                first = place;
+            if alarms[place] < rings {
+                (first, rings) = (place, alarms[place]);
             }
             place += 1;
         }
-        let rings = alarms[first];
         let arrives = self.queue.peek().map_or(NEVER, |Reverse((moment, _))| *moment);
         let at = Nanos((rings.min(arrives) >> u64::BITS) as u64);
         if rings < arrives {

@@ -22,6 +22,7 @@ pub mod prng;
 pub mod receiver;
 pub mod redirect;
 pub mod replay;
+pub(crate) mod room;
 pub mod round_trip;
 pub mod routes;
 pub mod sender;

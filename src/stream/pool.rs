@@ -7,6 +7,7 @@
 //! * room for one message of the largest size is kept apart, for one lane at a time, so that messages that arrived in part
 //!   never block each other for ever.
 
+use super::room::Room;
 use crate::limits::LANE_MESSAGE_BYTES_MAX;
 use crate::types::Position;
 
@@ -20,7 +21,7 @@ pub struct PoolEmpty;
 /// The shared memory.
 #[derive(Clone, Debug)]
 pub struct Pool {
-    memory: Box<[u8]>,
+    memory: Room,
     /// Behind each chunk of a chain, or of the free list, the next one.
     links: Box<[u32]>,
     chunk_bytes: usize,
@@ -53,7 +54,7 @@ impl Pool {
         let mut links: Box<[u32]> = (1..=count as u32).collect();
         links[count - 1] = NONE;
         Self {
-            memory: vec![0; count * chunk_bytes].into_boxed_slice(),
+            memory: Room::new(count * chunk_bytes),
             links,
             chunk_bytes,
             free: 0,
@@ -90,6 +91,7 @@ impl Pool {
         self.free = self.links[chunk as usize];
         self.links[chunk as usize] = NONE;
         self.free_count -= 1;
+        self.bytes_mut(chunk); // from now on it can be read
         chunk
     }
     fn give_back(&mut self, chunk: u32) {
@@ -103,7 +105,7 @@ impl Pool {
     }
     fn bytes_mut(&mut self, chunk: u32) -> &mut [u8] {
         let start = chunk as usize * self.chunk_bytes;
-        &mut self.memory[start..start + self.chunk_bytes]
+        self.memory.part(start..start + self.chunk_bytes)
     }
     /// The reserve is free for others again.
     pub(crate) fn return_permit(&mut self, lane: u32) {

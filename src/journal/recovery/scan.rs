@@ -456,7 +456,7 @@ pub(super) struct Reader<'a, D: Disk> {
 
 impl<'a, D: Disk> Reader<'a, D> {
     pub(super) fn new(disk: &'a D, segment_bytes: u64) -> Self {
-        let buffer = vec![0; READ_BYTES];
+        let buffer = vec![0; READ_BYTES.min(segment_bytes as usize)];
         Self { disk, segment_bytes, file: None, buffer, start: Position(0), filled: 0 }
     }
 
@@ -588,10 +588,18 @@ fn last_byte_of<D: Disk>(
         let Ok(read) = file.read_at(&mut buffer[..length], file_offset(base, from)) else {
             return Ok(Some(to));
         };
-        if let Some(last) = buffer[..read].iter().rposition(|&byte| byte != 0) {
+        if let Some(last) = last_not_zero(&buffer[..read]) {
             return Ok(Some(from.plus(last as u64 + 1)));
         }
         to = from;
     }
     Ok(None)
+}
+
+/// Block by block, since nearly all of them are zeros: a start looks through every segment that was made ahead.
+fn last_not_zero(bytes: &[u8]) -> Option<usize> {
+    const ZEROS: [u8; 1024] = [0; 1024];
+    let mut blocks = bytes.chunks(ZEROS.len()).enumerate();
+    let (number, block) = blocks.rfind(|(_, block)| **block != ZEROS[..block.len()])?;
+    Some(number * ZEROS.len() + block.iter().rposition(|&byte| byte != 0)?)
 }

@@ -247,7 +247,7 @@ impl<D: Disk, M: SegmentMemory, V> Settling<'_, D, M, V> {
             // Until all files are in place this is no more certain than it was.
             write_seal(file, &self.interim_seal(), self.settings.group)?;
         }
-        let mut buffer = vec![0; READ_BYTES];
+        let mut buffer = vec![0; READ_BYTES.min(end.0.saturating_sub(base.0) as usize)];
         let mut from = base;
         while from < end {
             let good = self.scan.durable_end.position;
