@@ -32,6 +32,7 @@ use std::time::{Duration, Instant};
 use distribution::{Distribution, PERCENTILES, Percentile, Unit, ratio};
 use group::{Group, err};
 use quorate::client::{Outcome, Refusal, Request};
+use quorate::io::clock::HostClock;
 use quorate::io::process::die_with_parent;
 use quorate::runtime::config::Layers;
 use quorate::runtime::{ConnectOptions, Engine, HostClient, ask};
@@ -194,7 +195,7 @@ fn send(options: ConnectOptions, rate: u64, watch: &Watch) {
             assert_eq!(answer.outcome, Outcome::Applied);
             let (first, intended) = waiting.pop_front().unwrap();
             assert_eq!(first, number, "answers come in order");
-            watch.record(now.since(intended));
+            watch.record(HostClock.now().since(intended));
         });
     }
     client.close(Nanos::SECOND);

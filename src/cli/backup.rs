@@ -8,6 +8,7 @@ use serde_json::json;
 
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
 use quorate::io::LogReader;
+use quorate::io::background;
 use quorate::io::backup_folder::{BackupFolder, BackupFolderError};
 use quorate::io::beside::BesideDisk;
 use quorate::io::log_reader::{OpenError, ReadOptions, Tiers};
@@ -60,6 +61,7 @@ impl PaceFlags {
 }
 
 pub(crate) fn run(args: &Args) -> u8 {
+    background::enter();
     let settings = match args.config.settings() {
         Ok(settings) => settings,
         Err(code) => return code,

@@ -118,20 +118,6 @@ pub fn schedule_fifo(priority: u8) -> Result<(), Refused> {
     Err(Refused::host(format!("scheduling class fifo at priority {priority}"), &error))
 }
 
-/// Runs the calling thread, and those that it starts, only when nobody else wants the CPU.
-///
-/// # Errors
-/// The host does not allow it.
-pub fn schedule_idle() -> Result<(), Refused> {
-    // SAFETY: a plain C structure of integers, for which zeros are a value, and the one for this class.
-    let parameters: libc::sched_param = unsafe { zeroed() };
-    // SAFETY: the pointer is to a live structure; the host only reads it.
-    if unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &raw const parameters) } == 0 {
-        return Ok(());
-    }
-    Err(Refused::host("scheduling class idle", &io::Error::last_os_error()))
-}
-
 /// Lets others go before the calling thread: 1 a little, 19 whenever they want.
 ///
 /// # Errors

@@ -7,6 +7,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use super::background;
 use crate::journal::node_state::BootId;
 use crate::journal::{Disk, DurableFile};
 
@@ -228,22 +229,34 @@ impl HostFile {
     }
 }
 
+/// Fills `bytes` as far as the file goes; returns how many there were.
+pub(super) fn read_full(file: &File, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
+    let mut done = 0;
+    while done < bytes.len() {
+        let length = background::piece(bytes.len() - done);
+        match file.read_at(&mut bytes[done..done + length], offset + done as u64) {
+            Ok(0) => break,
+            Ok(read) => done += read,
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(done)
+}
+
 impl DurableFile for HostFile {
     fn write_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        self.file.write_all_at(bytes, offset)
+        let mut done = 0;
+        while done < bytes.len() {
+            let length = background::piece(bytes.len() - done);
+            self.file.write_all_at(&bytes[done..done + length], offset + done as u64)?;
+            done += length;
+        }
+        Ok(())
     }
 
     fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
-        let mut done = 0;
-        while done < bytes.len() {
-            match self.file.read_at(&mut bytes[done..], offset + done as u64) {
-                Ok(0) => break,
-                Ok(count) => done += count,
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(done)
+        read_full(&self.file, bytes, offset)
     }
 
     fn sync(&mut self) -> io::Result<()> {

@@ -16,6 +16,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use super::background;
 use super::files::Held;
 use super::mapping::{MappedMemory, MappedView, map_segment};
 use crate::frame::crc::crc32c;
@@ -226,6 +227,7 @@ impl HotTier for HostHotTier {
             let block = (end - at).min(ZERO_BLOCK.len() as u64);
             file.write_all_at(&ZERO_BLOCK[..block as usize], at)?;
             at += block;
+            background::give_way();
         }
         Ok(())
     }

@@ -11,9 +11,9 @@ use core::cell::{Cell, RefCell};
 use core::fmt;
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use super::files::read_full;
 use super::hot_tier::{list_segments, told_tier};
 use super::shared_page::SharedReader;
 use crate::frame::{FrameHeader, Predecessor};
@@ -530,19 +530,6 @@ impl LogBytes for Files {
         }
         Ok(if self.cut { bytes.len() } else { read })
     }
-}
-
-fn read_full(file: &File, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
-    let mut done = 0;
-    while done < bytes.len() {
-        match file.read_at(&mut bytes[done..], offset + done as u64) {
-            Ok(0) => break,
-            Ok(read) => done += read,
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(done)
 }
 
 fn is_entered(file: &File) -> io::Result<bool> {

@@ -9,11 +9,12 @@ use std::sync::Arc;
 
 use memmap2::{MmapOptions, MmapRaw};
 
+use super::background;
 use crate::journal::{SegmentMemory, SegmentView};
 use crate::limits::SEGMENT_HEADER_BYTES;
 
 /// Page tables are filled in pieces of this many bytes, so that the kernel's lock on them is never held for long.
-const POPULATE_BYTES: usize = 1024 * 1024;
+const POPULATE_BYTES: usize = 2 * background::PIECE_BYTES;
 /// Smallest page of any host this runs on.
 const PAGE_BYTES: usize = 4096;
 
@@ -68,6 +69,7 @@ pub(super) fn map_segment(
 fn populate(raw: &MmapRaw, file: &File) -> io::Result<()> {
     for offset in (0..raw.len()).step_by(POPULATE_BYTES) {
         let length = POPULATE_BYTES.min(raw.len() - offset);
+        background::give_way();
         match raw.advise_range(memmap2::Advice::PopulateWrite, offset, length) {
             Ok(()) => {}
             // Kernels before 5.14 do not know it.

@@ -1,6 +1,7 @@
 //! The host: mapping, files, sockets, clock, CPUs. The only module with system calls.
 
 pub mod archive;
+pub mod background;
 pub mod backup_folder;
 mod batch;
 pub mod beside;

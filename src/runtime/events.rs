@@ -98,8 +98,9 @@ impl EventSink {
             shared.words().count_event(code, ns, told);
         }
         if !self.quiet {
-            // Nobody to tell if stderr is gone.
-            let _ = writeln!(io::stderr().lock(), "{time:.3} node {} Q-{code} {told}", self.node);
+            // In one piece, since nodes may share a terminal. Nobody to tell if stderr is gone.
+            let line = format!("{time:.3} node {} Q-{code} {told}\n", self.node);
+            let _ = io::stderr().write_all(line.as_bytes());
         }
         let mut object = json!({
             "time": time.to_string(), "node": self.node.0, "code": format!("Q-{code}"), "text": told,

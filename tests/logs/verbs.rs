@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::process::{Command, Output, Stdio};
 use std::sync::atomic::Ordering;
 use std::sync::mpsc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::Value;
 use zerocopy::IntoBytes;
@@ -504,29 +504,22 @@ fn tail_shows_the_last_entries_and_follows() {
     assert_eq!(last, (Ok(4001), Ok(4002)));
 }
 
-/// Whoever reads much beside a node that runs has the CPU only when nobody else wants it.
+/// Whoever reads beside a node that runs hands the CPU back again and again; beside a dead one there is nobody to hand it to.
 #[test]
-fn long_work_beside_a_node_that_runs_lets_it_go_first() {
+fn work_beside_a_node_that_runs_gives_way() {
     let (folder, made) = (Folder::new(), Log::with_commands(1000));
     let _words = crate::all::live(&folder.0, &made, made.position_of(900));
-    // More than a pipe holds: it waits for a reader.
-    let mut child = Command::new(env!("CARGO_BIN_EXE_quorate-log"))
-        .args(["grep", &folder.file(""), "."])
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let idle = || {
-        let stat = fs::read_to_string(format!("/proc/{}/stat", child.id())).unwrap();
-        // The 41st field is the scheduling class; the second, in brackets, may have spaces.
-        stat.rsplit(')').next().unwrap().split_whitespace().nth(38) == Some("5")
+    let yields = |path: &str| {
+        let mut trace = Command::new("strace");
+        trace.args(["-f", "-e", "trace=sched_yield", env!("CARGO_BIN_EXE_quorate-log")]);
+        let traced = trace.args(["grep", path, ".", "--count", "--jobs", "1"]).output().ok()?;
+        let calls = String::from_utf8_lossy(&traced.stderr).matches("sched_yield").count();
+        (!traced.stdout.is_empty()).then_some(calls)
     };
-    let deadline = Instant::now() + Duration::from_secs(20);
-    while !idle() && Instant::now() < deadline {
-        std::thread::sleep(Duration::from_millis(1));
-    }
-    assert!(idle());
-    child.kill().unwrap();
-    child.wait().unwrap();
+    let Some(live) = yields(&folder.file("")) else { return println!("SKIPPED: no strace") };
+    assert!(live > 0);
+    let loose = segment_name(Position(0));
+    assert_eq!(yields(&folder.file(&loose)), Some(0));
 }
 
 /// Segments leave while somebody who is slow follows: he hears what he missed, and goes on.

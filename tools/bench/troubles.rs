@@ -20,6 +20,8 @@ use crate::watched::Watch;
 const PATIENCE: Duration = Duration::from_secs(30);
 /// How often its nodes are asked.
 const ASK_EVERY: Duration = Duration::from_millis(10);
+/// A hand-over is left alone so long: a status takes the threads that do it longer than all of their steps.
+const UNASKED: Duration = Duration::from_millis(10);
 /// Between two troubles, so that the one leaves no trace in the other.
 const REST: Duration = Duration::from_millis(200);
 /// A calm time is as long as this; a leader sleeps for this many leader timeouts.
@@ -126,13 +128,14 @@ impl<'a> Troublemaker<'a> {
 
     /// Makes a trouble once the group is whole, and waits until it is so again.
     pub(crate) fn make(&mut self, kind: Kind) -> Result<Trouble, Failure> {
-        let leader = self.wait_for("the group to be whole", &[], is_whole)?;
+        let whole = |statuses: &[Value]| Some((is_whole(statuses)?, newest_term(statuses)));
+        let (leader, term) = self.wait_for("the group to be whole", &[], whole)?;
         self.wait_for_client()?; // the first time it may still look for the group
         self.let_pass(REST)?;
         self.marks.clear();
         let (begin, clock) = (SystemTime::now(), HostClock.now());
         self.watch.set_trouble(true);
-        self.trouble(kind, leader)?;
+        self.trouble(kind, leader, term)?;
         self.wait_for("the group to be whole again", &[], is_whole)?;
         self.mark("whole");
         self.wait_for_client()?;
@@ -148,7 +151,7 @@ impl<'a> Troublemaker<'a> {
         })
     }
 
-    fn trouble(&mut self, kind: Kind, leader: usize) -> Result<(), Failure> {
+    fn trouble(&mut self, kind: Kind, leader: usize, term: Option<u64>) -> Result<(), Failure> {
         let another = |statuses: &[Value]| self::leader(statuses).filter(|other| *other != leader);
         match kind {
             Kind::Kill => {
@@ -169,17 +172,15 @@ impl<'a> Troublemaker<'a> {
                 other.and(slept)
             }
             Kind::Transfer => {
-                let before =
-                    self.wait_for("a term", &[], |statuses| Some(newest_term(statuses)))?;
                 let to = (leader + 1) % self.nodes.len();
                 let answer = self.ask(leader, &format!("transfer {to}"));
                 if answer.as_ref().is_none_or(|answer| answer["handing_to"] != to) {
                     let what = format!("node {leader} does not hand over: {answer:?}");
                     return Err(Failure::Child { verb: "quorate transfer", what });
                 }
+                self.let_pass(UNASKED)?;
                 self.wait_for("the hand-over", &[], |statuses| {
-                    (newest_term(statuses) > before && self::leader(statuses).is_some())
-                        .then_some(())
+                    (newest_term(statuses) > term && self::leader(statuses).is_some()).then_some(())
                 })?;
                 self.mark("another leads");
                 Ok(())

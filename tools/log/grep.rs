@@ -80,7 +80,12 @@ fn grep(
     let listed = if decoder.is_none() && args.listing.is_plain() {
         side_by_side(out, args, show.json, reader)?
     } else {
-        args.listing.list(out, show.json, reader, &mut Matching { args, show })?
+        args.listing.list(
+            out,
+            show.json,
+            reader,
+            &mut Matching { args, show, pattern: &args.pattern },
+        )?
     };
     match (args.count, show.json) {
         (true, true) => writeln!(out, "{}", json!({ "count": listed.entries }))?,
@@ -119,8 +124,9 @@ struct Searching<'a> {
     json: bool,
 }
 
-#[derive(Default)]
 struct Hits {
+    /// One of its own: threads that share one take a lock for each entry.
+    pattern: Regex,
     text: Vec<u8>,
     entries: u64,
     code: u8,
@@ -130,13 +136,13 @@ impl Pieces for Searching<'_> {
     type Found = Hits;
 
     fn empty(&self) -> Hits {
-        Hits::default()
+        Hits { pattern: self.args.pattern.clone(), text: Vec::new(), entries: 0, code: EXIT_DONE }
     }
 
     fn step(&self, hits: &mut Hits, step: Step<'_>) -> io::Result<ControlFlow<()>> {
         let selection = self.args.listing.selection();
-        let mut matching =
-            Matching { args: self.args, show: self.args.look.commands(self.json, None) };
+        let show = self.args.look.commands(self.json, None);
+        let mut matching = Matching { args: self.args, show, pattern: &hits.pattern };
         match step {
             Step::Problem(problem) => {
                 matching.problem(&mut hits.text, problem)?;
@@ -164,12 +170,13 @@ impl Pieces for Searching<'_> {
 struct Matching<'a> {
     args: &'a Args,
     show: Commands<'a>,
+    pattern: &'a Regex,
 }
 
 impl Matching<'_> {
     fn matches(&self, found: &Found<'_>) -> bool {
         let bytes = own_bytes(found);
-        let pattern = &self.args.pattern;
+        let pattern = self.pattern;
         let schema = self.show.decoder.and_then(Decoder::schema);
         let has_reader = self.args.look.service.is_some() || schema.is_some();
         let decoded = |command: &[u8]| {

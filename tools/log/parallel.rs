@@ -11,7 +11,6 @@ use std::thread;
 use std::time::Instant;
 
 use quorate::frame::Predecessor;
-use quorate::io::cpu::schedule_idle;
 use quorate::io::log_reader::LogReader;
 use quorate::types::Position;
 
@@ -27,7 +26,7 @@ const SAY_EVERY: Duration = Duration::from_millis(250);
 /// On how many cores.
 #[derive(clap::Args, Clone, Copy)]
 pub(crate) struct Jobs {
-    /// Read on N cores; unless given on all, and on one beside a node that runs, which always goes first
+    /// Read on N cores; unless given on all, and on one beside a node that runs, to which it gives way
     #[arg(long, short, value_name = "N")]
     jobs: Option<NonZeroUsize>,
 }
@@ -36,10 +35,6 @@ impl Jobs {
     fn number(self, reader: &LogReader) -> usize {
         let all = || thread::available_parallelism().map_or(1, NonZeroUsize::get);
         let live = is_live(reader);
-        if live {
-            // Where that is not granted it only takes turns with the node.
-            let _ = schedule_idle();
-        }
         self.jobs.map_or_else(|| if live { 1 } else { all() }, NonZeroUsize::get)
     }
 }

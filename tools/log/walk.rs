@@ -4,6 +4,7 @@ use core::ops::ControlFlow;
 use std::io;
 
 use quorate::frame::{FrameError, FrameHeader, Predecessor, crc};
+use quorate::io::background;
 use quorate::io::log_reader::LogReader;
 use quorate::journal::reader::{Cause, Found, Trouble};
 use quorate::journal::segment_name;
@@ -11,8 +12,12 @@ use quorate::limits::{FRAME_BYTES_MAX, FRAME_HEADER_BYTES};
 use quorate::types::Position;
 use zerocopy::FromBytes;
 
+use crate::args::is_live;
 use crate::problem::{Problem, What, judge};
 use crate::resume::resume;
+
+/// Beside a node that runs it is looked after so many frames whether that one is to have the CPU.
+const GIVE_WAY_FRAMES: u64 = 16;
 
 /// What a walk meets.
 #[derive(Clone, Copy)]
@@ -51,8 +56,14 @@ pub(crate) fn walk(
     mut visit: impl FnMut(Step<'_>) -> io::Result<ControlFlow<()>>,
 ) -> io::Result<End> {
     let ended = |reader: &LogReader, why| Ok(End { at: reader.before(), why });
+    if is_live(reader) {
+        background::enter();
+    }
     loop {
         let before = reader.before();
+        if before.sequence.0.is_multiple_of(GIVE_WAY_FRAMES) {
+            background::give_way();
+        }
         let trouble = match reader.next_frame() {
             Ok(Some(found)) => {
                 if visit(Step::Frame(before, found))?.is_break() {

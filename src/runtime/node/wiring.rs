@@ -16,6 +16,7 @@ use crate::control::constants::Door;
 use crate::control::election::Election;
 use crate::frame::controls::GroupControl;
 use crate::io::archive::ArchiveFolder;
+use crate::io::background;
 use crate::io::clock::{Anchor, Anchoring, HostClock};
 use crate::io::cpu::{self, Refused};
 use crate::io::files::HostDisk;
@@ -460,6 +461,7 @@ impl<E: Environment, S: Service + Clone + 'static> Threads<E, S> {
         })?);
         let snapshot_lock = lock.clone();
         others.push(named("keeper").spawn(move || {
+            background::enter();
             keeper_thread.run();
             drop(lock);
         })?);
@@ -469,6 +471,7 @@ impl<E: Environment, S: Service + Clone + 'static> Threads<E, S> {
                 let _ = told.try_send(refusal); // it has room for one of each thread
             }
             drop(told);
+            background::enter();
             snapshot_thread.run();
             drop(snapshot_lock);
         })?);
