@@ -75,6 +75,8 @@ pub const LOCATION_ADMINS_MAX: usize = 8;
 pub const LOCATION_GUARDS_MAX: usize = 8;
 /// Clients that a location has revoked, at most; for more of them it gets another secret.
 pub const LOCATION_REVOKED_MAX: usize = 24;
+/// Times in which a side was in charge of a location by itself that its ledger keeps: the newest of each side.
+pub const LOCATION_SPANS_MAX: usize = 10;
 /// Sessions open at once in one group, at most.
 pub const SESSIONS_MAX: usize = 16_384;
 /// Commands of one session that may be unanswered at once, at most.

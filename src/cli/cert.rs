@@ -1,17 +1,25 @@
 //! `quorate cert`: makes the certificates by which the nodes of a group know each other on their connections.
 
+use std::fs::{self, DirBuilder};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use quorate::error::{EXIT_DONE, EXIT_FINDINGS, EXIT_USAGE};
+use quorate::frame::locations::{RecordId, is_id};
 use quorate::runtime::config::Settings;
 use quorate::runtime::terminal::{complain, with_stdout};
-use quorate::runtime::{Authority, Trust, trusted, write_certificates};
+use quorate::runtime::{
+    Authority, GuardKey, LocationCaller, Trust, location_order, trusted, write_certificates,
+};
+use serde_json::Map;
 
 use super::flags::ConfigFlags;
 
 /// Days that a certificate is good for.
 pub(crate) const DAYS: u32 = 3650;
+/// How long the group may take to know a new site.
+const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Makes the certificates by which nodes know each other on TCP connections: an `authority` for the group, and one for each
 /// `node`
@@ -23,6 +31,19 @@ pub(crate) enum Args {
     Node(NodeArgs),
     /// Writes a file by which edges of locations know the nodes of this group; there is no secret in it
     Trust(AuthorityArgs),
+    /// Writes all that the edge of a new location needs into a new folder, and has the running group know its secret
+    Site(SiteArgs),
+}
+
+#[derive(clap::Args)]
+pub(crate) struct SiteArgs {
+    #[command(flatten)]
+    config: ConfigFlags,
+    /// Id of the location; it is created unless it is there, without a secret
+    location: String,
+    /// Folder to make; it must not exist
+    #[arg(long, value_name = "DIR")]
+    to: PathBuf,
 }
 
 #[derive(clap::Args)]
@@ -54,6 +75,7 @@ pub(crate) fn run(args: &Args) -> u8 {
     let config = match args {
         Args::Authority(AuthorityArgs { config, .. })
         | Args::Trust(AuthorityArgs { config, .. })
+        | Args::Site(SiteArgs { config, .. })
         | Args::Node(NodeArgs { config, .. }) => config,
     };
     let settings = match config.settings() {
@@ -63,6 +85,7 @@ pub(crate) fn run(args: &Args) -> u8 {
     let written = match args {
         Args::Authority(AuthorityArgs { to, .. }) => authority(&settings, to),
         Args::Trust(AuthorityArgs { to, .. }) => trust(&settings, to),
+        Args::Site(args) => site(args, &settings),
         Args::Node(args) => {
             let Some(path) = &settings.keys.certificate else {
                 complain(&"keys.certificate is not set: it names the file that is to be written");
@@ -98,6 +121,39 @@ fn trust(settings: &Settings, to: &Path) -> Result<String, String> {
     let text = Trust::text(own, settings.group.id).map_err(|error| error.to_string())?;
     write_certificates(to, &text).map_err(|error| error.to_string())?;
     Ok(format!("{}: for the edges of this group's locations", to.display()))
+}
+
+fn site(args: &SiteArgs, settings: &Settings) -> Result<String, String> {
+    let SiteArgs { location, to, .. } = args;
+    let id = RecordId::new(location).filter(is_id);
+    let id = id.ok_or_else(|| format!("{location:?} is no id of a location"))?;
+    let caller = LocationCaller::new(&settings.node.admin_socket, PATIENCE);
+    let found = caller.find("location", location).map_err(|error| error.to_string())?;
+    if !found["verifier"].is_null() {
+        return Err(format!("location {id:?} has a secret: `quorate location secret` replaces it"));
+    }
+    let made = DirBuilder::new().mode(0o700).create(to);
+    made.map_err(|error| format!("{}: {error}; nothing was written", to.display()))?;
+    let [secret, authorities, guard] =
+        ["secret", "trust.pem", "guard.key"].map(|name| to.join(name));
+    let mut flags = format!("--secret-file {} --trust {}", secret.display(), authorities.display());
+    let mut write = || {
+        trust(settings, &authorities)?;
+        if let Some(all) = &settings.edge.guard_key {
+            GuardKey::read(all)?.of(id)?.write(&guard)?;
+            flags = format!("{flags} --guard-key {}", guard.display());
+        }
+        let (what, after) = found["entry"].as_u64().map_or(("create", 0), |entry| ("edit", entry));
+        let order = location_order(what, ("location", location), after, Map::new());
+        caller.change_with_secret(order, &secret, &mut |_| {}).map_err(|error| error.to_string())
+    };
+    write().inspect_err(|_| {
+        if !secret.exists() {
+            let _ = fs::remove_dir_all(to); // so that it can be tried again
+        }
+    })?;
+    let run = format!("quorate edge {id} {flags} --data-dir DIR --nodes NODE=IP:PORT,…");
+    Ok(format!("take {} to the edge, and there:\n  {run}", to.display()))
 }
 
 fn node(args: &NodeArgs, settings: &Settings, path: &Path) -> Result<String, String> {

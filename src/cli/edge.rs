@@ -20,6 +20,7 @@ use super::node::{OWN_PROGRAM, end_with, stop_on_signals};
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// Id of the location
+    #[arg(env = "QUORATE_EDGE")]
     location: String,
     /// Folder for what it must not forget
     #[arg(long, value_name = "DIR")]

@@ -8,8 +8,7 @@ use clap::Subcommand;
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::runtime::{
-    LocationCaller, LocationError, charge_text, draw_location_secret, location_order,
-    write_locations,
+    LocationCaller, LocationError, charge_text, location_order, write_incidents, write_locations,
 };
 use serde_json::{Map, Value, json};
 
@@ -64,6 +63,11 @@ enum LocationAct {
         /// Which
         id: String,
     },
+    /// Tells where both sides were in charge at once, and when each was by itself; exit code 1: an incident is open
+    Incidents {
+        /// Of this location, also if none is open there
+        id: Option<String>,
+    },
     /// Says that somebody has looked into what happened while both sides were in charge
     Ack {
         /// Which
@@ -72,6 +76,9 @@ enum LocationAct {
     /// Says which clients of a location may ask no more
     #[command(subcommand)]
     Client(ClientAct),
+    /// Replaces the secret of a location without a moment in which its edge would be refused
+    #[command(subcommand)]
+    Secret(SecretAct),
     #[command(flatten)]
     Asked(Asked),
     /// Keeps the systems: what belongs together, at a location or not
@@ -80,6 +87,28 @@ enum LocationAct {
     /// Keeps the modules: what runs for a system
     #[command(subcommand)]
     Module(Act<ModuleFields>),
+}
+
+#[derive(Subcommand)]
+enum SecretAct {
+    /// Draws the next one: both are good from now on. Put it in the place of the edge's file, then `use` it
+    Next {
+        /// Id of the location
+        location: String,
+        /// File to write; it must not exist
+        #[arg(long, value_name = "FILE")]
+        to: PathBuf,
+    },
+    /// Keeps only the next one: the edge connects again with it, and files of clients that were made with the old one are void
+    Use {
+        /// Id of the location
+        location: String,
+    },
+    /// Keeps only the old one
+    Drop {
+        /// Id of the location
+        location: String,
+    },
 }
 
 #[derive(Subcommand)]
@@ -305,6 +334,12 @@ pub(crate) fn run(args: &Args) -> u8 {
         LocationAct::TakeOver { id, void: false } => caller.want("take-over", id),
         LocationAct::TakeOver { id, void: true } => caller.want("void", id),
         LocationAct::Restore { id } => caller.want("restore", id),
+        LocationAct::Incidents { id } => caller.incidents(id.as_deref()),
+        LocationAct::Secret(SecretAct::Next { location, to }) => {
+            caller.begin_rotation(location, to)
+        }
+        LocationAct::Secret(SecretAct::Use { location }) => caller.end_rotation(location, true),
+        LocationAct::Secret(SecretAct::Drop { location }) => caller.end_rotation(location, false),
         LocationAct::Ack { id } => caller.want("ack", id),
         LocationAct::Client(ClientAct::Revoke { location, name }) => {
             caller.let_client(location, name, false)
@@ -325,9 +360,11 @@ pub(crate) fn run(args: &Args) -> u8 {
                 _ if args.json => writeln!(out, "{told}")?,
                 _ if matches!(args.act, LocationAct::List) => write_locations(out, &told)?,
                 Value::Object(one) => show(out, one)?,
+                Value::Array(_) => write_incidents(out, &told)?,
                 _ => {}
             }
-            Ok(EXIT_DONE)
+            let is_open = told.as_array().into_iter().flatten().any(|one| one["incidents"] != 0);
+            Ok(if is_open { EXIT_FINDINGS } else { EXIT_DONE })
         }),
         Err(LocationError::Refused(why) | LocationError::Unsure(why)) => {
             complain(&why);
@@ -347,6 +384,8 @@ fn find(caller: &LocationCaller, kind: &str, id: &str) -> Result<Value, Location
     let mut found = answer["record"].take();
     if kind == LocationFields::KIND {
         found["edge"] = answer["edge"].take();
+        found["refusals"] = answer["refusals"].take();
+        found["next_secret"] = caller.find("secret", id)?["verifier"].clone();
         found["clients"] = caller.find("clients", id)?;
         // Where nobody leads nobody knows of them.
         found["modules"] = caller.status(id).map(Value::from).unwrap_or_default();
@@ -367,23 +406,17 @@ fn act<F: clap::Args + Fields>(
         Act::Edit { id, fields, after: of } => ("edit", id, after(id, *of)?, Some(fields)),
         Act::Remove { id, after: of } => ("remove", id, after(id, *of)?, None),
     };
-    let mut set = fields.map(set_of).unwrap_or_default();
+    let set = fields.map(set_of).unwrap_or_default();
     let secret = fields.and_then(F::secret_file);
-    if let Some(path) = secret {
-        let drawn = draw_location_secret(path);
-        let failed = |error| LocationError::Refused(format!("{}: {error}", path.display()));
-        set.insert("verifier".into(), drawn.map_err(failed)?.into());
-    } else if what == "edit" && set.is_empty() {
+    if what == "edit" && set.is_empty() && secret.is_none() {
         return Err(LocationError::Refused("nothing is to be changed: name a field".into()));
     }
     let order = location_order(what, (kind, id), after, set);
-    let done = caller.change(&order, &mut |warning| complain(&format!("note: {warning}")));
-    if let (Some(path), Err(LocationError::Refused(_) | LocationError::Unanswered(_))) =
-        (secret, &done)
-    {
-        let _ = std::fs::remove_file(path); // nobody will ever know how to check it
+    let mut note = |warning: &str| complain(&format!("note: {warning}"));
+    match secret {
+        Some(file) => caller.change_with_secret(order, file, &mut note),
+        None => caller.change(&order, &mut note),
     }
-    done
 }
 
 /// The fields that are named, as an order has them.
@@ -411,6 +444,11 @@ fn show(out: &mut dyn Write, record: &Map<String, Value>) -> io::Result<()> {
             Value::Object(_) if key == "in_charge" => charge_text(value),
             Value::Object(edge) if key == "edge" => edge_text(edge),
             Value::Object(_) if key == "clients" => clients_text(value),
+            Value::Object(counts) if key == "refusals" => {
+                let counts: Vec<_> =
+                    counts.iter().map(|(why, count)| format!("{count} {why}")).collect();
+                format!("at this node, of any location: {}", counts.join(", "))
+            }
             Value::Object(window) => {
                 let [start, zone] = ["start", "zone"].map(|key| text_of(&window[key]));
                 format!("{start} ({zone}), {} s", window["length_s"])

@@ -47,7 +47,7 @@ pub struct MasterRules {
 /// What happens to it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum MasterInput {
-    /// The group has started, and loaded its modules.
+    /// The group has started, and waited long enough for the edge.
     Loaded,
     /// Leaders before this one have stopped what they drove.
     Cleared,
@@ -259,7 +259,7 @@ impl Master {
                 self.spoken = asked.map(|(epoch, _)| epoch);
             }
             MasterInput::Forced if self.edge.is_none() => {
-                self.spoken = Some(self.next_epoch());
+                (self.spoken, self.loading) = (Some(self.next_epoch()), false);
             }
             MasterInput::Forced => {}
             MasterInput::Drives(token) => self.drives = token,
@@ -285,6 +285,7 @@ impl Master {
             Stage::Greeted => {
                 let situation = self.situation(hello);
                 self.double = situation.is_double(record.offered);
+                self.loading = false; // whom it has waited for is there
                 let verdict = situation.decide();
                 let told = MasterOutput::Decided(situation.group, verdict);
                 (Stage::Decided(verdict.owner), Some(told))
@@ -387,7 +388,7 @@ impl Master {
     const fn situation(&self, edge: Hello) -> Situation {
         let group = Facts {
             epoch: self.record.epoch,
-            master_holds: self.holds() && !self.loading,
+            master_holds: self.holds(),
             master_loads: self.loading,
             window_open: self.window_open,
             pinned: self.pinned,

@@ -21,6 +21,9 @@ const LOG_AGAIN_NS: u64 = 50 * Nanos::MILLISECOND;
 /// How long a leader that was replaced may still drive modules, ns: by then it knows, and has given them a second to end.
 pub const FORMER_NS: u64 = 3 * Nanos::SECOND;
 
+/// How long a group that has just started waits for its edges before it drives anything of theirs, ns: each tries twice.
+const BOOT_NS: u64 = 2 * RETRY_NS;
+
 /// What is to be done.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum MastersOutput {
@@ -56,6 +59,8 @@ pub struct Sight {
     pub token: Option<Token>,
     /// Its edge is connected.
     pub linked: bool,
+    /// The group has just started, and waits for that.
+    pub loads: bool,
     /// Both sides agree whose it is.
     pub settled: Option<Side>,
     /// For how long nothing has come from its edge, as far as this leader knows, ns.
@@ -106,6 +111,8 @@ struct Place {
     beat_at: Nanos,
     /// Leaders before this one have stopped what they drove by then.
     clear_at: Nanos,
+    /// A group that has just started waits for the edge until then.
+    loaded_at: Nanos,
     asks: Option<Asks>,
 }
 
@@ -146,12 +153,14 @@ impl From<MasterRecord> for AssignmentRecord {
 }
 
 impl Place {
-    fn new(now: Nanos, id: RecordId, location: &LocationRecord, kept: &Kept, term: u64) -> Self {
+    fn new(now: Nanos, location: &LocationRecord, kept: &Kept, term: u64, boots: bool) -> Self {
         let record = MasterRecord::from(&kept.assigned.record);
+        // No edge is waited for of a location that no leader has ever given to anybody.
+        let loads = boots && kept.assigned.order != 0;
         let mut place = Self {
-            id,
+            id: kept.record.head().id,
             assigned: kept.assigned.sequence,
-            master: Master::new(rules(location), term, record, false),
+            master: Master::new(rules(location), term, record, loads),
             timeout_ns: 0,
             guards: 0,
             wanted: None,
@@ -163,6 +172,7 @@ impl Place {
             silent: false,
             beat_at: now,
             clear_at: now.plus(FORMER_NS),
+            loaded_at: now.plus(BOOT_NS),
             asks: None,
         };
         if kept.assigned.sequence == kept.sequence {
@@ -189,6 +199,10 @@ impl Place {
         if self.master.waits_for_former() { self.clear_at } else { Nanos(u64::MAX) }
     }
 
+    fn loaded_at(&self) -> Nanos {
+        if self.master.loads() { self.loaded_at } else { Nanos(u64::MAX) }
+    }
+
     /// What comes next by itself.
     fn deadline(&self) -> Nanos {
         let asks = self.asks.map_or(Nanos(u64::MAX), |asks| asks.at);
@@ -197,7 +211,7 @@ impl Place {
             None if self.silent => Nanos(u64::MAX),
             None => self.heard.plus(self.silence_ns()),
         };
-        edge.min(asks)
+        edge.min(asks).min(self.loaded_at())
     }
 }
 
@@ -208,7 +222,7 @@ fn rules(location: &LocationRecord) -> MasterRules {
 }
 
 impl Masters {
-    /// This node leads, and everything that the log said before is known here: [`Masters::see`] is told all of it next.
+    /// This node leads, and everything that the log said before is known here: [`Masters::see_all`] is told all of it next.
     pub fn lead(&mut self, leadership: Leadership) {
         self.resign();
         let Leadership { generation, term } = leadership;
@@ -231,8 +245,23 @@ impl Masters {
         self.incarnation.is_some()
     }
 
+    /// The whole table, when this node begins to lead. `boots`: the group has just started, so an edge that connects soon gets
+    /// its location, whoever had it.
+    pub fn see_all<'a>(
+        &mut self,
+        now: Nanos,
+        table: impl Iterator<Item = (usize, &'a Kept)>,
+        boots: bool,
+    ) {
+        table.for_each(|(number, kept)| self.take(now, number, kept, boots));
+    }
+
     /// What is at a place of the group's table now.
     pub fn see(&mut self, now: Nanos, number: usize, kept: &Kept) {
+        self.take(now, number, kept, false);
+    }
+
+    fn take(&mut self, now: Nanos, number: usize, kept: &Kept, boots: bool) {
         let Some(term) = self.incarnation else { return };
         let id = kept.record.head().id;
         let Some(Body::Location(location)) = kept.record.body() else {
@@ -264,7 +293,7 @@ impl Masters {
             // It is new, or another one.
             _ => {
                 self.leave(number);
-                let mut place = Place::new(now, id, location, kept, term);
+                let mut place = Place::new(now, location, kept, term, boots);
                 place.master.handle(MasterInput::Drives(self.running.get(&number).copied()));
                 self.places.insert(number, place);
             }
@@ -411,6 +440,7 @@ impl Masters {
         Some(Sight {
             token: place.master.drives(),
             linked: place.link.is_some(),
+            loads: place.master.loads(),
             settled: place.master.settled(),
             silent_ns: now.since(place.heard),
         })
@@ -425,6 +455,11 @@ impl Masters {
     /// Edges that are connected, with their locations.
     pub fn linked(&self) -> impl Iterator<Item = (LinkId, RecordId)> + '_ {
         self.places.values().filter_map(|place| Some((place.link?, place.id)))
+    }
+
+    /// Locations whose modules run here, each with its token.
+    pub fn driven(&self) -> impl Iterator<Item = (RecordId, Token)> + '_ {
+        self.running.iter().filter_map(|(place, token)| Some((self.places.get(place)?.id, *token)))
     }
 
     /// When [`Masters::tick`] has something to do.
@@ -453,6 +488,9 @@ impl Masters {
     fn look(&mut self, now: Nanos, number: usize) {
         if self.places.get(&number).is_some_and(|place| now >= place.clear_at()) {
             self.tell(now, number, MasterInput::Cleared);
+        }
+        if self.places.get(&number).is_some_and(|place| now >= place.loaded_at()) {
+            self.tell(now, number, MasterInput::Loaded);
         }
         let Some(place) = self.places.get_mut(&number) else { return };
         if let Some(asks) = place.asks.as_mut().filter(|asks| now >= asks.at) {

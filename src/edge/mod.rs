@@ -17,6 +17,7 @@ mod crew;
 mod guard;
 mod guard_wire;
 mod journal;
+mod ledger;
 mod log_wire;
 mod master;
 mod masters;
@@ -49,6 +50,7 @@ pub use guard_wire::{
     AnswerFrame, GuardAnswer, GuardQuestion, QuestionFrame, answer_text, question_text,
 };
 pub use journal::{JOURNAL_MAX, Journal};
+pub use ledger::{Ledger, spans};
 pub use log_wire::{Here, LOG_START_BYTES, LogFrame, LogPiece, LogWant, WantFrame};
 pub use master::{Master, MasterInput, MasterOutput, MasterRecord, MasterRules};
 pub use masters::{FORMER_NS, Masters, MastersOutput, Sight, Wish};

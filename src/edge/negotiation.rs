@@ -25,7 +25,7 @@ pub struct Hello {
 pub struct Facts {
     /// The assignment that the group's log has.
     pub epoch: Epoch,
-    /// The master has been given it, or has taken it, and its modules are loaded.
+    /// The master has been given it, or has taken it.
     pub master_holds: bool,
     /// The group has just started, and has loaded no modules of edges yet.
     pub master_loads: bool,
@@ -128,10 +128,10 @@ impl Situation {
             verdict(Side::Edge, Rule::Pinned)
         } else if group.window_open {
             verdict(Side::Edge, Rule::Window)
+        } else if group.master_loads && !self.edge_is_fenced() {
+            verdict(Side::Edge, Rule::Loading)
         } else if group.master_holds {
             verdict(Side::Master, Rule::Holds)
-        } else if group.master_loads {
-            verdict(Side::Edge, Rule::Loading)
         } else {
             verdict(group.neither, Rule::Neither)
         }

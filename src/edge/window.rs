@@ -14,6 +14,8 @@ use jiff::{SignedDuration, Timestamp, Zoned};
 const LENGTH_HOURS_MAX: i64 = 31 * 24;
 /// How many of its windows are looked at for one that begins before the last has ended.
 const LOOKED_AT: usize = 100;
+/// What a hand-over may take: modules have so long to stop, unless their drivers say otherwise.
+const HAND_OVER: SignedDuration = SignedDuration::from_secs(10);
 
 /// What is wrong with a window.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -82,6 +84,13 @@ impl Window {
         let began = self.start.find_previous_occurrence(&self.local(now), true).ok()?;
         let end = began.timestamp().checked_add(self.length).ok()?;
         (now < end).then_some(end)
+    }
+
+    /// Whether a hand-over may begin now: it is open, and stays so for ten seconds, or half of its length if that is less.
+    #[must_use]
+    pub fn has_time(&self, now: Timestamp) -> bool {
+        let done = now.checked_add(HAND_OVER.min(self.length / 2));
+        self.open_until(now).is_some() && done.is_ok_and(|done| self.open_until(done).is_some())
     }
 
     /// When the next one begins, after `now`.
@@ -166,5 +175,18 @@ mod tests {
                 .expect("good")
                 .is_always_open(at("2026-05-05T02:10:00Z"))
         );
+    }
+
+    #[test]
+    fn e21_no_hand_over_begins_when_the_window_is_about_to_close() {
+        let has_time = |start, length_s, second: i64| {
+            let length = SignedDuration::from_secs(length_s);
+            let now = Timestamp::from_second(86_400 * 20_000 + second).expect("a time");
+            Window::new(start, "UTC", length, now).expect("a window").has_time(now)
+        };
+        let daily = [-1, 0, 49, 50, 60].map(|second| has_time("0 0 * * *", 60, second));
+        assert_eq!(daily, [false, true, true, false, false]);
+        assert!(has_time("0 0 * * *", 4, 1), "a short one is of use, too");
+        assert!(has_time("* * * * *", 60, 59), "the next one goes on with it");
     }
 }

@@ -3,12 +3,17 @@
 //!
 //! A record is only ever made by [`Record::read`], which refuses whatever this version would not have written.
 
+mod ledger;
+mod text;
+
 use core::fmt;
 use core::net::SocketAddr;
 
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+pub use self::ledger::{LedgerRecord, SpanRecord};
+pub use self::text::{RecordId, Text, is_id};
 use super::controls::Who;
 use super::members::MemberAddress;
 use crate::limits::{
@@ -18,84 +23,6 @@ use crate::types::{Sequence, Timestamp};
 
 /// The version of these records that this program writes and reads.
 pub const RECORD_VERSION: u8 = 1;
-
-/// Text of at most `N` bytes (UTF-8), then zeros.
-#[derive(
-    Clone,
-    Copy,
-    PartialEq,
-    Eq,
-    PartialOrd,
-    Ord,
-    Hash,
-    FromBytes,
-    IntoBytes,
-    KnownLayout,
-    Immutable,
-    Unaligned,
-)]
-#[repr(transparent)]
-pub struct Text<const N: usize>([u8; N]);
-
-impl<const N: usize> Default for Text<N> {
-    fn default() -> Self {
-        Self([0; N])
-    }
-}
-
-impl<const N: usize> Text<N> {
-    /// None: it is longer than `N` bytes, or has characters that are not for reading.
-    #[must_use]
-    pub fn new(text: &str) -> Option<Self> {
-        let mut new = Self::default();
-        new.0.get_mut(..text.len())?.copy_from_slice(text.as_bytes());
-        (new.as_str() == text && new.is_clean()).then_some(new)
-    }
-
-    fn bytes(&self) -> &[u8] {
-        &self.0[..self.0.iter().position(|byte| *byte == 0).unwrap_or(N)]
-    }
-
-    /// The text.
-    #[must_use]
-    pub fn as_str(&self) -> &str {
-        core::str::from_utf8(self.bytes()).unwrap_or_default()
-    }
-
-    /// Whether it says nothing.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.bytes().is_empty()
-    }
-
-    fn is_clean(&self) -> bool {
-        let text = core::str::from_utf8(self.bytes());
-        is_padded(&self.0) && text.is_ok_and(|text| !text.chars().any(char::is_control))
-    }
-}
-
-impl<const N: usize> fmt::Display for Text<N> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
-    }
-}
-
-impl<const N: usize> fmt::Debug for Text<N> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(self.as_str(), f)
-    }
-}
-
-/// What a record is called by programs and in variables: lower-case letters, digits, `-`, `_` and `.`.
-pub type RecordId = Text<32>;
-
-/// Whether a text can be an id.
-#[must_use]
-pub fn is_id(id: &RecordId) -> bool {
-    let fits =
-        |byte: &u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_.".contains(byte);
-    !id.is_empty() && id.bytes().iter().all(fits)
-}
 
 /// What a record is about.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -111,11 +38,16 @@ pub enum RecordKind {
     Assignment = 4,
     /// What is known of clients of the location of that id.
     Clients = 5,
+    /// When each side was in charge of the location of that id by itself.
+    Ledger = 6,
+    /// The next secret of the location of that id.
+    Secret = 7,
 }
 
 impl RecordKind {
     /// Those that are created and removed, in the order of their numbers.
-    pub const ALL: [Self; 4] = [Self::Location, Self::System, Self::Module, Self::Clients];
+    pub const ALL: [Self; 6] =
+        [Self::Location, Self::System, Self::Module, Self::Clients, Self::Ledger, Self::Secret];
 
     const fn of(number: u8) -> Option<Self> {
         match number {
@@ -124,6 +56,8 @@ impl RecordKind {
             3 => Some(Self::Module),
             4 => Some(Self::Assignment),
             5 => Some(Self::Clients),
+            6 => Some(Self::Ledger),
+            7 => Some(Self::Secret),
             _ => None,
         }
     }
@@ -137,6 +71,8 @@ impl RecordKind {
             Self::Module => "module",
             Self::Assignment => "assignment",
             Self::Clients => "clients",
+            Self::Ledger => "ledger",
+            Self::Secret => "secret",
         }
     }
 
@@ -148,6 +84,8 @@ impl RecordKind {
             Self::Module => size_of::<ModuleRecord>(),
             Self::Assignment => size_of::<AssignmentRecord>(),
             Self::Clients => size_of::<ClientsRecord>(),
+            Self::Ledger => size_of::<LedgerRecord>(),
+            Self::Secret => size_of::<SecretRecord>(),
         }
     }
 }
@@ -298,6 +236,16 @@ pub struct ClientsRecord {
     pub revoked: [RecordId; LOCATION_REVOKED_MAX],
 }
 
+/// A second secret of a location, which is as good as its own while that is being replaced.
+#[derive(
+    Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
+)]
+#[repr(C)]
+pub struct SecretRecord {
+    /// As [`LocationRecord::verifier`].
+    pub verifier: [u8; 32],
+}
+
 /// When a module is started, in the order of the numbers.
 pub const STAGES: [&str; 3] = ["device", "logic", "trigger"];
 
@@ -307,6 +255,7 @@ const _: () = assert!(size_of::<SystemRecord>() == 256 && size_of::<ModuleRecord
 const _: () = assert!(BODY_BYTES >= size_of::<SystemRecord>());
 const _: () = assert!(BODY_BYTES >= size_of::<ModuleRecord>());
 const _: () = assert!(BODY_BYTES >= size_of::<ClientsRecord>());
+const _: () = assert!(BODY_BYTES >= size_of::<LedgerRecord>());
 
 /// Why bytes are no record: the field that is not as this version writes it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -333,6 +282,10 @@ pub enum Body<'a> {
     Assignment(&'a AssignmentRecord),
     /// Of the clients of a location.
     Clients(&'a ClientsRecord),
+    /// Of when each side was in charge by itself.
+    Ledger(&'a LedgerRecord),
+    /// Of the next secret of a location.
+    Secret(&'a SecretRecord),
 }
 
 impl Body<'_> {
@@ -343,6 +296,8 @@ impl Body<'_> {
             Self::Module(_) => RecordKind::Module,
             Self::Assignment(_) => RecordKind::Assignment,
             Self::Clients(_) => RecordKind::Clients,
+            Self::Ledger(_) => RecordKind::Ledger,
+            Self::Secret(_) => RecordKind::Secret,
         }
     }
 
@@ -353,6 +308,8 @@ impl Body<'_> {
             Self::Module(body) => body.as_bytes(),
             Self::Assignment(body) => body.as_bytes(),
             Self::Clients(body) => body.as_bytes(),
+            Self::Ledger(body) => body.as_bytes(),
+            Self::Secret(body) => body.as_bytes(),
         }
     }
 }
@@ -438,7 +395,8 @@ impl Record {
             Some(Body::Module(module)) => module.check(),
             Some(Body::Assignment(assignment)) => assignment.check(),
             Some(Body::Clients(clients)) => clients.check(),
-            None => Ok(()),
+            Some(Body::Ledger(ledger)) => ledger.check(),
+            Some(Body::Secret(_)) | None => Ok(()),
         }?;
         Ok(record)
     }
@@ -495,6 +453,12 @@ impl Record {
             RecordKind::Clients => {
                 ClientsRecord::ref_from_prefix(body).ok().map(|(body, _)| Body::Clients(body))
             }
+            RecordKind::Ledger => {
+                LedgerRecord::ref_from_prefix(body).ok().map(|(body, _)| Body::Ledger(body))
+            }
+            RecordKind::Secret => {
+                SecretRecord::ref_from_prefix(body).ok().map(|(body, _)| Body::Secret(body))
+            }
         }
     }
 
@@ -502,12 +466,12 @@ impl Record {
     #[must_use]
     pub fn owner(&self) -> Option<(RecordKind, RecordId)> {
         match self.body()? {
-            Body::Location(_) | Body::Assignment(_) => None,
+            Body::Location(_) | Body::Assignment(_) | Body::Ledger(_) => None,
             Body::System(system) => {
                 (!system.location.is_empty()).then_some((RecordKind::Location, system.location))
             }
             Body::Module(module) => Some((RecordKind::System, module.system)),
-            Body::Clients(_) => Some((RecordKind::Location, self.head.id)),
+            Body::Clients(_) | Body::Secret(_) => Some((RecordKind::Location, self.head.id)),
         }
     }
 }

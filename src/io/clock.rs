@@ -123,6 +123,13 @@ impl Anchoring {
     }
 }
 
+/// What the wall clock of this host says now: for people, since it may step.
+#[must_use]
+pub fn wall_time() -> Timestamp {
+    let since = UNIX_EPOCH.elapsed().unwrap_or_default();
+    Timestamp(u64::try_from(since.as_nanos()).unwrap_or(u64::MAX))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -15,6 +15,7 @@ use super::location_fields::time_text;
 use crate::edge::{LinkId, MastersOutput, Profile, Side, Window, Wish, Word};
 use crate::frame::controls::Who;
 use crate::frame::locations::{Assigned, Body, Kept, LocationRecord, RecordId, RecordKind};
+use crate::io::clock::wall_time;
 use crate::types::{Leadership, Nanos};
 
 /// Shortest time between two looks at windows: each costs a search in time, ns.
@@ -59,9 +60,34 @@ impl LocationDesk {
     fn lead(&mut self, now: Nanos, leadership: Leadership) {
         self.led_at = now;
         self.masters.lead(leadership);
-        for (place, kept) in self.known.placed() {
-            self.masters.see(now, place, kept);
+        let boots = !core::mem::replace(&mut self.booted, true);
+        self.masters.see_all(now, self.known.placed(), boots);
+        self.ledgers.clear();
+        let ledgers =
+            self.known.all().filter(|kept| kept.record.kind() == Some(RecordKind::Ledger));
+        for id in ledgers.map(|kept| kept.record.head().id).collect::<Vec<_>>() {
+            self.ledger(id); // the leader before may have left it open
         }
+    }
+
+    /// Somebody has changed this, or removed it.
+    pub(super) fn edited(&mut self, now: Nanos, kept: &Kept) {
+        if matches!(kept.record.kind(), Some(RecordKind::Location | RecordKind::Secret)) {
+            let id = kept.record.head().id;
+            self.order(DoorOrder::Keys(id, self.keys_of(&id)));
+            self.look_at_window(now, &id);
+            self.ledger(id); // it goes with its location
+        }
+    }
+
+    /// What checks the secret of a location, and the next one if there is one.
+    fn keys_of(&self, id: &RecordId) -> Vec<[u8; 32]> {
+        let key = |kind| match self.known.find(kind, id)?.record.body()? {
+            Body::Location(location) => Some(location.verifier),
+            Body::Secret(next) => Some(next.verifier),
+            _ => None,
+        };
+        [RecordKind::Location, RecordKind::Secret].into_iter().filter_map(key).collect()
     }
 
     /// New connections of edges are shown these certificates.
@@ -86,9 +112,8 @@ impl LocationDesk {
             match news {
                 DoorNews::Knocks(link, id, client) => {
                     let is_void = client.is_some_and(|name| self.is_revoked(&id, &name));
-                    let found = self.known.find(RecordKind::Location, &id).filter(|_| !is_void);
-                    let key = found.and_then(|kept| Some(location(kept)?.verifier));
-                    let judge = |life| DoorOrder::Judge(link, key, life);
+                    let keys = if is_void { Vec::new() } else { self.keys_of(&id) };
+                    let judge = |life| DoorOrder::Judge(link, keys, life);
                     self.order(self.masters.incarnation().map_or(DoorOrder::Turn(link), judge));
                 }
                 DoorNews::Connected(link, id, life) => {
@@ -96,6 +121,8 @@ impl LocationDesk {
                     if let Some(leadership) = leadership
                         && self.masters.connected(now, &id, link, life)
                     {
+                        // Nobody has looked while the edge was away, and its greeting comes next.
+                        self.look_at_window(now, &id);
                         self.tell_edge(link, &id);
                         self.tasks.connected(link, id, life, leadership);
                     } else {
@@ -123,6 +150,11 @@ impl LocationDesk {
                 DoorNews::Ask(link, asked) => self.ask_from_client(now, link, *asked),
                 DoorNews::Change(link, of, change) => self.change_module(now, (link, of), *change),
                 DoorNews::Copied(link, how_far) => drop(self.copied.insert(link, how_far)),
+                DoorNews::Ledger(link, told) => {
+                    if let Some(&id) = self.tasks.links.get(&link) {
+                        self.ledger(id).hear(&told);
+                    }
+                }
                 DoorNews::Broken(link) => {
                     self.told.remove(&link);
                     self.copied.remove(&link);
@@ -157,11 +189,15 @@ impl LocationDesk {
         let first = those.next();
         let next = first.into_iter().chain(those).find(|(place, _)| *place > last).or(first);
         self.window = (next.map_or(0, |(place, _)| place), now);
-        if let Some((place, kept)) = next
-            && let Some(location) = location(kept)
-        {
-            let open = is_open(location);
-            self.masters.window(now, place, open);
+        if let Some(id) = next.map(|(_, kept)| kept.record.head().id) {
+            self.look_at_window(now, &id);
+        }
+    }
+
+    fn look_at_window(&mut self, now: Nanos, id: &RecordId) {
+        let mut named = self.known.placed().filter(|(_, kept)| kept.record.head().id == *id);
+        if let Some((place, location)) = named.find_map(|(at, kept)| Some((at, location(kept)?))) {
+            self.masters.window(now, place, is_open(location));
         }
     }
 
@@ -199,6 +235,7 @@ impl<E: Storage> ControlThread<E> {
         if desk.masters.leads() && !self.machine.leads() {
             desk.masters.resign();
         }
+        desk.booted |= !self.machine.leads() && self.machine.hears(now);
         if let Some(text) = desk.hear_edges(now) {
             self.events.line(1149, &text);
         }
@@ -244,6 +281,11 @@ impl<E: Storage> ControlThread<E> {
                 }
             }
         }
+        // Behind who is in charge, which is in a hurry. What finds no room is ordered again.
+        if let Some(record) = desk.look_at_ledgers(now, wall_time()) {
+            let _ = self.link.to_locations.try_send(record);
+            self.core_waker.wake();
+        }
     }
 
     /// Writes down that somebody else has a location.
@@ -279,7 +321,7 @@ fn is_open(location: &LocationRecord) -> bool {
     let length = SignedDuration::from_secs(location.window_length.get().into());
     let [start, zone] = [location.window_start.as_str(), location.window_zone.as_str()];
     let now = Timestamp::now();
-    Window::new(start, zone, length, now).is_ok_and(|window| window.open_until(now).is_some())
+    Window::new(start, zone, length, now).is_ok_and(|window| window.has_time(now))
 }
 
 /// The side that a wish names.

@@ -24,6 +24,8 @@ pub(super) enum Greeted {
     Elsewhere,
     /// It never will be: there is no such location, or the proof is wrong.
     Refused,
+    /// Its certificate is not good, or it says what cannot be: why.
+    Doubtful(String),
     /// The connection is of no use.
     Gone,
 }
@@ -64,7 +66,10 @@ impl Attempt {
         &mut self,
         greeting: impl FnOnce(&EdgeLine) -> Option<EdgeFrame>,
     ) -> Greeted {
-        self.try_step(greeting).unwrap_or(Greeted::Gone)
+        self.try_step(greeting).unwrap_or_else(|error| match error.kind() {
+            io::ErrorKind::InvalidData => Greeted::Doubtful(error.to_string()),
+            _ => Greeted::Gone,
+        })
     }
 
     fn try_step(

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
@@ -14,15 +14,17 @@ use mio::net::TcpListener as Listener;
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token, Waker};
 use rustls::{ServerConfig, ServerConnection};
+use serde_json::{Value, json};
 
 use super::carrier::TlsStream;
 use super::edge_line::EdgeLine;
+use super::ledger_desk::ledger_in;
 use super::location_secret::Signed;
 use crate::edge::{
     Ask, Change, EdgeFrame, EdgeFrameError, Hail, Knock, Life, LinkId, LogPiece, LogWant,
     ModuleCall, Pointed, Pointer, Request, Response, SILENCE_NS, Task, Told, Turned, Word,
 };
-use crate::frame::locations::{Record, RecordId};
+use crate::frame::locations::{LedgerRecord, Record, RecordId};
 use crate::io::clock::HostClock;
 use crate::link::Wake;
 use crate::types::{Nanos, Position};
@@ -70,6 +72,8 @@ pub(super) enum DoorNews {
     Change(LinkId, Option<RecordId>, Box<Change>),
     /// Its copy of the group's log ends there, and that log then ended there.
     Copied(LinkId, [Position; 2]),
+    /// When it was in charge by itself.
+    Ledger(LinkId, Box<LedgerRecord>),
     /// It is gone.
     Broken(LinkId),
 }
@@ -87,9 +91,11 @@ pub(super) struct Asked {
 /// From the control thread.
 #[derive(Clone, Debug)]
 pub(super) enum DoorOrder {
-    /// Who knocks is let in, in this leadership, if it has signed with the secret behind this key; there is none where there is
-    /// no such location.
-    Judge(LinkId, Option<[u8; 32]>, Life),
+    /// Who knocks is let in, in this leadership, if it has signed with the secret behind one of these keys; there are none where
+    /// there is no such location.
+    Judge(LinkId, Vec<[u8; 32]>, Life),
+    /// This location has these keys now: who was let in by another one leaves.
+    Keys(RecordId, Vec<[u8; 32]>),
     /// This node does not lead.
     Turn(LinkId),
     Say(LinkId, Word),
@@ -108,11 +114,38 @@ pub(super) enum DoorOrder {
     Renew(Arc<ServerConfig>),
 }
 
+/// Connections that were ended since the start, by why.
+#[derive(Debug, Default)]
+pub(super) struct Refusals {
+    /// No such location, a wrong or replayed proof, a client that is revoked or over.
+    unproven: AtomicU64,
+    /// No TLS, no frame, or none that it may send.
+    garbage: AtomicU64,
+    /// It did not say in time who it is.
+    silent: AtomicU64,
+    /// Too many others have not said it yet.
+    crowded: AtomicU64,
+}
+
+impl Refusals {
+    pub(super) fn json(&self) -> Value {
+        let [unproven, garbage, silent, crowded] =
+            [&self.unproven, &self.garbage, &self.silent, &self.crowded]
+                .map(|count| count.load(Ordering::Relaxed));
+        json!({"unproven": unproven, "garbage": garbage, "silent": silent, "crowded": crowded})
+    }
+}
+
+fn count(refusals: &AtomicU64) {
+    refusals.fetch_add(1, Ordering::Relaxed);
+}
+
 /// The control thread's side.
 #[derive(Debug)]
 pub(super) struct DoorLink {
     pub(super) news: Receiver<DoorNews>,
     pub(super) orders: DoorOrders,
+    pub(super) refusals: Arc<Refusals>,
 }
 
 impl DoorLink {
@@ -191,6 +224,8 @@ struct Caller {
     line: EdgeLine,
     from: IpAddr,
     state: State,
+    /// To which location it was let in, by which key.
+    proven: Option<(RecordId, [u8; 32])>,
 }
 
 impl Caller {
@@ -210,6 +245,9 @@ impl Caller {
                 DoorNews::Served(link, place)
             }
             (EdgeFrame::Change(change), State::Edge(_)) => DoorNews::Change(link, None, change),
+            (EdgeFrame::Record(record), State::Edge(_)) => {
+                DoorNews::Ledger(link, Box::new(*ledger_in(&record).ok_or(EdgeFrameError("kind"))?))
+            }
             (EdgeFrame::Want(want), State::Edge(_)) => {
                 if let Some(log) = log {
                     let _ = log.try_send((link, want)); // what finds no room is asked again
@@ -267,6 +305,7 @@ pub(super) struct EdgeDoor {
     news: Sender<DoorNews>,
     control: Arc<dyn Wake>,
     ended: Arc<AtomicBool>,
+    refusals: Arc<Refusals>,
     /// Who reads the group's log for edges.
     pub(super) log: Option<LogWants>,
 }
@@ -291,11 +330,23 @@ impl EdgeDoor {
         let (to_door, orders) = bounded(QUEUE);
         let (news, from_door) = bounded(QUEUE);
         let (callers, next) = (BTreeMap::new(), FIRST_LINK);
-        let log = None;
-        let door =
-            Self { poll, listener, server, callers, next, orders, news, control, ended, log };
+        let (log, refusals) = (None, Arc::default());
+        let door = Self {
+            poll,
+            listener,
+            server,
+            callers,
+            next,
+            orders,
+            news,
+            control,
+            ended,
+            refusals,
+            log,
+        };
+        let refusals = Arc::clone(&door.refusals);
         let orders = DoorOrders { orders: to_door, waker: Arc::new(waker) };
-        Ok((door, DoorLink { news: from_door, orders }))
+        Ok((door, DoorLink { news: from_door, orders, refusals }))
     }
 
     /// Runs until the node ends.
@@ -317,7 +368,11 @@ impl EdgeDoor {
             }
             let late = |caller: &Caller| match caller.state {
                 State::Stranger(since) | State::Knocked(since, ..) => {
-                    now.since(since) >= SILENCE_NS
+                    let is_late = now.since(since) >= SILENCE_NS;
+                    if is_late {
+                        count(&self.refusals.silent);
+                    }
+                    is_late
                 }
                 State::Edge(_) => false,
                 State::Client(heard, _) => now.since(heard) >= CLIENT_SILENCE_NS,
@@ -334,6 +389,7 @@ impl EdgeDoor {
                 |state: &State| matches!(state, State::Stranger(_) | State::Knocked(..));
             let strangers = self.callers.values().filter(|caller| is_strange(&caller.state));
             if strangers.count() >= STRANGERS_MAX {
+                count(&self.refusals.crowded);
                 continue;
             }
             let tls = ServerConnection::new(Arc::clone(&self.server));
@@ -347,7 +403,8 @@ impl EdgeDoor {
             let token = Token(link.0 as usize);
             if registry.register(&mut SourceFd(&descriptor), token, interest).is_ok() {
                 let state = State::Stranger(now);
-                self.callers.insert(link, Caller { line: wire, from: from.ip(), state });
+                self.callers
+                    .insert(link, Caller { line: wire, from: from.ip(), state, proven: None });
                 self.turn(now, link);
             }
         }
@@ -363,7 +420,11 @@ impl EdgeDoor {
             match heard.map(|frame| frame.map(|frame| caller.hear(now, link, frame, log))) {
                 Ok(Some(Ok(told))) => news.extend(told),
                 Ok(None) => break false,
-                Ok(Some(Err(_))) | Err(_) => break true,
+                Err(error) if error.kind() != io::ErrorKind::InvalidData => break true,
+                Ok(Some(Err(_))) | Err(_) => {
+                    count(&self.refusals.garbage);
+                    break true;
+                }
             }
         };
         if ended {
@@ -387,7 +448,8 @@ impl EdgeDoor {
 
     fn obey(&mut self, now: Nanos, order: DoorOrder) {
         let (link, frames, stays) = match order {
-            DoorOrder::Judge(link, key, life) => return self.judge(now, link, key, life),
+            DoorOrder::Judge(link, keys, life) => return self.judge(now, link, &keys, life),
+            DoorOrder::Keys(location, keys) => return self.keep_only(location, &keys),
             DoorOrder::Turn(link) => (link, vec![EdgeFrame::Turned(Turned::Elsewhere)], false),
             DoorOrder::Say(link, word) => (link, vec![EdgeFrame::Word(word)], true),
             DoorOrder::Tell(link, records) => {
@@ -429,15 +491,26 @@ impl EdgeDoor {
         }
     }
 
+    fn keep_only(&mut self, location: RecordId, keys: &[[u8; 32]]) {
+        let is_void = |(of, key)| of == location && !keys.contains(&key);
+        let void = self.callers.iter().filter(|(_, caller)| caller.proven.is_some_and(is_void));
+        for link in void.map(|(link, _)| *link).collect::<Vec<_>>() {
+            self.drop_caller(link);
+            self.tell(DoorNews::Broken(link));
+        }
+    }
+
     /// Lets in who knocked, or not.
-    fn judge(&mut self, now: Nanos, link: LinkId, key: Option<[u8; 32]>, leadership: Life) {
+    fn judge(&mut self, now: Nanos, link: LinkId, keys: &[[u8; 32]], leadership: Life) {
         let clients =
             self.callers.values().filter(|caller| matches!(caller.state, State::Client(..)));
         let is_full = clients.count() >= CLIENTS_MAX;
         let Some(caller) = self.callers.get_mut(&link) else { return };
         let State::Knocked(_, visitor, challenge) = &caller.state else { return };
         let (location, from) = (visitor.location(), caller.from);
-        let proven = key.is_some_and(|key| visitor.is_proven(&key, challenge));
+        let key = keys.iter().find(|key| visitor.is_proven(key, challenge));
+        caller.proven = key.map(|key| (location, *key));
+        let proven = key.is_some();
         let (state, news) = match visitor {
             Visitor::Edge(knock) if proven => {
                 (State::Edge(Nanos(0)), Some(DoorNews::Connected(link, location, knock.life)))
@@ -451,6 +524,7 @@ impl EdgeDoor {
             Visitor::Edge(_) | Visitor::Client(_) => {
                 let is_edge = matches!(visitor, Visitor::Edge(_));
                 let as_what = if is_edge { "the edge" } else { "a client" };
+                count(&self.refusals.unproven);
                 // It may not hear why, and is refused all the same.
                 let _ = caller.line.say(&EdgeFrame::Turned(Turned::Refused));
                 self.tell(DoorNews::Refused(from, location, as_what));

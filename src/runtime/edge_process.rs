@@ -2,8 +2,11 @@
 //! or when the group is silent. Then it runs the modules there, and has them do what clients of the location want.
 
 mod clients;
+mod ledger;
 mod log;
+mod state;
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -11,13 +14,15 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use mio::{Events, Poll, Token as PollToken, Waker};
 
 use self::clients::Clients;
+use self::ledger::read_ledger;
 use self::log::LogDesk;
 pub use self::log::LogKeeping;
+use self::state::{read_state, write_state};
 use super::certificates::Trust;
 use super::control_thread::ControlWaker;
 use super::crew::{Answer, CrewLink, CrewNews, CrewOptions, CrewOrder, OwnModules, open_crew};
@@ -27,21 +32,17 @@ use super::edge_calls::{CalledBy, EdgeCalls, called};
 use super::edge_line::EdgeLine;
 use super::edge_records::EdgeRecords;
 use super::edge_tasks::{EdgeTasks, Taken};
-use super::key_file::replace;
 use super::location_secret::{LocationSecret, Signed};
 use crate::edge::{
-    EdgeFrame, End, Epoch, Knock, Outpost, OutpostOutput, Profile, Request, Response, SILENCE_NS,
-    Side, SiteRecord, Task, Token, Told, next_life,
+    EdgeFrame, End, Knock, Ledger, Outpost, OutpostOutput, Request, Response, SILENCE_NS, Task,
+    Token, Told, next_life,
 };
-use crate::frame::crc::crc32c;
-use crate::frame::locations::{Record, RecordId};
-use crate::io::clock::HostClock;
+use crate::frame::locations::{Record, RecordId, is_id};
+use crate::io::clock::{HostClock, wall_time};
 use crate::link::Wake;
 use crate::stream::prng::Prng;
 use crate::types::{Nanos, NodeId};
 
-/// What the edge has written down, in its folder.
-const STATE_NAME: &str = "edge.state";
 /// Longest sleep: the order to stop is looked for as often, ns.
 const SLEEP_NS: u64 = 100 * Nanos::MILLISECOND;
 /// In its folder: its token, and what its modules say.
@@ -96,7 +97,10 @@ struct EdgeProcess<'a> {
     attempts: Vec<Attempt>,
     give_up: Option<Nanos>,
     refused: Option<NodeId>,
+    /// Nodes of which it was told that they are not believed.
+    doubted: BTreeSet<NodeId>,
     records: EdgeRecords,
+    ledger: Ledger,
     crew: Option<CrewLink>,
     /// Number of the last order to the modules, and with what they are to run.
     driven: (u64, Option<Token>),
@@ -116,6 +120,9 @@ struct EdgeProcess<'a> {
 /// Why it cannot run, or goes on no more.
 pub fn run_edge(options: &EdgeOptions, tell: &mut dyn FnMut(&str)) -> Result<(), String> {
     let named = |path: &Path, error: String| format!("{}: {error}", path.display());
+    if !is_id(&options.location) {
+        return Err(format!("{:?} is no id of a location", options.location));
+    }
     let secret = LocationSecret::read(&options.secret)?;
     let trust = Trust::read(&options.trust).map_err(|error| named(&options.trust, error))?;
     let host = |error: io::Error| named(&options.data_dir, error.to_string());
@@ -124,7 +131,7 @@ pub fn run_edge(options: &EdgeOptions, tell: &mut dyn FnMut(&str)) -> Result<(),
     lock.try_lock().map_err(|_| named(&options.data_dir, "another edge runs here".into()))?;
     let (last, record) = read_state(&options.data_dir).map_err(host)?;
     let mut random = Prng::new(HostClock.now().0 ^ u64::from(std::process::id()) << 32);
-    let life = next_life(last, clock_s(), random.next_u64());
+    let life = next_life(last, wall_time().0 / Nanos::SECOND, random.next_u64());
     write_state(&options.data_dir, life, record).map_err(host)?;
     let outpost = Outpost::new(HostClock.now(), life, record);
     let records = EdgeRecords::read(&options.data_dir, tell).map_err(host)?;
@@ -148,7 +155,9 @@ pub fn run_edge(options: &EdgeOptions, tell: &mut dyn FnMut(&str)) -> Result<(),
         attempts: Vec::new(),
         give_up: None,
         refused: None,
+        doubted: BTreeSet::new(),
         records,
+        ledger: read_ledger(options, tell),
         crew,
         driven: (0, None),
         tasks: EdgeTasks::new(life),
@@ -195,6 +204,7 @@ impl EdgeProcess<'_> {
             self.hear_clients(now);
             self.look_at_calls(now);
             self.copy_log(now);
+            self.note(now, self.outpost.site().drives());
             if let Some((why, until)) = &self.leaves
                 && (self.outpost.site().drives().is_none() || now >= *until)
             {
@@ -315,6 +325,7 @@ impl EdgeProcess<'_> {
     fn obey(&mut self, now: Nanos, output: OutpostOutput) -> Result<(), String> {
         match output {
             OutpostOutput::Dial => {
+                self.read_keys();
                 self.attempts = Attempt::at_all(&self.poll, &self.trust, &self.options.nodes);
                 self.give_up = Some(now.plus(SILENCE_NS));
                 self.try_on(now);
@@ -340,6 +351,7 @@ impl EdgeProcess<'_> {
                 (self.tell)(&charge_text(token));
                 // While it leaves it takes nothing on.
                 if token.is_none() || self.leaves.is_none() {
+                    self.note(now, token.or(self.outpost.site().drives()));
                     self.drive(token, token.is_none() && !self.outpost.is_linked());
                 }
             }
@@ -354,6 +366,20 @@ impl EdgeProcess<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Its files may have been replaced. Where one cannot be read just now, what it had is as good as it was.
+    fn read_keys(&mut self) {
+        if let Ok(trust) = Trust::read(&self.options.trust) {
+            self.trust = trust;
+        }
+        if let Ok(secret) = LocationSecret::read(&self.options.secret)
+            && secret.public() != self.secret.public()
+        {
+            self.secret = secret;
+            self.renew_door();
+            (self.tell)(&format!("{} has a new secret", self.options.secret.display()));
+        }
     }
 
     /// Takes what the leader has said.
@@ -443,12 +469,14 @@ impl EdgeProcess<'_> {
                 Greeted::In(leadership) => {
                     (self.tell)(&format!("connected: node {} leads the group", attempt.node));
                     (self.give_up, self.refused) = (None, None);
+                    self.doubted.remove(&attempt.node);
                     self.link = Some((attempt.node, attempt.line));
                     self.outpost.connected(now);
                     self.calls.connected(leadership);
                     self.records.connected();
                     self.copy_anew(now);
                     self.tell_place(now);
+                    self.tell_ledger(now);
                     return self.listen(now);
                 }
                 Greeted::Waits => others.push(attempt),
@@ -456,6 +484,11 @@ impl EdgeProcess<'_> {
                     if self.refused.replace(attempt.node).is_none() {
                         let why = "there is no such location, or it has another secret";
                         (self.tell)(&format!("node {} refuses this edge: {why}", attempt.node));
+                    }
+                }
+                Greeted::Doubtful(why) => {
+                    if self.doubted.insert(attempt.node) {
+                        (self.tell)(&format!("node {} is not believed: {why}", attempt.node));
                     }
                 }
                 Greeted::Elsewhere | Greeted::Gone => {} // another node may lead
@@ -475,81 +508,4 @@ fn charge_text(token: Option<Token>) -> String {
         || "not in charge".into(),
         |token| format!("in charge of the location, with {token}"),
     )
-}
-
-/// What the wall clock of this host says, s.
-fn clock_s() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
-}
-
-/// The last life, and what was agreed to; the second is none where there is nothing, or it is damaged.
-fn read_state(folder: &Path) -> io::Result<(u64, Option<SiteRecord>)> {
-    match fs::read_to_string(folder.join(STATE_NAME)) {
-        Ok(text) => Ok(parse_state(&text).unwrap_or_default()),
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok((0, None)),
-        Err(error) if error.kind() == ErrorKind::InvalidData => Ok((0, None)),
-        Err(error) => Err(error),
-    }
-}
-
-fn parse_state(text: &str) -> Option<(u64, Option<SiteRecord>)> {
-    let (said, sum) = text.trim_end().rsplit_once(' ')?;
-    if u32::from_str_radix(sum, 16).ok()? != crc32c(0, said.as_bytes()) {
-        return None;
-    }
-    let mut words = said.split(' ');
-    let life = words.next()?.parse().ok()?;
-    let Some(epoch) = words.next() else { return Some((life, None)) };
-    let owner = match words.next()? {
-        "edge" => Some(Side::Edge),
-        "group" => Some(Side::Master),
-        _ => None,
-    };
-    let alone = words.next()? == "alone";
-    let profile = Profile::numbered(words.next()?.parse().ok()?);
-    let epoch = Epoch(epoch.parse().ok()?);
-    Some((life, Some(SiteRecord { epoch, owner, alone, profile })))
-}
-
-fn state_text(life: u64, record: Option<SiteRecord>) -> String {
-    let agreed = record.map_or_else(String::new, |SiteRecord { epoch, owner, alone, profile }| {
-        let owner = match owner {
-            Some(Side::Edge) => "edge",
-            Some(Side::Master) => "group",
-            None => "nobody",
-        };
-        let how = if alone { "alone" } else { "agreed" };
-        format!(" {} {owner} {how} {}", epoch.0, profile.number())
-    });
-    let text = format!("{life}{agreed}");
-    format!("{text} {:08x}\n", crc32c(0, text.as_bytes()))
-}
-
-fn write_state(folder: &Path, life: u64, record: Option<SiteRecord>) -> io::Result<()> {
-    let path = folder.join(STATE_NAME);
-    replace(&path.with_extension("new"), &path, &state_text(life, record))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn e14_what_is_written_down_is_read_and_damage_is_nothing() {
-        let records = [None, Some(Side::Edge), Some(Side::Master)].into_iter().flat_map(|owner| {
-            let of = |alone, profile| SiteRecord { epoch: Epoch(9), owner, alone, profile };
-            [of(false, Profile::Seed), of(true, Profile::Sticky), of(false, Profile::Strict(60))]
-        });
-        for record in records.map(Some).chain([None]) {
-            let text = state_text(7 << 32, record);
-            assert_eq!(parse_state(&text), Some((7 << 32, record)));
-            for at in 0..text.len() - 1 {
-                let mut bytes = text.clone().into_bytes();
-                bytes[at] ^= 1;
-                let changed = String::from_utf8(bytes).expect("ASCII");
-                assert_eq!(parse_state(&changed), None, "{changed:?}");
-                assert_eq!(parse_state(&text[..at]), None);
-            }
-        }
-    }
 }

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Map, Value, json};
 
 use super::admin::{ask_leader, ask_value, with_the_leader};
+use super::location_secret::draw_location_secret;
 
 /// How often it is looked what came of something.
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
@@ -134,6 +135,68 @@ impl LocationCaller {
             }
             sleep(LOOK_INTERVAL);
         }
+    }
+
+    /// One location, or all with open incidents: of each `id`, how many `incidents` are open, and the newest `spans` in which
+    /// either side was in charge by itself.
+    ///
+    /// # Errors
+    /// There is no such location; or the node refuses, or does not answer.
+    pub fn incidents(&self, location: Option<&str>) -> Result<Value, LocationError> {
+        location.map(|id| self.entry("location", id)).transpose()?;
+        let all = self.locations("")?;
+        let mut told = Vec::new();
+        for one in all["locations"].as_array().into_iter().flatten() {
+            let (id, incidents) = (text_of(&one["id"]), &one["in_charge"]["incidents"]);
+            if location.map_or(*incidents != 0, |wanted| wanted == id) {
+                let spans =
+                    self.find("ledger", id)?["spans"].as_array().cloned().unwrap_or_default();
+                told.push(json!({"id": id, "incidents": incidents, "spans": spans}));
+            }
+        }
+        Ok(told.into())
+    }
+
+    /// As [`LocationCaller::change`], with the verifier of a new secret, which is written into this new file.
+    ///
+    /// # Errors
+    /// Why it was not done, and then the file is gone; or why it may not have been.
+    pub fn change_with_secret(
+        &self,
+        mut order: Value,
+        file: &Path,
+        note: &mut dyn FnMut(&str),
+    ) -> Result<Value, LocationError> {
+        let failed = |error| LocationError::Refused(format!("{}: {error}", file.display()));
+        order["set"]["verifier"] = draw_location_secret(file).map_err(failed)?.into();
+        self.change(&order, note).inspect_err(|error| {
+            if !matches!(error, LocationError::Unsure(_)) {
+                let _ = std::fs::remove_file(file); // nobody will ever know how to check it
+            }
+        })
+    }
+
+    /// Gives a location a second secret, in this new file: both are good until [`LocationCaller::end_rotation`].
+    ///
+    /// # Errors
+    /// Why it was not done, or may not have been.
+    pub fn begin_rotation(&self, location: &str, file: &Path) -> Result<Value, LocationError> {
+        let order = location_order("create", ("secret", location), 0, Map::new());
+        self.change_with_secret(order, file, &mut |_| {})
+    }
+
+    /// Leaves a location one secret: the `new` one, or the one that it had. Whoever was let in by the other one is turned out.
+    ///
+    /// # Errors
+    /// Why it was not done, or may not have been: then it may be ordered again.
+    pub fn end_rotation(&self, location: &str, new: bool) -> Result<Value, LocationError> {
+        let next = self.find("secret", location)?;
+        let none = || LocationError::Refused(format!("location {location:?} has no next secret"));
+        let after = next["entry"].as_u64().ok_or_else(none)?;
+        if new {
+            self.edit(("location", location), json!({"verifier": next["verifier"]}))?;
+        }
+        self.change(&location_order("remove", ("secret", location), after, Map::new()), &mut |_| {})
     }
 
     fn lead(&self, order: &str) -> Result<Value, LocationError> {

@@ -249,7 +249,7 @@ impl LocationClient {
                     Greeted::Waits => attempts.push(attempt),
                     Greeted::Refused => return Dialled::Refused,
                     Greeted::Elsewhere => dialled = Dialled::Elsewhere,
-                    Greeted::Gone => {}
+                    Greeted::Doubtful(_) | Greeted::Gone => {}
                 }
             }
             if !attempts.is_empty() {

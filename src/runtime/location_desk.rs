@@ -14,6 +14,7 @@ use super::control_thread::ControlThread;
 use super::crew::{CrewLink, Want};
 use super::edge_door::DoorLink;
 use super::environment::Storage;
+use super::ledger_desk::Ledgers;
 use super::location_fields::{self, kept_json, locations_json, warnings};
 use super::tasks::Tasks;
 use crate::edge::{LinkId, Masters, Wish};
@@ -37,6 +38,10 @@ pub(super) struct LocationDesk {
     pub(super) driven: (u64, BTreeMap<usize, Want>),
     /// What modules are to do.
     pub(super) tasks: Tasks,
+    /// When each side was in charge by itself.
+    pub(super) ledgers: Ledgers,
+    /// Since its start this node has led, or followed somebody: the group is not just starting.
+    pub(super) booted: bool,
     /// When this node began to lead last.
     pub(super) led_at: Nanos,
     /// What clients of locations want otherwise.
@@ -96,6 +101,8 @@ impl LocationDesk {
             crew: None,
             driven: (0, BTreeMap::new()),
             tasks: Tasks::default(),
+            ledgers: Ledgers::new(),
+            booted: false,
             led_at: Nanos(0),
             changes: Vec::new(),
             served: BTreeMap::new(),
@@ -112,7 +119,9 @@ impl LocationDesk {
             what.split_once(' ').and_then(|(kind, id)| Some((kind_of(kind)?, RecordId::new(id)?)));
         if let Some((kind, id)) = one {
             let edge = (kind == RecordKind::Location).then(|| self.sight_json(now, &id));
-            return json!({"record": self.known.find(kind, &id).map(kept_json), "edge": edge});
+            let record = self.known.find(kind, &id).map(kept_json);
+            let refusals = self.door.as_ref().map(|door| door.refusals.json());
+            return json!({"record": record, "edge": edge, "refusals": refusals});
         }
         locations_json(&self.known)
     }
@@ -128,8 +137,8 @@ impl LocationDesk {
             RecordKind::Location if matches!(order.act, Act::Edit | Act::Want(_)) => {
                 touched.push(Some(order.id));
             }
-            RecordKind::Clients => touched.push(Some(order.id)),
-            RecordKind::Location | RecordKind::Assignment => return false,
+            RecordKind::Clients | RecordKind::Secret => touched.push(Some(order.id)),
+            RecordKind::Location | RecordKind::Assignment | RecordKind::Ledger => return false,
             RecordKind::System => {
                 touched.extend(now.map(|now| now.owner().map(|(_, location)| location)));
                 touched.extend(owner("location").map(Some));
@@ -225,6 +234,7 @@ impl Order {
         Ok(Self {
             act,
             kind: kind_of(kind)
+                .filter(|kind| *kind != RecordKind::Ledger)
                 .ok_or_else(|| format!("{kind:?} is no location, system or module"))?,
             id: RecordId::new(id).filter(is_id).ok_or_else(|| {
                 format!("{id:?} is no id: at most 32 lower-case letters, digits, `-`, `_`, `.`")
@@ -268,9 +278,10 @@ impl<E: Storage> ControlThread<E> {
             desk.known.put(place, kept);
             desk.masters.see(now, place, &kept);
             self.tell_charge(&before, &kept);
-            if before.sequence == kept.sequence {
-                continue; // only who has it has changed
+            if before.sequence == kept.sequence || kept.record.kind() == Some(RecordKind::Ledger) {
+                continue; // only who has it has changed, or who had it
             }
+            self.orders.locations.edited(now, &kept);
             changed = true;
             let head = kept.record.head();
             let what = kept.record.kind().map_or("", RecordKind::name);

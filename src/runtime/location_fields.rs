@@ -9,11 +9,12 @@ use serde_json::{Map, Value, json};
 use zerocopy::FromZeros;
 
 use super::charge::charge_json;
+use super::ledger_desk::ledger_json;
 use super::location_secret::digits;
 use crate::edge::{Profile, TIMEOUT_MIN_NS, Window};
 use crate::frame::locations::{
     Body, ClientsRecord, Kept, LocationRecord, ModuleRecord, Ordered, Record, RecordId, RecordKind,
-    STAGES, SystemRecord, Text, is_id,
+    STAGES, SecretRecord, SystemRecord, Text, is_id,
 };
 use crate::frame::members::MemberAddress;
 use crate::io::peer::{group_number, user_number};
@@ -77,7 +78,14 @@ pub(super) fn record(
             set.iter().try_for_each(|(key, value)| set_clients(&mut clients, key, value))?;
             Record::new(id, ordered, &Body::Clients(&clients))
         }
-        RecordKind::Assignment => return Err("who has a location is decided by its group".into()),
+        RecordKind::Secret => {
+            let given = set.get("verifier").filter(|_| set.len() == 1);
+            let given = words("verifier", given.ok_or("a secret has a verifier, and no more")?)?;
+            Record::new(id, ordered, &Body::Secret(&SecretRecord { verifier: verifier(&given)? }))
+        }
+        RecordKind::Assignment | RecordKind::Ledger => {
+            return Err("who has a location, and had it, is for its group to say".into());
+        }
     };
     made.map_err(|why| why.to_string())
 }
@@ -339,6 +347,8 @@ pub fn record_json(record: &Record) -> Value {
             "alone": assignment.alone == 1, "incidents": assignment.incidents.get(),
             "profile": Profile::numbered(assignment.profile.get()).name(),
         }),
+        Some(Body::Ledger(ledger)) => ledger_json(ledger),
+        Some(Body::Secret(secret)) => json!({"verifier": digits(&secret.verifier)}),
         Some(Body::Clients(clients)) => json!({
             "edge": clients.edge().map(|edge| edge.to_string()),
             "revoked": clients.revoked().map(RecordId::as_str).collect::<Vec<_>>(),
@@ -394,7 +404,8 @@ pub fn locations_json(locations: &Locations) -> Value {
         let those = all.iter().filter(|kept| kept.record.kind() == Some(kind));
         those.map(|kept| kept_json(kept)).collect::<Vec<_>>()
     };
-    let [locations, systems, modules, _] = RecordKind::ALL.map(of);
+    let [locations, systems, modules] =
+        [RecordKind::Location, RecordKind::System, RecordKind::Module].map(of);
     json!({"locations": locations, "systems": systems, "modules": modules})
 }
 

@@ -42,11 +42,39 @@ pub fn charge_text(charge: &Value) -> String {
     let by = if by.is_empty() { String::new() } else { format!(", as {by} wanted") };
     let incidents = match charge["incidents"].as_u64() {
         None | Some(0) => String::new(),
-        Some(number) => format!("; BOTH SIDES were in charge at once, {number} times: see `ack`"),
+        Some(number) => {
+            format!("; BOTH SIDES were in charge at once, {number} times: see `incidents`")
+        }
     };
     let offer = charge["offer"].as_u64().map(|epoch| format!("; {epoch} is offered"));
     let offer = offer.unwrap_or_default();
     format!("{who}{alone}, since {since} (epoch {}{offer}){by}{incidents}", charge["epoch"])
+}
+
+/// Writes what [`LocationCaller::incidents`](super::LocationCaller::incidents) gives.
+///
+/// # Errors
+/// Those of `out`.
+pub fn write_incidents(out: &mut dyn Write, all: &Value) -> io::Result<()> {
+    let all = all.as_array().map_or(&[][..], Vec::as_slice);
+    if all.is_empty() {
+        return writeln!(out, "no incident is open");
+    }
+    for one in all {
+        writeln!(out, "location {}: open incidents: {}", text_of(&one["id"]), one["incidents"])?;
+        for span in one["spans"].as_array().into_iter().flatten() {
+            let [side, began, until, token] =
+                ["side", "began", "until", "token"].map(|key| text_of(&span[key]));
+            let end = match text_of(&span["state"]) {
+                "goes_on" => " and on",
+                "interrupted" => " at least",
+                _ => "",
+            };
+            let what = format!("with {token}, tasks: {}", span["tasks"]);
+            writeln!(out, "  {side:<5} by itself from {began} to {until}{end}, {what}")?;
+        }
+    }
+    Ok(())
 }
 
 fn text_of(value: &Value) -> &str {

@@ -274,6 +274,9 @@ impl LocationDesk {
             return Err("too many tasks are open, or have just ended".into());
         }
         let (target, sight) = (task.target, self.masters.sight(now, &location));
+        if sight.is_some_and(|sight| sight.loads && !sight.linked) {
+            return Err("the group has just started, and waits for that edge: ask again".into());
+        }
         let until = now.plus(within_ms * Nanos::MILLISECOND);
         let kept_ns = if task.act.only_tells() { TOLD_NS } else { KEPT_NS };
         let drives = |want: &&Want| want.location == location.as_str() && want.token.is_some();
@@ -281,6 +284,9 @@ impl LocationDesk {
         let here = here.and_then(|want| Some((want.place, want.token.as_deref()?.parse().ok()?)));
         if let (Some((place, _)), Some(crew)) = (here, &self.crew) {
             crew.order(CrewOrder::task(place, number, &task));
+            if !task.act.only_tells() {
+                self.ledger(location).count();
+            }
         } else {
             let (calls, numbers) = self.tasks.calls.entry(location).or_default();
             let asked = calls.ask(task, until).ok_or("too many tasks of that location are open")?;

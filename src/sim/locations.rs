@@ -65,9 +65,7 @@ impl World {
         self.see_locations(node, local)?;
         let process = self.process(node);
         process.masters.lead(leadership);
-        for (place, kept) in process.locations.placed() {
-            process.masters.see(local, place, kept);
-        }
+        process.masters.see_all(local, process.locations.placed(), false);
         Ok(())
     }
 

@@ -2,12 +2,13 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use crate::edges::{Site, edge_has};
 use crate::group::{PATIENCE, err, out, quorate};
 use crate::modules::drivers;
+use crate::site::{Site, edge_has};
 use quorate::edge::JOURNAL_MAX;
 use quorate::runtime::{LocationClient, RequestEnd};
 use serde_json::{Value, json};
@@ -17,8 +18,8 @@ fn site() -> (Site, String) {
     let mut at = String::new();
     let mut site = Site::with("10s", |folder, free| {
         let [own, theirs] = ["group", "edge"].map(|side| drivers(folder, side));
-        at.clone_from(&free);
-        let arguments = ["--drivers", theirs.to_str().unwrap(), "--clients", &free];
+        at = free.at_edge;
+        let arguments = ["--drivers", theirs.to_str().unwrap(), "--clients", &at];
         (vec![format!("edge.drivers={}", own.display())], arguments.map(Into::into).into())
     });
     let lead = site.leader();
@@ -50,7 +51,10 @@ fn new_client(
 
 /// Another start of a client, which has the worker do something.
 fn ask(file: &Path, text: &str, more: &[&str]) -> Value {
-    let mut command = quorate();
+    ask_by(quorate(), file, text, more)
+}
+
+fn ask_by(mut command: Command, file: &Path, text: &str, more: &[&str]) -> Value {
     command.args(["client", "exec", "worker", "add", text, "--json"]).args(more);
     let told = command.arg("--file").arg(file).output().unwrap();
     serde_json::from_str(out(&told).trim()).unwrap_or_else(|_| panic!("{}", err(&told)))
@@ -91,7 +95,7 @@ fn e30_a_client_finds_whoever_is_in_charge_and_hears_by_what_right_p() {
     let said = format!("the edge is not in charge, and has not heard the group, at {wired}");
     let offline = until(
         "it is cut off",
-        || ask(&panel, "x", &[]),
+        || ask_by(site.at_edge(), &panel, "x", &[]),
         |told| told["text"].as_str().unwrap().contains(&said),
     );
     assert_eq!(offline["end"], "offline");
@@ -129,7 +133,9 @@ fn e30_a_client_finds_whoever_is_in_charge_and_hears_by_what_right_p() {
     let far = client(&site, "far", (&secret, &at, &direct));
     site.cut(true);
     until("it is alone", || ask(&far, "x", &[]), done("on the edge", "autonomous"));
-    assert!(done("on the edge", "autonomous")(&ask(&far, "5", &[])));
+    let alone = ask(&far, "5", &[]);
+    assert!(done("on the edge", "autonomous")(&alone), "{alone}");
+    assert!(alone["age_ms"].as_u64() >= Some(3000), "so long it has not heard the group: {alone}");
     site.kill_edge();
     let said = format!("the group is not in charge, and has not heard the edge, at {at}");
     let offline = ask(&far, "x", &[]);

@@ -1,226 +1,141 @@
 //! Edges of locations as processes: real links, which are cut, and who is in charge meanwhile.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{Read, Write};
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Stdio};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::process::Stdio;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
-use crate::group::{Group, PATIENCE, SMALL, err, out, quorate};
+use crate::group::{PATIENCE, err, out};
+use crate::site::{EDGE, GROUP, Site, edge_has, is_strict};
 use quorate::frame::FrameHeader;
 use quorate::io::log_reader::{LogReader, ReadOptions};
+use quorate::runtime::{Authority, write_certificates};
 use quorate::types::Position;
 use serde_json::{Value, json};
 
-/// A wire between edges and a node, which can be cut: then nothing passes, and nobody is told.
-struct Wire {
-    address: SocketAddr,
-    cut: Arc<AtomicBool>,
-}
-
-impl Wire {
-    fn to(node: SocketAddr) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = listener.local_addr().unwrap();
-        let cut = Arc::new(AtomicBool::new(false));
-        let flag = Arc::clone(&cut);
-        thread::spawn(move || {
-            for edge in listener.incoming().flatten() {
-                let flag = Arc::clone(&flag);
-                thread::spawn(move || {
-                    while flag.load(Ordering::Relaxed) {
-                        thread::sleep(Duration::from_millis(5));
-                    }
-                    let Ok(node) = TcpStream::connect(node) else { return };
-                    let ends = [(&edge, &node), (&node, &edge)];
-                    for (from, to) in ends.map(|(from, to)| (from.try_clone(), to.try_clone())) {
-                        let (Ok(from), Ok(to), flag) = (from, to, Arc::clone(&flag)) else {
-                            return;
-                        };
-                        thread::spawn(move || carry(from, to, &flag));
-                    }
-                });
-            }
-        });
-        Self { address, cut }
-    }
-}
-
-fn carry(mut from: TcpStream, mut to: TcpStream, cut: &AtomicBool) {
-    let mut bytes = [0; 4096];
-    while let Ok(count @ 1..) = from.read(&mut bytes) {
-        while cut.load(Ordering::Relaxed) {
-            thread::sleep(Duration::from_millis(5));
+/// The last time in which the edge was in charge by itself, and the group, once the open incident tells of their ends.
+fn ended_spans(site: &Site, node: usize) -> [Value; 2] {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let told = site.group.run(node, "location", &["incidents", "--json"]);
+        assert_eq!(told.status.code(), Some(1), "one is open: {}", err(&told));
+        let told: Value = serde_json::from_str(&out(&told)).unwrap();
+        let spans = told[0]["spans"].as_array().unwrap();
+        let last = |side| spans.iter().rfind(|span| span["side"] == side).cloned();
+        let both = ["edge", "group"].map(|side| last(side).unwrap_or_default());
+        if both.iter().all(|span| span["state"] == "ended") {
+            return both;
         }
-        if to.write_all(&bytes[..count]).is_err() {
-            break;
+        assert!(Instant::now() < deadline, "{told:#}");
+        thread::sleep(Duration::from_millis(20));
+    }
+}
+
+#[test]
+fn e4_e5_a_link_that_is_down_or_carries_one_way_only_is_a_lost_one_p() {
+    let mut site = Site::new("24h");
+    site.start_edge();
+    site.until("the edge has it", edge_has);
+    for (round, way) in [None, Some((EDGE, GROUP)), Some((GROUP, EDGE))].into_iter().enumerate() {
+        let Some(hosts) = site.hosts() else { return };
+        match way {
+            Some((from, to)) => hosts.cut(from.into(), to.into()),
+            None => hosts.set_link(EDGE, &["down"]),
         }
+        site.until_told("autonomous", round + 1);
+        hosts.set_link(EDGE, &["up"]);
+        hosts.heal();
+        site.until_told("granted", round + 2);
     }
-    let _ = to.shutdown(Shutdown::Both);
-    let _ = from.shutdown(Shutdown::Both);
+    assert_eq!(site.until("the edge has it", edge_has)["in_charge"]["incidents"], 0);
 }
 
-/// A group that lets edges in, one location, and the files for its edge.
-pub(crate) struct Site {
-    pub(crate) group: Group,
-    wires: Vec<Wire>,
-    doors: Vec<String>,
-    pub(crate) secret: PathBuf,
-    pub(crate) trust: PathBuf,
-    edge: Option<Child>,
-    /// More settings of the nodes, and more arguments of the edge.
-    more: (Vec<String>, Vec<String>),
+#[test]
+fn e8_a_window_that_went_while_the_edge_was_away_gives_it_nothing_p() {
+    let mut site = Site::new("24h");
+    let lead = site.leader();
+    site.done(lead, &["edit", "london", "--window-start", "0 * * * *", "--window-length", "1h"]);
+    site.start_edge();
+    site.until_told("the edge gets it: the restore window is open", 1);
+    site.until("the edge has it", edge_has);
+    site.kill_edge();
+    site.until("it is gone", |shown| shown["edge"]["connected"] == false);
+    site.done(lead, &["take-over", "london", "--void"]);
+    site.done(lead, &["edit", "london", "--window-start", ""]);
+    site.start_edge();
+    site.until_told("the group gets it: it has it already", 1);
 }
 
-impl Site {
-    fn new(timeout: &str) -> Self {
-        Self::with(timeout, |_, _| (vec![], vec![]))
-    }
+#[test]
+fn e2_e15_an_edge_that_connects_while_its_group_starts_gets_the_location_p() {
+    let mut site = Site::new("24h");
+    let lead = site.leader();
+    site.done(lead, &["edit", "london", "--profile", "sticky"]);
+    site.start_edge();
+    site.until("the edge has it", edge_has);
+    site.done(lead, &["take-over", "london"]);
+    site.group.stop_all();
+    (0..3).for_each(|node| site.start_node(node));
+    site.until_told("the edge gets it: the group is still loading", 1);
+    assert_eq!(site.until("the edge has it", edge_has)["in_charge"]["incidents"], 0);
+}
 
-    /// `more` is told where there is room for files and which address is free, and says more settings of the nodes and more
-    /// arguments of the edge.
-    pub(crate) fn with(
-        timeout: &str,
-        more: impl FnOnce(&Path, String) -> (Vec<String>, Vec<String>),
-    ) -> Self {
-        // An edge that hears of no leader for three seconds goes on alone.
-        let calm = ["timing.leader_timeout_ms=1000", "timing.session_timeout_min_ms=2000"];
-        let mut group = Group::found(3, "echo", &[SMALL, &calm].concat());
-        let doors = (0..3).map(|_| format!("edge.listen={}", group.free_address()));
-        let doors: Vec<String> = doors.collect();
-        let more = more(group.path(), group.free_address());
-        for (node, door) in doors.iter().enumerate() {
-            group.start_node_with(node, &settings(door, &more.0));
+#[test]
+fn e29_a_secret_is_replaced_without_a_refusal_and_the_old_one_is_void_then_p() {
+    let mut site = Site::new("24h");
+    let [old, next, third] = ["old", "next", "third"].map(|name| site.group.path().join(name));
+    fs::copy(&site.secret, &old).unwrap();
+    let lead = site.leader();
+    site.done(lead, &["secret", "next", "london", "--to", next.to_str().unwrap()]);
+    for (round, secret) in [&next, &old].into_iter().enumerate() {
+        if round > 0 {
+            site.kill_edge();
         }
-        let wires = doors.iter().map(|door| Wire::to(address(door))).collect();
-        let [secret, trust] = ["london.secret", "trust.pem"].map(|name| group.path().join(name));
-        let mut site = Self { group, wires, doors, secret, trust, edge: None, more };
-        let lead = site.leader();
-        let secret = site.secret.to_str().unwrap().to_owned();
-        site.done(lead, &["create", "london", "--timeout", timeout, "--secret-file", &secret]);
-        let mut cert = quorate();
-        cert.args(["cert", "trust", "--config"]).arg(&site.group.nodes[0].file);
-        let made = cert.arg("--to").arg(&site.trust).output().unwrap();
-        assert!(made.status.success(), "{}", err(&made));
-        site
+        fs::copy(secret, &site.secret).unwrap();
+        site.start_edge();
+        site.until_told("in charge of the location", round + 1);
     }
+    let before = site
+        .until("the edge has it", |shown| edge_has(shown) && shown["in_charge"]["offer"].is_null());
+    fs::rename(&next, &site.secret).unwrap();
+    site.done(lead, &["secret", "use", "london"]);
+    site.until_told("has a new secret", 1);
+    site.until_told("its devices are connected", 1);
+    let after = site.until("the edge has it", edge_has);
+    assert_eq!((&after["verifier"], &after["next_secret"]), (&before["next_secret"], &Value::Null));
+    assert_eq!(
+        (&after["in_charge"], &after["refusals"]["unproven"]),
+        (&before["in_charge"], &json!(0))
+    );
 
-    /// Starts a node again that was killed.
-    pub(crate) fn start_node(&mut self, node: usize) {
-        self.group.start_node_with(node, &settings(&self.doors[node], &self.more.0));
-    }
-
-    pub(crate) fn leader(&mut self) -> usize {
-        let statuses = self.group.wait_until("somebody leads", |statuses| {
-            statuses.iter().any(|status| status["role"] == "leader" && status["quorum"] == true)
-        });
-        let at = statuses.iter().position(|status| status["role"] == "leader").unwrap();
-        self.group.runs().nth(at).unwrap()
-    }
-
-    pub(crate) fn done(&self, node: usize, args: &[&str]) -> Value {
-        let output = self.group.run(node, "location", &[args, &["--json"]].concat());
-        assert!(output.status.success(), "{args:?}: {}", err(&output));
-        serde_json::from_str(out(&output).trim()).unwrap()
-    }
-
-    pub(crate) fn log(&self) -> PathBuf {
-        self.group.path().join("edge.out")
-    }
-
-    pub(crate) fn start_edge(&mut self) {
-        let log = File::options().create(true).append(true).open(self.log()).unwrap();
-        let child = self.edge_command(&self.secret, "london").stdout(log).spawn().unwrap();
-        assert!(self.edge.replace(child).is_none(), "it runs already");
-    }
-
-    fn edge_command(&self, secret: &Path, location: &str) -> std::process::Command {
-        let mut command = quorate();
-        let nodes: Vec<_> = self.wires.iter().enumerate().collect();
-        let nodes = nodes.iter().map(|(node, wire)| format!("{node}={}", wire.address));
-        let own = self.group.path().join(format!("edge-{location}"));
-        command.args(["edge", location, "--with-parent", &std::process::id().to_string()]);
-        command.arg("--data-dir").arg(own).arg("--secret-file").arg(secret);
-        command.arg("--trust").arg(&self.trust);
-        command.args(["--nodes", &nodes.collect::<Vec<_>>().join(",")]).stderr(Stdio::null());
-        command.args(&self.more.1);
-        command
-    }
-
-    pub(crate) fn kill_edge(&mut self) {
-        let mut edge = self.edge.take().expect("it runs");
-        edge.kill().unwrap();
-        edge.wait().unwrap();
-    }
-
-    /// Where its nodes let edges and clients in: by the wires, or beside them.
-    pub(crate) fn nodes(&self, wired: bool) -> String {
-        let doors = self.doors.iter().map(|door| address(door));
-        let at: Vec<SocketAddr> = if wired {
-            self.wires.iter().map(|wire| wire.address).collect()
-        } else {
-            doors.collect()
-        };
-        let nodes = at.iter().enumerate().map(|(node, at)| format!("{node}={at}"));
-        nodes.collect::<Vec<_>>().join(",")
-    }
-
-    pub(crate) fn cut(&self, cut: bool) {
-        self.wires.iter().for_each(|wire| wire.cut.store(cut, Ordering::Relaxed));
-    }
-
-    /// What the edge told last about itself.
-    fn edge_says(&self) -> String {
-        let told = fs::read_to_string(self.log()).unwrap_or_default();
-        let last = told.lines().rfind(|line| line.contains("in charge"));
-        last.unwrap_or_default().to_owned()
-    }
-
-    /// Waits until the leader says so; returns what it says.
-    pub(crate) fn until(&mut self, what: &str, is_so: impl Fn(&Value) -> bool) -> Value {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            let lead = self.leader();
-            let output = self.group.run(lead, "location", &["show", "london", "--json"]);
-            let shown: Value = serde_json::from_str(out(&output).trim()).unwrap_or_default();
-            if is_so(&shown) {
-                return shown;
-            }
-            let told = fs::read_to_string(self.log()).unwrap_or_default();
-            assert!(Instant::now() < deadline, "waiting until {what}: {shown:#}\n{told}");
-            thread::sleep(Duration::from_millis(20));
-        }
-    }
+    // One that was stolen is replaced at once: whoever is connected by it is so no more.
+    site.done(lead, &["edit", "london", "--secret-file", third.to_str().unwrap()]);
+    site.until_told("refuses this edge", 1);
 }
 
-impl Drop for Site {
-    fn drop(&mut self) {
-        if self.edge.is_some() {
-            self.kill_edge();
-        }
+#[test]
+fn e29_an_edge_believes_no_node_whose_certificate_is_over_or_of_another_authority_p() {
+    let mut site = Site::new("24h");
+    let id = site.group.nodes[0].settings.group.id;
+    let own = Authority::read(&site.group.nodes[0].file.with_file_name("authority.pem"), id);
+    let year = Duration::from_secs(365 * 86_400);
+    site.group.stop_all();
+    for (node, by, ago) in
+        [(0, own.unwrap(), year), (1, Authority::new(id).unwrap(), Duration::ZERO)]
+    {
+        let settings = &site.group.nodes[node].settings;
+        let text = by.certify(settings.node.id, SystemTime::now() - ago, 30).unwrap();
+        write_certificates(settings.keys.certificate.as_ref().unwrap(), &text).unwrap();
+        site.start_node(node);
     }
-}
-
-/// Where a node lets edges in.
-fn address(door: &str) -> SocketAddr {
-    door.strip_prefix("edge.listen=").unwrap().parse().unwrap()
-}
-
-fn settings<'a>(door: &'a str, more: &'a [String]) -> Vec<&'a str> {
-    [door].into_iter().chain(more.iter().map(String::as_str)).collect()
-}
-
-pub(crate) fn edge_has(shown: &Value) -> bool {
-    shown["in_charge"]["who"] == "edge" && shown["edge"]["connected"] == true
-}
-
-/// Both sides have agreed to that, and know it.
-pub(crate) fn is_strict(shown: &Value) -> bool {
-    shown["in_charge"]["profile"] == "strict" && shown["in_charge"]["offer"].is_null()
+    site.leader();
+    site.start_edge();
+    site.until_told("is not believed", 2);
+    let told = fs::read_to_string(site.log()).unwrap();
+    assert!(told.contains("no authority") && !told.contains("connected"), "{told}");
 }
 
 #[test]
@@ -247,7 +162,12 @@ fn e1_e4_e6_e8_e12_a_link_is_cut_and_an_edge_dies_p() {
     let healed = site.until("the edge has it again", edge_has);
     assert_eq!(healed["in_charge"]["incidents"], 1, "both were in charge");
     let lead = site.leader();
+    let [edge, group] = ended_spans(&site, lead);
+    let time = |span: &Value, key: &str| span[key].as_str().unwrap().to_owned();
+    assert!(time(&edge, "began") < time(&group, "began"), "{edge} {group}");
+    assert!(time(&group, "began") < time(&edge, "until"), "both at once: {edge} {group}");
     assert_eq!(site.done(lead, &["ack", "london"])["in_charge"]["incidents"], 0);
+    assert_eq!(site.done(lead, &["incidents"]), json!([]));
 
     site.kill_edge();
     site.until("the group has taken it", |shown| shown["in_charge"]["who"] == "group");
@@ -317,7 +237,7 @@ fn entries(path: &Path) -> Vec<(Position, FrameHeader, Vec<u8>)> {
 
 #[test]
 fn e33_the_groups_log_reaches_its_edge_and_goes_on_after_cuts_and_deaths_p() {
-    let mut site = Site::new("24h");
+    let mut site = Site::by_wires("24h");
     site.start_edge();
     site.until("the edge has it", edge_has);
     let mut caller = site.group.client("loader");
@@ -384,9 +304,9 @@ fn e29_who_proves_nothing_is_refused_p() {
     }
     assert!(site.group.events_with(lead, "Q-1149") >= 1, "{}", site.group.events(lead));
     // Bytes that are no TLS, and none at all.
-    let mut garbage = TcpStream::connect(address(&site.doors[lead])).unwrap();
+    let mut garbage = TcpStream::connect(site.door(lead)).unwrap();
     garbage.write_all(&[0xFF; 4096]).unwrap();
-    let silent = TcpStream::connect(address(&site.doors[lead])).unwrap();
+    let silent = TcpStream::connect(site.door(lead)).unwrap();
     for mut stream in [garbage, silent] {
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
         let mut rest = Vec::new();
@@ -395,7 +315,11 @@ fn e29_who_proves_nothing_is_refused_p() {
             assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
         }
     }
-    assert_eq!(site.done(lead, &["show", "london"])["edge"]["connected"], json!(false));
+    let shown = site.done(lead, &["show", "london"]);
+    assert_eq!(shown["edge"]["connected"], json!(false));
+    for (why, count) in [("unproven", 2), ("garbage", 1), ("silent", 1)] {
+        assert!(shown["refusals"][why].as_u64() >= Some(count), "{shown:#}");
+    }
     site.start_edge();
     site.until("the right one is let in", edge_has);
     let secrets = [&site.secret, &other].map(|path| fs::read_to_string(path).unwrap());

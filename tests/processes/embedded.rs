@@ -6,12 +6,14 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::edges::{Site, edge_has};
 use crate::group::{PATIENCE, err, out};
+use crate::site::{Site, edge_has};
 use quorate::frame::locations::RecordId;
+use quorate::runtime::config::Layers;
 use quorate::runtime::{
-    EdgeOptions, LocationModule, LogKeeping, ModuleCharge, OwnModules, run_edge,
+    EdgeOptions, Engine, LocationModule, LogKeeping, ModuleCharge, OwnModules, run_edge,
 };
+use quorate::service::Echo;
 use quorate::types::NodeId;
 
 type Told = Arc<Mutex<Vec<&'static str>>>;
@@ -22,9 +24,17 @@ impl LocationModule for Lamp {
     fn run(&mut self, method: &str, text: &str) -> Result<String, String> {
         match method {
             "dim" => Ok(format!("{} to {text}, {}", self.0.id, self.0.token().claim.name())),
+            "ask" => {
+                let (system, name) = text.split_once(' ').unwrap();
+                Ok(self.0.call((system, name, 1), "dim", "1", PATIENCE).to_string())
+            }
             "burst" => panic!("as it was told"),
             _ => Err("a lamp only dims".into()),
         }
+    }
+
+    fn takes_foreign_calls(&self) -> bool {
+        self.0.name == "open"
     }
 }
 
@@ -34,16 +44,19 @@ impl Drop for Lamp {
     }
 }
 
+fn lamps(told: &Told) -> OwnModules {
+    let told = Arc::clone(told);
+    OwnModules::default().with("lamp", move |charge| {
+        told.lock().unwrap().push("begins");
+        Ok(Box::new(Lamp(charge, Arc::clone(&told))))
+    })
+}
+
 fn options(site: &Site, told: &Told, stop: &Arc<AtomicBool>) -> EdgeOptions {
     let node = |text: &str| {
         let (node, at) = text.split_once('=').unwrap();
         (NodeId(node.parse().unwrap()), at.parse().unwrap())
     };
-    let told = Arc::clone(told);
-    let modules = OwnModules::default().with("lamp", move |charge| {
-        told.lock().unwrap().push("begins");
-        Ok(Box::new(Lamp(charge, Arc::clone(&told))))
-    });
     EdgeOptions {
         location: RecordId::new("london").unwrap(),
         data_dir: site.group.path().join("embedded"),
@@ -52,7 +65,7 @@ fn options(site: &Site, told: &Told, stop: &Arc<AtomicBool>) -> EdgeOptions {
         nodes: site.nodes(true).split(',').map(node).collect(),
         program: PathBuf::new(),
         drivers: None,
-        modules: Some(modules),
+        modules: Some(lamps(told)),
         guard_key: None,
         clients: None,
         log: LogKeeping { bytes: 0, bytes_per_second: 0 },
@@ -62,7 +75,7 @@ fn options(site: &Site, told: &Told, stop: &Arc<AtomicBool>) -> EdgeOptions {
 
 #[test]
 fn a_location_is_handed_over_whose_module_is_within_the_program_p() {
-    let mut site = Site::with("1h", |_, _| (vec![], vec![]));
+    let mut site = Site::by_wires("1h");
     let lead = site.leader();
     site.done(lead, &["system", "create", "room", "--location", "london"]);
     site.done(lead, &["module", "create", "desk-lamp", "--system", "room", "--driver", "lamp"]);
@@ -98,4 +111,45 @@ fn a_location_is_handed_over_whose_module_is_within_the_program_p() {
     stop.store(true, Ordering::Relaxed);
     assert_eq!(edge.join().unwrap(), Ok(()));
     assert_eq!(*told.lock().unwrap(), ["begins", "ends", "begins", "ends", "begins", "ends"]);
+}
+
+#[test]
+fn modules_within_programs_call_each_other_at_an_edge_and_at_the_group_p() {
+    let mut site = Site::by_wires("1h");
+    let lead = site.leader();
+    site.done(lead, &["create", "paris"]);
+    site.done(lead, &["hold", "paris"]);
+    for (location, system) in [("london", "room"), ("paris", "hall")] {
+        site.done(lead, &["system", "create", system, "--location", location]);
+        for name in ["open", "shut"] {
+            let module = ["module", "create", &format!("{system}-{name}"), "--name", name];
+            site.done(lead, &[&module[..], &["--system", system, "--driver", "lamp"]].concat());
+        }
+    }
+    site.done(lead, &["take-over", "paris", "--void"]);
+    site.group.stop_all();
+    let (told, stop) = (Told::default(), Arc::new(AtomicBool::new(false)));
+    let _nodes = [0, 1, 2].map(|node| {
+        let engine = Engine::node_of(Layers::new().file(&site.group.nodes[node].file));
+        let engine = engine.set("edge.listen", &site.door(node).to_string());
+        engine.modules(lamps(&told)).open(Echo::new()).unwrap()
+    });
+    let options = options(&site, &told, &stop);
+    let edge = thread::spawn(move || run_edge(&options, &mut |_| {}));
+    for (who, whom, hears) in [
+        ("room-open", "room shut", "room-shut to 1, granted"),
+        ("room-shut", "hall open", "hall-open to 1, failover"),
+        ("hall-shut", "room open", "room-open to 1, granted"),
+        ("room-open", "hall shut", "not done: no other location may call it"),
+        ("hall-open", "room none", "not done: system \"room\" has no module \"none\" 1"),
+    ] {
+        let ask = || site.group.run(0, "location", &["exec", who, "ask", whom]);
+        let deadline = Instant::now() + PATIENCE;
+        while out(&ask()).trim() != hears {
+            assert!(Instant::now() < deadline, "{who} asks {whom}: {:?}", ask());
+            thread::sleep(Duration::from_millis(100));
+        }
+    }
+    stop.store(true, Ordering::Relaxed);
+    assert_eq!(edge.join().unwrap(), Ok(()));
 }

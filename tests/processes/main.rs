@@ -51,6 +51,7 @@ mod retention;
 mod rolling;
 mod scrub;
 mod settings;
+mod site;
 mod sizes;
 mod snapshot;
 mod solo;

@@ -8,8 +8,8 @@ use std::process::{Child, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use crate::edges::{Site, edge_has};
 use crate::group::{Folder, PATIENCE, err, out, quorate, send_signal};
+use crate::site::{Site, edge_has, is_strict};
 use quorate::runtime::ask;
 use serde_json::{Value, json};
 
@@ -24,10 +24,24 @@ echo "quorate: status it shines"
 while :; do sleep 600 & wait $!; done
 "#;
 
+/// One that has its device to itself, or says that it has not; it stays at a step while there is a file of that name.
+const GATE: &str = r#"
+step() { echo "$SIDE gate $1 -" >> "$ACTS"; while [ -e "$ACTS.$1" ]; do sleep 0.02; done; }
+exec 9> "$ACTS.device"
+flock -n 9 || step BESIDE-ANOTHER
+trap 'step stops; exit 0' TERM
+step starts
+step up
+echo "quorate: ready"
+while :; do sleep 600 & wait $!; done
+"#;
+
 /// One that does what it is told, and writes that down.
 const WORKER: &str = r#"
 while read -r number method text; do
+  [ "$number" = cancel ] && echo "quorate: failed $method it has given up"
   case "$method" in
+    hold) echo "$SIDE worker holds $text" >> "$ACTS";;
     add) echo "$text" >> "$ACTS.done"; echo "quorate: done $number $text on the $SIDE";;
     refuse) echo "quorate: failed $number not today";;
   esac
@@ -41,7 +55,10 @@ pub(crate) fn drivers(folder: &Path, side: &str) -> PathBuf {
     let text = format!(
         "[device]\ncommand = [\"/bin/sh\", \"-c\", '''{DEVICE}''']\nstop_within_s = 30\n\
          environment = {{ SIDE = \"{side}\", ACTS = {acts:?} }}\n\
+         [gate]\ncommand = [\"/bin/sh\", \"-c\", '''{GATE}''']\nstop_within_s = 60\n\
+         environment = {{ SIDE = \"{side}\", ACTS = {acts:?} }}\n\
          [worker]\ncommand = [\"/bin/sh\", \"-c\", \'\'\'{WORKER}\'\'\']\ntasks = true\n\
+         knows = [\"cancel\"]\n\
          environment = {{ SIDE = \"{side}\", ACTS = {acts:?} }}\n"
     );
     fs::write(&file, text).unwrap();
@@ -55,10 +72,10 @@ fn site(timeout: &str, guards: impl FnOnce(&Path, &str) -> Option<[PathBuf; 2]>)
         let [own, theirs] = ["group", "edge"].map(|side| drivers(folder, side));
         let mut settings = vec![format!("edge.drivers={}", own.display())];
         let mut arguments = vec!["--drivers".into(), theirs.display().to_string()];
-        if let Some([all, one]) = guards(folder, &free) {
+        if let Some([all, one]) = guards(folder, &free.beside) {
             settings.push(format!("edge.guard_key={}", all.display()));
             arguments.extend(["--guard-key".into(), one.display().to_string()]);
-            guard = Some(free);
+            guard = Some(free.beside);
         }
         (settings, arguments)
     });
@@ -176,6 +193,66 @@ fn e10_modules_run_where_the_charge_is_and_stop_before_they_start_elsewhere_p() 
     site.group.stop(lead);
     let last = wait_for(&site, "the one after it runs it", |acts| acts.len() >= before + 2);
     assert_eq!(last[before..], ["group lamp down", "group lamp up"]);
+}
+
+/// A hand-over to that side is held at each step that can be seen from outside, and there one side is killed.
+fn kill_within_hand_overs(kills_leader: bool) {
+    let mut site = site("1h", |_, _| None);
+    let lead = site.leader();
+    site.done(lead, &["edit", "london", "--profile", "strict"]);
+    site.done(lead, &["module", "remove", "rules"]);
+    site.done(lead, &["module", "edit", "lamp", "--driver", "gate"]);
+    site.start_edge();
+    let verb = |side| if side == "edge" { "restore" } else { "take-over" };
+    let is_settled =
+        |shown: &Value| is_strict(shown) && shown["modules"][0]["how"]["authority"] == "granted";
+    for step in ["offered", "stops", "starts"] {
+        for (from, to) in [("edge", "group"), ("group", "edge")] {
+            site.until("both agree", is_settled);
+            let lead = site.leader();
+            site.done(lead, &[verb(from), "london"]);
+            wait_for(&site, "it runs", |acts| acts.last() == Some(&format!("{from} gate up")));
+            let hold = site.group.path().join(format!("acts.{step}"));
+            fs::write(&hold, "").unwrap();
+            site.cut(step == "offered");
+            site.group.run(lead, "location", &[verb(to), "london", "--wait", "0"]);
+            if step == "offered" {
+                let is_offered = |shown: &Value| !shown["in_charge"]["offer"].is_null();
+                site.until("it is offered", |shown| {
+                    is_offered(shown) || shown["edge"]["connected"] == false
+                });
+            } else {
+                wait_for(&site, step, |acts| acts.last().unwrap().ends_with(step));
+            }
+            if kills_leader {
+                site.group.kill(lead);
+                wait_gone(&site, "group");
+                site.start_node(lead);
+            } else {
+                site.kill_edge();
+                wait_gone(&site, "edge");
+                site.start_edge();
+            }
+            fs::remove_file(hold).unwrap();
+            site.cut(false);
+            site.group.settle();
+            let is_up = |shown: &Value| shown["modules"][0]["how"]["state"] == "up";
+            let shown = site.until("one side runs it", |shown| is_settled(shown) && is_up(shown));
+            assert_eq!(shown["in_charge"]["incidents"], 0, "{step}, to the {to}: {shown:#}");
+        }
+    }
+    let acts = acts(&site);
+    assert!(!acts.iter().any(|act| act.contains("BESIDE")), "{acts:#?}");
+}
+
+#[test]
+fn e20_an_edge_that_is_killed_within_a_hand_over_leaves_one_side_in_charge_p() {
+    kill_within_hand_overs(false);
+}
+
+#[test]
+fn e20_a_leader_that_is_killed_within_a_hand_over_leaves_one_side_in_charge_p() {
+    kill_within_hand_overs(true);
 }
 
 /// A guard as a process.
@@ -404,5 +481,53 @@ fn e23_a_thousand_tasks_are_done_once_though_the_link_is_cut_and_the_edge_dies_p
     let deadline = Instant::now() + PATIENCE;
     while exec(&site, &["worker", "add", "here"]).1 != "here on the group\n" {
         assert!(Instant::now() < deadline, "the worker of the group does not work");
+    }
+}
+
+#[test]
+fn e23_a_task_that_is_cancelled_ends_as_it_truly_did_p() {
+    let mut site = site("1h", |_, _| None);
+    let lead = site.leader();
+    site.done(lead, &["module", "create", "worker", "--system", "room", "--driver", "worker"]);
+    let cancel = |site: &Site, module: &str, number: u64| {
+        let order = json!({"act": "cancel", "module": module, "order": number});
+        ask_node(site, lead, &format!("task {order}"))["asked"] == true
+    };
+    let works = |shown: &Value| shown["modules"][1]["how"]["state"] == "up";
+    order(&site, lead, 1);
+    assert!(!cancel(&site, "lamp", 1), "only who may ask the worker");
+    assert!(cancel(&site, "worker", 1));
+    site.start_edge();
+    site.until("the worker is up", works);
+    assert_eq!(ends(&site, lead, &[1]), BTreeMap::from([("not_done".to_owned(), 1)]));
+
+    for (number, whose) in [(2, "edge"), (3, "group")] {
+        site.until("the worker is up", works);
+        order(&site, lead, number);
+        ends(&site, lead, &[number]);
+        assert!(cancel(&site, "worker", number), "too late");
+        assert_eq!(ends(&site, lead, &[number]), BTreeMap::from([("done".to_owned(), 1)]));
+
+        let mut command = quorate();
+        command.args([
+            "location",
+            "exec",
+            "worker",
+            "hold",
+            "it",
+            "--within-ms",
+            "60000",
+            "--json",
+        ]);
+        command.arg("--config").arg(&site.group.nodes[lead].file).stdout(Stdio::piped());
+        let waits = command.spawn().unwrap();
+        wait_for(&site, "it is at it", |acts| acts.contains(&format!("{whose} worker holds")));
+        send_signal(waits.id(), "INT");
+        let told: Value = serde_json::from_str(&out(&waits.wait_with_output().unwrap())).unwrap();
+        assert_eq!(
+            (&told["text"], &told["authority"]),
+            (&json!("it has given up"), &json!("granted"))
+        );
+        site.done(lead, &["take-over", "london"]);
     }
 }

@@ -8,8 +8,8 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
-use crate::edges::{Site, edge_has};
 use crate::group::{PATIENCE, err, out, quorate};
+use crate::site::{Site, edge_has};
 use quorate::runtime::ask_value;
 use serde_json::{Value, json};
 

@@ -22,7 +22,8 @@ use quorate::edge::{
 use quorate::frame::{
     FrameHeader, Kind, Predecessor, crc,
     locations::{
-        AssignmentRecord, ClientsRecord, LocationRecord, ModuleRecord, RecordHead, SystemRecord,
+        AssignmentRecord, ClientsRecord, LedgerRecord, LocationRecord, ModuleRecord, RecordHead,
+        SecretRecord, SpanRecord, SystemRecord,
     },
     members::{ListedMember, MemberAddress},
     payload::{CommandPrefix, GroupSetting, SessionClose, SessionOpen, TermStart},
@@ -118,6 +119,9 @@ fn offsets_and_sizes_are_the_compilers() {
         fields!(ModuleRecord: system name address driver index stage stopped always reserved),
         fields!(AssignmentRecord: epoch offered owner alone profile incidents),
         fields!(ClientsRecord: edge revoked),
+        fields!(LedgerRecord: edge group),
+        fields!(SpanRecord: epoch incarnation began until tasks state reserved),
+        fields!(SecretRecord: verifier),
         fields!(DatagramHeader: magic version kind flags key_id node group generation term
                 incarnation position commit stamp counter),
         fields!(ControlTag: magic node key_id reserved counter tag),

@@ -78,9 +78,7 @@ impl Hosts {
 
     /// Moves this thread to where the clients are; what it starts is there too.
     fn enter(&self) {
-        let file = File::open(format!("/run/netns/{}", self.host(self.nodes))).unwrap();
-        // SAFETY: takes a live descriptor and a flag; moves this thread only.
-        assert_eq!(unsafe { libc::setns(file.as_raw_fd(), libc::CLONE_NEWNET) }, 0);
+        move_to(&File::open(format!("/run/netns/{}", self.host(self.nodes))).unwrap());
     }
 
     /// What `from` sends to `to` gets lost.
@@ -88,6 +86,20 @@ impl Hosts {
         let (host, address) = (self.host(from as u16), address(to as u16));
         let lost = ["neigh", "replace", &address, "lladdr", NOBODY, "dev", "eth0", "nud"];
         ip(&[&["-n", &host], &lost[..], &["permanent"]].concat()).unwrap();
+    }
+
+    /// As [`among_hosts`], on this thread, which comes back when what is returned is dropped.
+    pub(crate) fn visit(nodes: u16) -> Result<Visit, String> {
+        let home = File::open("/proc/thread-self/ns/net").map_err(|error| error.to_string())?;
+        let hosts = Self::new(nodes)?;
+        hosts.enter();
+        Ok(Visit { hosts, home })
+    }
+
+    /// `ip link set` of the bridge's port to a host.
+    pub(crate) fn set_link(&self, node: u16, how: &[&str]) {
+        ip(&[&["-n", &self.bridge(), "link", "set", &format!("port{node}")], how].concat())
+            .unwrap();
     }
 
     /// Nothing gets from one side to the other, nor back.
@@ -114,6 +126,23 @@ impl Hosts {
     }
 }
 
+/// A thread that lives where the clients do, for a while.
+pub(crate) struct Visit {
+    pub(crate) hosts: Hosts,
+    home: File,
+}
+
+impl Drop for Visit {
+    fn drop(&mut self) {
+        move_to(&self.home);
+    }
+}
+
+fn move_to(network: &File) {
+    // SAFETY: takes a live descriptor and a flag; moves this thread only.
+    assert_eq!(unsafe { libc::setns(network.as_raw_fd(), libc::CLONE_NEWNET) }, 0);
+}
+
 impl Drop for Hosts {
     fn drop(&mut self) {
         let nodes = (0..=self.nodes).map(|node| self.host(node));
@@ -124,7 +153,7 @@ impl Drop for Hosts {
     }
 }
 
-fn address(node: u16) -> String {
+pub(crate) fn address(node: u16) -> String {
     format!("10.77.0.{}", node + 1)
 }
 

@@ -36,12 +36,16 @@ fn all() -> Vec<Record> {
     let mut clients = ClientsRecord::new_zeroed();
     clients.edge = SocketAddr::from(([10, 0, 0, 1], 7600)).into();
     clients.revoked[0] = text("panel-1");
+    let mut ledger = LedgerRecord::new_zeroed();
+    (ledger.group[0].state, ledger.group[0].epoch) = (SpanRecord::ENDED, 3.into());
     let bodies = [
         Body::Location(&location),
         Body::System(&system),
         Body::Module(&module),
         Body::Assignment(&assignment),
         Body::Clients(&clients),
+        Body::Ledger(&ledger),
+        Body::Secret(&SecretRecord { verifier: [7; 32] }),
     ];
     let mut all: Vec<_> = bodies
         .iter()
@@ -66,6 +70,7 @@ fn records_are_read_as_they_were_written() {
         [
             (RecordKind::Location, text("london")),
             (RecordKind::System, text("room-1")),
+            (RecordKind::Location, text("a-1")),
             (RecordKind::Location, text("a-1")),
         ]
     );

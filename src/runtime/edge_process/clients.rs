@@ -106,6 +106,14 @@ impl EdgeProcess<'_> {
         }
     }
 
+    /// The edge has a new secret: it shows that one, and keeps no client that the old one vouched for.
+    pub(super) fn renew_door(&self) {
+        if let Ok(server) = pinned_server(&self.secret) {
+            self.order(DoorOrder::Renew(Arc::new(server)));
+        }
+        self.order(DoorOrder::Keys(self.options.location, vec![self.secret.public()]));
+    }
+
     /// Takes what clients want, and ends what takes too long.
     pub(super) fn hear_clients(&mut self, now: Nanos) {
         let Some(clients) = &mut self.clients else { return };
@@ -122,8 +130,8 @@ impl EdgeProcess<'_> {
                 DoorNews::Knocks(link, location, client) => {
                     let is_void = client.is_some_and(|name| self.records.revokes(&name));
                     let is_good = location == self.options.location && !is_void;
-                    let key = is_good.then(|| self.secret.public());
-                    self.order(DoorOrder::Judge(link, key, self.life));
+                    let keys = is_good.then(|| self.secret.public()).into_iter().collect();
+                    self.order(DoorOrder::Judge(link, keys, self.life));
                 }
                 DoorNews::Refused(from, _, as_what) => self.tell_refused(
                     now,
@@ -149,6 +157,7 @@ impl EdgeProcess<'_> {
                 | DoorNews::Call(..)
                 | DoorNews::Served(..)
                 | DoorNews::Copied(..)
+                | DoorNews::Ledger(..)
                 | DoorNews::Broken(_) => {}
             }
         }
@@ -269,6 +278,7 @@ impl EdgeProcess<'_> {
         let until = now.plus(u64::from(within_ms) * Nanos::MILLISECOND);
         let number = clients.next;
         clients.next += 1;
+        self.ledger.count();
         clients.open.insert(number, Open { link, id, charge, until });
         crew.order(CrewOrder::task(0, number, &Task { act: Act::Exec, target, method, text }));
         Ok(())

@@ -40,6 +40,8 @@ pub(super) struct Node {
     pub(super) masters: Masters,
     pub(super) modules: BTreeMap<usize, Modules>,
     pub(super) tick_at: Nanos,
+    /// It has started with all others, and heard of no leader since.
+    boots: bool,
 }
 
 impl Node {
@@ -51,6 +53,7 @@ impl Node {
             masters: Masters::default(),
             modules: BTreeMap::new(),
             tick_at: Nanos(u64::MAX),
+            boots: false,
         }
     }
 }
@@ -121,14 +124,7 @@ impl EdgeWorld {
         }
         self.pending = None;
         if dies {
-            let clock = self.nodes[before].clock;
-            self.nodes[before] = Node::new(clock);
-            let those = self.links.iter().filter(|(_, link)| link.node == before);
-            let those: Vec<LinkId> = those.map(|(id, _)| *id).collect();
-            for id in those {
-                self.close(id, Way::ToGroup, false);
-            }
-            self.apply(before);
+            self.restart(before);
         }
         let at = self.now.plus(self.random.below(1500 * Nanos::MILLISECOND));
         self.schedule(at, Event::Deposed(before));
@@ -137,6 +133,26 @@ impl EdgeWorld {
         if self.plan.flaw == Some(EdgeFlaw::DecidesEarly) {
             self.lead();
         }
+    }
+
+    /// All nodes end, and start again.
+    pub(super) fn restart_group(&mut self) {
+        for node in 0..self.nodes.len() {
+            self.restart(node);
+        }
+        self.elect(false);
+        self.nodes[self.leader].boots = true;
+    }
+
+    /// A node is gone at once, says nothing, and starts again.
+    fn restart(&mut self, node: usize) {
+        self.nodes[node] = Node::new(self.nodes[node].clock);
+        let those = self.links.iter().filter(|(_, link)| link.node == node);
+        let those: Vec<LinkId> = those.map(|(id, _)| *id).collect();
+        for id in those {
+            self.close(id, Way::ToGroup, false);
+        }
+        self.apply(node);
     }
 
     /// The new leader has applied all that was before it.
@@ -156,9 +172,7 @@ impl EdgeWorld {
         let node = &mut self.nodes[self.leader];
         let local = node.clock.local(self.now);
         node.masters.lead(Leadership { generation, term });
-        for (place, kept) in node.table.placed() {
-            node.masters.see(local, place, kept);
-        }
+        node.masters.see_all(local, node.table.placed(), core::mem::take(&mut node.boots));
         for (place, site) in self.sites.iter().enumerate() {
             node.masters.window(local, place, site.window);
         }

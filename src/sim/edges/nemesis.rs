@@ -14,6 +14,7 @@ pub const EDGE_FAULTS: &[&str] = &[
     "link-one-way",
     "election",
     "leader-dies",
+    "group-starts",
     "edge-dies",
     "edge-power-off",
     "edge-stands-still",
@@ -45,6 +46,8 @@ pub(super) enum Fault {
     Path(usize, [bool; 2], bool),
     /// Another node leads; whether the one before is dead.
     Election(bool),
+    /// All nodes end, and start again.
+    GroupStarts,
     EdgeDies {
         site: usize,
         power: bool,
@@ -86,6 +89,7 @@ impl EdgeWorld {
             }
             "election" => (Fault::Election(false), None),
             "leader-dies" => (Fault::Election(true), None),
+            "group-starts" => (Fault::GroupStarts, None),
             "edge-dies" => (Fault::EdgeDies { site, power: false }, Some(Fault::EdgeStarts(site))),
             "edge-power-off" => {
                 (Fault::EdgeDies { site, power: true }, Some(Fault::EdgeStarts(site)))
@@ -121,6 +125,7 @@ impl EdgeWorld {
         match fault {
             Fault::Path(site, path, refuses) => self.set_path(site, path, refuses),
             Fault::Election(dies) => self.elect(dies),
+            Fault::GroupStarts => self.restart_group(),
             Fault::EdgeDies { site, power } => self.kill_edge(site, power),
             Fault::EdgeStarts(site) => self.start_edge(site),
             Fault::DiskLost(site) => {

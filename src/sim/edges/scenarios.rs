@@ -386,6 +386,25 @@ fn e15_another_leader_goes_on_with_what_the_group_had() {
 }
 
 #[test]
+fn e2_e15_a_group_that_starts_waits_for_its_edges_and_gives_way_to_one_that_comes() {
+    for (comes, pinned) in [(true, false), (true, true), (false, false)] {
+        let mut stage = Stage::taken();
+        stage.strike(Fault::Pin(0, pinned));
+        stage.wait(100);
+        stage.strike(Fault::GroupStarts);
+        stage.wait(4_000);
+        assert!(stage.0.nodes.iter().all(|node| node.modules.is_empty()), "{}", stage.text());
+        if comes {
+            stage.strike(Fault::EdgeStarts(0));
+            stage.until(if pinned { GROUP } else { EDGE }, 1_000);
+        } else {
+            assert!(stage.until(TAKEN, 3_000) >= 2_000, "{}", stage.text());
+        }
+        assert_eq!(stage.raised(), 0, "{}", stage.text());
+    }
+}
+
+#[test]
 fn e16_a_log_from_an_old_backup_learns_from_the_edge_or_from_its_guards() {
     let mut stage = Stage::new();
     for side in [Side::Master, Side::Edge] {

@@ -182,3 +182,36 @@ impl Running {
         self.to = None;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::io::wake::parking;
+
+    struct Counter(Vec<String>);
+
+    impl LocationModule for Counter {
+        fn run(&mut self, _: &str, text: &str) -> Result<String, String> {
+            self.0.push(text.to_owned());
+            Ok(String::new())
+        }
+    }
+
+    #[test]
+    fn e23_a_task_that_is_cancelled_while_it_waits_is_not_done_and_ends_once() {
+        let ((news, told), (to, wanted)) = (bounded(8), bounded(8));
+        let owner = Owner::new(news, Arc::new(parking().expect("a descriptor").1));
+        for number in [1, 2] {
+            let (asker, method, text) = (owner.asks(number), String::new(), number.to_string());
+            assert!(to.send(Wanted { asker, act: Act::Exec, method, text }).is_ok());
+        }
+        drop(to);
+        owner.cancels(1);
+        let mut module = Counter(Vec::new());
+        Mailbox { wanted, doing: None, owner: owner.clone() }.serve(&mut module, &false.into());
+        owner.cancels(2);
+        assert_eq!(module.0, ["2"]);
+        let ends = [(1, Answer::untaken(CANCELLED)), (2, Answer::Done(String::new()))];
+        assert!(told.try_iter().eq(ends.map(|(number, end)| CrewNews::Answered { number, end })));
+    }
+}

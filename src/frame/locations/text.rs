@@ -1,0 +1,85 @@
+//! Texts and ids within records of a fixed size.
+
+use core::fmt;
+
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+use super::is_padded;
+
+/// Text of at most `N` bytes (UTF-8), then zeros.
+#[derive(
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Hash,
+    FromBytes,
+    IntoBytes,
+    KnownLayout,
+    Immutable,
+    Unaligned,
+)]
+#[repr(transparent)]
+pub struct Text<const N: usize>([u8; N]);
+
+impl<const N: usize> Default for Text<N> {
+    fn default() -> Self {
+        Self([0; N])
+    }
+}
+
+impl<const N: usize> Text<N> {
+    /// None: it is longer than `N` bytes, or has characters that are not for reading.
+    #[must_use]
+    pub fn new(text: &str) -> Option<Self> {
+        let mut new = Self::default();
+        new.0.get_mut(..text.len())?.copy_from_slice(text.as_bytes());
+        (new.as_str() == text && new.is_clean()).then_some(new)
+    }
+
+    fn bytes(&self) -> &[u8] {
+        &self.0[..self.0.iter().position(|byte| *byte == 0).unwrap_or(N)]
+    }
+
+    /// The text.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        core::str::from_utf8(self.bytes()).unwrap_or_default()
+    }
+
+    /// Whether it says nothing.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.bytes().is_empty()
+    }
+
+    pub(super) fn is_clean(&self) -> bool {
+        let text = core::str::from_utf8(self.bytes());
+        is_padded(&self.0) && text.is_ok_and(|text| !text.chars().any(char::is_control))
+    }
+}
+
+impl<const N: usize> fmt::Display for Text<N> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
+impl<const N: usize> fmt::Debug for Text<N> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self.as_str(), f)
+    }
+}
+
+/// What a record is called by programs and in variables: lower-case letters, digits, `-`, `_` and `.`.
+pub type RecordId = Text<32>;
+
+/// Whether a text can be an id.
+#[must_use]
+pub fn is_id(id: &RecordId) -> bool {
+    let fits =
+        |byte: &u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_.".contains(byte);
+    !id.is_empty() && id.bytes().iter().all(fits)
+}
