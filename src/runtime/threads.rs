@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
@@ -45,10 +44,43 @@ pub(super) struct Common {
     pub(super) core_waker: Waker,
 }
 
+/// The sleep of the sync thread while it gathers bytes. The core does not ring for each of them, but when somebody begins to
+/// wait for the disk: a follower that becomes the leader would else keep its first clients waiting for the rest of it.
+#[derive(Debug)]
+pub(super) struct Gathering(pub(super) Parker);
+
+/// The core's side of it.
+#[derive(Debug)]
+pub(super) struct Hurry {
+    waker: Waker,
+    rung: Option<Rung>,
+}
+
+impl Gathering {
+    /// For so long, or until the node is on another rung than that.
+    fn sleep(&self, words: &SharedWords, on: Option<Rung>, ns: u64) -> Woke {
+        self.0.park(core::iter::empty(), Some(ns), || rung(words) != on)
+    }
+}
+
+impl Hurry {
+    pub(super) const fn new(waker: Waker) -> Self {
+        Self { waker, rung: None }
+    }
+
+    fn look(&mut self, words: &SharedWords) {
+        let now = rung(words);
+        if core::mem::replace(&mut self.rung, now) != now {
+            self.waker.wake();
+        }
+    }
+}
+
 /// The core thread.
 pub(super) struct CoreThread<E: Environment, S> {
     core: CoreOf<E, S>,
     idler: Idler,
+    hurry: Hurry,
     clock: HostClock,
     wall: WallOffset,
     own_cycles: bool,
@@ -60,14 +92,14 @@ impl<E: Environment, S: Service> CoreThread<E, S> {
     /// The thread, not started yet.
     pub(super) fn new(
         core: CoreOf<E, S>,
-        idler: Idler,
+        (idler, hurry): (Idler, Hurry),
         wall: WallOffset,
         common: &Common,
         settings: &ThreadSettings,
     ) -> Self {
         let (ended, shared) = (Arc::clone(&common.ended), Arc::clone(&common.shared));
         let own_cycles = settings.own_cycles;
-        Self { core, idler, clock: HostClock, wall, own_cycles, ended, shared }
+        Self { core, idler, hurry, clock: HostClock, wall, own_cycles, ended, shared }
     }
 
     /// Runs until the node ends; gives the core back.
@@ -82,6 +114,7 @@ impl<E: Environment, S: Service> CoreThread<E, S> {
             if self.ended.load(Ordering::Acquire) {
                 return self.core;
             }
+            self.hurry.look(self.shared.words());
             if at >= share_at {
                 share_at = at.plus(COUNTERS_NS);
                 share(&cycles, self.core.network(), &self.shared);
@@ -123,6 +156,7 @@ fn share(cycles: &Cycles, network: &impl LiveNetwork, shared: &Shared) {
 pub(super) struct SyncThread<E: Storage> {
     syncer: Syncer<E::Disk, ViewOf<E>>,
     parker: Parker,
+    gathering: Gathering,
     shared: Shared,
     clock: HostClock,
     ended: Arc<AtomicBool>,
@@ -139,7 +173,7 @@ impl<E: Storage> SyncThread<E> {
     /// The thread, not started yet.
     pub(super) fn new(
         syncer: Syncer<E::Disk, ViewOf<E>>,
-        parker: Parker,
+        (parker, gathering): (Parker, Gathering),
         keeper_waker: Waker,
         settings: &Settings,
         common: &Common,
@@ -149,6 +183,7 @@ impl<E: Storage> SyncThread<E> {
         Self {
             syncer,
             parker,
+            gathering,
             shared,
             clock: HostClock,
             ended,
@@ -177,6 +212,7 @@ impl<E: Storage> SyncThread<E> {
         let mut cycles = Cycles::new(ThreadOf::Sync);
         while !self.ended.load(Ordering::Acquire) {
             let now = self.clock.now();
+            let on = rung(self.shared.words());
             let delay_ns = group_delay(self.shared.words(), self.group_delay_ns);
             self.syncer.set_group_delay_ns(delay_ns);
             let work = self.syncer.step(now);
@@ -197,8 +233,7 @@ impl<E: Storage> SyncThread<E> {
             let verified = || words.verified.load(Ordering::Acquire);
             let seen = verified();
             if words.durable.load(Ordering::Acquire) < seen {
-                // Bytes are being gathered: only time ends that, and the core need not ring for each of them.
-                std::thread::sleep(Duration::from_nanos(until));
+                self.gathering.sleep(words, on, until);
             } else {
                 let ended = || self.ended.load(Ordering::Acquire);
                 let mail = || verified() != seen || self.syncer.has_mail() || ended();
@@ -208,12 +243,16 @@ impl<E: Storage> SyncThread<E> {
     }
 }
 
-/// How long sync gathers now: where nobody waits for the disk, it need not be in a hurry.
-pub(super) fn group_delay(words: &SharedWords, group_delay_ns: u64) -> u64 {
+/// What this node's acknowledgement says in its present role.
+fn rung(words: &SharedWords) -> Option<Rung> {
     let durability = Durability::of_value(words.durability.load(Ordering::Relaxed));
     let leads = words.role.load(Ordering::Relaxed) == ROLE_LEADER;
-    let rung = durability.map(|of| if leads { of.leader } else { of.follower });
-    match rung {
+    durability.map(|of| if leads { of.leader } else { of.follower })
+}
+
+/// How long sync gathers now: where nobody waits for the disk, it need not be in a hurry.
+pub(super) fn group_delay(words: &SharedWords, group_delay_ns: u64) -> u64 {
+    match rung(words) {
         Some(Rung::Memory) => group_delay_ns.max(MEMORY_GROUP_DELAY_NS),
         _ => group_delay_ns,
     }
@@ -286,5 +325,29 @@ pub(super) fn idle_kind(idle: super::config::Idle) -> IdleKind {
         Idle::Yield => IdleKind::Yield,
         Idle::Backoff => IdleKind::Backoff,
         Idle::Park => IdleKind::Park,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::io::wake::parking;
+
+    #[test]
+    fn a13_a_follower_that_becomes_the_leader_gathers_no_longer() {
+        let (parker, waker) = parking().expect("a descriptor");
+        let (gathering, mut hurry) = (Gathering(parker), Hurry::new(waker));
+        let words = SharedWords::default();
+        let ladder = Durability { leader: Rung::Disk, follower: Rung::Memory };
+        words.durability.store(ladder.value(), Ordering::Relaxed);
+        hurry.look(&words);
+        let mut after = |role| {
+            gathering.0.prepare();
+            words.role.store(role, Ordering::Relaxed);
+            hurry.look(&words);
+            gathering.0.sleep(core::iter::empty(), Some(0))
+        };
+        assert_eq!([after(1), after(ROLE_LEADER)], [Woke::Timeout, Woke::Bell]);
+        assert_eq!(gathering.sleep(&words, Some(Rung::Memory), 0), Woke::Mail, "it rang before");
     }
 }

@@ -20,6 +20,8 @@ use crate::watched::Watch;
 const PATIENCE: Duration = Duration::from_secs(30);
 /// How often its nodes are asked.
 const ASK_EVERY: Duration = Duration::from_millis(10);
+/// Between two of them: one after the other they keep a shared CPU from the cores for longer than a hand-over does.
+const ASK_APART: Duration = Duration::from_millis(2);
 /// A hand-over is left alone so long: a status takes the threads that do it longer than all of their steps.
 const UNASKED: Duration = Duration::from_millis(10);
 /// Between two troubles, so that the one leaves no trace in the other.
@@ -284,7 +286,11 @@ impl<'a> Troublemaker<'a> {
         let deadline = Instant::now() + PATIENCE;
         loop {
             let asked = (0..self.nodes.len()).filter(|number| !without.contains(number));
-            let statuses: Vec<_> = asked.filter_map(|number| self.ask(number, "status")).collect();
+            let status = |number| {
+                thread::sleep(ASK_APART);
+                self.ask(number, "status")
+            };
+            let statuses: Vec<_> = asked.filter_map(status).collect();
             if statuses.len() + without.len() == self.nodes.len()
                 && let Some(found) = wanted(&statuses)
             {

@@ -53,7 +53,9 @@ use crate::runtime::renewal::Renewal;
 use crate::runtime::retention::{RetentionDesk, RetentionWork, archive, retention};
 use crate::runtime::scrub::{RepairDesk, scrubbing};
 use crate::runtime::snapshots::SnapshotThread;
-use crate::runtime::threads::{Common, CoreOf, CoreThread, KeeperThread, SyncThread, idle_kind};
+use crate::runtime::threads::{
+    Common, CoreOf, CoreThread, Gathering, Hurry, KeeperThread, SyncThread, idle_kind,
+};
 use crate::runtime::watch::Watch;
 use crate::service::Service;
 use crate::session::State;
@@ -81,9 +83,8 @@ pub(super) struct Ready<E: Environment, S> {
 pub(super) fn wire<E: Environment, S: Service + Clone>(
     settings: &Settings,
     options: &NodeOptions,
-    ready: Ready<E, S>,
+    Ready { opened, front, bells, state, applied, snapshotter, newest }: Ready<E, S>,
 ) -> Result<Threads<E, S>, NodeError> {
-    let Ready { opened, front, bells, state, applied, snapshotter, newest } = ready;
     let Opened { lock, disk, hot, store, recovered, shared, .. } = opened;
     let Front { sources, control_waker: waker, network, catch_up, keys, events } = front;
     let (sleepers, multicast) = (bells.wakers(), network.is_multicast());
@@ -99,18 +100,19 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
     let machine = election(settings, &recovered, &state);
     let (retention_work, retention) = retention_parts::<E>(settings, &disk, &shared);
     let renewal = Renewal::new(disk.clone(), core_settings.segment_bytes);
-    let durable =
-        Durable::<E> { disk, hot, store: &store, shared: &shared, sync_link, keeper_link };
+    let tiers = Durable::<E> { disk, hot, store: &store, shared: &shared, sync_link, keeper_link };
     let Machines { log, syncer, keeper, start } =
-        durable.machines(settings, recovered, &core_settings, applied);
+        tiers.machines(settings, recovered, &core_settings, applied);
     let members = MemberDesk::new(settings, options.alone_tries, (&log, &state, applied));
     let (words, wall) = (Arc::clone(&shared), Anchoring::new(Anchor::measure(HostClock)));
     let core = Core::new(core_settings, network, log, state, core_link, words, wakers, start);
     let core = equip::<E, S>(core, settings, options);
     let idler = Idler::new(idle_kind(settings.threads.idle), bells.core.0, Arc::clone(&shared_cpu));
     let common = common(&shared, &ended, &bells.core.1);
-    let core_thread = CoreThread::new(core, idler, wall.reader(), &common, &settings.threads);
-    let sync_thread = SyncThread::new(syncer, bells.sync.0, bells.keeper.1, settings, &common);
+    let core_sleep = (idler, Hurry::new(bells.gathering.1));
+    let core_thread = CoreThread::new(core, core_sleep, wall.reader(), &common, &settings.threads);
+    let sync_sleep = (bells.sync.0, Gathering(bells.gathering.0));
+    let sync_thread = SyncThread::new(syncer, sync_sleep, bells.keeper.1, settings, &common);
     let (keeper_thread, from_keeper) = KeeperThread::new(keeper, bells.keeper.0, &common);
     let (rate, others) = (settings.snapshot.bytes_per_second, (retention_work, scrub));
     let (snapshot_thread, snapshots) =
@@ -299,6 +301,7 @@ fn crew_keeper(
 pub(super) struct Bells {
     core: (Parker, Waker),
     sync: (Parker, Waker),
+    gathering: (Parker, Waker),
     keeper: (Parker, Waker),
     snapshot: (Parker, Waker),
 }
@@ -306,7 +309,13 @@ pub(super) struct Bells {
 impl Bells {
     pub(super) fn new() -> Result<Self, NodeError> {
         let bell = || parking().map_err(host("making a wake-up"));
-        Ok(Self { core: bell()?, sync: bell()?, keeper: bell()?, snapshot: bell()? })
+        Ok(Self {
+            core: bell()?,
+            sync: bell()?,
+            gathering: bell()?,
+            keeper: bell()?,
+            snapshot: bell()?,
+        })
     }
 
     /// What ends every sleep but that of the catch-up lane.
