@@ -42,6 +42,8 @@ pub(super) struct Ring {
     /// Buffers to offer to the next call: one while datagrams come singly, since asking in vain for a second one costs as much
     /// as an empty poll (measured: 0.1 to 0.2 us of each round trip); more and more while all that are offered are filled.
     offered: usize,
+    /// The call before the last one found nothing.
+    after_silence: bool,
     offload: bool,
 }
 
@@ -98,6 +100,7 @@ impl Ring {
             pieces: Vec::with_capacity(slots * if offload { RUN_DATAGRAMS_MAX } else { 1 }),
             used: slots,
             offered: 1,
+            after_silence: false,
             offload,
         }
     }
@@ -110,6 +113,11 @@ impl Ring {
     /// How many there may be.
     pub(super) fn batch_max(&self) -> usize {
         self.pieces.capacity()
+    }
+
+    /// All that was offered got filled, and not by the first datagram after a silence, which mostly comes alone.
+    pub(super) fn expects_more(&self) -> bool {
+        self.offered > 1 && !self.after_silence
     }
 
     /// One of them.
@@ -125,6 +133,7 @@ impl Ring {
         own: Option<NodeId>,
         counters: &mut NetworkCounters,
     ) -> usize {
+        self.after_silence = self.used == 0;
         self.reset();
         counters.receive_calls += 1;
         // SAFETY: the headers, and all that they point to, are owned by `self`, live as long as it and are not borrowed now;

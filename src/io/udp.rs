@@ -215,6 +215,10 @@ impl Network for UdpNetwork {
         }
         admitted.len()
     }
+    fn expects_more(&self) -> bool {
+        let Sockets { unicast, multicast, .. } = &self.sockets;
+        unicast.ring.expects_more() || multicast.iter().any(|group| group.ring.expects_more())
+    }
     fn datagram(&self, index: usize) -> (SocketAddr, &[u8]) {
         let faults = self.faults.as_deref();
         let Some(admitted) = &self.admitted else { return arrived(&self.sockets, faults, index) };

@@ -449,7 +449,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 self.on_datagram(index, now);
             }
             received += batch;
-            if batch == 0 {
+            if batch == 0 || !self.network.expects_more() {
                 break;
             }
         }

@@ -20,6 +20,10 @@ pub enum Destination {
 pub trait Network {
     /// Receives what waits, up to a bounded batch, into the ring. Returns how many datagrams the batch holds.
     fn poll(&mut self) -> usize;
+    /// Whether more is likely to wait behind the last batch. If not, that one had better be acted on before the next look.
+    fn expects_more(&self) -> bool {
+        true
+    }
     /// One datagram of the last batch: from where, and its bytes.
     fn datagram(&self, index: usize) -> (SocketAddr, &[u8]);
     /// Sends `bytes` in as many datagrams as it takes, each with `header` and `prefix` in front; at least one, also for no
