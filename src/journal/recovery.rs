@@ -2,7 +2,8 @@
 //!
 //! 1. **Examine** (reads only): every segment file's header page and seals; then the chain of frames from the start of the log,
 //!    first through the durable files by explicit reads, then, if the hot tier is the one of last time, through the hot
-//!    segments. Where it stops, [`super::recovery_table`] decides.
+//!    segments; old ones may be passed over ([`RecoverySettings::read_back_bytes`]). Where it stops,
+//!    [`super::recovery_table`] decides.
 //! 2. **Record** the start in the node state: what this node may have lost is durable before anything is cut.
 //! 3. **Settle**: bytes that are cut are saved to `quarantine/`; everything above what is certain is written into new files,
 //!    which replace the old ones (a sync that failed is never tried again on a file, and after one the old pages may read well
@@ -64,6 +65,9 @@ pub struct RecoverySettings {
     pub log_start: Position,
     /// Bytes below the tail that are hot again when the node starts: at least two windows.
     pub hot_bytes: u64,
+    /// Bytes below the oldest snapshot whose frames are still judged. Of older segments the header pages are believed, and the
+    /// frames left to the scrub: nothing that a start does depends on them.
+    pub read_back_bytes: u64,
     /// Names, and beginnings of names that end in `/`, which others put into the data directory.
     pub known_names: Vec<String>,
     /// Rules taken out, to prove that this is noticed.
@@ -80,6 +84,7 @@ impl RecoverySettings {
             segment_bytes,
             log_start: Position(0),
             hot_bytes: 2 * WINDOW_BYTES_DEFAULT,
+            read_back_bytes: u64::MAX,
             known_names: Vec::new(),
             mutants: Mutants::NONE,
         }

@@ -148,7 +148,7 @@ struct Reading<D: Disk> {
 }
 
 impl<D: Disk> Scrubber<D> {
-    /// A scrub of the node's data directory. The first round begins one interval after `now`: a start has read everything.
+    /// A scrub of the node's data directory. The first round begins one interval after `now`, unless it is hurried.
     #[must_use]
     pub fn new(disk: D, shared: Shared, settings: ScrubSettings, now: Nanos) -> Self {
         Self {

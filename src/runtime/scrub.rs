@@ -80,7 +80,11 @@ pub(super) fn scrubbing<D: Disk + Clone>(
 ) -> (ScrubWorker<D>, RepairDesk) {
     let (loss_worker, losses) = losses(disk.clone());
     losses.begin(start);
-    let (mender, control) = (mender(settings, disk, Arc::clone(shared)), Arc::clone(control));
+    let (mut mender, control) = (mender(settings, disk, Arc::clone(shared)), Arc::clone(control));
+    // Or a node that is started each morning would never look at its old files.
+    if start.unread_bytes > 0 && settings.scrub.interval_ns > 0 {
+        mender.scrub().hurry();
+    }
     let (to_worker, orders) = bounded(MAILBOX_DEPTH);
     let (news, to_control) = bounded(MAILBOX_DEPTH);
     let progress = Arc::<Mutex<Progress>>::default();

@@ -289,6 +289,10 @@ impl Machine {
         let mut settings =
             RecoverySettings::new(GROUP, NodeId(self.node as u16), plan.segment_bytes);
         settings.hot_bytes = 2 * plan.window_bytes;
+        // Simulated logs are short: some nodes start as those of a long one do.
+        if self.node % 2 == 1 {
+            settings.read_back_bytes = 0;
+        }
         settings.mutants = plan.mutants();
         settings.known_names = vec![SNAPSHOT_FOLDER.to_owned(), INCOMING_FOLDER.to_owned()];
         settings

@@ -194,6 +194,25 @@ fn r13_a_node_that_starts_with_damage_is_repaired_by_the_others_first_p() {
     finish(group, &caller);
 }
 
+/// The scrub would wait for a day, if the start had read everything.
+#[test]
+fn r13_rot_in_what_a_start_passes_over_is_found_right_behind_it_p() {
+    let (mut group, mut caller) = grown(3, SMALL);
+    group.load(&mut caller, 800, 1500);
+    group.settle();
+    let node = role(&group, "follower");
+    assert!(group.run(node, "snapshot", &[]).status.success());
+    group.stop(node);
+    let old = segment(&group, node, 1);
+    let good = payload(&old);
+    flip(&old, 60_000);
+    group.start_node(node);
+    wait_for(&group, node, "passed over", || group.events(node).contains("unread_bytes="));
+    wait_for(&group, node, "repaired", || group.events_with(node, "Q-1171") > 0);
+    assert_eq!(payload(&old), good);
+    finish(group, &caller);
+}
+
 /// A missing file, and one of which only the first half is there.
 #[test]
 fn r13_a_node_that_starts_without_one_of_its_files_gets_it_back_first_p() {

@@ -27,6 +27,8 @@ pub struct RecoveryReport {
     pub claimed: Position,
     /// Bytes that were only in the hot tier and are on the disk now.
     pub from_hot_bytes: u64,
+    /// Bytes of old segments that were passed over, and are left to the scrub.
+    pub unread_bytes: u64,
     /// Position at which the disk's bytes were bad below the end of the log, and good in the hot tier.
     pub repaired_at: Option<Position>,
     /// Segment files written anew.
@@ -81,6 +83,7 @@ impl RecoveryReport {
             certain: scan.marks.certain.position,
             claimed: scan.marks.claimed.position,
             from_hot_bytes: scan.tail.position.since(scan.durable_end.position),
+            unread_bytes: scan.unread_bytes,
             repaired_at: (replaced && bad).then_some(scan.durable_end.position),
             rewritten: Vec::new(),
             cut: None,
@@ -117,6 +120,9 @@ impl fmt::Display for RecoveryReport {
         )?;
         if let Some(at) = self.repaired_at {
             write!(f, " repaired_at={at}")?;
+        }
+        if self.unread_bytes > 0 {
+            write!(f, " unread_bytes={}", self.unread_bytes)?;
         }
         if self.finished_cut {
             write!(f, " finished_cut=true")?;

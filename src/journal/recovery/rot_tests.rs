@@ -1,8 +1,10 @@
 //! One bit changes in one file, of every kind that a data directory has: the node starts with all of its log, or it refuses and
 //! names the file. What is lost in one place only is had back from others; who says so is named in `docs/DURABILITY.md`.
 
+use core::sync::atomic::Ordering;
 use std::collections::BTreeMap;
 
+use super::tests::{flip, name};
 use super::*;
 use crate::journal::incoming::INCOMING_FOLDER;
 use crate::journal::rig::{GROUP, Rig, SEGMENT, write_snapshot};
@@ -96,5 +98,55 @@ fn r13_rot_in_every_kind_of_file_is_harmless_or_refused_by_name() {
         // another version is left alone.
         let may = matches!(*kind, "log" | "header page");
         assert_eq!(of.refused > 0, may, "{kind}: {of:?}");
+    }
+}
+
+/// Ten segments, committed, with a term that begins in the one numbered 3 and snapshots in 6 and 8. No power.
+fn long() -> Rig {
+    let mut rig = Rig::started();
+    rig.settings.known_names.push(SNAPSHOT_FOLDER.to_owned());
+    (rig.settings.read_back_bytes, rig.settings.hot_bytes) = (0, 0);
+    rig.append_term_start(1);
+    for number in 0..10 {
+        rig.fill_to(number * SEGMENT + 3000);
+        if number == 3 {
+            rig.append_term_start(2);
+        }
+        let tail = rig.tail();
+        if number == 6 || number == 8 {
+            write_snapshot(&rig.disk, tail);
+        }
+        rig.node().shared.commit.store(tail.position.0, Ordering::Release);
+        rig.keep();
+        rig.sync_all();
+    }
+    rig.power_loss(1);
+    rig
+}
+
+#[test]
+fn a_start_reads_no_segment_below_the_snapshots_in_which_no_term_begins() {
+    let is_read = |number: &u64| {
+        let mut rig = long();
+        flip(&rig, number * SEGMENT, 8);
+        rig.start().is_err()
+    };
+    assert_eq!((0..10).filter(is_read).collect::<Vec<_>>(), [0, 3, 6, 7, 8, 9]);
+    let found = [0, u64::MAX].map(|read_back_bytes| {
+        let mut rig = long();
+        rig.settings.read_back_bytes = read_back_bytes;
+        let scan = scan::examine(&rig.disk, &mut rig.tier, &rig.settings, None, false).unwrap();
+        (scan.tail, scan.terms.iter().collect::<Vec<_>>(), scan.bases)
+    });
+    assert_eq!(found[0], found[1]);
+}
+
+#[test]
+fn an_old_segment_that_is_gone_or_cut_short_is_not_passed_over() {
+    let (mut gone, mut short, file) = (long(), long(), name(2 * SEGMENT));
+    gone.disk.remove(&file).unwrap();
+    short.disk.put(&file, &short.disk.bytes(&file).unwrap()[..9000]);
+    for rig in [&mut gone, &mut short] {
+        assert!(rig.start().unwrap_err().to_string().contains(&file));
     }
 }

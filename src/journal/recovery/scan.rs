@@ -1,5 +1,6 @@
 //! Reads the files, follows the chain, and finds where and why it stops.
 
+use core::ops::Range;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
@@ -62,6 +63,7 @@ pub(super) struct Scan<M, V> {
     pub(super) terms: TermTable,
     /// What stands before each segment that the log has entered, and the generation there.
     pub(super) bases: BTreeMap<Position, (Predecessor, Generation)>,
+    pub(super) unread_bytes: u64,
     /// End of the good frames on the disk, and why they end.
     pub(super) durable_end: Predecessor,
     pub(super) durable_stop: Stop,
@@ -97,26 +99,25 @@ pub(super) fn examine<D: Disk, H: HotTier>(
 ) -> Result<Scan<H::Memory, H::View>, RecoveryError> {
     let (files, leftovers) = find_files(disk, settings)?;
     let log_start = log_start(disk, settings, &files)?;
-    let mut start = Predecessor::genesis(settings.group);
-    let mut first_generation = Generation::default();
-    let mut terms = TermTable::new([]);
-    if let Some(header) = files.get(&log_start).and_then(|found| found.header.as_ref()) {
-        first_generation = header.generation;
-        if log_start > Position(0) {
-            start = header.before;
-            // The last frame that has left was of it: where two logs part may be just there.
-            let leadership = Leadership { generation: header.generation, term: start.term };
-            terms.push(leadership, Position(log_start.0 - FRAME_ALIGNMENT as u64));
-        }
+    let first = files.get(&log_start).and_then(|found| found.header);
+    let first_generation = first.map(|header| header.generation).unwrap_or_default();
+    let (mut start, mut terms) = (Predecessor::genesis(settings.group), TermTable::new([]));
+    if let Some(header) = first.filter(|_| log_start > Position(0)) {
+        start = header.before;
+        // The last frame that has left was of it: where two logs part may be just there.
+        let leadership = Leadership { generation: header.generation, term: start.term };
+        terms.push(leadership, Position(log_start.0 - FRAME_ALIGNMENT as u64));
     }
     let marks = marks(&files, previous, start);
     let mut walk = Walk {
         segment_bytes: settings.segment_bytes,
         files: &files,
         marks: &marks,
+        old: log_start.plus(settings.segment_bytes)..old_end(disk, settings, &marks)?,
         generation: first_generation,
         terms,
         bases: BTreeMap::new(),
+        unread_bytes: 0,
         at: start,
     };
     let mut reader = Reader::new(disk, settings.segment_bytes);
@@ -138,7 +139,7 @@ pub(super) fn examine<D: Disk, H: HotTier>(
             stop = hot_stop;
         }
     }
-    let Walk { terms, bases, at: tail, .. } = walk;
+    let Walk { terms, bases, unread_bytes, at: tail, .. } = walk;
     let beyond = last_byte(disk, settings, &files, tail.position)?;
     let strays = strays(disk, settings, &files, tail.position)?;
     let zone = zone(&marks, tail.position);
@@ -151,6 +152,7 @@ pub(super) fn examine<D: Disk, H: HotTier>(
         first_generation,
         terms,
         bases,
+        unread_bytes,
         durable_end,
         durable_stop,
         tail,
@@ -186,6 +188,18 @@ fn log_start<D: Disk>(
     };
     let covered = found.header.is_some() && stamps.into_iter().any(covers);
     Ok(if covered { lowest } else { settings.log_start })
+}
+
+/// Below this nothing is replayed, cut or made hot again.
+fn old_end<D: Disk>(
+    disk: &D,
+    settings: &RecoverySettings,
+    marks: &Marks,
+) -> Result<Position, RecoveryError> {
+    let stamps = snapshots(disk).map_err(io_error("listing", "the snapshots"))?;
+    let oldest = stamps.first().copied().unwrap_or(Position(0));
+    let needed = oldest.min(marks.commit.position()).min(marks.certain.position);
+    Ok(Position(needed.0.saturating_sub(settings.read_back_bytes.max(settings.hot_bytes))))
 }
 
 /// Of a log whose beginning is in neither tier, with files of it further on, nothing is left that could be answered for.
@@ -337,6 +351,9 @@ struct Walk<'a> {
     segment_bytes: u64,
     files: &'a BTreeMap<Position, Found>,
     marks: &'a Marks,
+    /// Segments within this may be passed over. Never the first: its page does not tell whether its term has begun.
+    old: Range<Position>,
+    unread_bytes: u64,
     generation: Generation,
     terms: TermTable,
     bases: BTreeMap<Position, (Predecessor, Generation)>,
@@ -358,6 +375,9 @@ impl Walk<'_> {
             {
                 return Stop::new(Finding::OtherHistory);
             }
+            if position == base && self.pass_over().is_some() {
+                continue;
+            }
             match reader.frame(self.at) {
                 Ok((header, payload)) => {
                     if let Some(stop) = self.accept(&header, payload) {
@@ -367,6 +387,21 @@ impl Walk<'_> {
                 Err(stop) => return stop,
             }
         }
+    }
+
+    /// Goes behind the segment that begins here, if it is old and all there, and no term begins in it.
+    fn pass_over(&mut self) -> Option<()> {
+        let (base, end) = (self.at.position, self.at.position.plus(self.segment_bytes));
+        let own = self.files.get(&base).filter(|own| own.header.is_some())?;
+        let next = self.files.get(&end)?.header?;
+        let behind = Leadership { generation: next.generation, term: next.before.term };
+        let old = self.old.start <= base && end <= self.old.end;
+        let whole = own.length == file_offset(base, end);
+        (old && whole && self.terms.last()?.leadership == behind).then(|| {
+            self.bases.insert(base, (self.at, behind.generation));
+            self.unread_bytes += self.segment_bytes;
+            self.at = next.before;
+        })
     }
 
     /// On through the hot tier, until it stops.

@@ -14,7 +14,7 @@ use crate::frame::loss::Loss;
 use crate::io::log_reader::{LogReader, ReadOptions};
 use crate::journal::node_state::NodeState;
 use crate::journal::parting::Parting;
-use crate::journal::recovery::{CutError, cut_by_hand, give_up_all};
+use crate::journal::recovery::{CutError, RecoverySettings, cut_by_hand, give_up_all};
 use crate::runtime::config::Settings;
 use crate::runtime::events::EventSink;
 use crate::service::Service;
@@ -118,7 +118,9 @@ pub fn give_up<S: Service>(
         held.close()?;
         return Err(SurvivorError::Changed { tail: found.position });
     }
-    let (recovery, boot) = (recovery(settings), boot()?);
+    // The cut may be anywhere.
+    let recovery = RecoverySettings { read_back_bytes: u64::MAX, ..recovery(settings) };
+    let boot = boot()?;
     // The hot segments are not needed any more.
     let Held { opened: Opened { disk, mut hot, store, lock: _lock, .. }, .. } = held;
     let (disk, hot, store) = (&disk, &mut hot, &store);

@@ -107,11 +107,15 @@ impl<E: Environment> Opened<E> {
     }
 }
 
+/// See [`RecoverySettings::read_back_bytes`]: so much takes a start no time to speak of.
+const READ_BACK_SEGMENTS: u64 = 4;
+
 /// What recovery is told of the node.
 pub(super) fn recovery(settings: &Settings) -> RecoverySettings {
     let (group, node) = (&settings.group, settings.node.id);
     let mut recovery = RecoverySettings::new(group.id, node, group.segment_bytes);
     recovery.hot_bytes = 2 * group.window_bytes;
+    recovery.read_back_bytes = READ_BACK_SEGMENTS * group.segment_bytes;
     recovery.known_names = OWN_NAMES.iter().map(ToString::to_string).collect();
     if let Some(name) = settings.node.admin_socket.file_name() {
         recovery.known_names.push(name.to_string_lossy().into_owned());
