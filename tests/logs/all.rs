@@ -52,12 +52,18 @@ const CALLS: &[(&str, &[&str], [u8; 5])] = &[
     ("tui", &["--keys", "g<enter>"], [2, 0, 0, 0, 0]),
     // Without --apply they write nothing.
     ("repair", &[], [2, 0, 1, 3, 0]),
+    ("index", &[], [2, 0, 1, 3, 0]),
     ("truncate", &["--after", "1", "--below-commit"], [2, 0, 0, 0, 0]),
 ];
 /// Verbs that write a log, and say so on stderr.
-const WRITE: &[&str] = &["import", "repair", "truncate"];
+const WRITE: &[&str] = &["import", "index", "repair", "truncate"];
 /// Verbs that read no log.
 const WITHOUT_A_LOG: &[&str] = &["completions", "man", "plugin"];
+
+/// What stands before the path in a call of it.
+pub(crate) fn words(verb: &str) -> Vec<&str> {
+    if verb == "index" { vec![verb, "rebuild"] } else { vec![verb] }
+}
 
 /// A log that is live, as far as a reader can see: as long as the second is held.
 pub(crate) fn live(folder: &Path, made: &Log, commit: Position) -> MappedWords {
@@ -133,7 +139,7 @@ fn every_verb_copes_with_every_directory_and_changes_nothing() {
             // What is torn stands above the commit position.
             let torn = if place == "torn" && selects { &["--uncommitted"][..] } else { &[] };
             for form in [&[][..], &["--json"]] {
-                let args = [&[&*verb, &*path], &more[..], torn, form].concat();
+                let args = [&words(&verb)[..], &[&*path], &more[..], torn, form].concat();
                 let output = log(&args);
                 let _ = fs::remove_file(&new);
                 let said = format!("{args:?}: {}{}", out(&output), err(&output));

@@ -154,3 +154,26 @@ fn what_was_promised_and_is_damaged_is_given_up_only_by_name() {
     let nowhere = log(&["truncate", path, "--position", &between, "--below-commit"]);
     assert!(code(&nowhere) == 1 && err(&nowhere).contains("nearest"), "{}", err(&nowhere));
 }
+
+#[test]
+fn the_index_is_made_anew_from_the_entries_and_nothing_is_cut_for_it() {
+    let (folder, made) = (Folder::new(), Log::with_commands(1200));
+    made.write(&folder.0, made.tail.position);
+    write_state(&folder.0);
+    let path = folder.0.to_str().unwrap();
+    folder.change(FIRST, |file| file[70] ^= 1);
+    let (foreseen, exit) = one(&["index", "rebuild", path]);
+    assert_eq!((exit, &foreseen["rewritten"][0]), (1, &json!(FIRST)));
+    assert_ne!(code(&log(&["verify", path])), 0);
+    assert_eq!(one(&["index", "rebuild", path, "--apply"]).1, 0);
+    assert_eq!((one(&["index", "rebuild", path]).1, code(&log(&["verify", path]))), (0, 0));
+
+    let (torn, made) = (Folder::new(), Log::with_commands(10));
+    made.write(&torn.0, made.tail.position);
+    write_state(&torn.0);
+    torn.change(FIRST, |file| file[offset(made.tail.position) + 40] = 1);
+    let before = fs::read(torn.file(FIRST)).unwrap();
+    let refused = log(&["index", "rebuild", torn.0.to_str().unwrap(), "--apply"]);
+    assert!(code(&refused) == 1 && err(&refused).contains("repair"), "{}", err(&refused));
+    assert!(before == fs::read(torn.file(FIRST)).unwrap());
+}

@@ -55,6 +55,7 @@ const WHOLE: &[&[&str]] = &[
     &["replay", "--service", "echo", "--sequence", "5..8", "--replies"],
     &["tui", "--keys", "s7<enter><enter>", "--size", "80x20"],
     &["repair"],
+    &["index"],
     &["truncate", "--after", "5", "--below-commit"],
     &["verify"],
     &["stats"],
@@ -84,6 +85,7 @@ fn ask(text: &mut String, folder: &Folder, call: &[&str]) {
     let new = elsewhere.file("new.qlog");
     let path = folder.0.to_str().unwrap();
     let lines = folder.file("log.jsonl");
+    let verb = crate::all::words(call[0]);
     let target = if call[0] == "import" { &*lines } else { path };
     for form in [&[][..], &["--json"]] {
         let more: Vec<_> = call[1..]
@@ -94,10 +96,15 @@ fn ask(text: &mut String, folder: &Folder, call: &[&str]) {
                 word => word,
             })
             .collect();
-        let output = log(&[&[call[0], target], &more[..], form].concat());
+        let output = log(&[&verb[..], &[target], &more[..], form].concat());
         let _ = fs::remove_file(&new).or_else(|_| fs::remove_dir_all(&new));
-        writeln!(text, "$ quorate-log {} DIR {}", call[0], [&call[1..], form].concat().join(" "))
-            .unwrap();
+        writeln!(
+            text,
+            "$ quorate-log {} DIR {}",
+            verb.join(" "),
+            [&call[1..], form].concat().join(" ")
+        )
+        .unwrap();
         text.push_str(&out(&output));
         for line in err(&output).lines() {
             writeln!(text, "stderr: {line}").unwrap();

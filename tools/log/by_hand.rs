@@ -1,5 +1,5 @@
-//! `quorate-log repair` and `truncate`: the only verbs that write to a log that is there. Only when no node runs on it, only
-//! with --apply, and all the writing is the node's own recovery.
+//! `quorate-log repair`, `index` and `truncate`: the only verbs that write to a log that is there. Only when no node runs on it,
+//! only with --apply, and all the writing is the node's own recovery.
 
 use std::fs;
 use std::io::{self, Write};
@@ -21,7 +21,7 @@ use quorate::journal::recovery::{
     bring_in_order, cut_by_hand, foresee, foresee_cut,
 };
 use quorate::journal::recovery_table::Finding;
-use quorate::journal::{HeapHotTier, HotTier};
+use quorate::journal::{HeapHotTier, HotTier, segment_name};
 use quorate::runtime::node::OWN_NAMES;
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::types::{Commit, Incarnation, NodeId, Position, Sequence};
@@ -56,6 +56,24 @@ Examples:
 pub(crate) struct Repair {
     #[command(flatten)]
     target: Target,
+}
+
+/// The header pages of the segments, by which entries are found: a log has no other index
+#[derive(clap::Args)]
+#[command(after_help = "\
+Examples:
+  quorate-log index rebuild group/node-0
+  quorate-log index rebuild group/node-0 --apply --json")]
+pub(crate) struct Index {
+    action: IndexAction,
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Clone, Copy, clap::ValueEnum)]
+enum IndexAction {
+    /// Write damaged ones anew, from the entries around them. Unlike `repair` it never cuts; exit code 1: something is left to do
+    Rebuild,
 }
 
 /// Cuts the log of a node that does not run behind an entry
@@ -114,10 +132,7 @@ pub(crate) fn repair(args: &Repair) -> u8 {
         Ok(done) => done,
         Err(code) => return code,
     };
-    let anything = report.cut.is_some()
-        || !report.rewritten.is_empty()
-        || !report.moved.is_empty()
-        || report.finished_cut;
+    let anything = cuts(&report) || !report.rewritten.is_empty();
     let code = if anything && !args.target.apply { EXIT_FINDINGS } else { EXIT_DONE };
     let mut fields = vec![
         ("applied", json!(args.target.apply)),
@@ -142,6 +157,32 @@ pub(crate) fn repair(args: &Repair) -> u8 {
     }
     let provisional = state.map_or(report.provisional, |state| state.provisional);
     say(&args.target, fields, provisional, code)
+}
+
+pub(crate) fn index(Index { action: IndexAction::Rebuild, target }: &Index) -> u8 {
+    let done = Dead::open(target).and_then(|dead| {
+        let (foreseen, _) = dead.foresee(&Repairing)?;
+        if cuts(&foreseen) {
+            complain(
+                &"the end of the log is not in order: `quorate-log repair` says what would be cut",
+            );
+            return Err(EXIT_FINDINGS);
+        }
+        if target.apply { Ok(dead.work(&Repairing)?.0) } else { Ok(foreseen) }
+    });
+    let report = match done {
+        Ok(report) => report,
+        Err(code) => return code,
+    };
+    let names: Vec<_> = report.rewritten.iter().copied().map(segment_name).collect();
+    let code = if names.is_empty() || target.apply { EXIT_DONE } else { EXIT_FINDINGS };
+    let fields = vec![("applied", json!(target.apply)), ("rewritten", json!(names))];
+    say(target, fields, report.provisional, code)
+}
+
+/// Whether bytes leave the log.
+fn cuts(report: &RecoveryReport) -> bool {
+    report.cut.is_some() || !report.moved.is_empty() || report.finished_cut
 }
 
 pub(crate) fn truncate(args: &Truncate) -> u8 {
@@ -308,20 +349,20 @@ impl Dead {
     }
 
     fn work<W: Work>(&self, work: &W) -> Result<W::Done, u8> {
-        let segment_bytes = self.settings.segment_bytes;
-        let done = if let Some(disk) = &self.disk {
-            let store = NodeStateStore::open(disk, self.settings.group, self.settings.node)
-                .map_err(|error| failed(&self.path, &error))?;
-            if let Some(mut hot) = self.hot_tier()? {
-                work.apply(self, disk, &store, &mut hot)
-            } else {
-                let mut hot = HeapHotTier::new(segment_bytes, 0);
-                work.apply(self, disk, &store, &mut hot)
-            }
+        let Some(disk) = &self.disk else { return self.foresee(work) };
+        let store = NodeStateStore::open(disk, self.settings.group, self.settings.node)
+            .map_err(|error| failed(&self.path, &error))?;
+        let done = if let Some(mut hot) = self.hot_tier()? {
+            work.apply(self, disk, &store, &mut hot)
         } else {
-            let copied = copy_tier(&self.path, segment_bytes);
-            work.foresee(self, &mut copied.map_err(|error| failed(&self.path, &error))?)
+            work.apply(self, disk, &store, &mut HeapHotTier::new(self.settings.segment_bytes, 0))
         };
+        done.map_err(|error| refused_by(&self.path, &error))
+    }
+
+    fn foresee<W: Work>(&self, work: &W) -> Result<W::Done, u8> {
+        let copied = copy_tier(&self.path, self.settings.segment_bytes);
+        let done = work.foresee(self, &mut copied.map_err(|error| failed(&self.path, &error))?);
         done.map_err(|error| refused_by(&self.path, &error))
     }
 

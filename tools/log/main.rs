@@ -59,7 +59,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
 
-/// Looks into the log of a node, live or dead. Only `repair` and `truncate` write to it, with --apply.
+/// Looks into the log of a node, live or dead. Only `repair`, `index` and `truncate` write to it, with --apply.
 ///
 /// PATH is a node's data directory, a directory of copied segments, a backup, one segment file (.qlog), or a file of
 /// quarantine/. On a directory, reading stops at the commit position as far as it is known; --uncommitted reads on.
@@ -103,6 +103,7 @@ enum Verb {
     Replay(replay::Args),
     Tui(tui::Args),
     Repair(by_hand::Repair),
+    Index(by_hand::Index),
     Truncate(by_hand::Truncate),
     Plugin(plugin::Args),
     Completions(about::Completions),
@@ -145,6 +146,7 @@ fn run(cli: Cli) -> u8 {
         Verb::Replay(args) => replay::run(&args),
         Verb::Tui(args) => tui::run(&args),
         Verb::Repair(args) => by_hand::repair(&args),
+        Verb::Index(args) => by_hand::index(&args),
         Verb::Truncate(args) => by_hand::truncate(&args),
         Verb::Plugin(args) => plugin::run(&args),
         Verb::Completions(args) => about::completions(&args, Cli::command()),
