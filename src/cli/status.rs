@@ -158,7 +158,7 @@ fn human(out: &mut dyn Write, status: &Value) -> io::Result<()> {
     for key in ["tail", "durable", "commit", "applied"] {
         writeln!(out, "{key:<12} {}", text(&status["positions"][key]))?;
     }
-    for key in ["state_hash", "present"] {
+    for key in ["state_hash", "present", "memory_bytes"] {
         writeln!(out, "{key:<12} {}", text(&status[key]))?;
     }
     let words = &status["words"];

@@ -156,6 +156,14 @@ pub fn run_on(cpus: &[usize]) -> io::Result<()> {
     Ok(())
 }
 
+/// What a process has in memory, mapped segments included, bytes. None: it does not run.
+#[must_use]
+pub fn resident_bytes(process: u32) -> Option<u64> {
+    let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
+    let memory = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+    Some(memory.trim().strip_suffix(" kB")?.parse::<u64>().ok()? * 1024)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -20,6 +20,7 @@ use super::relay::{Relays, is_for_the_leader};
 use crate::control::election::{Election, TransferRefusal};
 use crate::control::message::Standing;
 use crate::io::peer::Peer;
+use crate::io::process::resident_bytes;
 use crate::link::{CoreToControl, Layout, Shared, SharedWords};
 use crate::service::Service;
 use crate::session::State;
@@ -190,6 +191,7 @@ impl<E: Storage> ControlThread<E> {
         status["snapshot"] = self.snapshots.json();
         status["catch_up"] = self.lane.json(now);
         status["retention"] = self.retention.json();
+        status["memory_bytes"] = resident_bytes(std::process::id()).into();
         status["disk"] = self.disk.json();
         status["controls"] = self.orders.controls.json();
         status["group_stop"] = self.orders.closing.json();

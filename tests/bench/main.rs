@@ -6,6 +6,7 @@
 #[allow(dead_code, unreachable_pub)] // it is for the tests of another program, too
 mod program;
 
+mod capacity;
 mod failover;
 mod floor;
 mod host;

@@ -164,8 +164,10 @@ fn files_that_are_no_runs_are_named() {
 
 /// What makes a verb quick; the last one of two equal flags counts.
 const QUICK: &[(&str, &str)] = &[
+    ("capacity", "--rounds 1 --seconds 0.05 --warm-up-ms 10 --nodes 1"),
     ("clock", "--seconds 0.05"),
     ("failover", "--rounds 1 --rate 300"),
+    ("flood", "--rounds 1 --seconds 0.05 --warm-up-ms 10"),
     ("floor", "--rounds 1 --seconds 0.1 --warm-up-ms 20"),
     ("jitter", "--seconds 0.05"),
     ("journal", "--rounds 1"),

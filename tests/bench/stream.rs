@@ -5,8 +5,16 @@ use std::process::Command;
 use serde_json::Value;
 
 fn stream(arguments: &str) -> Value {
+    one_round("stream", arguments)
+}
+
+/// The report of a verb.
+pub(crate) fn one_round(verb: &str, arguments: &str) -> Value {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-bench"));
-    command.args("stream --rounds 1 --warm-up-ms 20 --json".split(' ')).args(arguments.split(' '));
+    command
+        .arg(verb)
+        .args("--rounds 1 --warm-up-ms 20 --json".split(' '))
+        .args(arguments.split(' '));
     let output = command.output().expect("the program starts");
     let (text, talk) = (&output.stdout, String::from_utf8_lossy(&output.stderr));
     let text = String::from_utf8_lossy(text);
@@ -44,4 +52,13 @@ fn without_loss_the_bare_datagrams_stand_beside_it() {
     assert_eq!(streams[1]["name"], "raw_udp_288_0");
     assert_eq!(streams[0]["datagrams_lost"], 0);
     assert!(streams.iter().all(|one| one["us"]["count"].as_u64() > Some(0)), "{told}");
+}
+
+/// A frame that does not chain at the far end ends the run without a report.
+#[test]
+fn a_flood_comes_whole_through_loss() {
+    let told = one_round("flood", "--payloads 33,8192 --seconds 0.5 --loss 0.02");
+    let floods = told["floods"].as_array().expect("a list");
+    assert_eq!(floods.len(), 4, "{told}");
+    assert!(floods.iter().any(|one| one["per_second"].as_f64() > Some(0.0)), "{told}");
 }

@@ -180,7 +180,8 @@ fn number(answer: &Answer<'_>) -> Option<u64> {
     }
 }
 
-fn connect(settings: &Settings) -> Result<Client<UdpNetwork>, Failure> {
+/// A client that looks for the group when it is polled.
+pub(crate) fn connect(settings: &Settings) -> Result<Client<UdpNetwork>, Failure> {
     let members: Vec<_> = settings.members.iter().map(|member| (member.id, member.data)).collect();
     let bind = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let addresses = members.iter().map(|(_, address)| *address).collect();
@@ -188,13 +189,13 @@ fn connect(settings: &Settings) -> Result<Client<UdpNetwork>, Failure> {
         .map_err(|error| failed(error.to_string()))?;
     let guard = ConnectOptions::of(settings, "quorate-bench").guard();
     network.set_guard(guard.map_err(|error| failed(error.to_string()))?);
-    // One client of a group of its own: any seed differs from all others.
+    // All clients of the group are made on this thread: the time tells them apart.
     let mut client = ClientSettings::new(settings.group.id, addresses, HostClock.now().0);
     client.in_flight_max = UNANSWERED_MAX;
     "quorate-bench".clone_into(&mut client.name);
     Client::new(client, network).map_err(|error| failed(error.to_string()))
 }
 
-fn failed(what: String) -> Failure {
+pub(crate) fn failed(what: String) -> Failure {
     Failure::Child { verb: "client", what }
 }

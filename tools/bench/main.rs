@@ -11,17 +11,20 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 mod append;
 mod bare;
 mod bootstrap;
+mod capacity;
 mod checks;
 mod children;
 mod clock;
 mod commit;
 mod compare;
+mod crowd;
 mod distribution;
 mod doctor;
 mod environment;
 mod facts;
 mod failover;
 mod failure;
+mod flood;
 mod floor;
 mod group;
 mod hiccups;
@@ -33,6 +36,7 @@ mod output;
 mod page;
 mod percentiles;
 mod pictures;
+mod ping_pong;
 mod report;
 mod round_trip;
 mod rounds;
@@ -44,7 +48,6 @@ mod shared_memory;
 mod soak;
 mod stages;
 mod strangers;
-mod stream;
 mod stream_end;
 mod subject;
 mod svg;
@@ -55,18 +58,20 @@ mod uses;
 mod waiting;
 mod watched;
 
+use capacity::CapacityArgs;
 use children::ChildArgs;
 use clock::ClockArgs;
 use compare::CompareArgs;
 use doctor::DoctorArgs;
 use failover::FailoverArgs;
 use failure::Failure;
+use flood::FloodArgs;
 use jitter::JitterArgs;
 use journal::JournalArgs;
 use page::ReportArgs;
+use ping_pong::StreamArgs;
 use settings::{LoadArgs, RttArgs};
 use soak::SoakArgs;
-use stream::StreamArgs;
 use sweep::SweepArgs;
 use tag::TagArgs;
 
@@ -96,8 +101,12 @@ Examples:
     Rtt(RttArgs),
     /// Round trips at one rate after the other, until the group cannot keep up
     Sweep(SweepArgs),
+    /// How many commands a group commits for clients that never pause, and what each costs its nodes
+    Capacity(CapacityArgs),
     /// Messages to another end and back over the machines that carry the log, with loss if wanted
     Stream(StreamArgs),
+    /// The same one way, as many as the other end takes
+    Flood(FloodArgs),
     /// What a client sees of a leader that is killed, paused, cut off, or hands over
     Failover(FailoverArgs),
     /// A group under load for hours and in trouble now and then: what it does wrong, and what it takes ever more of
@@ -138,7 +147,9 @@ fn run(verb: &Verb) -> Result<bool, Failure> {
         Verb::Floor(args) => round_trip::floor(args, &*stop_on_signal()?),
         Verb::Rtt(args) => round_trip::rtt(args, &*stop_on_signal()?),
         Verb::Sweep(args) => sweep::run(args, &*stop_on_signal()?),
-        Verb::Stream(args) => stream::run(args, &*stop_on_signal()?),
+        Verb::Stream(args) => ping_pong::run(args, &*stop_on_signal()?),
+        Verb::Flood(args) => flood::run(args, &*stop_on_signal()?),
+        Verb::Capacity(args) => capacity::run(args, &*stop_on_signal()?),
         Verb::Failover(args) => failover::run(args, &*stop_on_signal()?),
         Verb::Soak(args) => soak::run(args, &*stop_on_signal()?),
         Verb::Journal(args) => journal::run(args, &*stop_on_signal()?),

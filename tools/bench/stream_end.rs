@@ -131,6 +131,11 @@ impl End {
         self.sender.tail().since(self.taken) as usize
     }
 
+    /// Bytes that were written here, and that the other end has not said to have.
+    pub(crate) fn unacknowledged(&self) -> usize {
+        self.sender.tail().since(self.sender.acknowledged()) as usize
+    }
+
     /// More to send.
     pub(crate) fn write(&mut self, bytes: &[u8]) {
         let tail = self.sender.tail();

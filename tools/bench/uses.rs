@@ -4,6 +4,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use quorate::io::process::resident_bytes;
 use serde_json::{Value, json};
 
 /// Memory may come to so much more than before, percent, and by so many bytes.
@@ -29,11 +30,9 @@ pub(crate) struct Uses {
 impl Uses {
     /// Of a process, and the folder of its data. None: it does not run.
     pub(crate) fn read(process: u32, folder: &Path) -> Option<Self> {
-        let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
-        let memory = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-        let kilobytes: u64 = memory.trim().strip_suffix(" kB")?.parse().ok()?;
+        let memory_bytes = resident_bytes(process)?;
         let files = fs::read_dir(format!("/proc/{process}/fd")).ok()?.count() as u64;
-        Some(Self { memory_bytes: kilobytes * 1024, files, disk_bytes: disk_bytes(folder) })
+        Some(Self { memory_bytes, files, disk_bytes: disk_bytes(folder) })
     }
 
     /// For a report.

@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 use crate::distribution::Unit;
 use crate::environment::Environment;
 use crate::failure::Failure;
-use crate::floor::{Floor, NUMBER_BYTES};
+use crate::floor::{Cpus, Floor, NUMBER_BYTES};
 use crate::output::Recorded;
 use crate::report::{Validity, heading, row};
 use crate::rounds::{Series, run as measure};
@@ -22,7 +22,7 @@ use crate::subject::{Sent, Subject};
 use crate::waiting::Waiting;
 
 /// Longest message: as many as may be unanswered fit into half of a buffer.
-const PAYLOAD_MAX: u64 = 8192;
+pub(crate) const PAYLOAD_MAX: u64 = 8192;
 /// Most of what comes that is lost on purpose.
 const LOSS_MAX: f64 = 0.5;
 /// Bytes sent back at once, at most.
@@ -31,9 +31,57 @@ const UNIT: Unit = Unit::Microseconds;
 
 /// How the bytes travel.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
-enum Medium {
+pub(crate) enum Medium {
     Unicast,
     Multicast,
+}
+
+impl Medium {
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Unicast => "unicast",
+            Self::Multicast => "multicast",
+        }
+    }
+}
+
+/// What lies between two ends.
+#[derive(Clone, Debug, clap::Args)]
+pub(crate) struct WayArgs {
+    /// How they travel
+    #[arg(long, value_enum, value_delimiter = ',', default_values = ["unicast", "multicast"])]
+    pub(crate) media: Vec<Medium>,
+    /// Share of the datagrams that is dropped on its way, at both ends
+    #[arg(long, default_value_t = 0.0)]
+    loss: f64,
+}
+
+impl WayArgs {
+    pub(crate) fn check(&self) -> Result<(), Failure> {
+        distinct("--media", &self.media)?;
+        if (0.0..=LOSS_MAX).contains(&self.loss) {
+            return Ok(());
+        }
+        Err(Failure::Usage(format!("--loss {} is not between 0 and {LOSS_MAX}", self.loss)))
+    }
+
+    /// Two ends; `seed` draws what is lost.
+    pub(crate) fn pair(&self, medium: Medium, seed: u64) -> Result<[End; 2], Failure> {
+        pair(medium == Medium::Multicast, self.loss, seed)
+    }
+
+    pub(crate) fn to_text(&self, turns: &TurnArgs) -> String {
+        let (TurnArgs { rounds, seconds, wait, .. }, lost) = (turns, self.loss * 100.0);
+        format!("{lost} % lost, {rounds} rounds of {seconds} s, ends wait by {}", wait.name())
+    }
+
+    /// The settings of a run.
+    pub(crate) fn to_json(&self, turns: &TurnArgs, cpus: &Cpus) -> Value {
+        let mut settings = turns.to_json(cpus);
+        settings.remove("nodes");
+        settings.insert("loss".to_owned(), json!(self.loss));
+        settings.into()
+    }
 }
 
 /// What the verb is told.
@@ -51,12 +99,8 @@ pub(crate) struct StreamArgs {
     /// Bytes of the messages; for each size all rates
     #[arg(long, value_delimiter = ',', default_values_t = [32, 288, 1344])]
     payloads: Vec<usize>,
-    /// How they travel
-    #[arg(long, value_enum, value_delimiter = ',', default_values = ["unicast", "multicast"])]
-    media: Vec<Medium>,
-    /// Share of the datagrams that is dropped on its way, at both ends
-    #[arg(long, default_value_t = 0.0)]
-    loss: f64,
+    #[command(flatten)]
+    way: WayArgs,
     #[command(flatten)]
     turns: TurnArgs,
 }
@@ -70,15 +114,9 @@ pub(crate) fn run(args: &StreamArgs, stop: &AtomicBool) -> Result<bool, Failure>
     if let Some(first) = cpus.first() {
         pin_thread(*first).map_err(Failure::Refused)?;
     }
-    let TurnArgs { rounds, seconds, wait, .. } = &args.turns;
-    println!(
-        "quorate-bench stream: there and back, {} % lost, {rounds} rounds of {seconds} s, ends wait by {}",
-        args.loss * 100.0,
-        wait.name()
-    );
+    println!("quorate-bench stream: there and back, {}", args.way.to_text(&args.turns));
     println!("{}", environment.to_text());
     let mut cases = Vec::new();
-    let mut validity = Validity::of_host(&environment, stop);
     for (payload, rate) in args.grid() {
         match Case::measure(args, payload, rate, &cpus, stop) {
             Err(Failure::Interrupted) => break,
@@ -86,9 +124,6 @@ pub(crate) fn run(args: &StreamArgs, stop: &AtomicBool) -> Result<bool, Failure>
         }
         let Some(case) = cases.last() else { break };
         print!("{}", case.to_text());
-        let plan = args.turns.plan(rate)?;
-        // On the bare one nothing repairs what is lost.
-        case.all.iter().for_each(|series| validity.judge(series, &plan));
         if stop.load(Ordering::Relaxed) {
             break;
         }
@@ -96,15 +131,17 @@ pub(crate) fn run(args: &StreamArgs, stop: &AtomicBool) -> Result<bool, Failure>
     if cases.is_empty() {
         return Err(Failure::Interrupted);
     }
+    let mut validity = Validity::of_host(&environment, stop);
+    for case in &cases {
+        let plan = args.turns.plan(case.rate)?;
+        case.all.iter().for_each(|series| validity.judge(series, &plan));
+    }
     print!("{}", validity.to_text());
     let mut report = Map::new();
     report.insert("verb".to_owned(), json!("stream"));
     validity.insert(&mut report);
     report.insert("streams".to_owned(), cases.iter().flat_map(Case::to_json).collect());
-    let mut settings = args.turns.to_json(&cpus);
-    settings.remove("nodes");
-    settings.insert("loss".to_owned(), json!(args.loss));
-    report.insert("settings".to_owned(), Value::Object(settings));
+    report.insert("settings".to_owned(), args.way.to_json(&args.turns, &cpus));
     report.insert("environment".to_owned(), environment.to_json());
     let recorded: Vec<_> = cases.iter().flat_map(Case::recorded).collect();
     args.turns.output.give(report, &recorded)?;
@@ -115,17 +152,13 @@ impl StreamArgs {
     fn check(&self) -> Result<(), Failure> {
         distinct("--payloads", &self.payloads)?;
         distinct("--rates", &self.rates)?;
-        distinct("--media", &self.media)?;
         for payload in &self.payloads {
             within("--payloads", *payload as u64, NUMBER_BYTES as u64, PAYLOAD_MAX)?;
         }
         for rate in &self.rates {
             within("--rates", *rate, 0, RATE_MAX)?;
         }
-        if (0.0..=LOSS_MAX).contains(&self.loss) {
-            return Ok(());
-        }
-        Err(Failure::Usage(format!("--loss {} is not between 0 and {LOSS_MAX}", self.loss)))
+        self.way.check()
     }
 
     fn grid(&self) -> impl Iterator<Item = (usize, u64)> {
@@ -151,10 +184,10 @@ impl Case {
         stop: &AtomicBool,
     ) -> Result<Self, Failure> {
         let far = (cpus.len() > 1).then(|| cpus[1]);
-        let (wait, loss) = (args.turns.wait, args.loss);
+        let (wait, loss) = (args.turns.wait, args.way.loss);
         let mut tallies = Vec::new();
         let mut subjects: Vec<Box<dyn Subject>> = Vec::new();
-        for &medium in &args.media {
+        for &medium in &args.way.media {
             let tally = Arc::new(Mutex::new(Tally::new()));
             tallies.push(Arc::clone(&tally));
             let bytes = vec![0; payload];
@@ -259,10 +292,7 @@ struct Round {
 
 impl Subject for Stream {
     fn name(&self) -> &'static str {
-        match self.medium {
-            Medium::Unicast => "unicast",
-            Medium::Multicast => "multicast",
-        }
+        self.medium.name()
     }
 
     fn begin(&mut self) -> Result<(), Failure> {
@@ -335,7 +365,7 @@ fn send_back(mut end: End, over: &AtomicBool, wait: Waiting, cpu: Option<usize>)
 }
 
 /// Nobody parks here: a repair is due at its time.
-fn pause(wait: Waiting) {
+pub(crate) fn pause(wait: Waiting) {
     match wait {
         Waiting::Spin => std::hint::spin_loop(),
         Waiting::Yield | Waiting::YieldPoll => std::thread::yield_now(),

@@ -1,0 +1,325 @@
+//! The verb `capacity`: how many commands a group commits when its clients never pause, what each one costs its nodes, and how
+//! that grows with nodes, sessions and bytes.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Instant, SystemTime};
+
+use quorate::frame::span;
+use quorate::io::cpu::pin_thread;
+use quorate::limits::{
+    COMMAND_BYTES_MAX, COMMAND_PREFIX_BYTES, FRAME_HEADER_BYTES, SEGMENT_BYTES_DEFAULT,
+    SESSION_IN_FLIGHT_MAX, SESSIONS_DEFAULT, SESSIONS_MAX,
+};
+use quorate::runtime::ask_value;
+use quorate::runtime::config::{RungName, Settings};
+use serde_json::{Map, Value, json};
+
+use crate::crowd::Crowd;
+use crate::distribution::{Distribution, PERCENTILES, Unit, median};
+use crate::environment::Environment;
+use crate::failure::Failure;
+use crate::group::{Group, GroupSettings};
+use crate::output::{Recorded, Round, When};
+use crate::report::Validity;
+use crate::rounds::Plan;
+use crate::scratch::Scratch;
+use crate::settings::{GroupArgs, TurnArgs, distinct, within};
+use crate::troubles::settings_of;
+
+/// What is told of a case: the key for programs, the heading for people, and digits behind the point.
+const COLUMNS: [(&str, &str, usize); 11] = [
+    ("per_second", "commands/s", 0),
+    ("megabytes_per_second", "MB/s", 1),
+    ("p50_us", "p50 us", 0),
+    ("p99_us", "p99 us", 0),
+    ("leader_ns", "leader ns", 0),
+    ("leader_cycles", "cycles", 0),
+    ("follower_ns", "follower ns", 0),
+    ("follower_cycles", "cycles", 0),
+    ("leader_datagrams", "datagrams", 2),
+    ("memory_mib", "MiB", 0),
+    ("bare_disk_ratio", "bare disk x", 2),
+];
+/// Zeros are written ahead of the bare loop so many at a time, as a node's are.
+const PAGE_BYTES: usize = 4096;
+
+type Figures = [Option<f64>; COLUMNS.len()];
+
+/// What the verb is told.
+#[derive(Clone, Debug, clap::Args)]
+#[command(mut_arg("rounds", |arg| arg.default_value("3")), mut_arg("wait", |arg| arg.hide(true)))]
+#[command(after_help = "\
+Examples:
+  quorate-bench capacity --sessions 4,100
+  quorate-bench capacity --durability disk --sessions 1 --in-flight 1,256")]
+pub(crate) struct CapacityArgs {
+    /// Bytes of a command
+    #[arg(long, value_delimiter = ',', default_values_t = [32])]
+    payloads: Vec<usize>,
+    /// Clients, each with a session and a socket of its own; they take turns
+    #[arg(long, value_delimiter = ',', default_values_t = [4])]
+    sessions: Vec<usize>,
+    /// How many of them have commands under way at a time, at most
+    #[arg(long, default_value_t = 4)]
+    active: usize,
+    /// Commands that each of those has under way
+    #[arg(long, value_delimiter = ',', default_values_t = [SESSION_IN_FLIGHT_MAX])]
+    in_flight: Vec<usize>,
+    #[command(flatten)]
+    turns: TurnArgs,
+    #[command(flatten)]
+    group: GroupArgs,
+}
+
+/// One load, and what came of it in each round.
+struct Case {
+    payload: usize,
+    sessions: usize,
+    active: usize,
+    in_flight: usize,
+    rounds: Vec<(When, Distribution, Figures)>,
+}
+
+/// Runs the verb. Returns whether the run is valid.
+pub(crate) fn run(args: &CapacityArgs, stop: &AtomicBool) -> Result<bool, Failure> {
+    let CapacityArgs { turns, group, .. } = args;
+    let (mut cases, plan, cpus) = (args.cases()?, turns.plan(0)?, turns.cpus()?);
+    let settings = group.settings(turns.nodes, &cpus)?;
+    turns.output.prepare()?;
+    let environment = Environment::read();
+    if let Some(first) = cpus.first() {
+        pin_thread(*first).map_err(Failure::Refused)?;
+    }
+    for round in 1..=plan.rounds {
+        for case in cases.iter_mut().take_while(|_| !stop.load(Ordering::Relaxed)) {
+            eprintln!("round {round:>3}  {}", case.name());
+            match case.turn(&settings, &plan, stop) {
+                Err(_) if stop.load(Ordering::Relaxed) => {} // Ctrl-C reaches the nodes, too
+                done => done?,
+            }
+        }
+    }
+    let mut validity = Validity::of_host(&environment, stop);
+    let TurnArgs { nodes, rounds, seconds, .. } = turns;
+    println!("quorate-bench capacity: {nodes} nodes, closed loop, {rounds} rounds of {seconds} s");
+    println!("{}\n{}", group.to_text(), environment.to_text());
+    println!(
+        "medians of the rounds; CPU time of a core thread and the leader's datagrams for one command"
+    );
+    println!(
+        "{}",
+        line(["bytes", "sessions", "under way"].map(String::from), |at| COLUMNS[at].1.into())
+    );
+    for case in &cases {
+        println!("{}", case.to_text());
+        if case.rounds.iter().any(|(_, times, _)| times.count() == 0) {
+            validity.add(format!("{}: in a round nothing was answered", case.name()));
+        }
+    }
+    print!("{}", validity.to_text());
+    let mut report = Map::from_iter([("verb".to_owned(), json!("capacity"))]);
+    validity.insert(&mut report);
+    report.insert("cases".to_owned(), cases.iter().map(Case::to_json).collect());
+    let mut settings = turns.to_json(&cpus);
+    group.insert(&mut settings);
+    report.insert("settings".to_owned(), settings.into());
+    report.insert("environment".to_owned(), environment.to_json());
+    turns.output.give(report, &cases.iter().map(Case::recorded).collect::<Vec<_>>())?;
+    Ok(validity.is_valid())
+}
+
+fn line([bytes, sessions, under_way]: [String; 3], cell: impl Fn(usize) -> String) -> String {
+    let cell = |at: usize| format!("{:>1$}", cell(at), COLUMNS[at].1.len().max(7) + 2);
+    format!(
+        "{bytes:>7}{sessions:>10}{under_way:>11}{}",
+        (0..COLUMNS.len()).map(cell).collect::<String>()
+    )
+}
+
+impl CapacityArgs {
+    fn cases(&self) -> Result<Vec<Case>, Failure> {
+        within("--active", self.active as u64, 1, SESSIONS_MAX as u64)?;
+        for (flag, list, most) in [
+            ("--payloads", &self.payloads, COMMAND_BYTES_MAX),
+            ("--sessions", &self.sessions, SESSIONS_MAX),
+            ("--in-flight", &self.in_flight, SESSION_IN_FLIGHT_MAX),
+        ] {
+            distinct(flag, list)?;
+            list.iter().try_for_each(|value| within(flag, *value as u64, 1, most as u64))?;
+        }
+        let mut cases = Vec::new();
+        for &payload in &self.payloads {
+            for &sessions in &self.sessions {
+                let active = self.active.min(sessions);
+                let case =
+                    |&in_flight| Case { payload, sessions, active, in_flight, rounds: vec![] };
+                cases.extend(self.in_flight.iter().map(case));
+            }
+        }
+        Ok(cases)
+    }
+}
+
+impl Case {
+    fn name(&self) -> String {
+        format!("commit_{}_{}_{}", self.payload, self.sessions, self.in_flight)
+    }
+
+    const fn under_way(&self) -> usize {
+        self.active * self.in_flight
+    }
+
+    /// One more round, with a group of its own.
+    fn turn(
+        &mut self,
+        settings: &GroupSettings,
+        plan: &Plan,
+        stop: &AtomicBool,
+    ) -> Result<(), Failure> {
+        let sessions_max = ("group.sessions_max", self.sessions.max(SESSIONS_DEFAULT).to_string());
+        let mut group =
+            Group::start(&GroupSettings { also: vec![sessions_max], ..settings.clone() })?;
+        let measured = self.measure(&settings_of(&group, settings.nodes)?, plan, stop);
+        group.check()?; // a node that has ended says more than a client that waits for it
+        let (when, times, [leader, follower]) = measured?;
+        let memory = group.uses().into_iter().flatten().map(|uses| uses.memory_bytes).max();
+        drop(group);
+        let rate = times.count() as f64 / when.lasted.as_secs_f64();
+        let waits_for_disk = settings.durability[0] == RungName::Disk.name();
+        let bare = waits_for_disk.then(|| self.bare_disk(&settings.dir, plan, stop)).transpose()?;
+        let each = |all: u64| all as f64 / times.count().max(1) as f64;
+        let [leader_ns, follower_ns] = [leader, follower].map(|spent| Some(each(spent?.core_ns?)));
+        let cycles = |ns: Option<f64>| Some(ns? * gigahertz()?);
+        let us = |at: usize| Some(times.at_ns(&PERCENTILES[at])? as f64 / 1e3);
+        let figures = [
+            Some(rate),
+            Some(rate * self.payload as f64 / 1e6),
+            us(0),
+            us(2),
+            leader_ns,
+            cycles(leader_ns),
+            follower_ns,
+            cycles(follower_ns),
+            leader.map(|spent| each(spent.datagrams)),
+            memory.map(|bytes| bytes as f64 / f64::from(1 << 20)),
+            bare.map(|bare| bare / rate.max(1.0)),
+        ];
+        self.rounds.push((when, times, figures));
+        Ok(())
+    }
+
+    /// Returns what the leader and a follower spent, too.
+    fn measure(
+        &self,
+        nodes: &[Settings],
+        plan: &Plan,
+        stop: &AtomicBool,
+    ) -> Result<(When, Distribution, [Option<Spent>; 2]), Failure> {
+        let crowd = (self.sessions, self.active, self.in_flight);
+        let mut crowd = Crowd::open(&nodes[0], crowd, self.payload, stop)?;
+        crowd.send_for(plan.warm_up_ns, stop)?;
+        let before: Vec<_> = nodes.iter().map(Spent::read).collect();
+        let (begin, clock) = (SystemTime::now(), Instant::now());
+        let times = crowd.send_for(plan.measure_ns, stop)?;
+        let when = When { begin, lasted: clock.elapsed() };
+        let spent =
+            nodes.iter().zip(before).filter_map(|(node, before)| Spent::read(node)?.since(before?));
+        let spent: Vec<_> = spent.collect();
+        let of = |leads| spent.iter().find(|spent| spent.leads == leads).copied();
+        Ok((when, times, [true, false].map(of)))
+    }
+
+    /// Commands a second of a loop that only writes the frames of all that are under way, and syncs them.
+    fn bare_disk(&self, dir: &Path, plan: &Plan, stop: &AtomicBool) -> Result<f64, Failure> {
+        let frame = span((FRAME_HEADER_BYTES + COMMAND_PREFIX_BYTES + self.payload) as u32);
+        let frames = (self.under_way() as u64).min(SEGMENT_BYTES_DEFAULT / frame);
+        let (folder, bytes) = (Scratch::new(dir)?, vec![7; (frames * frame) as usize]);
+        let run = || -> io::Result<f64> {
+            let file = File::create(folder.path().join("bare"))?;
+            for at in (0..SEGMENT_BYTES_DEFAULT).step_by(PAGE_BYTES) {
+                file.write_all_at(&[0; PAGE_BYTES], at)?;
+            }
+            file.sync_all()?;
+            let (clock, places, mut syncs) =
+                (Instant::now(), SEGMENT_BYTES_DEFAULT / (frames * frame), 0);
+            while clock.elapsed().as_nanos() < plan.measure_ns.into()
+                && !stop.load(Ordering::Relaxed)
+            {
+                file.write_all_at(&bytes, syncs % places * frames * frame)?;
+                file.sync_data()?;
+                syncs += 1;
+            }
+            Ok((syncs * frames) as f64 / clock.elapsed().as_secs_f64())
+        };
+        run().map_err(Failure::host("writing and syncing a file"))
+    }
+
+    fn figure(&self, at: usize) -> Option<f64> {
+        median(self.rounds.iter().filter_map(|(_, _, figures)| figures[at]).collect())
+    }
+
+    fn to_text(&self) -> String {
+        let cell =
+            |at| self.figure(at).map_or("-".into(), |value| format!("{value:.0$}", COLUMNS[at].2));
+        line([self.payload, self.sessions, self.under_way()].map(|count| count.to_string()), cell)
+    }
+
+    fn to_json(&self) -> Value {
+        let Self { payload, sessions, .. } = self;
+        let mut told =
+            json!({"payload_bytes": payload, "sessions": sessions, "under_way": self.under_way()});
+        for (at, (key, ..)) in COLUMNS.iter().enumerate() {
+            told[key] = self.figure(at).into();
+        }
+        told
+    }
+
+    fn recorded(&self) -> Recorded<'_> {
+        let rounds =
+            self.rounds.iter().map(|(when, distribution, _)| Round { when: *when, distribution });
+        let (name, unit) = (self.name(), Unit::Microseconds);
+        Recorded { name, is_floor: false, unit, rounds: rounds.collect() }
+    }
+}
+
+/// What a node has spent.
+#[derive(Clone, Copy)]
+struct Spent {
+    leads: bool,
+    /// Its core thread on a CPU, in the kernel and looking for work too; None: the host does not say.
+    core_ns: Option<u64>,
+    datagrams: u64,
+}
+
+impl Spent {
+    fn read(node: &Settings) -> Option<Self> {
+        let status = ask_value(&node.node.admin_socket, "status").ok()?;
+        let mut threads = fs::read_dir(format!("/proc/{}/task", status["process"])).ok()?.flatten();
+        let core_ns = threads.find_map(|thread| {
+            let read = |name| fs::read_to_string(thread.path().join(name)).ok();
+            read("comm").filter(|name| name.trim() == "quorate-core")?;
+            read("schedstat")?.split(' ').next()?.parse().ok()
+        });
+        let datagrams = status["words"]["datagrams_sent"].as_u64()?;
+        Some(Self { leads: status["role"] == "leader", core_ns, datagrams })
+    }
+
+    /// None: it has another role now.
+    fn since(self, before: Self) -> Option<Self> {
+        let core_ns =
+            self.core_ns.zip(before.core_ns).and_then(|(now, then)| now.checked_sub(then));
+        let datagrams = self.datagrams.checked_sub(before.datagrams)?;
+        (self.leads == before.leads).then_some(Self { core_ns, datagrams, ..self })
+    }
+}
+
+/// The CPU's clock as the host names it: virtual machines seldom let cycles be counted.
+fn gigahertz() -> Option<f64> {
+    let all = fs::read_to_string("/proc/cpuinfo").ok()?;
+    let (_, megahertz) = all.lines().find(|line| line.starts_with("cpu MHz"))?.split_once(':')?;
+    Some(megahertz.trim().parse::<f64>().ok()? / 1e3)
+}

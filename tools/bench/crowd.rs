@@ -1,0 +1,147 @@
+//! Many clients of one group on one thread, which take turns at keeping so many commands under way.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+
+use quorate::client::{Client, ClientState, Outcome, Refusal};
+use quorate::io::clock::HostClock;
+use quorate::io::udp::UdpNetwork;
+use quorate::runtime::config::Settings;
+use quorate::types::Nanos;
+
+use crate::commit::{connect, failed};
+use crate::distribution::Distribution;
+use crate::failure::Failure;
+
+/// So many look for the group at once.
+const OPENING_MAX: usize = 64;
+/// How long the group may take to let them in, ns.
+const OPEN_NS: u64 = 30 * Nanos::SECOND;
+/// A client whose turn is over is polled once more so much later, ns: then it says that it has its answers.
+const SETTLE_NS: u64 = 100 * Nanos::MICROSECOND;
+
+struct Member {
+    client: Client<UdpNetwork>,
+    /// When those commands were sent that are not answered.
+    sent: VecDeque<Nanos>,
+}
+
+/// The clients.
+pub(crate) struct Crowd {
+    all: Vec<Member>,
+    command: Vec<u8>,
+    /// Whose turn it is, and how many commands each of them keeps under way.
+    active: Vec<usize>,
+    each: usize,
+    /// The others, in the order of their turns; and since when some of them owe a word.
+    waiting: VecDeque<usize>,
+    settling: VecDeque<(usize, Nanos)>,
+}
+
+impl Crowd {
+    /// `sessions` clients that are let in, `active` of which at a time send `each` commands of `payload` bytes.
+    pub(crate) fn open(
+        settings: &Settings,
+        (sessions, active, each): (usize, usize, usize),
+        payload: usize,
+        stop: &AtomicBool,
+    ) -> Result<Self, Failure> {
+        let mut all: Vec<Member> = Vec::with_capacity(sessions);
+        while all.len() < sessions {
+            let (first, until) = (all.len(), HostClock.now().plus(OPEN_NS));
+            for _ in first..sessions.min(first + OPENING_MAX) {
+                all.push(Member { client: connect(settings)?, sent: VecDeque::new() });
+            }
+            while all[first..].iter().any(|member| member.client.state() != ClientState::Open) {
+                let now = HostClock.now();
+                if stop.load(Ordering::Relaxed) {
+                    return Err(Failure::Interrupted);
+                }
+                if now >= until {
+                    return Err(failed(format!("only {first} of {sessions} sessions were opened")));
+                }
+                // Those who are in say that they live.
+                let is_due = |client: &Client<_>| {
+                    client.state() != ClientState::Open || now >= client.deadline()
+                };
+                for member in all.iter_mut().filter(|member| is_due(&member.client)) {
+                    member.client.poll(now, |_| ());
+                }
+                thread::yield_now();
+            }
+        }
+        let command = (0..payload).map(|place| (place % 251) as u8).collect();
+        let (active, waiting) = ((0..active).collect(), (active..sessions).collect());
+        Ok(Self { all, command, active, each, waiting, settling: VecDeque::new() })
+    }
+
+    /// Sends for so long. Returns how long each command took that was answered meanwhile.
+    pub(crate) fn send_for(&mut self, ns: u64, stop: &AtomicBool) -> Result<Distribution, Failure> {
+        let (mut times, until) = (Distribution::new(), HostClock.now().plus(ns));
+        while HostClock.now() < until && !stop.load(Ordering::Relaxed) {
+            let mut work = 0;
+            for place in 0..self.active.len() {
+                work += self.turn(place, &mut times)?;
+            }
+            let now = HostClock.now();
+            while let Some(&(number, _)) = self.settling.front().filter(|(_, at)| now >= *at) {
+                self.settling.pop_front();
+                self.all[number].hear(&self.command, &mut times)?;
+            }
+            if work == 0 {
+                thread::yield_now();
+            }
+        }
+        Ok(times)
+    }
+
+    fn turn(&mut self, place: usize, times: &mut Distribution) -> Result<usize, Failure> {
+        let mut number = self.active[place];
+        let work = self.all[number].hear(&self.command, times)?;
+        if let Some(&next) = self.waiting.front() {
+            if !self.all[number].sent.is_empty() {
+                return Ok(work);
+            }
+            self.settling.push_back((number, HostClock.now().plus(SETTLE_NS)));
+            self.waiting.pop_front();
+            self.waiting.push_back(number);
+            (self.active[place], number) = (next, next);
+        }
+        self.all[number].send(&self.command, self.each)?;
+        Ok(work)
+    }
+}
+
+impl Member {
+    fn hear(&mut self, command: &[u8], times: &mut Distribution) -> Result<usize, Failure> {
+        let (mut answers, mut wrong) = (0, None);
+        let work = self.client.poll(HostClock.now(), |answer| {
+            answers += 1;
+            if answer.outcome != Outcome::Applied || answer.reply != command {
+                wrong = Some(answer.outcome);
+            }
+        });
+        if let Some(outcome) = wrong {
+            return Err(failed(format!("a command ended as {outcome:?}, or with another's reply")));
+        }
+        let now = HostClock.now();
+        self.sent.drain(..answers).for_each(|sent| times.record_ns(now.since(sent)));
+        Ok(work)
+    }
+
+    fn send(&mut self, command: &[u8], under_way: usize) -> Result<(), Failure> {
+        let now = HostClock.now();
+        while self.sent.len() < under_way {
+            match self.client.send(command) {
+                Ok(_) => self.sent.push_back(now),
+                Err(refusal @ (Refusal::TooLong { .. } | Refusal::Closed)) => {
+                    return Err(failed(refusal.to_string()));
+                }
+                Err(_) => break,
+            }
+        }
+        self.client.flush(now);
+        Ok(())
+    }
+}

@@ -1,0 +1,188 @@
+//! The verb `flood`: frames one way over the machines that carry the log, as many as the other end takes.
+//!
+//! Each is made as the log makes one, with its header and chained checksum, and judged at the other end as a follower does.
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::thread;
+
+use quorate::frame::{FrameHeader, Kind, Predecessor, check_frame, crc, span};
+use quorate::io::clock::HostClock;
+use quorate::io::cpu::pin_thread;
+use quorate::limits::{FRAME_HEADER_BYTES, LOG_MAX};
+use quorate::types::{Term, Timestamp};
+use serde_json::{Map, Value, json};
+use zerocopy::IntoBytes;
+
+use crate::distribution::median;
+use crate::environment::Environment;
+use crate::failure::Failure;
+use crate::ping_pong::{PAYLOAD_MAX, WayArgs, pause};
+use crate::report::Validity;
+use crate::rounds::Plan;
+use crate::settings::{TurnArgs, distinct, within};
+use crate::stream_end::{BUFFER_BYTES, End};
+use crate::waiting::Waiting;
+
+/// Frames are made and judged so many bytes at a time: what the host takes in one call.
+const BATCH_BYTES: usize = 60 * 1024;
+/// Bytes that the other end has not said to have, at most.
+const UNDER_WAY_BYTES: usize = BUFFER_BYTES / 4;
+
+/// What the verb is told.
+#[derive(Clone, Debug, clap::Args)]
+#[command(mut_arg("rounds", |arg| arg.default_value("3")), mut_arg("seconds", |arg| arg.default_value("1")))]
+#[command(mut_arg("nodes", |arg| arg.hide(true)))]
+#[command(after_help = "\
+Examples:
+  quorate-bench flood
+  quorate-bench flood --payloads 32 --media multicast --loss 0.001")]
+pub(crate) struct FloodArgs {
+    /// Bytes of the messages; each has a header of 32 besides
+    #[arg(long, value_delimiter = ',', default_values_t = [32, 256, 1024])]
+    payloads: Vec<usize>,
+    #[command(flatten)]
+    way: WayArgs,
+    #[command(flatten)]
+    turns: TurnArgs,
+}
+
+/// Runs the verb. Returns whether the run is valid.
+pub(crate) fn run(args: &FloodArgs, stop: &AtomicBool) -> Result<bool, Failure> {
+    let FloodArgs { payloads, way, turns } = args;
+    distinct("--payloads", payloads)?;
+    payloads.iter().try_for_each(|bytes| within("--payloads", *bytes as u64, 0, PAYLOAD_MAX))?;
+    way.check()?;
+    let (plan, cpus) = (turns.plan(0)?, turns.cpus()?);
+    turns.output.prepare()?;
+    let environment = Environment::read();
+    if let Some(first) = cpus.first() {
+        pin_thread(*first).map_err(Failure::Refused)?;
+    }
+    println!("quorate-bench flood: one way, {}", way.to_text(turns));
+    println!("{}", environment.to_text());
+    println!("{:<30}{:>14}{:>10}", "median of the rounds", "messages/s", "MB/s");
+    let mut floods = Vec::new();
+    for &payload in payloads {
+        for &medium in &way.media {
+            let mut rates = Vec::new();
+            for round in (1..=plan.rounds as u64).take_while(|_| !stop.load(Ordering::Relaxed)) {
+                let flood = Flood::new(payload, turns.wait);
+                rates.extend(flood.turn(way.pair(medium, round)?, &plan, cpus.get(1), stop)?);
+            }
+            let Some(rate) = median(rates.clone()) else { continue };
+            let (name, megabytes) = (medium.name(), rate * payload as f64 / 1e6);
+            println!("{:<30}{rate:>14.0}{megabytes:>10.0}", format!("{name}, {payload} bytes"));
+            floods.push(json!({
+                "subject": name, "payload_bytes": payload, "per_second": rate, "round_per_second": rates,
+            }));
+        }
+    }
+    let validity = Validity::of_host(&environment, stop);
+    print!("{}", validity.to_text());
+    let mut report = Map::from_iter([("verb".to_owned(), json!("flood"))]);
+    validity.insert(&mut report);
+    report.insert("floods".to_owned(), Value::Array(floods));
+    report.insert("settings".to_owned(), way.to_json(turns, &cpus));
+    report.insert("environment".to_owned(), environment.to_json());
+    turns.output.give(report, &[])?;
+    Ok(validity.is_valid())
+}
+
+/// What the two ends of a turn share.
+struct Flood {
+    /// Of a frame, and from one to the next.
+    length: u32,
+    span: usize,
+    wait: Waiting,
+    /// Frames that have come, in order, and chain.
+    judged: AtomicU64,
+    over: AtomicBool,
+}
+
+impl Flood {
+    fn new(payload: usize, wait: Waiting) -> Self {
+        let length = (FRAME_HEADER_BYTES + payload) as u32;
+        Self { length, span: span(length) as usize, wait, judged: 0.into(), over: false.into() }
+    }
+
+    /// Messages a second at the far end. None: it was stopped before anything counted.
+    fn turn(
+        &self,
+        [near, far]: [End; 2],
+        plan: &Plan,
+        far_cpu: Option<&usize>,
+        stop: &AtomicBool,
+    ) -> Result<Option<f64>, Failure> {
+        thread::scope(|scope| {
+            let far = scope.spawn(|| {
+                far_cpu.map(|cpu| pin_thread(*cpu)).transpose().map_err(Failure::Refused)?;
+                self.judge(far)
+            });
+            let rate = self.send(near, plan, stop);
+            self.over.store(true, Ordering::Release);
+            far.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)).map(|()| rate)
+        })
+    }
+
+    fn batch(&self) -> Vec<u8> {
+        vec![0; BATCH_BYTES / self.span * self.span]
+    }
+
+    fn send(&self, mut end: End, plan: &Plan, stop: &AtomicBool) -> Option<f64> {
+        let payload = vec![7; self.length as usize - FRAME_HEADER_BYTES];
+        let (mut batch, mut tail) = (self.batch(), Predecessor::default());
+        let (warm, mut counts_from) = (HostClock.now().plus(plan.warm_up_ns), None);
+        loop {
+            let (now, judged) = (HostClock.now(), self.judged.load(Ordering::Relaxed));
+            let is_over = counts_from.is_some_and(|(from, _)| now.since(from) >= plan.measure_ns);
+            if is_over || stop.load(Ordering::Relaxed) {
+                let (from, before) = counts_from?;
+                return Some(((judged - before) as f64 * 1e9 / now.since(from) as f64).round());
+            }
+            if now >= warm {
+                counts_from.get_or_insert((now, judged));
+            }
+            end.receive(now);
+            if end.unacknowledged() < UNDER_WAY_BYTES {
+                for frame in batch.chunks_exact_mut(self.span) {
+                    let (sequence, time) = (tail.sequence.next(), Timestamp(now.0));
+                    let mut header =
+                        FrameHeader::new(self.length, Kind::Command, Term(1), sequence, time);
+                    header.crc = crc::chain(tail.chain, &header, tail.position, &payload).0.into();
+                    frame[..FRAME_HEADER_BYTES].copy_from_slice(header.as_bytes());
+                    frame[FRAME_HEADER_BYTES..][..payload.len()].copy_from_slice(&payload);
+                    tail = tail.after(&header);
+                }
+                end.write(&batch);
+            } else {
+                pause(self.wait);
+            }
+            end.send(HostClock.now());
+        }
+    }
+
+    fn judge(&self, mut end: End) -> Result<(), Failure> {
+        let (mut batch, mut tail) = (self.batch(), Predecessor::default());
+        while !self.over.load(Ordering::Acquire) {
+            let came = end.receive(HostClock.now());
+            while end.take(batch.len(), &mut batch) {
+                for frame in batch.chunks_exact(self.span) {
+                    let header =
+                        check_frame(tail, LOG_MAX, self.length, frame).map_err(|error| {
+                            Failure::Child {
+                                verb: "flood",
+                                what: format!("at {}: {error}", tail.position),
+                            }
+                        })?;
+                    tail = tail.after(&header);
+                }
+                self.judged.store(tail.sequence.0, Ordering::Relaxed);
+            }
+            end.send(HostClock.now());
+            if came == 0 {
+                pause(self.wait);
+            }
+        }
+        Ok(())
+    }
+}
