@@ -3,6 +3,8 @@
 //! `quorate-bench` measures Quorate, raw UDP and the bare skeleton; this program starts it anew in each round, and in between
 //! takes turns with everybody else. What is not installed is left out by name. Ratios are medians of those within a round.
 
+#[cfg(feature = "aeron")]
+mod aeron;
 mod etcd;
 #[allow(dead_code)] // nobody counts one party here
 #[path = "../../../benches/instructions/group.rs"]
@@ -11,6 +13,7 @@ mod group;
 mod memory;
 mod omni;
 mod raft_rs;
+mod streams;
 mod table;
 mod tcp;
 
@@ -21,15 +24,18 @@ use std::time::{Duration, Instant};
 
 use group::Group;
 use serde_json::Value;
+use streams::Streams;
 use table::{Table, Times};
 
 /// Bytes of a command, and of what goes there and back.
 const BYTES: usize = group::COMMAND_BYTES;
 /// One segment of the cores' log holds so many: a turn may end before its time.
 const COMMITS_MAX: usize = 100_000;
-const USAGE: &str = "usage: quorate-peers [--rounds N] [--seconds S] [--bench PROGRAM]
+const USAGE: &str = "usage: quorate-peers [--rounds N] [--seconds S] [--wait HOW] [--loss SHARE] [--bench PROGRAM]
   --rounds N        rounds, in each of which everybody takes a turn [default: 5]
   --seconds S       of each turn [default: 1]
+  --wait HOW        how the ends of both streams wait: yield or spin [default: yield]
+  --loss SHARE      of the datagrams that both streams drop, up to 0.5; then only they are measured [default: 0]
   --bench PROGRAM   an optimised quorate-bench, with quorate beside it [default: target/release of this repository]";
 
 /// What [`group`] counts in: here nobody counts instructions.
@@ -41,6 +47,8 @@ fn counted<T>(work: impl FnOnce() -> T) -> T {
 struct Settings {
     rounds: usize,
     turn: Duration,
+    spins: bool,
+    loss: f64,
     bench: PathBuf,
 }
 
@@ -48,7 +56,8 @@ impl Settings {
     fn read(words: impl Iterator<Item = String>) -> Result<Self, String> {
         let bench =
             Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/release/quorate-bench");
-        let mut settings = Self { rounds: 5, turn: Duration::from_secs(1), bench };
+        let mut settings =
+            Self { rounds: 5, turn: Duration::from_secs(1), spins: false, loss: 0.0, bench };
         let mut words = words;
         while let Some(flag) = words.next() {
             let value = words.next().ok_or(USAGE)?;
@@ -61,6 +70,13 @@ impl Settings {
                     let seconds = value.parse().ok().filter(|s| (0.05..=60.0).contains(s));
                     settings.turn = Duration::from_secs_f64(seconds.ok_or_else(wrong)?);
                 }
+                "--wait" if ["yield", "spin"].contains(&&*value) => {
+                    settings.spins = value == "spin"
+                }
+                "--loss" => {
+                    let loss = value.parse().ok().filter(|loss| (0.0..=0.5).contains(loss));
+                    settings.loss = loss.ok_or_else(wrong)?;
+                }
                 "--bench" => settings.bench = value.into(),
                 _ => return Err(USAGE.to_owned()),
             }
@@ -70,6 +86,11 @@ impl Settings {
         }
         let text = "is not there: `cargo build --release` makes it, --bench names another one";
         Err(format!("{} {text}", settings.bench.display()))
+    }
+
+    /// Flags of `quorate-bench`.
+    fn one_turn(&self) -> String {
+        format!("--rounds 1 --seconds {}", self.turn.as_secs_f64())
     }
 }
 
@@ -87,7 +108,34 @@ fn main() -> ExitCode {
 
 /// Prints the tables. Returns whether `quorate-bench` believes all of its rounds.
 fn run(settings: &Settings) -> Result<bool, String> {
-    let mut valid = true;
+    let mut streams = Streams::new(settings);
+    #[cfg(feature = "aeron")]
+    if let Some(number) =
+        env::var(streams::TURN_VARIABLE).ok().and_then(|text| text.parse::<usize>().ok())
+    {
+        let (case, _) = streams.0.get(number).ok_or("there is no such case")?;
+        println!("{}", aeron::turn(*case).map_err(|error| error.to_string())?);
+        return Ok(true);
+    }
+    if !cfg!(feature = "aeron") {
+        println!("Aeron: left out: it is built with `--features aeron`");
+    }
+    let mut doubts = Vec::new();
+    for round in 1..=settings.rounds {
+        eprintln!("streams, round {round} of {}", settings.rounds);
+        streams.round(settings, &mut doubts)?;
+    }
+    print!("{streams}");
+    if settings.loss == 0.0 {
+        commits(settings, &mut doubts)?;
+    }
+    doubts.iter().for_each(|why| println!("*** INVALID: {why}"));
+    Ok(doubts.is_empty())
+}
+
+/// The floors of a round trip, groups of three, and their algorithms alone.
+fn commits(settings: &Settings, doubts: &mut Vec<String>) -> Result<(), String> {
+    let turn = settings.one_turn();
     let mut back = Table::new("there and back", "quorate, the stream under the log");
     let mut commit = Table::new("committed by three nodes", "quorate");
     let mut alone =
@@ -101,19 +149,12 @@ fn run(settings: &Settings) -> Result<bool, String> {
     };
     for round in 1..=settings.rounds {
         eprintln!("round {round} of {}", settings.rounds);
-        let rtt = bench(settings, &["rtt", "--payload"])?;
+        let rtt = bench(settings, &format!("rtt --payload {BYTES} {turn}"), doubts)?;
         back.add("shared memory, a word", Times::told(&rtt["shared_memory_ns"], 1e-3));
         back.add("UDP", Times::told(&rtt["raw_udp_us"], 1.0));
         back.add("TCP", tcp::turn(settings.turn).map_err(|error| format!("TCP: {error}"))?);
-        let stream =
-            bench(settings, &["stream", "--media", "unicast", "--rates", "0", "--payloads"])?;
-        for why in [&rtt, &stream].iter().flat_map(|report| report["why"].as_array()).flatten() {
-            println!("*** INVALID: round {round}: {}", why.as_str().unwrap_or_default());
-            valid = false;
-        }
-        let streams = stream["streams"].as_array().into_iter().flatten();
-        let own = streams.into_iter().find(|one| one["subject"] == "unicast");
-        let own = own.ok_or("quorate-bench stream tells of no unicast")?;
+        let stream = format!("stream --media unicast --rates 0 --payloads {BYTES} {turn}");
+        let own = &bench(settings, &stream, doubts)?["streams"][0];
         back.add("quorate, the stream under the log", Times::told(&own["us"], 1.0));
         commit.add(
             "the bare skeleton: forwards, and keeps nothing",
@@ -133,7 +174,7 @@ fn run(settings: &Settings) -> Result<bool, String> {
     for table in [back, commit, alone] {
         println!("\n{table}");
     }
-    Ok(valid)
+    Ok(())
 }
 
 /// Runs `commit` again and again: how long each took.
@@ -148,17 +189,19 @@ fn timed(turn: Duration, mut commit: impl FnMut()) -> Times {
     Times::of(times)
 }
 
-/// One round of a verb of `quorate-bench`; the last of `words` is a flag for the size.
-fn bench(settings: &Settings, words: &[&str]) -> Result<Value, String> {
-    let seconds = settings.turn.as_secs_f64().to_string();
-    let output = Command::new(&settings.bench)
-        .args(words)
-        .args([&BYTES.to_string(), "--rounds", "1", "--seconds", &seconds, "--json"])
-        .output()
-        .map_err(|error| format!("{}: {error}", settings.bench.display()))?;
+/// The report of `quorate-bench` with this command line; `doubts` is told why it is not to be believed.
+fn bench(settings: &Settings, line: &str, doubts: &mut Vec<String>) -> Result<Value, String> {
+    let report = last_line(Command::new(&settings.bench).args(line.split(' ')).arg("--json"));
+    let report = report.map_err(|why| format!("{} {line}: {why}", settings.bench.display()))?;
+    let why = report["why"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    doubts.extend(why.map(|why| format!("{line}: {why}")));
+    Ok(report)
+}
+
+/// The object with which a program ends, or what it says instead.
+fn last_line(command: &mut Command) -> Result<Value, String> {
+    let output = command.output().map_err(|error| error.to_string())?;
     let text = String::from_utf8_lossy(&output.stdout);
-    let report = text.lines().last().and_then(|line| serde_json::from_str(line).ok());
-    report.ok_or_else(|| {
-        format!("quorate-bench {}: {}", words[0], String::from_utf8_lossy(&output.stderr))
-    })
+    let told = text.lines().last().and_then(|line| serde_json::from_str(line).ok());
+    told.ok_or_else(|| format!("{}: {}", output.status, String::from_utf8_lossy(&output.stderr)))
 }

@@ -23,6 +23,11 @@ impl Times {
         };
         Self(SHARES.map(at))
     }
+    /// As `quorate-bench` tells them.
+    #[cfg(feature = "aeron")]
+    pub(crate) fn to_json(self) -> Value {
+        SHARES.iter().map(|(key, _)| *key).zip(self.0).collect()
+    }
     /// As `quorate-bench` tells them, in a unit of so many microseconds.
     pub(crate) fn told(told: &Value, unit_us: f64) -> Self {
         Self(SHARES.map(|(key, _)| told[key].as_f64().map(|value| value * unit_us)))
@@ -52,7 +57,7 @@ impl Table {
 }
 
 /// The middle one of those that are known.
-fn median(values: impl Iterator<Item = Option<f64>>) -> Option<f64> {
+pub(crate) fn median(values: impl Iterator<Item = Option<f64>>) -> Option<f64> {
     let mut values: Vec<f64> = values.flatten().collect();
     values.sort_by(f64::total_cmp);
     values.get(values.len() / 2).copied()
