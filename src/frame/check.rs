@@ -158,7 +158,6 @@ pub fn check_frame(
 
 /// As [`check_frame`], for whoever goes through a log: returns the header where it stands, with the length that stands there.
 /// A copy of it for each frame, handed from function to function, costs more than all the rules.
-#[allow(clippy::inline_always)]
 #[inline(always)]
 pub(crate) fn check_in_place(
     before: Predecessor,
@@ -223,7 +222,7 @@ pub(crate) fn check_in_place(
 
 /// Whether the last `count` bytes, fewer than the alignment, of a frame's body are zero. By words: a byte at a time takes as
 /// long as the checksum of a small frame.
-#[inline]
+#[inline(always)]
 fn ends_with_zeroes(body: &[u8], count: usize) -> bool {
     let Some(last) = body.last_chunk::<FRAME_ALIGNMENT>() else { return count == 0 };
     let (halves, _) = last.as_chunks::<{ FRAME_ALIGNMENT / 2 }>();

@@ -15,7 +15,6 @@ use crate::types::{Chain, Position};
 const COVERED_BYTES: usize = 36;
 
 /// Those bytes: the length, the rest of the header, and the position.
-#[derive(Clone, Copy)]
 struct Covered {
     length: u32,
     words: [u64; 4],
@@ -24,12 +23,12 @@ struct Covered {
 /// The checksum of a frame that stands at `position` behind a frame whose checksum is `before`.
 ///
 /// `payload` is empty for padding, whose body is neither stored nor chained.
-#[inline]
+#[inline(always)]
 #[must_use]
 pub fn chain(before: Chain, header: &FrameHeader, position: Position, payload: &[u8]) -> Chain {
     let [first, sequence, timestamp] = header.words();
     let covered =
-        Covered { length: header.length(), words: [first, sequence, timestamp, position.0] };
+        &Covered { length: header.length(), words: [first, sequence, timestamp, position.0] };
     #[cfg(target_arch = "x86_64")]
     if let Some(crc) = instruction::chain(before.0, covered, payload) {
         return Chain(crc);
@@ -40,7 +39,7 @@ pub fn chain(before: Chain, header: &FrameHeader, position: Position, payload: &
 /// With one state for both parts: making one is a good part of the cost. Not to be inlined: what is done before and after it
 /// is a handful of instructions, this is hundreds.
 #[inline(never)]
-fn by_library(before: u32, covered: Covered, payload: &[u8]) -> u32 {
+fn by_library(before: u32, covered: &Covered, payload: &[u8]) -> u32 {
     let mut bytes = [0; COVERED_BYTES];
     let (length, words) = bytes.split_at_mut(size_of::<u32>());
     length.copy_from_slice(&covered.length.to_le_bytes());

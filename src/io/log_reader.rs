@@ -287,7 +287,7 @@ impl LogReader {
     /// # Errors
     /// [`Trouble`]. Without a limit that is also how the log ends: see [`Trouble::may_be_end`]. Segments that left before they
     /// were read are [`Cause::Gone`].
-    #[inline]
+    #[inline(always)]
     pub fn next_frame(&mut self) -> Result<Option<Found<'_>>, Trouble> {
         // The words that a node shares are looked at once for many frames: each look takes them away from the core that writes.
         let held = self.walker.held_limit();

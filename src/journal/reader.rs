@@ -228,22 +228,23 @@ impl<S: LogBytes> Walker<S> {
     ///
     /// # Errors
     /// [`Trouble`]; asking again reads again.
-    #[inline]
+    #[inline(always)]
     pub fn next_frame(&mut self, limit: Position) -> Result<Option<Found<'_>>, Trouble> {
-        let Some(header) = self.judge(limit)? else {
+        if self.held_frame(limit).is_none() && self.judge_anew(limit)?.is_none() {
             // Whoever asks again has another limit.
             self.held = 0;
             return Ok(None);
-        };
+        }
         let position = self.before.position;
-        self.before = self.before.after(&header);
-        let payload = if header.kind() == Some(Kind::Padding) {
+        let frame = &self.buffer[position.since(self.buffered) as usize..];
+        let (header, _) = FrameHeader::ref_from_prefix(frame).expect("what was judged is held");
+        self.before = self.before.after(header);
+        let payload = if header.kind == Kind::Padding as u8 {
             &[]
         } else {
-            let start = position.since(self.buffered) as usize;
-            &self.buffer[start..][FRAME_HEADER_BYTES..header.length() as usize]
+            &frame[FRAME_HEADER_BYTES..header.length() as usize]
         };
-        Ok(Some(Found { position, header, payload }))
+        Ok(Some(Found { position, header: *header, payload }))
     }
 
     /// Walks up to the first frame for which `reached` holds, and stops in front of it. False: `limit` came first.
@@ -283,7 +284,7 @@ impl<S: LogBytes> Walker<S> {
 
     /// The next frame if all of it is held, and is good: so it is with nearly all. Of the others [`Walker::judge_anew`] says
     /// what is the matter.
-    #[inline]
+    #[inline(always)]
     fn held_frame(&self, limit: Position) -> Option<&FrameHeader> {
         let position = self.before.position;
         let skip = position.0.checked_sub(self.buffered.0)? as usize;

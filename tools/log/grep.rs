@@ -139,6 +139,7 @@ impl Pieces for Searching<'_> {
         Hits { pattern: self.args.pattern.clone(), text: Vec::new(), entries: 0, code: EXIT_DONE }
     }
 
+    #[inline(always)]
     fn step(&self, hits: &mut Hits, step: Step<'_>) -> io::Result<ControlFlow<()>> {
         let selection = self.args.listing.selection();
         let show = self.args.look.commands(self.json, None);

@@ -128,24 +128,28 @@ fn one<P: Pieces>(reader: &mut LogReader, pieces: &P, piece: Piece) -> io::Resul
     let mut found = pieces.empty();
     let mut after = piece.start;
     let mut stopped = None;
-    let end = walk(reader, |step| {
-        let from = match step {
-            Step::Frame(before, _) => before.position,
-            Step::Problem(problem) => problem.from,
-        };
-        if let Some(next) = piece.next.filter(|next| from >= next.position) {
-            stopped = Some(match step {
-                Step::Frame(before, _) => before,
-                Step::Problem(_) if after.position == from => after,
-                Step::Problem(_) => next,
-            });
-            return Ok(ControlFlow::Break(()));
-        }
-        if let Step::Frame(before, frame) = step {
-            after = before.after(&frame.header);
-        }
-        pieces.step(&mut found, step)
-    })?;
+    let end = walk(
+        reader,
+        #[inline(always)]
+        |step| {
+            let from = match step {
+                Step::Frame(before, _) => before.position,
+                Step::Problem(problem) => problem.from,
+            };
+            if let Some(next) = piece.next.filter(|next| from >= next.position) {
+                stopped = Some(match step {
+                    Step::Frame(before, _) => before,
+                    Step::Problem(_) if after.position == from => after,
+                    Step::Problem(_) => next,
+                });
+                return Ok(ControlFlow::Break(()));
+            }
+            if let Step::Frame(before, frame) = step {
+                after = before.after(&frame.header);
+            }
+            pieces.step(&mut found, step)
+        },
+    )?;
     let end = stopped.map_or(end, |at| End { at, why: Why::Enough });
     pieces.done(&mut found, reader, end);
     Ok((found, end))

@@ -92,6 +92,7 @@ impl Pieces for Marks {
         Found::default()
     }
 
+    #[inline(always)]
     fn step(&self, found: &mut Found, step: Step<'_>) -> io::Result<ControlFlow<()>> {
         match step {
             Step::Problem(problem) => found.problems.push(problem.clone()),

@@ -142,7 +142,9 @@ fn simply_ends(reader: &LogReader, trouble: &Trouble) -> bool {
         let wanted = bytes.len().min(segment_end.since(at) as usize);
         match reader.bytes_at(at, &mut bytes[..wanted]) {
             Ok(0) => return true,
-            Ok(read) if bytes[..read].iter().all(|&byte| byte == 0) => at = at.plus(read as u64),
+            Ok(read) if bytes[..read].iter().fold(0, |all, byte| all | byte) == 0 => {
+                at = at.plus(read as u64);
+            }
             Ok(_) | Err(_) => return false,
         }
     }

@@ -1,4 +1,4 @@
-//! CRC-32C of a small frame by the processor's own instruction (SSE 4.2), straight from the registers that hold its header.
+//! CRC-32C of a small frame by the processor's own instruction (SSE 4.2).
 //!
 //! A library is quicker on long runs of bytes; on a small frame, getting ready for one takes it longer than all of this.
 #![allow(unsafe_code)] // one call of code for an instruction that not every processor has
@@ -12,7 +12,7 @@ const PAYLOAD_BYTES_MAX: usize = 512;
 
 /// None: the processor cannot, or there is a quicker way for so much.
 #[inline]
-pub(super) fn chain(before: u32, covered: Covered, payload: &[u8]) -> Option<u32> {
+pub(super) fn chain(before: u32, covered: &Covered, payload: &[u8]) -> Option<u32> {
     if payload.len() > PAYLOAD_BYTES_MAX || !std::is_x86_feature_detected!("sse4.2") {
         return None;
     }
@@ -21,9 +21,9 @@ pub(super) fn chain(before: u32, covered: Covered, payload: &[u8]) -> Option<u32
 }
 
 #[target_feature(enable = "sse4.2")]
-fn by_words(before: u32, covered: Covered, payload: &[u8]) -> u32 {
+fn by_words(before: u32, covered: &Covered, payload: &[u8]) -> u32 {
     let mut crc = u64::from(_mm_crc32_u32(!before, covered.length));
-    for word in covered.words {
+    for &word in &covered.words {
         crc = _mm_crc32_u64(crc, word);
     }
     let (words, rest) = payload.as_chunks();

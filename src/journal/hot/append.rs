@@ -183,7 +183,7 @@ impl<M: SegmentMemory> HotLog<M> {
     ///
     /// The order of the stores is what a crash relies on: the next publish word is 0 (see [`HotLog::claim`]; padding has none
     /// behind it) before this one is stored.
-    #[inline]
+    #[inline(always)]
     fn seal(&mut self, header: FrameHeader, payload_bytes: usize) {
         self.note(header);
         let before = self.tail;
