@@ -101,7 +101,7 @@ pub struct Core<N, M, S> {
     /// See [`Start::unsure_to`].
     pub(super) unsure_to: Position,
     /// See [`ControlToCore::Covered`].
-    covered: Leadership,
+    pub(super) covered: Leadership,
     pub(super) cut_epoch: CutEpoch,
     pub(super) cutting: Option<Cutting>,
     pub(super) may_ack_memory: bool,
@@ -390,7 +390,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             ControlToCore::Follow { leadership, leader } => {
                 self.start_following(leadership, leader, now);
             }
-            ControlToCore::Covered(by) => self.covered = by,
+            ControlToCore::Covered(by) => self.on_covered(by, now),
             ControlToCore::MayAckMemory(may) => self.may_ack_memory = may,
             ControlToCore::Admitted => self.provisional = false,
             ControlToCore::HandOver { to } => self.hand_over(to),

@@ -296,6 +296,17 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.event(CoreEvent::KeepsLog { position, sequence, bound });
     }
 
+    /// The leader's stream may have come before its call, and this node have kept its log for what it is sure of now.
+    pub(super) fn on_covered(&mut self, by: Leadership, now: Now) {
+        let before = self.answerable();
+        self.covered = by;
+        if let Work::Follower(Following { entering: Entering::Stuck, behind: None, .. }) = self.work
+            && self.answerable().unsure_to < before.unsure_to
+        {
+            self.start_matching(now);
+        }
+    }
+
     /// The log ends at the match point: from here on the leader's bytes are verified against it.
     pub(super) fn enter_stream(&mut self, now: Now) {
         let Work::Follower(following) = &mut self.work else { return };

@@ -23,21 +23,31 @@ pub(super) struct Renewal<D> {
     pub(super) leaves: bool,
     /// It goes on alone, as two have agreed.
     pub(super) alone: bool,
+    /// A [`Parting`] is noted.
+    parted: bool,
 }
 
 impl<D> Renewal<D> {
     /// Nothing is asked for.
     pub(super) fn new(disk: D, segment_bytes: u64) -> Self {
-        Self { disk, segment_bytes, asked: None, leaves: false, alone: false }
+        Self { disk, segment_bytes, asked: None, leaves: false, alone: false, parted: false }
     }
 }
 
 impl<E: Storage> ControlThread<E> {
     /// This node gives nothing up for its leader's log: where the two part is noted for whoever decides that it should.
     pub(super) fn note_parting(&mut self, fact: &CoreToControl) {
-        if let CoreToControl::Event(CoreEvent::KeepsLog { position, sequence, bound }) = *fact
-            && let Err(error) = (Parting { sequence, position, bound }).note(&self.renewal.disk)
-        {
+        let Renewal { disk, parted, .. } = &mut self.renewal;
+        let noted = match *fact {
+            CoreToControl::Event(CoreEvent::KeepsLog { position, sequence, bound }) => {
+                *parted = true;
+                Parting { sequence, position, bound }.note(disk)
+            }
+            // It follows after all.
+            CoreToControl::Entered { .. } if core::mem::take(parted) => Parting::forget(disk),
+            _ => Ok(()),
+        };
+        if let Err(error) = noted {
             let text = format!("where the logs part was not noted: {error}");
             self.events.line(1192, &text);
         }

@@ -301,6 +301,14 @@ fn k14_short_seed_600022960_a_leader_leads_to_the_end_of_its_group() {
     assert!(outcome.coverage.of("group-stopped") > 0);
 }
 
+/// Of two, one had gone on alone. The other heard its stream before its call, and kept its own log for ever.
+#[test]
+fn short_seed_900065990_a_log_is_not_kept_for_a_call_that_came_late() {
+    let outcome = run(&Plan::draw_short(900_065_990, None), false);
+    assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
+    assert!(outcome.coverage.of("cut") > 0);
+}
+
 /// A node cut its log, acknowledged an entry behind the cut from memory, and halted. The seal of the cut rotted.
 #[test]
 fn r13_short_seed_800017854_a_cut_is_not_done_twice() {
