@@ -45,7 +45,7 @@ const NODES: u16 = 3;
 const COMMAND_BYTES: usize = 32;
 const BULK_BYTES: usize = 16 * 1024;
 /// How long anything may take.
-const PATIENCE: Duration = Duration::from_secs(180);
+const PATIENCE: Duration = Duration::from_secs(600);
 const LOOK: Duration = Duration::from_millis(20);
 /// Between two windows, not watched.
 const REST: Duration = Duration::from_millis(500);

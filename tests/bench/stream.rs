@@ -62,3 +62,16 @@ fn a_flood_comes_whole_through_loss() {
     assert_eq!(floods.len(), 4, "{told}");
     assert!(floods.iter().any(|one| one["per_second"].as_f64() > Some(0.0)), "{told}");
 }
+
+#[test]
+fn a_run_whose_reader_has_gone_is_kept_all_the_same() {
+    let folder = std::env::temp_dir().join(format!("quorate-unread-{}", std::process::id()));
+    let bench = || Command::new(env!("CARGO_BIN_EXE_quorate-bench"));
+    let (_, unread) = std::io::pipe().unwrap();
+    let flood = "flood --payloads 32 --media unicast --rounds 1 --seconds 0.1 --out".split(' ');
+    let run = bench().args(flood).arg(&folder).stdout(unread).output().unwrap();
+    let report = bench().arg("report").arg(&folder).output().unwrap();
+    std::fs::remove_dir_all(&folder).unwrap();
+    let told = String::from_utf8_lossy(&report.stdout);
+    assert!(told.contains("unicast, 32 bytes, a second"), "{run:?} {report:?}");
+}

@@ -61,7 +61,7 @@ pub(crate) fn run(args: &FloodArgs, stop: &AtomicBool) -> Result<bool, Failure> 
     println!("quorate-bench flood: one way, {}", way.to_text(turns));
     println!("{}", environment.to_text());
     println!("{:<30}{:>14}{:>10}", "median of the rounds", "messages/s", "MB/s");
-    let mut floods = Vec::new();
+    let (mut floods, mut throughput) = (Vec::new(), Map::new());
     for &payload in payloads {
         for &medium in &way.media {
             let mut rates = Vec::new();
@@ -72,6 +72,7 @@ pub(crate) fn run(args: &FloodArgs, stop: &AtomicBool) -> Result<bool, Failure> 
             let Some(rate) = median(rates.clone()) else { continue };
             let (name, megabytes) = (medium.name(), rate * payload as f64 / 1e6);
             println!("{:<30}{rate:>14.0}{megabytes:>10.0}", format!("{name}, {payload} bytes"));
+            throughput.insert(format!("{name}, {payload} bytes, a second"), json!(rate as i64));
             floods.push(json!({
                 "subject": name, "payload_bytes": payload, "per_second": rate, "round_per_second": rates,
             }));
@@ -82,6 +83,7 @@ pub(crate) fn run(args: &FloodArgs, stop: &AtomicBool) -> Result<bool, Failure> 
     let mut report = Map::from_iter([("verb".to_owned(), json!("flood"))]);
     validity.insert(&mut report);
     report.insert("floods".to_owned(), Value::Array(floods));
+    report.insert("throughput".to_owned(), Value::Object(throughput));
     report.insert("settings".to_owned(), way.to_json(turns, &cpus));
     report.insert("environment".to_owned(), environment.to_json());
     turns.output.give(report, &[])?;

@@ -8,6 +8,18 @@ use clap::{Parser, Subcommand};
 use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
+/// These stand for the standard ones, which panic when the reader has gone (`| head`): a run has processes to end, and files to
+/// write.
+macro_rules! print {
+    ($($text:tt)*) => {{
+        let text = format!($($text)*);
+        quorate::runtime::terminal::with_stdout(|out| out.write_all(text.as_bytes()).map(|()| 0));
+    }};
+}
+macro_rules! println {
+    ($($text:tt)*) => { print!("{}\n", format_args!($($text)*)) };
+}
+
 mod append;
 mod bare;
 mod bootstrap;

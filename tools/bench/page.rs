@@ -66,6 +66,7 @@ pub(crate) fn run(args: &ReportArgs) -> Result<bool, Failure> {
     let curves = curves.collect::<Result<Vec<_>, _>>()?;
     println!("quorate-bench {}", run.command.join(" "));
     run.why.iter().for_each(|why| println!("*** INVALID: {why}"));
+    run.throughput.iter().for_each(|(name, rate)| println!("{name:<40}{rate}"));
     print!("{}", bars(&curves));
     for Curve { name, rounds, .. } in &curves {
         print!("{}", heat_text(name, rounds));
@@ -175,7 +176,7 @@ fn page(run: &Run, curves: &[Curve]) -> String {
          <meta name=\"viewport\" content=\"width=device-width\">\n<title>{title}</title>\n\
          <style>\n{STYLE}</style></head>\n<body><h1>{title}</h1>\n{why}{}{}{charts}\
          <h2>Settings</h2>\n{}<h2>Environment</h2>\n{}</body></html>\n",
-        table(curves),
+        if curves.is_empty() { properties(&run.throughput) } else { table(curves) },
         stages_table(run),
         properties(&run.settings),
         properties(&run.environment),

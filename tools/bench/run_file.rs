@@ -27,6 +27,9 @@ pub(crate) struct Run {
     /// Of a group that was troubled.
     #[serde(default)]
     pub(crate) troubles: Vec<Told>,
+    /// Of a run that measures how much goes through: so many a second, by what was measured.
+    #[serde(default)]
+    pub(crate) throughput: Map<String, Value>,
     /// The command line.
     #[serde(default)]
     pub(crate) command: Vec<String>,
