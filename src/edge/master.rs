@@ -448,7 +448,14 @@ mod tests {
         let mut master = Master::new(rules, 1, acts, false);
         master.handle(MasterInput::Cleared);
         master.handle(MasterInput::Wanted(Side::Master));
-        let runs = Hello { epoch: Epoch(0), owner: None, alone: true, runs: true, forgot: false };
+        let runs = Hello {
+            epoch: Epoch(0),
+            owner: None,
+            alone: true,
+            runs: true,
+            forgot: false,
+            leased: false,
+        };
         master.handle(MasterInput::Greeted(runs));
         for _ in 0..20 {
             match master.poll() {

@@ -6,6 +6,7 @@ use super::token::{Epoch, Side};
 
 /// What an edge says of itself when it connects.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[allow(clippy::struct_excessive_bools)] // each is a fact of its own
 pub struct Hello {
     /// Newest assignment that it has written down.
     pub epoch: Epoch,
@@ -17,6 +18,8 @@ pub struct Hello {
     pub runs: bool,
     /// It has lost what it had written down: it decides nothing.
     pub forgot: bool,
+    /// That assignment has a lease: it stops before the group takes over, and says `alone` if it was late.
+    pub leased: bool,
 }
 
 /// What the group's leader says of itself when an edge connects.
@@ -102,9 +105,9 @@ impl Situation {
         let Hello { owner, alone, runs, .. } = self.edge;
         // What it did is void, and it did not know that.
         let acted_on = self.edge_is_fenced() && owner == Some(Side::Edge);
-        // For an offer that it knows of the group has waited, whether or not it heard the answer.
-        let unknown = self.edge_is_newer() && self.edge.epoch > offered;
-        self.group.master_holds && (runs || alone || acted_on || unknown)
+        // The group has waited for the end of a lease that it offered, whether or not it heard the answer.
+        let waited = self.edge.leased && self.edge.epoch <= offered;
+        self.group.master_holds && (runs || alone || acted_on || self.edge_is_newer() && !waited)
     }
 
     /// The edge has agreed to have it, in an assignment that is not in force in the log.
@@ -146,7 +149,14 @@ mod tests {
     /// location, it is loading, the window is open.
     #[allow(clippy::fn_params_excessive_bools)] // the columns of a truth table
     fn situation(runs: bool, holds: bool, loads: bool, open: bool) -> Situation {
-        let edge = Hello { epoch: Epoch(3), owner: None, alone: false, runs, forgot: false };
+        let edge = Hello {
+            epoch: Epoch(3),
+            owner: None,
+            alone: false,
+            runs,
+            forgot: false,
+            leased: false,
+        };
         let group = Facts {
             epoch: Epoch(3),
             master_holds: holds,

@@ -207,7 +207,8 @@ impl Site {
     fn hello(&self) -> Hello {
         let SiteRecord { epoch, owner, alone, .. } = self.record;
         let (alone, runs) = (alone || self.overran, self.drives.is_some() && self.told.is_some());
-        Hello { epoch, owner, alone, runs, forgot: self.forgot }
+        let leased = self.record.profile.lease_ns().is_some();
+        Hello { epoch, owner, alone, runs, forgot: self.forgot, leased }
     }
 
     /// The token with which the modules are to run.

@@ -177,6 +177,7 @@ mod fact {
     pub(super) const ALONE: u8 = 4;
     pub(super) const RUNS: u8 = 8;
     pub(super) const FORGOT: u8 = 16;
+    pub(super) const LEASED: u8 = 32;
     // Of the group.
     pub(super) const NEITHER: u8 = 1;
     pub(super) const HOLDS: u8 = 2;
@@ -217,9 +218,13 @@ impl EdgeFrame {
             Self::Turned(Turned::Refused) => (TURNED, 1, 0),
             Self::Word(Word::Beat(said)) => (BEAT, 0, *said),
             Self::Word(Word::Greet(hello)) => {
-                let Hello { epoch, owner, alone, runs, forgot } = *hello;
-                let flags =
-                    bits([(alone, fact::ALONE), (runs, fact::RUNS), (forgot, fact::FORGOT)]);
+                let Hello { epoch, owner, alone, runs, forgot, leased } = *hello;
+                let flags = bits([
+                    (alone, fact::ALONE),
+                    (runs, fact::RUNS),
+                    (forgot, fact::FORGOT),
+                    (leased, fact::LEASED),
+                ]);
                 (GREET, owner_facts(owner) | flags, epoch.0)
             }
             Self::Word(Word::Facts(group)) => {
@@ -361,6 +366,7 @@ impl EdgeFrame {
                 alone: facts & fact::ALONE != 0,
                 runs: facts & fact::RUNS != 0,
                 forgot: facts & fact::FORGOT != 0,
+                leased: facts & fact::LEASED != 0,
             })),
             FACTS => Self::Word(Word::Facts(Facts {
                 epoch,
@@ -407,6 +413,7 @@ mod tests {
             alone: bits & 1 != 0,
             runs: bits & 2 != 0,
             forgot: bits & 4 != 0,
+            leased: bits & 8 != 0,
         };
         let offer = |epoch, owner, profile| Word::Offer(Assignment { epoch, owner, profile });
         let location = RecordId::new("london").expect("short");
@@ -464,7 +471,7 @@ mod tests {
         ] {
             all.push(EdgeFrame::Answer(Response { id: 9, result }));
         }
-        all.extend((0..24).map(|bits| EdgeFrame::Word(Word::Greet(hello(bits)))));
+        all.extend((0..48).map(|bits| EdgeFrame::Word(Word::Greet(hello(bits)))));
         all.extend((0..32).map(|bits: u8| {
             EdgeFrame::Word(Word::Facts(Facts {
                 epoch: Epoch(9),

@@ -549,6 +549,13 @@ fn told(seed: u64) -> String {
     lines[lines.len().saturating_sub(200)..].join("\n")
 }
 
+/// An edge that stood still agrees to an old offer after the group has taken over again, and greets while its modules start.
+#[test]
+fn e20_seed_183828638404_a_late_agreement_without_a_lease_is_an_incident() {
+    let seed = 183_828_638_404;
+    assert_eq!(run_edges(&EdgePlan::draw(seed), false).violation, None, "{}", told(seed));
+}
+
 /// The campaign of ten times ten thousand is `quorate simulate --edges`.
 #[test]
 fn e40_some_hundred_worlds_and_the_same_seed_is_the_same_world() {
