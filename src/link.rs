@@ -598,6 +598,12 @@ const LISTS_DEPTH: usize = 4;
 /// Changes of locations that wait for control, at most: others stay in the core's table until there is room.
 const LOCATIONS_DEPTH: usize = 16;
 
+/// What waits first in a mailbox that is nearly always empty: there `try_recv` alone costs a memory fence each time.
+#[inline]
+pub(crate) fn mail<T>(mailbox: &Receiver<T>) -> Option<T> {
+    if mailbox.is_empty() { None } else { mailbox.try_recv().ok() }
+}
+
 /// All mailboxes of a node, joined.
 #[must_use]
 pub fn link<M, V>() -> (CoreLink<M>, ControlLink, SyncLink<V>, KeeperLink<M, V>) {

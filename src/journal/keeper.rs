@@ -16,7 +16,7 @@ use std::io;
 use super::memory::{Disk, DurableFile, HotTier, segment_name};
 use super::segment_file::{file_bytes, write_zeroes};
 use crate::limits::HOT_SEGMENTS_MAX;
-use crate::link::{KeeperLink, SegmentOpened, SegmentReady, Shared};
+use crate::link::{KeeperLink, SegmentOpened, SegmentReady, Shared, mail};
 use crate::types::{Nanos, Position};
 
 /// How the keeper works.
@@ -174,7 +174,7 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
     /// did; 0 means: nothing until [`Keeper::deadline`], or until the log grows or the core gives a segment back.
     pub fn step(&mut self, now: Nanos) -> usize {
         let mut work = 0;
-        while let Ok(retired) = self.link.from_core.try_recv() {
+        while let Some(retired) = mail(&self.link.from_core) {
             drop(retired.memory);
             self.remove_hot(retired.base);
             self.lowest = self.lowest.max(retired.base.plus(self.settings.segment_bytes));

@@ -31,7 +31,7 @@ use super::terms::{TermStartAt, TermTable};
 use crate::frame::payload::TermStart;
 use crate::frame::{FrameHeader, Kind, Predecessor};
 use crate::limits::FRAME_HEADER_BYTES;
-use crate::link::{CoreToSync, Shared, SyncLink, SyncToCore};
+use crate::link::{CoreToSync, Shared, SyncLink, SyncToCore, mail};
 use crate::mutants::{Mutant, Mutants};
 use crate::types::{Commit, CutEpoch, Durable, Generation, GroupId, Leadership, Nanos, Position};
 
@@ -196,13 +196,13 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
         }
         // Before the keeper's mailbox: a segment that these bytes lie in was announced before they were written.
         let verified = self.verified();
-        while let Ok(opened) = self.link.from_keeper.try_recv() {
+        while let Some(opened) = mail(&self.link.from_keeper) {
             self.add_view(opened.base, opened.view);
             work += 1;
         }
         if self.cut.is_none()
             && self.outbox.cut_done.is_none()
-            && let Ok(CoreToSync::Cut { at, end, epoch }) = self.link.from_core.try_recv()
+            && let Some(CoreToSync::Cut { at, end, epoch }) = mail(&self.link.from_core)
         {
             self.cut = Some(PendingCut { at, end, epoch, retry_at: now });
         }

@@ -74,7 +74,7 @@ impl Inlet {
     /// The next event, if there is one.
     #[must_use]
     pub fn try_next(&self) -> Option<ServiceEvent> {
-        self.from.try_recv().ok()
+        super::mail(&self.from)
     }
     /// The next event, waited for as long as this.
     #[must_use]

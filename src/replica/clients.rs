@@ -111,6 +111,9 @@ impl Clients {
             seed: settings.seed,
             ..LanesSettings::default()
         });
+        // A kept reply, or a question beside its answer.
+        let longest = settings.limits.reply_bytes_max.max(settings.command_bytes_max);
+        let scratch_bytes = settings.limits.sessions.session_reply_bytes.max(2 * longest);
         Self {
             lanes,
             ingress: vec![Ingress::default(); settings.lanes_max].into_boxed_slice(),
@@ -119,7 +122,7 @@ impl Clients {
             hellos: VecDeque::with_capacity(HELLOS_MAX),
             queries: VecDeque::with_capacity(settings.lanes_max),
             owing: VecDeque::with_capacity(settings.lanes_max),
-            scratch: vec![0; REPLY_BYTES_MAX].into_boxed_slice(),
+            scratch: vec![0; scratch_bytes.min(REPLY_BYTES_MAX)].into_boxed_slice(),
             expiry_at: Nanos(0),
         }
     }
@@ -758,8 +761,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let Clients { lanes, scratch, .. } = &mut self.clients;
         let Ok(Some(message)) = lanes.message(lane) else { return true };
         let number = message.request().client_sequence();
-        let (question, space) =
-            scratch.split_at_mut(message.payload.len().min(REPLY_BYTES_MAX / 2));
+        let half = scratch.len() / 2;
+        let (question, space) = scratch.split_at_mut(message.payload.len().min(half));
         if question.len() < message.payload.len() {
             return self.tell_client(lane, AnswerKind::TooLong, number);
         }

@@ -27,7 +27,7 @@ use crate::journal::hot::HotLog;
 use crate::limits::{MAILBOX_DEPTH, NAK_RANGES_MAX};
 use crate::link::{
     ControlToCore, CoreEvent, CoreLink, CoreToControl, CoreWakers, Durability, LaneFact, Recency,
-    Rung, SegmentRetired, Shared, Stage, SyncToCore,
+    Rung, SegmentRetired, Shared, Stage, SyncToCore, mail,
 };
 use crate::mutants::Mutant;
 use crate::service::{Role, Service};
@@ -306,7 +306,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     fn take_mail(&mut self, now: Now) -> usize {
         let mut work = 0;
-        while let Ok(segment) = self.link.from_keeper.try_recv() {
+        while let Some(segment) = mail(&self.link.from_keeper) {
             work += 1;
             assert!(
                 self.log.add_segment(segment.base, segment.memory).is_ok(),
@@ -316,32 +316,32 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 self.event(CoreEvent::SegmentsBack);
             }
         }
-        while let Ok(message) = self.link.from_sync.try_recv() {
+        while let Some(message) = mail(&self.link.from_sync) {
             work += 1;
             self.on_sync(message, now);
         }
         // An order that arrives during a cut waits: what control decides on is the log after it, and the list in it.
         while self.cutting.is_none()
             && self.see_list()
-            && let Ok(message) = self.link.from_control.try_recv()
+            && let Some(message) = mail(&self.link.from_control)
         {
             work += 1;
             self.on_control(message, now);
         }
         if self.cutting.is_none()
-            && let Ok(order) = self.link.from_lists.try_recv()
+            && let Some(order) = mail(&self.link.from_lists)
         {
             work += 1;
             self.order_list(&order, now);
         }
         if self.cutting.is_none()
-            && let Ok(record) = self.link.from_locations.try_recv()
+            && let Some(record) = mail(&self.link.from_locations)
         {
             work += 1;
             self.order_record(&record, now);
         }
         while self.cutting.is_none()
-            && let Ok(chunk) = self.link.from_lane.try_recv()
+            && let Some(chunk) = mail(&self.link.from_lane)
         {
             work += 1;
             self.take_chunk(chunk);

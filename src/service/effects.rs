@@ -18,6 +18,11 @@ pub struct Effects {
 }
 
 impl Effects {
+    /// None yet, with room for so many timers and events (a power of two).
+    #[must_use]
+    pub fn new(timers_max: usize, events_max: usize) -> Self {
+        Self { timers: Timers::new(timers_max), outbox: Outbox::new(events_max) }
+    }
     /// A unit begins.
     pub fn begin(&mut self) {
         self.timers.begin();

@@ -32,16 +32,17 @@ pub struct Outbox {
 
 impl Default for Outbox {
     fn default() -> Self {
-        Self::new()
+        Self::new(EVENTS_MAX)
     }
 }
 
 impl Outbox {
-    /// An empty one; all of its memory allocated.
+    /// An empty one for `events_max` events, a power of two; all of its memory allocated.
     #[must_use]
-    pub fn new() -> Self {
+    pub fn new(events_max: usize) -> Self {
+        assert!(events_max.is_power_of_two(), "events_max");
         let slot = Slot { length: 0, bytes: [0; EVENT_BYTES_MAX] };
-        let slots = vec![slot; EVENTS_MAX].into_boxed_slice();
+        let slots = vec![slot; events_max].into_boxed_slice();
         Self { slots, cursor: 0, last: 0, hash: 0, before: (0, 0) }
     }
     /// Everything through this number was delivered.
@@ -57,7 +58,7 @@ impl Outbox {
     /// The event of this number, if it is kept.
     #[must_use]
     pub fn event(&self, number: u64) -> Option<&[u8]> {
-        let slot = &self.slots[Self::place(number)];
+        let slot = &self.slots[self.place(number)];
         let kept = number > self.cursor && number <= self.last;
         kept.then(|| &slot.bytes[..usize::from(slot.length)])
     }
@@ -69,11 +70,11 @@ impl Outbox {
         if bytes.len() > EVENT_BYTES_MAX {
             return Err(Rejection::EVENT_TOO_LONG);
         }
-        if self.last - self.cursor == EVENTS_MAX as u64 {
+        if self.last - self.cursor == self.slots.len() as u64 {
             return Err(Rejection::EVENTS_FULL);
         }
         self.last += 1;
-        let slot = &mut self.slots[Self::place(self.last)];
+        let slot = &mut self.slots[self.place(self.last)];
         slot.length = bytes.len() as u16;
         slot.bytes[..bytes.len()].copy_from_slice(bytes);
         self.hash = Fingerprint::new(self.hash).word(self.last).bytes(bytes).finish();
@@ -102,7 +103,7 @@ impl Outbox {
     /// # Errors
     /// The writer's.
     pub fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()> {
-        write_words(writer, &[EVENTS_MAX as u64, EVENT_BYTES_MAX as u64])?;
+        write_words(writer, &[self.slots.len() as u64, EVENT_BYTES_MAX as u64])?;
         write_words(writer, &[self.cursor, self.last, self.hash])?;
         let events = (self.cursor + 1..=self.last).filter_map(|number| self.event(number));
         for event in events {
@@ -116,16 +117,16 @@ impl Outbox {
     /// # Errors
     /// The reader's, or `InvalidData`.
     pub fn restore(&mut self, reader: &mut dyn Read) -> io::Result<()> {
-        read_limit(reader, "events_max", EVENTS_MAX as u64)?;
+        read_limit(reader, "events_max", self.slots.len() as u64)?;
         read_limit(reader, "event_bytes_max", EVENT_BYTES_MAX as u64)?;
         let [cursor, last, hash] = read_words(reader)?;
-        let kept = last.checked_sub(cursor).filter(|&kept| kept <= EVENTS_MAX as u64);
+        let kept = last.checked_sub(cursor).filter(|&kept| kept <= self.slots.len() as u64);
         require(kept.is_some(), "event cursor", cursor)?;
         (self.cursor, self.last, self.hash) = (cursor, last, hash);
         for number in cursor + 1..=last {
             let [length] = read_words(reader)?;
             require(length <= EVENT_BYTES_MAX as u64, "event length", length)?;
-            let slot = &mut self.slots[Self::place(number)];
+            let slot = &mut self.slots[self.place(number)];
             slot.length = length as u16;
             reader.read_exact(&mut slot.bytes[..length as usize])?;
         }
@@ -133,8 +134,8 @@ impl Outbox {
         Ok(())
     }
 
-    fn place(number: u64) -> usize {
-        (number % EVENTS_MAX as u64) as usize
+    fn place(&self, number: u64) -> usize {
+        number as usize & (self.slots.len() - 1)
     }
 }
 
@@ -144,7 +145,7 @@ mod tests {
 
     #[test]
     fn events_are_numbered_kept_in_order_and_go_at_the_cursor() {
-        let mut outbox = Outbox::new();
+        let mut outbox = Outbox::default();
         for number in 1..=EVENTS_MAX as u64 {
             assert_eq!(outbox.emit(&number.to_le_bytes()), Ok(number));
         }
@@ -162,7 +163,7 @@ mod tests {
 
     #[test]
     fn a_unit_undone_leaves_no_trace_and_an_image_brings_all_of_it_back() {
-        let mut outbox = Outbox::new();
+        let mut outbox = Outbox::default();
         outbox.emit(b"first").expect("there is room");
         outbox.emit(b"second").expect("there is room");
         outbox.delivered(1);
@@ -174,7 +175,7 @@ mod tests {
         assert_eq!((outbox.state_hash(), outbox.last()), (hash, 2));
         let mut bytes = Vec::new();
         outbox.snapshot(&mut bytes).expect("memory takes it");
-        let mut other = Outbox::new();
+        let mut other = Outbox::default();
         other.restore(&mut &bytes[..]).expect("it is one");
         assert_eq!((other.state_hash(), other.event(2)), (hash, Some(&b"second"[..])));
         assert!(other.restore(&mut &bytes[..bytes.len() - 1]).is_err());

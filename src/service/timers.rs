@@ -59,18 +59,18 @@ pub struct Timers {
 
 impl Default for Timers {
     fn default() -> Self {
-        Self::new()
+        Self::new(TIMERS_MAX)
     }
 }
 
 impl Timers {
-    /// None pending; all of its memory allocated.
+    /// None pending, of `timers_max` at most; all of its memory allocated.
     #[must_use]
-    pub fn new() -> Self {
+    pub fn new(timers_max: usize) -> Self {
         Self {
-            heap: vec![Timer::default(); TIMERS_MAX].into_boxed_slice(),
+            heap: vec![Timer::default(); timers_max].into_boxed_slice(),
             count: 0,
-            places: Index::new(TIMERS_MAX),
+            places: Index::new(timers_max),
             next: 1,
             hash: 0,
             undo: vec![Before::default(); UNIT_TIMERS_MAX].into_boxed_slice(),
@@ -125,7 +125,7 @@ impl Timers {
     /// [`Rejection::TIMERS_FULL`], or [`Rejection::UNIT_TIMERS_FULL`] when the unit has changed as many as can be undone.
     pub fn schedule(&mut self, id: u64, due: Timestamp) -> Result<(), Rejection> {
         let before = self.pending(id);
-        if before.is_none() && self.count == TIMERS_MAX {
+        if before.is_none() && self.count == self.heap.len() {
             return Err(Rejection::TIMERS_FULL);
         }
         self.note(Before { id, timer: before })?;
@@ -173,7 +173,7 @@ impl Timers {
     /// # Errors
     /// The writer's.
     pub fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()> {
-        write_words(writer, &[TIMERS_MAX as u64, self.count as u64, self.next])?;
+        write_words(writer, &[self.heap.len() as u64, self.count as u64, self.next])?;
         let timers = &self.heap[..self.count];
         timers
             .iter()
@@ -184,9 +184,9 @@ impl Timers {
     /// # Errors
     /// The reader's, or `InvalidData`.
     pub fn restore(&mut self, reader: &mut dyn Read) -> io::Result<()> {
-        read_limit(reader, "timers_max", TIMERS_MAX as u64)?;
+        read_limit(reader, "timers_max", self.heap.len() as u64)?;
         let [count, next] = read_words(reader)?;
-        require(count <= TIMERS_MAX as u64, "timer count", count)?;
+        require(count <= self.heap.len() as u64, "timer count", count)?;
         self.places.clear();
         (self.count, self.hash, self.next) = (0, 0, next);
         self.keep();
@@ -297,7 +297,7 @@ mod tests {
         fn behaves_like_a_map_and_a_unit_undone_leaves_no_trace(
             steps in prop::collection::vec(step(), 0..300),
         ) {
-            let mut timers = Timers::new();
+            let mut timers = Timers::default();
             let mut model = BTreeMap::new();
             let mut before = (model.clone(), timers.state_hash());
             timers.begin();
@@ -333,7 +333,7 @@ mod tests {
             }
             timers.keep();
             let bytes = image(&timers);
-            let mut other = Timers::new();
+            let mut other = Timers::default();
             other.restore(&mut &bytes[..]).expect("it is one");
             prop_assert_eq!(other.state_hash(), timers.state_hash());
             prop_assert_eq!(image(&other), bytes);
@@ -342,7 +342,7 @@ mod tests {
 
     #[test]
     fn as_many_as_there_is_room_for_and_then_a_refusal_by_name() {
-        let mut timers = Timers::new();
+        let mut timers = Timers::default();
         for id in 0..TIMERS_MAX as u64 {
             timers.schedule(id, Timestamp(id)).expect("there is room");
         }

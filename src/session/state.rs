@@ -18,7 +18,7 @@ use crate::frame::payload::{
     CommandPrefix, EventCursor, GroupSetting, SessionClose, SessionOpen, TimerFired, batch_items,
 };
 use crate::frame::{FrameHeader, Kind};
-use crate::limits::REPLY_BYTES_MAX;
+use crate::limits::{EVENTS_MAX, REPLY_BYTES_MAX, TIMERS_MAX};
 use crate::mutants::{Mutant, Mutants};
 use crate::service::hash::Fingerprint;
 use crate::service::image::{
@@ -55,11 +55,20 @@ pub struct StateLimits {
     pub sessions: SessionLimits,
     /// Largest reply of the service, in bytes; at most [`REPLY_BYTES_MAX`].
     pub reply_bytes_max: usize,
+    /// Timers that may be pending.
+    pub timers_max: usize,
+    /// Events that may wait for delivery; a power of two.
+    pub events_max: usize,
 }
 
 impl Default for StateLimits {
     fn default() -> Self {
-        Self { sessions: SessionLimits::default(), reply_bytes_max: REPLY_BYTES_MAX }
+        Self {
+            sessions: SessionLimits::default(),
+            reply_bytes_max: REPLY_BYTES_MAX,
+            timers_max: TIMERS_MAX,
+            events_max: EVENTS_MAX,
+        }
     }
 }
 
@@ -157,7 +166,7 @@ impl<S: Service> State<S> {
         Self {
             sessions: Sessions::new(limits.sessions),
             service,
-            effects: RefCell::default(),
+            effects: RefCell::new(Effects::new(limits.timers_max, limits.events_max)),
             sequence: Sequence(0),
             time: Timestamp(0),
             term_started: Timestamp(0),

@@ -28,7 +28,7 @@ struct Log<S> {
 
 impl<S: Service> Log<S> {
     fn new(service: S, sessions: SessionLimits) -> Self {
-        let limits = StateLimits { sessions, reply_bytes_max: 1024 };
+        let limits = StateLimits { sessions, reply_bytes_max: 1024, ..StateLimits::default() };
         Self { state: State::new(service, limits), time: 1000 }
     }
     fn entry(&mut self, kind: Kind, payload: &[u8]) -> Outcome {

@@ -1,7 +1,7 @@
 //! What happens next: what is on its way, and who wakes up by itself.
 //!
 //! Nearly all that happens is that somebody wakes up, and most alarms are set anew before they ring. So each sleeper has one
-//! alarm, which costs nothing to move, and only what is on its way is kept in order.
+//! alarm, which costs little to move, and only what is on its way is kept in order.
 
 use core::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -12,6 +12,8 @@ use crate::types::Nanos;
 
 /// An alarm that is not set.
 const NEVER: u128 = u128::MAX;
+/// The lowest bits of a moment say whose it is.
+const PLACE_BITS: u32 = 26;
 
 /// Who wakes up by itself.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -33,9 +35,10 @@ pub(super) enum Next {
 pub(super) struct Agenda {
     /// Threads, clients, readers.
     sleepers: Vec<Sleeper>,
+    /// A tournament: the alarms are its second half, and place `n` holds the earlier of `2n` and `2n + 1`.
     alarms: Vec<u128>,
-    /// Moments, and where it is kept what happens then: a queue moves its entries all the time.
-    queue: BinaryHeap<Reverse<(u128, usize)>>,
+    /// Moments alone, for a queue moves its entries all the time.
+    queue: BinaryHeap<Reverse<u128>>,
     events: Vec<Option<Event>>,
     free: Vec<usize>,
     /// Things put down so far.
@@ -50,7 +53,7 @@ impl Agenda {
         let ends = (0..clients).map(Sleeper::Client).chain((0..readers).map(Sleeper::Reader));
         let sleepers: Vec<_> = threads.chain(ends).collect();
         Self {
-            alarms: vec![NEVER; sleepers.len()],
+            alarms: vec![NEVER; 2 * sleepers.len()],
             first_client: sleepers.len() - clients - readers,
             first_reader: sleepers.len() - readers,
             sleepers,
@@ -68,8 +71,8 @@ impl Agenda {
             self.events.len() - 1
         });
         self.events[place] = Some(event);
-        let moment = self.moment(at);
-        self.queue.push(Reverse((moment, place)));
+        let moment = self.moment(at, place);
+        self.queue.push(Reverse(moment));
     }
 
     /// `sleeper` wakes up at `at`, and no longer when it would have.
@@ -79,33 +82,39 @@ impl Agenda {
             Sleeper::Client(client) => self.first_client + client,
             Sleeper::Reader(reader) => self.first_reader + reader,
         };
-        self.alarms[place] = self.moment(at);
+        let moment = self.moment(at, place);
+        self.set(place, moment);
     }
 
-    /// A moment at `at` that is behind all others there.
-    fn moment(&mut self, at: Nanos) -> u128 {
+    fn set(&mut self, place: usize, mut moment: u128) {
+        let (alarms, mut at) = (&mut self.alarms[..], self.sleepers.len() + place);
+        while at > 1 {
+            alarms[at] = moment;
+            let other = alarms[at ^ 1];
+            moment = core::hint::select_unpredictable(other < moment, other, moment);
+            at /= 2;
+        }
+        alarms[1] = moment;
+    }
+
+    /// A moment at `at` that is behind all others there, of the sleeper or event at `place`.
+    fn moment(&mut self, at: Nanos, place: usize) -> u128 {
+        assert!(place >> PLACE_BITS == 0, "too much is on its way");
         self.count += 1;
-        u128::from(at.0) << u64::BITS | u128::from(self.count)
+        u128::from(at.0) << u64::BITS | u128::from(self.count << PLACE_BITS | place as u64)
     }
 
     /// What happens next, and when.
     pub(super) fn next(&mut self) -> Option<(Nanos, Next)> {
-        // Asked for all that happens. Without optimisation each call counts, and an iterator makes some for each alarm.
-        let (alarms, mut first, mut place) = (&self.alarms[..], 0, 1);
-        let mut rings = alarms[0];
-        while place < alarms.len() {
-            if alarms[place] < rings {
-                (first, rings) = (place, alarms[place]);
-            }
-            place += 1;
-        }
-        let arrives = self.queue.peek().map_or(NEVER, |Reverse((moment, _))| *moment);
-        let at = Nanos((rings.min(arrives) >> u64::BITS) as u64);
+        let rings = self.alarms[1];
+        let arrives = self.queue.peek().map_or(NEVER, |Reverse(moment)| *moment);
+        let first = rings.min(arrives);
+        let (at, place) = (Nanos((first >> u64::BITS) as u64), first as usize % (1 << PLACE_BITS));
         if rings < arrives {
-            self.alarms[first] = NEVER;
-            return Some((at, Next::Wakes(self.sleepers[first])));
+            self.set(place, NEVER);
+            return Some((at, Next::Wakes(self.sleepers[place])));
         }
-        let Reverse((_, place)) = self.queue.pop()?;
+        self.queue.pop()?;
         self.free.push(place);
         self.events[place].take().map(|event| (at, Next::Event(event)))
     }

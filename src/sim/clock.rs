@@ -4,33 +4,35 @@ use crate::types::{Nanos, Timestamp};
 
 /// Wall clocks begin here, ns since 1970.
 const WALL_START_NS: u64 = 1_700_000_000 * Nanos::SECOND;
-const MILLION: u128 = 1_000_000;
+const MILLION: u64 = 1_000_000;
 
 /// One machine's clocks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Clock {
     offset_ns: u64,
     /// Its second lasts so many millionths of a second.
-    rate: u128,
+    rate: u64,
     wall_ns: i64,
 }
 
 impl Clock {
     /// A clock that shows `offset_ns` at the beginning and runs fast by `drift_ppm`.
     pub(super) fn new(offset_ns: u64, drift_ppm: i64) -> Self {
-        let rate = u128::try_from(1_000_000 + i128::from(drift_ppm)).unwrap_or(MILLION);
+        let rate = MILLION.saturating_add_signed(drift_ppm);
         Self { offset_ns: offset_ns.max(1), rate, wall_ns: 0 }
     }
 
     /// What it shows at `now`.
     pub(super) fn local(&self, now: Nanos) -> Nanos {
-        Nanos(self.offset_ns + (u128::from(now.0) * self.rate / MILLION) as u64)
+        let (whole, rest) = (now.0 / MILLION, now.0 % MILLION);
+        Nanos(self.offset_ns + whole * self.rate + rest * self.rate / MILLION)
     }
 
     /// The first moment at which it shows `local`.
     pub(super) fn world(&self, local: Nanos) -> Nanos {
-        let since = u128::from(local.0.saturating_sub(self.offset_ns));
-        Nanos((since * MILLION).div_ceil(self.rate).try_into().unwrap_or(u64::MAX))
+        let since = local.0.saturating_sub(self.offset_ns);
+        let (whole, rest) = (since / self.rate, since % self.rate);
+        Nanos(whole.saturating_mul(MILLION).saturating_add((rest * MILLION).div_ceil(self.rate)))
     }
 
     /// Its wall clock.

@@ -1,7 +1,5 @@
 //! What a campaign has really hit: faults, and states of the protocol.
 
-use std::collections::BTreeMap;
-
 /// States of the protocol that a campaign should reach, each counted where it is seen.
 pub const STATES: &[&str] = &[
     "founded",
@@ -83,17 +81,23 @@ pub const TAKE_LONG: &[&str] = &[
 ];
 
 /// Counts by name.
-#[derive(Clone, PartialEq, Eq, Default, Debug)]
+#[derive(Clone, Default, Debug)]
 pub struct Coverage {
-    counts: BTreeMap<&'static str, u64>,
+    /// What is hit most comes first.
+    counts: Vec<(&'static str, u64)>,
 }
 
 impl Coverage {
     /// `what` was seen `times` more.
     pub(super) fn hit(&mut self, what: &'static str, times: u64) {
-        if times > 0 {
-            *self.counts.entry(what).or_default() += times;
+        if times == 0 {
+            return;
         }
+        let Some(at) = self.counts.iter().position(|(name, _)| *name == what) else {
+            return self.counts.push((what, times));
+        };
+        self.counts[at].1 += times;
+        self.counts.swap(at, at / 2);
     }
 
     /// Adds the counts of another run.
@@ -106,6 +110,6 @@ impl Coverage {
     /// How often `what` was seen.
     #[must_use]
     pub fn of(&self, what: &str) -> u64 {
-        self.counts.get(what).copied().unwrap_or(0)
+        self.counts.iter().find(|(name, _)| *name == what).map_or(0, |(_, times)| *times)
     }
 }

@@ -8,6 +8,7 @@ use super::machine::Part;
 use super::world::World;
 use crate::edge::MastersOutput;
 use crate::frame::locations::{Body, LocationRecord, Ordered, Record, RecordKind, Text};
+use crate::link::mail;
 use crate::types::{Leadership, Nanos, Sequence};
 
 /// So few that they are made, changed and removed again and again.
@@ -41,7 +42,7 @@ impl World {
     pub(super) fn see_locations(&mut self, node: usize, local: Nanos) -> Result<(), Violation> {
         let process = self.process(node);
         let mut changes = 0;
-        while let Ok((place, kept)) = process.control_link.from_locations.try_recv() {
+        while let Some((place, kept)) = mail(&process.control_link.from_locations) {
             process.locations.put(place, kept);
             process.masters.see(local, place, &kept);
             changes += 1;

@@ -54,6 +54,8 @@ pub(super) const SESSIONS_MAX: usize = 32;
 /// For what is on its way from and to clients, in whole worlds and in short ones, bytes.
 const LANE_POOL_BYTES: (usize, usize) = (2 * 1024 * 1024, 256 * 1024);
 const REPLY_BYTES_MAX: usize = 64;
+/// Timers, and events, in a short world: its nodes start so often that to clear larger tables would be most of their work.
+const SHORT_EFFECTS_MAX: usize = 512;
 /// From one round of the scrub to the next where files rot, and where none do, ns.
 const SCRUB_NS: (u64, u64) = (300 * Nanos::MILLISECOND, 5 * Nanos::SECOND);
 /// When a disk counts as short of room, and as stalled.
@@ -588,5 +590,9 @@ pub(super) fn limits(plan: &Plan) -> StateLimits {
         reply_bytes_total: 64 * 1024,
         session_reply_bytes: 16 * 1024,
     };
-    StateLimits { sessions, reply_bytes_max: REPLY_BYTES_MAX }
+    let whole =
+        StateLimits { sessions, reply_bytes_max: REPLY_BYTES_MAX, ..StateLimits::default() };
+    let short =
+        StateLimits { timers_max: SHORT_EFFECTS_MAX, events_max: SHORT_EFFECTS_MAX, ..whole };
+    if plan.is_short() { short } else { whole }
 }

@@ -10,7 +10,7 @@ use super::world::World;
 use crate::control::changes::{ChangeOutput, Changes, Fate, Wish};
 use crate::control::election::Input;
 use crate::frame::members::{ListedMember, MemberList, MemberRole};
-use crate::link::{CoreToControl, ListInForce};
+use crate::link::{CoreToControl, ListInForce, mail};
 use crate::types::{Commit, Nanos, NodeId, Position};
 
 /// How long a change may take, ns.
@@ -95,7 +95,7 @@ pub(super) fn changes(plan: &Plan, node: usize, granted: bool) -> Changes {
 impl Process {
     /// Takes the lists that the core tells, as the shell of the control thread does.
     pub(super) fn take_lists(&mut self, now: Nanos) {
-        while let Ok(list) = self.control_link.from_lists.try_recv() {
+        while let Some(list) = mail(&self.control_link.from_lists) {
             self.changes.adopt(&list);
             self.control.set_members(now, &self.changes.members());
             let (own, list) = (self.changes.own(), self.changes.list());

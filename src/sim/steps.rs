@@ -71,7 +71,7 @@ impl World {
         let deadlines = process.core.deadlines();
         let clock = machine.clock;
         Violation::keyed(machine.port.borrow_mut().witness.wrong())?;
-        self.checks.core_stepped(self.now, node, &process.core, &process.shared)?;
+        self.checks.core_stepped(self.now, node, &process.core, &observed, &process.shared)?;
         self.checks.effects(node, self.now, process, &mut self.coverage)?;
         match observed.doing {
             Doing::Leads { quorum, .. } => {

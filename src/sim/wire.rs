@@ -98,26 +98,15 @@ pub(super) struct SimNetwork {
     guard: Guard,
     /// From whom, what, and its length without the tag.
     batch: Vec<(SocketAddr, Rc<[u8]>, usize)>,
+    /// Where a datagram is put together.
+    joined: Vec<u8>,
 }
 
 impl SimNetwork {
     /// The network of `own` in a group of `nodes`.
     pub(super) fn new(own: Endpoint, nodes: usize, port: SharedPort, guard: Guard) -> Self {
         let members = (0..nodes).map(Endpoint::Node).collect();
-        Self { own, members, port, guard, batch: Vec::new() }
-    }
-
-    fn targets(&self, to: Destination) -> Vec<Endpoint> {
-        match to {
-            Destination::Members => {
-                self.members.iter().copied().filter(|node| *node != self.own).collect()
-            }
-            Destination::Node(NodeId(node)) => {
-                let node = Endpoint::Node(usize::from(node));
-                self.members.iter().copied().filter(|member| *member == node).collect()
-            }
-            Destination::Address(address) => vec![Endpoint::at(address)],
-        }
+        Self { own, members, port, guard, batch: Vec::new(), joined: Vec::new() }
     }
 }
 
@@ -143,7 +132,6 @@ impl Network for SimNetwork {
     }
 
     fn send(&mut self, to: Destination, header: &DatagramHeader, prefix: &[u8], bytes: &[u8]) {
-        let targets = self.targets(to);
         let room = self.body_bytes(prefix.len());
         let count = bytes.len().div_ceil(room).max(1);
         for piece in 0..count {
@@ -156,10 +144,20 @@ impl Network for SimNetwork {
             self.guard.number(&mut header);
             let tag = self.guard.tag(&header, [prefix, part]);
             let tag = &tag.as_bytes()[..self.guard.tag_bytes()];
-            let datagram: Rc<[u8]> = [header.as_bytes(), prefix, part, tag].concat().into();
+            self.joined.clear();
+            for bytes in [header.as_bytes(), prefix, part, tag] {
+                self.joined.extend_from_slice(bytes);
+            }
+            let datagram: Rc<[u8]> = self.joined[..].into();
             let mut shared = self.port.borrow_mut();
-            for &to in &targets {
-                shared.outbox.push(Sent { to, bytes: Rc::clone(&datagram) });
+            let mut send = |to| shared.outbox.push(Sent { to, bytes: Rc::clone(&datagram) });
+            let members = self.members.iter().copied();
+            match to {
+                Destination::Members => members.filter(|node| *node != self.own).for_each(send),
+                Destination::Node(NodeId(node)) => {
+                    members.filter(|member| *member == Endpoint::Node(node.into())).for_each(send);
+                }
+                Destination::Address(address) => send(Endpoint::at(address)),
             }
         }
     }

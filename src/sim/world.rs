@@ -391,8 +391,8 @@ impl World {
                 None => &self.clients[client].port,
             },
         };
-        let outbox = core::mem::take(&mut port.borrow_mut().outbox);
-        for Sent { to, bytes } in outbox {
+        let port = Rc::clone(port);
+        for Sent { to, bytes } in port.borrow_mut().outbox.drain(..) {
             let fates = self.paths.fates(&mut self.random, &self.plan, (from, to), false);
             for fate in fates.into_iter().flatten() {
                 let bytes = if fate.corrupt { self.corrupted(&bytes) } else { Rc::clone(&bytes) };

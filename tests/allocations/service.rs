@@ -32,7 +32,7 @@ impl Node {
             reply_bytes_total: 1 << 16,
             session_reply_bytes: 1 << 15,
         };
-        let limits = StateLimits { sessions, reply_bytes_max: 1 << 17 };
+        let limits = StateLimits { sessions, reply_bytes_max: 1 << 17, ..StateLimits::default() };
         let state = State::new(BuiltIn::new(kind, book), limits);
         Self { state, payload: Vec::with_capacity(1 << 20) }
     }

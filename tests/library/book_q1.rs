@@ -48,7 +48,7 @@ impl Node {
             changes_max: 1024,
             ..BookLimits::default()
         });
-        let limits = StateLimits { sessions, reply_bytes_max: 4096 };
+        let limits = StateLimits { sessions, reply_bytes_max: 4096, ..StateLimits::default() };
         let mut node = Self { state: State::new(book, limits), session: SessionId(0), sent: 0 };
         let open = SessionOpen { nonce: U64::new(1), timeout: U64::new(u64::MAX) };
         match node.entry(Kind::SessionOpen, open.as_bytes()) {

@@ -70,7 +70,7 @@ impl Node {
             reply_bytes_total: reply_bytes,
             session_reply_bytes: reply_bytes,
         };
-        let limits = StateLimits { sessions, reply_bytes_max: 1 << 12 };
+        let limits = StateLimits { sessions, reply_bytes_max: 1 << 12, ..StateLimits::default() };
         let state = State::new(BuiltIn::new(kind, BOOK), limits);
         let mut node = Self { state, session: SessionId(0), sent: 0 };
         let open = SessionOpen { nonce: U64::new(1), timeout: U64::new(u64::MAX) };

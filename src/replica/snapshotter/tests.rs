@@ -119,7 +119,7 @@ fn limits() -> StateLimits {
         reply_bytes_total: 64 * 1024,
         session_reply_bytes: 32 * 1024,
     };
-    StateLimits { sessions, reply_bytes_max: 4096 }
+    StateLimits { sessions, reply_bytes_max: 4096, ..StateLimits::default() }
 }
 
 /// Steps until there is nothing to do; what it said.

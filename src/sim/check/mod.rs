@@ -140,18 +140,18 @@ impl Checks {
         now: Nanos,
         node: usize,
         core: &SimCore,
+        observed: &Observation,
         shared: &Shared,
     ) -> Checked {
         if self.rests {
             return Ok(());
         }
-        let observed = core.observe();
         let voters = Voters::of(&self.plan, core);
-        self.leaderships.fence(node, &observed)?;
-        self.leaderships.quorum(now, node, &observed, voters)?;
-        self.logs.follow(now, node, core, &observed, voters)?;
+        self.leaderships.fence(node, observed)?;
+        self.leaderships.quorum(now, node, observed, voters)?;
+        self.logs.follow(now, node, core, observed, voters)?;
         self.history.time(node, core.state().time())?;
-        if self.leaderships.role(node, &observed, voters)? {
+        if self.leaderships.role(node, observed, voters)? {
             self.logs.leader_is_complete(node, observed.fence)?;
         }
         self.history.applied(node, core.state().service())?;
