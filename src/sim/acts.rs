@@ -5,8 +5,8 @@ use super::nemesis::Phase;
 use super::stories::Story;
 use super::world::{Event, World};
 use crate::control::message::Standing;
-use crate::journal::Disk;
-use crate::journal::node_state::{NODE_STATE_COPY_BYTES, NODE_STATE_NAME};
+use crate::journal::node_state::{NODE_STATE_COPY_BYTES, NODE_STATE_NAME, decode_node_state};
+use crate::journal::{Disk, DurableFile};
 use crate::replica::Doing;
 use crate::types::Nanos;
 
@@ -174,6 +174,12 @@ impl World {
         let within = (draw >> 8) % copy;
         let offset = (draw >> 40 & 1) * copy + within;
         let length = (1 + (draw >> 32) % 600).min(copy - within) as usize;
+        let mut other = [0; NODE_STATE_COPY_BYTES];
+        let file = self.machines[node].disk.open(NODE_STATE_NAME);
+        let read = file.and_then(|file| file.read_at(&mut other, (!draw >> 40 & 1) * copy));
+        if read.is_ok() && decode_node_state(&other).is_err() {
+            return; // a power loss has torn it
+        }
         self.machines[node].disk.rot(NODE_STATE_NAME, offset, |bytes| {
             bytes.iter_mut().take(length).for_each(|byte| *byte ^= 0x10);
         });

@@ -153,6 +153,11 @@ impl World {
             }
             _ => {}
         }
+        // Who was cut off until now, and has entered a newer term meanwhile, is out of reach as well; the leader cannot know.
+        let leadership = self.process(leader).core.observe().fence;
+        let mut all = self.machines.iter().filter_map(|machine| machine.process.as_ref());
+        let left = all.any(|process| process.core.observe().fence > leadership);
+        self.group_end().struck |= left;
     }
 
     /// Control of `node` looks whether it ends with its group.

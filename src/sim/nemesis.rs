@@ -510,7 +510,6 @@ impl World {
             let seen = process.map(|process| process.core.observe());
             let _ = write!(text, "\n    node {}: {seen:?}", machine.node);
             let _ = write!(text, ", {:?}", process.map(|process| process.control.standing()));
-            let _ = write!(text, ", {:?}", process.map(|process| process.shared.words()));
         }
         for (client, before) in self.clients.iter().zip(&self.answered_before) {
             let (state, more) = (client.state(), client.answered - before);

@@ -316,3 +316,33 @@ fn r13_short_seed_800017854_a_cut_is_not_done_twice() {
     assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
     assert!(outcome.coverage.of("cut") > 0);
 }
+
+/// The most recent log was a provisional node's, which left it to the two others. The better of those went by a list without
+/// the third, so it needed the vote of the first.
+#[test]
+fn d21_short_seed_1000047887_a_provisional_node_stands_where_the_clean_ones_cannot_win() {
+    holds(1_000_047_887);
+}
+
+/// The world's own mistake: it let one copy of a node state rot when a power loss had torn the other.
+#[test]
+fn short_seed_1000170359_one_copy_of_a_node_state_stays_good() {
+    holds(1_000_170_359);
+}
+
+/// The checker's own mistake: a node had stood in a term, lost its disk, and was admitted again below that term.
+#[test]
+fn short_seed_1000183153_a_vote_counts_in_a_term_that_a_lost_disk_had_stood_in() {
+    holds(1_000_183_153);
+}
+
+/// The world's own mistake: it took for undisturbed the end of a group from which a node was still cut off. A person ends that one.
+#[test]
+fn k14_short_seed_1000242739_a_node_in_a_newer_term_misses_the_end_of_its_group() {
+    holds(1_000_242_739);
+}
+
+fn holds(short_seed: u64) {
+    let outcome = run(&Plan::draw_short(short_seed, None), false);
+    assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
+}

@@ -112,7 +112,11 @@ pub(super) fn advise(
             (disk, recency, member.priority, None, place)
         })
     };
-    let Some(mine) = rank(own) else { return Advice::Wait };
+    let Some(mine) = rank(own) else {
+        let place = (0..members.len()).filter_map(rank).count();
+        let stands = by_all && is_last_resort(members, own, opinions);
+        return if stands { Advice::Stand { place } } else { Advice::Wait };
+    };
     let place = (0..members.len()).filter(|&i| rank(i).is_some_and(|r| r > mine)).count();
     let own_recency = opinions[own].map_or_else(Recency::default, |opinion| opinion.recency);
     let ahead = (0..members.len())
@@ -124,6 +128,18 @@ pub(super) fn advise(
         Some((recency, from)) if place == 0 && !priority_first => Advice::Pull { from, recency },
         _ => Advice::Stand { place },
     }
+}
+
+/// Whether a provisional node stands after all the others: it has the most recent log, and no clean voter has. Those may go by
+/// another member list, by which they need its vote, and never get it. It wins by the votes of all, or not at all.
+fn is_last_resort(members: &[Member], own: usize, opinions: &[Option<Opinion>]) -> bool {
+    let Some(mine) = opinions[own].filter(|_| members[own].is_electable()) else { return false };
+    let mut voters =
+        members.iter().zip(opinions).filter_map(|(member, of)| of.filter(|_| member.voter));
+    voters.all(|of| {
+        of.recency < mine.recency
+            || of.recency == mine.recency && of.standing == Standing::Provisional
+    })
 }
 
 /// Whether somebody could be elected by those who gave their opinion.
@@ -450,6 +466,18 @@ mod tests {
         let level = Some(Opinion { standing: Standing::Provisional, ..ahead });
         assert_eq!(all(&group, &[Some(ahead), level, Some(ahead)])[1], stand(0));
         assert_eq!(all(&group, &[Some(ahead), level, None]), [Advice::Wait; 3], "not by a quorum");
+    }
+
+    #[test]
+    fn a_provisional_node_with_the_most_recent_log_stands_last_and_only_where_all_answer() {
+        let newest = Some(Opinion { standing: Standing::Provisional, ..opinion(6, 64) });
+        let (behind, group) = (Some(opinion(5, 96)), members(&[1; 3]));
+        assert_eq!(all(&group, &[behind, newest, behind]), [stand(0), stand(2), stand(1)]);
+        assert_eq!(all(&group, &[behind, newest, Some(opinion(6, 64))])[1], Advice::Wait);
+        assert_eq!(
+            all(&members(&[1; 5]), &[behind, newest, behind, behind, None])[1],
+            Advice::Wait
+        );
     }
 
     #[test]

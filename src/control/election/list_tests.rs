@@ -1,7 +1,10 @@
-//! Nodes that go by different member lists.
+//! Nodes that go by different member lists, or whose voters may be others by now.
 
+use super::Input;
 use super::rig::{Rig, member, recency};
-use crate::types::NodeId;
+use crate::control::message::{Message, Standing};
+use crate::link::Recency;
+use crate::types::{Incarnation, Nanos, NodeId};
 
 /// The first has an older log that ends with a list without the second, and the second a newer one that ends with a list in
 /// which the third has no vote. Each of them needs another's vote; only the second can get it.
@@ -16,4 +19,25 @@ fn who_is_on_no_list_of_the_voter_that_it_needs_is_told_what_that_one_would_do()
         node.recency = recency(log.0, log.1);
     }
     assert!(rig.until(3000, |rig| rig.leader() == Some(1)).is_some(), "{:?}", rig.leaders);
+}
+
+#[test]
+fn r5_a_candidate_that_stood_still_does_not_win_by_the_ballots_of_before() {
+    for (pause_ns, leaders) in [(Nanos::MILLISECOND, 1), (60 * Nanos::SECOND, 0)] {
+        let mut rig = Rig::lived(&[1; 5]);
+        rig.nodes[0].machine.handle(rig.now, Input::Tick);
+        rig.deliver(0, 1, 1, Message::Lead { founder: None, covers: false });
+        rig.deliver(0, 1, 1, Message::Stand);
+        let vote = Message::Vote {
+            granted: true,
+            instance: rig.nodes[0].settings.instance,
+            standing: Standing::Clean,
+            incarnation: Incarnation(1),
+            least: Recency::default(),
+        };
+        rig.deliver(0, 2, 2, vote);
+        rig.now = rig.now.plus(pause_ns);
+        rig.deliver(0, 3, 2, vote);
+        assert_eq!(rig.leaders.len(), leaders);
+    }
 }

@@ -119,8 +119,11 @@ impl Election {
         let for_this = leadership == candidacy.leadership
             && instance == self.settings.instance
             && least <= candidacy.recency;
+        // While this process stood still, one whose ballot it has may have lost its disk, come back, and voted again.
+        let in_time = now < candidacy.until;
         if let Some(ballot) = ballot
             && (for_this || any)
+            && in_time
         {
             candidacy.ballots[from] = Some(ballot);
             self.count(now);

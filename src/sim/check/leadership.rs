@@ -39,6 +39,8 @@ struct Node {
     ahead: bool,
     /// For whom it voted, and what its word was worth.
     votes: BTreeMap<Leadership, Given>,
+    /// Votes in terms in which it had voted with a disk that it has no more.
+    again: Vec<(Leadership, Given)>,
     /// It is part of a group that was founded, and has not forgotten it.
     member: bool,
     /// Its votes up to here were on a disk that it has no more.
@@ -119,10 +121,16 @@ impl Leaderships {
 
     /// It has the durable votes of a quorum that has forgotten nothing; or every voter's, none or all of them without state.
     fn elected(&self, node: usize, leadership: Leadership, voters: Voters) -> Checked {
-        let vote = |voter: &Node| voter.votes.get(&leadership).copied();
+        let vote = |voter: &Node| {
+            let again =
+                voter.again.iter().filter(|(of, _)| *of == leadership).map(|(_, vote)| vote);
+            let all = voter.votes.get(&leadership).into_iter().chain(again);
+            all.filter(|vote| usize::from(vote.to.0) == node)
+                .min_by_key(|vote| vote.best != Standing::Clean)
+                .copied()
+        };
         let voting = (0..self.nodes.len()).filter(|&n| voters.has(n));
-        let given: Vec<_> = voting.filter_map(|n| vote(&self.nodes[n])).collect();
-        let for_it: Vec<_> = given.iter().filter(|vote| usize::from(vote.to.0) == node).collect();
+        let for_it: Vec<_> = voting.filter_map(|n| vote(&self.nodes[n])).collect();
         let clean = for_it.iter().filter(|vote| vote.best == Standing::Clean).count();
         let stateless = for_it.iter().filter(|vote| vote.first == Standing::Stateless).count();
         let count = voters.count();
@@ -257,7 +265,9 @@ impl Node {
     fn vote(&mut self, node: usize, of: Leadership, vote: Option<NodeId>, by: Standing) -> Checked {
         let Some(vote) = vote else { return Ok(()) };
         if of <= self.wiped_at && self.votes.contains_key(&of) {
-            return Ok(()); // it cannot know, and its word is worth that of a node without state
+            // It cannot know. Whether two lead by it is for `one_leader` to say.
+            self.again.push((of, Given { to: vote, first: by, best: by }));
+            return Ok(());
         }
         let before = self.votes.get(&of).copied();
         let same = before.filter(|before| before.to == vote);
