@@ -47,6 +47,8 @@ const BULK_BYTES: usize = 16 * 1024;
 /// How long anything may take.
 const PATIENCE: Duration = Duration::from_secs(600);
 const LOOK: Duration = Duration::from_millis(20);
+/// Between two questions to a node: each costs half a millisecond of CPU, which a calm time is spared.
+const ASK: Duration = Duration::from_millis(250);
 /// Between two windows, not watched.
 const REST: Duration = Duration::from_millis(500);
 /// Bytes that a snapshot writes and reads at a time.
@@ -345,7 +347,7 @@ fn wait(what: &str, mut is_so: impl FnMut() -> bool) {
     let until = Instant::now() + PATIENCE;
     while !is_so() {
         assert!(Instant::now() < until, "waited for: {what}");
-        thread::sleep(LOOK);
+        thread::sleep(ASK);
     }
 }
 

@@ -118,7 +118,7 @@ fn whole_log(folder: &Path) -> u64 {
     let mut reader = LogReader::open(folder, options).unwrap();
     let mut frames = 0;
     while let Ok(Some(_)) = reader.next_frame() {
-        frames += 1;
+        frames += 1 + reader.held_frames().count() as u64;
     }
     frames
 }

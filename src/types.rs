@@ -93,16 +93,19 @@ impl fmt::Display for Leadership {
 
 impl Position {
     /// `self + bytes`; overflow is impossible before 16 EiB of log and is an invariant.
+    #[inline]
     #[must_use]
     pub const fn plus(self, bytes: u64) -> Self {
         Self(self.0 + bytes)
     }
     /// Bytes from `earlier` to `self`.
+    #[inline]
     #[must_use]
     pub const fn since(self, earlier: Self) -> u64 {
         self.0 - earlier.0
     }
     /// Start of the segment of `segment_bytes` (a power of two) that holds this position.
+    #[inline]
     #[must_use]
     pub const fn segment_base(self, segment_bytes: u64) -> Self {
         Self(self.0 & !(segment_bytes - 1))
@@ -118,11 +121,13 @@ impl Nanos {
     pub const SECOND: u64 = 1_000_000_000;
 
     /// Later by `nanoseconds`, saturating: a deadline that far away never comes.
+    #[inline]
     #[must_use]
     pub const fn plus(self, nanoseconds: u64) -> Self {
         Self(self.0.saturating_add(nanoseconds))
     }
     /// Nanoseconds since `earlier`, 0 if that is later.
+    #[inline]
     #[must_use]
     pub const fn since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
@@ -131,6 +136,7 @@ impl Nanos {
 
 impl Sequence {
     /// The entry after this one.
+    #[inline]
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0 + 1)

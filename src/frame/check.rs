@@ -34,6 +34,7 @@ impl Predecessor {
         self.position.0 < LOG_MAX && self.sequence.0 < LOG_MAX && self.term.0 < u32::MAX
     }
     /// What stands before the frame that follows `header`.
+    #[inline]
     #[must_use]
     pub fn after(self, header: &FrameHeader) -> Self {
         Self {
@@ -224,9 +225,12 @@ pub(crate) fn check_in_place(
 /// long as the checksum of a small frame.
 #[inline(always)]
 fn ends_with_zeroes(body: &[u8], count: usize) -> bool {
+    const MASKS: [[u8; FRAME_ALIGNMENT]; 2] = [[0; FRAME_ALIGNMENT], [u8::MAX; FRAME_ALIGNMENT]];
     let Some(last) = body.last_chunk::<FRAME_ALIGNMENT>() else { return count == 0 };
-    let (halves, _) = last.as_chunks::<{ FRAME_ALIGNMENT / 2 }>();
-    let [low, high] = [halves[0], halves[1]].map(u128::from_le_bytes);
-    let zeroes = if high == 0 { 128 + low.leading_zeros() } else { high.leading_zeros() };
-    zeroes as usize >= 8 * count
+    let halves = |bytes: &[u8]| {
+        let (halves, _) = bytes.as_chunks::<{ FRAME_ALIGNMENT / 2 }>();
+        [halves[0], halves[1]].map(u128::from_le_bytes)
+    };
+    let (bytes, mask) = (halves(last), halves(&MASKS.as_flattened()[count..][..FRAME_ALIGNMENT]));
+    bytes[0] & mask[0] | bytes[1] & mask[1] == 0
 }

@@ -60,31 +60,37 @@ impl FrameHeader {
         }
     }
     /// Bytes of header and payload, as stored.
+    #[inline]
     #[must_use]
     pub fn length(&self) -> u32 {
         self.length.get()
     }
     /// Its checksum.
+    #[inline]
     #[must_use]
     pub fn chain(&self) -> Chain {
         Chain(self.crc.get())
     }
     /// Its term.
+    #[inline]
     #[must_use]
     pub fn term(&self) -> Term {
         Term(self.term.get())
     }
     /// Its kind, if it is one.
+    #[inline]
     #[must_use]
     pub fn kind(&self) -> Option<Kind> {
         Kind::from_u8(self.kind)
     }
     /// Its entry number.
+    #[inline]
     #[must_use]
     pub fn sequence(&self) -> Sequence {
         Sequence(self.sequence.get())
     }
     /// Its time.
+    #[inline]
     #[must_use]
     pub fn timestamp(&self) -> Timestamp {
         Timestamp(self.timestamp.get())
@@ -100,6 +106,7 @@ impl FrameHeader {
         [first, self.sequence.get(), self.timestamp.get()]
     }
     /// Bytes from this frame's position to the next one's.
+    #[inline]
     #[must_use]
     pub fn span(&self) -> u64 {
         span(self.length.get())

@@ -48,6 +48,7 @@ impl Kind {
     ];
 
     /// The kind with this number.
+    #[inline]
     #[must_use]
     pub const fn from_u8(number: u8) -> Option<Self> {
         match number {

@@ -10,38 +10,69 @@ use std::thread;
 use super::clock::HostClock;
 use crate::types::Nanos;
 
-/// It works so long at a time, ns.
-const STINT_NS: u64 = 50 * Nanos::MICROSECOND;
-/// Beside threads that do not hand the CPU back it works half as long as it was away, and so long at most, ns.
+/// It works so long at a time, ns: a command meets it once at each hop.
+const STINT_NS: u64 = 10 * Nanos::MICROSECOND;
+/// Who keeps the CPU for longer than this, twice in a row, does not poll but works, ns.
+const BUSY_NS: u64 = 200 * Nanos::MICROSECOND;
+/// Beside such threads it works half as long as it was away, and so long at most, ns.
 const STINT_NS_MAX: u64 = 4 * Nanos::MILLISECOND;
 /// It reads or writes so much at a time.
-pub(super) const PIECE_BYTES: usize = 64 * 1024;
+pub(super) const PIECE_BYTES: usize = 16 * 1024;
+
+/// A thread's time on the CPU.
+#[derive(Clone, Copy)]
+struct Stint {
+    until: Nanos,
+    /// How long others had the CPU before it, ns.
+    away_ns: u64,
+}
+
+impl Stint {
+    fn first(now: Nanos) -> Self {
+        Self { until: now.plus(STINT_NS), away_ns: 0 }
+    }
+
+    fn next(self, left: Nanos, back: Nanos) -> Self {
+        let away_ns = back.since(left);
+        let twice_ns = away_ns.min(self.away_ns);
+        let ns = if twice_ns > BUSY_NS { STINT_NS_MAX.min(twice_ns / 2) } else { STINT_NS };
+        Self { until: back.plus(ns), away_ns }
+    }
+}
 
 thread_local! {
-    /// Until when this thread keeps its CPU. None: it is not in the background.
-    static UNTIL: Cell<Option<Nanos>> = const { Cell::new(None) };
+    /// None: this thread is not in the background.
+    static STINT: Cell<Option<Stint>> = const { Cell::new(None) };
 }
 
 /// The calling thread gives way from now on.
 pub fn enter() {
-    UNTIL.set(Some(Nanos(0)));
+    STINT.set(STINT.get().or_else(|| Some(Stint::first(HostClock.now()))));
+}
+
+/// Somebody waits for the calling thread: it gives way no longer.
+pub fn leave() {
+    STINT.set(None);
+}
+
+pub(super) fn is_entered() -> bool {
+    STINT.get().is_some()
 }
 
 /// Lets those go first who wait for this CPU, if the calling thread is in the background and has had its turn.
 pub fn give_way() {
-    let Some(until) = UNTIL.get() else { return };
+    let Some(stint) = STINT.get() else { return };
     let left = HostClock.now();
-    if left >= until {
+    if left >= stint.until {
         thread::yield_now();
-        let back = HostClock.now();
-        UNTIL.set(Some(back.plus((back.since(left) / 2).clamp(STINT_NS, STINT_NS_MAX))));
+        STINT.set(Some(stint.next(left, HostClock.now())));
     }
 }
 
 /// Gives way, and returns how many of `bytes` are to be read or written before it is asked again.
-pub(super) fn piece(bytes: usize) -> usize {
+pub(crate) fn piece(bytes: usize) -> usize {
     give_way();
-    if UNTIL.get().is_some() { bytes.min(PIECE_BYTES) } else { bytes }
+    if is_entered() { bytes.min(PIECE_BYTES) } else { bytes }
 }
 
 #[cfg(test)]
@@ -52,9 +83,24 @@ mod tests {
     fn only_a_thread_in_the_background_works_in_pieces() {
         let behind = thread::spawn(|| {
             enter();
-            [piece(7), piece(usize::MAX)]
+            let within = [piece(7), piece(usize::MAX)];
+            leave();
+            (within, piece(usize::MAX))
         });
-        assert_eq!(behind.join().expect("it ends"), [7, PIECE_BYTES]);
+        assert_eq!(behind.join().expect("it ends"), ([7, PIECE_BYTES], usize::MAX));
         assert_eq!(piece(usize::MAX), usize::MAX);
+    }
+
+    #[test]
+    fn one_hiccup_makes_no_long_stint_and_a_busy_neighbour_does() {
+        let mut stint = Stint::first(Nanos(0));
+        let lengths =
+            [5_000, 3_000_000, 5_000, 2_000_000, 3_000_000, 50_000_000, 50_000_000].map(|away| {
+                let back = stint.until.plus(away);
+                stint = stint.next(stint.until, back);
+                stint.until.since(back)
+            });
+        assert_eq!(lengths[..4], [STINT_NS; 4]);
+        assert_eq!(lengths[4..], [1_000_000, 1_500_000, STINT_NS_MAX]);
     }
 }

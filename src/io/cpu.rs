@@ -118,17 +118,29 @@ pub fn schedule_fifo(priority: u8) -> Result<(), Refused> {
     Err(Refused::host(format!("scheduling class fifo at priority {priority}"), &error))
 }
 
-/// Lets others go before the calling thread: 1 a little, 19 whenever they want.
+/// The calling thread takes the CPU from nobody when it wakes up, is as nice as can be, and has the shortest time slices there
+/// are (Linux 6.12 and later; earlier ones keep theirs).
 ///
 /// # Errors
 /// [`Refused`].
-pub fn be_nice(niceness: i32) -> Result<(), Refused> {
-    // On Linux a "process" of this call is a thread, and 0 the calling one.
-    // SAFETY: takes numbers only.
-    if unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, niceness) } == 0 {
+pub fn stand_back() -> Result<(), Refused> {
+    const NICEST: i32 = 19;
+    const SLICE_NS: u64 = 100 * Nanos::MICROSECOND;
+    let attributes = libc::sched_attr {
+        size: size_of::<libc::sched_attr>() as u32,
+        sched_policy: libc::SCHED_BATCH.cast_unsigned(),
+        sched_flags: 0,
+        sched_nice: NICEST,
+        sched_priority: 0,
+        sched_runtime: SLICE_NS,
+        sched_deadline: 0,
+        sched_period: 0,
+    };
+    // SAFETY: the pointer is that of a live value which tells its own size; the host only reads it.
+    if unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0) } == 0 {
         return Ok(());
     }
-    Err(Refused::host(format!("niceness {niceness}"), &io::Error::last_os_error()))
+    Err(Refused::host("batch scheduling".to_owned(), &io::Error::last_os_error()))
 }
 
 /// Gives the calling thread a name for the host's tools; what is beyond 15 bytes is cut off.

@@ -11,6 +11,7 @@ use core::cell::{Cell, RefCell};
 use core::fmt;
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::files::read_full;
@@ -18,7 +19,9 @@ use super::hot_tier::{list_segments, told_tier};
 use super::shared_page::SharedReader;
 use crate::frame::{FrameHeader, Predecessor};
 use crate::journal::node_state::{NODE_STATE_COPY_BYTES, NODE_STATE_NAME, decode_node_state};
-use crate::journal::reader::{Cause, Found, LogBytes, Trouble, Walker, segment_of_sequence};
+use crate::journal::reader::{
+    Cause, Found, HeldFrames, LogBytes, Trouble, Walker, segment_of_sequence,
+};
 use crate::journal::seal::Seal;
 use crate::journal::segment_header::{Content, HeaderError, SegmentHeader};
 use crate::journal::segment_name;
@@ -301,6 +304,12 @@ impl LogReader {
         self.walker.next_frame(limit)
     }
 
+    /// See [`Walker::held_frames`].
+    #[inline(always)]
+    pub fn held_frames(&mut self) -> HeldFrames<'_> {
+        self.walker.held_frames()
+    }
+
     /// Goes on behind a frame for which the caller answers: how tools read on behind damage.
     pub fn restart(&mut self, before: Predecessor) {
         self.walker.restart(before);
@@ -525,6 +534,15 @@ impl LogBytes for Files {
         let Some(offset) = position.0.checked_sub(base.0) else { return Ok(0) };
         Reads::count(&self.reads, bytes.len());
         let read = read_full(file, bytes, SEGMENT_HEADER_BYTES as u64 + offset)?;
+        if read < bytes.len()
+            && matches!(self.place, Place::Directories(_))
+            && file.metadata()?.nlink() == 0
+        {
+            // A hot file that the node has given back.
+            *open = self.open(position)?;
+            let Some((_, file)) = open.as_ref() else { return Ok(read) };
+            return read_full(file, bytes, SEGMENT_HEADER_BYTES as u64 + offset);
+        }
         if self.cut {
             bytes[read..].fill(0);
         }

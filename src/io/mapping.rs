@@ -5,6 +5,7 @@ use core::ptr::NonNull;
 use core::sync::atomic::{AtomicU8, AtomicU32, Ordering};
 use std::fs::File;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 
 use memmap2::{MmapOptions, MmapRaw};
@@ -14,7 +15,9 @@ use crate::journal::{SegmentMemory, SegmentView};
 use crate::limits::SEGMENT_HEADER_BYTES;
 
 /// Page tables are filled in pieces of this many bytes, so that the kernel's lock on them is never held for long.
-const POPULATE_BYTES: usize = 2 * background::PIECE_BYTES;
+const POPULATE_BYTES: usize = 4 * background::PIECE_BYTES;
+/// And emptied in pieces of this many.
+const RELEASE_BYTES: usize = 2 * POPULATE_BYTES;
 /// Smallest page of any host this runs on.
 const PAGE_BYTES: usize = 4096;
 
@@ -22,7 +25,7 @@ const PAGE_BYTES: usize = 4096;
 #[derive(Debug)]
 pub struct MappedMemory {
     payload: Payload,
-    mapping: Arc<MmapRaw>,
+    mapping: Arc<Mapping>,
 }
 
 /// A reader's view of one segment.
@@ -30,7 +33,28 @@ pub struct MappedMemory {
 pub struct MappedView {
     payload: Payload,
     /// Header page, then payload. Unmapped with its last holder.
-    _mapping: Arc<MmapRaw>,
+    _mapping: Arc<Mapping>,
+}
+
+/// The memory of a file that was removed is given back in pieces: all at once that keeps a CPU for milliseconds.
+#[derive(Debug)]
+struct Mapping {
+    raw: MmapRaw,
+    file: File,
+}
+
+impl Drop for Mapping {
+    fn drop(&mut self) {
+        // There the keeper and sync drop it, who share the one mapping that a running node has of a file.
+        if !background::is_entered() || !self.file.metadata().is_ok_and(|file| file.nlink() == 0) {
+            return;
+        }
+        // Readers in other processes do not map it: they find it short, and go to the durable file.
+        for length in (SEGMENT_HEADER_BYTES..self.raw.len()).step_by(RELEASE_BYTES).rev() {
+            background::give_way();
+            let _ = self.file.set_len(length as u64); // what is left goes with the file
+        }
+    }
 }
 
 /// Where the payload lies: valid as long as the mapping beside it, and kept here so that the core finds it at once.
@@ -61,7 +85,7 @@ pub(super) fn map_segment(
     let start = unsafe { raw.as_mut_ptr().add(SEGMENT_HEADER_BYTES) };
     let start = NonNull::new(start).expect("a mapping is never at 0");
     let payload = Payload { start, bytes: payload_bytes };
-    let mapping = Arc::new(raw);
+    let mapping = Arc::new(Mapping { raw, file: file.try_clone()? });
     let memory = MappedMemory { payload, mapping: Arc::clone(&mapping) };
     Ok((memory, MappedView { payload, _mapping: mapping }))
 }
@@ -82,7 +106,6 @@ fn populate(raw: &MmapRaw, file: &File) -> io::Result<()> {
 
 /// Provokes the write fault of every page without changing a byte.
 fn touch(raw: &MmapRaw, file: &File) -> io::Result<()> {
-    use std::os::unix::fs::MetadataExt;
     if file.metadata()?.blocks() * 512 < raw.len() as u64 {
         return Err(io::Error::new(io::ErrorKind::StorageFull, "the segment file has holes"));
     }
@@ -128,7 +151,7 @@ impl SegmentMemory for MappedMemory {
     }
 
     fn header_mut(&mut self) -> &mut [u8] {
-        let start = self.mapping.as_mut_ptr();
+        let start = self.mapping.raw.as_mut_ptr();
         // SAFETY: the header page is inside the mapping, which lives as long as `self`. `self` is the only writer of the
         // mapping (not `Clone`, made once per `map_segment`, in a tier that is locked against other processes) and borrowed
         // mutably here. Views never show the header page.
@@ -188,6 +211,22 @@ mod tests {
         let file = File::options().read(true).write(true).create_new(true).open(path).unwrap();
         file.write_all_at(&vec![0; SEGMENT_HEADER_BYTES + PAYLOAD as usize], 0).unwrap();
         file
+    }
+
+    #[test]
+    fn only_the_last_holder_of_a_removed_file_empties_it() {
+        let directory = TestDirectory::new("mapping-release");
+        let file = segment(&directory);
+        let payload = || file.metadata().unwrap().len() - SEGMENT_HEADER_BYTES as u64;
+        background::enter();
+        drop(map_segment(&file, PAYLOAD).unwrap());
+        let (memory, view) = map_segment(&file, PAYLOAD).unwrap();
+        std::fs::remove_file(directory.path().join("segment")).unwrap();
+        drop(memory);
+        assert_eq!(payload(), PAYLOAD);
+        drop(view);
+        assert_eq!(payload(), 0);
+        background::leave();
     }
 
     #[test]

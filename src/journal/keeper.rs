@@ -175,8 +175,8 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
     pub fn step(&mut self, now: Nanos) -> usize {
         let mut work = 0;
         while let Some(retired) = mail(&self.link.from_core) {
-            drop(retired.memory);
             self.remove_hot(retired.base);
+            drop(retired.memory); // after its name, so that it can go in pieces
             self.lowest = self.lowest.max(retired.base.plus(self.settings.segment_bytes));
             work += 1;
         }

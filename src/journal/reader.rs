@@ -104,7 +104,17 @@ pub struct Found<'a> {
     pub payload: &'a [u8],
 }
 
-impl Found<'_> {
+impl<'a> Found<'a> {
+    #[inline(always)]
+    fn in_bytes(position: Position, header: &FrameHeader, frame: &'a [u8]) -> Self {
+        let payload = if header.kind == Kind::Padding as u8 {
+            &[]
+        } else {
+            &frame[FRAME_HEADER_BYTES..header.length() as usize]
+        };
+        Self { position, header: *header, payload }
+    }
+
     /// The leadership that it opens, if it is a term start. Its generation is `before`'s when the payload is too short to
     /// name one.
     #[must_use]
@@ -239,12 +249,21 @@ impl<S: LogBytes> Walker<S> {
         let frame = &self.buffer[position.since(self.buffered) as usize..];
         let (header, _) = FrameHeader::ref_from_prefix(frame).expect("what was judged is held");
         self.before = self.before.after(header);
-        let payload = if header.kind == Kind::Padding as u8 {
-            &[]
-        } else {
-            &frame[FRAME_HEADER_BYTES..header.length() as usize]
-        };
-        Ok(Some(Found { position, header: *header, payload }))
+        Ok(Some(Found::in_bytes(position, header, frame)))
+    }
+
+    /// The next frames, as many as were read already and are good. For whoever goes through a whole log: these cost
+    /// less than those of [`Walker::next_frame`], which reads on behind them, or says what is wrong.
+    #[inline(always)]
+    pub fn held_frames(&mut self) -> HeldFrames<'_> {
+        let skip = self.before.position.0.checked_sub(self.buffered.0);
+        let bytes = skip.and_then(|skip| self.buffer.get(skip as usize..self.held));
+        HeldFrames {
+            bytes: bytes.unwrap_or_default(),
+            segment_bytes: self.segment_bytes,
+            before: self.before,
+            walked: &mut self.before,
+        }
     }
 
     /// Walks up to the first frame for which `reached` holds, and stops in front of it. False: `limit` came first.
@@ -361,6 +380,58 @@ impl<S: LogBytes> Walker<S> {
             read?;
         }
         Ok(&self.buffer[..self.held])
+    }
+}
+
+/// See [`Walker::held_frames`]. Each frame comes with what stands before it.
+#[derive(Debug)]
+pub struct HeldFrames<'a> {
+    bytes: &'a [u8],
+    segment_bytes: u64,
+    /// A copy, which can stay in registers: the walker's own is written once, at the end.
+    before: Predecessor,
+    walked: &'a mut Predecessor,
+}
+
+impl HeldFrames<'_> {
+    /// Where the next one stands, and the bytes in which all of them are: not judged yet.
+    #[must_use]
+    pub fn ahead(&self) -> (Position, &[u8]) {
+        (self.before.position, self.bytes)
+    }
+
+    /// Goes to the last of them. `each` is told what stands before each one.
+    #[inline(always)]
+    pub fn pass_all_but_last(&mut self, each: impl Fn(Predecessor)) {
+        let (mut last, (start, bytes)) = (self.before, (self.before.position, self.bytes));
+        for (before, _) in self.by_ref() {
+            each(before);
+            last = before;
+        }
+        (self.before, self.bytes) = (last, &bytes[last.position.since(start) as usize..]);
+    }
+}
+
+impl<'a> Iterator for HeldFrames<'a> {
+    type Item = (Predecessor, Found<'a>);
+
+    #[inline(always)]
+    fn next(&mut self) -> Option<Self::Item> {
+        let (before, bytes) = (self.before, self.bytes);
+        let word = u32::from_le_bytes(*bytes.first_chunk()?);
+        let header = check_in_place(before, self.segment_bytes, word, bytes).ok()?;
+        // Only what is below the limit was read; padding may reach beyond that.
+        self.bytes = bytes.get(header.span() as usize..)?;
+        // The compiler would go on with the checksum that was computed, which is equal: each frame would wait for the last.
+        self.before = before.after(core::hint::black_box(header));
+        Some((before, Found::in_bytes(before.position, header, bytes)))
+    }
+}
+
+impl Drop for HeldFrames<'_> {
+    #[inline(always)]
+    fn drop(&mut self) {
+        *self.walked = self.before;
     }
 }
 

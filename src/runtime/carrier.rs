@@ -36,6 +36,7 @@ use crate::control::lane::wire::{LaneEnd, LaneMessage, LaneNodes};
 use crate::control::lane::{
     Fetched, LaneAnswer, LaneInput, LaneRequest, MatchAnswer, RangeRequest, SnapshotRequest, Source,
 };
+use crate::io::background;
 use crate::io::clock::HostClock;
 use crate::journal::Disk;
 use crate::journal::files::{LogFiles, gone_below};
@@ -217,6 +218,12 @@ impl<D: Disk> Carrier<D> {
             // What the poll could not do it is asked again after a while; nothing depends on it but this thread.
             let _ = self.poll.poll(&mut polled, Some(Duration::from_nanos(sleep)));
             let now = self.clock.now();
+            // A node that neither leads nor follows may be what an election waits for.
+            if self.shared.words().role.load(Ordering::Relaxed) == 0 {
+                background::leave();
+            } else {
+                background::enter();
+            }
             for event in &polled {
                 if event.token() == LISTENER {
                     self.accept(now);
@@ -531,6 +538,7 @@ impl<D: Disk> Carrier<D> {
                     self.counts.could_not_read(read_to);
                 }
             }
+            background::give_way();
             connection.answer(now, &LaneMessage::Answer(answer), to, &nodes);
             connection.flush(now)?;
         }

@@ -9,6 +9,7 @@ use super::config::{Settings, ThreadSettings};
 use super::cycles::{CpuWaits, Cycles};
 use super::environment::{Environment, LiveNetwork, MemoryOf, Storage, Transport, ViewOf};
 use super::idle::{Deadlines, IdleKind, Idler};
+use crate::io::background;
 use crate::io::clock::{HostClock, WallOffset};
 use crate::io::wake::{Parker, Waker, Woke};
 use crate::journal::keeper::{Keeper, KeeperEvent};
@@ -24,6 +25,8 @@ const COUNTERS_NS: u64 = 5 * Nanos::MILLISECOND;
 const SYNC_SLEEP_NS: u64 = 200 * Nanos::MILLISECOND;
 /// Where nobody waits for the disk, sync gathers at least this long, ns: it leaves the CPU to those who work.
 const MEMORY_GROUP_DELAY_NS: u64 = 5 * Nanos::MILLISECOND;
+/// More bytes than this it writes there as background work.
+const BULK_BYTES: u64 = 32 * 1024;
 /// The shared word `role` of a leader.
 const ROLE_LEADER: u64 = 2;
 /// How often the keeper looks by itself what the core gave back, ns.
@@ -195,6 +198,14 @@ impl<E: Storage> SyncThread<E> {
         }
     }
 
+    fn waiting_bytes(&self) -> u64 {
+        self.shared
+            .words()
+            .verified
+            .load(Ordering::Acquire)
+            .saturating_sub(self.syncer.durable().0.0)
+    }
+
     /// The keeper makes a segment when the log enters one, and takes one back when the disk has it.
     fn ring_keeper(&mut self) {
         let words = self.shared.words();
@@ -215,6 +226,12 @@ impl<E: Storage> SyncThread<E> {
             let on = rung(self.shared.words());
             let delay_ns = group_delay(self.shared.words(), self.group_delay_ns);
             self.syncer.set_group_delay_ns(delay_ns);
+            // A few bytes are written sooner than the CPU is handed over.
+            if on == Some(Rung::Memory) && self.waiting_bytes() > BULK_BYTES {
+                background::enter();
+            } else {
+                background::leave();
+            }
             let work = self.syncer.step(now);
             self.ring_keeper();
             cycles.took(work > 0, self.clock.now().since(now));

@@ -101,6 +101,7 @@ fn grep_shows_what_matches_and_says_whether_anything_does() {
     let grep = |args: &[&str]| sequences(&[&["grep", &path], args].concat());
     assert_eq!(grep(&["command 2[0-9]$"]), (22..=31).collect::<Vec<_>>());
     assert_eq!(grep(&["command 2[0-9]$", "-r", "-n", "1"]), [31]);
+    assert_eq!(grep(&[r"\A(\bcommand 150\b|none)+\z"]), [152], "its ends are the entry's");
     assert_eq!(grep(&["(?i)COMMAND", "-v"]), [1, 2, 303]);
     assert_eq!(grep(&["buy 100 @ 585", "--service", "book"]), [303]);
     assert_eq!(grep(&["--digits", "^0101"]), [303]);
@@ -113,6 +114,7 @@ fn grep_shows_what_matches_and_says_whether_anything_does() {
     let at = crate::log_files::offset(made.position_of(50));
     folder.change(FIRST, |file| file[at + 40] ^= 1);
     assert_eq!(code(&log(&["grep", &path, "command", "--count"])), 3);
+    assert_eq!(code(&log(&["grep", &path, "no such thing"])), 3, "what cannot match is judged too");
 }
 
 #[test]

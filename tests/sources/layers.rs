@@ -315,7 +315,7 @@ fn flatten(prefix: &str, tree: &str) -> Vec<String> {
 }
 
 fn unsafe_uses(source: &Source) -> Vec<String> {
-    if source.path.starts_with("src/io/") || source.path == "src/frame/crc/instruction.rs" {
+    if source.path.starts_with("src/io/") {
         return Vec::new();
     }
     let code = &source.code;

@@ -8,6 +8,7 @@ use std::sync::LazyLock;
 use quorate::error::{EXIT_FAILURE, EXIT_USAGE};
 use quorate::io::log_reader::{LogReader, OpenError, ReadOptions, Target, Tiers};
 use quorate::io::shared_page::SharedReader;
+use quorate::io::{background, cpu};
 use quorate::runtime::terminal::complain;
 
 /// Which log, and for whom.
@@ -50,7 +51,12 @@ impl Source {
 
     /// As [`Source::open`], whatever the flags say.
     pub(crate) fn open_with(&self, options: ReadOptions) -> Result<LogReader, u8> {
-        LogReader::open(&self.path, options).map_err(|error| refused(&error))
+        let reader = LogReader::open(&self.path, options).map_err(|error| refused(&error))?;
+        if is_live(&reader) {
+            let _ = cpu::stand_back(); // where the host refuses, it still gives way by itself
+            background::enter();
+        }
+        Ok(reader)
     }
 
     /// As [`Source::open`], for one place of it.

@@ -4,6 +4,9 @@ use core::ops::ControlFlow;
 use std::io::{self, Write};
 
 use regex::bytes::Regex;
+use regex_automata::meta;
+use regex_syntax::ParserBuilder;
+use regex_syntax::hir::{Hir, HirKind};
 use serde_json::json;
 
 use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
@@ -12,6 +15,7 @@ use quorate::frame::{Kind, Predecessor};
 use quorate::io::log_reader::LogReader;
 use quorate::journal::reader::Found;
 use quorate::runtime::terminal::with_stdout;
+use quorate::types::Position;
 
 use crate::args::Source;
 use crate::decode::Commands;
@@ -110,7 +114,7 @@ fn side_by_side(
     let mut listed = Listed { code: EXIT_DONE, entries: 0, end: None };
     args.listing.selection().stretch().start(reader);
     let again = || LogReader::open(args.source.path(), args.source.options()).ok();
-    let end = each(reader, args.jobs, &Searching { args, json }, again, |found| {
+    let end = each(reader, args.jobs, &Searching::new(args, json), again, |found| {
         listed.code = listed.code.max(found.code);
         listed.entries += found.entries;
         out.write_all(&found.text)
@@ -122,6 +126,59 @@ fn side_by_side(
 struct Searching<'a> {
     args: &'a Args,
     json: bool,
+    /// All depends on the entries' own bytes, and those that do not match are of no concern: nearly all.
+    plain: bool,
+    sieve: Option<meta::Regex>,
+}
+
+/// Matches a run of frames wherever the pattern matches one of them, and perhaps elsewhere. None: it has no fixed bytes to look
+/// for, and would take longer than to go entry by entry.
+fn sieve(pattern: &str) -> Option<meta::Regex> {
+    let parsed = ParserBuilder::new().utf8(false).build().parse(pattern).ok()?;
+    let config = meta::Config::new().utf8_empty(false);
+    let sieve = meta::Builder::new().configure(config).build_from_hir(&unanchored(&parsed));
+    sieve.ok().filter(meta::Regex::is_accelerated)
+}
+
+/// Without `^`, `$` and `\b`: in a run of frames other bytes stand around an entry's.
+fn unanchored(part: &Hir) -> Hir {
+    match part.kind() {
+        HirKind::Look(_) => Hir::empty(),
+        HirKind::Capture(group) => unanchored(&group.sub),
+        HirKind::Repetition(of) => Hir::repetition(of.with(unanchored(&of.sub))),
+        HirKind::Concat(parts) => Hir::concat(parts.iter().map(unanchored).collect()),
+        HirKind::Alternation(parts) => Hir::alternation(parts.iter().map(unanchored).collect()),
+        HirKind::Empty | HirKind::Literal(_) | HirKind::Class(_) => part.clone(),
+    }
+}
+
+impl<'a> Searching<'a> {
+    fn new(args: &'a Args, json: bool) -> Self {
+        let decodes = args.digits || args.look.service.is_some();
+        let plain = !decodes && !args.invert && args.listing.selection().is_everything();
+        Self { args, json, plain, sieve: sieve(args.pattern.as_str()).filter(|_| plain) }
+    }
+
+    fn look_at(&self, hits: &mut Hits, step: Step<'_>) -> io::Result<ControlFlow<()>> {
+        let selection = self.args.listing.selection();
+        let show = self.args.look.commands(self.json, None);
+        let mut matching = Matching { args: self.args, show, pattern: &hits.pattern };
+        match step {
+            Step::Problem(problem) => {
+                matching.problem(&mut hits.text, problem)?;
+                hits.code = hits.code.max(problem.what.code(false));
+            }
+            Step::Frame(_, found) if selection.stretch().is_over(&found) => {
+                return Ok(ControlFlow::Break(()));
+            }
+            Step::Frame(before, found) => {
+                let hit = selection.wants(&found)
+                    && matching.entry(&mut hits.text, Entry { before, found })?;
+                hits.entries += u64::from(hit);
+            }
+        }
+        Ok(ControlFlow::Continue(()))
+    }
 }
 
 struct Hits {
@@ -141,24 +198,16 @@ impl Pieces for Searching<'_> {
 
     #[inline(always)]
     fn step(&self, hits: &mut Hits, step: Step<'_>) -> io::Result<ControlFlow<()>> {
-        let selection = self.args.listing.selection();
-        let show = self.args.look.commands(self.json, None);
-        let mut matching = Matching { args: self.args, show, pattern: &hits.pattern };
         match step {
-            Step::Problem(problem) => {
-                matching.problem(&mut hits.text, problem)?;
-                hits.code = hits.code.max(problem.what.code(false));
+            Step::Frame(_, found) if self.plain && !hits.pattern.is_match(own_bytes(&found)) => {
+                Ok(ControlFlow::Continue(()))
             }
-            Step::Frame(_, found) if selection.stretch().is_over(&found) => {
-                return Ok(ControlFlow::Break(()));
-            }
-            Step::Frame(before, found) => {
-                let hit = selection.wants(&found)
-                    && matching.entry(&mut hits.text, Entry { before, found })?;
-                hits.entries += u64::from(hit);
-            }
+            _ => self.look_at(hits, step),
         }
-        Ok(ControlFlow::Continue(()))
+    }
+
+    fn is_dull(&self, _: Position, bytes: &[u8]) -> bool {
+        self.sieve.as_ref().is_some_and(|sieve| !sieve.is_match(bytes))
     }
 
     fn done(&self, _: &mut Hits, _: &LogReader, _: End) {}

@@ -16,7 +16,7 @@ use quorate::types::Position;
 
 use crate::args::is_live;
 use crate::list::starts;
-use crate::walk::{End, Step, Why, walk};
+use crate::walk::{End, Step, Why, skim};
 
 /// Results of one worker that wait to be taken.
 const RESULTS_WAITING: usize = 2;
@@ -66,6 +66,10 @@ pub(crate) trait Pieces: Sync {
     fn empty(&self) -> Self::Found;
     /// What is met, in order.
     fn step(&self, found: &mut Self::Found, step: Step<'_>) -> io::Result<ControlFlow<()>>;
+    /// Whether of the frames in these bytes only the last one need be met: see [`skim`].
+    fn is_dull(&self, _position: Position, _bytes: &[u8]) -> bool {
+        false
+    }
     /// After the last step, while the files are at hand.
     fn done(&self, found: &mut Self::Found, reader: &LogReader, end: End);
     /// Whether nothing is wanted from a piece that ends where `next` begins.
@@ -128,8 +132,9 @@ fn one<P: Pieces>(reader: &mut LogReader, pieces: &P, piece: Piece) -> io::Resul
     let mut found = pieces.empty();
     let mut after = piece.start;
     let mut stopped = None;
-    let end = walk(
+    let end = skim(
         reader,
+        |position, bytes| pieces.is_dull(position, bytes),
         #[inline(always)]
         |step| {
             let from = match step {

@@ -236,6 +236,7 @@ pub(crate) fn client_sequence_of(found: &Found<'_>) -> Option<u64> {
 }
 
 /// What an entry carries; of commands what their client sent.
+#[inline(always)]
 pub(crate) fn own_bytes<'a>(found: &Found<'a>) -> &'a [u8] {
     match found.header.kind() {
         Some(Kind::Command | Kind::CommandBatch) => {

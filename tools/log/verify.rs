@@ -83,6 +83,8 @@ struct Found {
     padding: Vec<(Position, u64)>,
     /// Nothing is said about places below it that was not looked at.
     next_mark: Position,
+    /// What is counted ends here, unless a problem came since.
+    counted: Option<Predecessor>,
 }
 
 impl Pieces for Marks {
@@ -95,11 +97,16 @@ impl Pieces for Marks {
     #[inline(always)]
     fn step(&self, found: &mut Found, step: Step<'_>) -> io::Result<ControlFlow<()>> {
         match step {
-            Step::Problem(problem) => found.problems.push(problem.clone()),
+            Step::Problem(problem) => {
+                found.problems.push(problem.clone());
+                found.counted = None;
+            }
             Step::Frame(before, frame) => {
                 let is_padding = frame.header.kind() == Some(Kind::Padding);
-                found.entries += u64::from(!is_padding);
-                found.bytes += frame.header.span();
+                let after = before.after(&frame.header);
+                let counted = found.counted.replace(after).unwrap_or(before);
+                found.entries += after.sequence.0 - counted.sequence.0;
+                found.bytes += after.position.since(counted.position);
                 if is_padding {
                     found.padding.push((frame.position, frame.header.span()));
                 }
@@ -110,6 +117,10 @@ impl Pieces for Marks {
             }
         }
         Ok(ControlFlow::Continue(()))
+    }
+
+    fn is_dull(&self, position: Position, bytes: &[u8]) -> bool {
+        self.0.range(position..position.plus(bytes.len() as u64)).next().is_none()
     }
 
     fn done(&self, found: &mut Found, reader: &LogReader, _: End) {

@@ -6,7 +6,7 @@ use std::io;
 use quorate::frame::{FrameError, FrameHeader, Predecessor, crc};
 use quorate::io::background;
 use quorate::io::log_reader::LogReader;
-use quorate::journal::reader::{Cause, Found, Trouble};
+use quorate::journal::reader::{Cause, Found, HeldFrames, Trouble};
 use quorate::journal::segment_name;
 use quorate::limits::{FRAME_BYTES_MAX, FRAME_HEADER_BYTES};
 use quorate::types::Position;
@@ -17,7 +17,7 @@ use crate::problem::{Problem, What, judge};
 use crate::resume::resume;
 
 /// Beside a node that runs it is looked after so many frames whether that one is to have the CPU.
-const GIVE_WAY_FRAMES: u64 = 16;
+const GIVE_WAY_FRAMES: u64 = 32;
 
 /// What a walk meets.
 #[derive(Clone, Copy)]
@@ -53,6 +53,16 @@ pub(crate) enum Why {
 /// Gives every frame and every problem to `visit`, in order, until the log ends or `visit` breaks off.
 pub(crate) fn walk(
     reader: &mut LogReader,
+    visit: impl FnMut(Step<'_>) -> io::Result<ControlFlow<()>>,
+) -> io::Result<End> {
+    skim(reader, |_, _| false, visit)
+}
+
+/// As [`walk`]. Where `is_dull` says so of the bytes at a position, their frames are judged like all, but only the last good
+/// one is visited. Padding is always the last.
+pub(crate) fn skim(
+    reader: &mut LogReader,
+    is_dull: impl Fn(Position, &[u8]) -> bool,
     mut visit: impl FnMut(Step<'_>) -> io::Result<ControlFlow<()>>,
 ) -> io::Result<End> {
     let ended = |reader: &LogReader, why| Ok(End { at: reader.before(), why });
@@ -61,12 +71,11 @@ pub(crate) fn walk(
     }
     loop {
         let before = reader.before();
-        if before.sequence.0.is_multiple_of(GIVE_WAY_FRAMES) {
-            background::give_way();
-        }
         let trouble = match reader.next_frame() {
             Ok(Some(found)) => {
-                if visit(Step::Frame(before, found))?.is_break() {
+                if visit(Step::Frame(before, found))?.is_break()
+                    || held(reader.held_frames(), &is_dull, &mut visit)?.is_break()
+                {
                     return ended(reader, Why::Enough);
                 }
                 continue;
@@ -92,6 +101,31 @@ pub(crate) fn walk(
             return ended(reader, Why::Enough);
         }
     }
+}
+
+/// The frames that were read with the last one.
+#[inline(never)]
+fn held(
+    mut frames: HeldFrames<'_>,
+    is_dull: impl Fn(Position, &[u8]) -> bool,
+    visit: &mut impl FnMut(Step<'_>) -> io::Result<ControlFlow<()>>,
+) -> io::Result<ControlFlow<()>> {
+    let give_way = |before: Predecessor| {
+        if before.sequence.0.is_multiple_of(GIVE_WAY_FRAMES) {
+            background::give_way();
+        }
+    };
+    let (position, bytes) = frames.ahead();
+    if is_dull(position, bytes) {
+        frames.pass_all_but_last(give_way);
+    }
+    for (before, found) in frames {
+        give_way(before);
+        if visit(Step::Frame(before, found))?.is_break() {
+            return Ok(ControlFlow::Break(()));
+        }
+    }
+    Ok(ControlFlow::Continue(()))
 }
 
 /// The header of an entry that only a newer version can decode: it is all there, and its checksum chains.

@@ -1,9 +1,10 @@
 //! CRC-32C of a small frame by the processor's own instruction (SSE 4.2).
 //!
 //! A library is quicker on long runs of bytes; on a small frame, getting ready for one takes it longer than all of this.
-#![allow(unsafe_code)] // one call of code for an instruction that not every processor has
 
 use core::arch::x86_64::{_mm_crc32_u8, _mm_crc32_u32, _mm_crc32_u64};
+
+use archmage::{SimdToken, X64V2Token, arcane};
 
 use super::Covered;
 
@@ -13,15 +14,15 @@ const PAYLOAD_BYTES_MAX: usize = 512;
 /// None: the processor cannot, or there is a quicker way for so much.
 #[inline]
 pub(super) fn chain(before: u32, covered: &Covered, payload: &[u8]) -> Option<u32> {
-    if payload.len() > PAYLOAD_BYTES_MAX || !std::is_x86_feature_detected!("sse4.2") {
+    if payload.len() > PAYLOAD_BYTES_MAX {
         return None;
     }
-    // SAFETY: all that the function asks for is SSE 4.2, which this processor has.
-    Some(unsafe { by_words(before, covered, payload) })
+    Some(by_words(X64V2Token::summon()?, before, covered, payload))
 }
 
-#[target_feature(enable = "sse4.2")]
-fn by_words(before: u32, covered: &Covered, payload: &[u8]) -> u32 {
+/// The token is the proof that the processor has the instruction.
+#[arcane]
+fn by_words(_: X64V2Token, before: u32, covered: &Covered, payload: &[u8]) -> u32 {
     let mut crc = u64::from(_mm_crc32_u32(!before, covered.length));
     for &word in &covered.words {
         crc = _mm_crc32_u64(crc, word);

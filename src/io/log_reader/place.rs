@@ -119,7 +119,11 @@ impl LogReader {
             }
         }
         let near = low.saturating_sub(1)..(low + 2).min(found.len());
-        let last = found.len().saturating_sub(LAST_SEGMENTS)..found.len();
+        // Behind the newest durable file that the log has entered stand those that were made ahead, without a header.
+        let is_entered = |file: SegmentFile| file.tier == Tier::Durable && file.header.is_ok();
+        let newest =
+            (0..found.len()).rfind(|&index| page(index).is_some_and(is_entered)).unwrap_or(0);
+        let last = (newest + 1).saturating_sub(LAST_SEGMENTS)..found.len();
         let mut known: Vec<usize> = [0].into_iter().chain(near).chain(last).collect();
         known.sort_unstable();
         known.dedup();
@@ -127,7 +131,7 @@ impl LogReader {
         for index in known {
             let Some(segment) = page(index) else { return Ok(None) };
             let foreign = segment.header.is_ok_and(|found| found.group != header.group);
-            let unread = segment.header.is_err() && segment.tier == Tier::Durable;
+            let unread = segment.header.is_err() && segment.tier == Tier::Durable && index < newest;
             if foreign || unread {
                 return Ok(None);
             }

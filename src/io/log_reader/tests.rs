@@ -204,6 +204,23 @@ fn following_goes_through_new_and_retired_segments_and_a_restart() {
 }
 
 #[test]
+fn a_hot_file_that_is_emptied_under_a_reader_is_read_on_in_the_durable_one() {
+    let mut node = Node::start("emptied");
+    node.share(node.log.tail().position);
+    let mut reader = LogReader::open(node.data.path(), ReadOptions::default()).unwrap();
+    assert_eq!(sequences(&mut reader).0, [1]);
+    node.command(100);
+    let end = node.log.tail().position;
+    node.share(end);
+    node.sync(end);
+    let hot = node.tier.directory().join(segment_name(Position(0)));
+    let file = File::options().write(true).open(&hot).unwrap();
+    fs::remove_file(hot).unwrap();
+    file.set_len(SEGMENT_HEADER_BYTES as u64).unwrap();
+    assert_eq!(sequences(&mut reader).0, [2]);
+}
+
+#[test]
 fn a_copy_is_read_up_to_the_commit_position_in_its_seals() {
     let mut node = Node::start("copied");
     for _ in 0..200 {
@@ -541,6 +558,10 @@ fn most_read(sparse: &Sparse, wanted: impl Iterator<Item = usize>) -> Reads {
 fn one_entry_of_a_log_of_100_gib_is_found_with_a_handful_of_pages() {
     let sparse = Sparse::new("sparse", 16 << 20, 6400, 3);
     assert_eq!(sparse.before.len(), 3 * 6400);
+    for ahead in [6400, 6401] {
+        let made = File::create(sparse.folder.path().join(segment_name(Position(ahead << 24))));
+        made.unwrap().set_len(SEGMENT_HEADER_BYTES as u64 + (16 << 20)).unwrap();
+    }
     let most = most_read(&sparse, [0, 1, 2, 3, 7000, 12_345, 19_197, 19_199].into_iter());
     // 13 header pages to the segment and 7 at the ends, as many frames for a time, and one piece of what is read at once.
     assert!(most.calls <= 64 && most.bytes <= 1 << 20, "{most:?}");

@@ -14,6 +14,7 @@ use crate::control::lane::wire::{
     LaneMessage, LaneNodes, decode, encode,
 };
 use crate::control::lane::{RangeRequest, SnapshotRequest};
+use crate::io::background;
 use crate::limits::LANE_ORDER_BYTES_MAX;
 use crate::types::{Nanos, NodeId};
 
@@ -30,7 +31,7 @@ const OUTPUT_BYTES_MAX: usize = 256 * 1024;
 /// Ranges that wait to be read, at most: nobody asks for more at once.
 const RANGES_MAX: usize = 16;
 /// Reads of one turn, at most: the others have their turn too.
-const READS_MAX: usize = 8;
+const READS_MAX: usize = 16;
 
 /// Bytes that the other side wants.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -177,7 +178,8 @@ impl Connection {
         let mut messages = Vec::new();
         self.more = true;
         for _ in 0..READS_MAX {
-            match self.stream.read(&mut self.input[self.filled..]) {
+            let piece = background::piece(self.input.len() - self.filled);
+            match self.stream.read(&mut self.input[self.filled..][..piece]) {
                 Ok(0) if is_tls(&self.input[..self.filled]) => {
                     return Err(Ending::Unproven(LaneFault::WithTls));
                 }
@@ -273,7 +275,8 @@ impl Connection {
     /// Sends what waits, as far as the other side takes it.
     pub(super) fn flush(&mut self, now: Nanos) -> Result<(), Ending> {
         while self.sent < self.output.len() {
-            match self.stream.write(&self.output[self.sent..]) {
+            let piece = background::piece(self.output.len() - self.sent);
+            match self.stream.write(&self.output[self.sent..][..piece]) {
                 Ok(count) => {
                     self.sent += count;
                     self.moved = now;

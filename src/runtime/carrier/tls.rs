@@ -9,6 +9,7 @@ use std::sync::Arc;
 use rustls::{AlertDescription, ClientConnection, Connection, Error, ServerConnection};
 
 use super::net::{LaneNet, LaneStream, TcpLane};
+use crate::io::background;
 use crate::runtime::certificates::{Credentials, explain};
 use crate::types::NodeId;
 
@@ -155,7 +156,8 @@ impl TlsStream {
     /// Lets TLS have more bytes of the socket. False: the other side has ended.
     fn fill(&mut self) -> io::Result<bool> {
         if self.waiting.is_empty() {
-            let count = match self.tcp.read(&mut self.input) {
+            let piece = background::piece(self.input.len());
+            let count = match self.tcp.read(&mut self.input[..piece]) {
                 Ok(0) => 0,
                 Err(error) if error.kind() == ErrorKind::ConnectionReset => 0,
                 read => read?,

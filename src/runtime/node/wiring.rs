@@ -64,9 +64,6 @@ use crate::types::{Applied, Commit};
 /// Priority of a core thread of class fifo: above everything ordinary, below the kernel's own.
 const FIFO_PRIORITY: u8 = 10;
 
-/// Of the replay worker: everybody else comes first.
-const SNAPSHOT_NICENESS: i32 = 19;
-
 /// What recovery and the networks gave, and the state brought up to `applied`.
 pub(super) struct Ready<E: Environment, S> {
     pub(super) opened: Opened<E>,
@@ -476,7 +473,7 @@ impl<E: Environment, S: Service + Clone + 'static> Threads<E, S> {
         })?);
         let told = refusals.clone();
         others.push(named("snapshot").spawn(move || {
-            if let Err(refusal) = cpu::be_nice(SNAPSHOT_NICENESS) {
+            if let Err(refusal) = cpu::stand_back() {
                 let _ = told.try_send(refusal); // it has room for one of each thread
             }
             drop(told);

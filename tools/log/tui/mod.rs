@@ -10,6 +10,8 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Instant;
 
+use ratatui::Terminal;
+use ratatui::backend::CrosstermBackend;
 use ratatui::buffer::{Buffer, Cell};
 use ratatui::crossterm::event::{self, Event, KeyCode, KeyEvent, KeyEventKind};
 use ratatui::crossterm::terminal::window_size;
@@ -18,6 +20,7 @@ use serde_json::json;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_USAGE};
+use quorate::io::background;
 use quorate::runtime::terminal::{complain, with_stdout};
 
 use self::browser::Browser;
@@ -26,7 +29,7 @@ use crate::dump::Look;
 use crate::tail::REST_PER_LOOK;
 
 /// How long the end of a log is left alone before it is looked at again.
-const REFRESH: Duration = Duration::from_millis(200);
+const REFRESH: Duration = Duration::from_millis(500);
 /// How long the screen has to end by itself, once it is to.
 const FAREWELL: Duration = Duration::from_secs(1);
 
@@ -124,6 +127,20 @@ pub(crate) fn run(args: &Args) -> u8 {
     }
 }
 
+/// The terminal. To draw a screen takes milliseconds, which a node on the same CPU must not wait for.
+struct GivesWay(io::Stdout);
+
+impl io::Write for GivesWay {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        background::give_way();
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
 /// On the terminal, which is left as it was, also after a panic or a signal.
 fn browse(browser: &mut Browser<'_>) -> io::Result<()> {
     let stop = Arc::new(AtomicBool::new(false));
@@ -132,8 +149,9 @@ fn browse(browser: &mut Browser<'_>) -> io::Result<()> {
     }
     let stopped = Arc::clone(&stop);
     thread::spawn(move || end_with_terminal(&stopped));
-    let mut terminal = ratatui::try_init()?;
-    let ended = serve(browser, &mut terminal, &stop);
+    drop(ratatui::try_init()?);
+    let terminal = Terminal::new(CrosstermBackend::new(GivesWay(io::stdout())));
+    let ended = terminal.and_then(|mut terminal| serve(browser, &mut terminal, &stop));
     ratatui::try_restore()?;
     ended
 }
@@ -152,7 +170,7 @@ fn end_with_terminal(stop: &AtomicBool) {
 
 fn serve(
     browser: &mut Browser<'_>,
-    terminal: &mut ratatui::DefaultTerminal,
+    terminal: &mut Terminal<CrosstermBackend<GivesWay>>,
     stop: &AtomicBool,
 ) -> io::Result<()> {
     let (mut looked, mut rest) = (Instant::now(), REFRESH);

@@ -9,6 +9,7 @@ use ratatui::widgets::Widget;
 use serde_json::Value;
 
 use quorate::frame::Kind;
+use quorate::io::background;
 use quorate::journal::reader::Found;
 
 use super::browser::{Browser, Item, Prompt, Screen};
@@ -88,6 +89,7 @@ fn style(colour_of: Color) -> Style {
 pub(super) fn draw(browser: &mut Browser<'_>, area: Rect, buffer: &mut Buffer) {
     browser.resize(area.height.saturating_sub(FRAME_LINES).into());
     let mut put = |line: u16, row: Row<'_>| {
+        background::give_way();
         if line < area.height {
             row.render(Rect { y: area.y + line, height: 1, ..area }, buffer);
         }
