@@ -50,9 +50,13 @@ pub fn enter() {
     STINT.set(STINT.get().or_else(|| Some(Stint::first(HostClock.now()))));
 }
 
-/// Somebody waits for the calling thread: it gives way no longer.
-pub fn leave() {
-    STINT.set(None);
+/// For a thread that somebody waits for at times: it gives way from now on, or no longer.
+pub fn enter_if(nobody_waits: bool) {
+    if nobody_waits {
+        enter();
+    } else {
+        STINT.set(None);
+    }
 }
 
 pub(super) fn is_entered() -> bool {
@@ -84,7 +88,7 @@ mod tests {
         let behind = thread::spawn(|| {
             enter();
             let within = [piece(7), piece(usize::MAX)];
-            leave();
+            enter_if(false);
             (within, piece(usize::MAX))
         });
         assert_eq!(behind.join().expect("it ends"), ([7, PIECE_BYTES], usize::MAX));

@@ -3,6 +3,7 @@
 use core::fmt;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Read, Write};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -259,6 +260,12 @@ impl DurableFile for HostFile {
         read_full(&self.file, bytes, offset)
     }
 
+    #[allow(unsafe_code)] // a call that the standard library does not have
+    fn reserve(&mut self, length: u64) -> bool {
+        // SAFETY: takes numbers only, and the descriptor is open.
+        unsafe { libc::fallocate(self.file.as_raw_fd(), 0, 0, length.cast_signed()) == 0 }
+    }
+
     fn sync(&mut self) -> io::Result<()> {
         self.file.sync_data()
     }
@@ -351,5 +358,19 @@ mod tests {
     #[test]
     fn every_boot_has_an_id() {
         assert_ne!(boot_id().unwrap(), BootId::default());
+    }
+
+    #[test]
+    fn what_is_reserved_has_its_room_reads_as_zeroes_and_leaves_what_was_written() {
+        use std::os::unix::fs::MetadataExt;
+        let directory = TestDirectory::new("reserve");
+        let path = directory.path().join("file");
+        let mut file = HostFile::of(File::create(&path).unwrap());
+        file.write_at(&[7], 0).unwrap();
+        if !file.reserve(1 << 16) {
+            return eprintln!("SKIPPED: this file system reserves nothing");
+        }
+        assert!(fs::metadata(&path).unwrap().blocks() * 512 >= 1 << 16);
+        assert_eq!(fs::read(path).unwrap(), [vec![7], vec![0; 0xFFFF]].concat());
     }
 }

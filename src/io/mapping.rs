@@ -226,7 +226,7 @@ mod tests {
         assert_eq!(payload(), PAYLOAD);
         drop(view);
         assert_eq!(payload(), 0);
-        background::leave();
+        background::enter_if(false);
     }
 
     #[test]

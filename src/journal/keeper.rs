@@ -111,6 +111,8 @@ pub struct Keeper<D: Disk, H: HotTier> {
     space_at: Nanos,
     /// The last failure was for want of room on the disk.
     lacked_room: bool,
+    /// Base of the first segment that it makes.
+    first: Position,
     events: VecDeque<KeeperEvent>,
 }
 
@@ -166,6 +168,7 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
             blocked: None,
             space_at: Nanos(0),
             lacked_room: false,
+            first: next,
             events,
         }
     }
@@ -203,6 +206,13 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
     /// Takes the oldest event that was not taken yet.
     pub fn poll_event(&mut self) -> Option<KeeperEvent> {
         self.events.pop_front()
+    }
+
+    /// The log grows as fast as segments are made: it has reached the last one, and will wait for the next.
+    #[must_use]
+    pub fn is_behind(&self) -> bool {
+        let verified = Position(self.shared.words().verified.load(Ordering::Acquire));
+        verified > self.first && verified.plus(self.settings.segment_bytes) > self.next
     }
 
     /// Segments cannot be made at the moment.
@@ -287,8 +297,13 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
         offset: u64,
     ) -> io::Result<Stage<D::File, H::Memory, H::View>> {
         let bytes = file_bytes(self.settings.segment_bytes);
-        let end = bytes.min(offset + self.settings.piece_bytes);
-        write_zeroes(&mut file, offset, end)?;
+        let mut end = bytes.min(offset + self.settings.piece_bytes);
+        // Zeroes that were written make later syncs quicker, but take half of what the disk can write.
+        if self.is_behind() && file.reserve(bytes) {
+            end = bytes;
+        } else {
+            write_zeroes(&mut file, offset, end)?;
+        }
         // Piece by piece, so that the sync thread never queues behind a whole segment of zeroes.
         file.sync()?;
         if end < bytes {

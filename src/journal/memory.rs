@@ -92,6 +92,11 @@ pub trait DurableFile {
     /// # Errors
     /// The host's.
     fn set_length(&mut self, length: u64) -> io::Result<()>;
+    /// Extends the file to `length` bytes with zeroes that have their room on the disk, without writing them. False: that cannot
+    /// be done here, and they must be written.
+    fn reserve(&mut self, _length: u64) -> bool {
+        false
+    }
 }
 
 /// The data directory of a node. Names are relative to it and may hold one level of folders (`quarantine/x`).

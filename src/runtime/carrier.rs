@@ -219,11 +219,7 @@ impl<D: Disk> Carrier<D> {
             let _ = self.poll.poll(&mut polled, Some(Duration::from_nanos(sleep)));
             let now = self.clock.now();
             // A node that neither leads nor follows may be what an election waits for.
-            if self.shared.words().role.load(Ordering::Relaxed) == 0 {
-                background::leave();
-            } else {
-                background::enter();
-            }
+            background::enter_if(self.shared.words().role.load(Ordering::Relaxed) != 0);
             for event in &polled {
                 if event.token() == LISTENER {
                     self.accept(now);

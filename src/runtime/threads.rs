@@ -227,11 +227,7 @@ impl<E: Storage> SyncThread<E> {
             let delay_ns = group_delay(self.shared.words(), self.group_delay_ns);
             self.syncer.set_group_delay_ns(delay_ns);
             // A few bytes are written sooner than the CPU is handed over.
-            if on == Some(Rung::Memory) && self.waiting_bytes() > BULK_BYTES {
-                background::enter();
-            } else {
-                background::leave();
-            }
+            background::enter_if(on == Some(Rung::Memory) && self.waiting_bytes() > BULK_BYTES);
             let work = self.syncer.step(now);
             self.ring_keeper();
             cycles.took(work > 0, self.clock.now().since(now));
@@ -308,6 +304,7 @@ impl<E: Storage> KeeperThread<E> {
         let mut cycles = Cycles::new(ThreadOf::Keeper);
         while !self.ended.load(Ordering::Acquire) {
             let now = self.clock.now();
+            background::enter_if(!self.keeper.is_behind());
             let work = self.keeper.step(now);
             cycles.took(work > 0, self.clock.now().since(now));
             cycles.share(self.shared.words());

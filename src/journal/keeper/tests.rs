@@ -236,3 +236,16 @@ fn a_forgotten_hot_segment_is_made_anew() {
     assert_eq!(bases(&ready), [0, 1]);
     assert_eq!(ready[0].1.bytes(0, 4), [0; 4]);
 }
+
+#[test]
+fn it_is_behind_while_the_log_is_in_the_last_segment_that_it_has_made() {
+    let mut fixture = Fixture::new(|_| {});
+    assert!(!fixture.keeper.is_behind(), "it has only begun");
+    fixture.run();
+    for (verified, behind) in [(2 * SEGMENT - 32, false), (2 * SEGMENT + 32, true)] {
+        fixture.shared.verified.store(verified, Ordering::Release);
+        assert_eq!(fixture.keeper.is_behind(), behind);
+    }
+    fixture.run();
+    assert!(!fixture.keeper.is_behind());
+}

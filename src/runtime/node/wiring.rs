@@ -467,7 +467,6 @@ impl<E: Environment, S: Service + Clone + 'static> Threads<E, S> {
         })?);
         let snapshot_lock = lock.clone();
         others.push(named("keeper").spawn(move || {
-            background::enter();
             keeper_thread.run();
             drop(lock);
         })?);
