@@ -5,6 +5,9 @@
 //! nothing. Heartbeats are not traffic: a node that exchanges nothing else goes back to sleep at once, and stays under 2 % of
 //! a core.
 //!
+//! Beside a thread that keeps the CPU once it has it, each yield costs a time slice. There it sleeps at once: who wakes up gets
+//! the CPU, and who has yielded does not.
+//!
 //! [`Idle`] only decides; [`Idler`] does it.
 
 use core::hint;
@@ -13,6 +16,7 @@ use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::thread;
 
+use crate::io::clock::HostClock;
 use crate::io::wake::{Parker, Woke};
 use crate::limits::NODES_MAX;
 use crate::types::Nanos;
@@ -71,6 +75,14 @@ const BACKOFF_YIELDS: u32 = 100;
 const BACKOFF_PARK_MIN_NS: u64 = 50 * Nanos::MICROSECOND;
 const BACKOFF_PARK_MAX_NS: u64 = 2 * Nanos::MILLISECOND;
 
+/// A yield that took this long met a thread that does not give way.
+const YIELD_LONG_NS: u64 = 800 * Nanos::MICROSECOND;
+/// So many of them, none further from the last than this, are no hiccup of the machine.
+const YIELDS_LONG_MAX: u32 = 4;
+const YIELDS_LONG_GAP_NS: u64 = 10 * Nanos::MILLISECOND;
+/// Then it does not yield for so long; one more long yield soon after that is enough.
+const CROWDED_NS: u64 = 500 * Nanos::MILLISECOND;
+
 /// The decision.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Idle {
@@ -83,6 +95,9 @@ pub struct Idle {
     rounds: u32,
     /// Next sleep of the backoff.
     backoff_ns: u64,
+    /// Long yields in a row, and when the last one ended.
+    long_yields: (u32, Nanos),
+    crowded_until: Nanos,
 }
 
 impl Idle {
@@ -96,12 +111,28 @@ impl Idle {
             quiet_since: Nanos(0),
             rounds: 0,
             backoff_ns: BACKOFF_PARK_MIN_NS,
+            long_yields: (0, Nanos(0)),
+            crowded_until: Nanos(0),
         }
     }
 
     /// Whether others want the CPU too (judged from the run queue).
     pub fn set_shared_cpu(&mut self, shared: bool) {
         self.shared_cpu = shared;
+    }
+
+    /// A yield began at `left`, and the CPU came `back` then.
+    pub fn yielded(&mut self, left: Nanos, back: Nanos) {
+        if back.since(left) < YIELD_LONG_NS {
+            return;
+        }
+        let (before, last) = self.long_yields;
+        let in_a_row = left.since(last.max(self.crowded_until)) < YIELDS_LONG_GAP_NS;
+        let count = if in_a_row { before.saturating_add(1) } else { 1 };
+        self.long_yields = (count, back);
+        if count >= YIELDS_LONG_MAX {
+            self.crowded_until = back.plus(CROWDED_NS);
+        }
     }
 
     /// What to do after a duty cycle that did `work` and ended at `now`.
@@ -130,6 +161,10 @@ impl Idle {
     }
 
     fn adapt(&mut self, deadlines: Deadlines, now: Nanos) -> IdleAction {
+        if now < self.crowded_until {
+            let until = [deadlines.sharp, deadlines.soft].into_iter().flatten().min();
+            return IdleAction::Park { until: until.map(|until| until.max(now.plus(1))) };
+        }
         let traffic = self.traffic.is_heavy(now);
         let linger = if traffic { LINGER_TRAFFIC_NS } else { LINGER_QUIET_NS };
         if now.since(self.quiet_since) < linger {
@@ -244,6 +279,7 @@ impl Idler {
             IdleAction::Yield => {
                 self.counters.yields += 1;
                 thread::yield_now();
+                self.idle.yielded(now, HostClock.now());
             }
             IdleAction::Park { until } => {
                 let timeout_ns = until.map(|until| until.since(now));
@@ -410,5 +446,24 @@ mod tests {
             assert_eq!(spin.idle(0, NONE, Nanos(n * Nanos::SECOND)), IdleAction::Spin);
             assert_eq!(gives.idle(0, NONE, Nanos(n * Nanos::SECOND)), IdleAction::Yield);
         }
+    }
+
+    #[test]
+    fn beside_a_thread_that_keeps_the_cpu_it_sleeps_and_after_hiccups_it_does_not() {
+        let mut idle = Idle::new(IdleKind::Adaptive);
+        let mut sleeps_after = |left_ms: u64, away: u64| {
+            let back = Nanos(left_ms * MS + away);
+            idle.yielded(Nanos(left_ms * MS), back);
+            let until = Some(back.plus(100 * US));
+            idle.idle(0, Deadlines { sharp: until, soft: None }, back) == IdleAction::Park { until }
+        };
+        assert_eq!([100, 200, 300, 400, 500].map(|at| sleeps_after(at, 3 * MS)), [false; 5]);
+        assert_eq!(
+            [600, 604, 608, 612].map(|at| sleeps_after(at, 3 * MS)),
+            [false, false, false, true]
+        );
+        assert!(!sleeps_after(1116, US), "it tries again");
+        assert!(sleeps_after(1117, 3 * MS), "the other is still there");
+        assert!(!sleeps_after(2000, 3 * MS), "it had gone");
     }
 }
