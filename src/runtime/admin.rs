@@ -1,7 +1,7 @@
 //! The admin socket: a Unix socket in the data directory, one request line in, one JSON line out.
 
 use std::collections::HashMap;
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -149,15 +149,14 @@ pub fn ask(path: &Path, request: &str) -> io::Result<String> {
     stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
     stream.set_write_timeout(Some(ANSWER_TIMEOUT))?;
     stream.write_all(format!("{request}\n").as_bytes())?;
-    let mut answer = Vec::new();
-    let mut buffer = [0; 4096];
-    while !answer.ends_with(b"\n") {
-        match stream.read(&mut buffer)? {
-            0 => return Err(ErrorKind::UnexpectedEof.into()),
-            count => answer.extend_from_slice(&buffer[..count]),
-        }
-    }
-    String::from_utf8(answer).map_err(|_| ErrorKind::InvalidData.into())
+    read_answer(stream)
+}
+
+/// A signal breaks off a read that has a time-out, also one that is handled: the answer is still wanted.
+fn read_answer(stream: impl Read) -> io::Result<String> {
+    let mut answer = String::new();
+    BufReader::new(stream).read_line(&mut answer)?;
+    if answer.ends_with('\n') { Ok(answer) } else { Err(ErrorKind::UnexpectedEof.into()) }
 }
 
 /// The same, with the answer read.
@@ -192,4 +191,25 @@ pub fn with_the_leader(path: &Path, why: &str) -> String {
     let refused = why.contains("does not lead");
     let status = refused.then(|| ask_value(path, "status").ok().filter(elsewhere)).flatten();
     status.map_or_else(|| why.to_owned(), |status| format!("{why}: node {} does", status["leader"]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_signal_does_not_cost_the_answer() {
+        struct Signalled(bool);
+        impl Read for Signalled {
+            fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+                if core::mem::take(&mut self.0) {
+                    Err(ErrorKind::Interrupted.into())
+                } else {
+                    Ok(0)
+                }
+            }
+        }
+        assert_eq!(read_answer(Signalled(true).chain(&b"{}\n"[..])).unwrap(), "{}\n");
+        assert_eq!(read_answer(&b"{"[..]).unwrap_err().kind(), ErrorKind::UnexpectedEof);
+    }
 }
