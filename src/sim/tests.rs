@@ -336,7 +336,7 @@ fn short_seed_1000183153_a_vote_counts_in_a_term_that_a_lost_disk_had_stood_in()
     holds(1_000_183_153);
 }
 
-/// The world's own mistake: it took for undisturbed the end of a group from which a node was still cut off. A person ends that one.
+/// The world's own mistake: it took for undisturbed the end of a group from which a node was still cut off.
 #[test]
 fn k14_short_seed_1000242739_a_node_in_a_newer_term_misses_the_end_of_its_group() {
     holds(1_000_242_739);

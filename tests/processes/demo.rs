@@ -231,7 +231,8 @@ fn at_work(demo: &Demo) {
         nodes_of(process).len() == 3
             && fs::read_dir(demo.folder.path()).unwrap().any(|entry| {
                 let log = entry.unwrap().path().join("node-2/events.jsonl");
-                fs::read_to_string(log).is_ok_and(|text| text.contains("follower of"))
+                fs::read_to_string(log)
+                    .is_ok_and(|text| text.contains("follower of") || text.contains("leader of"))
             })
     };
     while !working() {

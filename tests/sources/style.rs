@@ -129,8 +129,17 @@ fn every_dependency_has_its_reason() {
     let told: BTreeSet<_> =
         rows.filter_map(|row| row.strip_prefix("| `")?.split('`').next()).collect();
     let sections = ["dependencies", "dev-dependencies"].map(|name| manifest[name].as_table());
-    let real: BTreeSet<_> =
-        sections.into_iter().flatten().flat_map(|table| table.keys().map(String::as_str)).collect();
+    let targets = manifest["target"]
+        .as_table()
+        .unwrap()
+        .values()
+        .map(|target| target["dependencies"].as_table());
+    let real: BTreeSet<_> = sections
+        .into_iter()
+        .chain(targets)
+        .flatten()
+        .flat_map(|table| table.keys().map(String::as_str))
+        .collect();
     assert_eq!(told, real);
 }
 
