@@ -349,7 +349,8 @@ impl World {
                     self.trace.line(self.now, || format!("node {node}: to {to:?} {envelope:?}"));
                     if let Message::Vote { granted: true, .. } = envelope.message {
                         let fence = self.process(node).core.observe().fence;
-                        let kept = self.checks.votes(node, envelope.leadership, to, fence)?;
+                        let by = self.process(node).control.standing();
+                        let kept = self.checks.votes(node, envelope.leadership, to, fence, by)?;
                         self.coverage.hit("kept-vote-given", u64::from(kept));
                     }
                     let durable = self.process(node).shared.words().durable.load(Acquire);

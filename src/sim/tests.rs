@@ -342,6 +342,18 @@ fn k14_short_seed_1000242739_a_node_in_a_newer_term_misses_the_end_of_its_group(
     holds(1_000_242_739);
 }
 
+/// The checker's own mistake: a founder was admitted between giving its vote and saying it again.
+#[test]
+fn short_seed_1000439489_a_vote_is_worth_what_its_node_is_when_it_is_said() {
+    holds(1_000_439_489);
+}
+
+/// Who went on alone started again, and called the other before it knew the agreement as committed: that one kept its log.
+#[test]
+fn g14_short_seed_1000753504_an_agreement_that_is_known_late_is_told_all_the_same() {
+    holds(1_000_753_504);
+}
+
 fn holds(short_seed: u64) {
     let outcome = run(&Plan::draw_short(short_seed, None), false);
     assert!(outcome.violation.is_none(), "{:?}", outcome.violation);

@@ -220,13 +220,21 @@ impl Leaderships {
 
     /// A vote is sent only when it is durable, and the core takes nothing older any more.
     pub(super) fn votes(
-        &self,
+        &mut self,
         node: usize,
         of: Leadership,
         to: NodeId,
         fence: Leadership,
+        by: Standing,
     ) -> Result<bool, Violation> {
-        let known = &self.nodes[node];
+        let known = &mut self.nodes[node];
+        if let Some(vote) = known.votes.get_mut(&of)
+            && vote.to == to
+            && known.member
+            && by == Standing::Clean
+        {
+            vote.best = by;
+        }
         let durable = known.votes.get(&of).map(|vote| vote.to) == Some(to);
         if !durable && of > known.wiped_at {
             let text = format!("node {node} gives {to} a vote in {of} that is not durable");

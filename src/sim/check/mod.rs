@@ -289,16 +289,17 @@ impl Checks {
 
     /// Control of `node` sends its vote, its core being fenced to `fence`. Whether that vote had been kept ahead.
     pub(super) fn votes(
-        &self,
+        &mut self,
         node: usize,
         of: Leadership,
         to: NodeId,
         fence: Leadership,
+        by: Standing,
     ) -> Result<bool, Violation> {
         if self.rests {
             return Ok(false);
         }
-        self.leaderships.votes(node, of, to, fence)
+        self.leaderships.votes(node, of, to, fence, by)
     }
 
     /// The process of `node` has started again.
