@@ -22,7 +22,7 @@ use crate::journal::recovery::RecoveryError;
 use crate::link::{ControlToCore, CoreEvent, CoreToControl, Promise};
 use crate::mutants::Mutant;
 use crate::replica::{Doing, Now};
-use crate::types::{Durable, Nanos, Position};
+use crate::types::{Durable, Nanos, NodeId, Position};
 
 /// Longest and shortest sleep of the control thread, ns.
 const CONTROL_SLEEP_NS: (u64, u64) = (Nanos::MILLISECOND, 50 * Nanos::MILLISECOND);
@@ -348,10 +348,7 @@ impl World {
                 Output::Send(to, envelope) => {
                     self.trace.line(self.now, || format!("node {node}: to {to:?} {envelope:?}"));
                     if let Message::Vote { granted: true, .. } = envelope.message {
-                        let fence = self.process(node).core.observe().fence;
-                        let by = self.process(node).control.standing();
-                        let kept = self.checks.votes(node, envelope.leadership, to, fence, by)?;
-                        self.coverage.hit("kept-vote-given", u64::from(kept));
+                        self.votes(node, &envelope, to)?;
                     }
                     let durable = self.process(node).shared.words().durable.load(Acquire);
                     let envelope = Holdings::fill_in(envelope, Durable(Position(durable)));
@@ -404,6 +401,14 @@ impl World {
             }
         }
         Ok(true)
+    }
+
+    fn votes(&mut self, node: usize, vote: &Envelope, to: NodeId) -> Result<(), Violation> {
+        let fence = self.process(node).core.observe().fence;
+        let by = self.process(node).control.standing();
+        let kept = self.checks.votes(node, vote.leadership, to, fence, by)?;
+        self.coverage.hit("kept-vote-given", u64::from(kept));
+        Ok(())
     }
 
     fn persist(

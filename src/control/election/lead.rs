@@ -173,9 +173,9 @@ impl Election {
 
     fn call_one(&mut self, index: usize, leadership: Leadership, founding: bool) {
         let known = self.known[index];
-        if known.following != Some(leadership) {
+        let node = self.settings.members[index].node;
+        if known.following != Some(leadership) || self.covers(node) {
             let founder = known.founder.filter(|_| founding);
-            let node = self.settings.members[index].node;
             self.send(node, leadership, self.lead_call(node, founder));
         }
     }

@@ -24,15 +24,6 @@ impl Election {
     /// Two have agreed on this, or on nothing: the list says so. Who may goes on alone when nobody has led for `wait_ns`.
     pub fn agree(&mut self, pact: Option<Pact>, wait_ns: u64) {
         let least_ns = WAIT_TIMEOUTS_MIN * self.settings.leader_timeout_ns;
-        // After a start it may be known only when the other follows already: that one is called once more, to hear of it.
-        if self.solo.pact.is_none()
-            && let Some(pact) = pact.filter(|pact| pact.parted)
-        {
-            let known = self.settings.members.iter().zip(&mut self.known);
-            known
-                .filter(|(member, _)| member.node == pact.other)
-                .for_each(|(_, known)| known.following = None);
-        }
         (self.solo.pact, self.solo.wait_ns) = (pact, wait_ns.max(least_ns));
     }
 
@@ -57,9 +48,13 @@ impl Election {
         to: NodeId,
         founder: Option<crate::types::Incarnation>,
     ) -> Message {
+        Message::Lead { founder, covers: self.covers(to) }
+    }
+
+    /// Such a one is called until it votes again: it may have followed a call from before the agreement was known as committed.
+    pub(super) fn covers(&self, node: NodeId) -> bool {
         let own = self.settings.node;
-        let covers = |pact: Pact| pact.parted && pact.alone == own && pact.other == to;
-        Message::Lead { founder, covers: self.solo.pact.is_some_and(covers) }
+        self.solo.pact.is_some_and(|pact| pact.parted && pact.alone == own && pact.other == node)
     }
 
     /// The leader of this leadership says so.
