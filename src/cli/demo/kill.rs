@@ -21,7 +21,7 @@ const VOTERS_TO_FAIL_OVER: usize = 3;
 /// What the two threads of a demo tell each other: one sends, the other watches the nodes.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
-    /// The group has let the client in.
+    /// The group has let the client in, or has answered it since the last kill.
     connected: AtomicBool,
     /// Kills so far.
     kills: AtomicUsize,
@@ -32,7 +32,7 @@ pub(super) struct Progress {
 }
 
 impl Progress {
-    /// The client has a session.
+    /// The client has a session, or an answer.
     pub(super) fn connect(&self) {
         self.connected.store(true, Ordering::Release);
     }
@@ -139,6 +139,8 @@ impl Watcher<'_, '_> {
         self.wait_for("the node that was killed", |statuses| {
             statuses.len() == nodes && is_whole(statuses, reached)
         })?;
+        // A kill before the client is back would make one outage of two.
+        self.progress.connected.store(false, Ordering::Release);
         eprintln!("quorate: kill {kill}: node {dead} led, is started again and follows");
         Ok(())
     }

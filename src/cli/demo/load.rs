@@ -262,7 +262,10 @@ impl Sending {
         stop: &AtomicBool,
     ) -> Result<(), DemoError> {
         let (now, kills) = (client.now(), progress.kills());
-        client.turn_within(100 * Nanos::MICROSECOND, |answer| self.answered(now, kills, &answer));
+        client.turn_within(100 * Nanos::MICROSECOND, |answer| {
+            self.answered(now, kills, &answer);
+            progress.connect();
+        });
         let now = client.now();
         if now.since(self.shown) >= PROGRESS_NS {
             go_on(stop, progress)?;
