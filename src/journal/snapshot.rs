@@ -360,7 +360,8 @@ impl<'a, D: Disk> SnapshotWriter<'a, D> {
     }
 
     fn write_block(&mut self) -> io::Result<()> {
-        (self.pace)(self.block.len())?;
+        // `write_all` would try again for ever after one of the kind `Interrupted`.
+        (self.pace)(self.block.len()).map_err(io::Error::other)?;
         let length = (self.block.len() - BLOCK_FRONT_BYTES) as u32;
         self.block[4..BLOCK_FRONT_BYTES].copy_from_slice(&length.to_le_bytes());
         self.chain = crc32c(self.chain, &self.block[4..]);

@@ -121,7 +121,7 @@ fn a_power_loss_anywhere_leaves_the_whole_of_it_or_nothing() {
 }
 
 #[test]
-fn the_pace_may_end_it() {
+fn the_pace_ends_it_and_is_not_asked_again() {
     let disk = MemoryDisk::new();
     let mut left = 2;
     let mut pace = |_| {
@@ -131,6 +131,7 @@ fn the_pace_may_end_it() {
     let mut writer = SnapshotWriter::create(&disk, before(), &mut pace).unwrap();
     let ended = writer.write_all(&state(4 * BLOCK_STATE_BYTES));
     assert!(ended.is_err());
+    assert_eq!(left, 0, "a node that stops would say so for ever");
     assert_eq!(snapshots(&disk).unwrap(), []);
 }
 
