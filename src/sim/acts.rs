@@ -205,6 +205,9 @@ impl World {
         let (clean, stateless) = (count(Standing::Clean), count(Standing::Stateless));
         let electable = who(Standing::Clean).any(|node| voters.may_lead(node));
         let by_quorum = clean >= voters.majority() && electable;
-        !by_quorum && stateless > 0 && stateless < voters.count() && self.phase != Phase::Chaos
+        // Who has no state goes by its configuration, and founds nothing beside a voter of that one which remembers.
+        let mut remember = who(Standing::Clean).chain(who(Standing::Provisional));
+        let is_new = stateless == voters.count() && remember.all(|node| self.plan.observers[node]);
+        !by_quorum && stateless > 0 && !is_new && self.phase != Phase::Chaos
     }
 }

@@ -354,6 +354,12 @@ fn g14_short_seed_1000753504_an_agreement_that_is_known_late_is_told_all_the_sam
     holds(1_000_753_504);
 }
 
+/// Nobody may lead then, and nobody did; the checker took the group for a new one.
+#[test]
+fn short_seed_1000915637_the_one_voter_that_was_left_is_wiped_and_a_person_is_needed() {
+    holds(1_000_915_637);
+}
+
 fn holds(short_seed: u64) {
     let outcome = run(&Plan::draw_short(short_seed, None), false);
     assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
