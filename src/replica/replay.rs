@@ -126,31 +126,38 @@ impl<D: Disk> ReplayLog<'_, D> {
         limit: Position,
         state: &mut State<S>,
     ) -> (Option<Stamp>, Vec<(Position, SnapshotError)>) {
+        let positions = match snapshots(self.disk) {
+            Ok(positions) => positions,
+            Err(error) => return (None, vec![(Position(0), SnapshotError::Host(error))]),
+        };
+        let Some(&newest) = positions.iter().rfind(|&&at| at <= limit) else {
+            return (None, Vec::new());
+        };
+        let mut before = Vec::new();
+        if let Err(error) = state.snapshot(&mut before) {
+            return (None, vec![(newest, SnapshotError::State(error))]);
+        }
+        let (stamp, refused) = self.restore_among(&positions, limit, state);
+        if stamp.is_none() {
+            let again = state.restore(&mut before.as_slice());
+            again.expect("a service restores what it wrote itself");
+        }
+        (stamp, refused)
+    }
+
+    /// As [`ReplayLog::restore`], of these snapshots. Where all were refused, the state is whatever they left in it.
+    pub(super) fn restore_among<S: Service>(
+        &self,
+        positions: &[Position],
+        limit: Position,
+        state: &mut State<S>,
+    ) -> (Option<Stamp>, Vec<(Position, SnapshotError)>) {
         let mut refused = Vec::new();
-        let positions = snapshots(self.disk).unwrap_or_else(|error| {
-            refused.push((Position(0), SnapshotError::Host(error)));
-            Vec::new()
-        });
-        let newest_first = positions.into_iter().rev().filter(|&at| at <= limit);
-        let mut empty = None;
-        for position in newest_first {
-            if empty.is_none() {
-                let mut image = Vec::new();
-                if let Err(error) = state.snapshot(&mut image) {
-                    refused.push((position, SnapshotError::State(error)));
-                    return (None, refused);
-                }
-                empty = Some(image);
-            }
+        for &position in positions.iter().rev().filter(|&&at| at <= limit) {
             match self.restore_one(position, state) {
                 Ok(stamp) => return (Some(stamp), refused),
                 Err(error) => refused.push((position, error)),
             }
-        }
-        // What a broken snapshot left in the state goes again.
-        if let Some(empty) = empty {
-            let again = state.restore(&mut empty.as_slice());
-            again.expect("a service restores what it wrote itself");
         }
         (None, refused)
     }

@@ -2,8 +2,9 @@
 //!
 //! It works when the log has grown by the interval, or when it is asked to: the newest snapshot is restored, the log from
 //! there on is applied, and the state is written. So every snapshot but the first was read back before the next one stood
-//! on it, and between two of them the worker holds no state at all. The core, its service and its files are not touched.
+//! on it, and between two of them its service is in its first state. The core, its service and its files are not touched.
 
+mod first_state;
 #[cfg(test)]
 mod tests;
 
@@ -11,6 +12,7 @@ use core::sync::atomic::Ordering;
 use std::collections::VecDeque;
 use std::io;
 
+use self::first_state::{FirstState, Pace};
 use super::replay::{Place, ReplayLog};
 use crate::journal::Disk;
 use crate::journal::reader::Trouble;
@@ -83,8 +85,12 @@ pub struct Snapshotter<D, S> {
     disk: D,
     shared: Shared,
     settings: SnapshotSettings,
-    /// In its first state.
-    service: S,
+    /// None while it is at work.
+    service: Option<S>,
+    /// Taken before it first goes to work.
+    first: Option<FirstState>,
+    /// It is not in its first state.
+    used: bool,
     /// Position of the newest snapshot, 0 for none.
     newest: Position,
     /// Number of the newest request, and of the newest that is being answered.
@@ -104,7 +110,7 @@ struct Work<S> {
     goal: Position,
 }
 
-impl<D: Disk, S: Service + Clone> Snapshotter<D, S> {
+impl<D: Disk, S: Service> Snapshotter<D, S> {
     /// A worker over the node's data directory; `service` is in its first state.
     ///
     /// # Errors
@@ -123,7 +129,9 @@ impl<D: Disk, S: Service + Clone> Snapshotter<D, S> {
             disk,
             shared,
             settings,
-            service,
+            service: Some(service),
+            first: None,
+            used: false,
             newest,
             asked: 0,
             answers: 0,
@@ -164,15 +172,13 @@ impl<D: Disk, S: Service + Clone> Snapshotter<D, S> {
     }
 
     /// Does a bounded amount; returns the bytes it was: 0 means that nothing is to be done. `pace` is called with the
-    /// bytes of each piece that is written: it may wait, and its error ends the writing.
+    /// bytes of each piece that is written, and with 0 for one that stays in memory: it may wait, and its error ends the work.
     pub fn step(&mut self, now: Nanos, pace: &mut dyn FnMut(usize) -> io::Result<()>) -> u64 {
         let done = match self.work.take() {
-            None => return self.begin(now),
-            Some(work) if work.at.before.position < work.goal => self.follow(work),
-            Some(work) => self.write(&work, pace),
+            None => self.begin(now, pace),
+            Some(work) => self.go_on(work, pace),
         };
         done.unwrap_or_else(|error| {
-            self.work = None;
             self.not_before = now.plus(RETRY_NS);
             self.events.push_back(SnapshotEvent::Failed { error, answers: self.answers });
             1
@@ -186,29 +192,68 @@ impl<D: Disk, S: Service + Clone> Snapshotter<D, S> {
         Position(commit.min(words.durable.load(Ordering::Acquire)))
     }
 
-    fn begin(&mut self, now: Nanos) -> u64 {
+    fn begin(&mut self, now: Nanos, pace: Pace<'_>) -> io::Result<u64> {
         let goal = self.reach();
         let interval = self.settings.interval_bytes;
         let due = interval > 0 && goal.0 >= self.newest.0.saturating_add(interval);
         let lost = self.lost && goal > self.newest;
         if now < self.not_before || !(due || lost || self.asked > self.answers) {
-            return 0;
+            return Ok(0);
         }
         self.answers = self.asked;
         if goal <= self.newest {
-            return self.is_current();
+            return Ok(self.is_current());
         }
-        let mut state = Box::new(State::new(self.service.clone(), self.settings.limits));
-        let (stamp, refused) = self.log().restore(goal, &mut state);
+        let positions = snapshots(&self.disk)?;
+        let mut state = self.first_state(pace)?;
+        let (stamp, refused) = self.log().restore_among(&positions, goal, &mut state);
+        let spoilt = stamp.is_none() && !refused.is_empty();
         for (position, error) in refused {
             self.refuse(position, error);
         }
+        if spoilt {
+            self.service = Some(state.into_service());
+            state = self.first_state(pace)?;
+        }
         let at = stamp.as_ref().map_or_else(|| Place::genesis(self.settings.group), Place::of);
         self.work = Some(Work { state, at, goal });
-        1
+        Ok(1)
     }
 
-    fn follow(&mut self, mut work: Work<S>) -> io::Result<u64> {
+    /// The state before the first entry, which takes the service along.
+    fn first_state(&mut self, pace: Pace<'_>) -> io::Result<Box<State<S>>> {
+        self.reset(pace)?;
+        self.used = true;
+        let service = self.service.take().expect("it is not at work");
+        Ok(Box::new(State::new(service, self.settings.limits)))
+    }
+
+    /// Leaves the service in its first state, and that one known.
+    fn reset(&mut self, pace: Pace<'_>) -> io::Result<()> {
+        let service = self.service.as_mut().expect("it is not at work");
+        match &self.first {
+            None => self.first = Some(FirstState::of(service, pace)?),
+            Some(first) if self.used => first.restore(service, pace)?,
+            Some(_) => {}
+        }
+        self.used = false;
+        Ok(())
+    }
+
+    fn go_on(&mut self, mut work: Work<S>, pace: Pace<'_>) -> io::Result<u64> {
+        let behind = work.at.before.position < work.goal;
+        let done = if behind { self.follow(&mut work) } else { self.write(&work, pace) };
+        if behind && done.is_ok() {
+            self.work = Some(work);
+        } else {
+            self.service = Some(work.state.into_service());
+            // So that it can give memory back. A failure is met again, and told, when the next one begins.
+            let _ = self.reset(pace);
+        }
+        done
+    }
+
+    fn follow(&self, work: &mut Work<S>) -> io::Result<u64> {
         let from = work.at.before.position;
         let at = self.log().apply(work.at, work.goal, STEP_BYTES, &mut work.state);
         work.at = at.map_err(broken)?;
@@ -216,15 +261,10 @@ impl<D: Disk, S: Service + Clone> Snapshotter<D, S> {
         if done == 0 {
             work.goal = from; // the goal lies within an entry: what ends below it is all there is
         }
-        self.work = Some(work);
         Ok(done.max(1))
     }
 
-    fn write(
-        &mut self,
-        work: &Work<S>,
-        pace: &mut dyn FnMut(usize) -> io::Result<()>,
-    ) -> io::Result<u64> {
+    fn write(&mut self, work: &Work<S>, pace: Pace<'_>) -> io::Result<u64> {
         let Work { state, at, .. } = work;
         let position = at.before.position;
         if position <= self.newest {

@@ -14,6 +14,7 @@ use super::events::EventSink;
 use super::retention::RetentionWork;
 use super::scrub::ScrubWorker;
 use super::threads::Common;
+use crate::io::background;
 use crate::io::clock::HostClock;
 use crate::io::wake::{Parker, Waker};
 use crate::journal::scrub::trouble_in;
@@ -186,6 +187,7 @@ impl<'a> Pace<'a> {
 
     /// Waits as long as `bytes` take. An error says that the node ends.
     fn take(&mut self, bytes: u64) -> io::Result<()> {
+        background::give_way();
         let wait_ns =
             u128::from(bytes) * u128::from(Nanos::SECOND) / u128::from(self.bytes_per_second);
         let mut left = Duration::from_nanos(wait_ns as u64);

@@ -191,6 +191,11 @@ impl<S: Service> State<S> {
     pub fn service(&self) -> &S {
         &self.service
     }
+    /// The service alone.
+    #[must_use]
+    pub fn into_service(self) -> S {
+        self.service
+    }
     /// The service, for tests that make it behave otherwise.
     #[cfg(test)]
     pub(super) fn service_mut(&mut self) -> &mut S {

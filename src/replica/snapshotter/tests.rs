@@ -7,7 +7,7 @@ use crate::journal::memory::segment_name;
 use crate::journal::memory_disk::MemoryDisk;
 use crate::journal::rig::{GROUP, Rig, SEGMENT};
 use crate::journal::snapshot::SNAPSHOT_FOLDER;
-use crate::service::Echo;
+use crate::service::{Context, Echo, Rejection, Reply};
 use crate::types::{ClientSequence, Commit, SessionId};
 
 type Worker = Snapshotter<MemoryDisk, Echo>;
@@ -69,6 +69,15 @@ impl World {
     }
 
     fn worker(&mut self, interval_bytes: u64, kept: usize) -> Worker {
+        self.worker_of(Echo::new(), interval_bytes, kept)
+    }
+
+    fn worker_of<S: Service>(
+        &mut self,
+        service: S,
+        interval_bytes: u64,
+        kept: usize,
+    ) -> Snapshotter<MemoryDisk, S> {
         let settings = SnapshotSettings {
             group: GROUP,
             segment_bytes: SEGMENT,
@@ -77,7 +86,7 @@ impl World {
             kept,
         };
         let (disk, shared) = (self.rig.disk.clone(), self.rig.node().shared.clone());
-        Snapshotter::new(disk, shared, settings, Echo::new()).unwrap()
+        Snapshotter::new(disk, shared, settings, service).unwrap()
     }
 
     /// A snapshot is asked for and taken; its position.
@@ -123,7 +132,7 @@ fn limits() -> StateLimits {
 }
 
 /// Steps until there is nothing to do; what it said.
-fn run(worker: &mut Worker) -> Vec<SnapshotEvent> {
+fn run(worker: &mut Snapshotter<MemoryDisk, impl Service>) -> Vec<SnapshotEvent> {
     for _ in 0..1000 {
         if worker.step(Nanos(0), &mut |_| Ok(())) == 0 {
             return core::iter::from_fn(|| worker.poll_event()).collect();
@@ -413,4 +422,93 @@ fn a_snapshot_that_could_not_be_read_back_stays_where_it_is() {
     // The same worker takes it again.
     worker.ask(2);
     assert!(matches!(run(&mut worker).as_slice(), [SnapshotEvent::Taken { answers: 2, .. }]));
+}
+
+/// Counts commands, and has a large first state. `restore` is what it does with a count that it has read.
+struct Heavy {
+    count: u64,
+    restore: fn(&mut u64, u64) -> io::Result<()>,
+}
+
+const HEAVY_BYTES: usize = 1 << 20;
+
+impl Service for Heavy {
+    fn name(&self) -> &'static str {
+        "heavy"
+    }
+    fn begin(&mut self) {}
+    fn keep(&mut self) {}
+    fn roll_back(&mut self) {}
+    fn apply(&mut self, _: &Context<'_>, _: &[u8], _: &mut Reply<'_>) -> Result<(), Rejection> {
+        self.count += 1;
+        Ok(())
+    }
+    fn query(&self, _: &[u8], _: &mut Reply<'_>) -> Result<(), Rejection> {
+        Ok(())
+    }
+    fn snapshot(&self, writer: &mut dyn io::Write) -> io::Result<()> {
+        writer.write_all(self.count.as_bytes())?;
+        writer.write_all(&vec![0; HEAVY_BYTES])
+    }
+    fn restore(&mut self, reader: &mut dyn io::Read) -> io::Result<()> {
+        let mut count = 0_u64;
+        reader.read_exact(count.as_mut_bytes())?;
+        reader.read_exact(&mut vec![0; HEAVY_BYTES])?;
+        (self.restore)(&mut self.count, count)
+    }
+    fn state_hash(&self) -> u64 {
+        self.count
+    }
+}
+
+/// It takes what it has read, and then refuses all but its first state.
+const CHOOSY: Heavy = Heavy {
+    count: 0,
+    restore: |count, read| {
+        *count = read;
+        if read == 0 { Ok(()) } else { Err(io::ErrorKind::InvalidData.into()) }
+    },
+};
+
+#[test]
+fn nothing_of_a_refused_snapshot_is_in_the_next_one() {
+    let mut world = World::new();
+    let mut worker = world.worker_of(CHOOSY, 1, 2);
+    run(&mut worker);
+    assert_eq!(worker.service.as_ref().unwrap().count, 0);
+    world.commands(2);
+    let events = run(&mut worker);
+    let [SnapshotEvent::Damaged { .. }, SnapshotEvent::Taken { stamp, .. }] = &events[..] else {
+        panic!("{events:?}")
+    };
+    let mut state = State::new(CHOOSY, limits());
+    world.log().apply(Place::genesis(GROUP), stamp.before.position, u64::MAX, &mut state).unwrap();
+    assert_eq!((state.service().count, state.state_hash()), (5, stamp.state_hash));
+}
+
+#[test]
+fn a_service_whose_restore_replaces_nothing_is_named() {
+    let mut world = World::new();
+    let mut worker = world.worker_of(Heavy { count: 0, restore: |_, _| Ok(()) }, 1, 2);
+    run(&mut worker);
+    world.commands(2);
+    let events = run(&mut worker);
+    let [SnapshotEvent::Failed { error, .. }] = &events[..] else { panic!("{events:?}") };
+    assert!(error.to_string().contains("`restore` of the service heavy"), "{error}");
+}
+
+#[test]
+fn a_node_may_end_anywhere_in_a_large_snapshot() {
+    // Within each of: the first state is taken, the file written, read back, the first state restored.
+    for ends_at in [30, 70, 90, 130] {
+        let mut worker = World::new().worker_of(CHOOSY, 1, 2);
+        let mut calls = 0;
+        let mut pace = |_| {
+            calls += 1;
+            assert!(calls < ends_at + 3, "it goes on after call {ends_at}");
+            if calls < ends_at { Ok(()) } else { Err(io::ErrorKind::Interrupted.into()) }
+        };
+        while worker.step(Nanos(0), &mut pace) > 0 {}
+        assert!(calls >= ends_at, "all of it in {calls} pieces");
+    }
 }

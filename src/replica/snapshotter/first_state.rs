@@ -1,0 +1,78 @@
+//! The first state of a service, as its snapshot: what the worker's one instance is brought back to.
+//!
+//! A `clone` for each snapshot would do too, but a service has all of its memory from the start, and neither copying that nor
+//! freeing it can be done in pieces.
+
+use std::io::{self, Read, Write};
+
+use crate::service::Service;
+
+/// So much is copied between two calls of `pace`.
+const PIECE_BYTES: usize = 16 * 1024;
+
+/// See [`super::Snapshotter::step`].
+pub(super) type Pace<'a> = &'a mut dyn FnMut(usize) -> io::Result<()>;
+
+pub(super) struct FirstState {
+    image: Vec<u8>,
+    hash: u64,
+}
+
+impl FirstState {
+    pub(super) fn of(service: &impl Service, pace: Pace<'_>) -> io::Result<Self> {
+        let mut image = InPieces { bytes: Vec::new(), left: PIECE_BYTES, pace };
+        service.snapshot(&mut image)?;
+        image.bytes.shrink_to_fit();
+        Ok(Self { image: image.bytes, hash: service.state_hash() })
+    }
+
+    pub(super) fn restore(&self, service: &mut impl Service, pace: Pace<'_>) -> io::Result<()> {
+        service.restore(&mut InPieces { bytes: &self.image[..], left: PIECE_BYTES, pace })?;
+        if service.state_hash() == self.hash {
+            return Ok(());
+        }
+        let name = service.name();
+        Err(io::Error::other(format!(
+            "`restore` of the service {name} leaves some of the state before"
+        )))
+    }
+}
+
+/// Memory that is read or written. No disk has anything to do for it, so `pace` is told of 0 bytes.
+struct InPieces<'a, B> {
+    bytes: B,
+    /// Of this piece.
+    left: usize,
+    pace: Pace<'a>,
+}
+
+impl<B> InPieces<'_, B> {
+    fn allow(&mut self, wanted: usize) -> io::Result<usize> {
+        if self.left == 0 {
+            // Of the kind `Interrupted` it would be tried again for ever.
+            (self.pace)(0).map_err(io::Error::other)?;
+            self.left = PIECE_BYTES;
+        }
+        let allowed = wanted.min(self.left);
+        self.left -= allowed;
+        Ok(allowed)
+    }
+}
+
+impl Read for InPieces<'_, &[u8]> {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        let allowed = self.allow(bytes.len())?;
+        self.bytes.read(&mut bytes[..allowed])
+    }
+}
+
+impl Write for InPieces<'_, Vec<u8>> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let allowed = self.allow(bytes.len())?;
+        self.bytes.write(&bytes[..allowed])
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
