@@ -9,6 +9,7 @@
 //! `--megabytes` of log catches up, which is sent by another client, at full speed, while nobody watches. So much is sent before
 //! the first round, too. Ratios are medians over the rounds, each to the calm of the same round. `--kinds verify,readers` plays
 //! only these, and calm. `--set KEY=VALUE` changes the group's settings; the folder is the temporary one (`TMPDIR`).
+//! The kind `again` is a second calm time: its ratios are what the machine alone makes of them.
 //!
 //! Informs only: the exit code is 0 whatever the figures are.
 #![allow(clippy::unwrap_used)] // what cannot be measured is not worth going on for
@@ -33,6 +34,7 @@ use distribution::{Distribution, PERCENTILES, Percentile, Unit, ratio};
 use group::{Group, err};
 use quorate::client::{Outcome, Refusal, Request};
 use quorate::io::clock::HostClock;
+use quorate::io::log_reader::{LogReader, ReadOptions};
 use quorate::io::process::die_with_parent;
 use quorate::runtime::config::Layers;
 use quorate::runtime::{ConnectOptions, Engine, HostClient, ask};
@@ -47,7 +49,8 @@ const BULK_BYTES: usize = 16 * 1024;
 /// How long anything may take.
 const PATIENCE: Duration = Duration::from_secs(600);
 const LOOK: Duration = Duration::from_millis(20);
-/// Between two questions to a node: each costs half a millisecond of CPU, which a calm time is spared.
+/// Between two looks at a node. While clients are watched it is not asked for its status: that takes a millisecond of CPU,
+/// which a calm time is spared.
 const ASK: Duration = Duration::from_millis(250);
 /// Between two windows, not watched.
 const REST: Duration = Duration::from_millis(500);
@@ -247,19 +250,16 @@ impl Nodes {
 
     /// Has these nodes take a snapshot; returns when all have.
     fn snapshot(&self, nodes: &[usize]) {
-        let ask_one = |&node: &usize| -> u64 {
-            let socket = &self.group.nodes[node].settings.node.admin_socket;
-            let answer: Value = serde_json::from_str(&ask(socket, "snapshot").unwrap()).unwrap();
-            answer["request"].as_u64().unwrap()
+        let taken = |node: usize| {
+            let events = self.group.events(node);
+            assert!(!events.contains("Q-1132"), "{events}");
+            events.matches("Q-1130").count()
         };
-        let asked: Vec<_> = nodes.iter().map(|node| (*node, ask_one(node))).collect();
-        wait("the snapshots are taken", || {
-            asked.iter().all(|(node, request)| {
-                let status = self.group.status(*node).unwrap_or_default();
-                assert!(status["snapshot"]["failure"].is_null(), "{}", status["snapshot"]);
-                status["snapshot"]["answered"].as_u64() >= Some(*request)
-            })
-        });
+        let before: Vec<_> = nodes.iter().map(|&node| (node, taken(node))).collect();
+        for &node in nodes {
+            ask(&self.group.nodes[node].settings.node.admin_socket, "snapshot").unwrap();
+        }
+        wait("the snapshots are taken", || before.iter().all(|&(node, count)| taken(node) > count));
     }
 
     fn backup(&self, node: usize, to: &Path) {
@@ -374,8 +374,18 @@ const FLAGS: [&str; 10] = [
     "--parent",
     "--bench",
 ];
-const KINDS: [&str; 9] =
-    ["calm", "tail", "tui", "verify", "readers", "snapshot", "snapshots", "backup", "catch-up"];
+const KINDS: [&str; 10] = [
+    "calm",
+    "tail",
+    "tui",
+    "verify",
+    "readers",
+    "again",
+    "snapshot",
+    "snapshots",
+    "backup",
+    "catch-up",
+];
 
 fn main() {
     let arguments: Vec<String> = std::env::args().collect();
@@ -406,7 +416,11 @@ fn main() {
         std::process::exit(2);
     }
     let set = values("--set");
-    let set: Vec<&str> = set.iter().map(String::as_str).collect();
+    // Snapshots are taken where they are watched, and at no other time.
+    let set: Vec<&str> = ["snapshot.interval_bytes=64GiB"]
+        .into_iter()
+        .chain(set.iter().map(String::as_str))
+        .collect();
     let group = Group::found(NODES, "echo", &set);
     let mut nodes = Nodes { group, processes: vec![None, None, None], state_megabytes };
     (0..usize::from(NODES)).for_each(|node| nodes.start(node));
@@ -504,6 +518,7 @@ fn play(
         window(nodes, verb, &|_| read_for(plan.seconds, &log, &[verb]));
     }
     window(nodes, "readers", &|_| read_for(plan.seconds, &log, &["tail", "tui", "verify"]));
+    window(nodes, "again", &|_| thread::sleep(Duration::from_secs(plan.seconds)));
     window(nodes, "snapshot", &|nodes| nodes.snapshot(&[leader]));
     window(nodes, "snapshots", &|nodes| nodes.snapshot(&[0, 1, 2]));
     let to = nodes.group.path().join("backup");
@@ -522,7 +537,9 @@ fn play(
     let all = committed(nodes, leader).unwrap();
     nodes.start(follower);
     window(nodes, "catch-up", &|nodes| {
-        wait("the follower has caught up", || committed(nodes, follower) >= Some(all));
+        wait("the follower has started", || committed(nodes, follower).is_some());
+        let log = LogReader::open(nodes.group.data(follower), ReadOptions::default()).unwrap();
+        wait("the follower has caught up", || log.commit().unwrap().position().0 >= all);
     });
     nodes.leader();
     // What it answers runs ahead of what it says.

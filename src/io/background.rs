@@ -5,6 +5,7 @@
 //! wherever it reads or writes.
 
 use core::cell::Cell;
+use core::time::Duration;
 use std::thread;
 
 use super::clock::HostClock;
@@ -14,8 +15,13 @@ use crate::types::Nanos;
 const STINT_NS: u64 = 10 * Nanos::MICROSECOND;
 /// Who keeps the CPU for longer than this, twice in a row, does not poll but works, ns.
 const BUSY_NS: u64 = 200 * Nanos::MICROSECOND;
-/// Beside such threads it works half as long as it was away, and so long at most, ns.
-const STINT_NS_MAX: u64 = 4 * Nanos::MILLISECOND;
+/// Beside such threads every other stint is longer by what it was away beyond that, and so long at most, ns.
+const STINT_NS_MAX: u64 = 8 * Nanos::MILLISECOND;
+/// A yield that took longer than this has let somebody else run, ns.
+const ALONE_NS: u64 = 3 * Nanos::MICROSECOND;
+/// Work that can wait rests when it has taken turns with threads that poll for so long, ns; and for how long.
+const SHARED_NS_MAX: u64 = Nanos::MILLISECOND;
+const REST: Duration = Duration::from_millis(9);
 /// It reads or writes so much at a time.
 pub(super) const PIECE_BYTES: usize = 16 * 1024;
 
@@ -23,20 +29,26 @@ pub(super) const PIECE_BYTES: usize = 16 * 1024;
 #[derive(Clone, Copy)]
 struct Stint {
     until: Nanos,
+    is_long: bool,
     /// How long others had the CPU before it, ns.
     away_ns: u64,
+    /// How long it has taken turns with threads that poll since its last rest, ns.
+    shared_ns: u64,
 }
 
 impl Stint {
     fn first(now: Nanos) -> Self {
-        Self { until: now.plus(STINT_NS), away_ns: 0 }
+        Self { until: now.plus(STINT_NS), is_long: false, away_ns: 0, shared_ns: 0 }
     }
 
     fn next(self, left: Nanos, back: Nanos) -> Self {
         let away_ns = back.since(left);
-        let twice_ns = away_ns.min(self.away_ns);
-        let ns = if twice_ns > BUSY_NS { STINT_NS_MAX.min(twice_ns / 2) } else { STINT_NS };
-        Self { until: back.plus(ns), away_ns }
+        // After a long stint the scheduler keeps a nice thread away for longer, whoever the others are: only a short one tells.
+        let twice_ns = if self.is_long { 0 } else { away_ns.min(self.away_ns) };
+        let ns = twice_ns.saturating_sub(BUSY_NS).clamp(STINT_NS, STINT_NS_MAX);
+        let polls = (ALONE_NS..BUSY_NS).contains(&away_ns);
+        let shared_ns = self.shared_ns + if polls { STINT_NS + away_ns } else { 0 };
+        Self { until: back.plus(ns), is_long: ns > STINT_NS, away_ns, shared_ns }
     }
 }
 
@@ -73,6 +85,15 @@ pub fn give_way() {
     }
 }
 
+/// For work in the background that would take all the CPU time it can get: it takes turns with threads that poll
+/// for a tenth of the time, and sleeps for the rest. On a CPU of its own it never sleeps.
+pub fn rest() {
+    if STINT.get().is_some_and(|stint| stint.shared_ns >= SHARED_NS_MAX) {
+        thread::sleep(REST);
+        STINT.set(Some(Stint::first(HostClock.now())));
+    }
+}
+
 /// Gives way, and returns how many of `bytes` are to be read or written before it is asked again.
 pub(crate) fn piece(bytes: usize) -> usize {
     give_way();
@@ -96,6 +117,15 @@ mod tests {
     }
 
     #[test]
+    fn only_turns_with_threads_that_poll_call_for_a_rest() {
+        let calls_for_one = |away_ns| {
+            let turn = |stint: Stint, _| stint.next(stint.until, stint.until.plus(away_ns));
+            (0..100).fold(Stint::first(Nanos(0)), turn).shared_ns >= SHARED_NS_MAX
+        };
+        assert_eq!([500, 10_000, 3_000_000].map(calls_for_one), [false, true, false]);
+    }
+
+    #[test]
     fn one_hiccup_makes_no_long_stint_and_a_busy_neighbour_does() {
         let mut stint = Stint::first(Nanos(0));
         let lengths =
@@ -105,6 +135,17 @@ mod tests {
                 stint.until.since(back)
             });
         assert_eq!(lengths[..4], [STINT_NS; 4]);
-        assert_eq!(lengths[4..], [1_000_000, 1_500_000, STINT_NS_MAX]);
+        assert_eq!(lengths[4..], [1_800_000, STINT_NS, STINT_NS_MAX]);
+    }
+
+    #[test]
+    fn being_kept_away_for_a_long_stint_does_not_make_the_next_one_long() {
+        let (mut stint, mut length) = (Stint::first(Nanos(0)), STINT_NS);
+        for turn in 0..10 {
+            let back = stint.until.plus(if turn < 2 { 700_000 } else { 4 * length });
+            stint = stint.next(stint.until, back);
+            length = stint.until.since(back);
+            assert_eq!(length > STINT_NS, turn == 1, "turn {turn}: {length} ns");
+        }
     }
 }

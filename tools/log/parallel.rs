@@ -11,6 +11,7 @@ use std::thread;
 use std::time::Instant;
 
 use quorate::frame::Predecessor;
+use quorate::io::background;
 use quorate::io::log_reader::LogReader;
 use quorate::types::Position;
 
@@ -134,7 +135,10 @@ fn one<P: Pieces>(reader: &mut LogReader, pieces: &P, piece: Piece) -> io::Resul
     let mut stopped = None;
     let end = skim(
         reader,
-        |position, bytes| pieces.is_dull(position, bytes),
+        |position, bytes| {
+            background::rest();
+            pieces.is_dull(position, bytes)
+        },
         #[inline(always)]
         |step| {
             let from = match step {
