@@ -571,6 +571,13 @@ pub struct ControlLink {
     pub to_lane: Sender<LogChunk>,
 }
 
+impl ControlLink {
+    /// For a node that stops: while lists wait, the core may take no order, [`ControlToCore::Stop`] included.
+    pub fn pass_over_lists(&self) {
+        while self.from_lists.try_recv().is_ok() {}
+    }
+}
+
 /// Sync's ends.
 #[derive(Debug)]
 pub struct SyncLink<V> {

@@ -557,6 +557,7 @@ impl<E: Storage> ControlThread<E> {
         let deadline = now.plus(STOP_TIMEOUT_NS);
         let mut end: Option<(Predecessor, Commit)> = None;
         while self.clock.now() < deadline {
+            self.link.pass_over_lists();
             if let Ok(CoreToControl::Stopped { tail, commit }) =
                 self.link.from_core.recv_timeout(Duration::from_millis(1))
             {

@@ -451,6 +451,7 @@ impl World {
     /// An orderly stop: the core's last word, the disk, the clean mark.
     fn step_stopping(&mut self, node: usize) {
         let process = self.process(node);
+        process.control_link.pass_over_lists();
         while let Ok(fact) = process.control_link.from_core.try_recv() {
             if let CoreToControl::Stopped { tail, commit } = fact {
                 process.stopping = Stopping::Said(tail, commit);

@@ -360,6 +360,12 @@ fn short_seed_1000915637_the_one_voter_that_was_left_is_wiped_and_a_person_is_ne
     holds(1_000_915_637);
 }
 
+/// Control had waited for its disk through five changes of members, and did not take them any more once it was to stop.
+#[test]
+fn short_seed_1000938594_a_node_stops_although_member_lists_wait() {
+    holds(1_000_938_594);
+}
+
 fn holds(short_seed: u64) {
     let outcome = run(&Plan::draw_short(short_seed, None), false);
     assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
