@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use crate::group::{CALM, Caller, Folder, Group, PATIENCE, SMALL, numbered};
+use quorate::limits::LANE_AHEAD_BYTES;
 use quorate::runtime::ask;
 use serde_json::Value;
 
@@ -254,7 +255,8 @@ fn carry(mut from: TcpStream, mut to: TcpStream, mut cut: impl FnMut(usize) -> b
 
 #[test]
 fn g104_a_transfer_that_is_broken_off_three_times_takes_little_twice_p() {
-    const RANGE: u64 = 8000 * 3000;
+    // Each break may cost all that was asked for ahead: three of those are less than a tenth of this, whatever the timing.
+    const RANGE: u64 = 40 * LANE_AHEAD_BYTES;
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     group.load(&mut caller, 20, 64);
