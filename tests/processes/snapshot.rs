@@ -156,3 +156,24 @@ fn r15_snapshot_bytes_per_second() {
     assert!(took("102400") >= Duration::from_secs(2));
     took("1 GiB");
 }
+
+#[test]
+fn a_node_stops_in_order_while_it_writes_a_snapshot_of_several_blocks() {
+    let mut group = Group::found(1, "echo", SMALL);
+    group.start_node_with(0, &["snapshot.bytes_per_second=128KiB"]);
+    group.settle();
+    // The last reply of each session is part of the state.
+    let mut callers: Vec<_> = (0..64).map(|number| group.client(&format!("c{number}"))).collect();
+    for caller in &mut callers {
+        caller.call(&numbered(0, 4_000));
+    }
+    quorate::runtime::ask(&group.nodes[0].settings.node.admin_socket, "snapshot").unwrap();
+    let folder = group.data(0).join("snapshots");
+    wait_for(&group, 0, |_| fs::read_dir(&folder).is_ok_and(|mut files| files.next().is_some()));
+    group.stop(0);
+    group.start_node(0);
+    group.settle();
+    assert!(snapshot(&group, 0)["bytes"].as_u64() > Some(3 * 65_536), "it has several blocks");
+    assert_eq!(fs::read_dir(&folder).unwrap().count(), files(&group, 0).len(), "none is half done");
+    group.stop_all();
+}
