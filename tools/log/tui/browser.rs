@@ -10,6 +10,7 @@ use ratatui::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use regex::bytes::Regex;
 
 use quorate::frame::{Kind, Predecessor};
+use quorate::io::background;
 use quorate::io::log_reader::LogReader;
 use quorate::journal::reader::Found;
 use quorate::types::{Position, Sequence};
@@ -59,12 +60,13 @@ pub(super) struct Browser<'a> {
     show: Commands<'a>,
     pub(super) path: String,
     pub(super) items: Vec<Item>,
+    items_max: usize,
     pub(super) selected: usize,
     /// First line that is seen.
     pub(super) top: usize,
     /// Lines that are seen.
     height: usize,
-    /// Start of the lowest segment that is at hand.
+    /// From where the log is at hand.
     low: Position,
     /// Up to where the log is at hand.
     high: Predecessor,
@@ -89,6 +91,7 @@ impl<'a> Browser<'a> {
             show,
             path,
             items: Vec::new(),
+            items_max: ITEMS_MAX,
             selected: 0,
             top: 0,
             height: 1,
@@ -185,10 +188,10 @@ impl<'a> Browser<'a> {
         items.append(&mut self.items);
         self.items = items;
         self.low = start.position;
-        if self.items.len() > ITEMS_MAX && self.selected < ITEMS_MAX / 2 {
+        if self.items.len() > self.items_max && self.selected < self.items_max / 2 {
             // What is let go is read again from there.
-            if let Item::Entry(before) = self.items[ITEMS_MAX] {
-                self.items.truncate(ITEMS_MAX);
+            if let Item::Entry(before) = self.items[self.items_max] {
+                self.items.truncate(self.items_max);
                 self.high = before;
             }
         }
@@ -208,7 +211,25 @@ impl<'a> Browser<'a> {
             self.items.extend(items);
         }
         self.high = end;
+        self.let_go_behind();
         Ok(grown)
+    }
+
+    /// Whoever follows a log for days does not keep all of it.
+    fn let_go_behind(&mut self) {
+        if self.items.len() <= self.items_max {
+            return;
+        }
+        let wanted = self.selected.saturating_add_signed(self.going).min(self.items.len());
+        let far = wanted.saturating_sub(self.items_max / 2);
+        if far > 0 {
+            self.items.drain(..far);
+            self.low = place_of(&self.items[0]);
+            // Of the way that is still to be gone, this part has been.
+            self.going -= far.saturating_sub(self.selected).cast_signed();
+            self.selected = self.selected.saturating_sub(far);
+            self.top = self.top.saturating_sub(far);
+        }
     }
 
     /// The entries that pass the filter from behind `before` on, up to a position; and where reading went to.
@@ -254,7 +275,11 @@ impl<'a> Browser<'a> {
         before: Predecessor,
         act: impl FnOnce(&Found<'_>) -> T,
     ) -> Option<T> {
-        self.reader.restart(before);
+        // The lines of a screen follow each other, and are read at once.
+        if self.reader.before() != before {
+            self.reader.restart(before);
+        }
+        background::give_way();
         self.reader.next_frame().ok().flatten().map(|found| act(&found))
     }
 
@@ -410,5 +435,40 @@ fn place_of(item: &Item) -> Position {
     match item {
         Item::Entry(before) => before.position,
         Item::Problem(problem) => problem.from,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::args::EVERYTHING;
+    use crate::log_files::{Folder, Log};
+
+    fn selected(browser: &mut Browser<'_>) -> u64 {
+        while browser.step().unwrap() {}
+        let Item::Entry(before) = browser.items[browser.selected] else { panic!("it is whole") };
+        before.sequence.next().0
+    }
+
+    #[test]
+    fn following_keeps_only_so_many_entries_and_the_others_are_read_again() {
+        let (folder, mut made) = (Folder::new(), Log::with_commands(20));
+        made.write(&folder.0, made.tail.position);
+        let reader = LogReader::open(&folder.0, EVERYTHING).unwrap();
+        let mut browser = Browser::new(reader, String::new(), Commands::PLAIN);
+        (browser.items_max, browser.follow) = (100, true);
+        for round in 0..10 {
+            (0..333).for_each(|number| made.command(2, 21 + 333 * round + number, b"x"));
+            made.write(&folder.0, made.tail.position);
+            browser.refresh();
+            assert_eq!(selected(&mut browser), made.tail.sequence.0);
+            assert!(round == 0 || browser.items.len() <= 100, "{}", browser.items.len());
+        }
+        let last = made.tail.sequence.0;
+        let up = (1..last).rev().map(|sequence| (KeyCode::Up, sequence));
+        for (key, sequence) in up.chain((2..=last).map(|sequence| (KeyCode::Down, sequence))) {
+            browser.key(key.into());
+            assert_eq!(selected(&mut browser), sequence);
+        }
     }
 }

@@ -163,7 +163,9 @@ fn end_with_terminal(stop: &AtomicBool) {
         thread::sleep(REFRESH);
     }
     stop.store(true, Ordering::Relaxed);
-    thread::sleep(FAREWELL);
+    if io::stdout().is_terminal() {
+        thread::sleep(FAREWELL);
+    }
     let _ = ratatui::try_restore();
     std::process::exit(EXIT_FAILURE.into());
 }
