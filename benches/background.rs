@@ -54,6 +54,8 @@ const LOOK: Duration = Duration::from_millis(20);
 const ASK: Duration = Duration::from_millis(250);
 /// Between two windows, not watched.
 const REST: Duration = Duration::from_millis(500);
+/// The fewest commands that have a p99.
+const STRETCH: usize = 1_000;
 /// Bytes that a snapshot writes and reads at a time.
 const PIECE_WORDS: usize = 8 * 1024;
 
@@ -148,7 +150,8 @@ impl Service for Words {
 struct Watch {
     window: AtomicUsize,
     over: AtomicBool,
-    windows: Mutex<Vec<Distribution>>,
+    /// Of each window: the latencies in their order, ns.
+    windows: Mutex<Vec<Vec<u64>>>,
 }
 
 impl Watch {
@@ -157,9 +160,9 @@ impl Watch {
         if window > 0 {
             let mut windows = self.windows.lock().unwrap();
             while windows.len() < window {
-                windows.push(Distribution::new());
+                windows.push(Vec::new());
             }
-            windows[window - 1].record_ns(ns);
+            windows[window - 1].push(ns);
         }
     }
 }
@@ -329,6 +332,13 @@ impl<'a> Reader<'a> {
 
 impl Drop for Reader<'_> {
     fn drop(&mut self) {
+        // Without its terminal `tui` would go on for a moment, into the next calm time.
+        if self.verb == "tui" && self.process.stdin.as_mut().unwrap().write_all(b"q").is_ok() {
+            let until = Instant::now() + PATIENCE;
+            while matches!(self.process.try_wait(), Ok(None)) && Instant::now() < until {
+                thread::sleep(LOOK);
+            }
+        }
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
@@ -441,7 +451,9 @@ fn main() {
         "a state of {state_megabytes} MiB, {rate} commands of {COMMAND_BYTES} bytes a second, {rounds} rounds; us from the \
          intended time"
     );
-    report(&watch.windows.into_inner().unwrap(), rounds as usize);
+    let windows = watch.windows.into_inner().unwrap();
+    report(&windows.iter().map(|all| distribution_of(all)).collect::<Vec<_>>(), rounds as usize);
+    report_spread(&windows);
     println!(
         "the leader's core: duty cycles in all, over 0.1 ms, over 1 ms; the longest since it started, at the end"
     );
@@ -580,6 +592,33 @@ fn report(windows: &[Distribution], rounds: usize) {
             print!(" {:>5}", of_calm(percentile));
         }
         println!();
+    }
+}
+
+fn distribution_of(latencies: &[u64]) -> Distribution {
+    let mut distribution = Distribution::new();
+    for &ns in latencies {
+        distribution.record_ns(ns);
+    }
+    distribution
+}
+
+/// One halt of the machine can make the p99 of a whole window. This tells that from what goes on all the time.
+fn report_spread(windows: &[Vec<u64>]) {
+    println!("p99 of each {STRETCH} commands, the quartiles; and p99 of each round");
+    let p99 = |latencies: &[u64]| distribution_of(latencies).at_ns(&PERCENTILES[2]);
+    let text = |ns: Option<u64>| Unit::Microseconds.to_text(ns);
+    for (kind, name) in KINDS.iter().enumerate() {
+        let rounds = windows.iter().skip(kind).step_by(KINDS.len());
+        let mut all: Vec<_> =
+            rounds.clone().flat_map(|window| window.chunks_exact(STRETCH)).map(p99).collect();
+        if all.is_empty() {
+            continue;
+        }
+        all.sort_unstable();
+        let [low, median, high] = [1, 2, 3].map(|quarter| text(all[all.len() * quarter / 4]));
+        let rounds: Vec<_> = rounds.map(|window| text(p99(window))).collect();
+        println!("{name:>10} {low:>9} {median:>9} {high:>9};  {}", rounds.join(" "));
     }
 }
 
