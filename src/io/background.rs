@@ -9,21 +9,37 @@ use core::time::Duration;
 use std::thread;
 
 use super::clock::HostClock;
+use super::cpu::{self, Refused};
 use crate::types::Nanos;
 
 /// It works so long at a time, ns: a command meets it once at each hop.
 const STINT_NS: u64 = 10 * Nanos::MICROSECOND;
-/// Who keeps the CPU for longer than this, twice in a row, does not poll but works, ns.
+/// Who keeps the CPU for longer than this, twice in a row, does not poll but works, ns. A guest wants to be surer:
+/// a nice thread is kept away for hundreds of microseconds now and then, whoever the others are.
 const BUSY_NS: u64 = 200 * Nanos::MICROSECOND;
+const BUSY_FOR_GUEST_NS: u64 = Nanos::MILLISECOND;
 /// Beside such threads every other stint is longer by what it was away beyond that, and so long at most, ns.
 const STINT_NS_MAX: u64 = 8 * Nanos::MILLISECOND;
 /// A yield that took longer than this has let somebody else run, ns.
 const ALONE_NS: u64 = 3 * Nanos::MICROSECOND;
-/// Work that can wait rests when it has taken turns with threads that poll for so long, ns; and for how long.
-const SHARED_NS_MAX: u64 = Nanos::MILLISECOND;
-const REST: Duration = Duration::from_millis(9);
+/// A guest stays away so many times as long as it has kept threads that poll waiting, and so long at most, ns.
+/// Then a command meets one stint or none; with long rests between runs of stints, some would meet one at each hop.
+const REST_PER_STINT: u64 = 19;
+const REST_NS_MAX: u64 = 500 * Nanos::MICROSECOND;
 /// It reads or writes so much at a time.
 pub(super) const PIECE_BYTES: usize = 16 * 1024;
+/// And so much while it stands back for threads that poll: to touch a page for the first time can take a whole stint.
+const SMALL_PIECE_BYTES: usize = 4 * 1024;
+
+/// Who stands back.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Work {
+    /// The node's own, which keeps to a rate by itself, and has to keep up with the log.
+    Paced,
+    /// That of a program beside the node, which would take all the time it can get. Of a CPU on which others poll it gets
+    /// about a twentieth.
+    Guest,
+}
 
 /// A thread's time on the CPU.
 #[derive(Clone, Copy)]
@@ -32,29 +48,58 @@ struct Stint {
     is_long: bool,
     /// How long others had the CPU before it, ns.
     away_ns: u64,
-    /// How long it has taken turns with threads that poll since its last rest, ns.
-    shared_ns: u64,
+    stands_back: Option<Work>,
 }
 
 impl Stint {
     fn first(now: Nanos) -> Self {
-        Self { until: now.plus(STINT_NS), is_long: false, away_ns: 0, shared_ns: 0 }
+        Self { until: now.plus(STINT_NS), is_long: false, away_ns: 0, stands_back: None }
     }
 
     fn next(self, left: Nanos, back: Nanos) -> Self {
         let away_ns = back.since(left);
         // After a long stint the scheduler keeps a nice thread away for longer, whoever the others are: only a short one tells.
         let twice_ns = if self.is_long { 0 } else { away_ns.min(self.away_ns) };
-        let ns = twice_ns.saturating_sub(BUSY_NS).clamp(STINT_NS, STINT_NS_MAX);
-        let polls = (ALONE_NS..BUSY_NS).contains(&away_ns);
-        let shared_ns = self.shared_ns + if polls { STINT_NS + away_ns } else { 0 };
-        Self { until: back.plus(ns), is_long: ns > STINT_NS, away_ns, shared_ns }
+        let ns = twice_ns.saturating_sub(self.busy_ns()).clamp(STINT_NS, STINT_NS_MAX);
+        Self { until: back.plus(ns), is_long: ns > STINT_NS, away_ns, ..self }
+    }
+
+    fn is_guest(self) -> bool {
+        self.stands_back == Some(Work::Guest)
+    }
+
+    fn busy_ns(self) -> u64 {
+        if self.is_guest() { BUSY_FOR_GUEST_NS } else { BUSY_NS }
+    }
+
+    /// Whether it stands back for threads that poll: not on a CPU of its own, nor beside threads that work.
+    fn is_sparing(self) -> bool {
+        self.stands_back.is_some() && (ALONE_NS..self.busy_ns()).contains(&self.away_ns)
+    }
+
+    /// How long to sleep before it, if the one before took `worked_ns`.
+    fn rest_ns(self, worked_ns: u64) -> Option<u64> {
+        let ns = worked_ns.saturating_mul(REST_PER_STINT).min(REST_NS_MAX);
+        ns.checked_sub(self.away_ns).filter(|_| self.is_guest() && self.is_sparing())
+    }
+
+    fn piece_bytes(self) -> usize {
+        if self.is_sparing() { SMALL_PIECE_BYTES } else { PIECE_BYTES }
     }
 }
 
 thread_local! {
     /// None: this thread is not in the background.
     static STINT: Cell<Option<Stint>> = const { Cell::new(None) };
+}
+
+/// As [`enter`], for a thread that nobody ever waits for: it gets the host's lowest priority, and works in smaller pieces.
+///
+/// # Errors
+/// The host refuses the priority. The thread gives way all the same.
+pub fn stand_back(work: Work) -> Result<(), Refused> {
+    STINT.set(Some(Stint { stands_back: Some(work), ..Stint::first(HostClock.now()) }));
+    cpu::stand_back()
 }
 
 /// The calling thread gives way from now on.
@@ -71,7 +116,9 @@ pub fn enter_if(nobody_waits: bool) {
     }
 }
 
-pub(super) fn is_entered() -> bool {
+/// Whether the calling thread gives way.
+#[must_use]
+pub fn is_entered() -> bool {
     STINT.get().is_some()
 }
 
@@ -81,23 +128,19 @@ pub fn give_way() {
     let left = HostClock.now();
     if left >= stint.until {
         thread::yield_now();
-        STINT.set(Some(stint.next(left, HostClock.now())));
-    }
-}
-
-/// For work in the background that would take all the CPU time it can get: it takes turns with threads that poll
-/// for a tenth of the time, and sleeps for the rest. On a CPU of its own it never sleeps.
-pub fn rest() {
-    if STINT.get().is_some_and(|stint| stint.shared_ns >= SHARED_NS_MAX) {
-        thread::sleep(REST);
-        STINT.set(Some(Stint::first(HostClock.now())));
+        let mut next = stint.next(left, HostClock.now());
+        if let Some(ns) = next.rest_ns(STINT_NS + left.since(stint.until)) {
+            thread::sleep(Duration::from_nanos(ns));
+            next.until = HostClock.now().plus(STINT_NS);
+        }
+        STINT.set(Some(next));
     }
 }
 
 /// Gives way, and returns how many of `bytes` are to be read or written before it is asked again.
 pub(crate) fn piece(bytes: usize) -> usize {
     give_way();
-    if is_entered() { bytes.min(PIECE_BYTES) } else { bytes }
+    STINT.get().map_or(bytes, |stint| bytes.min(stint.piece_bytes()))
 }
 
 #[cfg(test)]
@@ -117,12 +160,21 @@ mod tests {
     }
 
     #[test]
-    fn only_turns_with_threads_that_poll_call_for_a_rest() {
-        let calls_for_one = |away_ns| {
-            let turn = |stint: Stint, _| stint.next(stint.until, stint.until.plus(away_ns));
-            (0..100).fold(Stint::first(Nanos(0)), turn).shared_ns >= SHARED_NS_MAX
+    fn beside_threads_that_poll_who_stands_back_takes_small_pieces_and_a_guest_rests() {
+        let after = |stands_back, away| {
+            Stint { stands_back, ..Stint::first(Nanos(0)) }.next(Nanos(0), Nanos(away))
         };
-        assert_eq!([500, 10_000, 3_000_000].map(calls_for_one), [false, true, false]);
+        let guest = |away| after(Some(Work::Guest), away);
+        let does = |stint: Stint| (stint.rest_ns(20_000), stint.piece_bytes());
+        assert_eq!(does(guest(10_000)), (Some(370_000), SMALL_PIECE_BYTES));
+        assert_eq!(does(guest(400_000)), (None, SMALL_PIECE_BYTES), "away for long enough");
+        assert_eq!(does(after(Some(Work::Paced), 10_000)), (None, SMALL_PIECE_BYTES));
+        for other in [after(None, 10_000), guest(500), guest(3_000_000)] {
+            assert_eq!(does(other), (None, PIECE_BYTES));
+        }
+        assert_eq!(guest(10_000).rest_ns(Nanos::SECOND), Some(REST_NS_MAX - 10_000));
+        let twice = |away| guest(away).next(Nanos(0), Nanos(away)).is_long;
+        assert_eq!([600_000, 3_000_000].map(twice), [false, true]);
     }
 
     #[test]

@@ -123,7 +123,7 @@ pub fn schedule_fifo(priority: u8) -> Result<(), Refused> {
 ///
 /// # Errors
 /// [`Refused`].
-pub fn stand_back() -> Result<(), Refused> {
+pub(super) fn stand_back() -> Result<(), Refused> {
     const NICEST: i32 = 19;
     const SLICE_NS: u64 = 100 * Nanos::MICROSECOND;
     let attributes = libc::sched_attr {

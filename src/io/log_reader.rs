@@ -14,6 +14,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use super::background;
 use super::files::read_full;
 use super::hot_tier::{list_segments, told_tier};
 use super::shared_page::SharedReader;
@@ -440,6 +441,7 @@ impl LogReader {
     }
 
     fn find_page(&mut self) {
+        background::give_way();
         if matches!(self.walker.source().place, Place::Directories(_)) {
             self.marked = clean_mark(&self.path, self.group);
         }
@@ -599,6 +601,7 @@ fn list(
     let mut found = Vec::new();
     let mut group = None;
     for (tier, directory) in directories(data, tier, options).into_iter().rev() {
+        background::give_way();
         for base in list_segments(&directory).map_err(host(&directory))? {
             let path = directory.join(segment_name(base));
             let (header, seal, bytes) = match read_page(&path, Some(base)) {

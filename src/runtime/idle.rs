@@ -80,8 +80,10 @@ const YIELD_LONG_NS: u64 = 800 * Nanos::MICROSECOND;
 /// So many of them, none further from the last than this, are no hiccup of the machine.
 const YIELDS_LONG_MAX: u32 = 4;
 const YIELDS_LONG_GAP_NS: u64 = 10 * Nanos::MILLISECOND;
-/// Then it does not yield for so long; one more long yield soon after that is enough.
-const CROWDED_NS: u64 = 500 * Nanos::MILLISECOND;
+/// Then it does not yield for a while, at first a short one: most such threads are of a program that starts or ends, and to be
+/// woken is slower than to poll. One more long yield soon after that while doubles it.
+const CROWDED_NS_MIN: u64 = 8 * Nanos::MILLISECOND;
+const CROWDED_DOUBLINGS_MAX: u32 = 6;
 
 /// The decision.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -130,8 +132,8 @@ impl Idle {
         let in_a_row = left.since(last.max(self.crowded_until)) < YIELDS_LONG_GAP_NS;
         let count = if in_a_row { before.saturating_add(1) } else { 1 };
         self.long_yields = (count, back);
-        if count >= YIELDS_LONG_MAX {
-            self.crowded_until = back.plus(CROWDED_NS);
+        if let Some(again) = count.checked_sub(YIELDS_LONG_MAX) {
+            self.crowded_until = back.plus(CROWDED_NS_MIN << again.min(CROWDED_DOUBLINGS_MAX));
         }
     }
 
@@ -462,8 +464,14 @@ mod tests {
             [600, 604, 608, 612].map(|at| sleeps_after(at, 3 * MS)),
             [false, false, false, true]
         );
-        assert!(!sleeps_after(1116, US), "it tries again");
-        assert!(sleeps_after(1117, 3 * MS), "the other is still there");
-        assert!(!sleeps_after(2000, 3 * MS), "it had gone");
+        let mut at = 615;
+        for spell in [8, 16, 32, 64, 128, 256, 512, 512] {
+            at += spell;
+            assert!(sleeps_after(at - 1, US), "for {spell} ms");
+            assert!(!sleeps_after(at, US), "it tries again after {spell} ms");
+            assert!(sleeps_after(at, 3 * MS), "the other is still there");
+            at += 3;
+        }
+        assert!(!sleeps_after(at + 600, 3 * MS), "it had gone");
     }
 }

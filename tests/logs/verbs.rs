@@ -509,17 +509,19 @@ fn tail_shows_the_last_entries_and_follows() {
 fn work_beside_a_node_that_runs_gives_way() {
     let (folder, made) = (Folder::new(), Log::with_commands(1000));
     let _words = crate::all::live(&folder.0, &made, made.position_of(900));
-    let yields = |path: &str| {
+    let yields = |path: &str, more: &[&str]| {
         let mut trace = Command::new("strace");
         trace.args(["-f", "-e", "trace=sched_yield", env!("CARGO_BIN_EXE_quorate-log")]);
-        let traced = trace.args(["grep", path, ".", "--count", "--jobs", "1"]).output().ok()?;
+        let traced =
+            trace.args(["grep", path, ".", "--count", "--jobs", "1"]).args(more).output().ok()?;
         let calls = String::from_utf8_lossy(&traced.stderr).matches("sched_yield").count();
         (!traced.stdout.is_empty()).then_some(calls)
     };
-    let Some(live) = yields(&folder.file("")) else { return println!("SKIPPED: no strace") };
+    let Some(live) = yields(&folder.file(""), &[]) else { return println!("SKIPPED: no strace") };
     assert!(live > 0);
     let loose = segment_name(Position(0));
-    assert_eq!(yields(&folder.file(&loose)), Some(0));
+    assert_eq!(yields(&folder.file(&loose), &[]), Some(0));
+    assert_eq!(yields(&folder.file(""), &["--hurry"]), Some(0));
 }
 
 /// Segments leave while somebody who is slow follows: he hears what he missed, and goes on.

@@ -1,14 +1,16 @@
 //! What every verb is told: which log, how much of it, and for whom the answer is.
 
+use core::sync::atomic::{AtomicBool, Ordering};
 use std::fs;
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 use quorate::error::{EXIT_FAILURE, EXIT_USAGE};
+use quorate::io::background;
+use quorate::io::hot_tier::told_tier;
 use quorate::io::log_reader::{LogReader, OpenError, ReadOptions, Target, Tiers};
 use quorate::io::shared_page::SharedReader;
-use quorate::io::{background, cpu};
 use quorate::runtime::terminal::complain;
 
 /// Which log, and for whom.
@@ -51,17 +53,28 @@ impl Source {
 
     /// As [`Source::open`], whatever the flags say.
     pub(crate) fn open_with(&self, options: ReadOptions) -> Result<LogReader, u8> {
-        let reader = LogReader::open(&self.path, options).map_err(|error| refused(&error))?;
-        if is_live(&reader) {
-            let _ = cpu::stand_back(); // where the host refuses, it still gives way by itself
-            background::enter();
-        }
-        Ok(reader)
+        // Before it is opened: that reads a page of every file.
+        stand_back_if(|| {
+            let tier = told_tier(&self.path).ok();
+            tier.and_then(|tier| SharedReader::open(&tier).ok()).is_some_and(|page| runs(&page))
+        });
+        LogReader::open(&self.path, options).map_err(|error| refused(&error))
     }
 
     /// As [`Source::open`], for one place of it.
     pub(crate) fn open_for(&self, target: Target) -> Result<LogReader, u8> {
         LogReader::open_for(&self.path, self.options(), target).map_err(|error| refused(&error))
+    }
+}
+
+/// `--hurry` was given.
+pub(crate) static HURRY: AtomicBool = AtomicBool::new(false);
+
+/// The calling thread leaves the CPU to a node from now on, if one runs.
+pub(crate) fn stand_back_if(node_runs: impl FnOnce() -> bool) {
+    if !HURRY.load(Ordering::Relaxed) && !background::is_entered() && node_runs() {
+        // Where the host refuses, it still gives way by itself.
+        let _ = background::stand_back(background::Work::Guest);
     }
 }
 

@@ -55,6 +55,7 @@ mod tui;
 mod verify;
 mod walk;
 
+use core::sync::atomic::Ordering;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
@@ -70,6 +71,9 @@ use clap::{CommandFactory, Parser, Subcommand};
 struct Cli {
     #[command(subcommand)]
     verb: Verb,
+    /// Do not give way to a node that runs: much faster on a CPU shared with it, at its clients' cost
+    #[arg(long, global = true, display_order = 900)]
+    hurry: bool,
 }
 
 #[derive(Subcommand)]
@@ -116,6 +120,7 @@ fn main() -> ExitCode {
 
 /// Does what was asked; returns the exit code.
 fn run(cli: Cli) -> u8 {
+    args::HURRY.store(cli.hurry, Ordering::Relaxed);
     match cli.verb {
         Verb::Info(args) => info::run(&args),
         Verb::Ls(args) => ls::run(&args),

@@ -11,7 +11,6 @@ use std::thread;
 use std::time::Instant;
 
 use quorate::frame::Predecessor;
-use quorate::io::background;
 use quorate::io::log_reader::LogReader;
 use quorate::types::Position;
 
@@ -135,10 +134,7 @@ fn one<P: Pieces>(reader: &mut LogReader, pieces: &P, piece: Piece) -> io::Resul
     let mut stopped = None;
     let end = skim(
         reader,
-        |position, bytes| {
-            background::rest();
-            pieces.is_dull(position, bytes)
-        },
+        |position, bytes| pieces.is_dull(position, bytes),
         #[inline(always)]
         |step| {
             let from = match step {

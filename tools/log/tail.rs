@@ -9,7 +9,8 @@ use std::time::Instant;
 
 use quorate::error::{EXIT_DONE, EXIT_FAILURE};
 use quorate::frame::Predecessor;
-use quorate::io::log_reader::{LogReader, OpenError};
+use quorate::io::background;
+use quorate::io::log_reader::{LogReader, OpenError, Target};
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::types::Sequence;
 
@@ -18,7 +19,7 @@ use crate::decode::Commands;
 use crate::dump::{Look, decoder_code, say_end};
 use crate::render;
 use crate::select::Selection;
-use crate::walk::{End, Step, Why, lowest, start_at, walk};
+use crate::walk::{End, Step, Why, lowest, skim, start_at, walk};
 
 /// How long the end of a log is left alone before it is looked at again.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -95,6 +96,7 @@ fn tail(
             return Ok(EXIT_FAILURE);
         }
         end = walk(reader, |step| print(out, args, show, &mut code, step))?;
+        background::give_way();
         out.flush()?;
     }
 }
@@ -129,6 +131,7 @@ fn print(
     code: &mut u8,
     step: Step<'_>,
 ) -> io::Result<ControlFlow<()>> {
+    background::give_way();
     match step {
         Step::Problem(problem) => {
             render::problem(out, show.json, problem)?;
@@ -165,10 +168,19 @@ fn last(args: &Args, show: Commands<'_>, reader: &mut LogReader) -> io::Result<(
     Ok((lines, code, end))
 }
 
-/// Goes to a segment from which at least `count` entries follow, without reading what lies before it.
+/// Goes to where at least `count` entries follow, without reading what lies before.
 fn start_near_the_end(reader: &mut LogReader, count: usize) -> io::Result<()> {
+    let start = reader.before();
+    if reader.go_to(Target::Sequence(Sequence(u64::MAX))).is_ok() {
+        let first = Sequence(reader.before().sequence.0.saturating_sub(count as u64));
+        if reader.go_to(Target::Sequence(first)).is_ok() {
+            return Ok(());
+        }
+    }
+    // Damage, or an end that no limit tells: whole segments are walked.
+    reader.restart(start);
     start_at(reader, |_: &Predecessor| true);
-    let last = walk(reader, |_| Ok(ControlFlow::Continue(())))?.at.sequence;
+    let last = skim(reader, |_, _| true, |_| Ok(ControlFlow::Continue(())))?.at.sequence;
     let first = Sequence(last.0.saturating_sub(count as u64));
     let bottom = lowest(reader);
     start_at(reader, |start| start.sequence <= first || start.position == bottom);

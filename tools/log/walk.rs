@@ -12,7 +12,7 @@ use quorate::limits::{FRAME_BYTES_MAX, FRAME_HEADER_BYTES};
 use quorate::types::Position;
 use zerocopy::FromBytes;
 
-use crate::args::is_live;
+use crate::args::{is_live, stand_back_if};
 use crate::problem::{Problem, What, judge};
 use crate::resume::resume;
 
@@ -66,9 +66,7 @@ pub(crate) fn skim(
     mut visit: impl FnMut(Step<'_>) -> io::Result<ControlFlow<()>>,
 ) -> io::Result<End> {
     let ended = |reader: &LogReader, why| Ok(End { at: reader.before(), why });
-    if is_live(reader) {
-        background::enter();
-    }
+    stand_back_if(|| is_live(reader));
     loop {
         let before = reader.before();
         let trouble = match reader.next_frame() {

@@ -7,8 +7,8 @@ use std::io::{self, Read, Write};
 
 use crate::service::Service;
 
-/// So much is copied between two calls of `pace`.
-const PIECE_BYTES: usize = 16 * 1024;
+/// So much is copied between two calls of `pace`: a page, since to touch a new one takes microseconds.
+const PIECE_BYTES: usize = 4 * 1024;
 
 /// See [`super::Snapshotter::step`].
 pub(super) type Pace<'a> = &'a mut dyn FnMut(usize) -> io::Result<()>;

@@ -472,11 +472,10 @@ impl<E: Environment, S: Service + Clone + 'static> Threads<E, S> {
         })?);
         let told = refusals.clone();
         others.push(named("snapshot").spawn(move || {
-            if let Err(refusal) = cpu::stand_back() {
+            if let Err(refusal) = background::stand_back(background::Work::Paced) {
                 let _ = told.try_send(refusal); // it has room for one of each thread
             }
             drop(told);
-            background::enter();
             snapshot_thread.run();
             drop(snapshot_lock);
         })?);
