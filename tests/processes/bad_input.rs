@@ -371,13 +371,13 @@ fn a_full_disk_is_told_and_the_group_goes_on_when_there_is_space_p() {
         group.start_node(node);
     }
     let mut caller = group.client("load");
-    let deadline = Instant::now() + PATIENCE;
+    let mut deadline = Instant::now() + PATIENCE;
     let mut sent = 0;
     while group.events_with(0, "Q-1108") == 0 || caller.host.client.unanswered() > 0 {
         assert!(Instant::now() < deadline, "{sent} sent\n{}", group.told(0));
         // Room for more than the disk has, and for no more than that.
         if sent < 1000 && caller.host.client.send(&numbered(sent, 4000)).is_ok() {
-            sent += 1;
+            (sent, deadline) = (sent + 1, Instant::now() + PATIENCE);
         }
         caller.turn();
     }

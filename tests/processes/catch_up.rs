@@ -255,7 +255,7 @@ fn carry(mut from: TcpStream, mut to: TcpStream, mut cut: impl FnMut(usize) -> b
 
 #[test]
 fn g104_a_transfer_that_is_broken_off_three_times_takes_little_twice_p() {
-    // Each break may cost all that was asked for ahead: three of those are less than a tenth of this, whatever the timing.
+    // Each break may cost all that was asked for ahead: three of those are less than a tenth of this.
     const RANGE: u64 = 40 * LANE_AHEAD_BYTES;
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");

@@ -133,9 +133,11 @@ fn e29_an_edge_believes_no_node_whose_certificate_is_over_or_of_another_authorit
     }
     site.leader();
     site.start_edge();
-    site.until_told("is not believed", 2);
+    // Not any two refusals: the link to node 2, which is down, may hang up in the middle of a greeting.
+    site.until_told("certificate expired", 1);
+    site.until_told("no authority", 1);
     let told = fs::read_to_string(site.log()).unwrap();
-    assert!(told.contains("no authority") && !told.contains("connected"), "{told}");
+    assert!(!told.contains("connected"), "{told}");
 }
 
 #[test]
