@@ -249,6 +249,8 @@ pub enum Event {
 pub enum CatchUpFailure {
     /// It did not answer, or brought nothing for too long.
     Silent,
+    /// What it brought could not be put into this node's log for too long.
+    NoRoom,
     /// It has no more than this node.
     NothingMore,
     /// The log that is needed has left it.
@@ -527,6 +529,7 @@ impl fmt::Display for CatchUpFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Silent => write!(f, "it is silent"),
+            Self::NoRoom => write!(f, "this node has no room for it: its disk is full or slow"),
             Self::NothingMore => write!(f, "it has no more than this node"),
             Self::Gone => write!(f, "the log that is needed has left it"),
             Self::Damaged => write!(f, "its snapshot is damaged"),

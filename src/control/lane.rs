@@ -231,6 +231,8 @@ struct Taking {
     asked: Position,
     /// Ends of the ranges that are asked for, in order.
     asks: VecDeque<Position>,
+    /// Nothing has come in order since asks were forgotten: what comes behind a gap answers those, and is no news.
+    recovers: bool,
     /// Nothing is asked for before this: there was nothing, or nobody.
     hold_until: Nanos,
     /// What is asked for and is not here then is held for lost.
@@ -249,6 +251,7 @@ impl Taking {
             next: received,
             asked: received,
             asks: VecDeque::new(),
+            recovers: false,
             hold_until: now,
             lost_at: now,
         }
@@ -258,6 +261,7 @@ impl Taking {
     fn forget_asks(&mut self, at: Nanos) {
         self.asked = self.next;
         self.asks.clear();
+        self.recovers = true;
         self.hold_until = at;
     }
 
@@ -610,13 +614,13 @@ impl Lane {
         let next = from == taking.next;
         if !next || bytes.is_empty() || taking.waiting.len() >= LANE_PIECES_MAX {
             // Late, or behind a gap, or nothing is there yet: asked for again, in a while.
-            if from >= taking.next {
+            if next || (from > taking.next && !taking.recovers) {
                 taking.forget_asks(now.plus(ASK_AGAIN_NS));
             }
             return self.go_on(now);
         }
         let piece = Piece { from, bytes, committed };
-        taking.next = piece.end();
+        (taking.next, taking.recovers) = (piece.end(), false);
         taking.lost_at = now.plus(pull.patience.silence_ns);
         if taking.asks.pop_front().is_some_and(|to| to > taking.next) {
             taking.forget_asks(now.plus(ASK_AGAIN_NS)); // the rest was not there
@@ -648,7 +652,9 @@ impl Lane {
         let number = self.number;
         let Some(pull) = &mut self.pull else { return };
         if now >= pull.given_up_at() {
-            return self.fail(now, CatchUpFailure::Silent);
+            let has_come = matches!(&pull.step, Step::Taking(taking) if !taking.given.is_empty());
+            let why = if has_come { CatchUpFailure::NoRoom } else { CatchUpFailure::Silent };
+            return self.fail(now, why);
         }
         let (from, silence_ns) = (pull.from, pull.patience.silence_ns);
         match &mut pull.step {

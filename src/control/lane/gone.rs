@@ -154,6 +154,9 @@ pub(super) struct Fetch {
     asked: u64,
     /// Ends of what is asked for, in order.
     asks: VecDeque<u64>,
+    /// End of the asks that were forgotten. Until more is here, a piece of no use answers those or their repetition, and to ask
+    /// again for each would multiply them (as `recover` of RFC 6582 §3.2).
+    recover: Option<u64>,
     hold_until: Nanos,
     /// What is asked for and is not here then is held for lost.
     lost_at: Nanos,
@@ -172,6 +175,7 @@ impl Fetch {
             began: 0,
             asked: 0,
             asks: VecDeque::new(),
+            recover: None,
             hold_until: now,
             lost_at: now,
             whole: false,
@@ -185,6 +189,7 @@ impl Fetch {
 
     /// What is asked for will not come: asked for again from `at` on.
     pub(super) fn forget_asks(&mut self, at: Nanos) {
+        self.recover = self.recover.max(self.asks.back().copied());
         self.asked = self.end;
         self.asks.clear();
         self.hold_until = at;
@@ -242,6 +247,7 @@ impl Fetch {
         }
         let another = self.position != Some(position);
         let more = another || end > self.end;
+        let anew = another || end < self.end;
         (self.position, self.total) = (Some(position), total);
         self.end = end;
         if another {
@@ -250,9 +256,10 @@ impl Fetch {
         while self.asks.front().is_some_and(|&asked| asked <= end) {
             self.asks.pop_front();
         }
-        if another || !more {
+        if anew || (!more && Some(end) > self.recover) {
+            self.recover = None;
             self.forget_asks(now);
-        } else {
+        } else if more {
             self.asked = self.asked.max(end);
             self.lost_at = now.plus(CATCH_UP_PATIENCE.silence_ns);
         }

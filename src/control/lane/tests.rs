@@ -241,7 +241,10 @@ fn a4_a_source_that_has_no_more_or_is_silent_or_does_not_fit_is_left_for_the_nex
                 lane.handle(now, LaneInput::Tick);
                 outputs(&mut lane)
             }
-            CatchUpFailure::Gone | CatchUpFailure::Damaged | CatchUpFailure::OtherGeneration => {
+            CatchUpFailure::Gone
+            | CatchUpFailure::Damaged
+            | CatchUpFailure::NoRoom
+            | CatchUpFailure::OtherGeneration => {
                 unreachable!("not in the list")
             }
         };
@@ -488,4 +491,54 @@ fn a_source_answers_for_what_is_committed_and_its_leader_for_all() {
     let long = Source { durable: Position(9 * PIECE), ..source };
     assert_eq!(served(&long, Purpose::LeaderSync, 64).0, 64 + PIECE);
     assert_eq!(served(&long, Purpose::LeaderSync, u64::MAX), (u64::MAX, 9 * PIECE));
+}
+
+#[test]
+fn g104_what_was_asked_before_a_break_and_answered_after_it_has_nothing_asked_a_third_time() {
+    let (mut lane, number) = syncing(100 * PIECE, 0);
+    stands(&mut lane, Nanos(0), number, 0);
+    lane.handle(Nanos(0), LaneInput::Broken(SOURCE));
+    let mut now = Nanos(0);
+    let mut then_asked = |piece: u64| {
+        let mut told = bytes(&mut lane, now, number, (piece * PIECE, PIECE, 0));
+        now = now.plus(ASK_AGAIN_NS);
+        lane.handle(now, LaneInput::Tick);
+        told.extend(outputs(&mut lane));
+        asked(&told).len()
+    };
+    assert_eq!([5, 6, 7, 0].map(&mut then_asked), [LANE_PIECES_MAX, 0, 0, 0]);
+    assert_eq!(then_asked(2), LANE_PIECES_MAX - 1, "a new gap");
+}
+
+#[test]
+fn g104_a_piece_of_a_snapshot_that_is_lost_or_comes_twice_costs_what_was_asked_ahead_once() {
+    const PIECES: u64 = 200;
+    for times in [0, 2] {
+        let (mut lane, number) = syncing_from_a_short_log();
+        let part = |end| Fetched::Part { position: Position(6000), total: PIECES * PIECE, end };
+        let mut under_way = VecDeque::from(fetched(&mut lane, Nanos(0), number, part(0)));
+        let (mut end, mut sent) = (0, 0);
+        while let Some(output) = under_way.pop_front() {
+            let LaneOutput::Ask(_, LaneRequest::Snapshot(request)) = output else { continue };
+            sent += 1;
+            assert!(sent <= PIECES + 2 * LANE_PIECES_MAX as u64, "{sent} for {}", end / PIECE);
+            for _ in 0..if [20, 100].contains(&sent) { times } else { 1 } {
+                end += if request.from == end { PIECE } else { 0 };
+                under_way.extend(fetched(&mut lane, Nanos(0), number, part(end)));
+            }
+        }
+        assert_eq!(end, PIECES * PIECE, "without waiting for a silence");
+    }
+}
+
+#[test]
+fn a_source_is_not_called_silent_for_what_the_own_log_has_no_room_for() {
+    let mut lane = new();
+    behind(&mut lane, Nanos(0), 3 * PIECE);
+    let (number, from) = match_up(&mut lane, Nanos(0), CATCH_UP(), 0, 9 * PIECE);
+    stands(&mut lane, Nanos(0), number, 0);
+    bytes(&mut lane, Nanos(0), number, (0, PIECE, 9 * PIECE));
+    lane.handle(Nanos(CATCH_UP_PATIENCE.stall_ns), LaneInput::Tick);
+    let failed = Event::CatchUpFailed { from, why: CatchUpFailure::NoRoom };
+    assert_eq!(outputs(&mut lane), [LaneOutput::Event(failed)]);
 }
