@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use quorate::frame::Kind;
 use quorate::frame::members::{ListedMember, MemberList, MemberRole};
 use quorate::frame::payload::{EventCursor, GroupSetting, TimerFired};
+use quorate::stream::datagram::{DATAGRAM_MAGIC, DATAGRAM_VERSION};
 use quorate::types::NodeId;
 use serde_json::Value;
 use zerocopy::IntoBytes;
@@ -80,7 +81,9 @@ fn dissect(
     fields: &[String],
 ) -> Vec<Vec<Vec<String>>> {
     let script = format!("lua_script:{}", plugin(folder, "wireshark"));
-    let mut tshark = Command::new("tshark");
+    // Within a dissector that does not end it hears no other signal.
+    let mut tshark = Command::new("timeout");
+    tshark.args(["--signal=KILL", &(3 * PATIENCE).as_secs().to_string(), "tshark"]);
     tshark.args(["-X", &script, "-o", ports, "-Y", filter, "-r"]).arg(capture);
     tshark.args(["-T", "fields", "-E", "occurrence=a", "-E", "aggregator=;", "-E", "separator=/t"]);
     tshark.args(fields.iter().flat_map(|field| ["-e", field]));
@@ -134,6 +137,10 @@ fn every_kind() -> Log {
     for number in 3..9 {
         log.command(4, number, &vec![b'x'; 10_000 * (number as usize % 5)]);
     }
+    // What begins a datagram: in the middle of one, and so near its end that no header has room.
+    let magic = [&DATAGRAM_MAGIC.to_le_bytes()[..], &[DATAGRAM_VERSION]].concat();
+    log.command(4, 9, &[&magic[..], &[b'x'; 200]].concat());
+    log.command(4, 10, &magic);
     log.close_session(4);
     log
 }

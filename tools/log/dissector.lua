@@ -355,19 +355,20 @@ end
 -- A capture on the sending host may hold several datagrams in one packet, as they were handed to the network card: all of
 -- one length but for the last. Returns that length.
 local function stride(tvb)
-  local raw, same = tvb:raw(), layouts.datagram.group[2]
-  local length = layouts.datagram.bytes
-  while true do
-    length = raw:find(raw:sub(1, 3), length + 1, true)
-    if not length then return #raw end
-    length = length - 1
-    local whole, at = true, length
-    while whole and at + layouts.datagram.bytes <= #raw do
-      whole = raw:sub(at + 1, at + 3) == raw:sub(1, 3) and raw:sub(at + same + 1, at + same + 8) == raw:sub(same + 1, same + 8)
-      at = at + length
-    end
-    if whole then return length end
+  local raw, same, header = tvb:raw(), layouts.datagram.group[2], layouts.datagram.bytes
+  local magic, group = raw:sub(1, 3), raw:sub(same + 1, same + 8)
+  -- Commands and checksums can hold the magic, too.
+  local function begins_at(at)
+    return at + header <= #raw and raw:sub(at + 1, at + 3) == magic and raw:sub(at + same + 1, at + same + 8) == group
   end
+  local found = raw:find(magic, header + 1, true)
+  while found do
+    local length, at = found - 1, found - 1
+    while begins_at(at) do at = at + length end
+    if at >= #raw then return length end
+    found = raw:find(magic, found + 1, true)
+  end
+  return #raw
 end
 
 function quorate.dissector(tvb, pinfo, tree)
