@@ -63,6 +63,7 @@ impl World {
             bytes.iter_mut().take(length as usize).for_each(|byte| *byte ^= change);
         });
         self.rotten[node] = Some(machine.clock.local(self.now));
+        self.page_rotted[node] = offset < page;
         self.coverage.hit("rot-while-running", 1);
         self.coverage.hit("rot-where-it-writes", u64::from(written));
         self.trace
@@ -89,7 +90,7 @@ impl World {
             })
         };
         let mut damaged = process.repairs.damaged_segments().peekable();
-        let waits = |base: Position| Some(base) == first && !covered(base);
+        let waits = |base| self.page_rotted[node] && Some(base) == first && !covered(base);
         self.rotten[node].is_none() || (damaged.peek().is_some() && damaged.all(waits))
     }
 

@@ -140,6 +140,8 @@ impl World {
         {
             able = vec![observer]; // the site of all voters is lost
         }
+        // Nor has one that will name damage at its start.
+        able.retain(|node| self.rotten[*node].is_none());
         if able.is_empty() {
             return;
         }
@@ -371,6 +373,17 @@ mod tests {
         }
         for what in ["quorum-lost-for-good", "log-cut-by-hand", "log-given-up", "log-overwrites"] {
             assert!(total.of(what) > 0, "{what}: {total:?}");
+        }
+    }
+
+    /// The world's own mistake: it ended while a log's first file was being repaired, and then left that node alone.
+    #[test]
+    fn g131_seed_5000007341_a_quorum_is_lost_only_when_all_rot_is_repaired() {
+        let plan = Plan { loses_quorum: true, ..Plan::draw(5_000_007_341, None) };
+        let outcome = run(&plan, false);
+        assert_eq!(outcome.violation, None);
+        for what in ["file-repaired", "quorum-lost-for-good"] {
+            assert!(outcome.coverage.of(what) > 0, "{what}");
         }
     }
 

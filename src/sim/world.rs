@@ -118,6 +118,8 @@ pub(super) struct World {
     pub(super) rot_random: Prng,
     /// By node: since when, on its own clock, bytes of its files are not what they were.
     pub(super) rotten: Vec<Option<Nanos>>,
+    /// By node: what rotted last was of a header page.
+    pub(super) page_rotted: Vec<bool>,
     /// The durability changes in this world: what is acknowledged may be in memory alone.
     pub(super) memory_may_count: bool,
     pub(super) door_random: Prng,
@@ -231,6 +233,7 @@ impl World {
             hand_over_random: Prng::new(plan.seed ^ 0x4F56_4552),
             rot_random: Prng::new(plan.seed ^ 0x524F_5421),
             rotten: vec![None; plan.nodes],
+            page_rotted: vec![false; plan.nodes],
             memory_may_count: false,
             door_random: Prng::new(plan.seed ^ 0x4F50_454E),
             nap_random: Prng::new(plan.seed ^ 0x4E41_5020),
