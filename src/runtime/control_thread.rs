@@ -483,7 +483,8 @@ impl<E: Storage> ControlThread<E> {
                         self.events.line(1107, &format!("node state not written: {error}"));
                         return true;
                     }
-                    self.machine.handle(now, Input::Persisted);
+                    // What begins now, a candidacy above all, is not to have lost the time of the write.
+                    self.machine.handle(self.clock.now(), Input::Persisted);
                 }
                 Output::Send(to, envelope) => {
                     if let Some(address) = self.members.address(to) {

@@ -58,6 +58,8 @@ pub struct Plan {
     pub detour: (u64, u64),
     /// How long a disk takes for a sync, at most, ns.
     pub sync_ns: u64,
+    /// What each write of a node state takes besides, ns. Drawn for no seed.
+    pub slow_state_ns: u64,
     /// Clocks run faster or slower by so many millionths, at most.
     pub drift_ppm: u64,
     /// How long the sessions of clients outlive their silence, ns.
@@ -177,6 +179,7 @@ impl Plan {
                 (0, 1)
             },
             sync_ns: [100, 1_000, 10_000][index(&mut random, 3)] * MICROSECOND,
+            slow_state_ns: 0,
             drift_ppm: random.below(200),
             session_timeout_ns: SESSION_TIMEOUT_NS_DEFAULT,
             chaos_ns: (2 + random.below(8)) * Nanos::SECOND,

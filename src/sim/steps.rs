@@ -523,7 +523,7 @@ impl World {
 
     /// When the write of `promise` will be done; perhaps the process dies at about that time.
     fn write_ends(&mut self, node: usize, promise: &Promise) -> Nanos {
-        let took = 1_000 + self.random.below(self.plan.sync_ns);
+        let took = 1_000 + self.plan.slow_state_ns + self.random.below(self.plan.sync_ns);
         let until = self.now.max(self.machines[node].disk_stalls_until).plus(took);
         if let Some((before, down_ns)) = self.dies_voting[node]
             && promise.vote.is_some()

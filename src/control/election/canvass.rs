@@ -213,7 +213,7 @@ impl Election {
         let own = self.own_opinion(now, self.round);
         // Who may found a group, or needs nobody else's vote, hears the others too, if they are there: one may know of a group
         // that went on.
-        let collect_ns = self.collect_ns();
+        let (collect_ns, election_ns) = (self.collect_ns(), self.election_ns());
         let asks_all = self.standing == Standing::Stateless || self.settings.voters() == 1;
         let Phase::Looking(looking) = &mut self.phase else { return };
         looking.opinions[self.own] = Some(own);
@@ -240,7 +240,7 @@ impl Election {
             Advice::Pull { .. } => 0,
             Advice::Stand { place } => place,
         };
-        let turn_ns = self.settings.leader_timeout_ns / 4 * place as u64;
+        let turn_ns = election_ns / 4 * place as u64;
         let at = match looking.stand {
             Some((at, before)) if before == place => at,
             _ => now.plus(turn_ns),

@@ -9,6 +9,9 @@ use crate::types::{Incarnation, Leadership, Nanos, NodeId};
 const ASK_AGAIN_NS: u64 = 10 * Nanos::MILLISECOND;
 /// Retries are spread over this part of the leader timeout, at first.
 pub(super) const STAND_SPREAD_PARTS: u64 = 8;
+/// So many elections in a row may fail for bad luck. Each further one doubles the time of the next, so often at most.
+const QUICK_ATTEMPTS: u32 = 3;
+const DOUBLINGS_MAX: u32 = 4;
 
 /// Votes in founding elections that a node remembers besides the last.
 const FOUNDING_VOTES_MAX: usize = 8;
@@ -45,6 +48,13 @@ impl Candidacy {
 }
 
 impl Election {
+    /// What the times of an election are parts of, ns: the leader timeout, and more where elections fail again and again. With
+    /// fixed times, a disk or a way that is slower than they are would leave the group without a leader for ever.
+    pub(super) fn election_ns(&self) -> u64 {
+        let doublings = self.attempts.saturating_sub(QUICK_ATTEMPTS).min(DOUBLINGS_MAX);
+        self.settings.leader_timeout_ns << doublings
+    }
+
     /// Stands in `leadership`: its own core is fenced first.
     pub(super) fn stand(&mut self, leadership: Leadership, transfer: bool) {
         self.fence(Intent::Stand { leadership, transfer });
@@ -63,7 +73,7 @@ impl Election {
             let incarnation = self.settings.incarnation;
             ballots[self.own] = Some(Ballot { standing: self.standing, incarnation });
         }
-        let half_ns = self.settings.leader_timeout_ns / 2;
+        let half_ns = self.election_ns() / 2;
         let until = now.plus(half_ns + self.draw(half_ns / 2));
         self.phase = Phase::Standing(Candidacy {
             leadership,

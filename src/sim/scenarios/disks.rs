@@ -1,6 +1,6 @@
 //! Disks that are full for a while, and disks that stand still.
 
-use super::{Fault, Nanos, Script};
+use super::{Fault, MS, Nanos, Script};
 
 /// All of them.
 fn everywhere(script: Script, fault: Fault, for_ms: u64) -> Script {
@@ -80,4 +80,18 @@ fn where_every_disk_stands_still_nobody_gives_anything_up() {
     assert_eq!(played.leads().len(), 1);
     assert_eq!(played.outcome.coverage.of("lead-given-up"), 0);
     assert!(played.answered(3100, 5000) > 100);
+}
+
+/// Each vote came when its candidate had given up, term after term, and nobody led ever again.
+#[test]
+fn r4_a_group_whose_votes_take_longer_than_an_election_finds_a_leader_all_the_same() {
+    for (nodes, write_ms) in [(3, 120), (3, 400), (5, 120), (5, 400)] {
+        let mut script = Script::of(nodes).at(15_000, Fault::Crash, 0, 15_000);
+        (script.plan.slow_state_ns, script.plan.chaos_ns) = (write_ms * MS, 30 * Nanos::SECOND);
+        (script.plan.clients, script.plan.think_ns) = (1, 200 * MS);
+        let played = script.play();
+        let answered = [played.answered(0, 15_000), played.answered(15_100, 30_000)];
+        let leads = played.leads();
+        assert!(answered[0] > 0 && answered[1] > 0, "{nodes}, {write_ms} ms: {leads:?}");
+    }
 }
