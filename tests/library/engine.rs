@@ -470,7 +470,9 @@ fn three_engines_are_a_group() {
         let hot = folder.0.join(format!("hot-{node}"));
         let builder = Engine::node_of(Layers::new().file(&file));
         let builder = small(builder).set("node.hot_dir", &hot.to_string_lossy());
-        builder.open(Sum::default()).unwrap()
+        // No busy host talks these into an election.
+        let builder = builder.set("timing.leader_timeout_ms", "3000");
+        builder.set("timing.session_timeout_min_ms", "6000").open(Sum::default()).unwrap()
     };
     let [leader, second, third] = [0, 1, 2].map(open);
     // Each asks its own node, and ends up with the leader.

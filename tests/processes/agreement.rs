@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::group::{CALM, Caller, Group, PATIENCE, SMALL, err, numbered, out};
+use crate::group::{CALM, Caller, Group, PATIENCE, SMALL, STEADY, err, numbered, out};
 use quorate::client::ClientState;
 use serde_json::Value;
 
@@ -87,7 +87,7 @@ fn a12_the_leader_is_killed_again_and_again_and_every_command_is_applied_once_p(
 
 #[test]
 fn g10_the_lead_is_handed_over_under_load_and_wrong_targets_are_refused_by_name_p() {
-    let mut group = Group::start(3, "echo", &[SMALL, &["members.2.priority=0"]].concat());
+    let mut group = Group::start(3, "echo", &[SMALL, CALM, &["members.2.priority=0"]].concat());
     let mut caller = group.client("load");
     caller.load(200, 64);
     assert_eq!(leader(&mut group), 0);
@@ -298,7 +298,7 @@ fn a_group_with_faults_outlives_the_restart_of_a_follower_p() {
 
 #[test]
 fn r1_without_a_quorum_the_client_is_told_and_with_one_it_goes_on_p() {
-    let mut group = Group::start(3, "echo", SMALL);
+    let mut group = Group::start(3, "echo", &[SMALL, STEADY].concat());
     let mut caller = group.client("load");
     caller.load(100, 64);
     let lead = leader(&mut group);
@@ -352,7 +352,7 @@ fn r16_a_gap_shorter_than_the_leader_timeout_causes_no_election_p() {
 
 #[test]
 fn r7_numbers_are_the_logs_own_and_the_same_everywhere_p() {
-    let mut group = Group::start(3, "sequencer", SMALL);
+    let mut group = Group::start(3, "sequencer", &[SMALL, CALM].concat());
     let mut callers = [group.client("one"), group.client("two"), group.client("three")];
     let mut seen = Vec::new();
     for round in 0..60 {
@@ -415,7 +415,7 @@ fn r11_each_node_lists_itself_and_one_node_alone_is_a_group_p() {
 
 #[test]
 fn d16_hot_segments_are_retired_once_durable_and_pile_up_nowhere_p() {
-    let mut group = Group::start(3, "echo", SMALL);
+    let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     let mut most = [0; 3];
     for _ in 0..20 {

@@ -99,11 +99,12 @@ fn g104_a_follower_that_fell_behind_catches_up_while_traffic_goes_on_p() {
         }
         catch_up(&group, &mut caller, 2, 0);
         println!("round {round}: caught up after {:?}", started.elapsed());
+        // Now, for what it has not said yet dies with it in the next round.
+        for code in ["Q-1102", "Q-1119", "Q-1120"] {
+            assert!(group.events_with(2, code) > round, "{code}: {}", group.told(2));
+        }
     }
     group.settle();
-    for code in ["Q-1102", "Q-1119", "Q-1120"] {
-        assert!(group.events_with(2, code) >= 3, "{code}: {}", group.told(2));
-    }
     let served = |node| group.status(node).unwrap()["catch_up"]["served_bytes"].as_u64().unwrap();
     assert!(served(1) > served(0), "from the other follower first: {} {}", served(0), served(1));
     for node in 0..3 {

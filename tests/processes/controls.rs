@@ -221,9 +221,10 @@ fn g117_a_node_of_higher_priority_takes_over_when_that_is_set_p() {
 
 /// A subcommand on the first node, as another user of this host.
 fn run_as(group: &Group, user: u32, users_group: u32, args: &[&str]) -> Output {
-    let program = group.path().join("quorate");
-    if !program.exists() {
-        std::fs::copy(env!("CARGO_BIN_EXE_quorate"), &program).unwrap();
+    let (built, program) = (env!("CARGO_BIN_EXE_quorate"), group.path().join("quorate"));
+    if !program.exists() && std::fs::hard_link(built, &program).is_err() {
+        // Not by this process: a child that another test starts meanwhile would hold the file open, and none may run it then.
+        assert!(Command::new("cp").arg(built).arg(&program).status().unwrap().success());
     }
     let mut command = Command::new(program);
     command.args(args).arg("--config").arg(&group.nodes[0].file).stdin(Stdio::null());
@@ -237,7 +238,7 @@ fn g65_others_on_the_host_may_what_their_role_allows_and_no_more_p() {
         return;
     }
     let lists = ["access.view=4001", "access.operate=4002", "access.unsafe=@4003"];
-    let mut group = Group::start(1, "echo", &[SMALL, &lists].concat());
+    let mut group = Group::start(1, "echo", &[SMALL, CALM, &lists].concat());
     leader(&mut group);
     let refused = |user, role: &str, args: &[&str]| {
         let output = run_as(&group, user, user, args);

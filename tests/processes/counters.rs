@@ -3,7 +3,7 @@
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
-use crate::group::{Group, SMALL, err, out, quorate};
+use crate::group::{CALM, Group, SMALL, err, out, quorate};
 use serde_json::Value;
 
 fn counters(group: &Group, node: usize) -> Value {
@@ -15,7 +15,7 @@ fn counters(group: &Group, node: usize) -> Value {
 
 #[test]
 fn counters_tell_what_followers_threads_and_events_did_and_outlive_the_node_p() {
-    let mut group = Group::start(3, "echo", SMALL);
+    let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("one");
     group.load(&mut caller, 200, 100);
     let statuses = group.settle();

@@ -89,7 +89,7 @@ fn q1_the_exchanges_own_book_through_three_processes_p() {
 
 #[test]
 fn d14_a_reader_beside_a_node_under_load_sees_committed_entries_only_and_no_error_p() {
-    let mut group = Group::start(3, "echo", SMALL);
+    let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     caller.load(20, 100);
     let stop = Arc::new(AtomicBool::new(false));
@@ -249,18 +249,25 @@ fn a_group_at_rest_takes_under_two_per_cent_of_a_core_each_p() {
     caller.load(20, 64);
     caller.close();
     group.settle();
-    // What follows traffic, and the last seal, are over.
-    thread::sleep(Duration::from_secs(1));
-    let before = [0, 1, 2].map(|node| (group.word(node, "verified"), cpu_ns(&group, node)));
-    let start = Instant::now();
-    thread::sleep(Duration::from_secs(3));
-    let (after, took) = ([0, 1, 2].map(|node| cpu_ns(&group, node)), start.elapsed());
-    for (node, (tail, ran)) in before.into_iter().enumerate() {
-        let share = (after[node] - ran) as f64 / took.as_nanos() as f64;
+    // A host that halts for a leader timeout causes an election, which is no rest.
+    let shares = (0..5).find_map(|_| shares_at_rest(&group)).expect("the log goes on growing");
+    for (node, share) in shares.into_iter().enumerate() {
         println!("node {node}: {:.2} % of a core", share * 100.0);
         // Code that is not optimised spends more on each wake-up, and far more on the tag of each datagram.
         let limit = if env!("QUORATE_OPT_LEVEL") == "0" { 0.15 } else { 0.02 };
         assert!(share < limit, "node {node}: {:.2} % of a core", share * 100.0);
-        assert_eq!(group.word(node, "verified"), tail, "nothing happened");
     }
+}
+
+/// Of a core, by node, over some seconds. None: something was logged meanwhile.
+fn shares_at_rest(group: &Group) -> Option<[f64; 3]> {
+    // What follows traffic, and the last seal, are over.
+    thread::sleep(Duration::from_secs(1));
+    let tails = || [0, 1, 2].map(|node| group.word(node, "verified"));
+    let ran = || [0, 1, 2].map(|node| cpu_ns(group, node));
+    let (tails_before, before, start) = (tails(), ran(), Instant::now());
+    thread::sleep(Duration::from_secs(3));
+    let (after, took) = (ran(), start.elapsed());
+    let share = |node: usize| (after[node] - before[node]) as f64 / took.as_nanos() as f64;
+    (tails() == tails_before).then(|| [0, 1, 2].map(share))
 }

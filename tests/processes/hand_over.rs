@@ -4,7 +4,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::group::{CALM, Caller, Group, PATIENCE, SMALL, err};
+use crate::group::{CALM, Caller, Group, PATIENCE, SMALL, STEADY, err};
 use serde_json::Value;
 
 /// One leads with a quorum, and all others follow it.
@@ -35,7 +35,7 @@ fn finish(mut group: Group, mut caller: Caller) {
 
 #[test]
 fn g59_that_the_quorum_is_lost_and_regained_is_an_event_each_time_p() {
-    let mut group = Group::start(3, "echo", SMALL);
+    let mut group = Group::start(3, "echo", &[SMALL, STEADY].concat());
     let mut caller = group.client("load");
     caller.load(20, 64);
     let lead = leader(&mut group);

@@ -110,7 +110,7 @@ fn locations_outlive_leaders_restarts_and_snapshots_p() {
 
 #[test]
 fn what_makes_no_location_and_what_somebody_else_changed_is_refused_p() {
-    let mut group = Group::start(2, "echo", SMALL);
+    let mut group = Group::start(2, "echo", &[SMALL, CALM].concat());
     let lead = leader(&mut group);
     for (args, why) in [
         (&["--timeout", "9s"][..], "timeout takes from 10s"),

@@ -3,18 +3,23 @@
 
 use std::time::{Duration, Instant};
 
-use crate::group::{Caller, Group, SMALL, numbered};
+use crate::group::{Caller, Group, SMALL, STEADY, numbered};
 use crate::hosts::{Hosts, among_hosts};
 use serde_json::Value;
 
 /// An outage is bounded: 2.5 leader timeouts by design, and what a host that is busy with other tests adds.
 const OUTAGE_MAX: Duration = Duration::from_secs(5);
-/// Longer than the leader timeout, several times.
+/// Longer than the leader timeout, several times; and than that of a steady group.
 const LONG: Duration = Duration::from_millis(600);
+const STEADY_LONG: Duration = Duration::from_secs(2);
 const PORTIONS: u32 = 20;
 
 fn start(hosts: &Hosts, nodes: u16) -> Group {
-    let founded = Group::found_with(nodes, "echo", SMALL, |init, folder| {
+    start_with(hosts, nodes, SMALL)
+}
+
+fn start_with(hosts: &Hosts, nodes: u16, set: &[&str]) -> Group {
+    let founded = Group::found_with(nodes, "echo", set, |init, folder| {
         let list = folder.write("members.csv", hosts.members());
         init.arg("--members").arg(list).args(["--transport", "unicast"]);
         (0..nodes).map(|node| hosts.host(node)).collect()
@@ -131,7 +136,7 @@ fn d8_g129_a_leader_that_can_send_but_not_hear_or_hear_but_not_send_is_replaced_
 #[test]
 fn g129_a_follower_that_the_leader_alone_cannot_reach_disturbs_nobody_p() {
     among_hosts(3, |hosts| {
-        let mut group = start(hosts, 3);
+        let mut group = start_with(hosts, 3, &[SMALL, STEADY].concat());
         let mut caller = group.client("load");
         caller.load(100, 64);
         let lead = leader(&mut group, &[]);
@@ -145,7 +150,7 @@ fn g129_a_follower_that_the_leader_alone_cannot_reach_disturbs_nobody_p() {
             // Not more than what is kept in memory for the one that hears nothing.
             for _ in 0..PORTIONS {
                 caller.load(5, 64);
-                std::thread::sleep(LONG / PORTIONS);
+                std::thread::sleep(STEADY_LONG / PORTIONS);
             }
             let status = group.status(lead).unwrap();
             assert_eq!((&status["term"], status["quorum"] == true), (&term, true), "both {both}");

@@ -5,7 +5,7 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use crate::group::{Caller, Group, PATIENCE, SMALL};
+use crate::group::{Caller, Group, PATIENCE, SMALL, STEADY};
 use serde_json::Value;
 
 const SEGMENT: u64 = 131_072;
@@ -21,7 +21,7 @@ fn eager() -> Vec<&'static str> {
 
 /// A group whose log is at least four segments long, and who wrote it.
 fn grown(nodes: u16, set: &[&str]) -> (Group, Caller) {
-    let mut group = Group::start(nodes, "echo", set);
+    let mut group = Group::start(nodes, "echo", &[set, STEADY].concat());
     let mut caller = group.client("one");
     caller.load(400, 1500);
     group.settle();

@@ -20,7 +20,7 @@ const CHILD: &str = "QUORATE_TEST_OF_SESSIONS";
 
 #[test]
 fn commands_of_every_size_come_back_byte_for_byte_p() {
-    let mut group = Group::start(3, "echo", &[]);
+    let mut group = Group::start(3, "echo", CALM);
     let mut caller = group.client("sizes");
     let mut sizes = vec![0, 1, 31, 32, 33, 1000];
     sizes.extend(1391..=1410); // around what one datagram holds

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::group::{Group, SMALL, err, out};
+use crate::group::{CALM, Group, SMALL, err, out};
 use serde_json::Value;
 
 /// What `trace` says of an entry, with these flags.
@@ -23,7 +23,7 @@ fn times(line: &Value, reached: &[&str], not: &[&str]) -> Vec<u64> {
 
 #[test]
 fn a_command_is_traced_from_stage_to_stage_on_every_node_p() {
-    let mut group = Group::start(3, "echo", &[SMALL, &["node.stages_every=4"]].concat());
+    let mut group = Group::start(3, "echo", &[SMALL, CALM, &["node.stages_every=4"]].concat());
     let mut caller = group.client("one");
     group.load(&mut caller, 20, 100);
     let statuses = group.settle();

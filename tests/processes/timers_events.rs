@@ -9,6 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use crate::group::STEADY;
 use crate::reminders::{Reminders, cancel, remind, say};
 use quorate::Engine;
 use quorate::client::Outcome;
@@ -222,12 +223,13 @@ fn r8_a_timer_and_events_survive_a_killed_leader_p() {
         data: data.local_addr().unwrap(),
         control: control.local_addr().unwrap(),
     });
+    let owned = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
     let founding = Founding {
         group: GroupId(0x00C0_FFEF),
         transport: TransportKind::Unicast,
         multicast_port: 0,
         members: members.collect(),
-        settings: Vec::new(),
+        settings: STEADY.iter().filter_map(|pair| pair.split_once('=')).map(owned).collect(),
     };
     drop(sockets);
     fs::create_dir_all(&folder.0).unwrap();

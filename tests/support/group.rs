@@ -46,6 +46,10 @@ pub(crate) const SMALL: &[&str] = &[
 pub(crate) const CALM: &[&str] =
     &["timing.leader_timeout_ms=3000", "timing.session_timeout_min_ms=6000"];
 
+/// The same for tests that wait for a leader to be given up, too.
+pub(crate) const STEADY: &[&str] =
+    &["timing.leader_timeout_ms=800", "timing.session_timeout_min_ms=2000"];
+
 /// A folder of one test, gone with it.
 pub(crate) struct Folder(PathBuf);
 

@@ -193,6 +193,11 @@ impl Group {
             ("group.durability.leader", args.durability.clone()),
             ("group.durability.follower", follower),
         ];
+        if args.edge {
+            // Each new leader waits for the edge anew, and this story is not about a host that halts.
+            set.push(("timing.leader_timeout_ms", "1000".to_owned()));
+            set.push(("timing.session_timeout_min_ms", "2000".to_owned()));
+        }
         if args.loss > 0.0 || args.duplicate > 0.0 || args.reorder_ms > 0 {
             set.push(("faults.loss", args.loss.to_string()));
             set.push(("faults.duplicate", args.duplicate.to_string()));
