@@ -1,13 +1,14 @@
-//! `quorate-log repair` and `truncate`: the verbs that write, on files as a node leaves them. What is there after each moment at
-//! which they can be stopped is tried in `src/journal/recovery/by_hand_tests.rs`.
+//! `quorate-log repair` and `truncate`: the verbs that write, on files as a node leaves them. What a power loss in the middle of
+//! them leaves is tried in `src/journal/recovery/by_hand_tests.rs`.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::time::{Duration, Instant};
 
 use quorate::io::files::HostDisk;
 use serde_json::{Value, json};
 
-use crate::log_files::program::{code, err, json, log, sequences};
+use crate::log_files::program::{code, err, json, log, sequences, shell};
 use crate::log_files::{Folder, Log, offset, write_state};
 
 const FIRST: &str = "0000000000000000.qlog";
@@ -53,6 +54,86 @@ fn what_is_truncated_is_kept_and_the_node_knows_that_it_may_have_forgotten() {
     let kept = folder.file(done["kept_at"].as_str().unwrap());
     let all: Vec<_> = (301..=made.tail.sequence.0).collect();
     assert_eq!(sequences(&["dump", &kept]), all);
+}
+
+/// Kills `verb` before each call with which it changes a file, each time in another folder that `make` fills; `check` is given
+/// what is left, and the call. Returns how often it was killed; none where the host does not let anybody do that.
+fn killed_at_each_change(
+    verb: &str,
+    make: impl Fn(&Folder),
+    check: impl Fn(&Folder, &str),
+) -> Option<u32> {
+    if !shell(&std::env::temp_dir(), "strace -o /dev/null true").status.success() {
+        println!("SKIPPED: strace is not installed, or may not trace");
+        return None;
+    }
+    let mut kills = 0;
+    for calls in ["pwrite64", "ftruncate", "/^rename", "/^unlink", "/^mkdir"] {
+        for number in 1.. {
+            let folder = Folder::new();
+            make(&folder);
+            let call = format!("{calls}:signal=KILL:when={number}");
+            let line = format!("exec strace -o /dev/null -e inject={call} quorate-log {verb}");
+            let ended = shell(&folder.0, &line);
+            if ended.status.success() {
+                break;
+            }
+            assert_eq!(ended.status.code(), None, "{call}: {}", err(&ended));
+            check(&folder, &call);
+            kills += 1;
+        }
+    }
+    Some(kills)
+}
+
+/// Brings a log in order as a start does; returns its last entry, and the files that were kept aside.
+fn after_a_start(folder: &Folder, call: &str) -> (u64, Vec<String>) {
+    let path = folder.file("");
+    let (done, exit) = one(&["repair", &path, "--apply"]);
+    assert_eq!((exit, code(&log(&["verify", &path]))), (0, 0), "{call}: {done}");
+    let kept = fs::read_dir(folder.0.join("quarantine")).into_iter().flatten();
+    let kept = kept.map(|entry| entry.unwrap().path().to_str().unwrap().to_owned());
+    (done["end_sequence"].as_u64().unwrap(), kept.collect())
+}
+
+#[test]
+fn a_truncate_that_is_killed_anywhere_leaves_the_log_whole_or_cut_and_kept() {
+    let made = Log::with_commands(1200);
+    let make = |folder: &Folder| {
+        made.write(&folder.0, made.tail.position);
+        write_state(&folder.0);
+    };
+    let check = |folder: &Folder, call: &str| {
+        let (end, kept) = after_a_start(folder, call);
+        if end != made.tail.sequence.0 {
+            let kept: BTreeSet<_> =
+                kept.iter().flat_map(|file| sequences(&["dump", file])).collect();
+            assert_eq!((end, kept), (300, (301..=made.tail.sequence.0).collect()), "{call}");
+            assert_eq!(one(&["info", &folder.file("")]).0["provisional"], true, "{call}");
+        }
+    };
+    let kills = killed_at_each_change("truncate . --after 300 --below-commit --apply", make, check);
+    assert!(kills.is_none_or(|kills| kills > 10), "{kills:?}");
+}
+
+#[test]
+fn a_repair_that_is_killed_anywhere_can_be_done_again_and_keeps_what_it_cuts() {
+    const TORN: &[u8] = b"never promised";
+    let mut made = Log::with_commands(10);
+    let end = made.tail;
+    made.command(2, 11, TORN);
+    let make = |folder: &Folder| {
+        made.write_sealed(&folder.0, end, end, end.position);
+        folder.change(FIRST, |file| file[offset(end.position) + 40] ^= 1);
+        write_state(&folder.0);
+    };
+    let check = |folder: &Folder, call: &str| {
+        let (last, kept) = after_a_start(folder, call);
+        let holds = |file| fs::read(file).unwrap().windows(TORN.len()).any(|at| at == TORN);
+        assert!(last == end.sequence.0 && kept.iter().any(holds), "{call}: {last}, {kept:?}");
+    };
+    let kills = killed_at_each_change("repair . --apply", make, check);
+    assert!(kills.is_none_or(|kills| kills > 5), "{kills:?}");
 }
 
 #[test]
