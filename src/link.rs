@@ -179,6 +179,8 @@ pub enum MatchReply {
     /// [`MatchReply::AskBelow`] `limit`, with what the asker's own files hold of that: should its memory have forgotten.
     #[allow(missing_docs)] // said above
     AskFiled { limit: Leadership, last: Leadership, own: Predecessor },
+    /// What the other one says is of a place below the asker's own files and memory.
+    BelowOwn,
     /// They part below this position, where the log begins: what was before has left.
     Gone(Position),
     /// It cannot tell: no frame of it ends there.

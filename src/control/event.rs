@@ -257,7 +257,7 @@ pub enum CatchUpFailure {
     Gone,
     /// Its snapshot is damaged.
     Damaged,
-    /// The log that is needed has left it, and this node's own is of another generation.
+    /// This node's log is of another generation, and where the two part has left one of them.
     OtherGeneration,
     /// The logs do not fit together.
     Refused,
@@ -535,7 +535,7 @@ impl fmt::Display for CatchUpFailure {
             Self::Damaged => write!(f, "its snapshot is damaged"),
             Self::OtherGeneration => write!(
                 f,
-                "the log that is needed has left it, and the one that is here is of another generation"
+                "the log that is here is of another generation, and where the two part has left one of them"
             ),
             Self::Refused => write!(f, "its log does not fit this one"),
         }

@@ -200,6 +200,12 @@ impl Pull {
         };
         self.moved.plus(patience_ns).min(self.until)
     }
+
+    /// Whether it is still to be found out where two logs of different generations part.
+    fn meets_another_generation(&self) -> bool {
+        let other = self.own.is_some_and(|own| own.generation != self.last.generation);
+        other && matches!(self.step, Step::Match(_))
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -574,6 +580,9 @@ impl Lane {
             LaneAnswer::Match(MatchAnswer { number, reply, end }) if number == own => {
                 if !matches!(pull.step, Step::Match(_)) {
                     return; // a late one
+                }
+                if reply == MatchReply::BelowOwn && pull.meets_another_generation() {
+                    return self.fail(now, CatchUpFailure::OtherGeneration);
                 }
                 pull.step = Step::Core;
                 pull.moved = now;

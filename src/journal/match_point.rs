@@ -4,7 +4,7 @@
 //! segment in which the frames of a leadership end by the header pages, which say of which leadership the frame before them
 //! is, and walks that one.
 
-use super::files::LogFiles;
+use super::files::{LogFiles, gone_below};
 use super::memory::{Disk, parse_segment_name};
 use super::reader::{ChainEnd, follow_chain};
 use crate::frame::Predecessor;
@@ -52,14 +52,16 @@ impl<D: Disk> LogFiles<'_, D> {
         let at = |position| self.predecessor_at(group, position).ok().flatten();
         let known = match reply {
             MatchReply::Agreed { position, chain } if position < hot_base => {
-                at(position).map(|own| MatchReply::AgreedFiled { own, chain })
+                let has_left = matches!(gone_below(self.disk, position), Ok(Some(_)));
+                let filed = at(position).map(|own| MatchReply::AgreedFiled { own, chain });
+                filed.or(has_left.then_some(MatchReply::BelowOwn))
             }
-            MatchReply::AskBelow(limit) => {
-                let found = self.latest_at_or_below(group, limit, durable);
-                found.ok().flatten().and_then(|(last, end)| {
+            MatchReply::AskBelow(limit) => match self.latest_at_or_below(group, limit, durable) {
+                Ok(found) => found.and_then(|(last, end)| {
                     at(end).map(|own| MatchReply::AskFiled { limit, last, own })
-                })
-            }
+                }),
+                Err(first) => (first <= hot_base).then_some(MatchReply::BelowOwn),
+            },
             _ => None,
         };
         known.unwrap_or(reply)

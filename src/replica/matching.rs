@@ -196,6 +196,7 @@ pub fn judge_reply<M: SegmentMemory>(log: &HotLog<M>, reply: MatchReply) -> Verd
         }
         MatchReply::Filed(_)
         | MatchReply::Older { .. }
+        | MatchReply::BelowOwn
         | MatchReply::Gone(_)
         | MatchReply::Unknown => Verdict::Nonsense,
     }

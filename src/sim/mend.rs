@@ -78,7 +78,8 @@ impl World {
     }
 
     /// Nothing of its log is damaged any more. But for a log's first file whose header page has rotted: what stood before it no
-    /// bytes of others say, and until somebody has a snapshot above it, which takes a log that grows, nothing covers it.
+    /// bytes of others say, and until somebody has a snapshot above it, which takes a log that grows, nothing covers it. Nor has
+    /// the last member of a group anybody to ask.
     pub(super) fn is_mended(&self, node: usize) -> bool {
         let Some(process) = self.machines[node].process.as_ref() else { return false };
         let first = first_segment(&self.machines[node].disk).ok().flatten();
@@ -91,7 +92,8 @@ impl World {
         };
         let mut damaged = process.repairs.damaged_segments().peekable();
         let waits = |base| self.page_rotted[node] && Some(base) == first && !covered(base);
-        self.rotten[node].is_none() || (damaged.peek().is_some() && damaged.all(waits))
+        let alone = || !(0..self.plan.nodes).any(|other| other != node && self.belongs(other));
+        self.rotten[node].is_none() || (damaged.peek().is_some() && (damaged.all(waits) || alone()))
     }
 
     /// A turn of who reads the files of a node again.

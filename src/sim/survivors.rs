@@ -387,6 +387,17 @@ mod tests {
         }
     }
 
+    /// A node had taken a snapshot in a generation that was overwritten then. It said for ever that no log fits its own.
+    #[test]
+    fn k6_seed_6000002774_a_log_that_begins_above_the_parting_is_told_to_be_given_up() {
+        let plan = Plan { loses_quorum: true, ..Plan::draw(6_000_002_774, None) };
+        let outcome = run(&plan, false);
+        assert_eq!(outcome.violation, None);
+        for what in ["log-overwrites", "log-given-up"] {
+            assert!(outcome.coverage.of(what) > 0, "{what}");
+        }
+    }
+
     #[test]
     fn k13_observers_become_the_group_when_the_site_of_all_voters_is_lost() {
         let mut total = Coverage::default();

@@ -366,6 +366,14 @@ fn short_seed_1000938594_a_node_stops_although_member_lists_wait() {
     holds(1_000_938_594);
 }
 
+/// The checker's own mistake: it waited for the repair of a node when all others had been removed.
+#[test]
+fn g131_seed_6000007481_the_last_member_of_a_group_is_repaired_by_nobody() {
+    let outcome = run(&Plan::draw(6_000_007_481, None), false);
+    assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
+    assert!(outcome.coverage.of("member-removed") > 1);
+}
+
 fn holds(short_seed: u64) {
     let outcome = run(&Plan::draw_short(short_seed, None), false);
     assert!(outcome.violation.is_none(), "{:?}", outcome.violation);

@@ -286,11 +286,7 @@ impl Lane {
     /// Nothing is cut for a newer generation, and a snapshot takes the place of all that is here: whether this node's log leads
     /// up to it nobody can tell any more. If bytes were taken already it does.
     pub(super) fn on_gone(&mut self, now: Nanos, from: NodeId, first: Position) {
-        let other = |pull: &Pull| {
-            let generation = pull.own.map_or(pull.last.generation, |own| own.generation);
-            matches!(pull.step, Step::Match(_)) && generation != pull.last.generation
-        };
-        if self.pull.as_ref().is_some_and(other) {
+        if self.pull.as_ref().is_some_and(Pull::meets_another_generation) {
             return self.fail(now, CatchUpFailure::OtherGeneration);
         }
         self.gone.note(from, first);

@@ -586,6 +586,7 @@ fn matched(answer: &MatchAnswer) -> LaneMatchedBody {
         | MatchReply::Older { .. }
         | MatchReply::AgreedFiled { .. }
         | MatchReply::AskFiled { .. }
+        | MatchReply::BelowOwn
         | MatchReply::Unknown => REPLY_UNKNOWN,
     };
     body
