@@ -151,7 +151,7 @@ pub(super) struct Carrier<D: Disk> {
     next_token: usize,
     /// By node that was dialled in vain, or whose connection broke: how often in a row, and until when it is left alone.
     redial: BTreeMap<NodeId, (u32, Nanos)>,
-    pace: Pace,
+    pace: Pace<NodeId>,
     /// The snapshot that comes in.
     incoming: Incoming<D::File>,
     /// Numbers of the first and the last question for a snapshot whose answer is control's.
@@ -220,6 +220,7 @@ impl<D: Disk> Carrier<D> {
             let now = self.clock.now();
             // A node that neither leads nor follows may be what an election waits for.
             background::enter_if(self.shared.words().role.load(Ordering::Relaxed) != 0);
+            self.pace.log_ends_at(now, Source::of(self.shared.words()).committed.0);
             for event in &polled {
                 if event.token() == LISTENER {
                     self.accept(now);
@@ -525,7 +526,7 @@ impl<D: Disk> Carrier<D> {
                 LaneAnswer::Match(_) | LaneAnswer::Gone { .. } => 0,
             };
             if limited {
-                self.pace.spend(now, bytes as u64);
+                self.pace.spend(now, to, bytes as u64);
             }
             self.counts.served(bytes);
             if let (Wanted::Range(range), LaneAnswer::Bytes { .. }) = (&wanted, &answer) {

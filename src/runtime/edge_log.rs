@@ -29,14 +29,14 @@ pub(super) struct EdgeLog<D: Disk> {
     group: GroupId,
     segment_bytes: u64,
     shared: Shared,
-    pace: Pace,
+    pace: Pace<LinkId>,
     wants: Receiver<(LinkId, LogWant)>,
     door: DoorOrders,
     ended: Arc<AtomicBool>,
 }
 
 impl<D: Disk> EdgeLog<D> {
-    /// All edges together get at most so many bytes in a second.
+    /// All edges together get at most so many bytes in a second, besides what the log grows by.
     pub(super) fn new(
         disk: D,
         (group, segment_bytes, bytes_per_second): (GroupId, u64, u64),
@@ -53,6 +53,7 @@ impl<D: Disk> EdgeLog<D> {
     pub(super) fn run(mut self) {
         while !self.ended.load(Ordering::Acquire) {
             let now = HostClock.now();
+            self.pace.log_ends_at(now, Source::of(self.shared.words()).committed.0);
             let paid_in = self.pace.next_at(now).since(now);
             if paid_in > 0 {
                 std::thread::sleep(Duration::from_nanos(paid_in).min(SLEEP));
@@ -61,7 +62,7 @@ impl<D: Disk> EdgeLog<D> {
             let Ok((link, want)) = self.wants.recv_timeout(SLEEP) else { continue };
             // What the disk does not give now is asked for again.
             if let Ok(piece) = self.piece(&want) {
-                self.pace.spend(HostClock.now(), piece.bytes.len() as u64);
+                self.pace.spend(HostClock.now(), link, piece.bytes.len() as u64);
                 self.door.order(DoorOrder::Log(link, Box::new(piece)));
             }
         }

@@ -151,7 +151,7 @@ impl Connection {
     }
 
     /// When it has something to do even if nothing happens.
-    pub(super) fn deadline(&self, now: Nanos, pace: &Pace) -> Nanos {
+    pub(super) fn deadline(&self, now: Nanos, pace: &Pace<NodeId>) -> Nanos {
         let never = Nanos(u64::MAX);
         let next = if self.more { now } else { never };
         let paced = if self.paced { pace.next_at(now) } else { never };

@@ -413,7 +413,7 @@ pub const KEYS: &[Key] = &[
         "catch_up.bytes_per_second",
         bytes(1 << 20, 1 << 40),
         Default::Number(CATCH_UP_BYTES_PER_SECOND_DEFAULT),
-        "How much of its files the node sends in a second to nodes that catch up, all together; one that is about to lead takes them as fast as they come.",
+        "How much of its files the node sends in a second to nodes that catch up, all together, besides what the log grows by meanwhile; one that is about to lead takes them as fast as they come.",
     ),
     key(
         "edge.listen",
