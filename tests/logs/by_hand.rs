@@ -56,11 +56,11 @@ fn what_is_truncated_is_kept_and_the_node_knows_that_it_may_have_forgotten() {
     assert_eq!(sequences(&["dump", &kept]), all);
 }
 
-/// Kills `verb` before each call with which it changes a file, each time in another folder that `make` fills; `check` is given
+/// Kills `verb` before each call with which it changes a file, each time in another folder that is given to `fill`; `check` is given
 /// what is left, and the call. Returns how often it was killed; none where the host does not let anybody do that.
 fn killed_at_each_change(
     verb: &str,
-    make: impl Fn(&Folder),
+    fill: impl Fn(&Folder),
     check: impl Fn(&Folder, &str),
 ) -> Option<u32> {
     if !shell(&std::env::temp_dir(), "strace -o /dev/null true").status.success() {
@@ -71,7 +71,7 @@ fn killed_at_each_change(
     for calls in ["pwrite64", "ftruncate", "/^rename", "/^unlink", "/^mkdir"] {
         for number in 1.. {
             let folder = Folder::new();
-            make(&folder);
+            fill(&folder);
             let call = format!("{calls}:signal=KILL:when={number}");
             let line = format!("exec strace -o /dev/null -e inject={call} quorate-log {verb}");
             let ended = shell(&folder.0, &line);
@@ -99,7 +99,7 @@ fn after_a_start(folder: &Folder, call: &str) -> (u64, Vec<String>) {
 #[test]
 fn a_truncate_that_is_killed_anywhere_leaves_the_log_whole_or_cut_and_kept() {
     let made = Log::with_commands(1200);
-    let make = |folder: &Folder| {
+    let fill = |folder: &Folder| {
         made.write(&folder.0, made.tail.position);
         write_state(&folder.0);
     };
@@ -112,7 +112,7 @@ fn a_truncate_that_is_killed_anywhere_leaves_the_log_whole_or_cut_and_kept() {
             assert_eq!(one(&["info", &folder.file("")]).0["provisional"], true, "{call}");
         }
     };
-    let kills = killed_at_each_change("truncate . --after 300 --below-commit --apply", make, check);
+    let kills = killed_at_each_change("truncate . --after 300 --below-commit --apply", fill, check);
     assert!(kills.is_none_or(|kills| kills > 10), "{kills:?}");
 }
 
@@ -122,7 +122,7 @@ fn a_repair_that_is_killed_anywhere_can_be_done_again_and_keeps_what_it_cuts() {
     let mut made = Log::with_commands(10);
     let end = made.tail;
     made.command(2, 11, TORN);
-    let make = |folder: &Folder| {
+    let fill = |folder: &Folder| {
         made.write_sealed(&folder.0, end, end, end.position);
         folder.change(FIRST, |file| file[offset(end.position) + 40] ^= 1);
         write_state(&folder.0);
@@ -132,7 +132,7 @@ fn a_repair_that_is_killed_anywhere_can_be_done_again_and_keeps_what_it_cuts() {
         let holds = |file| fs::read(file).unwrap().windows(TORN.len()).any(|at| at == TORN);
         assert!(last == end.sequence.0 && kept.iter().any(holds), "{call}: {last}, {kept:?}");
     };
-    let kills = killed_at_each_change("repair . --apply", make, check);
+    let kills = killed_at_each_change("repair . --apply", fill, check);
     assert!(kills.is_none_or(|kills| kills > 5), "{kills:?}");
 }
 
