@@ -56,8 +56,8 @@ fn what_is_truncated_is_kept_and_the_node_knows_that_it_may_have_forgotten() {
     assert_eq!(sequences(&["dump", &kept]), all);
 }
 
-/// Kills `verb` before each call with which it changes a file, each time in another folder that is given to `fill`; `check` is given
-/// what is left, and the call. Returns how often it was killed; none where the host does not let anybody do that.
+/// Kills `verb` before each call with which it changes a file, each time in another folder from `fill`; `check` is given what
+/// is left, and the call. Returns how often it was killed; none where the host does not let anybody do that.
 fn killed_at_each_change(
     verb: &str,
     fill: impl Fn(&Folder),
