@@ -9,9 +9,8 @@ use serde_json::Value;
 
 /// An outage is bounded: 2.5 leader timeouts by design, and what a host that is busy with other tests adds.
 const OUTAGE_MAX: Duration = Duration::from_secs(5);
-/// Longer than the leader timeout, several times; and than that of a steady group.
-const LONG: Duration = Duration::from_millis(600);
-const STEADY_LONG: Duration = Duration::from_secs(2);
+/// Longer than the leader timeout of a steady group, more than twice.
+const LONG: Duration = Duration::from_secs(2);
 const PORTIONS: u32 = 20;
 
 fn start(hosts: &Hosts, nodes: u16) -> Group {
@@ -150,7 +149,7 @@ fn g129_a_follower_that_the_leader_alone_cannot_reach_disturbs_nobody_p() {
             // Not more than what is kept in memory for the one that hears nothing.
             for _ in 0..PORTIONS {
                 caller.load(5, 64);
-                std::thread::sleep(STEADY_LONG / PORTIONS);
+                std::thread::sleep(LONG / PORTIONS);
             }
             let status = group.status(lead).unwrap();
             assert_eq!((&status["term"], status["quorum"] == true), (&term, true), "both {both}");
