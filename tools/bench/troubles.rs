@@ -130,14 +130,13 @@ impl<'a> Troublemaker<'a> {
 
     /// Makes a trouble once the group is whole, and waits until it is so again.
     pub(crate) fn make(&mut self, kind: Kind) -> Result<Trouble, Failure> {
-        let whole = |statuses: &[Value]| Some((is_whole(statuses)?, newest_term(statuses)));
-        let (leader, term) = self.wait_for("the group to be whole", &[], whole)?;
+        let leader = self.wait_for("the group to be whole", &[], is_whole)?;
         self.wait_for_client()?; // the first time it may still look for the group
         self.let_pass(REST)?;
         self.marks.clear();
         let (begin, clock) = (SystemTime::now(), HostClock.now());
         self.watch.set_trouble(true);
-        self.trouble(kind, leader, term)?;
+        self.trouble(kind, leader)?;
         self.wait_for("the group to be whole again", &[], is_whole)?;
         self.mark("whole");
         self.wait_for_client()?;
@@ -153,7 +152,7 @@ impl<'a> Troublemaker<'a> {
         })
     }
 
-    fn trouble(&mut self, kind: Kind, leader: usize, term: Option<u64>) -> Result<(), Failure> {
+    fn trouble(&mut self, kind: Kind, leader: usize) -> Result<(), Failure> {
         let another = |statuses: &[Value]| self::leader(statuses).filter(|other| *other != leader);
         match kind {
             Kind::Kill => {
@@ -173,20 +172,7 @@ impl<'a> Troublemaker<'a> {
                 self.group.signal(leader, "CONT")?;
                 other.and(slept)
             }
-            Kind::Transfer => {
-                let to = (leader + 1) % self.nodes.len();
-                let answer = self.ask(leader, &format!("transfer {to}"));
-                if answer.as_ref().is_none_or(|answer| answer["handing_to"] != to) {
-                    let what = format!("node {leader} does not hand over: {answer:?}");
-                    return Err(Failure::Child { verb: "quorate transfer", what });
-                }
-                self.let_pass(UNASKED)?;
-                self.wait_for("the hand-over", &[], |statuses| {
-                    (newest_term(statuses) > term && self::leader(statuses).is_some()).then_some(())
-                })?;
-                self.mark("another leads");
-                Ok(())
-            }
+            Kind::Transfer => self.hand_over(leader),
             Kind::Partition | Kind::Deaf | Kind::Mute => {
                 let timeout = Duration::from_nanos(self.nodes[leader].timing.leader_timeout_ns);
                 let heal = Instant::now() + SLEEP_TIMEOUTS * timeout;
@@ -199,6 +185,34 @@ impl<'a> Troublemaker<'a> {
             }
             Kind::Snapshot => self.take_snapshot(leader),
             Kind::Calm => self.let_pass(CALM),
+        }
+    }
+
+    /// A leader gives a hand-over up when a node stands still for a leader timeout. Then it is asked again, as a person would;
+    /// what the client has gone through meanwhile counts.
+    fn hand_over(&mut self, mut leader: usize) -> Result<(), Failure> {
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            let to = (leader + 1) % self.nodes.len();
+            let answer = self.ask(leader, &format!("transfer {to}")).unwrap_or_default();
+            let ended = if answer["handing_to"] == to {
+                self.let_pass(UNASKED)?;
+                self.wait_for("the hand-over", &[], |statuses| handed_over(statuses, leader, to))?
+            } else {
+                Err(answer["error"].as_str().unwrap_or("no answer").to_owned())
+            };
+            let Err(why) = ended else {
+                self.mark("another leads");
+                return Ok(());
+            };
+            let what = format!("node {leader} does not hand over: {why}");
+            if Instant::now() > deadline {
+                return Err(Failure::Child { verb: "quorate transfer", what });
+            }
+            eprintln!("{what}; it is asked again");
+            self.mark("given up");
+            self.let_pass(REST)?;
+            leader = self.wait_for("the group to be whole", &[], is_whole)?;
         }
     }
 
@@ -323,8 +337,14 @@ fn leader(statuses: &[Value]) -> Option<usize> {
     newest.and_then(|status| usize::try_from(status["node"].as_u64()?).ok())
 }
 
-fn newest_term(statuses: &[Value]) -> Option<u64> {
-    statuses.iter().filter_map(|status| status["term"].as_u64()).max()
+/// How a hand-over that was begun has ended, once it has: well, or why not.
+fn handed_over(statuses: &[Value], from: usize, to: usize) -> Option<Result<(), String>> {
+    let old = statuses.iter().find(|status| status["node"] == from)?;
+    if leader(statuses)? == to {
+        return Some(Ok(()));
+    }
+    let why = old["last_transfer"].as_str().unwrap_or("it does not say why");
+    (old["handing_to"].is_null() && old["leader"] != to).then(|| Err(why.to_owned()))
 }
 
 /// One leads, and the others follow it with votes of their own; returns who.
@@ -332,4 +352,24 @@ fn is_whole(statuses: &[Value]) -> Option<usize> {
     let leader = leader(statuses)?;
     let follows = |status: &Value| status["leader"] == leader && status["standing"] == "voter";
     statuses.iter().all(follows).then_some(leader)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hand_over_that_was_given_up_is_not_waited_for() {
+        let node = |node: u64, leader: u64, handing_to: Option<u64>| {
+            json!({
+                "node": node, "role": if node == leader { "leader" } else { "follower" }, "quorum": true, "term": 1 + leader,
+                "leader": leader, "handing_to": handing_to, "last_transfer": "too slow",
+            })
+        };
+        let ended = |old, target| handed_over(&[old, node(1, target, None)], 0, 1);
+        assert_eq!(ended(node(0, 0, Some(1)), 0), None);
+        assert_eq!(ended(node(0, 0, Some(1)), 1), Some(Ok(())));
+        assert_eq!(ended(node(0, 1, None), 0), None, "the target was asked before it won");
+        assert_eq!(ended(node(0, 0, None), 0), Some(Err("too slow".to_owned())));
+    }
 }
