@@ -4,6 +4,7 @@
 //! ```text
 //! <tier>/hot.id                  16 hex digits, drawn when the tier was new; locked while a node runs
 //! <tier>/<base>.qlog             header page and payload, as in the data directory
+//! <tier>/spare.<n>               a segment that the log has left, and that is to be the next one (io::spares)
 //! <tier>/shared.words            what the node shares with tools (io::shared_page)
 //! <data directory>/hot.path      where the tier is, for tools; then, whose: a copied data directory has none
 //! ```
@@ -19,6 +20,7 @@ use std::path::{Path, PathBuf};
 use super::background;
 use super::files::Held;
 use super::mapping::{MappedMemory, MappedView, map_segment};
+use super::spares::{SPARE_NAMES, Spares};
 use crate::frame::crc::crc32c;
 use crate::journal::{HotTier, parse_segment_name, segment_name};
 use crate::limits::SEGMENT_HEADER_BYTES;
@@ -162,7 +164,10 @@ pub struct HostHotTier {
     segment_bytes: u64,
     id: u64,
     new: bool,
-    /// Holds the lock.
+    spares: Spares,
+    /// The segment that was created last, if it was a spare and is not opened yet: it is zero, and mapped.
+    wiped: Option<(Position, (MappedMemory, MappedView))>,
+    /// Holds the lock, until the spares are gone.
     _lock: Held,
 }
 
@@ -180,8 +185,9 @@ impl HostHotTier {
         let (lock, id, new) = identify(&directory)?;
         let path_file = canonical.join(HOT_PATH_FILE);
         write_path(&path_file, &directory, &canonical).map_err(host(&path_file))?;
-        let segment_bytes = settings.segment_bytes;
-        Ok((Self { directory, segment_bytes, id, new, _lock: Held(lock) }, warning))
+        let (segment_bytes, spares) = (settings.segment_bytes, Spares::new(&directory));
+        let lock = Held(lock);
+        Ok((Self { directory, segment_bytes, id, new, spares, wiped: None, _lock: lock }, warning))
     }
 
     /// Where it is.
@@ -207,6 +213,10 @@ impl HostHotTier {
     fn file_bytes(&self) -> u64 {
         SEGMENT_HEADER_BYTES as u64 + self.segment_bytes
     }
+
+    fn take_wiped(&mut self, base: Position) -> Option<(MappedMemory, MappedView)> {
+        self.wiped.take_if(|(of, _)| *of == base).map(|(_, mapped)| mapped)
+    }
 }
 
 impl HotTier for HostHotTier {
@@ -214,13 +224,23 @@ impl HotTier for HostHotTier {
     type View = MappedView;
 
     fn create(&mut self, base: Position) -> io::Result<()> {
+        let path = self.path(base);
+        if !path.try_exists()?
+            && let Some(mapped) = self.spares.take(&path)
+        {
+            self.wiped = Some((base, mapped));
+            return Ok(());
+        }
         let options = File::options().write(true).create_new(true).mode(0o600).clone();
-        options.open(self.path(base))?.set_len(self.file_bytes())
+        options.open(path)?.set_len(self.file_bytes())
     }
 
     fn populate(&mut self, base: Position, offset: u64, length: u64) -> io::Result<()> {
         let end = offset.checked_add(length).filter(|&end| end <= self.file_bytes());
         let end = end.ok_or(io::ErrorKind::InvalidInput)?;
+        if self.wiped.as_ref().is_some_and(|(of, _)| *of == base) {
+            return Ok(());
+        }
         let file = self.open_file(base)?;
         let mut at = offset;
         while at < end {
@@ -240,7 +260,10 @@ impl HotTier for HostHotTier {
                 "not of the size of a segment of this group",
             ));
         }
-        map_segment(&file, self.segment_bytes)
+        let wiped = self.take_wiped(base);
+        let (memory, view) = wiped.map_or_else(|| map_segment(&file, self.segment_bytes), Ok)?;
+        self.spares.note(base, &view);
+        Ok((memory, view))
     }
 
     fn list(&self) -> io::Result<Vec<Position>> {
@@ -248,7 +271,9 @@ impl HotTier for HostHotTier {
     }
 
     fn remove(&mut self, base: Position) -> io::Result<()> {
-        fs::remove_file(self.path(base))
+        drop(self.take_wiped(base));
+        let path = self.path(base);
+        if self.spares.keep(base, &path) { Ok(()) } else { fs::remove_file(path) }
     }
 
     fn id(&self) -> u64 {
@@ -346,7 +371,8 @@ fn available(directory: &Path) -> io::Result<u64> {
     for base in list_segments(directory)? {
         bytes += fs::metadata(directory.join(segment_name(base)))?.blocks() * 512;
     }
-    Ok(bytes)
+    let spares = SPARE_NAMES.iter().filter_map(|name| fs::metadata(directory.join(name)).ok());
+    Ok(bytes + spares.map(|spare| spare.blocks() * 512).sum::<u64>())
 }
 
 /// Bytes that an ordinary user may still take on the file system of `path`.

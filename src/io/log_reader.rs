@@ -9,6 +9,7 @@ mod place;
 
 use core::cell::{Cell, RefCell};
 use core::fmt;
+use core::sync::atomic::{Ordering, fence};
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -462,8 +463,8 @@ struct Files {
     place: Place,
     /// A copy of what was cut, which ends with its last byte that is not zero: zeroes follow.
     cut: bool,
-    /// The file read last, and the base of its payload.
-    open: RefCell<Option<(Position, File)>>,
+    /// The file read last, the base of its payload, and where it is.
+    open: RefCell<Option<(Position, File, Tier)>>,
     reads: Cell<Reads>,
 }
 
@@ -480,9 +481,11 @@ impl Files {
         Self { segment_bytes, place, cut: false, open: RefCell::new(None), reads: Cell::default() }
     }
 
-    fn open(&self, position: Position) -> io::Result<Option<(Position, File)>> {
+    fn open(&self, position: Position) -> io::Result<Option<(Position, File, Tier)>> {
         let directories = match &self.place {
-            Place::File(path, base) => return File::open(path).map(|file| Some((*base, file))),
+            Place::File(path, base) => {
+                return File::open(path).map(|file| Some((*base, file, Tier::Durable)));
+            }
             Place::Directories(directories) => directories,
         };
         let base = position.segment_base(self.segment_bytes);
@@ -492,8 +495,8 @@ impl Files {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err(error),
                 // A hot segment that was prepared and not entered yet holds nothing.
-                Ok(file) if *tier == Tier::Hot && !is_entered(&file)? => {}
-                Ok(file) => return Ok(Some((base, file))),
+                Ok(file) if *tier == Tier::Hot && !is_entered(&file, base)? => {}
+                Ok(file) => return Ok(Some((base, file, *tier))),
             }
         }
         Ok(None)
@@ -503,7 +506,7 @@ impl Files {
     fn gone(&self, position: Position) -> Option<Position> {
         let Place::Directories(directories) = &self.place else { return None };
         let base = position.segment_base(self.segment_bytes);
-        let known = self.open.borrow().as_ref().is_some_and(|&(open, _)| open == base);
+        let known = self.open.borrow().as_ref().is_some_and(|&(open, ..)| open == base);
         let holds = |(_, directory): &(Tier, PathBuf)| directory.join(segment_name(base)).exists();
         if known || directories.iter().any(holds) {
             return None;
@@ -529,22 +532,19 @@ impl LogBytes for Files {
             Place::File(..) => true,
             Place::Directories(_) => position.segment_base(self.segment_bytes) == base,
         };
-        if !open.as_ref().is_some_and(|&(base, _)| holds(base)) {
-            *open = self.open(position)?;
-        }
-        let Some((base, file)) = open.as_ref() else { return Ok(0) };
-        let Some(offset) = position.0.checked_sub(base.0) else { return Ok(0) };
-        Reads::count(&self.reads, bytes.len());
-        let read = read_full(file, bytes, SEGMENT_HEADER_BYTES as u64 + offset)?;
-        if read < bytes.len()
-            && matches!(self.place, Place::Directories(_))
-            && file.metadata()?.nlink() == 0
-        {
-            // A hot file that the node has given back.
-            *open = self.open(position)?;
-            let Some((_, file)) = open.as_ref() else { return Ok(read) };
-            return read_full(file, bytes, SEGMENT_HEADER_BYTES as u64 + offset);
-        }
+        let read = loop {
+            if !open.as_ref().is_some_and(|&(base, ..)| holds(base)) {
+                *open = self.open(position)?;
+            }
+            let Some((base, file, tier)) = open.as_ref() else { return Ok(0) };
+            let Some(offset) = position.0.checked_sub(base.0) else { return Ok(0) };
+            Reads::count(&self.reads, bytes.len());
+            let read = read_full(file, bytes, SEGMENT_HEADER_BYTES as u64 + offset)?;
+            if *tier == Tier::Durable || !was_given_back(file, *base, read < bytes.len())? {
+                break read;
+            }
+            *open = None; // it has lost its name, and is not found again
+        };
         if self.cut {
             bytes[read..].fill(0);
         }
@@ -552,10 +552,17 @@ impl LogBytes for Files {
     }
 }
 
-fn is_entered(file: &File) -> io::Result<bool> {
+/// Whether what was just read of a hot file may not be of its segment: the node empties such a file from its end, or wipes it
+/// from its header page on.
+fn was_given_back(file: &File, base: Position, was_short: bool) -> io::Result<bool> {
+    fence(Ordering::SeqCst);
+    Ok((was_short && file.metadata()?.nlink() == 0) || !is_entered(file, base)?)
+}
+
+fn is_entered(file: &File, base: Position) -> io::Result<bool> {
     let mut page = [0; SEGMENT_HEADER_BYTES];
     let read = read_full(file, &mut page, 0)?;
-    Ok(SegmentHeader::decode(&page[..read]).is_ok())
+    Ok(SegmentHeader::decode(&page[..read]).is_ok_and(|header| header.before.position == base))
 }
 
 type Page = (Result<SegmentHeader, HeaderError>, Option<Seal>, u64);
@@ -574,6 +581,9 @@ fn read_page(path: &Path, base: Option<Position>) -> io::Result<Page> {
         }
         _ => Ok(header),
     });
+    if header.is_err() {
+        fs::metadata(path)?; // a hot file that was given back since it was opened is not damaged, but gone
+    }
     let seal = header.ok().and_then(|header| Seal::newest(&page, header.group));
     Ok((header, seal, file.metadata()?.len()))
 }

@@ -2,11 +2,11 @@
 #![allow(unsafe_code)] // memory shared with other threads and processes; each block says why it is sound
 
 use core::ptr::NonNull;
-use core::sync::atomic::{AtomicU8, AtomicU32, Ordering};
+use core::sync::atomic::{AtomicU8, AtomicU32, Ordering, fence};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use memmap2::{MmapOptions, MmapRaw};
 
@@ -33,7 +33,58 @@ pub struct MappedMemory {
 pub struct MappedView {
     payload: Payload,
     /// Header page, then payload. Unmapped with its last holder.
-    _mapping: Arc<Mapping>,
+    mapping: Arc<Mapping>,
+}
+
+/// Knows of a mapping without holding it.
+#[derive(Debug)]
+pub(super) struct Watched(Weak<Mapping>);
+
+/// Holds a mapping that is to be used again when all others are done with it.
+#[derive(Debug)]
+pub(super) struct Retired(Arc<Mapping>);
+
+impl MappedView {
+    pub(super) fn watch(&self) -> Watched {
+        Watched(Arc::downgrade(&self.mapping))
+    }
+}
+
+impl Watched {
+    pub(super) fn is_held(&self) -> bool {
+        self.0.strong_count() > 0
+    }
+
+    /// None: it is unmapped.
+    pub(super) fn retire(self) -> Option<Retired> {
+        self.0.upgrade().map(Retired)
+    }
+}
+
+impl Retired {
+    /// No memory or view of it is left, and so none can be had any more.
+    pub(super) fn is_alone(&mut self) -> bool {
+        Arc::get_mut(&mut self.0).is_some()
+    }
+
+    /// Makes all of it zero, the header page before the rest.
+    ///
+    /// # Errors
+    /// The host's: some of its pages are gone.
+    pub(super) fn wipe(mut self) -> io::Result<(MappedMemory, MappedView)> {
+        assert!(self.is_alone(), "nobody sees a segment change");
+        populate(&self.0.raw, &self.0.file)?;
+        let (mut memory, view) = share(self.0);
+        memory.header_mut().fill(0);
+        fence(Ordering::SeqCst);
+        let mut at = 0;
+        while at < memory.payload_bytes() {
+            let length = background::piece((memory.payload_bytes() - at) as usize);
+            memory.bytes_mut(at, length).fill(0);
+            at += length as u64;
+        }
+        Ok((memory, view))
+    }
 }
 
 /// The memory of a file that was removed is given back in pieces: all at once that keeps a CPU for milliseconds.
@@ -81,13 +132,18 @@ pub(super) fn map_segment(
     let length = SEGMENT_HEADER_BYTES + payload_bytes as usize;
     let raw = MmapOptions::new().len(length).map_raw(file)?;
     populate(&raw, file)?;
+    Ok(share(Arc::new(Mapping { raw, file: file.try_clone()? })))
+}
+
+/// The writer's memory and the first view of a mapping that nobody else holds.
+fn share(mapping: Arc<Mapping>) -> (MappedMemory, MappedView) {
+    let bytes = (mapping.raw.len() - SEGMENT_HEADER_BYTES) as u64;
     // SAFETY: the mapping is longer than a header page.
-    let start = unsafe { raw.as_mut_ptr().add(SEGMENT_HEADER_BYTES) };
+    let start = unsafe { mapping.raw.as_mut_ptr().add(SEGMENT_HEADER_BYTES) };
     let start = NonNull::new(start).expect("a mapping is never at 0");
-    let payload = Payload { start, bytes: payload_bytes };
-    let mapping = Arc::new(Mapping { raw, file: file.try_clone()? });
+    let payload = Payload { start, bytes };
     let memory = MappedMemory { payload, mapping: Arc::clone(&mapping) };
-    Ok((memory, MappedView { payload, _mapping: mapping }))
+    (memory, MappedView { payload, mapping })
 }
 
 fn populate(raw: &MmapRaw, file: &File) -> io::Result<()> {
@@ -153,7 +209,7 @@ impl SegmentMemory for MappedMemory {
     fn header_mut(&mut self) -> &mut [u8] {
         let start = self.mapping.raw.as_mut_ptr();
         // SAFETY: the header page is inside the mapping, which lives as long as `self`. `self` is the only writer of the
-        // mapping (not `Clone`, made once per `map_segment`, in a tier that is locked against other processes) and borrowed
+        // mapping (not `Clone`, made only while there is no other, in a tier that is locked against other processes) and borrowed
         // mutably here. Views never show the header page.
         unsafe { core::slice::from_raw_parts_mut(start, SEGMENT_HEADER_BYTES) }
     }

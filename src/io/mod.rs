@@ -23,6 +23,7 @@ pub mod process;
 mod ring;
 pub mod screen;
 pub mod shared_page;
+mod spares;
 #[cfg(test)]
 pub(crate) mod test_directory;
 pub mod tier_copy;

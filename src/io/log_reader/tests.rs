@@ -221,6 +221,34 @@ fn a_hot_file_that_is_emptied_under_a_reader_is_read_on_in_the_durable_one() {
 }
 
 #[test]
+fn a_hot_file_that_is_used_again_under_a_reader_is_read_on_in_the_durable_one() {
+    for entered in [false, true] {
+        let mut node = Node::start("used-again");
+        node.share(node.log.tail().position);
+        let mut reader = LogReader::open(node.data.path(), ReadOptions::default()).unwrap();
+        assert_eq!(sequences(&mut reader).0, [1]);
+        let inode = |node: &Node, base| {
+            fs::metadata(node.tier.directory().join(segment_name(base))).unwrap().ino()
+        };
+        let first = inode(&node, Position(0));
+        while node.log.tail().position.0 < 2 * SEGMENT - 2000 {
+            node.command(900);
+        }
+        let tail = node.log.tail();
+        node.share(tail.position);
+        node.sync(tail.position);
+        let (base, memory) = node.log.retire(tail.position).unwrap();
+        node.tier.remove(base).unwrap();
+        drop(memory);
+        node.add_segment();
+        assert_eq!(inode(&node, Position(2 * SEGMENT)), first);
+        (0..if entered { 9 } else { 0 }).for_each(|_| node.command(900));
+        let (seen, trouble) = sequences(&mut reader);
+        assert!(seen.into_iter().eq(2..=tail.sequence.0) && trouble.is_none(), "{trouble:?}");
+    }
+}
+
+#[test]
 fn a_copy_is_read_up_to_the_commit_position_in_its_seals() {
     let mut node = Node::start("copied");
     for _ in 0..200 {
