@@ -9,7 +9,8 @@
 //! `--megabytes` of log catches up, which is sent by another client, at full speed, while nobody watches. So much is sent before
 //! the first round, too. Ratios are medians over the rounds, each to the calm of the same round. `--kinds verify,readers` plays
 //! only these, and calm. `--set KEY=VALUE` changes the group's settings; the folder is the temporary one (`TMPDIR`).
-//! The kind `again` is a second calm time: its ratios are what the machine alone makes of them.
+//! The kind `again` is a second calm time: its ratios are what the machine alone makes of them. The kind `away`, beside
+//! `catch-up`, is the time before that follower starts: what the disk still has to do for the log that was just written.
 //!
 //! Informs only: the exit code is 0 whatever the figures are.
 #![allow(clippy::unwrap_used)] // what cannot be measured is not worth going on for
@@ -384,7 +385,7 @@ const FLAGS: [&str; 10] = [
     "--parent",
     "--bench",
 ];
-const KINDS: [&str; 10] = [
+const KINDS: [&str; 11] = [
     "calm",
     "tail",
     "tui",
@@ -394,6 +395,7 @@ const KINDS: [&str; 10] = [
     "snapshot",
     "snapshots",
     "backup",
+    "away",
     "catch-up",
 ];
 
@@ -436,6 +438,7 @@ fn main() {
     (0..usize::from(NODES)).for_each(|node| nodes.start(node));
     nodes.leader();
     nodes.load(megabytes);
+    thread::sleep(Duration::from_secs(seconds)); // the disk is not calm at once
     let (options, watch) =
         (ConnectOptions::of(&nodes.group.nodes[0].settings, "watched"), Watch::default());
     let (mut catch_ups, mut cycles) = (Vec::new(), [Cycles::default(); KINDS.len()]);
@@ -542,6 +545,7 @@ fn play(
     let follower = (leader + 1) % usize::from(NODES);
     nodes.kill(follower);
     nodes.load(plan.megabytes);
+    window(nodes, "away", &|_| thread::sleep(Duration::from_secs(plan.seconds)));
     let before = nodes.group.events_with(follower, "Q-1120");
     let committed = |nodes: &Nodes, node| {
         nodes.group.status(node).and_then(|status| status["positions"]["commit"].as_u64())

@@ -26,6 +26,9 @@ const ALONE_NS: u64 = 3 * Nanos::MICROSECOND;
 /// Then a command meets one stint or none; with long rests between runs of stints, some would meet one at each hop.
 const REST_PER_STINT: u64 = 19;
 const REST_NS_MAX: u64 = 500 * Nanos::MICROSECOND;
+/// A thread that has time to spare stays away so many times as long, and saves up so much of that time at most, ns.
+const SPREAD_PER_STINT: u64 = 4;
+const SLACK_NS_MAX: u64 = 250 * Nanos::MILLISECOND;
 /// It reads or writes so much at a time.
 pub(super) const PIECE_BYTES: usize = 16 * 1024;
 /// And so much while it stands back for threads that poll: to touch a page for the first time can take a whole stint.
@@ -49,11 +52,14 @@ struct Stint {
     /// How long others had the CPU before it, ns.
     away_ns: u64,
     stands_back: Option<Work>,
+    /// How long it has had nothing to do, less what it has rested since, ns.
+    slack_ns: u64,
 }
 
 impl Stint {
     fn first(now: Nanos) -> Self {
-        Self { until: now.plus(STINT_NS), is_long: false, away_ns: 0, stands_back: None }
+        let until = now.plus(STINT_NS);
+        Self { until, is_long: false, away_ns: 0, stands_back: None, slack_ns: 0 }
     }
 
     fn next(self, left: Nanos, back: Nanos) -> Self {
@@ -64,6 +70,11 @@ impl Stint {
         Self { until: back.plus(ns), is_long: ns > STINT_NS, away_ns, ..self }
     }
 
+    fn after_waiting(self, now: Nanos, ns: u64) -> Self {
+        let slack_ns = self.slack_ns.saturating_add(ns).min(SLACK_NS_MAX);
+        Self { until: now.plus(STINT_NS), is_long: false, slack_ns, ..self }
+    }
+
     fn is_guest(self) -> bool {
         self.stands_back == Some(Work::Guest)
     }
@@ -72,19 +83,24 @@ impl Stint {
         if self.is_guest() { BUSY_FOR_GUEST_NS } else { BUSY_NS }
     }
 
-    /// Whether it stands back for threads that poll: not on a CPU of its own, nor beside threads that work.
-    fn is_sparing(self) -> bool {
-        self.stands_back.is_some() && (ALONE_NS..self.busy_ns()).contains(&self.away_ns)
+    /// Not on a CPU of its own, nor beside threads that work.
+    fn is_beside_polling(self) -> bool {
+        (ALONE_NS..self.busy_ns()).contains(&self.away_ns)
     }
 
     /// How long to sleep before it, if the one before took `worked_ns`.
     fn rest_ns(self, worked_ns: u64) -> Option<u64> {
-        let ns = worked_ns.saturating_mul(REST_PER_STINT).min(REST_NS_MAX);
-        ns.checked_sub(self.away_ns).filter(|_| self.is_guest() && self.is_sparing())
+        let ns = if self.is_guest() {
+            worked_ns.saturating_mul(REST_PER_STINT)
+        } else {
+            worked_ns.saturating_mul(SPREAD_PER_STINT).min(self.slack_ns)
+        };
+        ns.min(REST_NS_MAX).checked_sub(self.away_ns).filter(|_| self.is_beside_polling())
     }
 
     fn piece_bytes(self) -> usize {
-        if self.is_sparing() { SMALL_PIECE_BYTES } else { PIECE_BYTES }
+        let is_sparing = self.stands_back.is_some() && self.is_beside_polling();
+        if is_sparing { SMALL_PIECE_BYTES } else { PIECE_BYTES }
     }
 }
 
@@ -116,6 +132,12 @@ pub fn enter_if(nobody_waits: bool) {
     }
 }
 
+/// The calling thread has had nothing to do for so long, ns. If it gives way, it spreads what comes next over as much time:
+/// a command then meets one stint, not one at each hop. Who is never idle is not slowed by it.
+pub fn has_waited(ns: u64) {
+    STINT.set(STINT.get().map(|stint| stint.after_waiting(HostClock.now(), ns)));
+}
+
 /// Whether the calling thread gives way.
 #[must_use]
 pub fn is_entered() -> bool {
@@ -131,7 +153,9 @@ pub fn give_way() {
         let mut next = stint.next(left, HostClock.now());
         if let Some(ns) = next.rest_ns(STINT_NS + left.since(stint.until)) {
             thread::sleep(Duration::from_nanos(ns));
-            next.until = HostClock.now().plus(STINT_NS);
+            let back = HostClock.now();
+            next.until = back.plus(STINT_NS);
+            next.slack_ns = next.slack_ns.saturating_sub(back.since(left));
         }
         STINT.set(Some(next));
     }
@@ -175,6 +199,20 @@ mod tests {
         assert_eq!(guest(10_000).rest_ns(Nanos::SECOND), Some(REST_NS_MAX - 10_000));
         let twice = |away| guest(away).next(Nanos(0), Nanos(away)).is_long;
         assert_eq!([600_000, 3_000_000].map(twice), [false, true]);
+    }
+
+    #[test]
+    fn a_thread_rests_no_longer_than_it_has_had_nothing_to_do() {
+        let rest = |waited, away| {
+            let stint = Stint::first(Nanos(0)).after_waiting(Nanos(0), waited);
+            stint.next(Nanos(0), Nanos(away)).rest_ns(20_000)
+        };
+        assert_eq!(rest(0, 10_000), None);
+        assert_eq!(rest(30_000, 10_000), Some(20_000));
+        assert_eq!(rest(Nanos::SECOND, 10_000), Some(70_000));
+        assert_eq!(rest(Nanos::SECOND, 500), None, "it has the CPU to itself");
+        let long_idle = Stint::first(Nanos(0)).after_waiting(Nanos(0), u64::MAX);
+        assert_eq!(long_idle.slack_ns, SLACK_NS_MAX);
     }
 
     #[test]

@@ -18,6 +18,8 @@ pub const LOCK_NAME: &str = "lock";
 const LOST_AND_FOUND: &str = "lost+found";
 /// Where Linux tells which boot this is.
 const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
+/// A memory file system gets each page that is reserved: background work takes so many bytes of it at a time.
+const RESERVE_BYTES: u64 = 4096;
 
 /// A data directory, locked. Clones share the lock, which ends with the last of them.
 #[derive(Clone, Debug)]
@@ -245,6 +247,17 @@ pub(super) fn read_full(file: &File, bytes: &mut [u8], offset: u64) -> io::Resul
     Ok(done)
 }
 
+#[allow(unsafe_code)] // a call that the standard library does not have
+fn is_in_memory(file: &File) -> bool {
+    let mut found = core::mem::MaybeUninit::<libc::statfs>::uninit();
+    // SAFETY: the descriptor is open, and `found` has room for the result.
+    if unsafe { libc::fstatfs(file.as_raw_fd(), found.as_mut_ptr()) } != 0 {
+        return false;
+    }
+    // SAFETY: the call succeeded, so it filled the structure.
+    i128::from(unsafe { found.assume_init() }.f_type) == i128::from(libc::TMPFS_MAGIC)
+}
+
 impl DurableFile for HostFile {
     fn write_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()> {
         let mut done = 0;
@@ -262,8 +275,14 @@ impl DurableFile for HostFile {
 
     #[allow(unsafe_code)] // a call that the standard library does not have
     fn reserve(&mut self, length: u64) -> bool {
-        // SAFETY: takes numbers only, and the descriptor is open.
-        unsafe { libc::fallocate(self.file.as_raw_fd(), 0, 0, length.cast_signed()) == 0 }
+        let in_pieces = background::is_entered() && is_in_memory(&self.file);
+        let piece = if in_pieces { RESERVE_BYTES } else { length.max(1) };
+        (0..length).step_by(piece as usize).all(|at| {
+            background::give_way();
+            let (at, bytes) = (at.cast_signed(), piece.min(length - at).cast_signed());
+            // SAFETY: takes numbers only, and the descriptor is open.
+            unsafe { libc::fallocate(self.file.as_raw_fd(), 0, at, bytes) == 0 }
+        })
     }
 
     fn sync(&mut self) -> io::Result<()> {
@@ -372,5 +391,22 @@ mod tests {
         }
         assert!(fs::metadata(&path).unwrap().blocks() * 512 >= 1 << 16);
         assert_eq!(fs::read(path).unwrap(), [vec![7], vec![0; 0xFFFF]].concat());
+    }
+
+    #[test]
+    fn in_memory_background_work_reserves_all_of_it_in_pieces() {
+        use std::os::unix::fs::MetadataExt;
+        let mut options = OpenOptions::new();
+        options.write(true).custom_flags(libc::O_TMPFILE);
+        let Ok(file) = options.open(crate::io::hot_tier::MEMORY_DIRECTORY) else {
+            return eprintln!("SKIPPED: there is no memory file system");
+        };
+        assert!(is_in_memory(&file) && !is_in_memory(&File::open(BOOT_ID_PATH).unwrap()));
+        let (mut file, length) = (HostFile::of(file), 3 * RESERVE_BYTES + 1);
+        background::enter();
+        let reserved = file.reserve(length);
+        background::enter_if(false);
+        let found = file.file.metadata().unwrap();
+        assert!(reserved && found.len() == length && found.blocks() * 512 >= length);
     }
 }

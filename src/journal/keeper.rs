@@ -113,6 +113,8 @@ pub struct Keeper<D: Disk, H: HotTier> {
     lacked_room: bool,
     /// Base of the first segment that it makes.
     first: Position,
+    /// Up to here the log comes from another node.
+    catch_up_to: Position,
     events: VecDeque<KeeperEvent>,
 }
 
@@ -169,6 +171,7 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
             space_at: Nanos(0),
             lacked_room: false,
             first: next,
+            catch_up_to: Position(0),
             events,
         }
     }
@@ -213,6 +216,11 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
     pub fn is_behind(&self) -> bool {
         let verified = Position(self.shared.words().verified.load(Ordering::Acquire));
         verified > self.first && verified.plus(self.settings.segment_bytes) > self.next
+    }
+
+    /// The log is being taken over from a node that has it up to `end`: no client will wait for a sync below that.
+    pub fn catches_up_to(&mut self, end: Position) {
+        self.catch_up_to = end;
     }
 
     /// Segments cannot be made at the moment.
@@ -299,7 +307,8 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
         let bytes = file_bytes(self.settings.segment_bytes);
         let mut end = bytes.min(offset + self.settings.piece_bytes);
         // Zeroes that were written make later syncs quicker, but take half of what the disk can write.
-        if self.is_behind() && file.reserve(bytes) {
+        let is_bulk = self.next.plus(self.settings.segment_bytes) <= self.catch_up_to;
+        if (is_bulk || self.is_behind()) && file.reserve(bytes) {
             end = bytes;
         } else {
             write_zeroes(&mut file, offset, end)?;

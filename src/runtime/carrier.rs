@@ -114,6 +114,8 @@ pub(super) struct CarrierLink {
     pub(super) news: Receiver<LaneInput>,
     pub(super) waker: Arc<Waker>,
     pub(super) counts: Arc<CarrierCounts>,
+    /// The commit position of who has sent some of the log last.
+    pub(super) coming: Arc<AtomicU64>,
     /// Who was refused for want of a good certificate, and why.
     pub(super) unproven: Receiver<(String, LaneFault)>,
     /// What persons want at other nodes.
@@ -143,6 +145,7 @@ pub(super) struct Carrier<D: Disk> {
     orders: Receiver<CarrierOrder>,
     news: Sender<LaneInput>,
     counts: Arc<CarrierCounts>,
+    coming: Arc<AtomicU64>,
     unproven: Sender<(String, LaneFault)>,
     passed: Sender<Passed>,
     poll: Poll,
@@ -182,6 +185,7 @@ impl<D: Disk> Carrier<D> {
             news: to_control,
             waker,
             counts: Arc::clone(&counts),
+            coming: Arc::default(),
             unproven,
             passed,
         };
@@ -197,6 +201,7 @@ impl<D: Disk> Carrier<D> {
             orders,
             news,
             counts,
+            coming: Arc::clone(&link.coming),
             unproven: refusals,
             passed: orders_of_others,
             poll,
@@ -214,12 +219,14 @@ impl<D: Disk> Carrier<D> {
     pub(super) fn run(mut self) {
         let mut polled = Events::with_capacity(64);
         while !self.ended.load(Ordering::Acquire) {
-            let sleep = self.sleep_ns();
+            let (sleep, before) = (self.sleep_ns(), self.clock.now());
             // What the poll could not do it is asked again after a while; nothing depends on it but this thread.
             let _ = self.poll.poll(&mut polled, Some(Duration::from_nanos(sleep)));
             let now = self.clock.now();
             // A node that neither leads nor follows may be what an election waits for.
-            background::enter_if(self.shared.words().role.load(Ordering::Relaxed) != 0);
+            let has_role = self.shared.words().role.load(Ordering::Relaxed) != 0;
+            background::enter_if(has_role && self.pace.leaves_time());
+            background::has_waited(now.since(before));
             self.pace.log_ends_at(now, Source::of(self.shared.words()).committed.0);
             for event in &polled {
                 if event.token() == LISTENER {
@@ -483,7 +490,10 @@ impl<D: Disk> Carrier<D> {
             }
             LaneMessage::Answer(mut answer) => {
                 match &mut answer {
-                    LaneAnswer::Bytes { bytes, .. } => self.counts.took(bytes.len()),
+                    LaneAnswer::Bytes { bytes, committed, .. } => {
+                        self.counts.took(bytes.len());
+                        self.coming.store(committed.0.0, Ordering::Relaxed);
+                    }
                     LaneAnswer::Part { piece, .. } => self.counts.took(piece.bytes.len()),
                     LaneAnswer::Match(answer) => {
                         let words = self.shared.words();

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -108,6 +109,11 @@ impl LaneDesk {
             // The only error is a full eventfd counter: then it is awake already.
             let _ = link.waker.wake();
         }
+    }
+
+    /// The position up to which the log comes over the lane, for the keeper.
+    pub(super) fn coming(&self) -> Arc<AtomicU64> {
+        self.carrier.as_ref().map(|link| Arc::clone(&link.coming)).unwrap_or_default()
     }
 
     /// The next order that another node passes on, or answer to one of this node's.

@@ -1,7 +1,7 @@
 //! The loops of the core, sync and keeper threads: thin shells around their machines.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
@@ -27,6 +27,8 @@ const SYNC_SLEEP_NS: u64 = 200 * Nanos::MILLISECOND;
 const MEMORY_GROUP_DELAY_NS: u64 = 5 * Nanos::MILLISECOND;
 /// More bytes than this it writes there as background work.
 const BULK_BYTES: u64 = 32 * 1024;
+/// But with more than this it does not keep up, and no longer gives way.
+const BACKLOG_BYTES: u64 = 32 * 1024 * 1024;
 /// The shared word `role` of a leader.
 const ROLE_LEADER: u64 = 2;
 /// How often the keeper looks by itself what the core gave back, ns.
@@ -227,7 +229,8 @@ impl<E: Storage> SyncThread<E> {
             let delay_ns = group_delay(self.shared.words(), self.group_delay_ns);
             self.syncer.set_group_delay_ns(delay_ns);
             // A few bytes are written sooner than the CPU is handed over.
-            background::enter_if(on == Some(Rung::Memory) && self.waiting_bytes() > BULK_BYTES);
+            let is_bulk = (BULK_BYTES + 1..=BACKLOG_BYTES).contains(&self.waiting_bytes());
+            background::enter_if(on == Some(Rung::Memory) && is_bulk);
             let work = self.syncer.step(now);
             self.ring_keeper();
             cycles.took(work > 0, self.clock.now().since(now));
@@ -280,6 +283,8 @@ pub(super) struct KeeperThread<E: Storage> {
     core_waker: Waker,
     events: Sender<KeeperEvent>,
     shared: Shared,
+    /// The position up to which the log comes over the catch-up lane.
+    coming: Arc<AtomicU64>,
 }
 
 /// Reports of the keeper that wait for control, at most: it says each thing once.
@@ -290,12 +295,13 @@ impl<E: Storage> KeeperThread<E> {
     pub(super) fn new(
         keeper: Keeper<E::Disk, E::HotTier>,
         parker: Parker,
+        coming: Arc<AtomicU64>,
         common: &Common,
     ) -> (Self, Receiver<KeeperEvent>) {
         let (events, reports) = bounded(KEEPER_EVENTS_MAX);
         let (ended, core_waker) = (Arc::clone(&common.ended), common.core_waker.clone());
-        let shared = Arc::clone(&common.shared);
-        (Self { keeper, clock: HostClock, ended, parker, core_waker, events, shared }, reports)
+        let (shared, clock) = (Arc::clone(&common.shared), HostClock);
+        (Self { keeper, clock, ended, parker, core_waker, events, shared, coming }, reports)
     }
 
     /// Runs until the node ends.
@@ -305,6 +311,7 @@ impl<E: Storage> KeeperThread<E> {
         while !self.ended.load(Ordering::Acquire) {
             let now = self.clock.now();
             background::enter_if(!self.keeper.is_behind());
+            self.keeper.catches_up_to(Position(self.coming.load(Ordering::Relaxed)));
             let work = self.keeper.step(now);
             cycles.took(work > 0, self.clock.now().since(now));
             cycles.share(self.shared.words());
@@ -326,6 +333,7 @@ impl<E: Storage> KeeperThread<E> {
             if self.parker.park(core::iter::empty(), Some(sleep_ns), mail) == Woke::Bell {
                 quiet = 0;
             }
+            background::has_waited(self.clock.now().since(now));
         }
     }
 }
@@ -345,7 +353,35 @@ pub(super) fn idle_kind(idle: super::config::Idle) -> IdleKind {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::io::files::HostDisk;
+    use crate::io::test_directory::TestDirectory;
     use crate::io::wake::parking;
+    use crate::journal::keeper::KeeperSettings;
+    use crate::journal::{Disk, DurableFile, HeapHotTier};
+    use crate::limits::SEGMENT_BYTES_MIN;
+    use crate::link::link;
+
+    #[test]
+    fn segments_that_a_catch_up_fills_are_reserved_and_the_one_in_which_it_ends_is_written() {
+        let directory = TestDirectory::new("keeper-bulk");
+        let disk = HostDisk::open(directory.path()).expect("a folder");
+        if !disk.create("trial").expect("a file").reserve(1) {
+            return eprintln!("SKIPPED: this file system reserves nothing");
+        }
+        let settings =
+            KeeperSettings { piece_bytes: 4096, ..KeeperSettings::new(SEGMENT_BYTES_MIN) };
+        let (core, _, _sync, link) = link();
+        let (hot, words) = (HeapHotTier::new(SEGMENT_BYTES_MIN, 1), SharedWords::default());
+        let start = Position(0);
+        let mut keeper = Keeper::new(disk, hot, link, Arc::new(words), settings, start, start);
+        keeper.catches_up_to(Position(2 * SEGMENT_BYTES_MIN - 32));
+        let steps = [0; 3].map(|_| {
+            let made = |_: &u64| keeper.step(Nanos(0)) > 0 && core.from_keeper.try_recv().is_ok();
+            (0..1_000).find(made).expect("a segment")
+        });
+        let spared = SEGMENT_BYTES_MIN / settings.piece_bytes;
+        assert_eq!(steps, [steps[2] - spared, steps[2], steps[2]]);
+    }
 
     #[test]
     fn a13_a_follower_that_becomes_the_leader_gathers_no_longer() {

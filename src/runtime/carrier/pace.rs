@@ -10,6 +10,8 @@ const BURST_NS: u64 = 10 * Nanos::MILLISECOND;
 const SERVED_NS: u64 = Nanos::SECOND;
 /// Of the log's growth so much is saved up for each, at most, bytes.
 const SAVED_BYTES_MAX: u64 = 4 * LANE_AHEAD_BYTES;
+/// Who hands its CPU over every few microseconds does not reach this, bytes a second.
+const HURRIED_BYTES_PER_SECOND: u64 = 256 * 1024 * 1024;
 
 /// The pace, for takers named by a `Who`. Time is spent, not bytes: what was sent moves the moment at which more may be.
 #[derive(Clone, Debug)]
@@ -38,6 +40,11 @@ impl<Who: PartialEq> Pace<Who> {
         let takers = self.served.len() as u64;
         self.saved = (self.saved + takers * grown).min(takers * SAVED_BYTES_MAX);
         self.end = end;
+    }
+
+    /// Whether it is low enough to be kept as background work.
+    pub(in crate::runtime) fn leaves_time(&self) -> bool {
+        self.bytes_per_second < HURRIED_BYTES_PER_SECOND
     }
 
     fn cost_ns(&self, bytes: u64) -> u64 {

@@ -110,7 +110,8 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
     let core_thread = CoreThread::new(core, core_sleep, wall.reader(), &common, &settings.threads);
     let sync_sleep = (bells.sync.0, Gathering(bells.gathering.0));
     let sync_thread = SyncThread::new(syncer, sync_sleep, bells.keeper.1, settings, &common);
-    let (keeper_thread, from_keeper) = KeeperThread::new(keeper, bells.keeper.0, &common);
+    let (keeper_thread, from_keeper) =
+        KeeperThread::new(keeper, bells.keeper.0, lane.coming(), &common);
     let (rate, others) = (settings.snapshot.bytes_per_second, (retention_work, scrub));
     let (snapshot_thread, snapshots) =
         SnapshotThread::new(snapshotter, others, newest, &common, rate, bells.snapshot);
