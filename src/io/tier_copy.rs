@@ -24,7 +24,8 @@ pub fn copy_tier(data_directory: &Path, segment_bytes: u64) -> io::Result<HeapHo
     let Some((directory, id)) = there else { return Ok(HeapHotTier::new(segment_bytes, 0)) };
     let mut copy = HeapHotTier::new(segment_bytes, id);
     for base in list_segments(&directory)? {
-        let file = File::open(directory.join(segment_name(base)))?;
+        let path = directory.join(segment_name(base));
+        let file = File::open(&path)?;
         // One of another size is no segment of this log, and a start of the node does without it, too.
         if file.metadata()?.len() != SEGMENT_HEADER_BYTES as u64 + segment_bytes {
             continue;
@@ -38,6 +39,10 @@ pub fn copy_tier(data_directory: &Path, segment_bytes: u64) -> io::Result<HeapHo
             let bytes = memory.bytes_mut(at, piece as usize);
             file.read_exact_at(bytes, SEGMENT_HEADER_BYTES as u64 + at)?;
             at += piece;
+        }
+        // A node that runs may have given it back meanwhile, and wiped it.
+        if !path.try_exists()? {
+            copy.remove(base)?;
         }
     }
     Ok(copy)
