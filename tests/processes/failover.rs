@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::group::{CALM, Caller, Group, PATIENCE, SMALL, err, numbered};
+use crate::group::{CALM, Caller, Group, PATIENCE, SMALL, STEADY, err, numbered};
 use quorate::client::ClientState;
 use quorate::runtime::ConnectOptions;
 use quorate::types::{Nanos, Sequence};
@@ -58,7 +58,7 @@ fn finish(mut group: Group, mut callers: Vec<Caller>) {
 
 #[test]
 fn g1_the_leader_is_lost_and_a_client_that_knows_one_other_node_goes_on_with_the_next_p() {
-    let mut group = Group::start(3, "echo", SMALL);
+    let mut group = Group::start(3, "echo", &[SMALL, STEADY].concat());
     assert_eq!(leader(&mut group), 0);
     // A12: it finds the leader through a node that is none, and again when that leader is gone.
     let mut caller = through(&group, 2, "one address");

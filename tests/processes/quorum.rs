@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::group::{Caller, Group, PATIENCE, SMALL, err, numbered, out};
+use crate::group::{Caller, Group, PATIENCE, SMALL, STEADY, err, numbered, out};
 use quorate::client::{ClientState, Outcome, Refusal};
 use quorate::runtime::{ConnectError, ConnectOptions, HostClient};
 use quorate::types::Nanos;
@@ -53,7 +53,7 @@ fn assert_refused(group: &Group, node: usize) {
 
 #[test]
 fn g3_without_a_quorum_writes_stop_and_new_sessions_are_refused_on_every_node_p() {
-    let mut group = Group::start(3, "echo", SMALL);
+    let mut group = Group::start(3, "echo", &[SMALL, STEADY].concat());
     let mut caller = group.client("load");
     caller.load(100, 64);
     group.settle();
@@ -237,7 +237,7 @@ fn g9_twenty_clients_at_work_while_the_majority_stops_three_times_all_recover_p(
 
 #[test]
 fn g66_a_quorum_that_is_lost_without_any_traffic_is_told_and_so_is_its_return_p() {
-    let mut group = Group::start(3, "echo", SMALL);
+    let mut group = Group::start(3, "echo", &[SMALL, STEADY].concat());
     group.settle();
     let tail = group.word(0, "verified");
     let regained = group.events_with(0, "Q-1101");
