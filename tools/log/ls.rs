@@ -10,6 +10,7 @@ use quorate::error::{EXIT_DONE, EXIT_FAILURE};
 use quorate::io::log_reader::{LogReader, SegmentFile, Tier};
 use quorate::journal::segment_header::{Content, HeaderError};
 use quorate::runtime::terminal::with_stdout;
+use quorate::types::Position;
 
 use crate::args::Source;
 use crate::render::table;
@@ -37,6 +38,10 @@ pub(crate) fn run(args: &Args) -> u8 {
 
 fn list(out: &mut dyn Write, args: &Args, reader: &LogReader) -> io::Result<u8> {
     let mut files = reader.segments().to_vec();
+    let written = reader.shared().map(|shared| shared.durable().position());
+    for file in files.iter_mut().filter(|file| is_being_made(file, written)) {
+        file.header = Err(HeaderError::Blank);
+    }
     files.extend(saved(args.source.path()));
     let mut code = EXIT_DONE;
     let titles =
@@ -62,6 +67,13 @@ fn list(out: &mut dyn Write, args: &Args, reader: &LogReader) -> io::Result<u8> 
         }
     }
     Ok(code)
+}
+
+/// The keeper creates a file before it fills it. The log may have got there since it was looked at: then it is empty no more.
+fn is_being_made(file: &SegmentFile, written: Option<Position>) -> bool {
+    let has_grown = || fs::metadata(&file.path).is_ok_and(|now| now.len() > 0);
+    file.header == Err(HeaderError::Short { found: 0 })
+        && written.is_some_and(|written| file.base >= written || has_grown())
 }
 
 /// Files of bytes that were cut from the log of this directory.
@@ -134,4 +146,27 @@ fn object(file: &SegmentFile) -> Value {
             "known_commit": seal.known_commit.position().0,
         })),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::PathBuf;
+
+    use super::*;
+
+    #[test]
+    fn an_empty_file_is_damaged_only_where_the_log_has_been() {
+        let empty = |path: PathBuf| SegmentFile {
+            path,
+            tier: Tier::Durable,
+            base: Position(4096),
+            bytes: 0,
+            header: Err(HeaderError::Short { found: 0 }),
+            seal: None,
+        };
+        let still = empty("/dev/null".into());
+        let made = |written: Option<u64>| is_being_made(&still, written.map(Position));
+        assert_eq!([Some(4096), Some(4128), None].map(made), [true, false, false]);
+        assert!(is_being_made(&empty(std::env::current_exe().unwrap()), Some(Position(4128))));
+    }
 }
