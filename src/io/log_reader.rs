@@ -306,6 +306,12 @@ impl LogReader {
         self.walker.next_frame(limit)
     }
 
+    /// Whether the segment of `position` has left since it was listed: the log begins above it now.
+    #[must_use]
+    pub fn has_left(&self, position: Position) -> bool {
+        self.walker.source().gone(position).is_some()
+    }
+
     /// See [`Walker::held_frames`].
     #[inline(always)]
     pub fn held_frames(&mut self) -> HeldFrames<'_> {

@@ -551,11 +551,39 @@ fn who_follows_too_slowly_is_told_what_has_left_and_goes_on() {
     signal("-CONT");
     // What it has open it may still read.
     let left = std::iter::repeat_with(&mut next).find(|line| line["problem"].is_string()).unwrap();
+    assert_eq!(left["problem"], "left", "{left}");
     assert_eq!(left["to"], first.position.0, "{left}");
     let rest: Vec<_> = (first.sequence.0 + 1..=4002).map(|_| next()["sequence"].as_u64()).collect();
     assert_eq!(rest, (first.sequence.0 + 1..=4002).map(Some).collect::<Vec<_>>());
     child.kill().unwrap();
     child.wait().unwrap();
+}
+
+/// A pipe that nobody reads holds the program up within the first segments that it reads.
+#[test]
+fn an_answer_that_retention_has_torn_a_hole_into_says_so_once_and_is_a_finding() {
+    let made = Log::with_commands(12_000);
+    let first = made.starts[made.starts.len() - 4];
+    for verb in [&["dump"][..], &["dump", "-r"]] {
+        let folder = Folder::new();
+        made.write(&folder.0, made.tail.position);
+        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-log"));
+        let command = command.args(verb).args(["--json", &folder.file("")]);
+        let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
+        let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+        lines.next().unwrap().unwrap();
+        for start in made.starts.iter().take_while(|start| start.position < first.position) {
+            fs::remove_file(folder.0.join(segment_name(start.position))).unwrap();
+        }
+        let lines = lines.map(|line| serde_json::from_str::<Value>(&line.unwrap()).unwrap());
+        let (problems, entries): (Vec<_>, _) = lines.partition(|line| line["problem"].is_string());
+        let [left] = &problems[..] else { panic!("{verb:?}: {problems:?}") };
+        assert_eq!((&left["problem"], &left["to"]), (&"left".into(), &first.position.0.into()));
+        let kept = |line: &&Value| line["position"].as_u64() >= Some(first.position.0);
+        let shown = entries.iter().filter(kept).count() + usize::from(verb.len() == 2);
+        assert_eq!(shown as u64, made.tail.sequence.0 - first.sequence.0, "{verb:?}");
+        assert_eq!(child.wait().unwrap().code(), Some(1), "{verb:?}");
+    }
 }
 
 /// Whatever is done to the files: no panic, what is decoded is what was written, and what is not is in a range that is named.

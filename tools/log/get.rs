@@ -16,6 +16,7 @@ use crate::decoder::Decoder;
 use crate::dump::{Look, decoder_code};
 use crate::find::arrive;
 use crate::parse::number;
+use crate::problem::What;
 use crate::render::{self, head, print_fields};
 use crate::select::digits;
 use crate::walk::damage;
@@ -100,7 +101,7 @@ fn get(
 pub(crate) fn gone(reader: &mut LogReader, trouble: &Trouble) -> u8 {
     if let Some(problem) = damage(reader, trouble) {
         complain(&problem);
-        return EXIT_FAILURE;
+        return if problem.what == What::Left { EXIT_FINDINGS } else { EXIT_FAILURE };
     }
     complain(&format_args!("not in this log, which ends at {}", trouble.position));
     EXIT_FINDINGS

@@ -182,7 +182,7 @@ impl Listing {
                 listed.entries += u64::from(counts);
                 left -= u64::from(counts);
             }
-            if left == 0 {
+            if left == 0 || reader.has_left(start.position) {
                 break;
             }
             above = Some(start);

@@ -51,9 +51,9 @@ impl Piece {
         self.next.map(|next| next.position)
     }
 
-    /// Whether a walk of it ended where the next one begins.
+    /// Whether a walk of it ended where the next one begins, or further on: the pieces in between have left.
     fn goes_on(&self, end: End) -> bool {
-        end.why == Why::Enough && self.end() == Some(end.at.position)
+        end.why == Why::Enough && self.end().is_some_and(|next| next <= end.at.position)
     }
 }
 

@@ -39,6 +39,8 @@ pub(crate) enum What {
     Torn,
     /// A sync was asked for and perhaps returned: a start of the node cuts it and comes back provisional.
     Doubtful,
+    /// Retention took it from the beginning of the log before the reader got there. Nothing is wrong with the log.
+    Left,
     /// Promised, and not there.
     Missing,
     /// Promised, and damaged.
@@ -52,6 +54,7 @@ impl What {
             Self::Newer => "newer",
             Self::Torn => "torn",
             Self::Doubtful => "doubtful",
+            Self::Left => "left",
             Self::Missing => "missing",
             Self::Damaged => "damaged",
         }
@@ -62,6 +65,7 @@ impl What {
         match self {
             Self::Stray | Self::Newer | Self::Torn | Self::Doubtful if findings => EXIT_FINDINGS,
             Self::Stray | Self::Newer | Self::Torn | Self::Doubtful => EXIT_DONE,
+            Self::Left => EXIT_FINDINGS, // the answer has a hole
             Self::Missing | Self::Damaged => EXIT_FAILURE,
         }
     }

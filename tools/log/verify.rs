@@ -155,7 +155,9 @@ fn verify(
     problems.extend(marks.contradicted(end.at));
     problems.extend(bad_headers(reader, end));
     problems.sort_by_key(|problem| problem.from);
-    let code = problems.iter().map(|problem| problem.what.code(true)).max().unwrap_or(EXIT_DONE);
+    // What has left is no part of the log any more.
+    let wrong = problems.iter().filter(|problem| problem.what != What::Left);
+    let code = wrong.map(|problem| problem.what.code(true)).max().unwrap_or(EXIT_DONE);
     for problem in &problems {
         render::problem(out, json, problem)?;
     }
@@ -313,6 +315,36 @@ mod tests {
     use super::*;
     use crate::log_files::{Folder, Log};
     use quorate::journal::segment_name;
+
+    #[test]
+    fn what_leaves_while_the_log_is_read_is_named_once_and_is_no_damage() {
+        #[derive(clap::Parser)]
+        struct Line {
+            #[command(flatten)]
+            args: Args,
+        }
+        let made = Log::with_commands(8000);
+        let first = made.starts[3];
+        assert!(made.starts.len() > 5);
+        for jobs in ["1", "2"] {
+            let folder = Folder::new();
+            made.write(&folder.0, made.tail.position);
+            let line = ["verify", &folder.file(""), "--json", "--jobs", jobs];
+            let Line { args } = clap::Parser::parse_from(line);
+            let (options, mut out) = (ReadOptions::default(), Vec::new());
+            let mut reader = LogReader::open(&folder.0, options).unwrap();
+            for start in &made.starts[..3] {
+                std::fs::remove_file(folder.0.join(segment_name(start.position))).unwrap();
+            }
+            let code = verify(&mut out, &args, "files", &mut reader, options).unwrap();
+            let lines = serde_json::Deserializer::from_slice(&out).into_iter::<Value>();
+            let lines: Vec<_> = lines.map(Result::unwrap).collect();
+            let [left, summary] = &lines[..] else { panic!("{lines:?}") };
+            assert_eq!((&left["problem"], &left["to"]), (&json!("left"), &json!(first.position.0)));
+            assert_eq!(summary["entries"], made.tail.sequence.0 - first.sequence.0);
+            assert_eq!((code, &summary["verdict"]), (EXIT_DONE, &json!("good")));
+        }
+    }
 
     #[test]
     fn a_file_that_was_entered_while_the_log_was_read_is_no_damage() {

@@ -8,7 +8,7 @@ use quorate::io::background;
 use quorate::io::log_reader::LogReader;
 use quorate::journal::reader::{Cause, Found, HeldFrames, Trouble};
 use quorate::journal::segment_name;
-use quorate::limits::{FRAME_BYTES_MAX, FRAME_HEADER_BYTES};
+use quorate::limits::{FRAME_BYTES_MAX, FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES};
 use quorate::types::Position;
 use zerocopy::FromBytes;
 
@@ -81,15 +81,17 @@ pub(crate) fn skim(
             Ok(None) => return ended(reader, Why::Limit),
             Err(trouble) => trouble,
         };
-        if simply_ends(reader, &trouble) {
+        let (problem, resumed) = if let Some((problem, first)) = left(reader, before.position) {
+            (problem, Some(first))
+        } else if simply_ends(reader, &trouble) {
             return ended(reader, Why::Nothing);
-        }
-        let newer = newer(reader, before, &trouble).map(|header| before.after(&header));
-        let resumed = newer.or_else(|| resume(reader, before, reader.limit()));
-        let mut problem = describe(reader, &trouble, resumed);
-        if newer.is_some() {
-            problem.what = What::Newer;
-        }
+        } else if let Some(header) = newer(reader, before, &trouble) {
+            let behind = Some(before.after(&header));
+            (Problem { what: What::Newer, ..describe(reader, &trouble, behind) }, behind)
+        } else {
+            let resumed = resume(reader, before, reader.limit());
+            (describe(reader, &trouble, resumed), resumed)
+        };
         let go_on = visit(Step::Problem(&problem))?.is_continue();
         match resumed {
             Some(resumed) => reader.restart(resumed),
@@ -126,6 +128,25 @@ fn held(
     Ok(ControlFlow::Continue(()))
 }
 
+/// All that has left from `from` on, if retention has overtaken the reader, and what stands before the log now.
+fn left(reader: &mut LogReader, from: Position) -> Option<(Problem, Predecessor)> {
+    if !reader.has_left(from) {
+        return None;
+    }
+    reader.refresh().ok()?;
+    let first = reader.segments().first()?.header.ok()?.before;
+    let base = from.segment_base(reader.segment_bytes());
+    let problem = Problem {
+        file: segment_name(base),
+        offset: SEGMENT_HEADER_BYTES as u64 + from.since(base),
+        from,
+        to: Some(first.position),
+        what: What::Left,
+        rule: "retention has removed it since reading began".to_owned(),
+    };
+    (first.position > from).then_some((problem, first))
+}
+
 /// The header of an entry that only a newer version can decode: it is all there, and its checksum chains.
 pub(crate) fn newer(
     reader: &LogReader,
@@ -149,6 +170,9 @@ pub(crate) fn newer(
 
 /// What is wrong where a reader met trouble, for whoever goes no further. None: the log ends there, torn or not.
 pub(crate) fn damage(reader: &mut LogReader, trouble: &Trouble) -> Option<Problem> {
+    if let Some((problem, _)) = left(reader, trouble.position) {
+        return Some(problem);
+    }
     // A reader that was opened for one place knows few of the files. What it cannot see now, it says of what it knows.
     let _ = reader.refresh();
     if simply_ends(reader, trouble) {
