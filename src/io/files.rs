@@ -248,7 +248,7 @@ pub(super) fn read_full(file: &File, bytes: &mut [u8], offset: u64) -> io::Resul
 }
 
 #[allow(unsafe_code)] // a call that the standard library does not have
-fn is_in_memory(file: &File) -> bool {
+pub(super) fn is_in_memory(file: &File) -> bool {
     let mut found = core::mem::MaybeUninit::<libc::statfs>::uninit();
     // SAFETY: the descriptor is open, and `found` has room for the result.
     if unsafe { libc::fstatfs(file.as_raw_fd(), found.as_mut_ptr()) } != 0 {

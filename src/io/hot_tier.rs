@@ -19,6 +19,7 @@ use std::path::{Path, PathBuf};
 
 use super::background;
 use super::files::Held;
+use super::files::is_in_memory;
 use super::mapping::{MappedMemory, MappedView, map_segment};
 use super::spares::{SPARE_NAMES, Spares};
 use crate::frame::crc::crc32c;
@@ -34,9 +35,10 @@ pub const HOT_ID_FILE: &str = "hot.id";
 pub const MEMORY_DIRECTORY: &str = "/dev/shm";
 /// Name of the tier inside the data directory, where there is no memory file system.
 const FALLBACK_DIRECTORY: &str = "hot";
-/// Zeroes are written in blocks of this size: larger ones make the kernel use larger folios, which are dearer to write back
-/// where the tier is on a disk.
-const ZERO_BLOCK: [u8; 4096] = [0; 4096];
+/// Zeroes are written in blocks of this size where the tier is on a disk: larger ones make the kernel use larger folios, which
+/// are dearer to write back. And in the background, where a fresh page can take a whole stint.
+const SMALL_BLOCK_BYTES: usize = 4096;
+static ZEROES: [u8; 64 * 1024] = [0; 64 * 1024];
 
 /// What a tier is opened with.
 #[derive(Clone, Debug)]
@@ -242,10 +244,12 @@ impl HotTier for HostHotTier {
             return Ok(());
         }
         let file = self.open_file(base)?;
+        let is_hurried = !background::is_entered() && is_in_memory(&file);
+        let most = if is_hurried { ZEROES.len() } else { SMALL_BLOCK_BYTES };
         let mut at = offset;
         while at < end {
-            let block = (end - at).min(ZERO_BLOCK.len() as u64);
-            file.write_all_at(&ZERO_BLOCK[..block as usize], at)?;
+            let block = (end - at).min(most as u64);
+            file.write_all_at(&ZEROES[..block as usize], at)?;
             at += block;
             background::give_way();
         }

@@ -150,6 +150,8 @@ fn populate(raw: &MmapRaw, file: &File) -> io::Result<()> {
     for offset in (0..raw.len()).step_by(POPULATE_BYTES) {
         let length = POPULATE_BYTES.min(raw.len() - offset);
         background::give_way();
+        // A fault of reading maps the pages around it too, and on a memory file system those can be written.
+        let _ = raw.advise_range(memmap2::Advice::PopulateRead, offset, length);
         match raw.advise_range(memmap2::Advice::PopulateWrite, offset, length) {
             Ok(()) => {}
             // Kernels before 5.14 do not know it.

@@ -27,7 +27,7 @@ const SYNC_SLEEP_NS: u64 = 200 * Nanos::MILLISECOND;
 const MEMORY_GROUP_DELAY_NS: u64 = 5 * Nanos::MILLISECOND;
 /// More bytes than this it writes there as background work.
 const BULK_BYTES: u64 = 32 * 1024;
-/// But with more than this it does not keep up, and no longer gives way.
+/// But with more than this it does not keep up: neither it nor the keeper gives way.
 const BACKLOG_BYTES: u64 = 32 * 1024 * 1024;
 /// The shared word `role` of a leader.
 const ROLE_LEADER: u64 = 2;
@@ -200,14 +200,6 @@ impl<E: Storage> SyncThread<E> {
         }
     }
 
-    fn waiting_bytes(&self) -> u64 {
-        self.shared
-            .words()
-            .verified
-            .load(Ordering::Acquire)
-            .saturating_sub(self.syncer.durable().0.0)
-    }
-
     /// The keeper makes a segment when the log enters one, and takes one back when the disk has it.
     fn ring_keeper(&mut self) {
         let words = self.shared.words();
@@ -228,9 +220,7 @@ impl<E: Storage> SyncThread<E> {
             let on = rung(self.shared.words());
             let delay_ns = group_delay(self.shared.words(), self.group_delay_ns);
             self.syncer.set_group_delay_ns(delay_ns);
-            // A few bytes are written sooner than the CPU is handed over.
-            let is_bulk = (BULK_BYTES + 1..=BACKLOG_BYTES).contains(&self.waiting_bytes());
-            background::enter_if(on == Some(Rung::Memory) && is_bulk);
+            background::enter_if(sync_gives_way(self.shared.words()));
             let work = self.syncer.step(now);
             self.ring_keeper();
             cycles.took(work > 0, self.clock.now().since(now));
@@ -264,6 +254,20 @@ fn rung(words: &SharedWords) -> Option<Rung> {
     let durability = Durability::of_value(words.durability.load(Ordering::Relaxed));
     let leads = words.role.load(Ordering::Relaxed) == ROLE_LEADER;
     durability.map(|of| if leads { of.leader } else { of.follower })
+}
+
+fn unsynced_bytes(words: &SharedWords) -> u64 {
+    words.verified.load(Ordering::Acquire).saturating_sub(words.durable.load(Ordering::Acquire))
+}
+
+/// Whether the disk keeps up with the log. If not no segment is given back, and the keeper makes each of fresh memory.
+fn keeps_up(words: &SharedWords) -> bool {
+    unsynced_bytes(words) <= BACKLOG_BYTES
+}
+
+/// A few bytes are written sooner than the CPU is handed over.
+fn sync_gives_way(words: &SharedWords) -> bool {
+    rung(words) == Some(Rung::Memory) && unsynced_bytes(words) > BULK_BYTES && keeps_up(words)
 }
 
 /// How long sync gathers now: where nobody waits for the disk, it need not be in a hurry.
@@ -310,7 +314,7 @@ impl<E: Storage> KeeperThread<E> {
         let mut cycles = Cycles::new(ThreadOf::Keeper);
         while !self.ended.load(Ordering::Acquire) {
             let now = self.clock.now();
-            background::enter_if(!self.keeper.is_behind());
+            background::enter_if(keeps_up(self.shared.words()) && !self.keeper.is_behind());
             self.keeper.catches_up_to(Position(self.coming.load(Ordering::Relaxed)));
             let work = self.keeper.step(now);
             cycles.took(work > 0, self.clock.now().since(now));
@@ -381,6 +385,21 @@ mod tests {
         });
         let spared = SEGMENT_BYTES_MIN / settings.piece_bytes;
         assert_eq!(steps, [steps[2] - spared, steps[2], steps[2]]);
+    }
+
+    #[test]
+    fn sync_gives_way_with_many_bytes_that_nobody_waits_for_as_long_as_it_keeps_up() {
+        let gives_way = |follower, unsynced: u64| {
+            let words = SharedWords::default();
+            let ladder = Durability { leader: Rung::Disk, follower };
+            words.durability.store(ladder.value(), Ordering::Relaxed);
+            words.durable.store(1 << 40, Ordering::Relaxed);
+            words.verified.store((1 << 40) + unsynced, Ordering::Relaxed);
+            sync_gives_way(&words)
+        };
+        let unsynced = [BULK_BYTES, BULK_BYTES + 1, BACKLOG_BYTES, BACKLOG_BYTES + 1];
+        assert_eq!(unsynced.map(|n| gives_way(Rung::Memory, n)), [false, true, true, false]);
+        assert_eq!(unsynced.map(|n| gives_way(Rung::Disk, n)), [false; 4]);
     }
 
     #[test]

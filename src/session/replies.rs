@@ -164,17 +164,26 @@ impl Arena {
             answer: answer.to_u32(),
             ..Kept::EMPTY
         };
-        for piece in bytes.chunks(REPLY_CHUNK_BYTES) {
-            let chunk = self.take();
-            let start = chunk as usize * REPLY_CHUNK_BYTES;
-            self.memory[start..start + piece.len()].copy_from_slice(piece);
-            match kept.last {
-                NONE => kept.first = chunk,
-                last => self.links[last as usize] = chunk,
-            }
-            kept.last = chunk;
+        // Apart from the rest, whole chunks are copied without a call.
+        let (whole, rest) = bytes.as_chunks::<REPLY_CHUNK_BYTES>();
+        for piece in whole {
+            *self.extend(&mut kept) = *piece;
+        }
+        if !rest.is_empty() {
+            self.extend(&mut kept)[..rest.len()].copy_from_slice(rest);
         }
         kept
+    }
+    /// One more chunk for a reply.
+    #[inline(always)]
+    fn extend(&mut self, kept: &mut Kept) -> &mut [u8; REPLY_CHUNK_BYTES] {
+        let chunk = self.take();
+        match kept.last {
+            NONE => kept.first = chunk,
+            last => self.links[last as usize] = chunk,
+        }
+        kept.last = chunk;
+        &mut self.memory.as_chunks_mut().0[chunk as usize]
     }
     /// Gives the chunks of a reply back: one splice, however long it is.
     pub(super) fn release(&mut self, kept: &Kept) {
