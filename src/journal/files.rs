@@ -61,6 +61,16 @@ impl<'a, D: Disk> LogFiles<'a, D> {
     /// The host's.
     pub fn piece(&self, from: Position, to: Position) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; to.0.saturating_sub(from.0) as usize];
+        let filled = self.fill(from, &mut bytes)?;
+        bytes.truncate(filled);
+        Ok(bytes)
+    }
+
+    /// As [`LogFiles::piece`], into `bytes`; returns how many there were.
+    ///
+    /// # Errors
+    /// The host's.
+    pub fn fill(&self, from: Position, bytes: &mut [u8]) -> io::Result<usize> {
         let mut filled = 0;
         while filled < bytes.len() {
             let at = from.plus(filled as u64);
@@ -71,8 +81,7 @@ impl<'a, D: Disk> LogFiles<'a, D> {
                 more => filled += more,
             }
         }
-        bytes.truncate(filled);
-        Ok(bytes)
+        Ok(filled)
     }
 
     /// What stands before the entry at `position`: one segment is walked for it. None: no entry starts or ends there, or what

@@ -155,6 +155,8 @@ pub(super) struct Carrier<D: Disk> {
     /// By node that was dialled in vain, or whose connection broke: how often in a row, and until when it is left alone.
     redial: BTreeMap<NodeId, (u32, Nanos)>,
     pace: Pace<NodeId>,
+    /// What the last piece of the log was read into.
+    buffer: Arc<[u8]>,
     /// The snapshot that comes in.
     incoming: Incoming<D::File>,
     /// Numbers of the first and the last question for a snapshot whose answer is control's.
@@ -210,6 +212,7 @@ impl<D: Disk> Carrier<D> {
             next_token: FIRST_CONNECTION,
             redial: BTreeMap::new(),
             pace,
+            buffer: Arc::default(),
             of_repair: None,
         };
         Ok((carrier, link))
@@ -526,7 +529,8 @@ impl<D: Disk> Carrier<D> {
             let source = Source::of(self.shared.words());
             let answer = match wanted {
                 Wanted::Range(range) => {
-                    read_range(&self.disk, self.settings.segment_bytes, source, &range)
+                    let segment_bytes = self.settings.segment_bytes;
+                    read_range(&self.disk, segment_bytes, source, &range, &mut self.buffer)
                 }
                 Wanted::Snapshot(request) => part(&self.disk, &self.settings, &request),
             };
@@ -570,22 +574,28 @@ impl<D: Disk> Carrier<D> {
 }
 
 /// What this node has of a range and answers for. A disk that cannot be read has none of it.
+/// It is read into `buffer`, which is made anew only if it is of another length, or an earlier answer still has it.
 pub(super) fn read_range<D: Disk>(
     disk: &D,
     segment_bytes: u64,
     source: Source,
     range: &RangeRequest,
+    buffer: &mut Arc<[u8]>,
 ) -> LaneAnswer {
     let (to, end) = source.serves(range);
-    let bytes = LogFiles::new(disk, segment_bytes).piece(range.from, to).unwrap_or_default();
-    let (number, from) = (range.number, range.from);
+    let (number, from, wanted) = (range.number, range.from, to.since(range.from) as usize);
+    if buffer.len() != wanted {
+        *buffer = core::iter::repeat_n(0, wanted).collect();
+    }
+    let read = LogFiles::new(disk, segment_bytes).fill(from, Arc::make_mut(buffer)).unwrap_or(0);
+    let bytes = if read == wanted { Arc::clone(buffer) } else { buffer[..read].into() };
     if bytes.is_empty()
         && to > from
         && let Ok(Some(first)) = gone_below(disk, from)
     {
         return LaneAnswer::Gone { number, first };
     }
-    LaneAnswer::Bytes { number, from, end, committed: source.committed, bytes: bytes.into() }
+    LaneAnswer::Bytes { number, from, end, committed: source.committed, bytes }
 }
 
 /// What this node has of a snapshot. A disk that cannot be read has none.

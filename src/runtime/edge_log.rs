@@ -96,7 +96,7 @@ impl<D: Disk> EdgeLog<D> {
             to: from.plus(want.at_most as u64),
             purpose: Purpose::Repair,
         };
-        match read_range(&self.disk, self.segment_bytes, source, &range) {
+        match read_range(&self.disk, self.segment_bytes, source, &range, &mut Arc::default()) {
             LaneAnswer::Bytes { bytes, .. } => {
                 Ok(LogPiece { from, end, begins: false, bytes: bytes.to_vec() })
             }

@@ -108,10 +108,11 @@ const PIECE: u64 = LANE_PIECE_BYTES;
 
 #[test]
 fn a_leader_sync_takes_piece_after_piece_and_nothing_beyond_the_goal() {
-    let goal = 10 * PIECE + 960;
+    let ahead = LANE_PIECES_MAX as u64;
+    let goal = (ahead + 2) * PIECE + 960;
     let (mut lane, number) = syncing(goal, 320);
     let now = Nanos(MS);
-    let first: Vec<_> = (0..8).map(|n| (320 + n * PIECE, 320 + (n + 1) * PIECE)).collect();
+    let first: Vec<_> = (0..ahead).map(|n| (320 + n * PIECE, 320 + (n + 1) * PIECE)).collect();
     assert_eq!(asked(&stands(&mut lane, now, number, 320)), first, "a few pieces ahead");
     assert_eq!(bytes(&mut lane, now, number - 1, (320, 64, 0)), [], "of another take-over");
     let mut tail = 320;
@@ -135,7 +136,7 @@ fn pieces_wait_for_the_core_in_order_and_never_more_than_were_asked_for() {
     let now = Nanos(MS);
     stands(&mut lane, now, number, 0);
     let depth = LANE_MAILBOX_DEPTH as u64;
-    for n in 0..20 {
+    for n in 0..depth + 2 * LANE_PIECES_MAX as u64 {
         let told = given(&bytes(&mut lane, now, number, (n * PIECE, PIECE, 0)));
         assert_eq!(told, if n < depth { vec![(n * PIECE, PIECE)] } else { vec![] });
     }

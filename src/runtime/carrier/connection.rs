@@ -15,7 +15,7 @@ use crate::control::lane::wire::{
 };
 use crate::control::lane::{RangeRequest, SnapshotRequest};
 use crate::io::background;
-use crate::limits::LANE_ORDER_BYTES_MAX;
+use crate::limits::{LANE_ORDER_BYTES_MAX, LANE_PIECES_MAX};
 use crate::types::{Nanos, NodeId};
 
 /// A node that dialled says something within this, ns.
@@ -28,8 +28,8 @@ const WRITE_NS: u64 = 2 * Nanos::SECOND;
 const ANSWER_NS: u64 = 3 * Nanos::SECOND;
 /// Bytes that wait to go out before no more are read from files.
 const OUTPUT_BYTES_MAX: usize = 256 * 1024;
-/// Ranges that wait to be read, at most: nobody asks for more at once.
-const RANGES_MAX: usize = 16;
+/// Ranges that wait to be read, at most: all that is asked for ahead, and once more if that was held for lost.
+const RANGES_MAX: usize = 2 * LANE_PIECES_MAX;
 /// Reads of one turn, at most: the others have their turn too.
 const READS_MAX: usize = 16;
 
