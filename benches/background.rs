@@ -11,6 +11,8 @@
 //! only these, and calm. `--set KEY=VALUE` changes the group's settings; the folder is the temporary one (`TMPDIR`).
 //! The kind `again` is a second calm time: its ratios are what the machine alone makes of them. The kind `away`, beside
 //! `catch-up`, is the time before that follower starts: what the disk still has to do for the log that was just written.
+//! The kind `start` is the time until it answers: without snapshots it replays all of its own log, at no pace, and on the CPUs
+//! and the disk that it shares with the others here.
 //!
 //! Informs only: the exit code is 0 whatever the figures are.
 #![allow(clippy::unwrap_used)] // what cannot be measured is not worth going on for
@@ -385,7 +387,7 @@ const FLAGS: [&str; 10] = [
     "--parent",
     "--bench",
 ];
-const KINDS: [&str; 11] = [
+const KINDS: [&str; 12] = [
     "calm",
     "tail",
     "tui",
@@ -396,6 +398,7 @@ const KINDS: [&str; 11] = [
     "snapshots",
     "backup",
     "away",
+    "start",
     "catch-up",
 ];
 
@@ -551,9 +554,16 @@ fn play(
         nodes.group.status(node).and_then(|status| status["positions"]["commit"].as_u64())
     };
     let all = committed(nodes, leader).unwrap();
-    nodes.start(follower);
-    window(nodes, "catch-up", &|nodes| {
+    let start = |nodes: &mut Nodes| {
+        nodes.start(follower);
         wait("the follower has started", || committed(nodes, follower).is_some());
+    };
+    if plan.kinds.contains(&"start") {
+        window(nodes, "start", &start);
+    } else {
+        start(nodes);
+    }
+    window(nodes, "catch-up", &|nodes| {
         let log = LogReader::open(nodes.group.data(follower), ReadOptions::default()).unwrap();
         wait("the follower has caught up", || log.commit().unwrap().position().0 >= all);
     });
@@ -609,7 +619,9 @@ fn distribution_of(latencies: &[u64]) -> Distribution {
 
 /// One halt of the machine can make the p99 of a whole window. This tells that from what goes on all the time.
 fn report_spread(windows: &[Vec<u64>]) {
-    println!("p99 of each {STRETCH} commands, the quartiles; and p99 of each round");
+    println!(
+        "p99 of each {STRETCH} commands, the quartiles; p99 of each round, and how far into it its longest wait came"
+    );
     let p99 = |latencies: &[u64]| distribution_of(latencies).at_ns(&PERCENTILES[2]);
     let text = |ns: Option<u64>| Unit::Microseconds.to_text(ns);
     for (kind, name) in KINDS.iter().enumerate() {
@@ -621,7 +633,11 @@ fn report_spread(windows: &[Vec<u64>]) {
         }
         all.sort_unstable();
         let [low, median, high] = [1, 2, 3].map(|quarter| text(all[all.len() * quarter / 4]));
-        let rounds: Vec<_> = rounds.map(|window| text(p99(window))).collect();
+        let longest = |window: &[u64]| {
+            (0..window.len()).max_by_key(|&at| window[at]).map_or(0, |at| 100 * at / window.len())
+        };
+        let round = |window: &Vec<u64>| format!("{} ({} %)", text(p99(window)), longest(window));
+        let rounds: Vec<_> = rounds.map(round).collect();
         println!("{name:>10} {low:>9} {median:>9} {high:>9};  {}", rounds.join(" "));
     }
 }
