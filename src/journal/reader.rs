@@ -402,7 +402,7 @@ impl HeldFrames<'_> {
 
     /// Goes to the last of them. `each` is told what stands before each one.
     #[inline(always)]
-    pub fn pass_all_but_last(&mut self, each: impl Fn(Predecessor)) {
+    pub fn pass_all_but_last(&mut self, mut each: impl FnMut(Predecessor)) {
         let (mut last, (start, bytes)) = (self.before, (self.before.position, self.bytes));
         for (before, _) in self.by_ref() {
             each(before);

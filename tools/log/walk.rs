@@ -16,8 +16,8 @@ use crate::args::{is_live, stand_back_if};
 use crate::problem::{Problem, What, judge};
 use crate::resume::resume;
 
-/// Beside a node that runs it is looked after so many frames whether that one is to have the CPU.
-const GIVE_WAY_FRAMES: u64 = 32;
+/// Beside a node that runs it is looked after so many bytes whether that one is to have the CPU.
+const GIVE_WAY_BYTES: u64 = 4096;
 
 /// What a walk meets.
 #[derive(Clone, Copy)]
@@ -110,14 +110,16 @@ fn held(
     is_dull: impl Fn(Position, &[u8]) -> bool,
     visit: &mut impl FnMut(Step<'_>) -> io::Result<ControlFlow<()>>,
 ) -> io::Result<ControlFlow<()>> {
-    let give_way = |before: Predecessor| {
-        if before.sequence.0.is_multiple_of(GIVE_WAY_FRAMES) {
+    let (position, bytes) = frames.ahead();
+    let mut due = position;
+    let mut give_way = |before: Predecessor| {
+        if before.position >= due {
+            due = before.position.plus(GIVE_WAY_BYTES);
             background::give_way();
         }
     };
-    let (position, bytes) = frames.ahead();
     if is_dull(position, bytes) {
-        frames.pass_all_but_last(give_way);
+        frames.pass_all_but_last(&mut give_way);
     }
     for (before, found) in frames {
         give_way(before);
