@@ -136,7 +136,7 @@ pub const STAGE_ROWS: usize = 1024;
 /// Depth of the mailboxes between the threads of a node.
 pub const MAILBOX_DEPTH: usize = 256;
 /// Depth of the mailbox for bytes of a log that is taken over: so many pieces are under way at a time.
-pub const LANE_MAILBOX_DEPTH: usize = 8;
+pub const LANE_MAILBOX_DEPTH: usize = 4;
 /// Bytes of a log asked for at once while it is taken over.
 pub const LANE_PIECE_BYTES: u64 = 128 * 1024;
 /// Pieces that are asked for ahead of what the core has taken: what a connection that breaks may lose, and what a node that
