@@ -392,12 +392,15 @@ impl LocationCaller {
     /// Has the log say whether a module is to run. Where others want something of it at the same time they come one after the
     /// other.
     fn let_run(&self, module: &str, runs: bool) -> Result<(), LocationError> {
+        let is_so = || self.find("module", module).map(|found| found["stopped"] == !runs);
         for tries in 1.. {
-            if self.find("module", module)?["stopped"] == !runs {
+            if is_so()? {
                 break;
             }
             match self.edit(("module", module), json!({"stopped": !runs})) {
                 Err(LocationError::Refused(_)) if tries < TRIES_MAX => {}
+                // Whose order it was does not matter.
+                Err(LocationError::Unsure(_)) if is_so().unwrap_or(false) => break,
                 done => return done.map(drop),
             }
         }
