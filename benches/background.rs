@@ -23,6 +23,7 @@ mod distribution;
 #[path = "../tests/support/group.rs"]
 mod group;
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::fs;
 use std::io::{self, Read, Write};
@@ -303,32 +304,36 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    fn start(verb: &'a str, path: &'a Path) -> Self {
+    /// As a person has it before the command is entered: a shell in a login session of its own, which the scheduler gives a
+    /// share of its own. `tui` wants a terminal besides, and one that somebody reads.
+    fn ready(verb: &'a str, path: &'a Path) -> Self {
         let tool = env!("CARGO_BIN_EXE_quorate-log");
-        let mut command = Command::new(tool);
+        let line = format!("read _; exec {tool} {verb} {}", path.display());
+        let mut command = Command::new(if verb == "tui" { "script" } else { "setsid" });
         match verb {
-            "tail" => command.arg(verb).arg(path).arg("-f"),
-            "verify" => command.arg(verb).arg(path).args(["--jobs", "1"]),
-            _ => {
-                // It wants a terminal, and one that somebody reads.
-                let line = format!("stty rows 50 cols 160; exec {tool} {verb} {}", path.display());
-                command = Command::new("script");
-                command.args(["-qec", &line, "/dev/null"])
-            }
+            "tail" => command.args(["sh", "-c", &format!("{line} -f")]),
+            "verify" => command.args(["sh", "-c", &format!("{line} --jobs 1")]),
+            _ => command.args(["-qec", &format!("stty rows 50 cols 160; {line}"), "/dev/null"]),
         };
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
-        let mut process = command.spawn().unwrap();
-        if verb == "tui" {
-            process.stdin.as_mut().unwrap().write_all(b"f").unwrap();
-        }
-        Self { verb, path, process }
+        Self { verb, path, process: command.spawn().unwrap() }
+    }
+
+    /// `tui` is told to follow.
+    fn start(&mut self) {
+        self.press(b"\nf").unwrap();
+    }
+
+    fn press(&mut self, keys: &[u8]) -> io::Result<()> {
+        self.process.stdin.as_mut().unwrap().write_all(keys)
     }
 
     /// `verify` comes to an end; the others do not before they are ended.
     fn go_on(&mut self) {
         if let Some(ended) = self.process.try_wait().unwrap() {
             assert!(self.verb == "verify" && ended.success(), "{}: {ended}", self.verb);
-            *self = Self::start(self.verb, self.path);
+            *self = Self::ready(self.verb, self.path);
+            self.start();
         }
     }
 }
@@ -336,7 +341,7 @@ impl<'a> Reader<'a> {
 impl Drop for Reader<'_> {
     fn drop(&mut self) {
         // Without its terminal `tui` would go on for a moment, into the next calm time.
-        if self.verb == "tui" && self.process.stdin.as_mut().unwrap().write_all(b"q").is_ok() {
+        if self.verb == "tui" && self.press(b"q").is_ok() {
             let until = Instant::now() + PATIENCE;
             while matches!(self.process.try_wait(), Ok(None)) && Instant::now() < until {
                 thread::sleep(LOOK);
@@ -347,9 +352,10 @@ impl Drop for Reader<'_> {
     }
 }
 
-fn read_for(seconds: u64, path: &Path, verbs: &[&str]) {
+/// Starts them, and ends them after so long.
+fn read_for(seconds: u64, mut readers: Vec<Reader<'_>>) {
     let until = Instant::now() + Duration::from_secs(seconds);
-    let mut readers: Vec<_> = verbs.iter().map(|verb| Reader::start(verb, path)).collect();
+    readers.iter_mut().for_each(Reader::start);
     while Instant::now() < until {
         thread::sleep(LOOK);
         readers.iter_mut().for_each(Reader::go_on);
@@ -532,10 +538,12 @@ fn play(
     };
     window(nodes, "calm", &|_| thread::sleep(Duration::from_secs(plan.seconds)));
     let log = nodes.group.nodes[leader].settings.node.data_dir.clone();
-    for verb in ["tail", "tui", "verify"] {
-        window(nodes, verb, &|_| read_for(plan.seconds, &log, &[verb]));
+    let verbs = ["tail", "tui", "verify"];
+    for kind in verbs.into_iter().chain(["readers"]).filter(|kind| plan.kinds.contains(kind)) {
+        let played = verbs.iter().filter(|verb| kind == "readers" || kind == **verb);
+        let readers = Cell::new(played.map(|verb| Reader::ready(verb, &log)).collect());
+        window(nodes, kind, &|_| read_for(plan.seconds, readers.take()));
     }
-    window(nodes, "readers", &|_| read_for(plan.seconds, &log, &["tail", "tui", "verify"]));
     window(nodes, "again", &|_| thread::sleep(Duration::from_secs(plan.seconds)));
     window(nodes, "snapshot", &|nodes| nodes.snapshot(&[leader]));
     window(nodes, "snapshots", &|nodes| nodes.snapshot(&[0, 1, 2]));

@@ -58,7 +58,7 @@ mod walk;
 use core::sync::atomic::Ordering;
 use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 /// Looks into the log of a node, live or dead. Only `repair`, `index` and `truncate` write to it, with --apply.
 ///
@@ -76,7 +76,9 @@ struct Cli {
     hurry: bool,
 }
 
+// The flags of all verbs take a millisecond to build, before it is known whether a node is to be given way to.
 #[derive(Subcommand)]
+#[command(defer = true)]
 enum Verb {
     Info(info::Args),
     Ls(ls::Args),
@@ -115,7 +117,16 @@ enum Verb {
 }
 
 fn main() -> ExitCode {
-    ExitCode::from(run(Cli::parse()))
+    // Help, and what is said of a mistake, speak of all verbs.
+    let cli = Cli::try_parse().or_else(|_| Cli::from_arg_matches(&whole_command().get_matches()));
+    ExitCode::from(run(cli.unwrap_or_else(|error| error.exit())))
+}
+
+/// The command line with the flags and texts of all verbs.
+fn whole_command() -> clap::Command {
+    let mut command = Cli::command();
+    command.build();
+    command
 }
 
 /// Does what was asked; returns the exit code.
@@ -154,8 +165,8 @@ fn run(cli: Cli) -> u8 {
         Verb::Index(args) => by_hand::index(&args),
         Verb::Truncate(args) => by_hand::truncate(&args),
         Verb::Plugin(args) => plugin::run(&args),
-        Verb::Completions(args) => about::completions(&args, Cli::command()),
-        Verb::Man(args) => about::manual(&args, &Cli::command()),
+        Verb::Completions(args) => about::completions(&args, whole_command()),
+        Verb::Man(args) => about::manual(&args, &whole_command()),
     }
 }
 
