@@ -3,19 +3,18 @@
 //! Nothing is locked, written or mapped but the page of shared words, read-only: a live node does not notice. On a live
 //! log the reader stops at the commit position that the node shares; where there is no such page (the machine was started
 //! anew, or this is a copy), at the last commit position that the files themselves record. [`ReadOptions::uncommitted`]
-//! lifts that, and a single file is read to its end.
+//! reads on: as far as a node that runs has verified its log, and a dead one's to the end, like a single file.
 
+mod files;
 mod place;
 
-use core::cell::{Cell, RefCell};
 use core::fmt;
-use core::sync::atomic::{Ordering, fence};
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use super::background;
+use self::files::{Files, Place};
+use super::background::{self, Pace};
 use super::files::read_full;
 use super::hot_tier::{list_segments, told_tier};
 use super::shared_page::SharedReader;
@@ -27,7 +26,7 @@ use crate::journal::reader::{
 use crate::journal::seal::Seal;
 use crate::journal::segment_header::{Content, HeaderError, SegmentHeader};
 use crate::journal::segment_name;
-use crate::limits::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES};
+use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::types::{Commit, GroupId, Position, Sequence, Timestamp};
 
 pub use place::{Reads, Target};
@@ -149,6 +148,8 @@ pub struct LogReader {
     shared: Option<SharedReader>,
     /// Commit position that an orderly stop left in the node state.
     marked: Option<Commit>,
+    /// What was read below this was committed by then, and is in the log for good.
+    settled: Position,
     walker: Walker<Files>,
 }
 
@@ -198,9 +199,11 @@ impl LogReader {
             tier,
             shared: None,
             marked: None,
+            settled: Position(0),
             walker: Walker::new(files, first.segment_bytes, first.before),
         };
         reader.find_page();
+        reader.settled = reader.committed();
         reader
     }
 
@@ -252,26 +255,44 @@ impl LogReader {
         self.seal().map(|seal| seal.known_commit).max(self.marked)
     }
 
+    /// Whether a node runs on this log now.
+    #[must_use]
+    pub fn is_live(&self) -> bool {
+        self.shared.as_ref().is_some_and(SharedReader::node_runs)
+    }
+
+    /// Whether the limit is the commit position.
+    #[must_use]
+    pub fn stops_at_commit(&self) -> bool {
+        !self.options.uncommitted && matches!(self.walker.source().place, Place::Directories(_))
+    }
+
     /// Reading stops here for now.
     #[must_use]
     pub fn limit(&self) -> Position {
-        if self.options.uncommitted || matches!(self.walker.source().place, Place::File(..)) {
-            return Position(u64::MAX);
-        }
-        match &self.shared {
-            Some(shared) if self.options.tiers == Tiers::Durable => {
-                shared.readable().min(shared.durable().position())
+        let stops = self.stops_at_commit();
+        let (limit, durable) = match &self.shared {
+            Some(shared) if stops => (shared.readable(), shared.durable().position()),
+            // What lies above is being written, or has come out of order: it would look torn.
+            Some(shared) if shared.node_runs() => {
+                (shared.verified().position(), shared.durable().position())
             }
-            Some(shared) => shared.readable(),
-            None => {
-                let recorded = self.recorded().map_or(Position(0), Commit::position);
-                if self.options.tiers == Tiers::Both {
-                    recorded
-                } else {
-                    recorded.min(self.certain())
-                }
+            None if stops && self.options.tiers == Tiers::Both => {
+                return self.recorded().map_or(Position(0), Commit::position);
             }
-        }
+            None if stops => {
+                (self.recorded().map_or(Position(0), Commit::position), self.certain())
+            }
+            _ => return Position(u64::MAX),
+        };
+        if self.options.tiers == Tiers::Durable { limit.min(durable) } else { limit }
+    }
+
+    /// From where on a node that runs may have cut what was read. None: all of that was committed, or no node runs.
+    #[must_use]
+    pub fn unsettled(&self) -> Option<Position> {
+        let is_above = self.options.uncommitted && self.settled < self.before().position;
+        (is_above && self.is_live()).then_some(self.settled)
     }
 
     /// What a power loss has left for certain: the newest batch may lack parts of what its seal claims.
@@ -295,15 +316,30 @@ impl LogReader {
     #[inline(always)]
     pub fn next_frame(&mut self) -> Result<Option<Found<'_>>, Trouble> {
         // The words that a node shares are looked at once for many frames: each look takes them away from the core that writes.
-        let held = self.walker.held_limit();
-        if held.is_none() {
-            let position = self.walker.before().position;
-            if let Some(first) = self.walker.source().gone(position) {
-                return Err(Trouble { position, cause: Cause::Gone(first) });
-            }
+        match self.walker.held_limit() {
+            Some(limit) => self.walker.next_frame(limit),
+            None => self.read_on(),
         }
-        let limit = held.unwrap_or_else(|| self.limit());
-        self.walker.next_frame(limit)
+    }
+
+    /// The next frame, of which no byte was read yet.
+    #[inline(never)]
+    fn read_on(&mut self) -> Result<Option<Found<'_>>, Trouble> {
+        let position = self.walker.before().position;
+        if let Some(first) = self.walker.source().gone(position) {
+            return Err(Trouble { position, cause: Cause::Gone(first) });
+        }
+        let committed = self.committed();
+        let found = self.walker.next_frame(self.limit())?;
+        // It chains, so all before it was in the log after that look.
+        if found.is_some() {
+            self.settled = self.settled.max(committed);
+        }
+        Ok(found)
+    }
+
+    fn committed(&self) -> Position {
+        self.shared.as_ref().map_or(Position(0), SharedReader::readable)
     }
 
     /// Whether the segment of `position` has left since it was listed: the log begins above it now.
@@ -372,6 +408,20 @@ impl LogReader {
         Ok(())
     }
 
+    /// As [`LogReader::refresh`], unless a node runs and has entered no segment since: for whoever follows a log. Seals may
+    /// be old then.
+    ///
+    /// # Errors
+    /// [`OpenError`]; reading goes on as before.
+    pub fn keep_up(&mut self) -> Result<(), OpenError> {
+        let last = Position(self.limit().0.saturating_sub(1)).segment_base(self.segment_bytes());
+        let is_last = |segment: &SegmentFile| segment.base == last && segment.header.is_ok();
+        if self.is_live() && self.segments.iter().rev().any(is_last) {
+            return Ok(());
+        }
+        self.refresh()
+    }
+
     /// Goes to the entry `sequence`, or to the first above it that there is. False: the limit came first.
     ///
     /// # Errors
@@ -428,13 +478,17 @@ impl LogReader {
         &mut self,
         starts: &[Predecessor],
         number: usize,
-        reached: impl FnMut(Position, &FrameHeader) -> bool,
+        mut reached: impl FnMut(Position, &FrameHeader) -> bool,
     ) -> Result<bool, Trouble> {
         let limit = self.limit();
         if let Some(&start) = starts.get(number) {
             self.walker.restart(start);
         }
-        self.walker.seek(limit, reached)
+        let mut pace = Pace::default();
+        self.walker.seek(limit, |at, header| {
+            pace.give_way_at(at);
+            reached(at, header)
+        })
     }
 
     /// What stands before each segment below the limit.
@@ -460,115 +514,6 @@ impl LogReader {
             self.shared = SharedReader::open(tier).ok();
         }
     }
-}
-
-/// The files as a log's bytes.
-#[derive(Debug)]
-struct Files {
-    segment_bytes: u64,
-    place: Place,
-    /// A copy of what was cut, which ends with its last byte that is not zero: zeroes follow.
-    cut: bool,
-    /// The file read last, the base of its payload, and where it is.
-    open: RefCell<Option<(Position, File, Tier)>>,
-    reads: Cell<Reads>,
-}
-
-#[derive(Debug)]
-enum Place {
-    /// One file, its payload starting here.
-    File(PathBuf, Position),
-    /// Directories in which to look for a segment, best first.
-    Directories(Vec<(Tier, PathBuf)>),
-}
-
-impl Files {
-    fn new(segment_bytes: u64, place: Place) -> Self {
-        Self { segment_bytes, place, cut: false, open: RefCell::new(None), reads: Cell::default() }
-    }
-
-    fn open(&self, position: Position) -> io::Result<Option<(Position, File, Tier)>> {
-        let directories = match &self.place {
-            Place::File(path, base) => {
-                return File::open(path).map(|file| Some((*base, file, Tier::Durable)));
-            }
-            Place::Directories(directories) => directories,
-        };
-        let base = position.segment_base(self.segment_bytes);
-        for (tier, directory) in directories {
-            let path = directory.join(segment_name(base));
-            match File::open(&path) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => return Err(error),
-                // A hot segment that was prepared and not entered yet holds nothing.
-                Ok(file) if *tier == Tier::Hot && !is_entered(&file, base)? => {}
-                Ok(file) => return Ok(Some((base, file, *tier))),
-            }
-        }
-        Ok(None)
-    }
-
-    /// Where the log begins, if what stands at `position` has left. Looked up only where a file is to be opened.
-    fn gone(&self, position: Position) -> Option<Position> {
-        let Place::Directories(directories) = &self.place else { return None };
-        let base = position.segment_base(self.segment_bytes);
-        let known = self.open.borrow().as_ref().is_some_and(|&(open, ..)| open == base);
-        let holds = |(_, directory): &(Tier, PathBuf)| directory.join(segment_name(base)).exists();
-        if known || directories.iter().any(holds) {
-            return None;
-        }
-        let lowest =
-            |(_, directory): &(Tier, PathBuf)| list_segments(directory).ok()?.first().copied();
-        directories.iter().filter_map(lowest).min().filter(|&first| first > position)
-    }
-
-    /// Time of the frame at a segment's start.
-    fn time_at(&self, position: Position) -> Option<Timestamp> {
-        let mut bytes = [0; FRAME_HEADER_BYTES];
-        let whole = self.read(position, &mut bytes).is_ok_and(|read| read == bytes.len());
-        let header = <FrameHeader as zerocopy::FromBytes>::read_from_bytes(&bytes).ok()?;
-        whole.then(|| header.timestamp())
-    }
-}
-
-impl LogBytes for Files {
-    fn read(&self, position: Position, bytes: &mut [u8]) -> io::Result<usize> {
-        let mut open = self.open.borrow_mut();
-        let holds = |base: Position| match self.place {
-            Place::File(..) => true,
-            Place::Directories(_) => position.segment_base(self.segment_bytes) == base,
-        };
-        let read = loop {
-            if !open.as_ref().is_some_and(|&(base, ..)| holds(base)) {
-                *open = self.open(position)?;
-            }
-            let Some((base, file, tier)) = open.as_ref() else { return Ok(0) };
-            let Some(offset) = position.0.checked_sub(base.0) else { return Ok(0) };
-            Reads::count(&self.reads, bytes.len());
-            let read = read_full(file, bytes, SEGMENT_HEADER_BYTES as u64 + offset)?;
-            if *tier == Tier::Durable || !was_given_back(file, *base, read < bytes.len())? {
-                break read;
-            }
-            *open = None; // it has lost its name, and is not found again
-        };
-        if self.cut {
-            bytes[read..].fill(0);
-        }
-        Ok(if self.cut { bytes.len() } else { read })
-    }
-}
-
-/// Whether what was just read of a hot file may not be of its segment: the node empties such a file from its end, or wipes it
-/// from its header page on.
-fn was_given_back(file: &File, base: Position, was_short: bool) -> io::Result<bool> {
-    fence(Ordering::SeqCst);
-    Ok((was_short && file.metadata()?.nlink() == 0) || !is_entered(file, base)?)
-}
-
-fn is_entered(file: &File, base: Position) -> io::Result<bool> {
-    let mut page = [0; SEGMENT_HEADER_BYTES];
-    let read = read_full(file, &mut page, 0)?;
-    Ok(SegmentHeader::decode(&page[..read]).is_ok_and(|header| header.before.position == base))
 }
 
 type Page = (Result<SegmentHeader, HeaderError>, Option<Seal>, u64);

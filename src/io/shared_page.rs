@@ -9,12 +9,16 @@
 //! 4096  the words, u64 each
 //! ```
 //! Little-endian, whole pages. A reader of another version finds its way by the names in the layout.
+//!
+//! A node holds a shared lock on the file (`F_OFD_SETLK`, fcntl(2)) for as long as it has it mapped. Tools ask whether there is
+//! one, and take none. A process id would not tell: it is used again, and means nothing in another namespace.
 #![allow(unsafe_code)] // memory shared with other processes; each block says why it is sound
 
 use core::fmt;
 use core::sync::atomic::{AtomicU64, Ordering};
 use std::fs::{self, File};
 use std::io;
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
@@ -74,6 +78,8 @@ impl MappedWords {
         }
         let words = Self { raw: MmapOptions::new().len(FILE_BYTES).map_raw(&file)? };
         words.clear();
+        // The mapping keeps the file open, and with it the lock.
+        lock_call(&file, libc::F_OFD_SETLK, libc::F_RDLCK)?;
         Ok(words)
     }
 
@@ -140,7 +146,8 @@ pub struct SharedReader {
     raw: MmapRaw,
     layout: Layout,
     process: u64,
-    file: (u64, u64),
+    file: File,
+    id: (u64, u64),
     /// Numbers of verified, commit and durable.
     positions: [usize; 3],
 }
@@ -172,13 +179,20 @@ impl SharedReader {
         let process = u64_at(&head, PROCESS_AT);
         let raw = MmapOptions::new().len(length as usize).map_raw_read_only(&file);
         let raw = raw.map_err(SharedPageError::Host)?;
-        Ok(Self { raw, layout, process, file: file_id(&metadata), positions })
+        Ok(Self { raw, layout, process, file, id: file_id(&metadata), positions })
     }
 
     /// Process id of the node that wrote it, in that node's own namespace.
     #[must_use]
     pub fn process(&self) -> u64 {
         self.process
+    }
+
+    /// Whether a node has this page now. One system call, of which the node notices nothing.
+    #[must_use]
+    pub fn node_runs(&self) -> bool {
+        lock_call(&self.file, libc::F_OFD_GETLK, libc::F_WRLCK)
+            .is_ok_and(|hinders| hinders != libc::F_UNLCK)
     }
 
     /// End of the verified log.
@@ -197,7 +211,7 @@ impl SharedReader {
     /// The page that a tier holds now is still this one.
     #[must_use]
     pub fn is_current(&self, tier: &Path) -> bool {
-        fs::metadata(tier.join(SHARED_WORDS_FILE)).is_ok_and(|found| file_id(&found) == self.file)
+        fs::metadata(tier.join(SHARED_WORDS_FILE)).is_ok_and(|found| file_id(&found) == self.id)
     }
 
     /// Commit position. A follower may know of a commit before it holds the bytes: see [`SharedReader::readable`].
@@ -233,6 +247,22 @@ impl SharedReader {
     fn load(&self, number: usize) -> u64 {
         word(&self.raw, number).load(Ordering::Acquire)
     }
+}
+
+/// Takes a lock of `kind` on all of a file, or asks which kind of lock is in its way.
+fn lock_call(file: &File, call: libc::c_int, kind: libc::c_int) -> io::Result<libc::c_int> {
+    let mut lock = libc::flock {
+        l_type: kind as libc::c_short,
+        l_whence: libc::SEEK_SET as libc::c_short,
+        l_start: 0,
+        l_len: 0,
+        l_pid: 0,
+    };
+    // SAFETY: the descriptor is open, and both calls take a pointer to such a structure, which lives through them.
+    if unsafe { libc::fcntl(file.as_raw_fd(), call, &raw mut lock) } != 0 {
+        return Err(io::Error::last_os_error());
+    }
+    Ok(lock.l_type.into())
 }
 
 /// The file holds the very words that `head` tells of.
@@ -318,6 +348,7 @@ mod tests {
         node.words().count_event(1107, 5, "the disk is full");
         assert_eq!(reader.values(), node.words().values());
         assert_eq!(reader.layout(), &Layout::parse(&SharedWords::layout()).unwrap());
+        assert!(reader.node_runs());
         drop(node);
         assert_eq!(reader.commit(), Commit(Position(640)));
         let node = MappedWords::create(tier.path()).unwrap();

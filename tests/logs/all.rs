@@ -3,16 +3,12 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
-use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
-use quorate::io::shared_page::MappedWords;
-use quorate::link::SharedPage;
-use quorate::types::Position;
 use serde_json::Value;
 
 use crate::log_files::program::{err, log, out, shell, verbs};
-use crate::log_files::{Folder, Log, offset, write_state};
+use crate::log_files::{Folder, Log, live, offset, write_state};
 
 const FIRST: &str = "0000000000000000.qlog";
 
@@ -63,21 +59,6 @@ const WITHOUT_A_LOG: &[&str] = &["completions", "man", "plugin"];
 /// What stands before the path in a call of it.
 pub(crate) fn words(verb: &str) -> Vec<&str> {
     if verb == "index" { vec![verb, "rebuild"] } else { vec![verb] }
-}
-
-/// A log that is live, as far as a reader can see: as long as the second is held.
-pub(crate) fn live(folder: &Path, made: &Log, commit: Position) -> MappedWords {
-    made.write(folder, made.tail.position);
-    let tier = folder.join("hot");
-    fs::create_dir(&tier).unwrap();
-    fs::copy(folder.join(FIRST), tier.join(FIRST)).unwrap();
-    let words = MappedWords::create(&tier).unwrap();
-    let data = folder.canonicalize().unwrap();
-    let told = format!("{}\n{}\n", data.join("hot").display(), data.display());
-    fs::write(folder.join("hot.path"), told).unwrap();
-    words.words().verified.store(made.tail.position.0, Ordering::Release);
-    words.words().commit.store(commit.0, Ordering::Release);
-    words
 }
 
 /// Names, lengths, times and bytes of all files below a folder.

@@ -23,9 +23,8 @@ use quorate::types::{
 };
 use zerocopy::FromZeros;
 
-use crate::all::live;
 use crate::log_files::program::{code, err, log, out, verbs};
-use crate::log_files::{Folder, GROUP, Log, NINE, SEGMENT, offset};
+use crate::log_files::{Folder, GROUP, Log, NINE, SEGMENT, live, offset};
 
 const FIRST: &str = "0000000000000000.qlog";
 const SECOND: &str = "0000000000010000.qlog";

@@ -9,6 +9,7 @@ mod all;
 mod by_hand;
 mod export;
 mod golden;
+mod live;
 mod peer;
 mod pick;
 mod play;

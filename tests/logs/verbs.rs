@@ -23,7 +23,7 @@ use quorate::journal::segment_name;
 use quorate::link::SharedPage;
 use quorate::types::{Commit, Durable, NodeId, Position};
 
-use crate::log_files::{FIRST_COMMAND, Folder, GROUP, Log, SEGMENT, offset};
+use crate::log_files::{FIRST_COMMAND, Folder, GROUP, Log, SEGMENT, live, offset};
 
 const FIRST: &str = "0000000000000000.qlog";
 const SECOND: &str = "0000000000010000.qlog";
@@ -504,26 +504,6 @@ fn tail_shows_the_last_entries_and_follows() {
     assert_eq!(last, (Ok(4001), Ok(4002)));
 }
 
-/// Whoever reads beside a node that runs hands the CPU back again and again; beside a dead one there is nobody to hand it to.
-#[test]
-fn work_beside_a_node_that_runs_gives_way() {
-    let (folder, made) = (Folder::new(), Log::with_commands(1000));
-    let _words = crate::all::live(&folder.0, &made, made.position_of(900));
-    let yields = |path: &str, more: &[&str]| {
-        let mut trace = Command::new("strace");
-        trace.args(["-f", "-e", "trace=sched_yield", env!("CARGO_BIN_EXE_quorate-log")]);
-        let traced =
-            trace.args(["grep", path, ".", "--count", "--jobs", "1"]).args(more).output().ok()?;
-        let calls = String::from_utf8_lossy(&traced.stderr).matches("sched_yield").count();
-        (!traced.stdout.is_empty()).then_some(calls)
-    };
-    let Some(live) = yields(&folder.file(""), &[]) else { return println!("SKIPPED: no strace") };
-    assert!(live > 0);
-    let loose = segment_name(Position(0));
-    assert_eq!(yields(&folder.file(&loose), &[]), Some(0));
-    assert_eq!(yields(&folder.file(""), &["--hurry"]), Some(0));
-}
-
 /// Segments leave while somebody who is slow follows: he hears what he missed, and goes on.
 #[test]
 fn who_follows_too_slowly_is_told_what_has_left_and_goes_on() {
@@ -696,7 +676,7 @@ fn a_reader_that_goes_away_ends_it_quietly() {
 #[test]
 fn files_that_a_node_has_yet_to_write_are_no_damage() {
     let (folder, made) = (Folder::new(), Log::with_commands(3000));
-    let words = crate::all::live(&folder.0, &made, made.tail.position);
+    let words = live(&folder.0, &made, made.tail.position);
     for start in &made.starts[1..] {
         let name = segment_name(start.position);
         fs::copy(folder.0.join(&name), folder.0.join("hot").join(&name)).unwrap();

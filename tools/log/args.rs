@@ -56,7 +56,8 @@ impl Source {
         // Before it is opened: that reads a page of every file.
         stand_back_if(|| {
             let tier = told_tier(&self.path).ok();
-            tier.and_then(|tier| SharedReader::open(&tier).ok()).is_some_and(|page| runs(&page))
+            let page = tier.and_then(|tier| SharedReader::open(&tier).ok());
+            page.is_some_and(|page| page.node_runs())
         });
         LogReader::open(&self.path, options).map_err(|error| refused(&error))
     }
@@ -109,15 +110,4 @@ pub(crate) fn colour() -> bool {
         !unwanted && io::stdout().is_terminal()
     });
     *COLOUR
-}
-
-/// Whether the node of this log runs, as far as that can be told without touching it: the process that wrote its page is
-/// there. (In another namespace it is not seen; then the log is treated as a dead node's.)
-pub(crate) fn is_live(reader: &LogReader) -> bool {
-    reader.shared().is_some_and(runs)
-}
-
-/// As [`is_live`], of the node that wrote this page.
-pub(crate) fn runs(shared: &SharedReader) -> bool {
-    Path::new("/proc").join(shared.process().to_string()).exists()
 }

@@ -26,7 +26,7 @@ use quorate::runtime::node::OWN_NAMES;
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::types::{Commit, Incarnation, NodeId, Position, Sequence};
 
-use crate::args::{EVERYTHING, is_live, refused};
+use crate::args::{EVERYTHING, refused};
 use crate::get::wanted;
 use crate::info::node_state;
 use crate::render::print_fields;
@@ -296,7 +296,7 @@ impl Dead {
             reader.refresh().map_err(|error| refused(&error))?;
             Some(disk)
         } else {
-            if is_live(&reader) {
+            if reader.is_live() {
                 complain(&"a node runs on this log: what is said here is of one moment");
             }
             None

@@ -10,7 +10,6 @@ use quorate::io::hot_tier::told_tier;
 use quorate::io::shared_page::{SHARED_WORDS_FILE, SharedPageError, SharedReader};
 use quorate::runtime::counters::{Trouble, describe, show};
 
-use crate::args::runs;
 use crate::render::print_fields;
 
 /// Shows positions, followers, threads, events and counters of a node, or what a dead one said last
@@ -41,7 +40,7 @@ fn look(args: &Args) -> Result<Map<String, Value>, Trouble> {
     let shared = page(&args.path)?;
     let mut all = Map::new();
     all.insert("process".into(), json!(shared.process()));
-    all.insert("running".into(), json!(runs(&shared)));
+    all.insert("running".into(), json!(shared.node_runs()));
     all.extend(describe(shared.layout(), &shared.values()));
     Ok(all)
 }

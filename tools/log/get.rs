@@ -71,7 +71,7 @@ fn get(
     let mut show = args.look.commands(args.source.json, decoder);
     show.whole = true;
     let arrived = arrive(reader, target);
-    let limit = reader.limit();
+    let (limit, stops_at_commit) = (reader.limit(), reader.stops_at_commit());
     let place = reader.place_of(reader.before().position);
     let found = match arrived {
         Ok(true) => reader.next_frame(),
@@ -85,8 +85,7 @@ fn get(
             Ok(decoder_code(decoder))
         }
         Ok(_) => {
-            let known = limit < Position(u64::MAX);
-            if known {
+            if stops_at_commit {
                 complain(&format_args!("not in this log, up to the commit position {limit}"));
             } else {
                 complain(&"not in this log");

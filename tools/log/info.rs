@@ -125,7 +125,7 @@ fn live_fields(reader: &LogReader) -> Fields {
     };
     vec![
         ("process", json!(shared.process())),
-        ("running", json!(crate::args::is_live(reader))),
+        ("running", json!(reader.is_live())),
         ("role", json!(role)),
         ("verified", json!(shared.verified().position().0)),
         ("committed", json!(shared.commit().position().0)),

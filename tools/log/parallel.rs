@@ -14,8 +14,8 @@ use quorate::frame::Predecessor;
 use quorate::io::log_reader::LogReader;
 use quorate::types::Position;
 
-use crate::args::is_live;
 use crate::list::starts;
+use crate::problem::What;
 use crate::walk::{End, Step, Why, skim};
 
 /// Results of one worker that wait to be taken.
@@ -34,7 +34,7 @@ pub(crate) struct Jobs {
 impl Jobs {
     fn number(self, reader: &LogReader) -> usize {
         let all = || thread::available_parallelism().map_or(1, NonZeroUsize::get);
-        let live = is_live(reader);
+        let live = reader.is_live();
         self.jobs.map_or_else(|| if live { 1 } else { all() }, NonZeroUsize::get)
     }
 }
@@ -139,6 +139,8 @@ fn one<P: Pieces>(reader: &mut LogReader, pieces: &P, piece: Piece) -> io::Resul
         |step| {
             let from = match step {
                 Step::Frame(before, _) => before.position,
+                // It may leave faster than it is read. The next piece would name some of it once more.
+                Step::Problem(problem) if problem.what == What::Left => piece.start.position,
                 Step::Problem(problem) => problem.from,
             };
             if let Some(next) = piece.next.filter(|next| from >= next.position) {

@@ -39,6 +39,8 @@ pub(crate) enum What {
     Torn,
     /// A sync was asked for and perhaps returned: a start of the node cuts it and comes back provisional.
     Doubtful,
+    /// Entries that were read above the commit position, and that the node has cut since. Nothing is wrong with the log.
+    Cut,
     /// Retention took it from the beginning of the log before the reader got there. Nothing is wrong with the log.
     Left,
     /// Promised, and not there.
@@ -54,6 +56,7 @@ impl What {
             Self::Newer => "newer",
             Self::Torn => "torn",
             Self::Doubtful => "doubtful",
+            Self::Cut => "cut",
             Self::Left => "left",
             Self::Missing => "missing",
             Self::Damaged => "damaged",
@@ -65,7 +68,7 @@ impl What {
         match self {
             Self::Stray | Self::Newer | Self::Torn | Self::Doubtful if findings => EXIT_FINDINGS,
             Self::Stray | Self::Newer | Self::Torn | Self::Doubtful => EXIT_DONE,
-            Self::Left => EXIT_FINDINGS, // the answer has a hole
+            Self::Cut | Self::Left => EXIT_FINDINGS, // the answer has too much, or a hole
             Self::Missing | Self::Damaged => EXIT_FAILURE,
         }
     }
@@ -110,6 +113,7 @@ impl fmt::Display for Problem {
             Some(to) if *what == What::Stray => {
                 write!(f, "{} bytes, of no entry", to.since(*from))
             }
+            Some(to) if *what == What::Cut => write!(f, "what was read up to {to} is void"),
             Some(to) => {
                 write!(f, "goes on at {to}, {} bytes are not decoded", to.since(*from))
             }

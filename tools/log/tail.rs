@@ -117,7 +117,7 @@ impl Looks {
         if begun < self.next {
             return Ok(());
         }
-        let looked = reader.refresh();
+        let looked = reader.keep_up();
         let took = begun.elapsed();
         self.next = begun + took + LOOK_EVERY.max(REST_PER_LOOK * took);
         looked

@@ -14,7 +14,7 @@ use quorate::limits::FRAME_HEADER_BYTES;
 use quorate::runtime::terminal::with_stdout;
 use quorate::types::Position;
 
-use crate::args::{Source, is_live};
+use crate::args::Source;
 use crate::backup;
 use crate::parallel::{Jobs, Pieces, each};
 use crate::problem::{Problem, What, contradiction};
@@ -47,7 +47,7 @@ pub(crate) fn run(args: &Args) -> u8 {
         Err(code) => return code,
     };
     // Above the commit position a running node is still writing; a dead one is looked at to the end.
-    let uncommitted = args.source.options().uncommitted || !is_live(&reader);
+    let uncommitted = args.source.options().uncommitted || !reader.is_live();
     let has_hot = reader.tier().is_some() && args.source.options().tiers == Tiers::Both;
     let mut passes = vec![("durable files", Tiers::Durable)];
     if has_hot {
@@ -155,8 +155,8 @@ fn verify(
     problems.extend(marks.contradicted(end.at));
     problems.extend(bad_headers(reader, end));
     problems.sort_by_key(|problem| problem.from);
-    // What has left is no part of the log any more.
-    let wrong = problems.iter().filter(|problem| problem.what != What::Left);
+    // What has left, or was cut, is no part of the log any more.
+    let wrong = problems.iter().filter(|problem| !matches!(problem.what, What::Left | What::Cut));
     let code = wrong.map(|problem| problem.what.code(true)).max().unwrap_or(EXIT_DONE);
     for problem in &problems {
         render::problem(out, json, problem)?;
@@ -204,6 +204,7 @@ fn stopped(end: End) -> Value {
     match end.why {
         Why::Limit => json!("the commit position"),
         Why::Undecodable => json!("what cannot be decoded"),
+        Why::Cut => json!("a cut"),
         Why::Nothing | Why::Enough => Value::Null,
     }
 }

@@ -4,20 +4,17 @@ use core::ops::ControlFlow;
 use std::io;
 
 use quorate::frame::{FrameError, FrameHeader, Predecessor, crc};
-use quorate::io::background;
-use quorate::io::log_reader::LogReader;
+use quorate::io::background::Pace;
+use quorate::io::log_reader::{LogReader, Target};
 use quorate::journal::reader::{Cause, Found, HeldFrames, Trouble};
 use quorate::journal::segment_name;
 use quorate::limits::{FRAME_BYTES_MAX, FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES};
 use quorate::types::Position;
 use zerocopy::FromBytes;
 
-use crate::args::{is_live, stand_back_if};
+use crate::args::stand_back_if;
 use crate::problem::{Problem, What, judge};
 use crate::resume::resume;
-
-/// Beside a node that runs it is looked after so many bytes whether that one is to have the CPU.
-const GIVE_WAY_BYTES: u64 = 4096;
 
 /// What a walk meets.
 #[derive(Clone, Copy)]
@@ -46,6 +43,8 @@ pub(crate) enum Why {
     Nothing,
     /// What is behind it cannot be decoded.
     Undecodable,
+    /// The node has cut entries that were visited. The walk stands where they may have begun, and can go on from there.
+    Cut,
     /// The visitor had enough.
     Enough,
 }
@@ -66,7 +65,8 @@ pub(crate) fn skim(
     mut visit: impl FnMut(Step<'_>) -> io::Result<ControlFlow<()>>,
 ) -> io::Result<End> {
     let ended = |reader: &LogReader, why| Ok(End { at: reader.before(), why });
-    stand_back_if(|| is_live(reader));
+    stand_back_if(|| reader.is_live());
+    let mut tried = None;
     loop {
         let before = reader.before();
         let trouble = match reader.next_frame() {
@@ -78,8 +78,20 @@ pub(crate) fn skim(
                 }
                 continue;
             }
-            Ok(None) => return ended(reader, Why::Limit),
-            Err(trouble) => trouble,
+            Ok(None) => None,
+            Err(trouble) => Some(trouble),
+        };
+        // Beside a node that runs nothing is called wrong by files as they were a while ago.
+        if trouble.is_some() && tried.replace(before) != Some(before) && reader.is_live() {
+            let _ = reader.refresh();
+            continue;
+        }
+        if let Some(problem) = cut(reader, trouble.is_some()) {
+            let go_on = visit(Step::Problem(&problem))?.is_continue();
+            return ended(reader, if go_on { Why::Cut } else { Why::Enough });
+        }
+        let Some(trouble) = trouble else {
+            return ended(reader, if reader.stops_at_commit() { Why::Limit } else { Why::Nothing });
         };
         let (problem, resumed) = if let Some((problem, first)) = left(reader, before.position) {
             (problem, Some(first))
@@ -111,13 +123,8 @@ fn held(
     visit: &mut impl FnMut(Step<'_>) -> io::Result<ControlFlow<()>>,
 ) -> io::Result<ControlFlow<()>> {
     let (position, bytes) = frames.ahead();
-    let mut due = position;
-    let mut give_way = |before: Predecessor| {
-        if before.position >= due {
-            due = before.position.plus(GIVE_WAY_BYTES);
-            background::give_way();
-        }
-    };
+    let mut pace = Pace::default();
+    let mut give_way = |before: Predecessor| pace.give_way_at(before.position);
     if is_dull(position, bytes) {
         frames.pass_all_but_last(&mut give_way);
     }
@@ -130,6 +137,25 @@ fn held(
     Ok(ControlFlow::Continue(()))
 }
 
+/// What was read above the commit position, if the log no longer leads to where the reader is. It stands before all that then.
+fn cut(reader: &mut LogReader, is_stuck: bool) -> Option<Problem> {
+    let (before, from) = (reader.before(), reader.unsettled()?);
+    // A node that starts says 0 until it knows better.
+    let is_shorter = (from.max(Position(1))..before.position).contains(&reader.limit());
+    if !is_stuck && !is_shorter {
+        return None;
+    }
+    let mut go_to = |position| {
+        let arrived = reader.go_to(Target::Position(position));
+        arrived.ok().map(|_| reader.before())
+    };
+    let is_other = is_shorter || go_to(before.position).is_some_and(|now| now != before);
+    let settled = is_other.then(|| go_to(from)).flatten();
+    reader.restart(settled.unwrap_or(before));
+    let rule = "the node has cut entries from here on that were not committed";
+    Some(between(reader, settled?.position, before.position, What::Cut, rule))
+}
+
 /// All that has left from `from` on, if retention has overtaken the reader, and what stands before the log now.
 fn left(reader: &mut LogReader, from: Position) -> Option<(Problem, Predecessor)> {
     if !reader.has_left(from) {
@@ -137,16 +163,16 @@ fn left(reader: &mut LogReader, from: Position) -> Option<(Problem, Predecessor)
     }
     reader.refresh().ok()?;
     let first = reader.segments().first()?.header.ok()?.before;
-    let base = from.segment_base(reader.segment_bytes());
-    let problem = Problem {
-        file: segment_name(base),
-        offset: SEGMENT_HEADER_BYTES as u64 + from.since(base),
-        from,
-        to: Some(first.position),
-        what: What::Left,
-        rule: "retention has removed it since reading began".to_owned(),
-    };
+    let rule = "retention has removed it since reading began";
+    let problem = between(reader, from, first.position, What::Left, rule);
     (first.position > from).then_some((problem, first))
+}
+
+/// A range whose bytes are no longer where they were.
+fn between(reader: &LogReader, from: Position, to: Position, what: What, rule: &str) -> Problem {
+    let base = from.segment_base(reader.segment_bytes());
+    let offset = SEGMENT_HEADER_BYTES as u64 + from.since(base);
+    Problem { file: segment_name(base), offset, from, to: Some(to), what, rule: rule.to_owned() }
 }
 
 /// The header of an entry that only a newer version can decode: it is all there, and its checksum chains.

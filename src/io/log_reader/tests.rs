@@ -1,6 +1,7 @@
 //! A reader beside a node that writes, over its files after it died, and over copies of them.
 
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::os::unix::fs::MetadataExt;
 use std::sync::Mutex;
 
 use zerocopy::IntoBytes;
@@ -160,7 +161,7 @@ fn a_live_log_is_read_up_to_its_commit_position_and_beyond_only_when_asked() {
     let (seen, trouble) = sequences(&mut reader);
     assert!(seen.iter().copied().eq(1..=5) && trouble.is_none());
     let (all, trouble) = sequences(&mut node.reader(UNCOMMITTED));
-    assert!(all.iter().copied().eq(1..=10) && trouble.unwrap().may_be_end());
+    assert!(all.iter().copied().eq(1..=10) && trouble.is_none());
     node.share(node.log.tail().position);
     assert!(sequences(&mut reader).0.iter().copied().eq(6..=10));
     // A commit position that this node has no bytes for yet.
@@ -201,6 +202,25 @@ fn following_goes_through_new_and_retired_segments_and_a_restart() {
     node.command(10);
     node.share(node.log.tail().position);
     assert_eq!(sequences(&mut reader).0, [1002]);
+}
+
+#[test]
+fn who_keeps_up_lists_the_files_again_only_when_the_node_has_entered_another() {
+    let mut node = Node::start("keep-up");
+    node.share(node.log.tail().position);
+    let mut reader = node.reader(ReadOptions::default());
+    let mut files = |node: &Node| {
+        node.share(node.log.tail().position);
+        reader.keep_up().unwrap();
+        reader.segments().len()
+    };
+    node.command(700);
+    node.add_segment();
+    assert_eq!(files(&node), 1, "the second one is only prepared");
+    while node.log.tail().position.0 <= SEGMENT {
+        node.command(700);
+    }
+    assert_eq!(files(&node), 2);
 }
 
 #[test]
@@ -401,6 +421,8 @@ fn damage_is_told_with_its_position_and_rule() {
     let mut bytes = fs::read(&path).unwrap();
     bytes[SEGMENT_HEADER_BYTES + at.0 as usize + 100] ^= 1;
     fs::write(&path, bytes).unwrap();
+    node.share(tail);
+    node.words.words().durable.store(tail.0, Ordering::Release);
     let durable = ReadOptions { tiers: Tiers::Durable, uncommitted: true };
     let (seen, trouble) = sequences(&mut node.reader(durable));
     let trouble = trouble.unwrap();
@@ -487,7 +509,7 @@ fn d14_an_outside_reader_never_sees_an_uncommitted_byte() {
         assert!(committed > Position(3 * SEGMENT));
     });
     let mut rest = node.reader(UNCOMMITTED);
-    assert!(sequences(&mut rest).1.unwrap().may_be_end());
+    assert!(sequences(&mut rest).1.is_none());
     assert_eq!(rest.before(), node.log.tail());
 }
 

@@ -12,11 +12,13 @@ use zerocopy::IntoBytes;
 use quorate::frame::payload::{CommandPrefix, SessionClose, SessionOpen, TermStart};
 use quorate::frame::{FrameHeader, Kind, Predecessor, crc};
 use quorate::io::files::{HostDisk, boot_id};
+use quorate::io::shared_page::MappedWords;
 use quorate::journal::node_state::{NodeState, NodeStateStore, StartInput};
 use quorate::journal::seal::Seal;
 use quorate::journal::segment_header::{Content, SegmentHeader};
 use quorate::journal::segment_name;
 use quorate::limits::{SEGMENT_BYTES_MIN, SEGMENT_HEADER_BYTES};
+use quorate::link::SharedPage;
 use quorate::types::{
     Commit, CutEpoch, Generation, GroupId, Incarnation, Leadership, NodeId, Position, Term,
     Timestamp,
@@ -218,6 +220,27 @@ impl Log {
             fs::write(folder.join(segment_name(start.position)), file).unwrap();
         }
     }
+}
+
+/// A log that is live, as far as a reader can see: as long as what is returned is held.
+pub fn live(folder: &Path, made: &Log, commit: Position) -> MappedWords {
+    let tier = folder.join("hot");
+    fs::create_dir_all(&tier).unwrap();
+    let words = MappedWords::create(&tier).unwrap();
+    let data = folder.canonicalize().unwrap();
+    let told = format!("{}\n{}\n", data.join("hot").display(), data.display());
+    fs::write(folder.join("hot.path"), told).unwrap();
+    go_on(folder, &words, made, commit);
+    words
+}
+
+/// The node of a [`live`] log has this one now. Nobody may read meanwhile.
+pub fn go_on(folder: &Path, words: &MappedWords, made: &Log, commit: Position) {
+    made.write(folder, made.tail.position);
+    let first = segment_name(Position(0));
+    fs::copy(folder.join(&first), folder.join("hot").join(&first)).unwrap();
+    words.words().verified.store(made.tail.position.0, Ordering::Release);
+    words.words().commit.store(commit.0, Ordering::Release);
 }
 
 /// The state of a node that is in good standing and ended without an orderly stop.
