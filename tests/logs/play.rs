@@ -176,6 +176,39 @@ fn keys_lead_to_entries_on_screens_of_any_size() {
     assert!(screen(path, "/(<enter>", "80x24")[23].contains("unclosed group"));
 }
 
+/// It was drawn before the key was acted on, and the next time half a second later.
+#[test]
+fn the_screen_after_a_key_shows_what_the_key_did() {
+    let (folder, made) = (Folder::new(), Log::with_commands(30));
+    made.write(&folder.0, made.tail.position);
+    let tool = env!("CARGO_BIN_EXE_quorate-log");
+    let line = format!(
+        "stty rows 24 cols 200; exec timeout --foreground 30 {tool} tui {}",
+        folder.0.display()
+    );
+    let mut terminal = Command::new("script");
+    terminal.args(["-qec", &line, "/dev/null"]).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let Ok(mut terminal) = terminal.spawn() else {
+        println!("SKIPPED: this host has no program `script`");
+        return;
+    };
+    let (mut keys, mut drawn) = (terminal.stdin.take().unwrap(), terminal.stdout.take().unwrap());
+    let mut until = |text: &str| {
+        let (mut seen, mut byte) = (Vec::new(), [0]);
+        while !seen.ends_with(text.as_bytes()) && drawn.read_exact(&mut byte).is_ok() {
+            seen.push(byte[0]);
+        }
+        String::from_utf8_lossy(&seen).into_owned()
+    };
+    // The time of the last entry, and the line that the selection goes to.
+    until("09:00:00.032000");
+    keys.write_all(b"k").unwrap();
+    let then = until("09:00:00.031000");
+    keys.write_all(b"q").unwrap();
+    assert!(terminal.wait().unwrap().success());
+    assert!(then.ends_with("031000") && !then.contains("reading"), "{then:?}");
+}
+
 #[test]
 fn a_screen_whose_terminal_is_gone_ends() {
     let (folder, made) = (Folder::new(), Log::with_commands(30));

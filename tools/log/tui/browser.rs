@@ -11,7 +11,7 @@ use regex::bytes::Regex;
 
 use quorate::frame::{Kind, Predecessor};
 use quorate::io::background;
-use quorate::io::log_reader::LogReader;
+use quorate::io::log_reader::{LogReader, Target};
 use quorate::journal::reader::Found;
 use quorate::types::{Position, Sequence};
 
@@ -20,18 +20,20 @@ use crate::decode::Commands;
 use crate::get::whole;
 use crate::list::starts;
 use crate::parse::{number, pattern, time};
-use crate::problem::Problem;
+use crate::problem::{Problem, What};
 use crate::walk::{Step, Why, walk};
 
 /// Entries that are kept at hand; the far ones are let go, and read again when they are looked at.
 const ITEMS_MAX: usize = 1 << 20;
+/// So much before a place that is gone to is read at once: a whole segment takes seconds beside a node that runs.
+const NEAR_BYTES: u64 = 1 << 20;
 
 /// One line of the list.
 #[derive(Clone)]
 pub(super) enum Item {
     /// The entry behind this.
     Entry(Predecessor),
-    Problem(Problem),
+    Problem(Box<Problem>),
 }
 
 /// What a text is being typed for.
@@ -61,6 +63,7 @@ pub(super) struct Browser<'a> {
     pub(super) path: String,
     pub(super) items: Vec<Item>,
     items_max: usize,
+    near_bytes: u64,
     pub(super) selected: usize,
     /// First line that is seen.
     pub(super) top: usize,
@@ -92,6 +95,7 @@ impl<'a> Browser<'a> {
             path,
             items: Vec::new(),
             items_max: ITEMS_MAX,
+            near_bytes: NEAR_BYTES,
             selected: 0,
             top: 0,
             height: 1,
@@ -148,7 +152,7 @@ impl<'a> Browser<'a> {
 
     /// Looks whether the log has grown; whoever follows goes with it.
     pub(super) fn refresh(&mut self) {
-        if let Err(error) = self.reader.refresh() {
+        if let Err(error) = self.reader.keep_up() {
             self.message = error.to_string();
         }
         if self.follow {
@@ -166,11 +170,15 @@ impl<'a> Browser<'a> {
             .max((self.selected + 1).saturating_sub(self.height));
     }
 
-    /// Starts anew in the segment that holds a position.
+    /// Starts anew a little before a position; where that place cannot be read, with the segment that holds it.
     fn go_to(&mut self, position: Position) {
         let starts = starts(&self.reader);
         let below = starts.iter().rfind(|start| start.position <= position);
-        let start = below.or(starts.first()).copied().unwrap_or(self.high);
+        let mut start = below.or(starts.first()).copied().unwrap_or(self.high);
+        let near = Position(position.min(self.reader.limit()).0.saturating_sub(self.near_bytes));
+        if near > start.position && matches!(self.reader.go_to(Target::Position(near)), Ok(true)) {
+            start = self.reader.before();
+        }
         (self.low, self.high) = (start.position, start);
         self.items.clear();
         (self.selected, self.top, self.going) = (0, 0, 0);
@@ -204,7 +212,16 @@ impl<'a> Browser<'a> {
         let next = above.iter().find(|start| start.position > self.high.position);
         let until = next.map_or(Position(u64::MAX), |start| start.position);
         let before = self.high;
-        let (items, end) = self.read(before, until)?;
+        let (mut items, end) = self.read(before, until)?;
+        if let Some(Item::Problem(problem)) = items.pop_if(|item| is_cut(item)) {
+            self.message = problem.to_string();
+            self.items.extend(items);
+            self.items.retain(|item| place_of(item) < end.position);
+            self.selected = self.selected.min(self.items.len().saturating_sub(1));
+            (self.low, self.high) = (self.low.min(end.position), end);
+            self.settle();
+            return Ok(true);
+        }
         let grown = end.position > before.position;
         // Behind what cannot be read there may be nothing: it is met again then, and is known.
         if grown || self.items.last().map(place_of) != Some(before.position) {
@@ -250,7 +267,7 @@ impl<'a> Browser<'a> {
                 Step::Problem(problem) if problem.from >= until => {
                     return Ok(ControlFlow::Break(()));
                 }
-                Step::Problem(problem) => items.push(Item::Problem(problem.clone())),
+                Step::Problem(problem) => items.push(Item::Problem(problem.clone().into())),
                 Step::Frame(before, found) => {
                     let wanted = found.header.kind() != Some(Kind::Padding)
                         && filter.as_ref().is_none_or(|(_, filter)| {
@@ -431,6 +448,10 @@ impl<'a> Browser<'a> {
     }
 }
 
+fn is_cut(item: &Item) -> bool {
+    matches!(item, Item::Problem(problem) if problem.what == What::Cut)
+}
+
 fn place_of(item: &Item) -> Position {
     match item {
         Item::Entry(before) => before.position,
@@ -442,12 +463,47 @@ fn place_of(item: &Item) -> Position {
 mod tests {
     use super::*;
     use crate::args::EVERYTHING;
-    use crate::log_files::{Folder, Log};
+    use crate::log_files::{Folder, Log, go_on, live};
+    use quorate::io::log_reader::ReadOptions;
 
     fn selected(browser: &mut Browser<'_>) -> u64 {
         while browser.step().unwrap() {}
         let Item::Entry(before) = browser.items[browser.selected] else { panic!("it is whole") };
         before.sequence.next().0
+    }
+
+    #[test]
+    fn a_jump_reads_what_is_near_and_the_rest_of_the_segment_when_it_is_looked_at() {
+        let (folder, made) = (Folder::new(), Log::with_commands(600));
+        made.write(&folder.0, made.tail.position);
+        let reader = LogReader::open(&folder.0, ReadOptions::default()).unwrap();
+        let mut browser = Browser::new(reader, String::new(), Commands::PLAIN);
+        browser.near_bytes = 1000;
+        browser.key(KeyCode::End.into());
+        assert_eq!(selected(&mut browser), 602);
+        assert!(made.starts.len() == 1 && browser.items.len() < 20, "{}", browser.items.len());
+        for sequence in (1..602).rev() {
+            browser.key(KeyCode::Up.into());
+            assert_eq!(selected(&mut browser), sequence);
+        }
+    }
+
+    #[test]
+    fn entries_that_the_node_cuts_leave_the_list() {
+        let (folder, before) = (Folder::new(), Log::with_commands(20));
+        let words = live(&folder.0, &before, before.position_of(13));
+        let reader = LogReader::open(&folder.0, EVERYTHING).unwrap();
+        let mut browser = Browser::new(reader, String::new(), Commands::PLAIN);
+        browser.follow = true;
+        assert_eq!(selected(&mut browser), 22);
+        let mut after = Log::with_commands(12);
+        after.start_term(2);
+        go_on(&folder.0, &words, &after, before.position_of(13));
+        browser.refresh();
+        assert_eq!(selected(&mut browser), 15);
+        let places = after.before.iter().map(|before| before.position);
+        assert!(browser.items.iter().map(place_of).eq(places));
+        assert!(browser.message.starts_with("cut at "), "{}", browser.message);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! `quorate-log tui`: a log to look around in, on any terminal, also over ssh.
 
 mod browser;
+mod terminal;
 mod view;
 
 use core::sync::atomic::{AtomicBool, Ordering};
@@ -10,26 +11,28 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Instant;
 
-use ratatui::Terminal;
-use ratatui::backend::CrosstermBackend;
 use ratatui::buffer::{Buffer, Cell};
 use ratatui::crossterm::event::{self, Event, KeyCode, KeyEvent, KeyEventKind};
-use ratatui::crossterm::terminal::window_size;
+use ratatui::crossterm::execute;
+use ratatui::crossterm::terminal::{EnterAlternateScreen, window_size};
 use ratatui::layout::Rect;
+use ratatui::{TerminalOptions, Viewport};
 use serde_json::json;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_USAGE};
-use quorate::io::background;
 use quorate::runtime::terminal::{complain, with_stdout};
 
 use self::browser::Browser;
+use self::terminal::Terminal;
 use crate::args::Source;
 use crate::dump::Look;
 use crate::tail::REST_PER_LOOK;
 
 /// How long the end of a log is left alone before it is looked at again.
 const REFRESH: Duration = Duration::from_millis(500);
+/// While much is to be read, the screen says so after this long, and shows what there is.
+const SHOW_EVERY: Duration = Duration::from_millis(200);
 /// How long the screen has to end by itself, once it is to.
 const FAREWELL: Duration = Duration::from_secs(1);
 
@@ -127,20 +130,6 @@ pub(crate) fn run(args: &Args) -> u8 {
     }
 }
 
-/// The terminal. To draw a screen takes milliseconds, which a node on the same CPU must not wait for.
-struct GivesWay(io::Stdout);
-
-impl io::Write for GivesWay {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        background::give_way();
-        self.0.write(bytes)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.0.flush()
-    }
-}
-
 /// On the terminal, which is left as it was, also after a panic or a signal.
 fn browse(browser: &mut Browser<'_>) -> io::Result<()> {
     let stop = Arc::new(AtomicBool::new(false));
@@ -149,9 +138,11 @@ fn browse(browser: &mut Browser<'_>) -> io::Result<()> {
     }
     let stopped = Arc::clone(&stop);
     thread::spawn(move || end_with_terminal(&stopped));
-    drop(ratatui::try_init()?);
-    let terminal = Terminal::new(CrosstermBackend::new(GivesWay(io::stdout())));
-    let ended = terminal.and_then(|mut terminal| serve(browser, &mut terminal, &stop));
+    // For raw keys and the hook for panics. Its own cells are not used, and so it gets none.
+    let no_cells = TerminalOptions { viewport: Viewport::Fixed(Rect::ZERO) };
+    drop(ratatui::try_init_with_options(no_cells)?);
+    execute!(io::stdout(), EnterAlternateScreen)?;
+    let ended = serve(browser, &stop);
     ratatui::try_restore()?;
     ended
 }
@@ -170,21 +161,23 @@ fn end_with_terminal(stop: &AtomicBool) {
     std::process::exit(EXIT_FAILURE.into());
 }
 
-fn serve(
-    browser: &mut Browser<'_>,
-    terminal: &mut Terminal<CrosstermBackend<GivesWay>>,
-    stop: &AtomicBool,
-) -> io::Result<()> {
+fn serve(browser: &mut Browser<'_>, stop: &AtomicBool) -> io::Result<()> {
+    let mut terminal = Terminal::new(io::stdout())?;
     let (mut looked, mut rest) = (Instant::now(), REFRESH);
     while !browser.over && !stop.load(Ordering::Relaxed) {
-        terminal.draw(|frame| view::draw(browser, frame.area(), frame.buffer_mut()))?;
-        // A key goes before what is still to be read.
-        while !event::poll(Duration::ZERO)? && browser.step()? {
-            if looked.elapsed() > REFRESH {
-                break;
-            }
+        let (columns, lines) = ratatui::crossterm::terminal::size()?;
+        let area = Rect::new(0, 0, columns, lines);
+        view::fit(browser, area);
+        // A key goes before what is still to be read, and before a screen that it would change.
+        let begun = Instant::now();
+        let mut is_busy = browser.step()?;
+        while is_busy && begun.elapsed() < SHOW_EVERY && !event::poll(Duration::ZERO)? {
+            is_busy = browser.step()?;
         }
-        let wait = if browser.is_busy() { Duration::ZERO } else { REFRESH };
+        if !event::poll(Duration::ZERO)? {
+            terminal.show(area, view::cells(browser, area))?;
+        }
+        let wait = if is_busy { Duration::ZERO } else { REFRESH };
         if event::poll(wait)?
             && let Event::Key(key) = event::read()?
             && key.kind != KeyEventKind::Release
@@ -203,18 +196,13 @@ fn serve(
 
 /// The screen after some keys, as text.
 fn screen(browser: &mut Browser<'_>, keys: &[KeyCode], area: Rect) -> io::Result<Vec<String>> {
-    let mut buffer = Buffer::empty(area);
+    view::fit(browser, area);
     for key in [None].into_iter().chain(keys.iter().map(Some)) {
         if let Some(&key) = key {
             browser.key(KeyEvent::from(key));
         }
-        buffer.reset();
-        view::draw(browser, area, &mut buffer);
         while browser.step()? {}
     }
-    buffer.reset();
-    view::draw(browser, area, &mut buffer);
-    let lines = buffer.content().chunks(area.width.into());
-    let text = |line: &[Cell]| line.iter().map(Cell::symbol).collect::<String>();
-    Ok(lines.map(|line| text(line).trim_end().to_owned()).collect())
+    let text = |line: Buffer| line.content().iter().map(Cell::symbol).collect::<String>();
+    Ok(view::cells(browser, area).map(|line| text(line).trim_end().to_owned()).collect())
 }

@@ -85,13 +85,28 @@ fn style(colour_of: Color) -> Style {
     if colour() { Style::new().fg(colour_of) } else { Style::new() }
 }
 
-/// Draws all of it.
-pub(super) fn draw(browser: &mut Browser<'_>, area: Rect, buffer: &mut Buffer) {
+/// Tells the browser how much of it is seen.
+pub(super) fn fit(browser: &mut Browser<'_>, area: Rect) {
     browser.resize(area.height.saturating_sub(FRAME_LINES).into());
-    let mut put = |line: u16, row: Row<'_>| {
+}
+
+/// All lines of the screen as cells, from the top down. Each is made when it is asked for: a whole screen takes too long for a
+/// node on the same CPU to wait for.
+pub(super) fn cells(browser: &mut Browser<'_>, area: Rect) -> impl Iterator<Item = Buffer> + use<> {
+    area.rows().zip(rows(browser, area)).map(|(line, row)| {
         background::give_way();
-        if line < area.height {
-            row.render(Rect { y: area.y + line, height: 1, ..area }, buffer);
+        let mut cells = Buffer::empty(line);
+        row.render(line, &mut cells);
+        cells
+    })
+}
+
+fn rows(browser: &mut Browser<'_>, area: Rect) -> Vec<Row<'static>> {
+    let mut rows = vec![Row::default(); area.height.into()];
+    let mut put = |line: u16, row| {
+        background::give_way();
+        if let Some(place) = rows.get_mut(usize::from(line)) {
+            *place = row;
         }
     };
     let bar = Style::new().add_modifier(Modifier::REVERSED);
@@ -120,6 +135,7 @@ pub(super) fn draw(browser: &mut Browser<'_>, area: Rect, buffer: &mut Buffer) {
         }
     }
     put(area.height.saturating_sub(1), Row::raw(foot(browser)));
+    rows
 }
 
 fn row(line: &Line) -> Row<'static> {

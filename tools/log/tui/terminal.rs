@@ -1,0 +1,107 @@
+//! A terminal that is drawn on line by line. ratatui's own clears and compares whole screens at once, for a fifth of a
+//! millisecond, which a node on the same CPU would wait for.
+
+use std::io::{self, Write};
+
+use ratatui::backend::{Backend, CrosstermBackend};
+use ratatui::buffer::Buffer;
+use ratatui::layout::Rect;
+
+use quorate::io::background;
+
+/// It has no cursor until it is dropped.
+pub(super) struct Terminal<W: Write> {
+    backend: CrosstermBackend<GivesWay<W>>,
+    area: Rect,
+    /// The lines that stand on it.
+    shown: Vec<Buffer>,
+}
+
+impl<W: Write> Terminal<W> {
+    pub(super) fn new(out: W) -> io::Result<Self> {
+        let mut backend = CrosstermBackend::new(GivesWay(out));
+        backend.hide_cursor()?;
+        Ok(Self { backend, area: Rect::ZERO, shown: Vec::new() })
+    }
+
+    /// Writes the cells that differ from those on it. `lines` are those of `area`, from the top down.
+    pub(super) fn show(
+        &mut self,
+        area: Rect,
+        lines: impl Iterator<Item = Buffer>,
+    ) -> io::Result<()> {
+        if area != self.area {
+            self.backend.clear()?;
+            self.shown.clear();
+            self.area = area;
+        }
+        for (number, line) in lines.enumerate() {
+            if number == self.shown.len() {
+                self.shown.push(Buffer::empty(line.area));
+            }
+            background::give_way();
+            let changes = self.shown[number].diff(&line);
+            if !changes.is_empty() {
+                self.backend.draw(changes.into_iter())?;
+            }
+            self.shown[number] = line;
+        }
+        Backend::flush(&mut self.backend)
+    }
+}
+
+impl<W: Write> Drop for Terminal<W> {
+    fn drop(&mut self) {
+        // It may be gone.
+        let _ = self.backend.show_cursor();
+    }
+}
+
+struct GivesWay<W>(W);
+
+impl<W: Write> Write for GivesWay<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        background::give_way();
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.flush()
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)] // a test that cannot go on has failed
+mod tests {
+    use super::*;
+    use ratatui::style::Style;
+
+    /// What is written to a terminal that gets these screens in turn, each of 8 columns and more.
+    fn written(screens: &[(u16, [&str; 2])]) -> String {
+        let mut out = Vec::new();
+        let mut terminal = Terminal::new(&mut out).unwrap();
+        for (columns, texts) in screens {
+            let area = Rect::new(0, 0, *columns, 2);
+            let lines = area.rows().zip(texts).map(|(line, text)| {
+                let mut cells = Buffer::empty(line);
+                cells.set_string(0, line.y, text, Style::new());
+                cells
+            });
+            terminal.show(area, lines).unwrap();
+        }
+        drop(terminal);
+        let text = String::from_utf8(out).unwrap();
+        text.strip_suffix("\x1b[?25h").expect("the cursor is back").to_owned()
+    }
+
+    #[test]
+    fn only_what_differs_is_written_and_all_of_a_screen_of_another_size() {
+        let first = (8, ["one", "three"]);
+        let then = |next| written(&[first, next])[written(&[first]).len()..].to_owned();
+        assert_eq!(then(first), "");
+        assert!(then((8, ["one", "thrEe"])).starts_with("\x1b[2;4HE\x1b["));
+        assert!(then((8, ["one", "t"])).starts_with("\x1b[2;2H    \x1b["));
+        let wider = then((9, ["one", "three"]));
+        assert!(wider.starts_with("\x1b[2J\x1b[1;1Hone") && wider.contains("\x1b[2;1Hthree"));
+    }
+}
