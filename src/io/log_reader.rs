@@ -150,6 +150,8 @@ pub struct LogReader {
     marked: Option<Commit>,
     /// What was read below this was committed by then, and is in the log for good.
     settled: Position,
+    /// See [`LogReader::end_here`].
+    end: Position,
     walker: Walker<Files>,
 }
 
@@ -200,6 +202,7 @@ impl LogReader {
             shared: None,
             marked: None,
             settled: Position(0),
+            end: Position(u64::MAX),
             walker: Walker::new(files, first.segment_bytes, first.before),
         };
         reader.find_page();
@@ -267,9 +270,21 @@ impl LogReader {
         !self.options.uncommitted && matches!(self.walker.source().place, Place::Directories(_))
     }
 
+    /// What a node that runs adds from now on is not read, until [`LogReader::keep_up`] is called: who is slower than the node
+    /// would never come to an end.
+    pub fn end_here(&mut self) {
+        if self.is_live() {
+            self.end = self.limit();
+        }
+    }
+
     /// Reading stops here for now.
     #[must_use]
     pub fn limit(&self) -> Position {
+        self.limit_of_log().min(self.end)
+    }
+
+    fn limit_of_log(&self) -> Position {
         let stops = self.stops_at_commit();
         let (limit, durable) = match &self.shared {
             Some(shared) if stops => (shared.readable(), shared.durable().position()),
@@ -414,6 +429,7 @@ impl LogReader {
     /// # Errors
     /// [`OpenError`]; reading goes on as before.
     pub fn keep_up(&mut self) -> Result<(), OpenError> {
+        self.end = Position(u64::MAX);
         let last = Position(self.limit().0.saturating_sub(1)).segment_base(self.segment_bytes());
         let is_last = |segment: &SegmentFile| segment.base == last && segment.header.is_ok();
         if self.is_live() && self.segments.iter().rev().any(is_last) {

@@ -81,6 +81,21 @@ fn an_entry_that_a_node_is_writing_is_not_torn_until_the_node_is_dead() {
     assert!((0..100).any(|_| verify().0[0]["problem"] == "torn"));
 }
 
+#[test]
+fn a_verb_that_is_slower_than_the_node_ends_where_the_log_did_when_it_began() {
+    let (folder, made) = (Folder::new(), Log::with_commands(20_000));
+    let words = live(&folder.0, &made, made.position_of(10_001));
+    let mut dump = Command::new(env!("CARGO_BIN_EXE_quorate-log"));
+    dump.args(["dump", "--json", &folder.file("")]).stdout(Stdio::piped()).stderr(Stdio::null());
+    let mut child = dump.spawn().unwrap();
+    // It has begun, and cannot get far: a pipe holds little.
+    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+    lines.next();
+    words.words().commit.store(made.tail.position.0, Ordering::Release);
+    assert_eq!(1 + lines.count(), 10_000);
+    assert!(child.wait().unwrap().success());
+}
+
 /// Entries 1 to 12 are committed and 13 to 22 are shown; then a new leader's log, with so many commands, takes their place.
 fn follow_through_a_cut(commands: u64) {
     let (folder, before) = (Folder::new(), Log::with_commands(20));

@@ -46,7 +46,7 @@ impl Source {
         ReadOptions { uncommitted: self.uncommitted, tiers }
     }
 
-    /// Opens it, or says why not and with which exit code to end.
+    /// Opens it as far as it goes now, or says why not and with which exit code to end.
     pub(crate) fn open(&self) -> Result<LogReader, u8> {
         self.open_with(self.options())
     }
@@ -59,7 +59,9 @@ impl Source {
             let page = tier.and_then(|tier| SharedReader::open(&tier).ok());
             page.is_some_and(|page| page.node_runs())
         });
-        LogReader::open(&self.path, options).map_err(|error| refused(&error))
+        let mut reader = LogReader::open(&self.path, options).map_err(|error| refused(&error))?;
+        reader.end_here();
+        Ok(reader)
     }
 
     /// As [`Source::open`], for one place of it.

@@ -22,7 +22,7 @@ use crate::decode::Commands;
 use crate::dump::{Look, decoder_code};
 use crate::list::starts;
 use crate::peer::Peer;
-use crate::problem::Problem;
+use crate::problem::{Problem, What};
 use crate::render;
 use crate::walk::{damage, newer, start_at, walk};
 
@@ -98,10 +98,14 @@ fn diff(
     first: &mut LogReader,
     second: &mut LogReader,
 ) -> io::Result<u8> {
-    let verdict = match compare(deep, first, second) {
-        Ok(verdict) => verdict,
-        Err(problem) => {
-            complain(&problem);
+    let verdict = loop {
+        let problem = match compare(deep, first, second) {
+            Ok(verdict) => break verdict,
+            Err(problem) => problem,
+        };
+        complain(&problem);
+        // The checksums in the header pages above cover what has left.
+        if problem.what != What::Left {
             return Ok(EXIT_FAILURE);
         }
     };
@@ -233,4 +237,30 @@ fn object(
             object
         }
     })
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)] // a test that cannot go on has failed
+mod tests {
+    use super::*;
+    use crate::log_files::{Folder, Log};
+    use quorate::io::log_reader::ReadOptions;
+    use quorate::journal::segment_name;
+
+    #[test]
+    fn logs_are_compared_above_what_leaves_meanwhile() {
+        let (folders, made) = ([Folder::new(), Folder::new()], Log::with_commands(4000));
+        let [mut first, mut second] = folders.each_ref().map(|folder| {
+            made.write(&folder.0, made.tail.position);
+            LogReader::open(&folder.0, ReadOptions::default()).unwrap()
+        });
+        for (folder, segment) in [(0, 0), (1, 0), (1, 1)] {
+            let name = segment_name(made.starts[segment].position);
+            std::fs::remove_file(folders[folder].0.join(name)).unwrap();
+        }
+        let (mut out, names) = (Vec::new(), ["one", "other"].map(String::from));
+        let code = diff(&mut out, true, Commands::PLAIN, &names, &mut first, &mut second).unwrap();
+        let same = format!("the same up to position {}, entry 4002\n", made.tail.position);
+        assert!(code == EXIT_DONE && out.starts_with(same.as_bytes()), "{code}");
+    }
 }

@@ -195,6 +195,7 @@ fn among(
         Err(error) => return Ok(refused(&error)),
     };
     let selection = Selection::between(args.since, args.until, kinds);
+    reader.end_here();
     selection.stretch().start(&mut reader);
     let show = Commands { json: args.json, ..Commands::PLAIN };
     let mut code = EXIT_DONE;

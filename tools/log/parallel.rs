@@ -185,6 +185,7 @@ fn side_by_side<P: Pieces>(
             results.push(receiver);
             scope.spawn(move || {
                 let Some(mut reader) = open() else { return };
+                reader.end_here();
                 for &piece in plan.iter().skip(number).step_by(jobs) {
                     reader.restart(piece.start);
                     if sender.send(one(&mut reader, pieces, piece)).is_err() {

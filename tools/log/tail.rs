@@ -108,7 +108,7 @@ struct Looks {
 
 impl Looks {
     fn new() -> Self {
-        Self { next: Instant::now() + LOOK_EVERY }
+        Self { next: Instant::now() }
     }
 
     /// Looks if it is time to.

@@ -141,7 +141,8 @@ fn held(
 fn cut(reader: &mut LogReader, is_stuck: bool) -> Option<Problem> {
     let (before, from) = (reader.before(), reader.unsettled()?);
     // A node that starts says 0 until it knows better.
-    let is_shorter = (from.max(Position(1))..before.position).contains(&reader.limit());
+    let verified = reader.shared()?.verified().position();
+    let is_shorter = (from.max(Position(1))..before.position).contains(&verified);
     if !is_stuck && !is_shorter {
         return None;
     }
