@@ -357,7 +357,7 @@ fn read_for(seconds: u64, mut readers: Vec<Reader<'_>>) {
     let until = Instant::now() + Duration::from_secs(seconds);
     readers.iter_mut().for_each(Reader::start);
     while Instant::now() < until {
-        thread::sleep(LOOK);
+        thread::sleep(ASK); // this thread does not give way, and in a calm time it sleeps
         readers.iter_mut().for_each(Reader::go_on);
     }
 }
