@@ -9,6 +9,8 @@
 //! `--megabytes` of log catches up, which is sent by another client, at full speed, while nobody watches. So much is sent before
 //! the first round, too. Ratios are medians over the rounds, each to the calm of the same round. `--kinds verify,readers` plays
 //! only these, and calm. `--set KEY=VALUE` changes the group's settings; the folder is the temporary one (`TMPDIR`).
+//! The kind `launch` is the quarter of a second in which readers start, which they cannot give way in; where it is not played,
+//! that is part of their time. With it, rounds can be many and short, as a machine needs them whose speed drifts.
 //! The kind `again` is a second calm time: its ratios are what the machine alone makes of them. The kind `away`, beside
 //! `catch-up`, is the time before that follower starts: what the disk still has to do for the log that was just written.
 //! The kind `start` is the time until it answers: without snapshots it replays all of its own log, at no pace, and on the CPUs
@@ -23,7 +25,7 @@ mod distribution;
 #[path = "../tests/support/group.rs"]
 mod group;
 
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::fs;
 use std::io::{self, Read, Write};
@@ -301,6 +303,7 @@ struct Reader<'a> {
     verb: &'a str,
     path: &'a Path,
     process: Child,
+    is_started: bool,
 }
 
 impl<'a> Reader<'a> {
@@ -316,12 +319,14 @@ impl<'a> Reader<'a> {
             _ => command.args(["-qec", &format!("stty rows 50 cols 160; {line}"), "/dev/null"]),
         };
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
-        Self { verb, path, process: command.spawn().unwrap() }
+        Self { verb, path, process: command.spawn().unwrap(), is_started: false }
     }
 
     /// `tui` is told to follow.
     fn start(&mut self) {
-        self.press(b"\nf").unwrap();
+        if !std::mem::replace(&mut self.is_started, true) {
+            self.press(b"\nf").unwrap();
+        }
     }
 
     fn press(&mut self, keys: &[u8]) -> io::Result<()> {
@@ -352,9 +357,8 @@ impl Drop for Reader<'_> {
     }
 }
 
-/// Starts them, and ends them after so long.
-fn read_for(seconds: u64, mut readers: Vec<Reader<'_>>) {
-    let until = Instant::now() + Duration::from_secs(seconds);
+fn read_for(time: Duration, readers: &mut [Reader<'_>]) {
+    let until = Instant::now() + time;
     readers.iter_mut().for_each(Reader::start);
     while Instant::now() < until {
         thread::sleep(ASK); // this thread does not give way, and in a calm time it sleeps
@@ -393,8 +397,9 @@ const FLAGS: [&str; 10] = [
     "--parent",
     "--bench",
 ];
-const KINDS: [&str; 12] = [
+const KINDS: [&str; 13] = [
     "calm",
+    "launch",
     "tail",
     "tui",
     "verify",
@@ -541,8 +546,11 @@ fn play(
     let verbs = ["tail", "tui", "verify"];
     for kind in verbs.into_iter().chain(["readers"]).filter(|kind| plan.kinds.contains(kind)) {
         let played = verbs.iter().filter(|verb| kind == "readers" || kind == **verb);
-        let readers = Cell::new(played.map(|verb| Reader::ready(verb, &log)).collect());
-        window(nodes, kind, &|_| read_for(plan.seconds, readers.take()));
+        let readers =
+            RefCell::new(played.map(|verb| Reader::ready(verb, &log)).collect::<Vec<_>>());
+        window(nodes, "launch", &|_| read_for(ASK, &mut readers.borrow_mut()));
+        let time = Duration::from_secs(plan.seconds);
+        window(nodes, kind, &|_| read_for(time, &mut readers.borrow_mut()));
     }
     window(nodes, "again", &|_| thread::sleep(Duration::from_secs(plan.seconds)));
     window(nodes, "snapshot", &|nodes| nodes.snapshot(&[leader]));
