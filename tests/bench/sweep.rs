@@ -42,7 +42,8 @@ fn a_ladder_ends_where_the_group_no_longer_keeps_up() {
     let output = bench(&line);
     let text = String::from_utf8_lossy(&output.stdout);
     let last = text.lines().last().unwrap_or_default();
-    let report: Value = serde_json::from_str(last).unwrap_or_else(|why| panic!("{why}: {text}"));
+    let report: Value =
+        serde_json::from_str(last).unwrap_or_else(|why| panic!("{why}: {output:?}"));
     let valid = report["valid"].as_bool().expect("yes or no");
     assert_eq!(output.status.code(), Some(i32::from(!valid)), "{text}");
 
