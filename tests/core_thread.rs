@@ -4,6 +4,8 @@
 #![allow(unsafe_code)] // the counting allocator
 #![allow(clippy::unwrap_used)] // helpers of tests are tests too
 
+#[path = "support/programs.rs"]
+mod programs;
 #[path = "support/watched.rs"]
 mod watched;
 
@@ -408,8 +410,7 @@ const ALLOWED: [&str; 8] =
 #[test]
 fn the_core_thread_makes_only_the_system_calls_of_the_list() {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
-    if Command::new("strace").arg("-V").stdout(Stdio::null()).status().is_err() {
-        println!("SKIPPED: strace is not installed");
+    if !programs::installed("strace") {
         return;
     }
     COUNTING.store(1, Ordering::SeqCst);

@@ -56,6 +56,9 @@ fn a12_every_trouble_is_got_over_and_its_outage_told() {
 
 #[test]
 fn d8_r1_a_leader_that_is_cut_off_is_got_over_and_its_outage_told() {
+    if !crate::programs::installed("ip") {
+        return;
+    }
     let folder = Folder::new("partition");
     let kinds = ["partition", "deaf", "mute"];
     let arguments = ["--kinds", "partition,deaf,mute", "--rounds", "1", "--rate", "300", "--json"];

@@ -5,6 +5,8 @@
 #[path = "../support/log_files/program.rs"]
 #[allow(dead_code, unreachable_pub)] // it is for the tests of another program, too
 mod program;
+#[path = "../support/programs.rs"]
+mod programs;
 
 mod capacity;
 mod failover;

@@ -90,11 +90,14 @@ fn a_group_is_troubled_in_turn_and_each_command_is_done_once() {
 
 /// What a real browser makes of the page has all that was drawn, and nothing to complain of.
 fn opens_in_a_browser(folder: &Path, page: &str) {
-    let line = "chromium --headless --no-sandbox --disable-gpu --user-data-dir=browser --enable-logging=stderr --dump-dom";
-    let output = shell(folder, &format!("{line} \"file://$PWD/run.html\""));
-    if output.status.code() == Some(127) {
-        return println!("SKIPPED: there is no chromium");
+    if !crate::programs::installed("chromium") {
+        return;
     }
+    // The page is a local file: the browser must not use the network.
+    let line = "chromium --headless --no-sandbox --disable-gpu --disable-quic --no-first-run \
+        --disable-background-networking --disable-component-update --disable-sync --no-proxy-server \
+        --host-resolver-rules='MAP * ~NOTFOUND' --user-data-dir=browser --enable-logging=stderr --dump-dom";
+    let output = shell(folder, &format!("{line} \"file://$PWD/run.html\""));
     let (shown, talk) = (out(&output), err(&output));
     assert!(output.status.success() && !talk.contains("CONSOLE"), "{talk}");
     for element in ["<svg", "<rect", "<polyline", "<circle", "class=\"mark\"", "<table"] {

@@ -8,6 +8,8 @@ mod datagram_feed;
 mod lane_feed;
 #[path = "../support/lane_world.rs"]
 mod lane_world;
+#[path = "../support/programs.rs"]
+mod programs;
 #[path = "../support/stream_world.rs"]
 mod stream_world;
 

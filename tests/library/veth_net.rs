@@ -28,6 +28,9 @@ static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 impl Hosts {
     /// `None`, with the reason printed, where that is not possible.
     fn new(name: &str) -> Option<Self> {
+        if !crate::programs::installed("ip") {
+            return None;
+        }
         let guard = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
         let hosts = Self(format!("quorate-{}-{name}", std::process::id()), guard);
         match hosts.build() {

@@ -63,8 +63,11 @@ fn killed_at_each_change(
     fill: impl Fn(&Folder),
     check: impl Fn(&Folder, &str),
 ) -> Option<u32> {
+    if !crate::programs::installed("strace") {
+        return None;
+    }
     if !shell(&std::env::temp_dir(), "strace -o /dev/null true").status.success() {
-        println!("SKIPPED: strace is not installed, or may not trace");
+        println!("SKIPPED: this user may not trace a process");
         return None;
     }
     let mut kills = 0;

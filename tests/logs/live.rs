@@ -23,6 +23,9 @@ const PROCESS: std::ops::Range<usize> = 40..48;
 /// Whoever reads beside a node that runs hands the CPU back again and again; beside a dead one there is nobody to hand it to.
 #[test]
 fn work_beside_a_node_that_runs_gives_way() {
+    if !crate::programs::installed("strace") {
+        return;
+    }
     let (folder, made) = (Folder::new(), Log::with_commands(1000));
     let _words = live(&folder.0, &made, made.position_of(900));
     let yields = |path: &str, more: &[&str]| {
@@ -33,7 +36,9 @@ fn work_beside_a_node_that_runs_gives_way() {
         let calls = String::from_utf8_lossy(&traced.stderr).matches("sched_yield").count();
         (!traced.stdout.is_empty()).then_some(calls)
     };
-    let Some(live) = yields(&folder.file(""), &[]) else { return println!("SKIPPED: no strace") };
+    let Some(live) = yields(&folder.file(""), &[]) else {
+        return println!("SKIPPED: this user may not trace a process");
+    };
     assert!(live > 0);
     let loose = segment_name(Position(0));
     assert_eq!(yields(&folder.file(&loose), &[]), Some(0));

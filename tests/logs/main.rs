@@ -4,6 +4,8 @@
 
 #[path = "../support/log_files/mod.rs"]
 mod log_files;
+#[path = "../support/programs.rs"]
+mod programs;
 
 mod all;
 mod by_hand;

@@ -188,10 +188,7 @@ fn the_screen_after_a_key_shows_what_the_key_did() {
     );
     let mut terminal = Command::new("script");
     terminal.args(["-qec", &line, "/dev/null"]).stdin(Stdio::piped()).stdout(Stdio::piped());
-    let Ok(mut terminal) = terminal.spawn() else {
-        println!("SKIPPED: this host has no program `script`");
-        return;
-    };
+    let Ok(mut terminal) = terminal.spawn() else { return crate::programs::missing("script") };
     let (mut keys, mut drawn) = (terminal.stdin.take().unwrap(), terminal.stdout.take().unwrap());
     let mut until = |text: &str| {
         let (mut seen, mut byte) = (Vec::new(), [0]);
@@ -218,10 +215,7 @@ fn a_screen_whose_terminal_is_gone_ends() {
     // `script` is the terminal; killed, it is gone as one is whose connection broke.
     let mut terminal = Command::new("script");
     terminal.args(["-qec", &line, "/dev/null"]).stdin(Stdio::piped()).stdout(Stdio::piped());
-    let Ok(mut terminal) = terminal.spawn() else {
-        println!("SKIPPED: this host has no program `script`");
-        return;
-    };
+    let Ok(mut terminal) = terminal.spawn() else { return crate::programs::missing("script") };
     // The first thing on the screen: it waits for keys from then on.
     let mut drawn = [0];
     terminal.stdout.as_mut().unwrap().read_exact(&mut drawn).unwrap();

@@ -356,6 +356,9 @@ impl Drop for Mount {
 
 #[test]
 fn a_full_disk_is_told_and_the_group_goes_on_when_there_is_space_p() {
+    if !crate::programs::installed("mount") {
+        return;
+    }
     let last_byte = &["disk.low_bytes=0", "disk.full_bytes=0"][..];
     let mut group = Group::found(3, "echo", &[SMALL, last_byte].concat());
     let Some(_mount) = Mount::new(group.data(0), 8 << 20) else {

@@ -10,6 +10,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use crate::group::{Caller, Group, PATIENCE, SMALL, numbered};
+use crate::programs::installed;
 use quorate::client::{ClientState, Refusal};
 
 /// Set in the process that has mounts of its own.
@@ -30,6 +31,9 @@ const SETTINGS: &[&str] = &[
 fn has_mounts(test: &str) -> bool {
     if std::env::var_os(INSIDE).is_some() {
         return true;
+    }
+    if !(installed("unshare") && installed("mount")) {
+        return false;
     }
     let own: &[&str] = &["--mount", "--propagation", "private"];
     let mapped: &[&str] = &["--map-root-user", "--mount", "--propagation", "private"];

@@ -8,6 +8,8 @@ mod group;
 mod hosts;
 #[path = "../support/log_files/mod.rs"]
 mod log_files;
+#[path = "../support/programs.rs"]
+mod programs;
 #[path = "../support/reminders.rs"]
 mod reminders;
 #[path = "../support/watched.rs"]

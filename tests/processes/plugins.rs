@@ -19,6 +19,7 @@ use zerocopy::IntoBytes;
 use crate::group::{Group, PATIENCE, SMALL, send_signal};
 use crate::log_files::program::{err, json as lines, log, out};
 use crate::log_files::{Folder, Log};
+use crate::programs::installed;
 
 /// What is the same in every entry: field of the dissector, and of `dump`.
 const HEAD: [(&str, &str); 7] = [
@@ -50,15 +51,6 @@ const DETAILS: [(&str, &str, &str); 16] = [
     ("membership", "member.data", "/members/0/data"),
     ("group-setting", "group_setting.key", "key"),
 ];
-
-/// Whether a program is there; if not, the test is skipped.
-fn present(program: &str) -> bool {
-    let found = Command::new(program).arg("--version").output().is_ok();
-    if !found {
-        println!("SKIPPED: {program} is not installed");
-    }
-    found
-}
 
 fn plugin(folder: &Folder, program: &str) -> String {
     let made = log(&["plugin", program]);
@@ -147,7 +139,7 @@ fn every_kind() -> Log {
 
 #[test]
 fn every_entry_of_an_exported_log_is_dissected_with_the_values_that_dump_shows() {
-    if !present("tshark") {
+    if !installed("tshark") {
         return;
     }
     let (folder, made) = (Folder::new(), every_kind());
@@ -243,7 +235,7 @@ impl Capture {
 
 #[test]
 fn everything_that_a_live_group_says_is_dissected_and_its_entries_are_those_of_the_log_p() {
-    if !present("tshark") {
+    if !installed("tshark") {
         return;
     }
     let folder = Folder::new();
@@ -316,7 +308,7 @@ fn everything_that_a_live_group_says_is_dissected_and_its_entries_are_those_of_t
 
 #[test]
 fn lnav_reads_events_and_entries() {
-    if !present("lnav") {
+    if !installed("lnav") {
         return;
     }
     let (folder, made) = (Folder::new(), Log::with_commands(30));

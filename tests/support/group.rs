@@ -42,11 +42,12 @@ pub(crate) const SMALL: &[&str] = &[
     "transport.client_pool_bytes=8388608",
 ];
 
-/// Settings of a group that no busy host talks into an election: for tests that tell whether there was one.
+/// The timeouts of every test group unless its test sets others: a busy host causes no election. Tests that assert that there
+/// was none name them explicitly.
 pub(crate) const CALM: &[&str] =
     &["timing.leader_timeout_ms=3000", "timing.session_timeout_min_ms=6000"];
 
-/// The same for tests that wait for a leader to be given up, too.
+/// Shorter timeouts, for tests that wait for a leader to time out.
 pub(crate) const STEADY: &[&str] =
     &["timing.leader_timeout_ms=800", "timing.session_timeout_min_ms=2000"];
 
@@ -197,7 +198,7 @@ impl Group {
         if init.get_args().any(|argument| argument == "--nodes") {
             init.args(["--base-port", &ports.take(2 * nodes + 1).to_string()]);
         }
-        for pair in LIGHT.iter().chain(set) {
+        for pair in LIGHT.iter().chain(CALM).chain(set) {
             init.args(["--set", pair]);
         }
         let output = init.output().unwrap();

@@ -1,5 +1,7 @@
 //! Hosts on one machine: a network namespace for each node and one for the clients, joined by a bridge. Ways between them are
 //! cut one by one and in one direction, in silence: the sender is given a neighbour's address that nobody has.
+//!
+//! A test program that includes this file also includes `programs.rs`, as `mod programs`.
 #![allow(dead_code)] // each test program uses a part of it
 #![allow(unsafe_code)]
 
@@ -36,6 +38,9 @@ pub(crate) fn among_hosts(nodes: u16, test: impl FnOnce(&Hosts) + Send + 'static
 impl Hosts {
     fn new(nodes: u16) -> Result<Self, String> {
         static NUMBER: AtomicU32 = AtomicU32::new(0);
+        if !crate::programs::installed("ip") {
+            return Err("they need iproute2".to_owned());
+        }
         let number = NUMBER.fetch_add(1, Ordering::Relaxed);
         let hosts = Self { prefix: format!("quorate-{}-{number}", std::process::id()), nodes };
         hosts.build()?;
