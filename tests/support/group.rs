@@ -83,7 +83,12 @@ impl Drop for Folder {
 
 /// The program, without variables that would change its configuration.
 pub(crate) fn quorate() -> Command {
-    without_variables(Command::new(env!("CARGO_BIN_EXE_quorate")))
+    quorate_at(Path::new(env!("CARGO_BIN_EXE_quorate")))
+}
+
+/// The same for another build of the program.
+pub(crate) fn quorate_at(program: &Path) -> Command {
+    without_variables(Command::new(program))
 }
 
 /// The same in a network namespace: `ip` becomes it.
@@ -208,6 +213,16 @@ impl Group {
         group
     }
 
+    /// A group whose configuration files are already in `folder`. Starts nothing.
+    pub(crate) fn of_files(folder: Folder, files: &[&str]) -> Self {
+        let node = |name: &&str| {
+            let file = folder.path().join(name);
+            Node { settings: Layers::new().file(&file).check().unwrap(), file, process: None }
+        };
+        let (nodes, hot) = (files.iter().map(node).collect(), Folder::below(folder.path()));
+        Self { nodes, folder, hot, hosts: Vec::new(), ports: Ports::reserve() }
+    }
+
     /// Takes in the next node, whose configuration lies beside the others.
     pub(crate) fn add_node(&mut self, number: u16) {
         assert_eq!(self.nodes.len(), usize::from(number), "one after the other");
@@ -266,12 +281,17 @@ impl Group {
 
     /// Starts a node with some settings changed.
     pub(crate) fn start_node_with(&mut self, node: usize, set: &[&str]) {
-        let log = self.folder.path().join(format!("node-{node}.err"));
-        let log = File::options().create(true).append(true).open(log).unwrap();
-        let mut command = match self.hosts.get(node) {
+        let command = match self.hosts.get(node) {
             Some(host) => quorate_on(host),
             None => quorate(),
         };
+        self.start_node_as(node, command, set);
+    }
+
+    /// Starts a node with `command`, which runs some build of `quorate` and has no subcommand yet.
+    pub(crate) fn start_node_as(&mut self, node: usize, mut command: Command, set: &[&str]) {
+        let log = self.folder.path().join(format!("node-{node}.err"));
+        let log = File::options().create(true).append(true).open(log).unwrap();
         command.args(["node", "--with-parent", &std::process::id().to_string(), "--config"]);
         command.arg(&self.nodes[node].file);
         for pair in set {

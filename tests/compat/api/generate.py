@@ -1,0 +1,383 @@
+#!/usr/bin/env python3
+"""Prints Rust code that compiles only while a release's public API is intact.
+
+Usage: generate.py DEFAULT.json SIM.json > COMMIT.rs.in
+
+The inputs are the rustdoc JSON of the release (Rust 1.95), without and with the `sim` feature:
+
+    RUSTC_BOOTSTRAP=1 cargo rustdoc --lib [--features sim] -- -Zunstable-options --output-format json --document-hidden-items
+
+Each output line is one check: a path, a signature, a field, a variant, a trait's required items or a type's traits.
+"""
+
+import collections
+import json
+import sys
+
+# What programs call or implement. Types that these take or return, directly or in public fields, are closed:
+# they get no new field or variant.
+ROOTS = """runtime::Engine runtime::EngineBuilder runtime::HostClient runtime::HostReader runtime::NodeOptions
+           client::Client service::Service service::Context service::Reply runtime::config::Layers
+           runtime::config::Founding io::LogReader frame::Kind runtime::environment::Environment
+           runtime::environment::Transport runtime::environment::Storage""".split()
+ROOT_MODULE = "quorate::conformance::"
+# What the threads of a node say to each other may grow in place.
+INTERNAL_MODULE = "quorate::link::"
+DERIVED = set("Clone Copy Debug Default Display Eq Error Hash Ord PartialEq PartialOrd".split())
+# Rustdoc names the module that defines an item, which may be private.
+FOREIGN = {"Receiver": "crossbeam_channel::Receiver", "Sender": "crossbeam_channel::Sender"}
+STD_MODULES = {"core::sync::atomic", "std::sync::mpsc", "std::os::fd", "std::os::unix::net"}
+
+
+class Unnameable(Exception):
+    """The type has no public path, so a program cannot write it down either."""
+
+
+def kind(item):
+    return next(iter(item["inner"].items()))
+
+
+def angled(parts):
+    return f"<{', '.join(parts)}>" if parts else ""
+
+
+class Api:
+    def __init__(self, file):
+        with open(file, encoding="utf-8") as text:
+            crate = json.load(text)
+        self.items = {int(id): item for id, item in crate["index"].items()}
+        self.summaries = {int(id): summary for id, summary in crate["paths"].items()}
+        self.paths = collections.defaultdict(list)
+        self.walk(self.items[crate["root"]], "quorate")
+        self.self_type = None  # what `Self` stands for
+        self.self_trait = None
+        self.elided = None  # the name of an elided lifetime
+        self.closed = self.closure()
+
+    def walk(self, module, prefix):
+        for id in module["inner"]["module"]["items"]:
+            item = self.items[id]
+            name = item["name"]
+            if item["visibility"] != "public":
+                continue
+            if "use" in item["inner"]:
+                use = item["inner"]["use"]
+                name, id = use["name"], use["id"]
+                if use["is_glob"]:
+                    self.walk(self.items[id], prefix)
+                    continue
+            self.paths[id].append(f"{prefix}::{name}")
+            if id in self.items and "module" in self.items[id]["inner"]:
+                self.walk(self.items[id], f"{prefix}::{name}")
+
+    def impls(self, item):
+        impls = (self.items[id]["inner"]["impl"] for id in kind(item)[1].get("impls", []))
+        return [impl for impl in impls if not impl["blanket_impl"]]
+
+    def members(self, item):
+        """Public inherent items with their impl blocks."""
+        inherent = [impl for impl in self.impls(item) if not impl["trait"]]
+        pairs = [(impl, self.items[id]) for impl in inherent for id in impl["items"]]
+        return [(impl, member) for impl, member in pairs if member["visibility"] == "public"]
+
+    def fields(self, shape):
+        """Public fields of a struct or variant, and whether it has no others."""
+        if isinstance(shape, str):
+            return [], True
+        form, body = next(iter(shape.items()))
+        ids = body if form == "tuple" else body["fields"]
+        hidden = None in ids if form == "tuple" else body["has_stripped_fields"]
+        return [self.items[id] for id in ids if id is not None], not hidden
+
+    def closure(self):
+        def mentioned(value):
+            if isinstance(value, dict):
+                if "path" in value and "id" in value:
+                    yield value["id"]
+                value = list(value.values())
+            for part in value if isinstance(value, list) else []:
+                yield from mentioned(part)
+
+        def is_root(id):
+            return any(p.removeprefix("quorate::") in ROOTS or p.startswith(ROOT_MODULE) for p in self.paths[id])
+
+        known = {path for paths in self.paths.values() for path in paths}
+        assert all(f"quorate::{root}" in known for root in ROOTS)
+        seen, left = set(), [id for id in self.paths if is_root(id)]
+        while left:
+            id = left.pop()
+            if id in seen or id not in self.paths or id not in self.items or self.name(id).startswith(INTERNAL_MODULE):
+                continue
+            seen.add(id)
+            item = self.items[id]
+            what, inner = kind(item)
+            parts = [item]
+            if what == "struct":
+                parts = self.fields(inner["kind"])[0]
+            elif what == "enum":
+                shapes = [self.items[v]["inner"]["variant"]["kind"] for v in inner["variants"]]
+                parts = [field for shape in shapes for field in self.fields(shape)[0]]
+            elif what == "trait":
+                parts += [self.items[member] for member in inner["items"]]
+            if what in ("struct", "enum") and is_root(id):
+                parts += [member for _, member in self.members(item)]
+            left += mentioned([part["inner"] for part in parts])
+        return seen
+
+    def name(self, id):
+        if id in self.paths:
+            return min(self.paths[id], key=lambda path: (len(path), path))
+        path = self.summaries.get(id, {"path": ["quorate"]})["path"]
+        if path[0] == "quorate":
+            raise Unnameable
+        if path[0] == "zerocopy" and "little_endian" in path:
+            return f"zerocopy::little_endian::{path[-1]}"
+        if path[0] not in ("std", "core", "alloc"):
+            return FOREIGN.get(path[-1], f"{path[0]}::{path[-1]}")
+        module = next((m for m in STD_MODULES if "::".join(path).startswith(m)), "::".join(path[:2]))
+        return f"std::{module.split('::', 1)[1]}::{path[-1]}"
+
+    def lifetime(self, name):
+        return self.elided or name if name in (None, "'_") else name
+
+    def path(self, path):
+        form, body = next(iter((path["args"] or {"angle_bracketed": {"args": [], "constraints": []}}).items()))
+        if form == "parenthesized":
+            return self.name(path["id"]) + self.callable(body["inputs"], body["output"])
+        return self.name(path["id"]) + self.arguments(body)
+
+    def arguments(self, body):
+        show = {"lifetime": self.lifetime, "type": self.type, "const": lambda const: const["expr"]}
+        parts = [show[form](value) for argument in body["args"] for form, value in argument.items()]
+        for constraint in body["constraints"]:
+            binding = constraint["binding"]
+            if "equality" in binding:
+                parts.append(f"{constraint['name']} = {self.type(binding['equality']['type'])}")
+            else:
+                parts.append(f"{constraint['name']}: {self.bounds(binding['constraint'])}")
+        return angled(parts)
+
+    def callable(self, inputs, output):
+        outer, self.elided = self.elided, None
+        text = f"({', '.join(map(self.type, inputs))})" + (f" -> {self.type(output)}" if output else "")
+        self.elided = outer
+        return text
+
+    def bounds(self, bounds):
+        def show(form, body):
+            if form == "outlives":
+                return self.lifetime(body)
+            if form == "use":
+                return f"use<{', '.join(self.lifetime(name) for part in body for name in part.values())}>"
+            binder = angled([parameter["name"] for parameter in body["generic_params"]])
+            return (binder and f"for{binder} ") + "?" * (body["modifier"] == "maybe") + self.path(body["trait"])
+
+        return " + ".join(show(*pair) for bound in bounds for pair in bound.items())
+
+    def type(self, type):
+        form, body = next(iter(type.items()))
+        if form == "primitive":
+            return "!" if body == "never" else body
+        if form == "generic":
+            return self.self_type or body if body == "Self" else body
+        if form == "resolved_path":
+            return self.path(body)
+        if form == "tuple":
+            return "(" + "".join(f"{self.type(part)}, " for part in body).rstrip() + ")"
+        if form == "slice":
+            return f"[{self.type(body)}]"
+        if form == "array":
+            if not body["len"].isdigit() and len(body["len"]) > 1:
+                raise Unnameable
+            return f"[{self.type(body['type'])}; {body['len']}]"
+        if form == "borrowed_ref":
+            lifetime, target = self.lifetime(body["lifetime"]), self.type(body["type"])
+            target = f"({target})" if " + " in target and target.startswith(("dyn", "impl")) else target
+            return "&" + (f"{lifetime} " if lifetime else "") + "mut " * body["is_mutable"] + target
+        if form == "raw_pointer":
+            return ("*mut " if body["is_mutable"] else "*const ") + self.type(body["type"])
+        if form == "impl_trait":
+            return f"impl {self.bounds(body)}"
+        if form == "dyn_trait":
+            traits = [self.path(one["trait"]) for one in body["traits"]]
+            return "dyn " + " + ".join(traits + [self.lifetime(body["lifetime"])] * bool(body["lifetime"]))
+        if form == "function_pointer":
+            return "fn" + self.callable([type for _, type in body["sig"]["inputs"]], body["sig"]["output"])
+        assert form == "qualified_path", form
+        arguments = self.arguments(body["args"]["angle_bracketed"]) if body["args"] else ""
+        return f"<{self.type(body['self_type'])} as {self.path(body['trait'])}>::{body['name']}{arguments}"
+
+    def generics(self, *lists):
+        """Lifetime parameters, other parameters and where predicates."""
+        lifetimes, others, predicates = [], [], []
+        for generics in lists:
+            for parameter in generics["params"]:
+                name, (form, body) = parameter["name"], next(iter(parameter["kind"].items()))
+                if form == "lifetime":
+                    lifetimes += [name] * (name != "'_")
+                elif form == "const":
+                    others.append(f"const {name}: {self.type(body['type'])}")
+                elif not body["is_synthetic"]:
+                    others.append(name + (f": {self.bounds(body['bounds'])}" if body["bounds"] else ""))
+            for predicate in generics["where_predicates"]:
+                body = predicate["bound_predicate"]
+                predicates.append(f"{self.type(body['type'])}: {self.bounds(body['bounds'])}")
+        return lifetimes, others, predicates
+
+    @staticmethod
+    def names(parameters):
+        return [parameter.removeprefix("const ").split(":")[0] for parameter in parameters]
+
+    def call(self, callee, function, outer=None, extra=()):
+        """A function with the same signature that calls `callee`."""
+        own = self.generics(function["generics"])
+        lifetimes, others, predicates = self.generics(*[outer] * bool(outer), function["generics"])
+        inputs, output = function["sig"]["inputs"], function["sig"]["output"]
+        types = [self.type(type) for _, type in inputs]
+        if inputs and inputs[0][0] == "self" and "borrowed_ref" in inputs[0][1] and not types[0].startswith("&'"):
+            self.elided, types[0] = "'own", "&'own " + types[0][1:]
+            lifetimes.append(self.elided)
+        returned = f" -> {self.type(output)}" if output else ""
+        self.elided = None
+        header = function["header"]
+        turbofish = "::" + angled(self.names(own[1])) if own[1] else ""
+        body = f"{callee}{turbofish}({', '.join(f'a{n}' for n in range(len(types)))})"
+        return (
+            f"{'const ' * header['is_const']}fn f{angled(lifetimes + others + list(extra))}"
+            f"({', '.join(f'a{n}: {type}' for n, type in enumerate(types))}){returned}"
+            f"{' where ' * bool(predicates)}{', '.join(predicates)} "
+            + (f"{{ unsafe {{ {body} }} }}" if header["is_unsafe"] else f"{{ {body} }}")
+        )
+
+    def member(self, impl, member):
+        self.self_type = self.type(impl["for"])
+        what, inner = kind(member)
+        path = f"<{self.self_type}>::{member['name']}"
+        if what == "function":
+            return self.call(path, inner, impl["generics"])
+        lifetimes, others, _ = self.generics(impl["generics"])
+        self.elided = "'static"
+        return f"fn f{angled(lifetimes + others)}() {{ let _: {self.type(inner['type'])} = {path}; }}"
+
+    def on_value(self, id, body):
+        """A function whose argument `v` has the type `id`."""
+        lifetimes, others, predicates = self.generics(kind(self.items[id])[1]["generics"])
+        self.self_type = self.name(id) + angled(lifetimes + self.names(others))
+        where = " where " * bool(predicates) + ", ".join(predicates)
+        return f"fn f{angled(lifetimes + others)}(v: {self.self_type}){where} {{ {body()} }}"
+
+    def field_type(self, field, value):
+        return f"let _: &{self.type(field['inner']['struct_field'])} = &{value};"
+
+    def variant(self, id, variant):
+        fields, _ = self.fields(variant["inner"]["variant"]["kind"])
+        bound = "".join(f"{field['name']}: a{n}, " for n, field in enumerate(fields))
+        types = " ".join(self.field_type(field, f"a{n}") for n, field in enumerate(fields))
+        return f"if let {self.name(id)}::{variant['name']} {{ {bound}.. }} = v {{ {types} }}"
+
+    def literal(self, path, shape):
+        return f"{path} {{ {', '.join(field['name'] + ': any()' for field in self.fields(shape)[0])} }}"
+
+    def pattern(self, path, shape):
+        return self.literal(path, shape).replace("any()", "_")
+
+    def data_type(self, id):
+        item, name = self.items[id], self.name(id)
+        what, inner = kind(item)
+        closed = id in self.closed and "non_exhaustive" not in item["attrs"]
+        if what == "struct":
+            fields, all_public = self.fields(inner["kind"])
+            for field in fields:
+                yield lambda: self.on_value(id, lambda: self.field_type(field, f"v.{field['name']}"))
+            if closed and all_public:
+                yield lambda: self.on_value(id, lambda: f"let _ = [v, {self.literal(name, inner['kind'])}];")
+        else:
+            variants = [self.items[variant] for variant in inner["variants"]]
+            for variant in variants:
+                yield lambda: self.on_value(id, lambda: self.variant(id, variant))
+            arms = [self.pattern(f"{name}::{v['name']}", v["inner"]["variant"]["kind"]) for v in variants]
+            if closed and arms:
+                yield lambda: self.on_value(id, lambda: f"match v {{ {' | '.join(arms)} => {{}} }}")
+        for impl, member in self.members(item):
+            yield lambda: self.member(impl, member)
+        if not any("type" in parameter["kind"] for parameter in inner["generics"]["params"]):
+            wanted = DERIVED | ({"Send", "Sync"} if id in self.closed else set())
+            traits = [impl["trait"] for impl in self.impls(item) if impl["trait"] and not impl["is_negative"]]
+            traits = [t for t in traits if t["path"].split("::")[-1] in wanted or t["id"] in self.paths]
+            traits = sorted({self.name(t["id"]) for t in traits if not t["args"]})
+            if traits:
+                yield lambda: self.on_value(id, lambda: f"fn is(_: impl {' + '.join(traits)}) {{}} is(v);")
+
+    def required(self, name, member):
+        what, inner = kind(member)
+        if what == "assoc_type":
+            lifetimes, _, predicates = self.generics(inner["generics"])
+            own = member["name"] + angled(lifetimes)
+            return f"type {own} = <T as {name}>::{own}{' where ' * bool(predicates)}{', '.join(predicates)};"
+        if what == "assoc_const":
+            return f"const {member['name']}: {self.type(inner['type'])} = <T as {name}>::{member['name']};"
+        lifetimes, others, predicates = self.generics(inner["generics"])
+        inputs = [f"{'self' if a == 'self' else '_'}: {self.type(type)}" for a, type in inner["sig"]["inputs"]]
+        returned = f" -> {self.type(inner['sig']['output'])}" if inner["sig"]["output"] else ""
+        body = "std::iter::empty()" if returned.startswith(" -> impl std::iter::Iterator") else "any()"
+        signature = f"fn {member['name']}{angled(lifetimes + others)}({', '.join(inputs)}){returned}"
+        return f"{signature}{' where ' * bool(predicates)}{', '.join(predicates)} {{ {body} }}"
+
+    def trait(self, id):
+        inner = self.items[id]["inner"]["trait"]
+        lifetimes, others, _ = self.generics(inner["generics"])
+        name = self.name(id) + angled(lifetimes + self.names(others))
+        members = [self.items[member] for member in inner["items"]]
+
+        def implementation():
+            required = [m for m in members if not any(kind(m)[1].get(key) for key in ("has_body", "value"))]
+            body = " ".join(self.required(name, member) for member in required)
+            where = f" where Self: {self.bounds(inner['bounds'])}" if inner["bounds"] else ""
+            parameters = angled(lifetimes + others + [f"T: {name}"])
+            return f"struct Own<T>(T); {'unsafe ' * inner['is_unsafe']}impl{parameters} {name} for Own<T>{where} {{ {body} }}"
+
+        def method(member):
+            self.self_type = "This"
+            callee = f"<This as {name}>::{member['name']}"
+            return self.call(callee, kind(member)[1], inner["generics"], [f"This: {name}"])
+
+        # A trait with a blanket implementation is implemented through its supertraits.
+        if not any("generic" in self.items[one]["inner"]["impl"]["for"] for one in inner["implementations"]):
+            yield implementation
+        for member in members:
+            if "function" in member["inner"]:
+                yield lambda: method(member)
+
+    def checks(self, id):
+        what, inner = kind(self.items[id]) if id in self.items else (None, None)
+        if what in ("struct", "enum"):
+            yield from self.data_type(id)
+        elif what == "trait":
+            yield from self.trait(id)
+        elif what == "function":
+            yield lambda: self.call(self.name(id), inner)
+        elif what == "constant":
+            yield lambda: f"const C: {self.type(inner['type'])} = {self.name(id)};"
+
+    def lines(self):
+        for id in sorted(self.paths, key=self.name):
+            for path in sorted(self.paths[id]):
+                yield f"const _: () = {{ use {path}; }};"
+            for check in self.checks(id):
+                self.self_type = self.elided = None
+                try:
+                    yield f"const _: () = {{ {check()} }};"
+                except Unnameable:
+                    print(f"left out one check of {self.name(id)}: a type has no public path", file=sys.stderr)
+
+
+def main():
+    default, sim = (list(Api(file).lines()) for file in sys.argv[1:])
+    print("// Written by generate.py. Never edit this file: if it does not compile, restore the API.")
+    print("\n".join(default))
+    known = set(default)
+    print("\n".join(f'#[cfg(feature = "sim")] {line}' for line in sim if line not in known))
+
+
+if __name__ == "__main__":
+    main()

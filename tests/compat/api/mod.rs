@@ -1,0 +1,11 @@
+//! The public API of each release, as code that only has to compile: every path, signature, field, variant and required trait
+//! item. Types that programs build or match are built by literal and matched without a wildcard.
+#![allow(unused, unsafe_code, unused_qualifications, irrefutable_let_patterns, deprecated)] // generated code
+#![allow(clippy::all, clippy::pedantic, clippy::undocumented_unsafe_blocks)]
+
+/// A value of any type, for code that never runs.
+fn any<T>() -> T {
+    unreachable!("the checks are not called")
+}
+
+include!("f03a5c2.rs.in");

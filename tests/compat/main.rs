@@ -1,0 +1,12 @@
+//! Programs written against a release keep working, and the data that it stored opens. See docs/COMPATIBILITY.md.
+#![cfg(feature = "io")]
+#![allow(clippy::unwrap_used)] // a test that cannot go on has failed
+
+#[path = "../support/group.rs"]
+mod group;
+
+mod api;
+#[path = "f03a5c2/guide.rs"]
+#[allow(deprecated, clippy::all, clippy::pedantic)] // frozen, so it cannot follow new lints
+mod guide;
+mod stored;

@@ -1,0 +1,177 @@
+//! Data directories and a backup written by `f03a5c2` (see `write-fixtures.sh`) open with the state that it reported.
+
+use std::fs;
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::{Command, Output};
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+
+use crate::group::{Folder, Group, PATIENCE, err, out, quorate_at};
+
+/// An unpacked fixture.
+struct Fixture {
+    group: Group,
+    /// Its members' addresses are in its log, so only one process on a host can run it at a time.
+    _addresses: TcpListener,
+}
+
+impl Fixture {
+    fn unpack(name: &str, files: &[&str]) -> Self {
+        let folder = Folder::new();
+        let archive =
+            format!("{}/tests/compat/fixtures/f03a5c2/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
+        let mut tar = Command::new("tar");
+        tar.args(["--extract", "--no-same-owner", "--file", &archive]).current_dir(folder.path());
+        succeeded(&tar.output().unwrap());
+        let group = Group::of_files(folder, files);
+        let mut lock = group.nodes[0].settings.members[0].data;
+        lock.set_port(lock.port() - 1);
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            match TcpListener::bind(lock) {
+                Ok(listener) => return Self { group, _addresses: listener },
+                Err(error) => assert!(Instant::now() < deadline, "{lock}: {error}"),
+            }
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    }
+
+    fn expected(&self, name: &str) -> String {
+        fs::read_to_string(self.group.path().join("expected").join(name)).unwrap()
+    }
+
+    /// Checks that `directory` is undamaged and replays to the recorded state, up to the recorded entry.
+    fn assert_replays(&self, directory: &str) {
+        let log = || {
+            let mut command = quorate_at(Path::new(env!("CARGO_BIN_EXE_quorate-log")));
+            command.current_dir(self.group.path());
+            command
+        };
+        succeeded(&log().args(["verify", directory]).output().unwrap());
+        let recorded = last_json(&self.expected(&format!("{directory}.json")));
+        let entries = format!("..{}", recorded["sequence"].as_u64().unwrap() + 1);
+        let node = &self.group.nodes[0];
+        let mut replay = log();
+        replay.args(["replay", directory, "--json", "--sequence", &entries]);
+        replay.args(["--service", node.settings.group.service.name(), "--config"]).arg(&node.file);
+        let found = last_json(&succeeded(&replay.output().unwrap()));
+        assert!(recorded["state_hash"].is_string() && recorded["from_snapshot"].is_u64());
+        assert_contains(&found, &recorded, directory);
+    }
+
+    /// Starts all nodes and checks that the service gives the recorded answer.
+    fn start(mut self) -> Self {
+        self.group = self.group.start_all();
+        assert_eq!(self.send(&["--query"], &self.expected("query")), self.expected("answer"));
+        self.group.settle();
+        self
+    }
+
+    fn send(&self, flags: &[&str], line: &str) -> String {
+        let input = self.group.path().join("input");
+        fs::write(&input, line).unwrap();
+        let common = ["--timeout", "40", "--input", input.to_str().unwrap()];
+        succeeded(&self.group.run(0, "send", &[flags, &common].concat()))
+    }
+
+    /// Checks that every node prints what the release printed into `file`.
+    fn assert_reports(&self, subcommand: &str, flags: &[&str], file: &str) {
+        let mut recorded = last_json(&self.expected(file));
+        // The progress of the last membership change is not stored.
+        recorded.as_object_mut().unwrap().remove("change");
+        for node in 0..self.group.nodes.len() {
+            let found = last_json(&succeeded(&self.group.run(node, subcommand, flags)));
+            assert_contains(&found, &recorded, file);
+        }
+    }
+
+    /// Commits a command that changes the recorded answer, and stops all nodes.
+    fn commit_and_stop(&mut self, command: &str) {
+        self.send(&[], command);
+        assert_ne!(self.send(&["--query"], &self.expected("query")), self.expected("answer"));
+        self.group.settle();
+        self.group.stop_all();
+    }
+}
+
+fn succeeded(output: &Output) -> String {
+    assert!(output.status.success(), "{}\n{}{}", output.status, out(output), err(output));
+    out(output)
+}
+
+fn last_json(text: &str) -> Value {
+    serde_json::from_str(text.lines().last().unwrap()).unwrap()
+}
+
+/// Checks for equality, except that objects may have gained keys.
+fn assert_contains(found: &Value, recorded: &Value, place: &str) {
+    match (found, recorded) {
+        (Value::Object(found), Value::Object(recorded)) => {
+            for (key, value) in recorded {
+                let place = format!("{place}.{key}");
+                let found = found.get(key).unwrap_or_else(|| panic!("{place} is missing"));
+                assert_contains(found, value, &place);
+            }
+        }
+        (Value::Array(found), Value::Array(recorded)) if found.len() == recorded.len() => {
+            for (index, (found, recorded)) in found.iter().zip(recorded).enumerate() {
+                assert_contains(found, recorded, &format!("{place}[{index}]"));
+            }
+        }
+        _ => assert_eq!(found, recorded, "{place}"),
+    }
+}
+
+#[test]
+fn cluster_with_trimmed_log_changed_members_and_a_location_opens() {
+    let fixture = Fixture::unpack("cluster", &["node-0.toml", "node-1.toml", "node-3.toml"]);
+    let directories = ["node-0", "node-1", "node-3"];
+    for directory in directories {
+        fixture.assert_replays(directory);
+    }
+    let mut fixture = fixture.start();
+    fixture.assert_reports("members", &["--json"], "members.json");
+    fixture.assert_reports("location", &["list", "--json"], "locations.json");
+    fixture.assert_reports("set", &["--json"], "settings.json");
+    fixture.commit_and_stop("new buy 5 @ 103 id 9000\n");
+    for directory in directories {
+        fixture.assert_replays(directory);
+    }
+}
+
+fn single_node_opens(name: &str) {
+    let fixture = Fixture::unpack(name, &["node-0.toml"]);
+    fixture.assert_replays("node-0");
+    let mut fixture = fixture.start();
+    fixture.commit_and_stop("one more\n");
+    fixture.assert_replays("node-0");
+}
+
+#[test]
+fn killed_echo_node_opens_without_its_hot_segments() {
+    single_node_opens("echo");
+}
+
+#[test]
+fn stopped_sequencer_node_opens() {
+    single_node_opens("sequencer");
+}
+
+#[test]
+fn backup_restores_as_a_new_group() {
+    let fixture = Fixture::unpack("backup", &["node-0.toml"]);
+    fixture.assert_replays("backup");
+    let group = &fixture.group;
+    let id = format!("{:016x}", group.nodes[0].settings.group.id.0);
+    let backup = group.path().join("backup");
+    succeeded(&group.run(
+        0,
+        "restore",
+        &["--from", backup.to_str().unwrap(), "--as-new-group", &id],
+    ));
+    let mut fixture = fixture.start();
+    fixture.assert_reports("location", &["list", "--json"], "locations.json");
+    fixture.commit_and_stop("new buy 5 @ 103 id 9000\n");
+}
