@@ -67,6 +67,8 @@ pub const NODES_MAX: usize = 16;
 pub const LISTED_MAX: usize = 2 * NODES_MAX;
 /// Longest name of a node, in bytes.
 pub const MEMBER_NAME_BYTES_MAX: usize = 64;
+/// Longest DNS name of a member, in bytes: one record of the member list holds it.
+pub const HOST_NAME_BYTES_MAX: usize = 136;
 /// Locations, systems and modules of one group, together.
 pub const LOCATION_RECORDS_MAX: usize = 1024;
 /// Users and groups that a location names as those who may change it.
@@ -127,7 +129,7 @@ pub const EVENTS_MAX: usize = 4096;
 /// Largest event of a service, in bytes.
 pub const EVENT_BYTES_MAX: usize = 256;
 /// Kinds of events for operators that a node counts.
-pub const EVENT_KINDS_MAX: usize = 96;
+pub const EVENT_KINDS_MAX: usize = 128;
 /// Of the first event of a kind, bytes of the text that a node shows beside the count.
 pub const EVENT_TEXT_BYTES: usize = 160;
 /// Entries of which a node shows when they reached their stages.

@@ -62,6 +62,13 @@ pub enum ControlToCore {
     Covered(Leadership),
     /// `may_ack_memory` is durable (or no longer): statuses may promise what is only in memory.
     MayAckMemory(bool),
+    /// Reach a member at this address instead of the listed one; `None` ends the override.
+    Locate {
+        /// The member.
+        node: NodeId,
+        /// Its data address, as resolved from its DNS name or set by `quorate readdress`.
+        address: Option<core::net::SocketAddr>,
+    },
     /// The node is admitted: no longer provisional.
     Admitted,
     /// Take no more commands, and say when `to` holds everything: [`CoreToControl::HandOver`].

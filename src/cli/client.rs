@@ -8,7 +8,9 @@ use quorate::edge::Claim;
 use quorate::error::{EXIT_DONE, EXIT_FINDINGS, EXIT_USAGE};
 use quorate::frame::locations::{RecordId, is_id};
 use quorate::runtime::terminal::{complain, with_stdout};
-use quorate::runtime::{ClientEnd, ClientOptions, LocationClient, make_client};
+use quorate::runtime::{
+    ClientEnd, ClientOptions, Endpoint, LocationClient, make_client_with_nodes,
+};
 use quorate::types::NodeId;
 
 use super::edge::node;
@@ -48,8 +50,8 @@ pub(crate) struct NewArgs {
     #[arg(long, value_name = "IP:PORT")]
     edge: SocketAddr,
     /// Nodes of the group, each with where it lets edges in (`edge.listen`)
-    #[arg(long, value_name = "NODE=IP:PORT,…", value_delimiter = ',', required = true, value_parser = node)]
-    nodes: Vec<(NodeId, SocketAddr)>,
+    #[arg(long, value_name = "NODE=HOST:PORT,…", value_delimiter = ',', required = true, value_parser = node)]
+    nodes: Vec<(NodeId, Endpoint)>,
     /// Days that it may ask for
     #[arg(long, value_name = "N", default_value_t = 3650,
           value_parser = clap::value_parser!(u64).range(1..=36500))]
@@ -127,9 +129,9 @@ fn make(args: &NewArgs) -> u8 {
         secret: args.secret_file.clone(),
         trust: args.trust.clone(),
         edge: args.edge,
-        nodes: args.nodes.clone(),
+        nodes: Vec::new(),
     };
-    if let Err(why) = make_client(&options, &args.to) {
+    if let Err(why) = make_client_with_nodes(&options, &args.nodes, &args.to) {
         complain(&why);
         return EXIT_FINDINGS;
     }

@@ -9,7 +9,7 @@ use std::sync::atomic::AtomicBool;
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_USAGE};
 use quorate::frame::locations::{RecordId, is_id};
 use quorate::runtime::terminal::complain;
-use quorate::runtime::{EdgeOptions, LogKeeping, run_edge};
+use quorate::runtime::{EdgeOptions, Endpoint, LogKeeping, run_edge_with_nodes};
 use quorate::types::NodeId;
 
 use super::node::{OWN_PROGRAM, end_with, stop_on_signals};
@@ -32,8 +32,8 @@ pub(crate) struct Args {
     #[arg(long, value_name = "FILE")]
     trust: PathBuf,
     /// Nodes of the group, each with where it lets edges in (`edge.listen`)
-    #[arg(long, value_name = "NODE=IP:PORT,…", value_delimiter = ',', required = true, value_parser = node)]
-    nodes: Vec<(NodeId, SocketAddr)>,
+    #[arg(long, value_name = "NODE=HOST:PORT,…", value_delimiter = ',', required = true, value_parser = node)]
+    nodes: Vec<(NodeId, Endpoint)>,
     /// File with this host's programs for modules (see docs/EDGE.md); without it none runs, and the edge only tells who is in
     /// charge
     #[arg(long, value_name = "FILE")]
@@ -55,10 +55,10 @@ pub(crate) struct Args {
     with_parent: Option<u32>,
 }
 
-pub(crate) fn node(text: &str) -> Result<(NodeId, SocketAddr), String> {
-    let (node, address) = text.split_once('=').ok_or("a node is NUMBER=IP:PORT")?;
+pub(crate) fn node(text: &str) -> Result<(NodeId, Endpoint), String> {
+    let (node, address) = text.split_once('=').ok_or("a node is NUMBER=HOST:PORT")?;
     let node = node.parse().map_err(|_| format!("{node:?} is no number of a node"))?;
-    let address = address.parse().map_err(|_| format!("{address:?} is no IP:PORT"))?;
+    let address = address.parse().map_err(|why| format!("{address:?}: {why}"))?;
     Ok((NodeId(node), address))
 }
 
@@ -76,7 +76,7 @@ pub(crate) fn run(args: &Args) -> u8 {
         data_dir: args.data_dir.clone(),
         secret: args.secret_file.clone(),
         trust: args.trust.clone(),
-        nodes: args.nodes.clone(),
+        nodes: Vec::new(),
         program: OWN_PROGRAM.into(),
         drivers: args.drivers.clone(),
         modules: None,
@@ -93,7 +93,7 @@ pub(crate) fn run(args: &Args) -> u8 {
         // Nobody may listen any more: the edge goes on.
         let _ = writeln!(std::io::stdout(), "{text}");
     };
-    match run_edge(&options, &mut tell) {
+    match run_edge_with_nodes(&options, args.nodes.clone(), &mut tell) {
         Ok(()) => EXIT_DONE,
         Err(why) => {
             complain(&why);

@@ -4,7 +4,7 @@ use std::collections::hash_map::RandomState;
 use std::fs::{self, OpenOptions};
 use std::hash::BuildHasher;
 use std::io::{self, Write};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
 use std::ops::Range;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
@@ -13,16 +13,16 @@ use std::time::SystemTime;
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_USAGE};
 use quorate::limits::NODES_MAX;
 use quorate::runtime::config::{
-    Founding, FoundingMember, MemberLineError, SERVICES, TransportKind, certificate_name,
-    line_error, read_members, write_members,
+    Founding, FoundingMember, SERVICES, TransportKind, certificate_name, write_members,
 };
 use quorate::runtime::terminal::{complain, with_stdout};
-use quorate::runtime::{Authority, draw_key};
+use quorate::runtime::{Authority, Endpoint, draw_key};
 use quorate::stream::keys::{KeyKind, Keyring};
 use quorate::types::{GroupId, NodeId};
 
 use super::cert::DAYS;
 use super::flags::SetFlags;
+use super::member_file::{self, ListedNode, MemberFileError};
 
 /// Pairs of neighbouring ports that are tried before the host is held to have none.
 const PORT_TRIES: usize = 200;
@@ -73,8 +73,9 @@ const KEY_FILE: &str = "group.key";
 const AUTHORITY_FILE: &str = "authority.pem";
 
 pub(crate) fn run(args: &Args) -> u8 {
-    let written = members(args).and_then(|Listed { members, observers, multicast_port }| {
+    let written = members(args).and_then(|Listed { members, named, observers, multicast_port }| {
         let mut settings = vec![("group.service".to_owned(), args.service.clone())];
+        settings.extend(named);
         settings.extend(observers.into_iter().map(observer));
         if !args.no_keys {
             settings.push(("keys.file".to_owned(), key_file(args)?.to_string_lossy().into_owned()));
@@ -161,6 +162,8 @@ fn observer(place: usize) -> (String, String) {
 /// The nodes of a group, the places of its observers, and a port for multicast.
 struct Listed {
     members: Vec<FoundingMember>,
+    /// Settings that replace the addresses of members with DNS names.
+    named: Vec<(String, String)>,
     observers: Vec<usize>,
     multicast_port: u16,
 }
@@ -177,7 +180,7 @@ fn members(args: &Args) -> Result<Listed, Failure> {
         return Err(Failure::usage(&text));
     }
     let observers = (voters..members.len()).collect();
-    Ok(Listed { members, observers, multicast_port })
+    Ok(Listed { members, named: Vec::new(), observers, multicast_port })
 }
 
 fn on_loopback(args: &Args) -> Result<(Vec<FoundingMember>, u16), Failure> {
@@ -264,35 +267,46 @@ fn hold<T>(
 
 /// The nodes of a list. Multicast takes the port behind the highest one in it.
 fn listed(path: &Path) -> Result<Listed, Failure> {
-    let text = fs::read_to_string(path).map_err(|error| Failure::host(path, &error))?;
-    let lines = read_members(path, &text).map_err(|error| Failure::usage(&error))?;
-    let mut members = Vec::new();
-    for line in &lines {
-        let ip = resolve(&line.host, line.port).map_err(|host| {
-            let content = format!("{},{}", line.host, line.port);
-            let error = MemberLineError::Unresolved { host };
-            Failure::usage(&line_error(path, line.line, &content, error))
-        })?;
-        members.push(FoundingMember {
-            data: SocketAddr::new(ip, line.port),
-            control: SocketAddr::new(ip, line.port + 1),
-        });
+    let nodes = member_file::read(path).map_err(|error| match error {
+        MemberFileError::Unreadable(error) => Failure::host(path, &error),
+        MemberFileError::Invalid(errors) => Failure::usage(&errors),
+    })?;
+    let (mut members, mut named) = (Vec::new(), Vec::new());
+    let stand_in = stand_in(&nodes);
+    for (place, node) in nodes.iter().enumerate() {
+        let mut data = node.data.address();
+        if node.data.host().is_some() {
+            data.set_ip(stand_in);
+            let setting = |(key, at): (&str, Endpoint)| (address_key(place, key), at.to_string());
+            named.extend(node.addresses().map(setting));
+        }
+        let mut control = data;
+        control.set_port(data.port() + 1);
+        members.push(FoundingMember { data, control });
     }
-    let highest = lines.iter().map(|line| line.port + 1).max().expect("never empty");
-    let observers = (0..lines.len()).filter(|place| lines[*place].observer).collect();
-    let multicast_port = highest.checked_add(1).unwrap_or(lines[0].port);
-    Ok(Listed { members, observers, multicast_port })
+    let highest = members.iter().map(|member| member.control.port()).max().expect("never empty");
+    let observers = (0..nodes.len()).filter(|place| nodes[*place].observer).collect();
+    let multicast_port = highest.checked_add(1).unwrap_or(members[0].data.port());
+    Ok(Listed { members, named, observers, multicast_port })
 }
 
-/// An address of the host, IPv4 if it has one.
-fn resolve(host: &str, port: u16) -> Result<IpAddr, String> {
-    if let Ok(ip) = host.parse() {
-        return Ok(ip);
+fn address_key(place: usize, field: &str) -> String {
+    format!("members.{place}.{field}")
+}
+
+/// The address that stands for a named member in [`Founding`], where only its family matters: it
+/// selects the multicast group. IPv6 is chosen if the list has IPv6 addresses, or if the first
+/// name that resolves has no other. Names that do not resolve yet get a warning.
+fn stand_in(nodes: &[ListedNode]) -> IpAddr {
+    let literal = nodes.iter().find(|node| node.data.host().is_none());
+    let mut is_v6 = literal.map(|node| node.data.address().is_ipv6());
+    for host in nodes.iter().filter_map(|node| node.data.host()) {
+        match (host, 0).to_socket_addrs() {
+            Ok(mut found) => is_v6 = is_v6.or(Some(found.all(|address| address.is_ipv6()))),
+            Err(error) => complain(&format!("warning: {host} does not resolve yet: {error}")),
+        }
     }
-    let addresses = (host, port).to_socket_addrs().map_err(|error| error.to_string())?;
-    let addresses: Vec<_> = addresses.map(|address| address.ip()).collect();
-    let v4 = addresses.iter().find(|ip| ip.is_ipv4());
-    v4.or(addresses.first()).copied().ok_or_else(|| "no address".to_owned())
+    if is_v6 == Some(true) { Ipv6Addr::LOCALHOST.into() } else { Ipv4Addr::LOCALHOST.into() }
 }
 
 /// Writes all files, or none: everything is looked at before anything is written.
@@ -347,11 +361,13 @@ fn same_file(one: &Path, other: &Path) -> bool {
 
 /// The member list of the group: data addresses, for each control address is the next port.
 fn list_text(founding: &Founding) -> String {
-    let hosts: Vec<_> = founding
-        .members
-        .iter()
-        .map(|member| (member.data.ip().to_string(), member.data.port()))
-        .collect();
+    let host = |(place, member): (usize, &FoundingMember)| {
+        let set = founding.settings.iter().rfind(|(key, _)| *key == address_key(place, "data"));
+        let named = set.and_then(|(_, text)| text.parse::<Endpoint>().ok());
+        let host = named.and_then(|named| named.host().map(str::to_owned));
+        (host.unwrap_or_else(|| member.data.ip().to_string()), member.data.port())
+    };
+    let hosts: Vec<_> = founding.members.iter().enumerate().map(host).collect();
     let lines = hosts.iter().enumerate();
     let observes = |place| founding.settings.contains(&observer(place));
     write_members(lines.map(|(place, (host, port))| (host.as_str(), *port, observes(place))))

@@ -2,7 +2,6 @@
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -12,7 +11,7 @@ use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
 use quorate::limits::SOLO_WAIT_S_MAX;
 use quorate::runtime::config::joining_file;
 use quorate::runtime::terminal::{complain, with_stdout};
-use quorate::runtime::with_the_leader;
+use quorate::runtime::{Endpoint, with_the_leader};
 use quorate::types::NodeId;
 use serde_json::{Value, json};
 
@@ -127,23 +126,23 @@ fn solo_wait(text: &str) -> Result<u16, String> {
 #[derive(clap::Args)]
 struct Addresses {
     /// Where it takes datagrams of the log and of clients
-    #[arg(long, value_name = "IP:PORT")]
-    data: SocketAddr,
+    #[arg(long, value_name = "HOST:PORT")]
+    data: Endpoint,
     /// Where its control thread is reached [default: the next port]
-    #[arg(long, value_name = "IP:PORT")]
-    control: Option<SocketAddr>,
+    #[arg(long, value_name = "HOST:PORT")]
+    control: Option<Endpoint>,
     /// Where others take from its files what they lack [default: as control]
-    #[arg(long, value_name = "IP:PORT")]
-    catch_up: Option<SocketAddr>,
+    #[arg(long, value_name = "HOST:PORT")]
+    catch_up: Option<Endpoint>,
 }
 
 impl Addresses {
     fn put_into(&self, order: &mut Value) {
-        let next = SocketAddr::new(self.data.ip(), self.data.port().wrapping_add(1));
-        let control = self.control.unwrap_or(next);
+        let next = self.data.with_port(self.data.address().port().wrapping_add(1));
+        let control = self.control.as_ref().unwrap_or(&next);
         order["data"] = self.data.to_string().into();
         order["control"] = control.to_string().into();
-        order["catch_up"] = self.catch_up.unwrap_or(control).to_string().into();
+        order["catch_up"] = self.catch_up.as_ref().unwrap_or(control).to_string().into();
     }
 }
 

@@ -18,9 +18,11 @@ mod init;
 mod kept_session;
 mod key;
 mod location;
+mod member_file;
 mod members;
 mod node;
 mod query;
+mod readdress;
 mod recover;
 mod requests;
 mod restore;
@@ -68,6 +70,7 @@ enum Command {
     Set(set::Args),
     Members(members::Args),
     Member(members::ChangeArgs),
+    Readdress(readdress::Args),
     Location(location::Args),
     Edge(edge::Args),
     #[command(subcommand)]
@@ -108,6 +111,7 @@ pub(crate) fn run() -> ExitCode {
         Command::Set(args) => set::run(&args),
         Command::Members(args) => members::run(&args),
         Command::Member(args) => members::run_change(&args),
+        Command::Readdress(args) => readdress::run(&args),
         Command::Location(args) => location::run(&args),
         Command::Edge(args) => edge::run(&args),
         Command::Client(args) => client::run(&args),

@@ -83,6 +83,7 @@ pub(crate) fn run(args: &Args) -> u8 {
             return EXIT_FAILURE;
         }
     };
+    reader.configure(&settings);
     let node = args.node.map_or(settings.node.id, NodeId);
     let kind = settings.group.service;
     with_stdout(|out| {
@@ -98,6 +99,11 @@ pub(crate) fn run(args: &Args) -> u8 {
                 Err(ReadError::Unanswered(outcome, lag)) => {
                     code = code.max(code_of(outcome));
                     refused(out, kind, number, outcome, lag, args.json)?;
+                    if let Some(cause) =
+                        reader.diagnosis().filter(|_| outcome == ReadOutcome::Silent)
+                    {
+                        complain(&format!("line {number}: {cause}"));
+                    }
                 }
                 Err(error) => {
                     complain(&format!("line {number}: {error}"));

@@ -7,8 +7,9 @@ use std::path::PathBuf;
 
 use serde_json::json;
 
-use quorate::client::{Answer, Outcome, Refusal, Request};
+use quorate::client::{Answer, ClientState, Outcome, Refusal, Request};
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
+use quorate::runtime::config::Settings;
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::runtime::{ConnectOptions, HostClient};
 use quorate::service::{Rejection, ServiceKind};
@@ -75,11 +76,7 @@ pub(crate) fn run(args: &Args) -> u8 {
         options.resume = kept.ticket;
     }
     let timeout_ns = args.timeout.saturating_mul(Nanos::SECOND);
-    let connected = HostClient::new(options).and_then(|mut client| {
-        client.connect(timeout_ns)?;
-        Ok(client)
-    });
-    let mut client = match connected {
+    let mut client = match connect(options, &settings, timeout_ns) {
         Ok(client) => client,
         Err(error) => {
             complain(&error);
@@ -97,6 +94,12 @@ pub(crate) fn run(args: &Args) -> u8 {
             unanswered: args.session.is_some().then(VecDeque::new),
         };
         let code = sending.all(kept.commands, input, &mut client, out, timeout_ns)?;
+        if let Some(bytes) = client.client.reduced_datagram_bytes() {
+            complain(&format!(
+                "the path to the node drops large datagrams (small MTU); sent at most {bytes} bytes. \
+                 Correct the MTU, or set transport.datagram_bytes = {bytes}"
+            ));
+        }
         client.close(Nanos::SECOND);
         if let (Some(file), Some(commands)) = (&args.session, sending.unanswered) {
             let kept = Kept { ticket: client.client.ticket(), commands: commands.into() };
@@ -106,6 +109,22 @@ pub(crate) fn run(args: &Args) -> u8 {
             }
         }
         Ok(code)
+    })
+}
+
+/// A client with an open session, or the most specific reason why there is none.
+fn connect(
+    options: ConnectOptions,
+    settings: &Settings,
+    timeout_ns: u64,
+) -> Result<HostClient, String> {
+    let mut client = HostClient::new(options).map_err(|error| error.to_string())?;
+    client.configure(settings);
+    let Err(error) = client.connect(timeout_ns) else { return Ok(client) };
+    let closed = matches!(client.client.state(), ClientState::Closed(_));
+    Err(match client.diagnosis().filter(|_| !closed) {
+        Some(cause) => format!("no session after {} ms: {cause}", timeout_ns / Nanos::MILLISECOND),
+        None => error.to_string(),
     })
 }
 

@@ -44,6 +44,9 @@ pub(super) struct Args {
     /// After its end each world loses its quorum for good: a person has one node go on alone, and the others come back.
     #[arg(long, conflicts_with_all = ["edges", "mutant"])]
     lose_quorum: bool,
+    /// Play each world on a network where some members get no multicast and some paths have a small MTU.
+    #[arg(long, conflicts_with = "edges")]
+    odd_network: bool,
     /// Only these kinds of faults, by name.
     #[arg(long, value_delimiter = ',', value_parser = fault)]
     faults: Vec<Fault>,
@@ -137,7 +140,7 @@ impl Args {
         if !self.faults.is_empty() {
             plan.only(&self.faults);
         }
-        plan
+        if self.odd_network { plan.on_odd_network() } else { plan }
     }
 
     /// The flags that make another run of a seed the same.
@@ -153,7 +156,8 @@ impl Args {
             if names.is_empty() { String::new() } else { format!(" --faults {}", names.join(",")) };
         let story = self.story.map(|story| format!(" --story {}", story.name()));
         let lose = if self.lose_quorum { " --lose-quorum" } else { "" };
-        short.to_owned() + &story.unwrap_or_default() + &nodes + &faults + lose
+        let odd = if self.odd_network { " --odd-network" } else { "" };
+        short.to_owned() + &story.unwrap_or_default() + &nodes + &faults + lose + odd
     }
 }
 

@@ -191,16 +191,32 @@ fn human(out: &mut dyn Write, status: &Value) -> io::Result<()> {
         )?;
     }
     kept(out, &status["retention"])?;
+    network(out, status)?;
     let reasons = ["garbage", "version", "group"];
-    let data = reasons.map(|reason| (reason, &words[format!("dropped_{reason}")]));
+    let data = reasons.into_iter().chain(["truncated", "kernel"]);
+    let data = data.map(|reason| (reason, &words[format!("dropped_{reason}")]));
     let control = &status["control_dropped"];
     let control = reasons.into_iter().chain(["stranger"]).map(|reason| (reason, &control[reason]));
     let [refused_data, refused_control] = ["data", "control"].map(|port| {
         let refused = &status["keys"]["refused"][port];
         KeyRefusal::ALL.map(|refusal| (refusal.name(), &refused[refusal.name()]))
     });
-    dropped(out, "data port", data.into_iter().chain(refused_data))?;
+    dropped(out, "data port", data.chain(refused_data))?;
     dropped(out, "control port", control.chain(refused_control))
+}
+
+/// On a leader, how each member is reached; and the last error of a send.
+fn network(out: &mut dyn Write, status: &Value) -> io::Result<()> {
+    for member in status["member_transports"].as_array().into_iter().flatten() {
+        let key = format!("member_{}", member["node"]);
+        let (transport, bytes) = (text(&member["transport"]), &member["datagram_bytes"]);
+        writeln!(out, "{key:<12} {transport}, datagrams of up to {bytes} bytes")?;
+    }
+    if let Some(error) = status["send_error"].as_str() {
+        let failures = &status["words"]["send_failures"];
+        writeln!(out, "{:<12} {error}; {failures} datagrams not sent", "send_error")?;
+    }
+    Ok(())
 }
 
 /// Where the log begins, the snapshots, and why the oldest segment stays.

@@ -6,7 +6,7 @@ use super::outbox::Place;
 use super::session::Session;
 use super::settings::{ClientSettings, ClientSettingsError};
 use super::ticket::SessionTicket;
-use super::{Answer, ClientCounters, ClientState, CloseCause, Refusal, Request};
+use super::{Answer, ClientCounters, ClientState, CloseCause, Obstacle, Refusal, Request};
 use crate::stream::message::RequestKind;
 use crate::stream::network::Network;
 use crate::types::{ClientSequence, Nanos, SessionId};
@@ -60,6 +60,26 @@ impl<N: Network> Client<N> {
     #[must_use]
     pub fn no_space_since(&self) -> Option<Nanos> {
         self.session.no_space
+    }
+    /// Why the last attempt to open or resume the session was refused; `None` once it succeeds.
+    #[must_use]
+    pub fn obstacle(&self) -> Option<Obstacle> {
+        self.session.obstacle
+    }
+    /// The datagram size that the client has fallen back to, if the path to its node drops
+    /// larger ones.
+    #[must_use]
+    pub fn reduced_datagram_bytes(&self) -> Option<usize> {
+        let bytes = self.session.end.datagram_bytes();
+        (bytes < self.network.path_options()?.datagram_bytes).then_some(bytes)
+    }
+    /// Replaces the addresses at which the client looks for the leader.
+    pub fn set_members(&mut self, members: impl IntoIterator<Item = SocketAddr>) {
+        self.session.set_members(members);
+    }
+    /// The network, to change its settings.
+    pub fn network_mut(&mut self) -> &mut N {
+        &mut self.network
     }
     /// Requests without an answer.
     #[must_use]

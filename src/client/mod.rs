@@ -17,6 +17,7 @@
 
 mod connect;
 mod core;
+mod obstacle;
 mod outbox;
 mod reader;
 mod session;
@@ -24,6 +25,7 @@ mod settings;
 mod ticket;
 
 pub use self::core::{Claim, Client};
+pub use obstacle::Obstacle;
 pub use reader::{
     Demand, Lag, READS_MAX, ReadOutcome, ReadRefusal, Reader, ReaderCounters, Reading,
 };

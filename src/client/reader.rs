@@ -199,6 +199,10 @@ impl<N: Network> Reader<N> {
             counters: ReaderCounters::default(),
         }
     }
+    /// The network, to change its settings.
+    pub fn network_mut(&mut self) -> &mut N {
+        &mut self.network
+    }
     /// Asks the node at `node`. Returns the number of the question; its end comes out of [`Reader::poll`].
     ///
     /// # Errors

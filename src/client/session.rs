@@ -6,6 +6,7 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use super::connect::{Ask, Search};
 use super::core::Claim;
+use super::obstacle::Obstacle;
 use super::outbox::{Outbox, Place};
 use super::settings::ClientSettings;
 use super::ticket::SessionTicket;
@@ -53,6 +54,8 @@ pub(super) struct Session {
     pub(super) no_quorum: Option<Nanos>,
     /// Since when it has been turned away for want of room.
     pub(super) no_space: Option<Nanos>,
+    /// What the last node said that refused a hello.
+    pub(super) obstacle: Option<Obstacle>,
     /// Since when the program wants it closed.
     pub(super) closing: Option<Nanos>,
     close_sent: bool,
@@ -102,6 +105,7 @@ impl Session {
             forwarded: false,
             no_quorum: None,
             no_space: None,
+            obstacle: None,
             closing: None,
             close_sent: false,
             id,
@@ -123,6 +127,10 @@ impl Session {
             counters: ClientCounters::default(),
             settings,
         }
+    }
+    pub(super) fn set_members(&mut self, members: impl IntoIterator<Item = SocketAddr>) {
+        self.settings.members.clear();
+        self.settings.members.extend(members);
     }
     /// What another client needs to go on where this one is, while the group may know the session.
     pub(super) fn ticket(&self) -> Option<SessionTicket> {
@@ -283,6 +291,7 @@ impl Session {
                 if refuse.nonce.get() != self.nonce {
                     return None;
                 }
+                self.obstacle = Obstacle::of(refuse).or(self.obstacle);
                 let reason = RefuseReason::from_u32(refuse.reason.get())?;
                 if reason == RefuseReason::SayAgain {
                     let ask = search.on_invitation(from)?;
@@ -340,7 +349,7 @@ impl Session {
         self.end.begin(now, self.id, welcome.epoch.get(), from);
         self.outbox.rewind();
         self.end.set_tail(self.outbox.tail());
-        self.no_quorum = None;
+        (self.no_quorum, self.obstacle) = (None, None);
         if self.outbox.unanswered() == 0 {
             self.no_space = None;
         }

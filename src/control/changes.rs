@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 
 use super::election::Member;
 use super::membership::{Change, Held, Leader, Membership, Refusal};
-use crate::frame::members::{ListedMember, MemberList, MemberRole, Pact, Solo};
+use crate::frame::members::{ListedMember, MemberAddress, MemberList, MemberRole, Pact, Solo};
 use crate::limits::{LISTED_MAX, NODES_MAX};
 use crate::link::{ControlToCore, ListInForce, ListOrder, Weighed};
 use crate::mutants::Mutants;
@@ -63,6 +63,8 @@ pub enum Wish {
         /// Where it takes datagrams, where its control thread is, and where others take from its files.
         to: [SocketAddr; 3],
     },
+    /// The leader, which is this node, logs the addresses set by `quorate readdress`.
+    Readdress(NodeId),
 }
 
 /// Why a wish is not fulfilled.
@@ -155,6 +157,10 @@ pub struct Changes {
     /// This node may go on alone: that was committed, and nothing since says otherwise.
     granted: bool,
     asked: Option<Asked>,
+    /// DNS name of the node that the open request adds or moves.
+    host: Option<String>,
+    /// Addresses that override the logged ones until the log has them too.
+    readdressed: Option<MemberList>,
     number: u64,
     fate: Fate,
     outputs: VecDeque<ChangeOutput>,
@@ -172,6 +178,8 @@ impl Changes {
             now,
             granted: false,
             asked: None,
+            host: None,
+            readdressed: None,
             number: 0,
             fate: Fate::Done,
             outputs: VecDeque::new(),
@@ -274,14 +282,43 @@ impl Changes {
         let until = now.plus(patience_ns);
         let by_itself = false;
         self.asked = Some(Asked { wish, until, again_at: now, ordered: None, by_itself });
+        self.host = None;
         self.number += 1;
         self.fate = Fate::Open(None);
         Ok(self.number)
     }
 
+    /// Sets the DNS name of the node that the request just accepted by `ask` adds or moves.
+    #[cfg(feature = "io")]
+    pub(crate) fn set_host(&mut self, host: Option<String>) {
+        self.host = host;
+    }
+
+    /// Makes this node, whenever it leads, write the addresses of `list` to the log.
+    #[cfg(feature = "io")]
+    pub(crate) fn set_readdressed(&mut self, list: Option<&MemberList>) {
+        self.readdressed = list.copied();
+    }
+
+    /// Whether the member list is committed and has the addresses that are in use.
+    #[cfg(feature = "io")]
+    pub(crate) fn is_readdressed(&self, commit: Commit) -> bool {
+        self.now.end <= commit.0 && self.addressed() == *self.list()
+    }
+
+    /// The member list with the addresses that are in use.
+    pub(crate) fn addressed(&self) -> MemberList {
+        let list = self.list();
+        self.readdressed.as_ref().map_or(*list, |other| list.with_addresses_of(other))
+    }
+
     /// Time passed; whether this node leads.
     pub fn tick(&mut self, now: Nanos, leads: bool) {
         self.rejoin_two(now, leads);
+        let may_readdress = leads && self.asked.is_none() && self.readdressed.is_some();
+        if may_readdress && self.addressed() != *self.list() {
+            self.ask_by_itself(now, Wish::Readdress(self.own));
+        }
         let Some(asked) = &mut self.asked else { return };
         if !leads {
             return self.end(Fate::Refused(WishRefusal::NotLeading));
@@ -343,7 +380,10 @@ impl Changes {
         let pact = self.list().pact().filter(|pact| pact.parted && pact.alone == self.own && leads);
         let Some(pact) = pact.filter(|_| self.asked.is_none()) else { return };
         let priority = self.list().find(pact.other).map_or(1, |other| other.priority);
-        let wish = Wish::Promote { node: pact.other, priority };
+        self.ask_by_itself(now, Wish::Promote { node: pact.other, priority });
+    }
+
+    fn ask_by_itself(&mut self, now: Nanos, wish: Wish) {
         let until = now.plus(REJOIN_NS);
         self.asked = Some(Asked { wish, until, again_at: now, ordered: None, by_itself: true });
     }
@@ -416,8 +456,13 @@ impl Changes {
             _ => return Ok(()),
         };
         let taken = |other: &&ListedMember| {
+            let same_host = self.list().host(other.node()) == self.host.as_deref();
+            let same = |a: MemberAddress, b: MemberAddress| {
+                a == b && (same_host || !SocketAddr::from(a).ip().is_unspecified())
+            };
             let udp = [other.data, other.control];
-            udp.contains(&data) || udp.contains(&control) || other.catch_up == catch_up
+            udp.iter().any(|at| same(*at, data) || same(*at, control))
+                || same(other.catch_up, catch_up)
         };
         others().find(taken).map_or(Ok(()), |other| Err(WishRefusal::AddressTaken(other.node())))
     }
@@ -455,7 +500,15 @@ impl Changes {
         left.sort_by_key(|left| left.role() != Some(MemberRole::Removed));
         let first = left.len().saturating_sub(LISTED_MAX - NODES_MAX);
         all.extend(left[first..].iter().map(|left| left.with(MemberRole::Removed, 0)));
-        MemberList::of(all).expect("members and those who have left fit")
+        let list = MemberList::of(all).expect("members and those who have left fit");
+        let relocated = matches!(wish, Wish::Add { .. } | Wish::Move { .. }).then(|| wish.node());
+        let list = list.with_hosts(|node| {
+            if relocated == Some(node) { self.host.as_deref() } else { self.list().host(node) }
+        });
+        match (wish, &self.readdressed) {
+            (Wish::Readdress(_), Some(other)) => list.with_addresses_of(other),
+            _ => list,
+        }
     }
 }
 
@@ -469,6 +522,7 @@ impl Wish {
             | Self::Rank { node, .. }
             | Self::Move { node, .. }
             | Self::Solo { node, .. }
+            | Self::Readdress(node)
             | Self::Demote(node)
             | Self::Remove(node) => *node,
         }
@@ -483,6 +537,7 @@ impl Wish {
             Self::Rank { node, priority } => Change::Rank(node, priority),
             Self::Move { node, .. } => Change::Move(node),
             Self::Solo { node, .. } => Change::Solo(node),
+            Self::Readdress(_) => Change::Readdress,
         }
     }
 }

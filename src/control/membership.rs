@@ -31,6 +31,8 @@ pub enum Change {
     Move(NodeId),
     /// One of two voters may go on without the other from now on, or may not.
     Solo(NodeId),
+    /// The list records addresses that the members already use. Roles do not change.
+    Readdress,
 }
 
 /// Where the leader stands.
@@ -223,6 +225,7 @@ impl Membership {
             Change::Move(node) | Change::Solo(node) => {
                 at(node).ok_or(Refusal::Unknown(node))?;
             }
+            Change::Readdress => {}
         }
         Ok(members)
     }

@@ -14,6 +14,9 @@ use crate::types::{
 pub const CONTROL_MAGIC: u16 = u16::from_le_bytes(*b"Qc");
 /// Version of the control protocol.
 pub const CONTROL_VERSION: u8 = 4;
+/// Highest cluster feature level that this build understands. Level 1 adds DNS names to the
+/// member list.
+pub(crate) const FEATURE_LEVEL: u64 = 1;
 /// Bytes of every control datagram.
 pub const CONTROL_BYTES: usize = 64 + 8 * GroupConstants::COUNT;
 
@@ -234,6 +237,7 @@ pub struct ControlDatagram {
     /// Announce, following, vote request: the sender's instance. Vote: the receiver's.
     pub instance: U64,
     /// Canvass, opinion: the round. Vote request: the receiver's instance. Vote: generation of the last frame.
+    /// Announce: the sender's highest feature level.
     pub round: U64,
     /// What must be the same on all nodes of the group: see [`GroupConstants`].
     pub constants: [U64; GroupConstants::COUNT],
@@ -283,6 +287,7 @@ impl Envelope {
                 flags = announce.standing.flags() | (announce.disk as u16) << DISK_SHIFT;
                 wire.instance = U64::new(announce.instance);
                 wire.first = U64::new(announce.holds.0);
+                wire.round = U64::new(FEATURE_LEVEL);
                 1
             }
             Message::Lead { founder, covers } => {
@@ -383,6 +388,13 @@ pub fn is_ours(bytes: &[u8], group: GroupId) -> bool {
             && wire.version == CONTROL_VERSION
             && wire.group.get() == group.0
     })
+}
+
+/// The feature level that the sender reports, if `bytes` is an announcement.
+#[cfg(feature = "io")]
+pub(crate) fn feature_level(bytes: &[u8]) -> Option<u64> {
+    let wire = ControlDatagram::ref_from_bytes(bytes).ok()?;
+    matches!(wire.message()?, Message::Announce(_)).then(|| wire.round.get())
 }
 
 impl ControlDatagram {

@@ -99,7 +99,7 @@ pub fn alone(list: &MemberList, own: NodeId) -> Result<MemberList, OverrideRefus
     };
     // What two had agreed on ends with it: the others may have more than this one.
     let record = |member: &ListedMember| record(member).agreed(Solo::No);
-    Ok(MemberList::of(list.all().map(record)).expect("they fitted before"))
+    Ok(list.map(record))
 }
 
 /// What the word of a node is worth when a person asks whether it may go on alone. Nobody admits an observer: what it has of the

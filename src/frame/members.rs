@@ -1,6 +1,8 @@
 //! The member list, as it stands in an entry of the log, in a state's image, and in memory: records of one size, so that no
 //! thread has to allocate for it.
 
+mod hosts;
+
 use core::fmt;
 use core::net::{IpAddr, Ipv6Addr, SocketAddr, SocketAddrV6};
 
@@ -292,15 +294,16 @@ impl MemberList {
     #[must_use]
     pub fn read(payload: &[u8]) -> Self {
         let records = payload.chunks_exact(size_of::<ListedMember>());
-        let members = records.filter_map(|record| ListedMember::read_from_bytes(record).ok());
-        let members = members.filter(|member| member.role().is_some());
-        Self::of(members.take(LISTED_MAX)).unwrap_or_default()
+        let records = records.filter_map(|record| ListedMember::read_from_bytes(record).ok());
+        let members = records.clone().filter(|member| member.role().is_some());
+        let list = Self::of(members.take(LISTED_MAX)).unwrap_or_default();
+        list.with_host_records(records)
     }
 
     /// The payload of its entry.
     #[must_use]
     pub fn payload(&self) -> &[u8] {
-        self.members[..self.all().count()].as_bytes()
+        self.members[..self.all().count() + self.hosts().count()].as_bytes()
     }
 
     /// All of them, those who have left too.

@@ -29,6 +29,8 @@ pub(super) struct Batcher {
     headers: Box<[DatagramHeader]>,
     tags: Box<[U64]>,
     offload: bool,
+    /// Error number of the last send that failed.
+    errno: Option<i32>,
     control: SegmentControl,
 }
 
@@ -61,6 +63,7 @@ impl Batcher {
             headers: vec![template; RUN_DATAGRAMS_MAX].into_boxed_slice(),
             tags: vec![U64::new(0); RUN_DATAGRAMS_MAX].into_boxed_slice(),
             offload,
+            errno: None,
             control: SegmentControl {
                 length: 18, // the 16 bytes before and the 2 of the segment's length
                 level: libc::SOL_UDP,
@@ -74,6 +77,11 @@ impl Batcher {
     /// Whether runs go out in one call.
     pub(super) fn offload(&self) -> bool {
         self.offload
+    }
+
+    /// Error number of the last send that failed.
+    pub(super) fn errno(&self) -> Option<i32> {
+        self.errno
     }
 
     /// Takes the next run off `bytes`, with `each` bytes of it in a datagram; the guard numbers its headers and makes its tags.
@@ -109,17 +117,28 @@ impl Batcher {
         run
     }
 
-    /// Sends the run to one address.
+    /// Sends the run to one address. Returns whether the socket's buffer was full.
     pub(super) fn transmit(
         &mut self,
         socket: &Socket,
         to: &SockAddr,
         run: &Run<'_>,
         counters: &mut NetworkCounters,
-    ) {
+    ) -> bool {
+        let Err(error) = self.try_transmit(socket, to, run, counters) else { return false };
+        self.errno = error.raw_os_error();
+        error.kind() == io::ErrorKind::WouldBlock
+    }
+
+    fn try_transmit(
+        &mut self,
+        socket: &Socket,
+        to: &SockAddr,
+        run: &Run<'_>,
+        counters: &mut NetworkCounters,
+    ) -> io::Result<()> {
         if run.datagrams == 1 {
-            send_one(socket, to, &run.slices(&self.headers[0], &self.tags[0], 0), counters);
-            return;
+            return send_one(socket, to, &run.slices(&self.headers[0], &self.tags[0], 0), counters);
         }
         let mut slices = [IoSlice::new(&[]); SLICES * RUN_DATAGRAMS_MAX];
         for (n, place) in slices.chunks_exact_mut(SLICES).take(run.datagrams).enumerate() {
@@ -135,7 +154,10 @@ impl Batcher {
                 .with_control(self.control.as_bytes());
             counters.send_calls += 1;
             match retry(|| socket.sendmsg(&message, 0)) {
-                Ok(bytes) => return counters.sent(run.datagrams, bytes),
+                Ok(bytes) => {
+                    counters.sent(run.datagrams, bytes);
+                    return Ok(());
+                }
                 Err(error) => match error.raw_os_error() {
                     // The interface cannot do it at all.
                     Some(libc::EIO) => {
@@ -144,13 +166,18 @@ impl Batcher {
                     }
                     // These datagrams are longer than this path takes (`EINVAL` from older kernels).
                     Some(libc::EMSGSIZE | libc::EINVAL) => counters.offload_refused += 1,
-                    _ => return counters.send_failures += run.datagrams as u64,
+                    _ => {
+                        counters.send_failures += run.datagrams as u64;
+                        return Err(error);
+                    }
                 },
             }
         }
+        let mut result = Ok(());
         for datagram in slices.chunks_exact(SLICES) {
-            send_one(socket, to, datagram, counters);
+            result = send_one(socket, to, datagram, counters).and(result);
         }
+        result
     }
 }
 
@@ -185,13 +212,13 @@ fn send_one(
     to: &SockAddr,
     slices: &[IoSlice<'_>],
     counters: &mut NetworkCounters,
-) {
+) -> io::Result<()> {
     let message = MsgHdr::new().with_addr(to).with_buffers(slices);
     counters.send_calls += 1;
-    match retry(|| socket.sendmsg(&message, 0)) {
-        Ok(bytes) => counters.sent(1, bytes),
-        Err(_) => counters.send_failures += 1,
-    }
+    let sent = retry(|| socket.sendmsg(&message, 0));
+    let bytes = sent.inspect_err(|_| counters.send_failures += 1)?;
+    counters.sent(1, bytes);
+    Ok(())
 }
 
 /// Once more after a signal.

@@ -22,6 +22,7 @@ pub mod port;
 pub mod process;
 mod ring;
 pub mod screen;
+pub(crate) mod send_sockets;
 pub mod shared_page;
 mod spares;
 #[cfg(test)]

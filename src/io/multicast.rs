@@ -64,6 +64,19 @@ pub(super) fn check(
     Ok(interface)
 }
 
+/// Restricts a socket for `address` to its address family and to the groups it joins itself.
+pub(super) fn hear_only_own_groups(socket: &Socket, address: SocketAddr) -> io::Result<()> {
+    if address.is_ipv4() {
+        return socket.set_multicast_all_v4(false);
+    }
+    socket.set_only_v6(true)?;
+    match socket.set_multicast_all_v6(false) {
+        // Linux before 4.20 lacks the option. Foreign datagrams are then dropped when parsed.
+        Err(error) if error.raw_os_error() == Some(libc::ENOPROTOOPT) => Ok(()),
+        result => result,
+    }
+}
+
 /// Makes the data socket send multicast out of `interface`.
 pub(super) fn prepare_sender(
     socket: &Socket,
@@ -109,12 +122,7 @@ pub(super) fn open_receiver(
         .map_err(failed)?;
     socket.set_nonblocking(true).map_err(failed)?;
     socket.set_reuse_address(true).map_err(failed)?;
-    if group.is_ipv4() {
-        socket.set_multicast_all_v4(false).map_err(failed)?;
-    } else {
-        socket.set_only_v6(true).map_err(failed)?;
-        socket.set_multicast_all_v6(false).map_err(failed)?;
-    }
+    hear_only_own_groups(&socket, group).map_err(failed)?;
     super::udp::bind(&socket, &target(group, interface), group, owner)?;
     if settings.source_specific {
         for &source in sources {
@@ -128,7 +136,7 @@ pub(super) fn open_receiver(
 
 /// Does multicast work on this host's interface? Sends to the group from `bind`'s address and any port, and waits up to
 /// `timeout` for that to come back. It cannot know whether the network between the hosts carries it: the nodes find out by
-/// hearing each other. Blocks; for the start of a node whose transport is chosen by itself.
+/// hearing each other. Blocks.
 ///
 /// # Errors
 /// As [`super::udp::UdpNetwork::open`] has for these settings, but for a network that takes no multicast: that is `false`.

@@ -179,7 +179,8 @@ impl fmt::Display for NetworkError {
                 }
             }
             Self::AddressNotHere { owner, address } => {
-                write!(f, "{owner} wants {address}, but this host does not have that address")
+                write!(f, "{owner} wants {address}, but this host does not have that address")?;
+                f.write_str(" (behind NAT, set node.bind)")
             }
             Self::BindRefused { owner, address, code } => {
                 write!(f, "{owner} wants {address}: {}", host_text(*code))

@@ -41,7 +41,7 @@ pub struct UdpSettings {
     pub bind: SocketAddr,
     /// How members are reached.
     pub transport: Transport,
-    /// Largest UDP payload sent, in bytes, header included. Longer ones are received only with offload.
+    /// Largest UDP payload sent, in bytes, header included. Any size is received.
     pub datagram_bytes: usize,
     /// Receive buffers per socket: what one poll takes from it at most.
     pub receive_batch: usize,

@@ -60,20 +60,16 @@ struct Piece {
 struct Control([u8; CONTROL_BYTES]);
 
 impl Ring {
-    /// `slots` buffers of `slot_bytes` each; with `offload`, of a whole run each.
-    pub(super) fn new(slots: usize, slot_bytes: usize, offload: bool) -> Self {
-        assert!(slots > 0 && slot_bytes > 0, "an empty ring receives nothing");
-        let slot_bytes = if offload { RUN_BYTES } else { slot_bytes };
-        let stride = slot_bytes.next_multiple_of(64) + STRIDE_SKEW_BYTES;
+    /// `slots` buffers, each large enough for any datagram: peers choose their own sizes.
+    pub(super) fn new(slots: usize, offload: bool) -> Self {
+        assert!(slots > 0, "an empty ring receives nothing");
+        let stride = RUN_BYTES + STRIDE_SKEW_BYTES;
         let bytes = Heap::new(vec![0_u8; stride * slots]);
         // SAFETY: both are plain C structures of integers, for which zeros are a value.
         let names = Heap::new(vec![unsafe { zeroed::<libc::sockaddr_in6>() }; slots]);
         let controls = Heap::new(vec![Control([0; CONTROL_BYTES]); slots]);
         let vectors = (0..slots)
-            .map(|n| libc::iovec {
-                iov_base: bytes.pointer(n * stride).cast(),
-                iov_len: slot_bytes,
-            })
+            .map(|n| libc::iovec { iov_base: bytes.pointer(n * stride).cast(), iov_len: RUN_BYTES })
             .collect();
         let vectors = Heap::new(vectors);
         let headers = (0..slots)

@@ -1,15 +1,16 @@
 //! The network of a host: UDP, to each member or by multicast, with every trap of either handled at the start.
 //!
-//! There is always one socket on the data address: all sending leaves by it, so that the source of a datagram is the sender's
-//! data address, and answers come back to it. A node of a multicast group has a second one that hears the group.
+//! One socket receives on the data address, and every datagram is sent from that address, so answers come back to it. A node
+//! also has send-only sockets on the same address (see `send_sockets`) and, with multicast, a socket that receives the group.
 
 use core::net::SocketAddr;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};
+use zerocopy::{FromBytes, IntoBytes};
 
-use super::batch::{self, Batcher};
+use super::batch::{self, Batcher, Run};
 use super::clock::HostClock;
 use super::cpu::Refused;
 use super::faults::{Arrivals, FaultCounters, FaultLayer};
@@ -17,12 +18,18 @@ use super::multicast::{self, Joined};
 use super::network_error::{NetworkError, SocketOwner};
 pub use super::network_settings::{Gso, Transport, UdpSettings};
 use super::ring::{Ring, UDP_GRO};
+use super::send_sockets::SendSockets;
 use super::{option, port};
-use crate::limits::{DATAGRAM_HEADER_BYTES, NODES_MAX};
-use crate::stream::datagram::{DatagramHeader, DatagramKind};
+use crate::limits::{DATAGRAM_BYTES_MAX, DATAGRAM_BYTES_MIN, DATAGRAM_HEADER_BYTES, NODES_MAX};
+use crate::stream::datagram::{
+    DatagramHeader, DatagramKind, HelloBody, REFUSE_BAD_KEY, RefuseBody,
+};
 use crate::stream::guard::{Guard, KeyRefusals};
-use crate::stream::network::{Destination, Network};
+use crate::stream::network::{Destination, Network, PathOptions, Recipients};
 use crate::types::{GroupId, Leadership, Nanos, NodeId};
+
+/// Least time between two replies to requests with a bad key, in nanoseconds.
+const BAD_KEY_REPLY_NS: u64 = 10 * Nanos::MILLISECOND;
 
 /// What went in and out so far. Datagrams count on the wire: one to each of two members is two.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -75,6 +82,7 @@ pub struct UdpNetwork {
     admitted: Option<Vec<(u32, u32)>>,
     clock: HostClock,
     refused: Vec<Refused>,
+    bad_key_reply_at: Nanos,
 }
 
 /// The sockets without faults.
@@ -83,6 +91,10 @@ struct Sockets {
     node: Option<NodeId>,
     members: Vec<(NodeId, SockAddr)>,
     group: Option<SockAddr>,
+    /// Only [`Recipients::Group`] multicasts.
+    optional_multicast: bool,
+    to_members: SendSockets,
+    to_clients: SendSockets,
     datagram_bytes: usize,
     unicast: Endpoint,
     multicast: Option<Endpoint>,
@@ -121,7 +133,50 @@ impl UdpNetwork {
             admitted: None,
             clock: HostClock,
             refused,
+            bad_key_reply_at: Nanos(0),
         })
+    }
+
+    /// Leaves the choice between multicast and unicast to the leader, per member.
+    pub(crate) fn make_multicast_optional(&mut self) {
+        self.sockets.optional_multicast = self.sockets.group.is_some();
+    }
+
+    /// Adds to [`UdpNetwork::refused`].
+    pub(crate) fn warn(&mut self, refused: Refused) {
+        self.refused.push(refused);
+    }
+
+    /// Changes the size of the largest datagram sent. It is clamped to the supported range.
+    pub fn set_datagram_bytes(&mut self, datagram_bytes: usize) {
+        self.sockets.datagram_bytes = datagram_bytes.clamp(DATAGRAM_BYTES_MIN, DATAGRAM_BYTES_MAX);
+    }
+
+    /// The error number of the last send that failed.
+    #[must_use]
+    pub fn last_send_errno(&self) -> Option<i32> {
+        self.sockets.batcher.errno()
+    }
+
+    /// Tells a client that its key is wrong, which it could not tell from a dead node otherwise.
+    /// The reply is rate-limited and shorter than the request, so it cannot amplify an attack.
+    #[cold]
+    fn reply_to_bad_key(&mut self, index: usize) {
+        let (from, bytes) = arrived(&self.sockets, self.faults.as_deref(), index);
+        let Ok((request, body)) = DatagramHeader::read_from_prefix(bytes) else { return };
+        let kind = DatagramKind::from_u8(request.kind);
+        let asks = matches!(kind, Some(DatagramKind::Hello | DatagramKind::LocalQuery));
+        let Some(node) = self.sockets.node.filter(|_| asks) else { return };
+        let Ok((HelloBody { nonce, .. }, _)) = HelloBody::read_from_prefix(body) else { return };
+        let now = self.clock.now();
+        if now < self.bad_key_reply_at {
+            return;
+        }
+        self.bad_key_reply_at = now.plus(BAD_KEY_REPLY_NS);
+        let (group, nobody) = (GroupId(request.group.get()), Leadership::default());
+        let header = DatagramHeader::new(DatagramKind::Refuse, group, Some(node), nobody);
+        let body = RefuseBody { nonce, reason: REFUSE_BAD_KEY.into(), reserved: 0.into() };
+        self.send(Destination::Address(from), &header, &[], body.as_bytes());
     }
 
     /// What the host did not grant: a warning each.
@@ -166,7 +221,7 @@ impl UdpNetwork {
     /// Whether one datagram to the members reaches all of them.
     #[must_use]
     pub fn is_multicast(&self) -> bool {
-        self.sockets.group.is_some()
+        self.sockets.group.is_some() && !self.sockets.optional_multicast
     }
 
     /// When the next datagram that the fault layer holds back is due: a deadline for whoever parks.
@@ -178,11 +233,7 @@ impl UdpNetwork {
     /// Datagrams that the host dropped because a receive buffer was full, if it says. A system call per socket.
     #[must_use]
     pub fn host_drops(&self) -> Option<u64> {
-        let mut sum = 0;
-        for descriptor in self.descriptors() {
-            sum += u64::from(option::drops(&descriptor).ok()?);
-        }
-        Some(sum)
+        self.descriptors().map(|descriptor| kernel_drops(&descriptor)).sum()
     }
 
     /// An option of the data socket, as the host has it.
@@ -208,12 +259,20 @@ impl Network for UdpNetwork {
         let Some(admitted) = admitted else { return received };
         guard.renew();
         admitted.clear();
+        let mut refused = None;
         for index in 0..received {
             let (from, bytes) = arrived(sockets, faults.as_deref(), index);
             let length = guard.admit(bytes, |node| sockets.is_elsewhere(node, from));
-            admitted.extend(length.map(|length| (index as u32, length as u32)));
+            match length {
+                Some(length) => admitted.push((index as u32, length as u32)),
+                None => refused = Some(index),
+            }
         }
-        admitted.len()
+        let count = admitted.len();
+        if let Some(index) = refused {
+            self.reply_to_bad_key(index);
+        }
+        count
     }
     fn expects_more(&self) -> bool {
         let Sockets { unicast, multicast, .. } = &self.sockets;
@@ -227,7 +286,20 @@ impl Network for UdpNetwork {
         (from, &bytes[..length as usize])
     }
     fn send(&mut self, to: Destination, header: &DatagramHeader, prefix: &[u8], bytes: &[u8]) {
-        let each = self.body_bytes(prefix.len());
+        self.send_on_path((Recipients::Destination(to), usize::MAX), header, prefix, bytes);
+    }
+    fn path_options(&self) -> Option<PathOptions> {
+        Some(PathOptions::new(self.sockets.datagram_bytes, self.sockets.optional_multicast))
+    }
+    fn send_on_path(
+        &mut self,
+        (to, datagram_bytes): (Recipients<'_>, usize),
+        header: &DatagramHeader,
+        prefix: &[u8],
+        bytes: &[u8],
+    ) {
+        let spared = self.sockets.datagram_bytes.saturating_sub(datagram_bytes);
+        let each = self.body_bytes(prefix.len()).saturating_sub(spared);
         assert!(each > 0, "a prefix that leaves no room for a body");
         self.sockets.send(&mut self.guard, to, header, (prefix, bytes, each));
     }
@@ -238,6 +310,11 @@ impl Network for UdpNetwork {
         let around = DATAGRAM_HEADER_BYTES + prefix + self.guard.tag_bytes();
         self.sockets.datagram_bytes.saturating_sub(around)
     }
+}
+
+/// Datagrams that the kernel has dropped at a socket. `None` if the descriptor is not a socket.
+pub(crate) fn kernel_drops(socket: &impl AsFd) -> Option<u64> {
+    option::drops(socket).ok().map(u64::from)
 }
 
 /// A datagram as it came, or as the faults have left it.
@@ -273,13 +350,30 @@ impl Sockets {
             DatagramHeader::new(DatagramKind::Data, GroupId(0), None, Leadership::default());
         let mut members = Vec::with_capacity(NODES_MAX + 1); // no allocation when they change
         members.extend(settings.members.iter().map(|&(node, at)| (node, SockAddr::from(at))));
+        let unicast = Endpoint::new(unicast, settings, refused);
+        let mut send_sockets = || {
+            let prepare = |socket: &Socket| {
+                buffers(socket, settings.socket_buffer_bytes, &mut Vec::new());
+                // The kernel may ask any socket of the port whether to coalesce incoming datagrams.
+                receive_offload(socket, settings);
+            };
+            let opened = settings.node.map(|_| SendSockets::open(&unicast.socket, prepare));
+            let what = "separate send buffers for dead hosts";
+            let opened = opened?.map_err(|error| refused.push(Refused::host(what, &error)));
+            opened.ok()
+        };
+        let to_members = send_sockets();
+        let to_clients = to_members.as_ref().and_then(|_| send_sockets());
         Ok(Self {
             node: settings.node,
+            optional_multicast: false,
+            to_members: to_members.unwrap_or_default(),
+            to_clients: to_clients.unwrap_or_default(),
             members,
             joined,
             group,
             datagram_bytes: settings.datagram_bytes,
-            unicast: Endpoint::new(unicast, settings, refused),
+            unicast,
             multicast: multicast.map(|socket| Endpoint::new(socket, settings, refused)),
             batcher: Batcher::new(template, offload),
             counters: NetworkCounters::default(),
@@ -321,33 +415,32 @@ impl Sockets {
     fn send(
         &mut self,
         guard: &mut Guard,
-        to: Destination,
+        to: Recipients<'_>,
         header: &DatagramHeader,
         (prefix, bytes, each): (&[u8], &[u8], usize),
     ) {
-        let Self { node, members, group, unicast, batcher, counters, .. } = self;
-        let socket = &unicast.socket;
+        let to = match to {
+            Recipients::Destination(Destination::Members) if !self.optional_multicast => {
+                if self.group.is_some() { Recipients::Group } else { to }
+            }
+            _ => to,
+        };
         let mut rest = bytes;
         loop {
             let offset = (bytes.len() - rest.len()) as u64;
-            let run = batcher.next_run(guard, header, prefix, each, &mut rest, offset);
-            match (to, group.as_ref()) {
-                (Destination::Members, Some(group)) => {
-                    batcher.transmit(socket, group, &run, counters);
-                }
-                (Destination::Members, None) => {
-                    for (_, address) in members.iter().filter(|member| Some(member.0) != *node) {
-                        batcher.transmit(socket, address, &run, counters);
+            let run = self.batcher.next_run(guard, header, prefix, each, &mut rest, offset);
+            match to {
+                Recipients::Group => self.send_to_group(&run),
+                Recipients::Destination(Destination::Members) => {
+                    for index in 0..self.members.len() {
+                        if Some(self.members[index].0) != self.node {
+                            self.send_to_member(index, &run);
+                        }
                     }
                 }
-                (Destination::Node(to), _) => match members.iter().find(|member| member.0 == to) {
-                    Some((_, address)) => batcher.transmit(socket, address, &run, counters),
-                    None => counters.send_nowhere += 1,
-                },
-                (Destination::Address(to), _) if to.port() == 0 => counters.send_nowhere += 1,
-                (Destination::Address(to), _) => {
-                    batcher.transmit(socket, &SockAddr::from(to), &run, counters);
-                }
+                Recipients::Destination(Destination::Node(node)) => self.send_to_node(node, &run),
+                Recipients::Nodes(nodes) => nodes.iter().for_each(|n| self.send_to_node(*n, &run)),
+                Recipients::Destination(Destination::Address(to)) => self.send_to_client(to, &run),
             }
             if rest.is_empty() {
                 return;
@@ -355,9 +448,44 @@ impl Sockets {
         }
     }
 
+    fn send_to_group(&mut self, run: &Run<'_>) {
+        match &self.group {
+            Some(group) => {
+                self.batcher.transmit(&self.unicast.socket, group, run, &mut self.counters);
+            }
+            None => self.counters.send_nowhere += 1,
+        }
+    }
+
+    fn send_to_node(&mut self, node: NodeId, run: &Run<'_>) {
+        match self.members.iter().position(|member| member.0 == node) {
+            Some(index) => self.send_to_member(index, run),
+            None => self.counters.send_nowhere += 1,
+        }
+    }
+
+    fn send_to_member(&mut self, index: usize, run: &Run<'_>) {
+        let (node, address) = &self.members[index];
+        let socket = self.to_members.socket(node.0.into(), &self.unicast.socket);
+        self.batcher.transmit(socket, address, run, &mut self.counters);
+    }
+
+    fn send_to_client(&mut self, to: SocketAddr, run: &Run<'_>) {
+        if to.port() == 0 || to.ip().is_unspecified() {
+            self.counters.send_nowhere += 1;
+            return;
+        }
+        let key = SendSockets::key_of(to);
+        let socket = self.to_clients.socket(key, &self.unicast.socket);
+        if self.batcher.transmit(socket, &to.into(), run, &mut self.counters) {
+            self.to_clients.move_on(key);
+        }
+    }
+
     fn set_members(&mut self, members: &mut dyn Iterator<Item = (NodeId, SocketAddr)>) {
         self.members.clear();
-        for (node, address) in members {
+        // A member whose name is not resolved yet has an unspecified address.
+        for (node, address) in members.filter(|(_, address)| !address.ip().is_unspecified()) {
             self.members.push((node, address.into()));
             if let (Some(joined), Some(group)) = (&self.joined, &self.multicast) {
                 // A source that is heard already is refused, and one that cannot be is asked for what it lacks by nobody: its
@@ -378,11 +506,14 @@ impl Endpoint {
                 refused.push(Refused::host("busy polling of the network card", &error));
             }
         }
-        let offload = settings.gso == Gso::Auto
-            && option::set(&socket, libc::SOL_UDP, UDP_GRO, &1_i32).is_ok();
-        let ring = Ring::new(settings.receive_batch, settings.datagram_bytes, offload);
+        let ring = Ring::new(settings.receive_batch, receive_offload(&socket, settings));
         Self { socket, ring }
     }
+}
+
+/// Turns receive offload on, if the settings and the kernel allow it.
+fn receive_offload(socket: &Socket, settings: &UdpSettings) -> bool {
+    settings.gso == Gso::Auto && option::set(socket, libc::SOL_UDP, UDP_GRO, &1_i32).is_ok()
 }
 
 /// One socket per data address: without `SO_REUSEADDR`, or two nodes could take datagrams from each other.
@@ -395,12 +526,7 @@ fn open_data_socket(bind_to: SocketAddr, owner: SocketOwner) -> Result<Socket, N
         .map_err(failed)?;
     socket.set_nonblocking(true).map_err(failed)?;
     // Bound to all addresses it would else get what any other process joined on the same port.
-    if bind_to.is_ipv6() {
-        socket.set_only_v6(true).map_err(failed)?;
-        socket.set_multicast_all_v6(false).map_err(failed)?;
-    } else {
-        socket.set_multicast_all_v4(false).map_err(failed)?;
-    }
+    multicast::hear_only_own_groups(&socket, bind_to).map_err(failed)?;
     bind(&socket, &bind_to.into(), bind_to, owner)?;
     Ok(socket)
 }

@@ -61,6 +61,12 @@ row! {
         heard,
         /// As in its status: 1 provisional, 2 without state of an earlier life, 4 its log has not met the leader's yet.
         flags,
+        /// The newest send time of the leader that it has echoed; 0: it has received nothing.
+        echo,
+        /// 1 if it gets the log by multicast.
+        multicast,
+        /// Largest datagram sent to it, in bytes; 0 if the transport has no such limit.
+        datagram_bytes,
     }
 }
 
@@ -337,6 +343,20 @@ shared_words! {
     started,
     /// Every so many-th entry has a row in `stages`; 0: none (core).
     stages_every,
+    /// Error number of the last failed send; 0: none (core).
+    send_errno,
+    /// Datagrams dropped because they were longer than a receive buffer (core).
+    dropped_truncated,
+    /// Datagrams that the kernel dropped because a socket's receive buffer was full (control).
+    dropped_kernel,
+    /// Batches for which the kernel refused segmentation offload (core).
+    offload_refused,
+    /// Receive calls that failed (core).
+    receive_failures,
+    /// Datagrams received by multicast from the current leader, if it chooses per member (core).
+    multicasts_received,
+    /// Bit N: voter N is silent. Bit 16: the group has never had a leader (control).
+    absent_voters,
     ;
     /// What a leader knows of the others; empty on others (core).
     followers: FollowerWords * NODES_MAX,

@@ -40,7 +40,7 @@ pub fn judge(
         newest = list;
     }
     let pact = newest.pact().filter(|pact| allowed && pact.alone == own && !pact.parted)?;
-    MemberList::of(newest.all().map(|member| {
+    Some(newest.map(|member| {
         let is_other = member.node() == pact.other;
         let parted = member.with(MemberRole::Observer, member.priority).agreed(Solo::Parted);
         if is_other { parted } else { *member }

@@ -422,7 +422,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     fn refuse(&mut self, now: Now, to: SocketAddr, nonce: U64, reason: RefuseReason) {
         self.counters.refused(reason);
-        let body = RefuseBody { nonce, reason: U32::new(reason as u32), reserved: U32::new(0) };
+        let absent = self.shared.words().absent_voters.load(Ordering::Relaxed);
+        let reserved = U32::new(if reason == RefuseReason::NoQuorum { absent as u32 } else { 0 });
+        let body = RefuseBody { nonce, reason: U32::new(reason as u32), reserved };
         let header = self.header(DatagramKind::Refuse, now);
         self.send(Destination::Address(to), &header, body.as_bytes());
     }

@@ -16,6 +16,7 @@ use super::leader::Leading;
 use super::local::Locals;
 use super::locations::Placed;
 use super::members::Listed;
+use super::paths::Paths;
 use super::rejoin::Answerable;
 use super::settings::CoreSettings;
 use super::stages::Stages;
@@ -87,6 +88,7 @@ pub struct Core<N, M, S> {
     pub(super) counters: Counters,
     pub(super) sender: Sender,
     pub(super) receiver: Receiver,
+    pub(super) paths: Paths,
     pub(super) clients: Clients,
     pub(super) outgoing: Outgoing,
     pub(super) forwarding: Forwarding,
@@ -156,6 +158,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let own = settings.own_index();
         let sender = super::leader::sender(&settings, tail);
         let receiver = super::follower::receiver(&settings, tail);
+        let paths = Paths::new(&settings, network.path_options());
         let clients = Clients::new(&settings);
         let locals = Locals::new(&settings, &log, start.applied.0);
         assert!(own < settings.peers.len());
@@ -176,6 +179,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             counters: Counters::default(),
             sender,
             receiver,
+            paths,
             clients,
             outgoing: Outgoing::default(),
             forwarding: Forwarding::new(),
@@ -392,6 +396,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             }
             ControlToCore::Covered(by) => self.on_covered(by, now),
             ControlToCore::MayAckMemory(may) => self.may_ack_memory = may,
+            ControlToCore::Locate { node, address } => self.locate(node, address),
             ControlToCore::Admitted => self.provisional = false,
             ControlToCore::HandOver { to } => self.hand_over(to),
             ControlToCore::KeepLead => self.keep_lead(),

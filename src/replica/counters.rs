@@ -132,6 +132,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         words.forwarded.store(counters.forwarded, Relaxed);
         words.local_answers.store(counters.local_answers, Relaxed);
         words.local_refusals.store(counters.local_refusals, Relaxed);
+        if let Work::Follower(following) = &self.work {
+            words.multicasts_received.store(following.multicasts().into(), Relaxed);
+        }
     }
 
     /// Shares what this node is doing.
@@ -157,7 +160,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             let listed = leads && peer.node != own;
             row.node.store(if listed { u64::from(peer.node.0) + 1 } else { 0 }, Relaxed);
             let known = [&row.received, &row.verified, &row.durable, &row.promised];
-            for word in known.into_iter().chain([&row.heard, &row.flags]) {
+            for word in known.into_iter().chain([&row.heard, &row.flags, &row.echo]) {
                 word.store(0, Relaxed);
             }
         }
@@ -171,6 +174,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         row.durable.store(status.durable.get(), Relaxed);
         row.promised.store(status.promised.get(), Relaxed);
         row.heard.store(now.at.0, Relaxed);
+        row.echo.store(status.echo.get(), Relaxed);
         row.flags.store(u64::from(status.flags.get()), Relaxed);
     }
 }

@@ -17,8 +17,9 @@ use crate::link::{CoreEvent, CoreToControl, LaneFact, Stage};
 use crate::mutants::Mutant;
 use crate::service::{Role, Service};
 use crate::stream::datagram::{
-    DatagramHeader, DatagramKind, FLAG_PADS, FLAG_REPAIR, FLAG_WHOLE, MatchAnswer, NakRange,
-    STATUS_ENTERING, STATUS_PROVISIONAL, STATUS_STATELESS, StatusBody,
+    DatagramHeader, DatagramKind, FLAG_MTU_PROBE, FLAG_MULTICAST, FLAG_NAK_UNICAST, FLAG_PADS,
+    FLAG_REPAIR, FLAG_WHOLE, MatchAnswer, NakRange, STATUS_ENTERING, STATUS_MTU_PROBED,
+    STATUS_PROVISIONAL, STATUS_STATELESS, StatusBody,
 };
 use crate::stream::network::{Destination, Network};
 use crate::stream::{Medium, Receiver, ReceiverOutput, ReceiverSettings};
@@ -50,6 +51,12 @@ pub(super) struct Following {
     bad_frames: u32,
     /// End of the leader's log as last told: a frame ends there.
     whole_end: Position,
+    /// Datagrams that arrived from the leader by multicast; wraps.
+    multicasts: u32,
+    /// Flags of the leader's last datagram.
+    leader_flags: u8,
+    /// An MTU probe arrived and has not been confirmed yet.
+    probed: bool,
 }
 
 /// When the leader is asked where the logs part.
@@ -172,6 +179,14 @@ impl Following {
             self.echo = (header.stamp(), now);
         }
         self.leader_commit = self.leader_commit.max(header.commit());
+        self.leader_flags = header.flags;
+        let multicast = header.flags & FLAG_MULTICAST != 0;
+        self.multicasts = self.multicasts.wrapping_add(u32::from(multicast));
+    }
+
+    /// Datagrams that arrived from the leader by multicast in this term; wraps.
+    pub(super) fn multicasts(&self) -> u32 {
+        self.multicasts
     }
 }
 
@@ -199,6 +214,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             status_due: now.at,
             bad_frames: 0,
             whole_end: Position(0),
+            multicasts: 0,
+            leader_flags: 0,
+            probed: false,
         });
         self.state.role_changed(Role::Follower);
         self.publish_role();
@@ -357,6 +375,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return;
         }
         following.heard(now.at, header);
+        following.probed |= header.flags & FLAG_MTU_PROBE != 0;
         following.status_due = now.at; // the echo is what tells the leader that it is heard
         if following.is_matched() {
             if header.flags & FLAG_WHOLE != 0 {
@@ -423,7 +442,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return;
         }
         // On multicast the others hear it too and wait for the same repair: one datagram either way.
-        let to = if self.settings.multicast {
+        let to = if self.settings.multicast && following.leader_flags & FLAG_NAK_UNICAST == 0 {
             Destination::Members
         } else {
             Destination::Node(following.leader)
@@ -484,6 +503,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if self.provisional && self.settings.identity.stateless {
             flags |= STATUS_STATELESS;
         }
+        if following.probed {
+            following.probed = false;
+            flags |= STATUS_MTU_PROBED;
+        }
         let status = StatusBody {
             received: U64::new(received.0),
             verified: U64::new(verified.0),
@@ -493,7 +516,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             echo: U64::new(following.echo.0.0),
             held: U64::new(now.at.since(following.echo.1)),
             flags: U32::new(flags),
-            reserved: U32::new(0),
+            reserved: U32::new(following.multicasts),
         };
         let leader = following.leader;
         let header = self.header(DatagramKind::Status, now);

@@ -161,6 +161,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             commit_due: None,
         });
         self.publish_role();
+        self.restart_paths(now);
         self.open_term(now);
     }
 
@@ -235,6 +236,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let clients = self.clients.deadline();
         let (sharp, soft) = if settled { (clients, stream) } else { (clients.min(stream), stream) };
         let soft = soft.min(leading.quorum_check_at).min(leading.commit_due.unwrap_or(soft));
+        let soft = soft.min(self.paths.deadline());
         let due = self.outgoing.due;
         let sooner = |one: Nanos, other: Option<Nanos>| other.map_or(one, |at| one.min(at));
         Deadlines { sharp: Some(sooner(sharp, due.sharp)), soft: Some(sooner(soft, due.soft)) }
@@ -270,16 +272,26 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         {
             self.send_heartbeat(now, self.sender.next());
         }
+        if now.at >= self.paths.deadline() {
+            self.probe_paths(now);
+        }
         sent
     }
 
-    fn send_heartbeat(&mut self, now: Now, tail: Position) {
+    /// The header of a heartbeat that announces `tail`.
+    pub(super) fn heartbeat(&self, now: Now, tail: Position) -> DatagramHeader {
         let mut header = self.header(DatagramKind::Heartbeat, now);
         header.position = U64::new(tail.0);
+        header.flags = self.transport_flags();
         if tail == self.log.tail().position {
             header.flags |= FLAG_WHOLE;
         }
-        self.send(Destination::Members, &header, &[]);
+        header
+    }
+
+    fn send_heartbeat(&mut self, now: Now, tail: Position) {
+        let header = self.heartbeat(now, tail);
+        self.paths.send(&mut self.network, Destination::Members, &header, &[]);
         self.told_commit();
     }
 
@@ -302,11 +314,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     ) {
         from = from.max(self.log.hot_base());
         let mut header = self.header(DatagramKind::Data, now);
+        let flags = flags | self.transport_flags();
         while from < end {
             let Some(chunk) = self.log.chunk(from, end, SEND_BYTES_MAX) else { break };
             header.position = U64::new(from.0);
             header.flags = flags | if chunk.pads { FLAG_PADS } else { 0 };
-            self.network.send(to, &header, &[], chunk.bytes);
+            self.paths.send(&mut self.network, to, &header, chunk.bytes);
             from = chunk.next;
         }
     }
@@ -352,6 +365,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return;
         }
         self.share_follower(now, peer, status);
+        self.on_path_status(now, peer, status);
         let Work::Leader(leading) = &mut self.work else { return };
         leading.rejoins[peer] = match leading.rejoins[peer] {
             // An observer has no vote to come back to, unless it is to have one.
@@ -379,6 +393,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub(super) fn on_nak(&mut self, now: Now, peer: usize, ranges: &[NakRange]) {
         if let Work::Leader(_) = self.work {
             self.counters.naks_received += 1;
+            self.on_path_nak(now, peer, ranges);
             let other = self.settings.other_index(peer);
             let outcome = self.sender.on_nak(now.at, other, ranges);
             if outcome.gone {

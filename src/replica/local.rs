@@ -24,7 +24,8 @@ use crate::stream::datagram::{DatagramKind, parse};
 use crate::stream::local::{
     ANY_AGE_NS, CommitAnswer, CommitQuestion, LocalAnswerBody, LocalOutcome, LocalQueryBody,
 };
-use crate::stream::network::{Destination, Network};
+use crate::stream::network::{Destination, Network, Recipients};
+use crate::stream::path_mtu::DATAGRAM_BYTES_SAFE;
 use crate::types::{Generation, Leadership, Nanos, Position, Sequence, Term};
 
 /// Longest that a question waits here, ns, whatever its client says.
@@ -335,7 +336,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             header.commit = U64::new(self.commit.0.max(following.leader_commit()).0);
         }
         let to = Destination::Address(waiting.from);
-        self.network.send(to, &header, answer.as_bytes(), &self.locals.reply[..length]);
+        // A local read has no session in which a small path MTU could be detected.
+        let path = (Recipients::Destination(to), DATAGRAM_BYTES_SAFE);
+        self.network.send_on_path(path, &header, answer.as_bytes(), &self.locals.reply[..length]);
     }
 
     /// An answer without a reply: where the state is, and how old it may be.

@@ -14,6 +14,7 @@ use crate::frame::Kind;
 use crate::frame::members::{MemberList, MemberRole};
 use crate::journal::SegmentMemory;
 use crate::journal::hot::HotLog;
+use crate::limits::NODES_MAX;
 use crate::link::{CoreToControl, ListInForce, ListOrder, Weighed};
 use crate::service::Service;
 use crate::session::State;
@@ -32,6 +33,8 @@ pub(super) struct Listed {
     told: bool,
     /// The peers of the list before, while they change.
     before: Vec<Peer>,
+    /// By node id: addresses that override the listed ones.
+    located: [Option<SocketAddr>; NODES_MAX],
 }
 
 /// The peers that a list says, in its order.
@@ -80,7 +83,20 @@ impl Listed {
         };
         settings.peers = room(&settings.peers);
         let configured = settings.peers.clone();
-        Self { configured, now: ListInForce::default(), told: true, before: room(&[]) }
+        let located = [None; NODES_MAX];
+        Self { configured, now: ListInForce::default(), told: true, before: room(&[]), located }
+    }
+
+    /// Gives each of `peers` its override, or else its listed address.
+    fn set_addresses(&self, peers: &mut [Peer]) {
+        for peer in peers {
+            let located = self.located.get(usize::from(peer.node.0)).copied().flatten();
+            let logged = self.now.list.find(peer.node).map(|member| member.data.into());
+            let configured = self.configured.iter().find(|known| known.node == peer.node);
+            let configured = configured.filter(|_| self.now.list.is_empty());
+            let listed = logged.or(configured.map(|known| known.address));
+            peer.address = located.or(listed).unwrap_or(peer.address);
+        }
     }
 }
 
@@ -140,7 +156,17 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             *from = before.iter().position(|known| known.node == peer.node);
         }
         let peers = now.len();
+        self.listed.set_addresses(&mut self.settings.peers);
         self.move_peers(own, &from[..peers]);
+    }
+
+    /// Overrides the listed address of a member, or ends the override.
+    pub(super) fn locate(&mut self, node: NodeId, address: Option<SocketAddr>) {
+        let Some(located) = self.listed.located.get_mut(usize::from(node.0)) else { return };
+        *located = address;
+        self.listed.set_addresses(&mut self.settings.peers);
+        let peers = self.settings.peers.iter();
+        self.network.set_members(&mut peers.map(|peer| (peer.node, peer.address)));
     }
 
     /// Whatever is kept by peer moves: peer `n` was peer `from[n]`, and this node peer `own_before`.
@@ -150,6 +176,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.locals.relist(from);
         self.relist_receivers(own_before, from);
         self.relist_leading(from);
+        self.relist_paths();
     }
 
     /// Control follows a leader that stands on no list here: its log has a newer one. Until that comes it is where its

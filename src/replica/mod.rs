@@ -33,6 +33,7 @@ pub mod matching;
 mod matching_tests;
 pub mod members;
 mod observe;
+mod paths;
 mod pull;
 #[cfg(test)]
 mod pull_tests;

@@ -1,6 +1,7 @@
 //! The file by which a client of a location is known, and knows both sides. Whoever has the location's secret makes it, and
 //! nobody has to write down that it exists: the secret vouches for it.
 
+use std::fmt::Display;
 use std::fs::{self, OpenOptions};
 use std::io::Write;
 use std::net::SocketAddr;
@@ -13,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::certificates::Trust;
 use super::key_file::{read_secret, replace};
 use super::location_secret::{LocationSecret, Signed, bytes, bytes_of, digits};
+use super::names::Endpoint;
 use crate::edge::{Hail, Side};
 use crate::frame::locations::{RecordId, is_id};
 use crate::types::NodeId;
@@ -71,16 +73,16 @@ pub(super) struct ClientFile {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Places {
     pub(super) edge: SocketAddr,
-    pub(super) nodes: Vec<(NodeId, SocketAddr)>,
+    pub(super) nodes: Vec<(NodeId, Endpoint)>,
     pub(super) first: Side,
 }
 
 /// Nodes as they are written: `0=10.0.0.1:7500,1=10.0.0.2:7500`.
-pub(super) fn nodes_text(nodes: &[(NodeId, SocketAddr)]) -> String {
+pub(super) fn nodes_text(nodes: &[(NodeId, impl Display)]) -> String {
     nodes.iter().map(|(node, at)| format!("{node}={at}")).collect::<Vec<_>>().join(",")
 }
 
-fn nodes_of(text: &str) -> Option<Vec<(NodeId, SocketAddr)>> {
+fn nodes_of(text: &str) -> Option<Vec<(NodeId, Endpoint)>> {
     let node = |text: &str| {
         let (node, at) = text.split_once('=')?;
         Some((NodeId(node.parse().ok()?), at.parse().ok()?))
@@ -93,6 +95,20 @@ fn nodes_of(text: &str) -> Option<Vec<(NodeId, SocketAddr)>> {
 /// # Errors
 /// What is wrong with a file, or that there is one of that name.
 pub fn make_client(options: &ClientOptions, to: &Path) -> Result<(), String> {
+    let nodes = options.nodes.iter().map(|(node, address)| (*node, (*address).into()));
+    make_client_with_nodes(options, &nodes.collect::<Vec<_>>(), to)
+}
+
+/// As [`make_client`], with `nodes`, which may have DNS names, in place of
+/// [`ClientOptions::nodes`].
+///
+/// # Errors
+/// As [`make_client`].
+pub fn make_client_with_nodes(
+    options: &ClientOptions,
+    nodes: &[(NodeId, Endpoint)],
+    to: &Path,
+) -> Result<(), String> {
     let named =
         |path: &Path, error: &dyn ToString| format!("{}: {}", path.display(), error.to_string());
     let location = LocationSecret::read(&options.secret)?;
@@ -116,7 +132,7 @@ pub fn make_client(options: &ClientOptions, to: &Path) -> Result<(), String> {
         until_s: hail.until_s,
         changes: hail.changes,
         edge: options.edge,
-        nodes: nodes_text(&options.nodes),
+        nodes: nodes_text(nodes),
         secret: digits(own.seed()),
         key: digits(&location.public()),
         voucher: digits(&location.sign(Signed::Voucher, &hail.vouched())),
@@ -197,7 +213,13 @@ impl Places {
             self.edge = place.parse().unwrap_or(self.edge);
             self.first = Side::Edge;
         } else if side == name_of(Side::Master) {
-            self.nodes = nodes_of(place).unwrap_or_else(|| self.nodes.clone());
+            // An edge reports IP addresses; a name outlasts them.
+            let named =
+                |node| self.nodes.iter().find(|(id, at)| *id == node && at.host().is_some());
+            let keep_name = |told: (NodeId, Endpoint)| named(told.0).cloned().unwrap_or(told);
+            if let Some(told) = nodes_of(place) {
+                self.nodes = told.into_iter().map(keep_name).collect();
+            }
             self.first = Side::Master;
         }
     }

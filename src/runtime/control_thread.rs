@@ -25,6 +25,7 @@ use super::events::EventSink;
 use super::key_desk::KeyDesk;
 use super::lane_desk::LaneDesk;
 use super::member_desk::MemberDesk;
+use super::network_monitor::NetworkMonitor;
 use super::orders::OrderDesk;
 use super::outlook::Outlook;
 use super::renewal::Renewal;
@@ -34,7 +35,7 @@ use super::watch::Watch;
 use crate::control::constants::Door;
 use crate::control::election::{Election, Glance, Input, Output};
 use crate::control::lane::{LaneInput, LaneOutput};
-use crate::control::message::{Envelope, is_ours};
+use crate::control::message::{Envelope, feature_level, is_ours};
 use crate::frame::Predecessor;
 use crate::io::clock::{Anchor, Anchoring, Correction, HostClock};
 use crate::io::cpu::Refused;
@@ -92,6 +93,8 @@ pub(super) struct ControlThread<E: Storage> {
     pub(super) outlook: Outlook,
     /// Who is in the group.
     pub(super) members: MemberDesk,
+    /// Reports the state of the network.
+    pub(super) monitor: NetworkMonitor,
     /// What this node takes of others' logs, and they of its.
     pub(super) lane: LaneDesk,
     /// What persons may order, and have ordered.
@@ -257,6 +260,10 @@ fn socket(
     error: &io::Error,
     holder: Option<&Holder>,
 ) -> fmt::Result {
+    if error.kind() == ErrorKind::AddrNotAvailable {
+        write!(f, "{what} {address}: {error}: the address is not on this host. ")?;
+        return f.write_str("Behind NAT, set node.bind to a local address or to 0.0.0.0");
+    }
     if error.kind() != ErrorKind::AddrInUse {
         return write!(f, "{what} {address}: {error}");
     }
@@ -279,6 +286,8 @@ impl<E: Storage> ControlThread<E> {
         let (mut cycles, mut began) = (Cycles::new(ThreadOf::Control), self.clock.now());
         let started = self.wall.reader().timestamp(began);
         self.shared.words().started.store(started.0, Ordering::Relaxed);
+        self.take_lists(began);
+        self.update_addresses();
         let ended = loop {
             let now = self.clock.now();
             cycles.took(true, now.since(began));
@@ -293,11 +302,10 @@ impl<E: Storage> ControlThread<E> {
             let now = self.clock.now();
             began = now;
             self.take_lists(now);
+            self.follow_addresses(now);
             if now >= anchor_at {
                 anchor_at = now.plus(ANCHOR_NS);
-                if let Correction::Stepped(by) = self.wall.correct(Anchor::measure(self.clock)) {
-                    self.events.line(1114, &format!("the wall clock jumped by {by} ns"));
-                }
+                self.anchor_clock();
             }
             self.contention.look(now);
             self.disk.look(now, self.shared.words(), &mut self.machine, &mut self.events);
@@ -313,6 +321,7 @@ impl<E: Storage> ControlThread<E> {
             self.take_facts(now);
             self.take_locations(now);
             self.outlook.look(now, self.shared.words(), &self.machine);
+            self.watch_network(now);
             self.lane.take_news(now, &mut self.orders.relays);
             self.take_passed(now);
             self.lane.repair(now, &mut self.events);
@@ -345,6 +354,18 @@ impl<E: Storage> ControlThread<E> {
         self.sleepers.iter().for_each(wake::Waker::wake);
         self.lane.wake();
         ended
+    }
+
+    fn anchor_clock(&mut self) {
+        if let Correction::Stepped(by) = self.wall.correct(Anchor::measure(self.clock)) {
+            self.events.line(1114, &format!("the wall clock jumped by {by} ns"));
+        }
+    }
+
+    fn watch_network(&mut self, now: Nanos) {
+        let words = self.shared.words();
+        self.monitor.look(now, words, &self.members.addresses, &mut self.events);
+        NetworkMonitor::share_absent_voters(words, &self.machine, &self.members.changes);
     }
 
     /// Until something is due by itself.
@@ -450,6 +471,11 @@ impl<E: Storage> ControlThread<E> {
                 return false;
             }
         };
+        let (sender, level) = ((envelope.from, from), feature_level(bytes));
+        if !self.members.addresses.hear(now, sender, level, &mut self.events) {
+            self.dropped.count_stranger();
+            return false;
+        }
         let listed = self.members.knows(&envelope, from);
         match self.door.admit(&envelope, &constants, listed) {
             Ok(()) => {

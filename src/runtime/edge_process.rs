@@ -33,6 +33,7 @@ use super::edge_line::EdgeLine;
 use super::edge_records::EdgeRecords;
 use super::edge_tasks::{EdgeTasks, Taken};
 use super::location_secret::{LocationSecret, Signed};
+use super::names::{Endpoint, Family, MemberAddresses};
 use crate::edge::{
     EdgeFrame, End, Knock, Ledger, Outpost, OutpostOutput, Request, Response, SILENCE_NS, Task,
     Token, Told, next_life,
@@ -85,6 +86,7 @@ pub struct EdgeOptions {
 
 struct EdgeProcess<'a> {
     options: &'a EdgeOptions,
+    nodes: MemberAddresses,
     secret: LocationSecret,
     trust: Trust,
     outpost: Outpost,
@@ -119,6 +121,20 @@ struct EdgeProcess<'a> {
 /// # Errors
 /// Why it cannot run, or goes on no more.
 pub fn run_edge(options: &EdgeOptions, tell: &mut dyn FnMut(&str)) -> Result<(), String> {
+    let nodes = options.nodes.iter().map(|(node, address)| (*node, (*address).into()));
+    run_edge_with_nodes(options, nodes.collect(), tell)
+}
+
+/// As [`run_edge`], with `nodes` in place of [`EdgeOptions::nodes`]. DNS names among them are
+/// resolved in the background whenever the edge is not connected.
+///
+/// # Errors
+/// As [`run_edge`].
+pub fn run_edge_with_nodes(
+    options: &EdgeOptions,
+    nodes: Vec<(NodeId, Endpoint)>,
+    tell: &mut dyn FnMut(&str),
+) -> Result<(), String> {
     let named = |path: &Path, error: String| format!("{}: {error}", path.display());
     if !is_id(&options.location) {
         return Err(format!("{:?} is no id of a location", options.location));
@@ -145,6 +161,7 @@ pub fn run_edge(options: &EdgeOptions, tell: &mut dyn FnMut(&str)) -> Result<(),
         LogDesk::open(&options.data_dir, options.log, (&waker, &ended)).map_err(host)?.unzip();
     let mut process = EdgeProcess {
         options,
+        nodes: MemberAddresses::new(nodes, Family::Any),
         secret,
         trust,
         outpost,
@@ -211,6 +228,12 @@ impl EdgeProcess<'_> {
                 let why = why.clone();
                 (self.tell)("stopped");
                 return why;
+            }
+            if self.link.is_none()
+                && self.nodes.refresh(now)
+                && let Some(failures) = self.nodes.failures()
+            {
+                (self.tell)(&failures);
             }
             self.outpost.tick(now);
             while let Some(output) = self.outpost.poll() {
@@ -326,7 +349,7 @@ impl EdgeProcess<'_> {
         match output {
             OutpostOutput::Dial => {
                 self.read_keys();
-                self.attempts = Attempt::at_all(&self.poll, &self.trust, &self.options.nodes);
+                self.attempts = Attempt::at_all(&self.poll, &self.trust, &self.nodes.located());
                 self.give_up = Some(now.plus(SILENCE_NS));
                 self.try_on(now);
             }

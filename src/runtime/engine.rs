@@ -294,6 +294,7 @@ impl<E: Environment> Engine<E> {
     ) -> Result<HostClient<E::Network>, ConnectError> {
         let options = ConnectOptions::of(&self.settings, name);
         let mut client = HostClient::new_in(&self.environment, options)?;
+        client.configure(&self.settings);
         client.connect(timeout_ns)?;
         Ok(client)
     }

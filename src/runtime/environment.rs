@@ -125,6 +125,12 @@ pub trait LiveNetwork: Network + Send + 'static {
     fn counters(&self) -> NetworkCounters {
         NetworkCounters::default()
     }
+    /// The error number of the last send that failed.
+    fn last_send_errno(&self) -> Option<i32> {
+        None
+    }
+    /// Sends no datagram larger than this from now on, if the transport has such a limit.
+    fn set_datagram_bytes(&mut self, _datagram_bytes: usize) {}
     /// From now on this guard signs what goes out and judges what comes in. Returns whether it does; the default does neither:
     /// it is for transports that nobody else can reach.
     fn set_guard(&mut self, _guard: Guard) -> bool {

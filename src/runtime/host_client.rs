@@ -13,9 +13,10 @@ use super::config::Settings;
 use super::environment::{Host, LiveNetwork, Transport};
 use super::idle::{Deadlines, IdleKind, Idler};
 use super::key_file::{KeyFileError, read_keys};
+use super::names::MemberAddresses;
 use crate::client::{
     Answer, Client, ClientSettings, ClientSettingsError, ClientState, CloseCause,
-    FORWARD_AFTER_NS_DEFAULT, SESSION_TIMEOUT_NS_DEFAULT, SessionTicket,
+    FORWARD_AFTER_NS_DEFAULT, Obstacle, SESSION_TIMEOUT_NS_DEFAULT, SessionTicket,
 };
 use crate::io::clock::HostClock;
 use crate::io::faults::FaultSettings;
@@ -53,9 +54,11 @@ pub struct ConnectOptions {
 }
 
 impl ConnectOptions {
-    /// A client of the group that a node's settings describe.
+    /// A client of the group that a node's settings describe. DNS names are resolved once, here;
+    /// see [`Settings::resolved`] and [`HostClient::configure`].
     #[must_use]
     pub fn of(settings: &Settings, name: &str) -> Self {
+        let settings = &settings.resolved();
         Self {
             group: settings.group.id,
             members: settings.members.iter().map(|member| (member.id, member.data)).collect(),
@@ -143,11 +146,18 @@ impl fmt::Display for ConnectError {
 
 impl std::error::Error for ConnectError {}
 
+/// Replies that cannot be authenticated mean that the nodes have another key than this client.
+pub(super) fn key_obstacle(network: &impl LiveNetwork) -> Option<Obstacle> {
+    network.counters().refused.iter().any(|count| *count > 0).then_some(Obstacle::WrongKey)
+}
+
 /// A client with a network of its own and a clock.
 #[derive(Debug)]
 pub struct HostClient<N = UdpNetwork> {
     /// The client itself: `send`, `query`, `close`.
     pub client: Client<N>,
+    /// The members, if some have DNS names.
+    named: Option<MemberAddresses>,
     idler: Idler,
     clock: HostClock,
 }
@@ -186,7 +196,41 @@ impl<N: LiveNetwork> HostClient<N> {
         let client = Client::new(settings, network).map_err(ConnectError::Settings)?;
         // A client's thread has nothing to say about its CPU: it shares it until told otherwise.
         let idler = Idler::new(options.idle, parker, Arc::new(AtomicBool::new(true)));
-        Ok(Self { client, idler, clock: HostClock })
+        Ok(Self { client, named: None, idler, clock: HostClock })
+    }
+
+    /// Applies the settings that [`ConnectOptions`] does not carry: `transport.datagram_bytes`,
+    /// and the members' DNS names, which are resolved again while the client has no leader.
+    pub fn configure(&mut self, settings: &Settings) {
+        self.client.network_mut().set_datagram_bytes(settings.transport.datagram_bytes);
+        self.named = Some(settings.data_addresses()).filter(MemberAddresses::has_names);
+    }
+
+    /// The cause of a failure to connect, in words, if more is known than that no leader answered.
+    /// [`Client::obstacle`] has the nodes' reason as a value.
+    #[must_use]
+    pub fn diagnosis(&self) -> Option<String> {
+        let network = self.client.network();
+        let send_error = || {
+            let error = io::Error::from_raw_os_error(network.last_send_errno()?);
+            Some(format!("cannot send to the nodes: {error}"))
+        };
+        let obstacle = self.client.obstacle().or_else(|| key_obstacle(network));
+        let unresolved = || self.named.as_ref()?.failures();
+        obstacle.map(|obstacle| obstacle.to_string()).or_else(unresolved).or_else(send_error)
+    }
+
+    /// Resolves the members' names again while the client is looking for a leader.
+    fn follow_names(&mut self, now: Nanos) {
+        if let Some(named) = &mut self.named
+            && self.client.node().is_none()
+            && named.refresh(now)
+        {
+            let located = named.located();
+            if !located.is_empty() {
+                self.client.set_members(located.into_iter().map(|(_, address)| address));
+            }
+        }
     }
 
     /// Polls until the group has welcomed it.
@@ -220,7 +264,7 @@ impl<N: LiveNetwork> HostClient<N> {
 
     /// As [`HostClient::turn`], for `wait_ns` at most.
     pub fn turn_within(&mut self, wait_ns: u64, handler: impl FnMut(Answer<'_>)) -> usize {
-        let work = self.client.poll(self.clock.now(), handler);
+        let work = self.poll(handler);
         let now = self.clock.now();
         let due = self.client.deadline();
         let network = self.client.network();
@@ -232,7 +276,9 @@ impl<N: LiveNetwork> HostClient<N> {
 
     /// Polls once without idling.
     pub fn poll(&mut self, handler: impl FnMut(Answer<'_>)) -> usize {
-        self.client.poll(self.clock.now(), handler)
+        let now = self.clock.now();
+        self.follow_names(now);
+        self.client.poll(now, handler)
     }
 
     /// Ends the session in order, waiting for at most `timeout_ns`.

@@ -7,9 +7,11 @@ use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use super::config::Settings;
 use super::environment::{Host, LiveNetwork, Transport};
-use super::host_client::{ConnectError, ConnectOptions};
+use super::host_client::{ConnectError, ConnectOptions, key_obstacle};
 use super::idle::{Deadlines, Idler};
+use super::names::MemberAddresses;
 use crate::client::{Demand, Lag, ReadOutcome, ReadRefusal, Reader, Reading};
 use crate::io::clock::HostClock;
 use crate::io::udp::UdpNetwork;
@@ -22,6 +24,8 @@ pub struct HostReader<N = UdpNetwork> {
     /// The reader itself: `ask` with addresses, many at once.
     pub reader: Reader<N>,
     members: Vec<(NodeId, SocketAddr)>,
+    /// The members, if some have DNS names.
+    named: Option<MemberAddresses>,
     idler: Idler,
     clock: HostClock,
 }
@@ -89,7 +93,30 @@ impl<N: LiveNetwork> HostReader<N> {
         let seed = RandomState::new().hash_one(std::process::id());
         let reader = Reader::new(options.group, seed, network);
         let idler = Idler::new(options.idle, parker, Arc::new(AtomicBool::new(true)));
-        Ok(Self { reader, members: options.members.clone(), idler, clock: HostClock })
+        Ok(Self { reader, members: options.members.clone(), named: None, idler, clock: HostClock })
+    }
+
+    /// Applies `transport.datagram_bytes` and the members' DNS names, which are resolved again
+    /// after a node has been silent.
+    pub fn configure(&mut self, settings: &Settings) {
+        self.reader.network_mut().set_datagram_bytes(settings.transport.datagram_bytes);
+        self.named = Some(settings.data_addresses()).filter(MemberAddresses::has_names);
+    }
+
+    /// Why a node was silent, in words, if that is known.
+    #[must_use]
+    pub fn diagnosis(&self) -> Option<String> {
+        let obstacle = key_obstacle(self.reader.network()).map(|obstacle| obstacle.to_string());
+        obstacle.or_else(|| self.named.as_ref()?.failures())
+    }
+
+    fn resolve_again(&mut self) {
+        let Some(named) = &mut self.named else { return };
+        named.wait_at_most(core::time::Duration::from_secs(1));
+        for (node, address) in named.located() {
+            let member = self.members.iter_mut().filter(|member| member.0 == node);
+            member.for_each(|member| member.1 = address);
+        }
     }
 
     /// Asks one node, and waits for its answer.
@@ -113,6 +140,9 @@ impl<N: LiveNetwork> HostReader<N> {
                     end = Some((reading.outcome, reading.lag, reading.reply.to_vec()));
                 }
             });
+        }
+        if matches!(end, Some((ReadOutcome::Silent, ..))) {
+            self.resolve_again();
         }
         match end {
             Some((ReadOutcome::Answered, Some(lag), reply)) => Ok(Read { lag, reply }),

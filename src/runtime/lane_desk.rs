@@ -1,6 +1,5 @@
 //! The catch-up lane as the control thread has it: the machine, and the thread that carries it.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -13,6 +12,7 @@ use super::events::EventSink;
 use super::relay::Relays;
 use super::scrub::RepairDesk;
 use crate::control::lane::{Lane, LaneInput, Progress};
+use crate::frame::members::{ListedMember, MemberList};
 use crate::link::CoreToControl;
 use crate::types::{Nanos, NodeId};
 
@@ -82,12 +82,17 @@ impl LaneDesk {
         }
     }
 
-    /// The group has these nodes from now on, whose files are to be had there.
-    pub(super) fn set_members(&mut self, own: NodeId, addresses: Vec<(NodeId, SocketAddr)>) {
-        let nodes = || addresses.iter().map(|(node, _)| *node);
+    /// The group has these members from now on.
+    pub(super) fn set_members(&mut self, own: NodeId, list: &MemberList) {
+        let nodes = || list.members().map(ListedMember::node);
         self.machine.set_nodes(own, nodes());
         self.repairs.set_nodes(own, nodes());
-        self.insist(CarrierOrder::Addresses(addresses));
+    }
+
+    /// The members serve catch-up at the addresses in `list` from now on.
+    pub(super) fn set_addresses(&self, list: &MemberList) {
+        let addresses = list.members().map(|member| (member.node(), member.catch_up.into()));
+        self.insist(CarrierOrder::Addresses(addresses.collect()));
     }
 
     /// From now on this node shows others these certificates.

@@ -17,6 +17,7 @@ use super::edge_line::EdgeLine;
 use super::location_caller::drawn;
 use super::location_requests::{ClientEnd, RequestEnd};
 use super::location_secret::Signed;
+use super::names::{Family, MemberAddresses};
 use super::pinned::pinned_client;
 use crate::edge::{
     Ask, BEAT_NS, CALL_MS, CallId, Change, EdgeFrame, Hail, Pointed, Pointer, Refused, Route,
@@ -232,7 +233,11 @@ impl LocationClient {
     /// Dials all places of a side at once.
     fn dial(&mut self, side: Side, give_up: Nanos) -> Dialled {
         let mut attempts = match side {
-            Side::Master => Attempt::at_all(&self.poll, &self.file.trust, &self.file.places.nodes),
+            Side::Master => {
+                let mut nodes = MemberAddresses::new(self.file.places.nodes.clone(), Family::Any);
+                nodes.wait_at_most(Duration::from_nanos(give_up.since(now())));
+                Attempt::at_all(&self.poll, &self.file.trust, &nodes.located())
+            }
             Side::Edge => {
                 let at = self.file.places.edge;
                 let tls = ClientConnection::new(Arc::clone(&self.edge), at.ip().into());

@@ -1,21 +1,26 @@
 //! The member list on the control thread: what operators ask for, and what it is now.
 
 use std::net::SocketAddr;
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde_json::{Value, json};
 
+use super::address_book::{AddressBook, endpoints};
 use super::config::{MemberSettings, Settings};
 use super::control_thread::ControlThread;
 use super::environment::Storage;
+use super::events::EventSink;
+use super::names::Endpoint;
 use crate::control::changes::{ChangeOutput, Changes, Fate, Wish, WishRefusal};
 use crate::control::message::{Envelope, Message};
-use crate::frame::members::{ListedMember, MemberAddress, MemberList, MemberRole, Pact, Solo};
+use crate::frame::members::{ListedMember, MemberList, MemberRole, Pact, Solo};
 use crate::journal::SegmentMemory;
 use crate::journal::hot::HotLog;
 use crate::limits::{NODES_MAX, SOLO_WAIT_S_DEFAULT, SOLO_WAIT_S_MAX};
-use crate::link::{CoreToControl, ListInForce};
+use crate::link::{CoreToControl, ListInForce, Wake};
 use crate::replica::alone::agreed;
+use crate::replica::members::in_force;
 use crate::service::Service;
 use crate::session::State;
 use crate::types::{Applied, Commit, Nanos, NodeId, Position, Sequence};
@@ -33,19 +38,19 @@ const FEW_AGAIN_NS: u64 = 60 * Nanos::SECOND;
 pub(super) fn configured(settings: &Settings) -> MemberList {
     let member = |member: &MemberSettings| {
         let role = if member.observer { MemberRole::Observer } else { MemberRole::Voter };
-        ListedMember::new(member.id, role, member.priority, &member.name).at(
-            member.data,
-            member.control,
-            member.catch_up,
-        )
+        let [data, control, catch_up] = settings.endpoints(member).map(|at| at.address());
+        ListedMember::new(member.id, role, member.priority, &member.name)
+            .at(data, control, catch_up)
     };
-    MemberList::of(settings.members.iter().map(member)).expect("a configuration names few nodes")
+    let list = MemberList::of(settings.members.iter().map(member));
+    let host = |node| settings.hosts().find(|(named, _)| *named == node).map(|(_, host)| host);
+    list.expect("a configuration names few nodes").with_hosts(host)
 }
 
 /// Who is in the group, and where control threads are reached.
 pub(super) struct MemberDesk {
     pub(super) changes: Changes,
-    addresses: Vec<(NodeId, SocketAddr)>,
+    pub(super) addresses: AddressBook,
     /// Who stands or leads by a newer list than this node's, and where it spoke from.
     stranger: Option<(NodeId, SocketAddr)>,
     /// When it is said again that few decide.
@@ -57,6 +62,8 @@ pub(super) struct MemberDesk {
     /// Who has left, spoke from there, and is to be told.
     gone: Option<SocketAddr>,
     gone_at: Nanos,
+    /// See [`ControlThread::has_all_lists`].
+    lists_requested: bool,
 }
 
 impl MemberDesk {
@@ -66,15 +73,27 @@ impl MemberDesk {
         settings: &Settings,
         alone_tries: u32,
         (log, state, applied): (&HotLog<M>, &State<S>, Applied),
+        (wake, events): (Arc<dyn Wake>, &mut EventSink),
     ) -> Self {
         let (own, list) = (settings.node.id, configured(settings));
         let mut changes = Changes::new(own, list, ListInForce::default());
         if agreed(log, state, applied.0, own).is_some() {
             changes.grant();
         }
-        let addresses = settings.members.iter().map(|member| (member.id, member.control)).collect();
+        let logged = in_force(log, state, applied.0).list;
+        let addresses = AddressBook::new(settings, &logged, &mut changes, wake, events);
         let (stranger, few_at, gone_at) = (None, Nanos(0), Nanos(0));
-        Self { changes, addresses, stranger, few_at, alone_tries, left: false, gone: None, gone_at }
+        Self {
+            changes,
+            addresses,
+            stranger,
+            few_at,
+            alone_tries,
+            left: false,
+            gone: None,
+            gone_at,
+            lists_requested: false,
+        }
     }
 
     /// Somebody who is not let in spoke from there.
@@ -115,12 +134,24 @@ impl MemberDesk {
     pub(super) fn ask(&mut self, now: Nanos, order: &str) -> Value {
         let order: Value = serde_json::from_str(order).unwrap_or_default();
         let wait_ms = order["wait_ms"].as_u64().unwrap_or_default().min(WAIT_MS_MAX);
-        let wish = match wish(self.changes.list(), &order) {
+        let (wish, host) = match wish(self.changes.list(), &order) {
             Ok(wish) => wish,
             Err(why) => return json!({"error": why}),
         };
+        let first_name = host.is_some() && self.changes.list().hosts().next().is_none();
+        let outdated = self.addresses.outdated_member([self.changes.own(), wish.node()]);
+        if let Some(node) = outdated.filter(|_| first_name) {
+            let why = format!(
+                "node {node} has not reported support for DNS names (feature level 1): start or \
+                 upgrade it first, or give an IP address"
+            );
+            return json!({"error": why, "refused": true});
+        }
         match self.changes.ask(now, wish, wait_ms * Nanos::MILLISECOND) {
-            Ok(number) => json!({"number": number, "node": wish.node().0}),
+            Ok(number) => {
+                self.changes.set_host(host);
+                json!({"number": number, "node": wish.node().0})
+            }
             Err(why) => json!({"error": why.to_string(), "refused": true}),
         }
     }
@@ -128,7 +159,11 @@ impl MemberDesk {
     /// The answer to `members`.
     pub(super) fn json(&self) -> Value {
         let changes = &self.changes;
-        let members: Vec<_> = changes.list().all().map(member_json).collect();
+        let mut members = members_json(changes.list());
+        for (told, member) in members.iter_mut().zip(self.addresses.located().all()) {
+            let address = SocketAddr::from(member.data);
+            told["address"] = json!((!address.ip().is_unspecified()).then_some(address));
+        }
         let (number, fate) = changes.fate();
         let (fate, why) = match fate {
             Fate::Open(why) => ("open", why),
@@ -145,53 +180,72 @@ impl MemberDesk {
 
     /// The nodes of the group.
     pub(super) fn nodes(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.addresses.iter().map(|(node, _)| *node)
+        self.changes.list().members().map(ListedMember::node)
     }
 
     /// Where the control thread of a node is reached.
     pub(super) fn address(&self, node: NodeId) -> Option<SocketAddr> {
-        let known = self.addresses.iter().chain(&self.stranger).find(|(known, _)| *known == node);
-        known.map(|(_, address)| *address)
+        let stranger = self.stranger.filter(|(stranger, _)| *stranger == node);
+        let address = self.addresses.control_address(node).or(stranger.map(|(_, at)| at));
+        address.filter(|address| !address.ip().is_unspecified())
     }
 
     /// Whether the list has this node somewhere else.
     pub(super) fn is_elsewhere(&self, node: NodeId, from: SocketAddr) -> bool {
-        self.addresses.iter().any(|(known, address)| *known == node && *address != from)
+        self.addresses.control_address(node).is_some_and(|address| address != from)
     }
 
     /// Whether this comes from where the list has its sender. A node that is on no list here is heard all the same if it would
     /// stand, stands or leads: that is judged by its generation, for it may go by another list. It is answered where it spoke
     /// from.
     pub(super) fn knows(&mut self, envelope: &Envelope, from: SocketAddr) -> bool {
-        let unknown = self.addresses.iter().all(|(node, _)| *node != envelope.from);
-        if unknown && envelope.message.is_of_candidate() {
+        let listed = self.addresses.control_address(envelope.from);
+        if listed.is_none() && envelope.message.is_of_candidate() {
             self.stranger = Some((envelope.from, from));
             return true;
         }
-        self.addresses.contains(&(envelope.from, from))
+        listed == Some(from)
     }
 }
 
-fn wish(list: &MemberList, order: &Value) -> Result<Wish, String> {
-    let number = |key: &str| order[key].as_u64();
-    let address = |key: &str| -> Result<SocketAddr, String> {
+/// The data, control and catch-up address of an order, and the DNS name among them.
+fn addresses(order: &Value) -> Result<([SocketAddr; 3], Option<String>), String> {
+    let endpoint = |key: &str| -> Result<Endpoint, String> {
         let text = order[key].as_str().unwrap_or_default();
-        text.parse().map_err(|_| format!("{key} is no address: {text:?}"))
+        let endpoint: Endpoint = text.parse().map_err(|why| format!("{key} {text:?}: {why}"))?;
+        if endpoint.host().is_none() && endpoint.address().ip().is_unspecified() {
+            return Err(format!("{key} {text:?}: other nodes cannot reach a wildcard address"));
+        }
+        Ok(endpoint)
     };
+    let all = [endpoint("data")?, endpoint("control")?, endpoint("catch_up")?];
+    let mut hosts = all.iter().filter_map(Endpoint::host);
+    let host = hosts.next();
+    if hosts.any(|other| Some(other) != host) {
+        return Err("a member has one DNS name: use it, or an IP address, in each address".into());
+    }
+    Ok((all.each_ref().map(Endpoint::address), host.map(str::to_owned)))
+}
+
+/// The change that an order asks for, and the DNS name of the node that it adds or moves.
+fn wish(list: &MemberList, order: &Value) -> Result<(Wish, Option<String>), String> {
+    let number = |key: &str| order[key].as_u64();
+    let mut host = None;
     let node = || {
         let node = number("node").and_then(|node| u16::try_from(node).ok());
         let node = node.filter(|node| usize::from(*node) < NODES_MAX).map(NodeId);
         node.ok_or_else(|| format!("node takes a number below {NODES_MAX}"))
     };
     let priority = number("priority").and_then(|priority| u8::try_from(priority).ok());
-    Ok(match order["do"].as_str().unwrap_or_default() {
+    let wish = match order["do"].as_str().unwrap_or_default() {
         "add" => {
             let node = if order["node"].is_null() { unused(list)? } else { node()? };
             let name = order["name"].as_str().map_or_else(|| format!("node-{node}"), Into::into);
             let priority = priority.unwrap_or(1);
             let member = ListedMember::new(node, MemberRole::Observer, priority, &name);
-            let member = member.at(address("data")?, address("control")?, address("catch_up")?);
-            Wish::Add { member, again: order["again"] == true }
+            let ([data, control, catch_up], name) = addresses(order)?;
+            host = name;
+            Wish::Add { member: member.at(data, control, catch_up), again: order["again"] == true }
         }
         "promote" => Wish::Promote { node: node()?, priority: priority.unwrap_or(1) },
         "demote" => Wish::Demote(node()?),
@@ -201,7 +255,8 @@ fn wish(list: &MemberList, order: &Value) -> Result<Wish, String> {
             Wish::Rank { node: node()?, priority }
         }
         "address" => {
-            let to = [address("data")?, address("control")?, address("catch_up")?];
+            let (to, name) = addresses(order)?;
+            host = name;
             Wish::Move { node: node()?, to }
         }
         "solo" => {
@@ -216,7 +271,8 @@ fn wish(list: &MemberList, order: &Value) -> Result<Wish, String> {
             Wish::Solo { node: node()?, after_s: (order["may"] == true).then_some(after_s) }
         }
         other => return Err(format!("unknown change of the member list: {other:?}")),
-    })
+    };
+    Ok((wish, host))
 }
 
 /// The lowest number that no node had yet.
@@ -225,7 +281,20 @@ fn unused(list: &MemberList) -> Result<NodeId, String> {
     free.next().ok_or_else(|| "every number was some node's: name one that has left".to_owned())
 }
 
-/// One node of a member list, as programs read it.
+/// Every node of a member list as programs read it, with DNS names in the addresses.
+#[must_use]
+pub fn members_json(list: &MemberList) -> Vec<Value> {
+    let member = |member: &ListedMember| {
+        let mut told = member_json(member);
+        for (key, at) in ["data", "control", "catch_up"].into_iter().zip(endpoints(list, member)) {
+            told[key] = at.to_string().into();
+        }
+        told
+    };
+    list.all().map(member).collect()
+}
+
+/// One node of a member list, as programs read it. [`members_json`] adds DNS names.
 #[must_use]
 pub fn member_json(member: &ListedMember) -> Value {
     let address = |address| SocketAddr::from(address).to_string();
@@ -254,7 +323,8 @@ pub(super) fn describe(list: &MemberList) -> String {
         let (node, priority) = (member.node(), member.priority);
         let solo = solo_wait_s(member);
         let solo = solo.map_or_else(String::new, |s| format!(", may go on alone after {s} s"));
-        format!("{node} {role}{solo} (priority {priority}, {})", SocketAddr::from(member.data))
+        let [data, ..] = endpoints(list, member);
+        format!("{node} {role}{solo} (priority {priority}, {data})")
     };
     list.members().map(member).collect::<Vec<_>>().join(", ")
 }
@@ -270,22 +340,63 @@ impl<E: Storage> ControlThread<E> {
             self.members.left = false; // what it says counts
             self.machine.set_members(now, &self.members.changes.members());
             let (own, list) = (self.members.changes.own(), self.members.changes.list());
-            let addresses = |of: fn(&ListedMember) -> MemberAddress| {
-                list.members().map(|member| (member.node(), of(member).into())).collect::<Vec<_>>()
-            };
-            let nodes = || list.members().map(ListedMember::node);
-            self.members.addresses = addresses(|member| member.control);
-            self.lane.set_members(own, addresses(|member| member.catch_up));
-            self.retention.set_nodes(own, nodes());
+            self.lane.set_members(own, list);
+            self.retention.set_nodes(own, list.members().map(ListedMember::node));
             if self.members.changes.is_logged() {
                 self.door.set_constants(self.door.constants().listed_by_log());
             }
             let text = format!("the members are {}", describe(list));
             self.events.line(1145, &text);
+            self.members.addresses.mark_feature_level(&self.members.changes, &mut self.events);
+            self.update_addresses();
             if knew {
                 self.tell_members(&before);
             }
         }
+    }
+
+    /// Passes the members' current addresses on to the core and the catch-up transport.
+    pub(super) fn update_addresses(&mut self) {
+        for order in self.members.addresses.update(&self.members.changes) {
+            self.order(order);
+        }
+        self.lane.set_addresses(self.members.addresses.located());
+    }
+
+    /// Follows DNS, and ends a `quorate readdress` once the log has the new addresses.
+    pub(super) fn follow_addresses(&mut self, now: Nanos) {
+        let own = self.members.changes.own();
+        let mut changed = self.members.addresses.resolve(now, own, &mut self.events);
+        if self.members.addresses.is_readdressing() && self.has_all_lists() {
+            let commit = Commit(Position(self.shared.words().commit.load(Ordering::Acquire)));
+            let MemberDesk { changes, addresses, .. } = &mut self.members;
+            if changes.is_readdressed(commit) {
+                addresses.end_readdressing(changes, &mut self.events);
+                changed = true;
+            }
+        }
+        if changed {
+            self.update_addresses();
+        }
+    }
+
+    /// Whether this thread has seen every member list of earlier terms.
+    ///
+    /// The log holds them all once it reaches into the current term. The core passes a new list on
+    /// before it takes its next order, so an order that it has taken since then proves the rest.
+    fn has_all_lists(&mut self) -> bool {
+        if self.members.lists_requested {
+            return self.link.to_core.is_empty() && self.link.from_lists.is_empty();
+        }
+        let words = self.shared.words();
+        let word = |word: &AtomicU64| word.load(Ordering::Acquire);
+        self.members.lists_requested = word(&words.role) != 0
+            && word(&words.last_generation) == word(&words.generation)
+            && word(&words.last_term) == word(&words.term);
+        if self.members.lists_requested {
+            self.order(self.members.addresses.repeat_order(self.members.changes.own()));
+        }
+        false
     }
 
     /// Tells who has come, who has left, and who is preferred otherwise than before.
@@ -297,7 +408,7 @@ impl<E: Storage> ControlThread<E> {
             let (node, name) = (member.node(), member.name());
             match find(before, node) {
                 None => {
-                    let at = SocketAddr::from(member.data);
+                    let [at, ..] = endpoints(&now, member);
                     self.events.line(1003, &format!("node {node}, {name:?}, is a member, at {at}"));
                 }
                 Some(known) if known.priority != member.priority => {

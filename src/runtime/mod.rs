@@ -1,6 +1,7 @@
 //! The threads of a node, its configuration, and what wires them together.
 
 mod access;
+mod address_book;
 mod admin;
 mod carrier;
 mod certificate_desk;
@@ -49,6 +50,8 @@ mod location_text;
 mod losses;
 mod member_desk;
 mod module_calls;
+mod names;
+mod network_monitor;
 pub mod node;
 mod orders;
 mod outlook;
@@ -68,10 +71,10 @@ pub use admin::{ask, ask_leader, ask_value, with_the_leader};
 pub use certificates::{
     Authority, CertificateFileError, Credentials, Trust, trusted, write_certificates,
 };
-pub use client_file::{ClientOptions, make_client};
+pub use client_file::{ClientOptions, make_client, make_client_with_nodes};
 pub use control_thread::{Ended, SourceError};
 pub use crew::{CrewOptions, LocationModule, ModuleCharge, OwnModules, run_crew};
-pub use edge_process::{EdgeOptions, LogKeeping, run_edge};
+pub use edge_process::{EdgeOptions, LogKeeping, run_edge, run_edge_with_nodes};
 pub use engine::{Engine, EngineBuilder, EngineError, EngineStatus, ExecuteError, Executed};
 pub use environment::{Environment, Host};
 pub use event_reader::EventReader;
@@ -85,5 +88,6 @@ pub use location_fields::{locations_json, record_json};
 pub use location_requests::{ClientEnd, LocationRequest, ModuleListener, RequestEnd};
 pub use location_secret::draw_location_secret;
 pub use location_text::{charge_text, write_incidents, write_locations};
-pub use member_desk::member_json;
+pub use member_desk::{member_json, members_json};
+pub use names::{BadEndpoint, Endpoint};
 pub use node::{Node, NodeError, NodeOptions, state_limits};

@@ -3,6 +3,8 @@
 pub mod giving_up;
 mod mend;
 mod open;
+mod own_address;
+mod readdress;
 mod settings;
 pub mod survivor;
 #[cfg(test)]
@@ -18,10 +20,12 @@ use std::thread::JoinHandle;
 
 pub use self::open::OWN_NAMES;
 use self::open::{Front, Opened};
+pub use self::readdress::readdress;
 use self::settings::snapshot_settings;
 pub use self::settings::state_limits;
 pub(in crate::runtime) use self::settings::{mender, repairs_machine, udp_settings};
 use self::wiring::{Bells, Ready, wire};
+pub use super::address_book::MARKER_NAMES;
 use super::certificates::CertificateFileError;
 use super::config::Settings;
 use super::control_thread::{Ended, SourceError};
@@ -179,6 +183,7 @@ impl Node {
         service: S,
         options: NodeOptions,
     ) -> Result<Self, NodeError> {
+        let settings = &own_address::resolve(settings, &options)?;
         let opened = Opened::open(environment, settings, &options)?;
         Parting::forget(&opened.disk).map_err(host("removing an old note"))?;
         let bells = Bells::new()?;

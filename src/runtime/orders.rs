@@ -197,6 +197,7 @@ impl<E: Storage> ControlThread<E> {
         status["group_stop"] = self.orders.closing.json();
         status["scrub"] = self.lane.repairs.json();
         status["keys"] = self.keys.json(self.shared.words());
+        self.monitor.describe(now, self.shared.words(), &mut status);
         if self.members.has_left() {
             status["standing"] = "removed".into();
         }

@@ -144,8 +144,14 @@ impl<E: Environment, S: Service> CoreThread<E, S> {
 
 /// Shows the counters of the core thread and of its network.
 fn share(cycles: &Cycles, network: &impl LiveNetwork, shared: &Shared) {
-    let (words, network) = (shared.words(), network.counters());
+    let words = shared.words();
+    let errno = network.last_send_errno().map_or(0, i32::unsigned_abs);
+    words.send_errno.store(errno.into(), Ordering::Relaxed);
+    let network = network.counters();
     cycles.share(words);
+    words.dropped_truncated.store(network.truncated, Ordering::Relaxed);
+    words.offload_refused.store(network.offload_refused, Ordering::Relaxed);
+    words.receive_failures.store(network.receive_failures, Ordering::Relaxed);
     words.datagrams_sent.store(network.datagrams_sent, Ordering::Relaxed);
     words.bytes_sent.store(network.bytes_sent, Ordering::Relaxed);
     words.send_failures.store(network.send_failures, Ordering::Relaxed);

@@ -252,8 +252,7 @@ fn library(
     resume: Option<SessionTicket>,
 ) -> Client<SimNetwork> {
     let members = (0..plan.nodes).map(|node| Endpoint::Node(node).address()).collect();
-    let network =
-        SimNetwork::new(Endpoint::Client(number), plan.nodes, Rc::clone(port), guard(plan, 0));
+    let network = SimNetwork::new(Endpoint::Client(number), plan, Rc::clone(port), guard(plan, 0));
     let mut settings = ClientSettings::new(GROUP, members, seed);
     (settings.in_flight_max, settings.resume) = (plan.in_flight, resume);
     settings.session_timeout_ns = plan.session_timeout_ns;

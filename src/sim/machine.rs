@@ -385,7 +385,7 @@ impl Machine {
 
     fn network(&self, plan: &Plan) -> SimNetwork {
         let (end, port) = (Endpoint::Node(self.node), Rc::clone(&self.port));
-        SimNetwork::new(end, plan.nodes, port, guard(plan, self.life))
+        SimNetwork::new(end, plan, port, guard(plan, self.life))
     }
 
     fn process_of(

@@ -2,6 +2,7 @@
 //! is a function of its plan.
 
 use super::faults::Fault;
+use super::odd_network::OddNetwork;
 use super::stories::Story;
 use crate::client::SESSION_TIMEOUT_NS_DEFAULT;
 use crate::limits::{SEGMENT_BYTES_MIN, TERM_STARTS_MAX};
@@ -100,6 +101,8 @@ pub struct Plan {
     pub stops: bool,
     /// After its end the quorum is lost for good, and a person sees to it. Drawn for no seed.
     pub loses_quorum: bool,
+    /// See [`Plan::on_odd_network`]. Drawn for no seed.
+    pub odd_network: Option<OddNetwork>,
 }
 
 /// In a million.
@@ -200,6 +203,7 @@ impl Plan {
             solo: nodes == 2 && !seed.is_multiple_of(3),
             stops: seed % STOPS_EVERY == 1,
             loses_quorum: false,
+            odd_network: None,
         };
         plan.calm_down(&mut random);
         plan.draw_priorities(&mut random);

@@ -62,7 +62,7 @@ impl SimReader {
     pub(super) fn new(number: usize, plan: &Plan, clock: Clock, seed: u64) -> Self {
         let port = SharedPort::default();
         let network =
-            SimNetwork::new(Endpoint::Client(number), plan.nodes, Rc::clone(&port), guard(plan, 0));
+            SimNetwork::new(Endpoint::Client(number), plan, Rc::clone(&port), guard(plan, 0));
         Self {
             clock,
             port,

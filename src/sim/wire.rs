@@ -8,17 +8,18 @@ use std::rc::Rc;
 use zerocopy::IntoBytes;
 
 use super::keyed::Witness;
+use super::plan::Plan;
 use crate::stream::datagram::{DatagramHeader, FLAG_PADS};
 use crate::stream::guard::Guard;
-use crate::stream::network::{Destination, Network};
+use crate::stream::network::{Destination, Network, PathOptions, Recipients};
 use crate::types::NodeId;
 
 /// Bytes that wait at a port, at most: a socket's buffer.
 const INBOX_BYTES_MAX: usize = 1024 * 1024;
 /// Datagrams of one batch, at most.
 const BATCH_MAX: usize = 32;
-/// Bytes of a datagram behind its header, prefix included.
-const BODY_BYTES: usize = 1344;
+/// Bytes of a whole datagram, at most.
+const DATAGRAM_BYTES: usize = 1408;
 
 const DATA_PORTS: u16 = 1000;
 const CLIENT_PORTS: u16 = 3000;
@@ -96,6 +97,7 @@ pub(super) struct SimNetwork {
     members: Vec<Endpoint>,
     port: SharedPort,
     guard: Guard,
+    options: Option<PathOptions>,
     /// From whom, what, and its length without the tag.
     batch: Vec<(SocketAddr, Rc<[u8]>, usize)>,
     /// Where a datagram is put together.
@@ -103,10 +105,12 @@ pub(super) struct SimNetwork {
 }
 
 impl SimNetwork {
-    /// The network of `own` in a group of `nodes`.
-    pub(super) fn new(own: Endpoint, nodes: usize, port: SharedPort, guard: Guard) -> Self {
-        let members = (0..nodes).map(Endpoint::Node).collect();
-        Self { own, members, port, guard, batch: Vec::new(), joined: Vec::new() }
+    /// The network of `own` in the world of `plan`.
+    pub(super) fn new(own: Endpoint, plan: &Plan, port: SharedPort, guard: Guard) -> Self {
+        let members = (0..plan.nodes).map(Endpoint::Node).collect();
+        let options = PathOptions::new(DATAGRAM_BYTES, matches!(own, Endpoint::Node(_)));
+        let options = plan.odd_network.is_some().then_some(options);
+        Self { own, members, port, guard, options, batch: Vec::new(), joined: Vec::new() }
     }
 }
 
@@ -132,7 +136,22 @@ impl Network for SimNetwork {
     }
 
     fn send(&mut self, to: Destination, header: &DatagramHeader, prefix: &[u8], bytes: &[u8]) {
-        let room = self.body_bytes(prefix.len());
+        self.send_on_path((Recipients::Destination(to), DATAGRAM_BYTES), header, prefix, bytes);
+    }
+
+    fn path_options(&self) -> Option<PathOptions> {
+        self.options
+    }
+
+    fn send_on_path(
+        &mut self,
+        (to, datagram_bytes): (Recipients<'_>, usize),
+        header: &DatagramHeader,
+        prefix: &[u8],
+        bytes: &[u8],
+    ) {
+        let spared = self.options.map_or(0, |_| DATAGRAM_BYTES.saturating_sub(datagram_bytes));
+        let room = self.body_bytes(prefix.len()) - spared;
         let count = bytes.len().div_ceil(room).max(1);
         for piece in 0..count {
             let part = &bytes[piece * room..bytes.len().min((piece + 1) * room)];
@@ -152,12 +171,20 @@ impl Network for SimNetwork {
             let mut shared = self.port.borrow_mut();
             let mut send = |to| shared.outbox.push(Sent { to, bytes: Rc::clone(&datagram) });
             let members = self.members.iter().copied();
+            let among = |nodes: &[NodeId], member: &Endpoint| {
+                nodes.iter().any(|node| *member == Endpoint::Node(node.0.into()))
+            };
             match to {
-                Destination::Members => members.filter(|node| *node != self.own).for_each(send),
-                Destination::Node(NodeId(node)) => {
-                    members.filter(|member| *member == Endpoint::Node(node.into())).for_each(send);
+                Recipients::Group | Recipients::Destination(Destination::Members) => {
+                    members.filter(|node| *node != self.own).for_each(send);
                 }
-                Destination::Address(address) => send(Endpoint::at(address)),
+                Recipients::Destination(Destination::Node(node)) => {
+                    members.filter(|member| among(&[node], member)).for_each(send);
+                }
+                Recipients::Nodes(nodes) => {
+                    members.filter(|member| among(nodes, member)).for_each(send)
+                }
+                Recipients::Destination(Destination::Address(to)) => send(Endpoint::at(to)),
             }
         }
     }
@@ -167,6 +194,6 @@ impl Network for SimNetwork {
     }
 
     fn body_bytes(&self, prefix: usize) -> usize {
-        BODY_BYTES - prefix - self.guard.tag_bytes()
+        DATAGRAM_BYTES - size_of::<DatagramHeader>() - prefix - self.guard.tag_bytes()
     }
 }

@@ -396,6 +396,11 @@ impl World {
         };
         let port = Rc::clone(port);
         for Sent { to, bytes } in port.borrow_mut().outbox.drain(..) {
+            let network = self.plan.odd_network.as_ref();
+            if let Some(why) = network.and_then(|odd| odd.drops(self.now, [from, to], &bytes)) {
+                self.coverage.hit(why, 1);
+                continue;
+            }
             let fates = self.paths.fates(&mut self.random, &self.plan, (from, to), false);
             for fate in fates.into_iter().flatten() {
                 let bytes = if fate.corrupt { self.corrupted(&bytes) } else { Rc::clone(&bytes) };

@@ -29,6 +29,23 @@ pub const FLAG_WHOLE: u8 = 8;
 /// Hello: the client does not reach the leader, and asks the node to pass its datagrams on.
 pub const FLAG_FORWARD: u8 = 16;
 
+/// Data, heartbeat: sent to the multicast group by a leader that chooses the transport per member.
+pub(crate) const FLAG_MULTICAST: u8 = 32;
+
+/// Data, heartbeat: the leader wants NAKs by unicast.
+pub(crate) const FLAG_NAK_UNICAST: u8 = 64;
+
+/// Heartbeat: padded with zeros to the full datagram size, to test the path MTU.
+pub(crate) const FLAG_MTU_PROBE: u8 = 128;
+
+/// [`RefuseBody::reason`] for a request whose tag the node could not verify. It is not a
+/// [`RefuseReason`], because the client usually cannot verify the refusal either.
+pub(crate) const REFUSE_BAD_KEY: u32 = 8;
+
+/// In [`RefuseBody::reserved`] of a refusal for lack of a quorum: the group has never had a
+/// leader. The lower 16 bits are the voters that the node does not hear.
+pub(crate) const REFUSE_BOOTSTRAPPING: u32 = 1 << 16;
+
 /// What a datagram is.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(u8)]
@@ -267,6 +284,8 @@ pub const STATUS_PROVISIONAL: u32 = 1;
 pub const STATUS_STATELESS: u32 = 2;
 /// [`StatusBody::flags`]: it has not found its match point yet: only the echo means something.
 pub const STATUS_ENTERING: u32 = 4;
+/// [`StatusBody::flags`]: an MTU probe arrived since the previous status.
+pub(crate) const STATUS_MTU_PROBED: u32 = 8;
 
 /// How far a receiver is.
 #[derive(
@@ -290,7 +309,7 @@ pub struct StatusBody {
     pub held: U64,
     /// [`STATUS_PROVISIONAL`], [`STATUS_STATELESS`], [`STATUS_ENTERING`].
     pub flags: U32,
-    /// Reserved, 0.
+    /// Datagrams received from the leader by multicast in this term; wraps. 0 on a client lane.
     pub reserved: U32,
 }
 
@@ -393,7 +412,8 @@ pub struct RefuseBody {
     pub nonce: U64,
     /// [`RefuseReason`].
     pub reason: U32,
-    /// Reserved, 0.
+    /// For [`RefuseReason::NoQuorum`]: bit N is set if voter N is silent, and bit 16 if the group
+    /// has never had a leader. Otherwise 0.
     pub reserved: U32,
 }
 

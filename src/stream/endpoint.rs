@@ -15,7 +15,8 @@ use super::datagram::{
 use super::flow::{Pace, Report};
 use super::lane::{BadMessage, LaneIn, Message};
 use super::nak::Medium;
-use super::network::{Destination, Network};
+use super::network::{Destination, Network, Recipients};
+use super::path_mtu::PathMtu;
 use super::pool::Pool;
 use super::receiver::{DataOutcome, Receiver, ReceiverOutput, ReceiverSettings};
 use super::replay::LaneWindow;
@@ -98,6 +99,7 @@ pub struct LaneEnd {
     receiver: Receiver,
     input: LaneIn,
     sender: Sender,
+    path: PathMtu,
     /// When anything valid came last.
     heard: Nanos,
     /// The newest stamp of the other end, and when it came.
@@ -143,6 +145,7 @@ impl LaneEnd {
             receiver: Receiver::new(receiver, Position(0)),
             input: LaneIn::new(lane),
             sender: Sender::new(sender, Position(0)),
+            path: PathMtu::new(usize::MAX),
             heard: Nanos(0),
             echo: (Nanos(0), Nanos(0)),
             status_due: Nanos(u64::MAX),
@@ -154,6 +157,10 @@ impl LaneEnd {
     }
     /// A new lane begins: both directions at position 0, nothing under way. The caller has cleared the buffers.
     pub fn begin(&mut self, now: Nanos, session: SessionId, epoch: u64, peer: SocketAddr) {
+        if peer != self.peer {
+            self.path = PathMtu::new(usize::MAX);
+        }
+        self.path.restart();
         (self.session, self.epoch, self.peer) = (session, epoch, peer);
         self.came = LaneWindow::default();
         self.receiver.restart(Position(0));
@@ -203,9 +210,10 @@ impl LaneEnd {
                 self.status_due = now;
                 Ok(())
             }
-            DatagramKind::Nak => self.on_nak(now, body),
+            DatagramKind::Nak => self.on_nak(now, header.commit(), body),
             DatagramKind::Status => {
                 let (status, _) = StatusBody::ref_from_prefix(body).map_err(|_| LaneError::Body)?;
+                self.path.on_status(header.commit(), Nanos(status.echo.get()));
                 self.on_report(now, &Report::from(status))
             }
             _ => return Err(LaneError::Kind),
@@ -271,8 +279,9 @@ impl LaneEnd {
         header.commit = self.receiver.received().position().0.into();
         let plain = header.flags;
         let mut calls = 0;
+        let path = (Recipients::Destination(to), self.path.datagram_bytes());
         let mut send = |header: &DatagramHeader, bytes: &[u8]| {
-            network.send(to, header, lane.as_bytes(), bytes);
+            network.send_on_path(path, header, lane.as_bytes(), bytes);
             calls += 1;
         };
         while let Some(transmit) = self.sender.poll(now) {
@@ -341,6 +350,12 @@ impl LaneEnd {
     pub fn peer(&self) -> SocketAddr {
         self.peer
     }
+    /// Largest datagram that the path to the other end is known to carry; `usize::MAX` if it has
+    /// dropped none.
+    #[must_use]
+    pub fn datagram_bytes(&self) -> usize {
+        self.path.datagram_bytes()
+    }
     /// When anything valid came last.
     #[must_use]
     pub fn heard(&self) -> Nanos {
@@ -389,8 +404,9 @@ impl LaneEnd {
         Ok(())
     }
 
-    fn on_nak(&mut self, now: Nanos, body: &[u8]) -> Result<(), LaneError> {
+    fn on_nak(&mut self, now: Nanos, received: Position, body: &[u8]) -> Result<(), LaneError> {
         let ranges = <[NakRange]>::ref_from_bytes(body).map_err(|_| LaneError::Body)?;
+        self.path.on_nak(now, received, ranges);
         self.sender.on_nak(now, 0, ranges);
         Ok(())
     }

@@ -22,7 +22,7 @@ use quorate::journal::recovery::{
 };
 use quorate::journal::recovery_table::Finding;
 use quorate::journal::{HeapHotTier, HotTier, segment_name};
-use quorate::runtime::node::OWN_NAMES;
+use quorate::runtime::node::{MARKER_NAMES, OWN_NAMES};
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::types::{Commit, Incarnation, NodeId, Position, Sequence};
 
@@ -307,7 +307,8 @@ impl Dead {
         let mut settings = RecoverySettings::new(reader.group(), node, reader.segment_bytes());
         // Nobody will read the hot segments that are left.
         settings.hot_bytes = 0;
-        settings.known_names = OWN_NAMES.iter().map(ToString::to_string).collect();
+        settings.known_names =
+            OWN_NAMES.iter().chain(MARKER_NAMES).map(ToString::to_string).collect();
         settings.known_names.extend(sockets(path));
         let boot_id = boot_id().map_err(|error| failed(path, &error))?;
         let boot = Boot { boot_id, first_incarnation: Incarnation(0) };

@@ -12,7 +12,7 @@ use quorate::frame::payload::{
     TermStart, TimerFired, batch_items,
 };
 use quorate::journal::reader::Found;
-use quorate::runtime::{member_json, record_json};
+use quorate::runtime::{members_json, record_json};
 use quorate::service::{CloseReason, ServiceKind};
 use quorate::types::Generation;
 
@@ -147,7 +147,7 @@ fn one(command: &[u8], show: Commands<'_>) -> Value {
 }
 
 fn membership(payload: &[u8]) -> Fields {
-    let members: Vec<_> = MemberList::read(payload).all().map(member_json).collect();
+    let members = members_json(&MemberList::read(payload));
     vec![("members", json!(members))]
 }
 

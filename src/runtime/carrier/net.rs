@@ -73,6 +73,10 @@ impl TcpLane {
 
 /// Begins to dial, from this address if it is of the same family.
 pub(in crate::runtime) fn dial(to: SocketAddr, from: Option<IpAddr>) -> io::Result<TcpStream> {
+    if to.ip().is_unspecified() {
+        // The kernel would connect to this host.
+        return Err(io::Error::new(io::ErrorKind::AddrNotAvailable, "its name is not resolved"));
+    }
     let socket = Socket::new(Domain::for_address(to), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_nonblocking(true)?;
     socket.set_tcp_nodelay(true)?;

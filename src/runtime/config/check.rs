@@ -3,6 +3,7 @@
 use core::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
+use super::addresses::{ADDRESS_FIELDS, endpoint};
 use super::error::{ConfigError, ConfigErrors, Rule};
 use super::keys::{Default, KEYS, Key, find};
 use super::layers::{Layers, is_auto};
@@ -18,6 +19,7 @@ use crate::io::faults::FaultSettings;
 use crate::journal::retention::RetentionLimits;
 use crate::limits::{COMMAND_PREFIX_BYTES, FRAME_ALIGNMENT, FRAME_HEADER_BYTES, NODES_MAX};
 use crate::link::Durability;
+use crate::runtime::names::Endpoint;
 use crate::service::book::BookLimits;
 use crate::types::{GroupId, Nanos, NodeId};
 
@@ -145,17 +147,22 @@ fn fit(layers: &Layers, values: &Values, errors: &mut Vec<ConfigError>) {
     if values.node.admin_socket.as_os_str().len() > SOCKET_PATH_BYTES_MAX {
         wrong("node.admin_socket", Rule::SocketPath { bytes_max: SOCKET_PATH_BYTES_MAX });
     }
-    for (name, rule) in member_rules(layers, values) {
+    if values.edge.listen.is_none() && layers.get("edge.listen").is_some() {
+        wrong("edge.listen", Rule::SpecificIp);
+    }
+    if Reader(layers).ip("transport.interface").is_some_and(|ip| ip.is_unspecified()) {
+        wrong("transport.interface", Rule::SpecificIp);
+    }
+    let rules = member_rules(values).into_iter().chain(address_rules(layers, values));
+    for (name, rule) in rules {
         wrong(&name, rule);
     }
 }
 
 /// What is wrong with the member list.
-fn member_rules(layers: &Layers, values: &Values) -> Vec<(String, Rule)> {
+fn member_rules(values: &Values) -> Vec<(String, Rule)> {
     let mut wrong = Vec::new();
     let members = &values.members;
-    let first = members[0].data;
-    let mut addresses: Vec<(String, SocketAddr)> = Vec::new();
     for (place, member) in members.iter().enumerate() {
         let key = |field: &str| format!("members.{place}.{field}");
         if let Some(other) = members[..place].iter().position(|other| other.id >= member.id) {
@@ -164,44 +171,51 @@ fn member_rules(layers: &Layers, values: &Values) -> Vec<(String, Rule)> {
         if let Some(other) = members[..place].iter().position(|other| other.name == member.name) {
             wrong.push((key("name"), Rule::MemberName { other }));
         }
-        for (name, address) in [(key("data"), member.data), (key("control"), member.control)] {
-            if let Some((other, _)) = addresses.iter().find(|(_, other)| *other == address) {
-                wrong.push((name.clone(), Rule::MemberAddress { other: other.clone() }));
-            }
-            if address.is_ipv4() != first.is_ipv4() {
-                let other = "members.0.data".to_owned();
-                wrong.push((name.clone(), Rule::Family { other, address: first }));
-            }
-            addresses.push((name, address));
-        }
-    }
-    for (place, member) in members.iter().enumerate() {
-        let key = format!("members.{place}.catch_up");
-        let taken = |other: &MemberSettings| other.catch_up == member.catch_up;
-        if let Some(other) = members[..place].iter().position(taken)
-            && layers.get(&key).is_some()
-        {
-            let other = format!("members.{other}.catch_up");
-            wrong.push((key.clone(), Rule::MemberAddress { other }));
-        }
-        if member.catch_up.is_ipv4() != first.is_ipv4() {
-            let other = "members.0.data".to_owned();
-            wrong.push((key, Rule::Family { other, address: first }));
-        }
     }
     if members.iter().all(|member| member.observer) {
         wrong.push(("members.0.observer".to_owned(), Rule::NobodyVotes));
     } else if members.iter().all(|member| member.observer || member.priority == 0) {
         wrong.push(("members.0.priority".to_owned(), Rule::NobodyLeads));
     }
-    let transport = &values.transport;
-    let family = |ip: IpAddr| ip.is_ipv4() == first.is_ipv4();
-    let rule = || Rule::Family { other: "members.0.data".to_owned(), address: first };
-    if transport.group.is_some_and(|group| !family(group.ip())) {
-        wrong.push(("transport.group".to_owned(), rule()));
+    wrong
+}
+
+/// Addresses must be unique per protocol and of one family, with one DNS name per member.
+fn address_rules(layers: &Layers, values: &Values) -> Vec<(String, Rule)> {
+    let reader = Reader(layers);
+    let mut wrong = Vec::new();
+    let (mut udp, mut tcp) = (Vec::new(), Vec::new());
+    let mut ips: Vec<(String, SocketAddr)> = Vec::new();
+    for (place, member) in values.members.iter().enumerate() {
+        for field in ADDRESS_FIELDS {
+            let key = format!("members.{place}.{field}");
+            let taken: &mut Vec<(String, Endpoint)> =
+                if field == "catch_up" { &mut tcp } else { &mut udp };
+            let Some(at) = reader.endpoint(&key) else {
+                taken.push((key, Endpoint::new(member.host.as_deref(), member.catch_up)));
+                continue;
+            };
+            if let Some((other, _)) = taken.iter().find(|(_, other)| *other == at) {
+                wrong.push((key.clone(), Rule::MemberAddress { other: other.clone() }));
+            }
+            match (at.host(), &member.host) {
+                (None, _) => ips.push((key.clone(), at.address())),
+                (Some(name), Some(host)) if name != host => {
+                    wrong.push((key.clone(), Rule::OneHost { host: host.clone() }));
+                }
+                _ => {}
+            }
+            taken.push((key, at));
+        }
     }
-    if !family(transport.interface) && layers.get("transport.interface").is_some() {
-        wrong.push(("transport.interface".to_owned(), rule()));
+    ips.extend(values.transport.group.map(|group| ("transport.group".to_owned(), group)));
+    for key in ["transport.interface", "node.bind"] {
+        ips.extend(reader.ip(key).map(|ip| (key.to_owned(), SocketAddr::new(ip, 0))));
+    }
+    if let Some(((other, first), rest)) = ips.split_first() {
+        for (key, _) in rest.iter().filter(|(_, address)| address.is_ipv4() != first.is_ipv4()) {
+            wrong.push((key.clone(), Rule::Family { other: other.clone(), address: *first }));
+        }
     }
     wrong
 }
@@ -311,13 +325,17 @@ impl Reader<'_> {
             Some(Value::Text(name)) => name,
             _ => format!("node-{id}"),
         };
-        let control = self.address(&key("control")).expect("required");
+        let endpoints = ADDRESS_FIELDS.map(|field| self.endpoint(&key(field)));
+        let host = endpoints.iter().flatten().find_map(Endpoint::host).map(str::to_owned);
+        let [data, control, catch_up] = endpoints.map(|at| Some(at?.address()));
+        let control = control.expect("required");
         MemberSettings {
             id: NodeId(id as u16),
             name,
-            data: self.address(&key("data")).expect("required"),
+            host,
+            data: data.expect("required"),
             control,
-            catch_up: self.address(&key("catch_up")).unwrap_or(control),
+            catch_up: catch_up.unwrap_or(control),
             priority: self.number(&key("priority")) as u8,
             observer: self.flag(&key("observer")),
         }
@@ -328,6 +346,7 @@ impl Reader<'_> {
         NodeSettings {
             id: NodeId(self.number("node.id") as u16),
             hot_dir: self.path("node.hot_dir").filter(|path| !is_auto(path)),
+            bind: self.ip("node.bind"),
             admin_socket: self
                 .path("node.admin_socket")
                 .unwrap_or_else(|| data_dir.join("admin.sock")),
@@ -337,10 +356,8 @@ impl Reader<'_> {
     }
 
     fn transport(&self, own: SocketAddr) -> TransportSettings {
-        let interface = match self.value("transport.interface") {
-            Some(Value::Interface(Some(ip))) => ip,
-            _ => own.ip(),
-        };
+        let bound = self.ip("node.bind").filter(|ip| !ip.is_unspecified());
+        let interface = self.ip("transport.interface").or(bound).unwrap_or(own.ip());
         TransportSettings {
             kind: self.word("transport.kind", TransportKind::from_name),
             group: self.address("transport.group"),
@@ -439,6 +456,17 @@ impl Reader<'_> {
             Some(Value::Path(path)) => Some(path),
             _ => None,
         }
+    }
+
+    fn ip(&self, name: &str) -> Option<IpAddr> {
+        match self.value(name) {
+            Some(Value::Interface(ip)) => ip,
+            _ => None,
+        }
+    }
+
+    fn endpoint(&self, name: &str) -> Option<Endpoint> {
+        endpoint(&self.value(name)?)
     }
 
     fn address(&self, name: &str) -> Option<SocketAddr> {

@@ -126,6 +126,13 @@ pub enum Rule {
         /// And what that is.
         address: SocketAddr,
     },
+    /// All addresses of a member that use a DNS name use the same one.
+    OneHost {
+        /// The name in the member's first address.
+        host: String,
+    },
+    /// The key takes one specific IP address: neither a DNS name nor a wildcard.
+    SpecificIp,
     /// The node is one of the members.
     Member {
         /// How many there are.
@@ -243,6 +250,10 @@ impl fmt::Display for Rule {
             Self::Family { other, address } => {
                 write!(f, "must be of the same family as {other} ({address})")
             }
+            Self::OneHost { host } => {
+                write!(f, "a member has one DNS name: use {host} or an IP address")
+            }
+            Self::SpecificIp => write!(f, "must be a specific IP address of this host"),
             Self::Member { members } => {
                 write!(f, "is not in the member list: 0 to {}", members.saturating_sub(1))
             }

@@ -213,7 +213,7 @@ pub const KEYS: &[Key] = &[
         "members.*.data",
         Takes::Address,
         Default::Required,
-        "Where the node takes datagrams of the log and of clients (UDP).",
+        "Address at which other nodes and clients reach the node (UDP). A DNS name is resolved at start, and again whenever the member is silent.",
     ),
     key(
         "members.*.control",
@@ -258,6 +258,12 @@ pub const KEYS: &[Key] = &[
         "Folder of the hot segments, on a memory file system; `auto`: one of its own below /dev/shm, or the data folder where that is missing or too small.",
     ),
     key(
+        "node.bind",
+        Takes::Interface,
+        Default::Text("auto"),
+        "Local IP address for the data, control and catch-up sockets, when it differs from the advertised one in `[[members]]` (NAT). `0.0.0.0` or `::` binds all interfaces. The ports stay the same. `auto`: the advertised address.",
+    ),
+    key(
         "node.admin_socket",
         Takes::Path,
         Default::Absent("`admin.sock` in node.data_dir"),
@@ -285,7 +291,7 @@ pub const KEYS: &[Key] = &[
         "transport.kind",
         Takes::Word(TransportKind::NAMES),
         Default::Text("auto"),
-        "How the leader's bytes reach the others: one multicast datagram, the same datagram to each, or multicast where a probe of it comes back.",
+        "How the leader sends the log. `auto`: by multicast to each member that confirms receiving it, and by unicast to the others. `multicast` and `unicast` force one transport, with no fallback.",
     ),
     key(
         "transport.group",
@@ -303,7 +309,7 @@ pub const KEYS: &[Key] = &[
         "transport.interface",
         Takes::Interface,
         Default::Text("auto"),
-        "Address of the interface that multicast uses; `auto`: the one of the node's own data address.",
+        "Address of the interface that multicast uses; `auto`: node.bind if it is a specific address, otherwise the node's data address.",
     ),
     key(
         "transport.ttl",
@@ -315,7 +321,7 @@ pub const KEYS: &[Key] = &[
         "transport.datagram_bytes",
         bytes(DATAGRAM_BYTES_MIN as u64, DATAGRAM_BYTES_MAX as u64),
         Default::Number(DATAGRAM_BYTES_DEFAULT as u64),
-        "Largest UDP payload sent, header included. Above the path's MTU each loss costs a whole fragmented datagram.",
+        "Largest UDP payload that the node or client sends, header included. Smaller datagrams are used on a path that drops these. Any size is received.",
     ),
     key(
         "transport.socket_buffer_bytes",

@@ -3,6 +3,7 @@
 //!
 //! [`KEYS`] is the one table that both are made from. Every error says where, which key, and what would be right.
 
+mod addresses;
 mod check;
 mod error;
 mod found;

@@ -109,6 +109,9 @@ pub struct MemberSettings {
     pub id: NodeId,
     /// Name.
     pub name: String,
+    /// Its DNS name, if one of its addresses uses a name. The IP of such an address is
+    /// unspecified until [`Settings::resolved`] fills it in.
+    pub host: Option<String>,
     /// Where it takes datagrams.
     pub data: SocketAddr,
     /// Where its control thread is reached.
@@ -131,6 +134,8 @@ pub struct NodeSettings {
     pub data_dir: PathBuf,
     /// Hot segments; none: the program chooses.
     pub hot_dir: Option<PathBuf>,
+    /// Local address of its sockets; `None`: the advertised addresses.
+    pub bind: Option<IpAddr>,
     /// Admin socket.
     pub admin_socket: PathBuf,
     /// Of every so many-th entry it is shown when it reached its stages; 0: of none.

@@ -8,6 +8,8 @@ use toml::de::DeValue;
 
 use super::error::Rule;
 use super::keys::Takes;
+use crate::limits::HOST_NAME_BYTES_MAX;
+use crate::runtime::names::Endpoint;
 
 /// A value that its key takes.
 #[derive(Clone, PartialEq, Debug)]
@@ -20,7 +22,7 @@ pub enum Value {
     Identity(u64),
     /// Of [`Takes::Probability`].
     Probability(f64),
-    /// Of [`Takes::Word`] and [`Takes::Text`].
+    /// Of [`Takes::Word`] and [`Takes::Text`], and of [`Takes::Address`] with a DNS name.
     Text(String),
     /// Of [`Takes::Path`].
     Path(PathBuf),
@@ -91,7 +93,7 @@ pub(super) fn from_text(takes: Takes, text: &str) -> Result<Value, Rule> {
         }
         Takes::Address | Takes::MulticastAddress => address(takes, text),
         Takes::Interface => match text.parse::<IpAddr>() {
-            Ok(ip) if !ip.is_unspecified() && !ip.is_multicast() => Ok(Value::Interface(Some(ip))),
+            Ok(ip) if !ip.is_multicast() => Ok(Value::Interface(Some(ip))),
             _ if text == "auto" => Ok(Value::Interface(None)),
             _ => Err(wrong()),
         },
@@ -145,6 +147,10 @@ fn address(takes: Takes, text: &str) -> Result<Value, Rule> {
         {
             Ok(Value::Address(address))
         }
+        Err(_) if takes == Takes::Address => match text.parse::<Endpoint>() {
+            Ok(named) => Ok(Value::Text(named.to_string())),
+            Err(_) => Err(Rule::takes(takes)),
+        },
         _ => Err(Rule::takes(takes)),
     }
 }
@@ -204,7 +210,8 @@ impl fmt::Display for Takes {
             }
             Self::Path => write!(f, "a path"),
             Self::Address => {
-                write!(f, "\"ip:port\", neither of them 0, such as \"127.0.0.1:7000\"")
+                write!(f, "\"ip:port\", neither of them 0, such as \"127.0.0.1:7000\"")?;
+                write!(f, "; for members also \"name:port\" (up to {HOST_NAME_BYTES_MAX} bytes)")
             }
             Self::MulticastAddress => {
                 write!(f, "\"ip:port\" of a multicast group, such as \"239.1.2.3:7000\"")

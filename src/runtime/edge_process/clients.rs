@@ -257,7 +257,7 @@ impl EdgeProcess<'_> {
         let silent_ms = self.outpost.silent_ns(now) / Nanos::MILLISECOND;
         let is_there = self.outpost.is_linked();
         let why = if is_there { Pointed::There } else { Pointed::Offline(silent_ms) };
-        let place = nodes_text(&self.options.nodes);
+        let place = nodes_text(&self.nodes.located());
         self.order(DoorOrder::Point(link, Pointer { id, why, place }));
     }
 

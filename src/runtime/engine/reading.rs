@@ -20,7 +20,10 @@ impl<E: Environment> Engine<E> {
             reader
         } else {
             let options = ConnectOptions::of(&self.settings, "engine");
-            HostReader::new_in(&self.environment, &options).map_err(ReadError::Connect)?
+            let reader = HostReader::new_in(&self.environment, &options);
+            let mut reader = reader.map_err(ReadError::Connect)?;
+            reader.configure(&self.settings);
+            reader
         };
         let answer = reader.ask(self.settings.node.id, question, demand);
         *slot = Some(reader);

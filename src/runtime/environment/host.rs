@@ -5,14 +5,16 @@ use std::io;
 use std::net::UdpSocket;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
-use std::time::Duration;
+
+use socket2::{SockRef, Socket};
 
 use super::{ControlNetwork, LaneNet, LiveNetwork, Storage, Transport};
+use crate::io::cpu::Refused;
 use crate::io::files::HostDisk;
 use crate::io::hot_tier::{HostHotTier, HotTierSettings};
-use crate::io::multicast::probe;
+use crate::io::send_sockets::SendSockets;
 use crate::io::shared_page::MappedWords;
-use crate::io::udp::{self, NetworkCounters, UdpNetwork, UdpSettings};
+use crate::io::udp::{NetworkCounters, UdpNetwork, UdpSettings};
 use crate::link::{Shared, Wake};
 use crate::runtime::carrier::net::TcpLane;
 use crate::runtime::carrier::tls::TlsLane;
@@ -24,8 +26,8 @@ use crate::runtime::node::{NodeError, udp_settings};
 use crate::stream::guard::Guard;
 use crate::types::Nanos;
 
-/// How long a probe of multicast waits for its own datagram.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
+/// Send buffer of each control socket, in bytes: more than the kernel queues for a dead host.
+const CONTROL_BUFFER_BYTES: usize = 256 * 1024;
 /// Hot segments that must find room when a node starts.
 const HOT_SEGMENTS_MIN: u64 = 4;
 
@@ -39,19 +41,33 @@ impl Transport for Host {
 
     fn network(&self, settings: &Settings, _: Arc<dyn Wake>) -> Result<UdpNetwork, NodeError> {
         let (udp, auto) = udp_settings(settings, settings.transport.kind);
-        let udp = match auto {
-            Some(multicast) if carries_multicast(&multicast) => multicast,
-            _ => udp,
+        let Some(multicast) = auto else {
+            return UdpNetwork::open(&udp).map_err(NodeError::Network);
         };
-        UdpNetwork::open(&udp).map_err(NodeError::Network)
+        match UdpNetwork::open(&multicast) {
+            Ok(mut network) => {
+                network.make_multicast_optional();
+                Ok(network)
+            }
+            Err(error) => {
+                let mut network = UdpNetwork::open(&udp).map_err(NodeError::Network)?;
+                let why = format!("{error}; using unicast");
+                network.warn(Refused { what: "multicast".into(), why });
+                Ok(network)
+            }
+        }
     }
 
     fn control(&self, settings: &Settings, _: Arc<dyn Wake>) -> Result<HostControl, NodeError> {
-        let address = settings.own().control;
+        let address = settings.bound(settings.own().control);
         let failed = |error| NodeError::Control(SourceError::control(address, error));
         let socket = UdpSocket::bind(address).map_err(failed)?;
         socket.set_nonblocking(true).map_err(failed)?;
-        Ok(HostControl { socket })
+        let socket = Socket::from(socket);
+        // Best effort, both: the data socket reports the same limits of the host.
+        let enlarge = |socket: &Socket| drop(socket.set_send_buffer_size(CONTROL_BUFFER_BYTES));
+        let senders = SendSockets::open(&socket, enlarge).unwrap_or_default();
+        Ok(HostControl { socket: socket.into(), senders })
     }
 
     /// TCP, with TLS around it where the node has a certificate; nothing for a group of one, which has nobody to take anything
@@ -60,7 +76,7 @@ impl Transport for Host {
         if settings.members.len() < 2 {
             return Ok(None);
         }
-        let address = settings.own().catch_up;
+        let address = settings.bound(settings.own().catch_up);
         let lane = TcpLane::open(address);
         let lane =
             lane.map_err(|error| NodeError::Control(SourceError::catch_up(address, error)))?;
@@ -75,27 +91,17 @@ impl Transport for Host {
         options: &ConnectOptions,
         _: Arc<dyn Wake>,
     ) -> Result<UdpNetwork, ConnectError> {
-        let bind = match options.members.first() {
-            Some((_, address)) if address.ip().is_loopback() => SocketAddr::new(address.ip(), 0),
-            Some((_, SocketAddr::V6(_))) => SocketAddr::new(IpAddr::V6(Ipv6Addr::UNSPECIFIED), 0),
-            _ => SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0),
+        let all = || options.members.iter().map(|(_, address)| address.ip());
+        let bind = match all().next() {
+            Some(ip) if all().all(|ip| ip.is_loopback()) => ip,
+            Some(IpAddr::V6(_)) => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
+            _ => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
         };
-        let udp = UdpSettings {
-            faults: options.faults,
-            ..UdpSettings::client(options.members.clone(), bind)
-        };
+        let mut members = options.members.clone();
+        members.retain(|(_, address)| !address.ip().is_unspecified());
+        let bind = SocketAddr::new(bind, 0);
+        let udp = UdpSettings { faults: options.faults, ..UdpSettings::client(members, bind) };
         UdpNetwork::open(&udp).map_err(ConnectError::Network)
-    }
-}
-
-/// Whether a datagram of this node to its group comes back. What is wrong with the host otherwise, opening the network
-/// tells.
-fn carries_multicast(settings: &UdpSettings) -> bool {
-    match (&settings.transport, settings.node) {
-        (udp::Transport::Multicast(group), Some(node)) => {
-            probe(group, node, settings.bind, PROBE_TIMEOUT).unwrap_or(false)
-        }
-        _ => false,
     }
 }
 
@@ -112,6 +118,12 @@ impl LiveNetwork for UdpNetwork {
     fn counters(&self) -> NetworkCounters {
         Self::counters(self)
     }
+    fn last_send_errno(&self) -> Option<i32> {
+        Self::last_send_errno(self)
+    }
+    fn set_datagram_bytes(&mut self, datagram_bytes: usize) {
+        Self::set_datagram_bytes(self, datagram_bytes);
+    }
     fn set_guard(&mut self, guard: Guard) -> bool {
         Self::set_guard(self, guard);
         true
@@ -125,12 +137,20 @@ impl LiveNetwork for UdpNetwork {
 #[derive(Debug)]
 pub struct HostControl {
     socket: UdpSocket,
+    senders: SendSockets,
 }
 
 impl ControlNetwork for HostControl {
     fn send(&mut self, to: SocketAddr, datagram: &[u8]) {
+        if to.ip().is_unspecified() {
+            return; // a name that is not resolved
+        }
         // Lost or refused is the same: messages are idempotent and repeated.
-        let _ = self.socket.send_to(datagram, to);
+        let (key, main) = (SendSockets::key_of(to), SockRef::from(&self.socket));
+        let sent = self.senders.socket(key, &main).send_to(datagram, &to.into());
+        if sent.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {
+            self.senders.move_on(key);
+        }
     }
     fn receive(&mut self, buffer: &mut [u8]) -> Option<(usize, SocketAddr)> {
         self.socket.recv_from(buffer).ok()

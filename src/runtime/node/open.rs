@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::mend::{Damaged, mend};
-use super::{NodeError, NodeOptions, host};
+use super::{MARKER_NAMES, NodeError, NodeOptions, host};
 use crate::io::files::{HostDisk, LOCK_NAME, boot_id};
 use crate::io::hot_tier::HOT_PATH_FILE;
 use crate::journal::incoming::{INCOMING_FOLDER, IncomingSettings, install};
@@ -116,7 +116,7 @@ pub(super) fn recovery(settings: &Settings) -> RecoverySettings {
     let mut recovery = RecoverySettings::new(group.id, node, group.segment_bytes);
     recovery.hot_bytes = 2 * group.window_bytes;
     recovery.read_back_bytes = READ_BACK_SEGMENTS * group.segment_bytes;
-    recovery.known_names = OWN_NAMES.iter().map(ToString::to_string).collect();
+    recovery.known_names = OWN_NAMES.iter().chain(MARKER_NAMES).map(ToString::to_string).collect();
     if let Some(name) = settings.node.admin_socket.file_name() {
         recovery.known_names.push(name.to_string_lossy().into_owned());
     }

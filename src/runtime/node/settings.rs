@@ -1,5 +1,6 @@
 //! From the settings of a node to those of each of its parts.
 
+use core::net::{Ipv4Addr, Ipv6Addr};
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
 
@@ -32,13 +33,24 @@ use crate::runtime::config::{MemberSettings, Settings, TransportKind};
 use crate::session::{SessionLimits, StateLimits};
 use crate::types::{CutEpoch, Nanos};
 
+/// The settings to open the network with, and for `auto` the ones that add multicast.
 pub(in crate::runtime) fn udp_settings(
     settings: &Settings,
     kind: TransportKind,
 ) -> (UdpSettings, Option<UdpSettings>) {
-    let members: Vec<_> = settings.members.iter().map(|m| (m.id, m.data)).collect();
+    let bind = settings.bound(settings.own().data);
+    let address = |member: &MemberSettings| match member.data {
+        resolved if !resolved.ip().is_unspecified() => Some(resolved),
+        // The network needs an entry for the node itself, but never sends to it.
+        _ if member.id != settings.node.id => None,
+        _ if !bind.ip().is_unspecified() => Some(bind),
+        _ if bind.is_ipv4() => Some((Ipv4Addr::LOCALHOST, bind.port()).into()),
+        _ => Some((Ipv6Addr::LOCALHOST, bind.port()).into()),
+    };
+    let members = settings.members.iter().filter_map(|m| Some((m.id, address(m)?))).collect();
     let transport = &settings.transport;
     let base = UdpSettings {
+        bind,
         datagram_bytes: transport.datagram_bytes,
         socket_buffer_bytes: transport.socket_buffer_bytes,
         busy_poll_us: settings.threads.busy_poll_us,
@@ -203,8 +215,8 @@ pub(super) fn group_constants(settings: &Settings, service: &str) -> GroupConsta
         Constant::InFlight => group.session_in_flight_max as u64,
         Constant::ReplyBytes => group.reply_bytes_total as u64,
         Constant::SessionReplyBytes => group.session_reply_bytes as u64,
-        Constant::DataAddresses => list(&|member| member.data.to_string()),
-        Constant::ControlAddresses => list(&|member| member.control.to_string()),
+        Constant::DataAddresses => list(&|member| settings.endpoints(member)[0].to_string()),
+        Constant::ControlAddresses => list(&|member| settings.endpoints(member)[1].to_string()),
         Constant::Priorities => list(&|member| member.priority.to_string()),
         Constant::Observers => list(&|member| member.observer.to_string()),
     })

@@ -293,6 +293,8 @@ pub(super) fn hear(
     list: &MemberList,
     promised: Leadership,
 ) -> Result<Vec<(NodeId, Opinion)>, SurvivorError> {
+    let settings = &settings.resolved();
+    let list = &crate::runtime::address_book::reachable(settings, list);
     let bell = Bell::new().map_err(NodeError::Control)?;
     let mut network = Host.control(settings, bell.waker())?;
     let (mut keys, _) = KeyDesk::open(settings, &Arc::default())?;

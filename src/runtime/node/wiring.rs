@@ -47,6 +47,7 @@ use crate::runtime::environment::{
 use crate::runtime::idle::Idler;
 use crate::runtime::lane_desk::LaneDesk;
 use crate::runtime::member_desk::MemberDesk;
+use crate::runtime::network_monitor::NetworkMonitor;
 use crate::runtime::orders::OrderDesk;
 use crate::runtime::outlook::Outlook;
 use crate::runtime::renewal::Renewal;
@@ -83,7 +84,7 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
     Ready { opened, front, bells, state, applied, snapshotter, newest }: Ready<E, S>,
 ) -> Result<Threads<E, S>, NodeError> {
     let Opened { lock, disk, hot, store, recovered, shared, .. } = opened;
-    let Front { sources, control_waker: waker, network, catch_up, keys, events } = front;
+    let Front { sources, control_waker: waker, network, catch_up, keys, mut events } = front;
     let (sleepers, multicast) = (bells.wakers(), network.is_multicast());
     let description = describe(settings, state.service().name(), multicast);
     let door = Door::new(group_constants(settings, state.service().name()));
@@ -92,7 +93,8 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
     let (scrub, repairs) = scrubbing(settings, disk.clone(), &shared, &waker, &recovered.report);
     let (carrier, lane) = lane::<E>(settings, catch_up, &disk, repairs, (&shared, &ended, &waker))?;
     let (edges, orders) = order_desk(settings, &state, options, (&disk, &shared, &waker, &ended))?;
-    let wakers = CoreWakers { control: waker, sync: Arc::new(bells.sync.1) };
+    let tries = options.alone_tries;
+    let wakers = CoreWakers { control: Arc::clone(&waker), sync: Arc::new(bells.sync.1) };
     let core_settings = core_settings(settings, recovered.identity(), multicast);
     let machine = election(settings, &recovered, &state);
     let (retention_work, retention) = retention_parts::<E>(settings, &disk, &shared);
@@ -100,7 +102,8 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
     let tiers = Durable::<E> { disk, hot, store: &store, shared: &shared, sync_link, keeper_link };
     let Machines { log, syncer, keeper, start } =
         tiers.machines(settings, recovered, &core_settings, applied);
-    let members = MemberDesk::new(settings, options.alone_tries, (&log, &state, applied));
+    let members = MemberDesk::new(settings, tries, (&log, &state, applied), (waker, &mut events));
+    let monitor = NetworkMonitor::new(settings, &network);
     let (words, wall) = (Arc::clone(&shared), Anchoring::new(Anchor::measure(HostClock)));
     let core = Core::new(core_settings, network, log, state, core_link, words, wakers, start);
     let core = equip::<E, S>(core, settings, options);
@@ -121,6 +124,7 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
         machine,
         outlook: Outlook::new(HostClock.now()),
         members,
+        monitor,
         lane,
         orders,
         disk: DiskDesk::new(settings.disk),

@@ -6,6 +6,7 @@ mod elections;
 mod failures;
 mod holes;
 mod ladder;
+mod networks;
 mod planted;
 mod power;
 mod power_storage;

@@ -1,0 +1,88 @@
+//! Why a client gets no session.
+
+use core::fmt;
+
+use crate::limits::NODES_MAX;
+use crate::stream::datagram::{REFUSE_BAD_KEY, REFUSE_BOOTSTRAPPING, RefuseBody, RefuseReason};
+
+/// Why the nodes refuse to open or resume a session. The client keeps trying in every case.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Obstacle {
+    /// The client and the nodes do not share a client key, or only one side has keys.
+    WrongKey,
+    /// `group.sessions_max` sessions are open.
+    SessionsFull,
+    /// A new group elects its first leader only once all its voters are running.
+    Bootstrapping {
+        /// Bit N is set if voter N has not been heard.
+        absent: u16,
+    },
+    /// There is no leader with a quorum.
+    NoQuorum {
+        /// Bit N is set if voter N has not been heard.
+        absent: u16,
+    },
+    /// The leader has no space for its log.
+    NoSpace,
+    /// The node is stopping, or has halted.
+    Stopping,
+}
+
+impl Obstacle {
+    /// The obstacle in a refusal; `None` for refusals that pass at once.
+    pub(super) fn of(refusal: &RefuseBody) -> Option<Self> {
+        let (reason, detail) = (refusal.reason.get(), refusal.reserved.get());
+        if reason == REFUSE_BAD_KEY {
+            return Some(Self::WrongKey);
+        }
+        let (absent, bootstrapping) = (detail as u16, detail & REFUSE_BOOTSTRAPPING != 0);
+        match RefuseReason::from_u32(reason)? {
+            RefuseReason::NoQuorum if bootstrapping => Some(Self::Bootstrapping { absent }),
+            RefuseReason::NoQuorum => Some(Self::NoQuorum { absent }),
+            RefuseReason::SessionsFull => Some(Self::SessionsFull),
+            RefuseReason::NoSpace => Some(Self::NoSpace),
+            RefuseReason::Stopping => Some(Self::Stopping),
+            RefuseReason::UnknownSession | RefuseReason::BackPressure | RefuseReason::SayAgain => {
+                None
+            }
+        }
+    }
+}
+
+/// Writes `before` and the nodes, if there are any.
+fn write_nodes(f: &mut fmt::Formatter<'_>, before: &str, nodes: u16) -> fmt::Result {
+    let mut separator = before;
+    for node in (0..NODES_MAX).filter(|node| nodes >> node & 1 != 0) {
+        write!(f, "{separator}node {node}")?;
+        separator = ", ";
+    }
+    Ok(())
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self::WrongKey => f.write_str(
+                "the nodes are running but do not accept this client's key: check that keys.file \
+                 has the group's current client key",
+            ),
+            Self::SessionsFull => f.write_str(
+                "the session table is full (group.sessions_max): close other clients, or wait for \
+                 their sessions to expire",
+            ),
+            Self::Bootstrapping { absent } => {
+                f.write_str(
+                    "no quorum (NO_QUORUM): a new group needs all voters for its first election",
+                )?;
+                write_nodes(f, ", and is waiting for ", absent)
+            }
+            Self::NoQuorum { absent } => {
+                f.write_str("the nodes that answer hear no quorum (NO_QUORUM)")?;
+                write_nodes(f, "; not reachable: ", absent)
+            }
+            Self::NoSpace => f.write_str("the leader has no space for its log (NO_SPACE)"),
+            Self::Stopping => f.write_str("the node that answers is stopping or has halted"),
+        }
+    }
+}

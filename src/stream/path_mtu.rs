@@ -1,0 +1,114 @@
+//! Detects a path that silently drops large datagrams (an MTU black hole), and picks a smaller
+//! size for it.
+//!
+//! The evidence is a receiver that keeps asking for the same bytes, although small datagrams sent
+//! after the first repair reach it. A dead or cut-off receiver gives no such evidence.
+
+use super::datagram::NakRange;
+use crate::limits::DATAGRAM_BYTES_DEFAULT;
+use crate::types::{Nanos, Position};
+
+/// UDP payload that fits the minimum MTU of IPv6, and so nearly every tunnel.
+pub(crate) const DATAGRAM_BYTES_SAFE: usize = 1200;
+/// Sizes to fall back to, largest first. The last one fits the minimum of IPv4.
+const STEPS: [usize; 3] = [DATAGRAM_BYTES_DEFAULT, DATAGRAM_BYTES_SAFE, 512];
+/// Most bytes that header, lane header and tag add to the bytes of a stream.
+const OVERHEAD_BYTES: usize = 88;
+/// Requests for one position that rule out random loss.
+const NAKS_MIN: u32 = 6;
+/// How long the position must have been stuck, in nanoseconds.
+const STUCK_NS: u64 = 20 * Nanos::MILLISECOND;
+
+/// The first gap of the receiver.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Gap {
+    from: Position,
+    bytes: usize,
+    since: Nanos,
+    naks: u32,
+}
+
+/// The datagram size for one path.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct PathMtu {
+    datagram_bytes: usize,
+    gap: Option<Gap>,
+}
+
+impl PathMtu {
+    pub(crate) const fn new(datagram_bytes: usize) -> Self {
+        Self { datagram_bytes, gap: None }
+    }
+
+    /// Largest datagram to send on this path.
+    pub(crate) const fn datagram_bytes(&self) -> usize {
+        self.datagram_bytes
+    }
+
+    /// Forgets the evidence, because positions start over. The size stays.
+    pub(crate) const fn restart(&mut self) {
+        self.gap = None;
+    }
+
+    /// The receiver, which has everything below `received`, asks for `ranges`.
+    pub(crate) fn on_nak(&mut self, now: Nanos, received: Position, ranges: &[NakRange]) {
+        let Some(first) = ranges.iter().find(|range| range.from.get() == received.0) else {
+            return;
+        };
+        let bytes = first.to.get().saturating_sub(received.0) as usize;
+        let known = self.gap.filter(|gap| gap.from == received);
+        let (since, naks) = known.map_or((now, 0), |gap| (gap.since, gap.naks));
+        self.gap = Some(Gap { from: received, bytes, since, naks: naks.saturating_add(1) });
+    }
+
+    /// The receiver reports its position and echoes a send time. Returns whether the size shrank.
+    #[inline]
+    pub(crate) fn on_status(&mut self, received: Position, echo: Nanos) -> bool {
+        let Some(gap) = self.gap else { return false };
+        if received > gap.from {
+            self.gap = None;
+        }
+        if received != gap.from || gap.naks < NAKS_MIN || echo < gap.since.plus(STUCK_NS) {
+            return false;
+        }
+        let lost_bytes = self.datagram_bytes.min(gap.bytes.saturating_add(OVERHEAD_BYTES));
+        let Some(smaller) = STEPS.into_iter().find(|step| *step < lost_bytes) else { return false };
+        *self = Self::new(smaller);
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const AT: Position = Position(4096);
+
+    fn asked(datagram_bytes: usize, gap_bytes: u64, naks: u32) -> PathMtu {
+        let mut path = PathMtu::new(datagram_bytes);
+        let gap = NakRange { from: AT.0.into(), to: (AT.0 + gap_bytes).into() };
+        for _ in 0..naks {
+            path.on_nak(Nanos(0), AT, &[gap]);
+        }
+        path
+    }
+
+    #[test]
+    fn lost_repairs_beside_delivered_heartbeats_lower_the_size_step_by_step() {
+        for (before, after) in [(8972, 1408), (1408, 1200), (1200, 512), (512, 512)] {
+            let mut path = asked(before, 10_000, NAKS_MIN);
+            assert_eq!(path.on_status(AT, Nanos(STUCK_NS)), before != after);
+            assert!(!path.on_status(AT, Nanos(9 * STUCK_NS)), "each step needs new evidence");
+            assert_eq!(path.datagram_bytes(), after);
+        }
+    }
+
+    #[test]
+    fn other_kinds_of_loss_leave_the_size_alone() {
+        let late = Nanos(STUCK_NS);
+        assert!(!asked(1408, 1336, NAKS_MIN - 1).on_status(AT, late), "random loss");
+        assert!(!asked(1408, 1336, 99).on_status(AT, Nanos(0)), "heartbeats are lost too");
+        assert!(!asked(1408, 64, 99).on_status(AT, late), "the lost datagram was small");
+        assert!(!asked(1408, 1336, 99).on_status(AT.plus(8), late), "the repair arrived");
+    }
+}

@@ -1,0 +1,178 @@
+//! Members, clients and edges that find each other by DNS name.
+#![allow(unsafe_code)]
+
+use std::fs;
+use std::process::{Command, Stdio};
+
+use serde_json::Value;
+
+use crate::group::{Caller, Folder, Group, SMALL, STEADY, err, out, quorate};
+use crate::lab::{Lab, commit, in_lab, wait_for_text};
+
+const MEMBERS: &str = "q0.test,9000\nq1.test,9000\nq2.test,9000";
+
+/// A private `/etc/hosts` for this thread and the processes that it starts.
+struct Dns(Folder);
+
+impl Dns {
+    fn new(records: &[(&str, u8)]) -> Self {
+        let dns = Self(Folder::new());
+        dns.set(records);
+        dns.0.write("nsswitch.conf", "hosts: files\n");
+        // SAFETY: takes a flag; gives this thread alone a copy of the mounts.
+        assert_eq!(unsafe { libc::unshare(libc::CLONE_NEWNS) }, 0);
+        let script = "mount --make-rslave /; mount --bind hosts /etc/hosts; mount --bind nsswitch.conf /etc/nsswitch.conf";
+        let mounted = Command::new("sh").args(["-ec", script]).current_dir(dns.0.path()).status();
+        assert!(mounted.unwrap().success());
+        dns
+    }
+
+    /// Each name resolves to 10.77.0.x.
+    fn set(&self, records: &[(&str, u8)]) {
+        let lines: Vec<_> =
+            records.iter().map(|(name, x)| format!("10.77.0.{x} {name}\n")).collect();
+        self.0.write("hosts", lines.concat());
+    }
+}
+
+fn move_host(lab: &Lab<'_>, host: u16, to: u8) {
+    lab.on(host, &format!("ip addr flush dev eth0; ip addr add 10.77.0.{to}/24 dev eth0"));
+}
+
+fn members(group: &Group, node: usize) -> Value {
+    serde_json::from_str(&out(&group.run(node, "members", &["--json"]))).unwrap()
+}
+
+fn change(group: &Group, args: &[&str]) {
+    let changed = group.run(0, "member", args);
+    assert!(changed.status.success(), "{}", err(&changed));
+}
+
+#[test]
+fn a_member_that_returns_at_a_new_address_rejoins_and_catches_up() {
+    in_lab(3, |lab| {
+        let dns = Dns::new(&[("q0.test", 1), ("q1.test", 2), ("q2.test", 3)]);
+        let mut group = lab.init(MEMBERS, "echo", SMALL).start_all();
+        assert!(fs::read_to_string(&group.nodes[0].file).unwrap().contains("\"q2.test:9000\""));
+        change(&group, &["priority", "0", "5"]);
+        let listed = members(&group, 0);
+        assert_eq!(listed["from"], "log");
+        assert_eq!(listed["members"][2]["data"], "q2.test:9000");
+        assert_eq!(listed["members"][2]["address"], "10.77.0.3:9000");
+
+        group.stop(2);
+        let mut caller = group.client("load");
+        group.load(&mut caller, 400, 2000);
+        move_host(lab, 2, 33);
+        // The record is still stale when the node starts.
+        group.start_node(2);
+        wait_for_text(&group, 2, "q2.test resolves to 10.77.0.3, which is not on this host");
+        dns.set(&[("q0.test", 1), ("q1.test", 2), ("q2.test", 33)]);
+        group.settle();
+        assert_eq!(members(&group, 1)["members"][2]["data"], "q2.test:9000");
+        wait_for_text(&group, 0, "Q-1206 node 2: q2.test resolves to 10.77.0.33");
+        assert_eq!(group.events_with(0, "Q-1008"), 0, "it is no intruder");
+
+        group.stop(1);
+        commit(&mut group, 10, 100);
+    });
+}
+
+#[test]
+fn a_name_that_does_not_resolve_delays_only_its_member() {
+    in_lab(3, |lab| {
+        let dns = Dns::new(&[("q0.test", 1), ("q1.test", 2)]);
+        let mut group = lab.init(&format!("{MEMBERS},observer"), "echo", &[]);
+        group.start_node(0);
+        group.start_node(1);
+        commit(&mut group, 10, 100);
+        wait_for_text(&group, 0, "Q-1207 node 2: cannot resolve q2.test");
+        group.start_node(2);
+        wait_for_text(&group, 2, "q2.test does not resolve");
+        dns.set(&[("q0.test", 1), ("q1.test", 2), ("q2.test", 3)]);
+        commit(&mut group, 10, 100);
+    });
+}
+
+#[test]
+fn a_client_follows_a_group_whose_members_have_all_moved() {
+    in_lab(3, |lab| {
+        let dns = Dns::new(&[("q0.test", 1), ("q1.test", 2), ("q2.test", 3)]);
+        let mut group = lab.init(MEMBERS, "echo", STEADY).start_all();
+        let mut options = quorate::runtime::ConnectOptions::of(&group.nodes[0].settings, "client");
+        options.session_timeout_ns = u64::MAX;
+        let mut caller = Caller::with(options);
+        caller.host.configure(&group.nodes[0].settings);
+        caller.load(10, 100);
+        group.stop_all();
+        dns.set(&[("q0.test", 31), ("q1.test", 32), ("q2.test", 33)]);
+        for node in 0..3 {
+            move_host(lab, node, 31 + node as u8);
+            group.start_node(node.into());
+        }
+        caller.load(10, 100);
+        caller.assert_all_applied();
+    });
+}
+
+#[test]
+fn a_member_added_by_name_keeps_it_through_snapshots_and_restarts() {
+    in_lab(3, |lab| {
+        let dns = Dns::new(&[("late.test", 3)]);
+        let mut group = lab.init("10.77.0.1,9000\n10.77.0.2,9000,observer", "echo", SMALL);
+        group.start_node(0);
+        commit(&mut group, 1, 100);
+        let folder = group.path().join("group");
+        let add = ["add", "--data", "late.test:9000", "--dir", folder.to_str().unwrap()];
+        let refused = group.run(0, "member", &add);
+        assert!(err(&refused).contains("node 1 has not reported support for DNS names"));
+        assert_eq!(refused.status.code(), Some(1));
+
+        group.start_node(1);
+        group.wait_until("it has announced itself", |_| group_run_succeeds(&folder, &add));
+        group.add_node(2);
+        group.start_node(2);
+        commit(&mut group, 1, 100);
+        assert!(group.run(0, "snapshot", &[]).status.success());
+        group.stop_all();
+        assert!(group.data(0).join("needs-newer-quorate-feature-level-1").exists());
+
+        move_host(lab, 2, 33);
+        dns.set(&[("late.test", 33)]);
+        let mut group = group.start_all();
+        commit(&mut group, 1, 100);
+        assert!(group.told(0).contains("the state begins with the snapshot"));
+        assert_eq!(members(&group, 0)["members"][2]["address"], "10.77.0.33:9000");
+    });
+}
+
+fn group_run_succeeds(folder: &std::path::Path, args: &[&str]) -> bool {
+    let mut member = quorate();
+    member.args(["member", "--config"]).arg(folder.join("node-0.toml")).args(args);
+    member.output().unwrap().status.success()
+}
+
+#[test]
+fn an_edge_connects_once_the_name_of_a_node_resolves() {
+    in_lab(1, |lab| {
+        let dns = Dns::new(&[]);
+        let mut group = lab.start(&["edge.listen=10.77.0.1:9500"]);
+        let site = group.path().join("site");
+        let mut cert = quorate();
+        cert.args(["cert", "site", "london", "--config"]).arg(&group.nodes[0].file);
+        let made = cert.arg("--to").arg(&site).output().unwrap();
+        assert!(made.status.success(), "{}", err(&made));
+        let log = group.path().join("edge.out");
+        let mut edge = quorate();
+        edge.args(["edge", "london", "--nodes", "0=q0.test:9500", "--data-dir", "data"]);
+        edge.args(["--secret-file", "secret", "--trust", "trust.pem", "--with-parent"]);
+        edge.arg(std::process::id().to_string()).current_dir(&site).stderr(Stdio::inherit());
+        let mut edge = edge.stdout(fs::File::create(&log).unwrap()).spawn().unwrap();
+        let says = |text| fs::read_to_string(&log).unwrap().contains(text);
+        group.wait_until("the lookup fails", |_| says("cannot resolve q0.test"));
+        dns.set(&[("q0.test", 1)]);
+        group.wait_until("the edge connects", |_| says("connected: node 0"));
+        edge.kill().unwrap();
+        edge.wait().unwrap();
+    });
+}
