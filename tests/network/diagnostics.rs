@@ -67,7 +67,8 @@ fn the_leader_reports_a_member_whose_data_port_is_blocked() {
     }
     in_lab(3, |lab| {
         lab.on(2, "nft 'table ip f { chain in { type filter hook input priority 0; udp dport { 9000, 9002 } drop; }; }'");
-        let group = lab.start(&[]);
+        let priorities = ["members.1.priority=0", "members.2.priority=0"];
+        let group = lab.init(&lab.hosts.members(), "echo", &priorities).start_all();
         wait_for_text(&group, 0, "Q-1204 node 2 answers control messages but does not acknowledge");
         assert!(!group.told(0).contains("Q-1204 node 1"));
     });
