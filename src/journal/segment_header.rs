@@ -226,6 +226,13 @@ impl SegmentHeader {
     }
 }
 
+/// Restores a corrupt magic or version in a page whose checksum proves what they were. Returns
+/// whether it changed the page.
+pub(super) fn restore_magic_and_version(page: &mut [u8]) -> bool {
+    let Ok((fields, _)) = Fields::mut_from_prefix(page) else { return false };
+    fields.restored().map(|restored| *fields = restored).is_some()
+}
+
 fn enter(page: &mut [u8], start: &SegmentStart) {
     let header = SegmentHeader {
         content: Content::Segment,
@@ -312,6 +319,16 @@ impl Fields {
         crc32c(0, &self.as_bytes()[..FIELDS_BYTES - 4])
     }
 
+    /// These fields with our magic and version, if they have others and the stored checksum matches
+    /// only with ours. A foreign file or another format version has a checksum of its own bytes.
+    fn restored(&self) -> Option<Self> {
+        if self.magic == SEGMENT_MAGIC && self.version.get() == SEGMENT_VERSION {
+            return None;
+        }
+        let restored = Self { magic: SEGMENT_MAGIC, version: U16::new(SEGMENT_VERSION), ..*self };
+        (restored.checksum() == self.crc.get()).then_some(restored)
+    }
+
     fn content(&self) -> Result<Content, HeaderError> {
         match self.content.get() {
             1 => Ok(Content::Segment),
@@ -324,11 +341,14 @@ impl Fields {
         if self.as_bytes().iter().all(|&byte| byte == 0) {
             return Err(HeaderError::Blank);
         }
+        let computed = self.checksum();
+        if self.restored().is_some() {
+            return Err(HeaderError::Checksum { found: self.crc.get(), computed });
+        }
         // A torn first write leaves each byte of the magic as it was (zero) or as it should be: not foreign, but torn.
         if self.magic.iter().zip(SEGMENT_MAGIC).any(|(&found, ours)| found != 0 && found != ours) {
             return Err(HeaderError::Foreign { magic: self.magic });
         }
-        let computed = self.checksum();
         // Another version may checksum otherwise, so a whole magic with another version says so first.
         let version = self.version.get();
         if self.magic == SEGMENT_MAGIC && version != SEGMENT_VERSION && version != 0 {
@@ -397,12 +417,9 @@ pub(crate) mod tests {
             let mut page = page;
             page[bit / 8] ^= 1 << (bit % 8);
             let error = SegmentHeader::decode(&page).unwrap_err();
-            if bit < 64 {
-                assert!(matches!(
-                    error,
-                    HeaderError::Foreign { .. } | HeaderError::Checksum { .. }
-                ));
-            }
+            assert!(matches!(error, HeaderError::Checksum { .. }), "bit {bit}: {error}");
+            assert_eq!(restore_magic_and_version(&mut page), bit < 80, "bit {bit}");
+            assert_eq!(SegmentHeader::decode(&page).is_ok(), bit < 80, "bit {bit}");
         }
     }
 
@@ -434,6 +451,9 @@ pub(crate) mod tests {
         assert!(matches!(SegmentHeader::decode(text), Err(HeaderError::Foreign { .. })));
         let mut newer = page;
         newer[8] = 9;
+        let crc = crc32c(0, &newer[..FIELDS_BYTES - 4]);
+        newer[FIELDS_BYTES - 4..FIELDS_BYTES].copy_from_slice(&crc.to_le_bytes());
+        assert!(!restore_magic_and_version(&mut newer));
         assert_eq!(SegmentHeader::decode(&newer), Err(HeaderError::Version { found: 9 }));
     }
 

@@ -94,10 +94,24 @@ fn r13_rot_in_every_kind_of_file_is_harmless_or_refused_by_name() {
     assert_eq!(kinds, all);
     for (kind, of) in &came {
         assert!(of.started > 0, "{kind}: {of:?}");
-        // Of the log there is one copy here: that the others have it, too, is theirs to say. And what says that it is of
-        // another version is left alone.
-        let may = matches!(*kind, "log" | "header page");
-        assert_eq!(of.refused > 0, may, "{kind}: {of:?}");
+        // Of the log there is one copy here: that the others have it, too, is theirs to say.
+        assert_eq!(of.refused > 0, *kind == "log", "{kind}: {of:?}");
+    }
+}
+
+#[test]
+fn flipped_bit_in_magic_or_version_is_repaired_at_start() {
+    // Segment 5 is the first of a trimmed log: only its own header says what precedes it.
+    for (number, byte) in [(5, 0), (5, 8), (7, 7), (7, 9), (9, 3), (9, 8)] {
+        let mut rig = long();
+        (0..5).for_each(|purged| rig.disk.remove(&name(purged * SEGMENT)).unwrap());
+        let file = name(number * SEGMENT);
+        let good = rig.disk.bytes(&file).unwrap();
+        rig.disk.rot(&file, byte, |bytes| bytes[0] ^= 2);
+        rig.start().unwrap();
+        assert!(!rig.node().report.provisional);
+        let repaired = rig.disk.bytes(&file).unwrap();
+        assert!(repaired[..128] == good[..128] && repaired[4096..] == good[4096..], "{file}");
     }
 }
 

@@ -14,11 +14,15 @@ use crate::journal::node_state::{NODE_STATE_NAME, NodeState};
 use crate::journal::recovery_table::{Decision, Finding, Zone, decide};
 use crate::journal::seal::Seal;
 use crate::journal::segment_file::file_offset;
-use crate::journal::segment_header::{HeaderError, SegmentHeader};
+use crate::journal::segment_header::{
+    HeaderError, SegmentHeader, restore_magic_and_version,
+};
 use crate::journal::snapshot::{SnapshotReader, snapshots};
 use crate::journal::syncer::note_term;
 use crate::journal::terms::TermTable;
-use crate::limits::{FRAME_ALIGNMENT, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES};
+use crate::limits::{
+    FRAME_ALIGNMENT, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES,
+};
 use crate::types::{Commit, CutEpoch, Generation, Leadership, Position};
 
 /// Bytes read at a time: more than the largest frame.
@@ -32,6 +36,8 @@ pub(super) struct Found {
     pub(super) length: u64,
     /// `None`: the page cannot be read or is torn or blank.
     pub(super) header: Option<SegmentHeader>,
+    /// The magic or version is corrupt. `header` was read with both restored.
+    pub(super) restored: bool,
     /// The page was never written.
     pub(super) blank: bool,
     pub(super) seal: Option<Seal>,
@@ -283,8 +289,17 @@ fn look<D: Disk>(
     let mut page = [0; SEGMENT_HEADER_BYTES];
     // A file shorter than the page reads as if zeroes followed.
     if file.read_at(&mut page, 0).is_err() {
-        return Ok(Found { length, header: None, blank: false, seal: None, seals_lost: false });
+        let (header, seal) = (None, None);
+        return Ok(Found {
+            length,
+            header,
+            restored: false,
+            blank: false,
+            seal,
+            seals_lost: false,
+        });
     }
+    let restored = restore_magic_and_version(&mut page);
     let header = SegmentHeader::decode_segment(&page, settings.group, settings.segment_bytes, base);
     let blank = header == Err(HeaderError::Blank);
     let header = match header {
@@ -294,7 +309,7 @@ fn look<D: Disk>(
     };
     let seal = Seal::newest(&page, settings.group);
     let seals_lost = Seal::both_lost(&page, settings.group);
-    Ok(Found { length, header, blank, seal, seals_lost })
+    Ok(Found { length, header, restored, blank, seal, seals_lost })
 }
 
 /// Number of the newest cut that the seals or the node state know of.

@@ -90,7 +90,7 @@ impl<D: Disk, M: SegmentMemory, V> Settling<'_, D, M, V> {
         let bytes = file_bytes(self.settings.segment_bytes);
         let found = self.scan.files.get(&base);
         found.is_some_and(|found| {
-            found.header.is_some() && !found.seals_lost && found.length == bytes
+            found.header.is_some() && !found.restored && !found.seals_lost && found.length == bytes
         })
     }
 

@@ -671,8 +671,11 @@ proptest! {
                 prop_assert_eq!(names, now);
             }
             Err(RecoveryError::Header { error, .. }) => {
-                prop_assert!(injuries.iter().any(|injury| matches!(injury, Injury::Header(at) if *at < 10)),
-                    "{}", error);
+                // The checksum proves a damaged magic or version only if the other fields are intact.
+                let hits = |range: core::ops::Range<u64>| {
+                    injuries.iter().any(|injury| matches!(injury, Injury::Header(at) if range.contains(at)))
+                };
+                prop_assert!(hits(0..10) && hits(10..128), "{}", error);
             }
             Err(other) => prop_assert!(false, "{}", other),
         }

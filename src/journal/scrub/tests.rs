@@ -91,7 +91,7 @@ fn g131_rot_is_found_wherever_it_is_and_named() {
         (
             "magic",
             |rig| rig.disk.rot(&name(SEGMENT), 0, |b| b[0] ^= 1),
-            |flaw| matches!(flaw.what, Wrong::Header(HeaderError::Foreign { .. })),
+            |flaw| matches!(flaw.what, Wrong::Header(HeaderError::Checksum { .. })),
         ),
         (
             "first seal",
