@@ -97,6 +97,12 @@ pub trait DurableFile {
     fn reserve(&mut self, _length: u64) -> bool {
         false
     }
+    /// A non-zero value that is fixed for the life of this file and differs in a copy of it, such
+    /// as its creation time. Recovery uses it to detect a copied data directory. The default,
+    /// `None`, turns that detection off.
+    fn created(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// The data directory of a node. Names are relative to it and may hold one level of folders (`quarantine/x`).

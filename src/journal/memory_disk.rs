@@ -329,6 +329,10 @@ impl DurableFile for MemoryFile {
         inode.allocated = inode.allocated.min(length);
         Ok(())
     }
+
+    fn created(&self) -> Option<u64> {
+        Some(self.id + 1)
+    }
 }
 
 impl MemoryFile {

@@ -11,8 +11,10 @@
 //! 4. The clean mark is written only after acknowledging has stopped and the last sync has returned.
 //! 5. Votes and terms are durable before they are acted on. That is [`NodeStateStore::update`]: it returns after the sync.
 
+mod extent;
 mod store;
 
+pub(in crate::journal) use extent::Extent;
 pub use store::{
     NODE_STATE_COPY_BYTES, NODE_STATE_NAME, NodeStateError, NodeStateStore, decode_node_state,
 };

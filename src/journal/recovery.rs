@@ -7,7 +7,8 @@
 //! 2. **Record** the start in the node state: what this node may have lost is durable before anything is cut.
 //! 3. **Settle**: bytes that are cut are saved to `quarantine/`; everything above what is certain is written into new files,
 //!    which replace the old ones (a sync that failed is never tried again on a file, and after one the old pages may read well
-//!    and not be on the disk); the log is sealed. From here on all of it is durable and certain.
+//!    and not be on the disk); the log is sealed, and its extent is recorded in the node state.
+//!    From here on all of it is durable and certain.
 //! 4. **Rebuild** the hot segments from the durable files.
 //!
 //! A crash in any step leaves a directory that the next run handles the same way.
@@ -19,6 +20,9 @@ mod damage;
 mod give_up;
 mod rebuild;
 mod report;
+mod rollback;
+#[cfg(test)]
+mod rollback_tests;
 #[cfg(test)]
 mod rot_tests;
 mod scan;
@@ -36,13 +40,14 @@ pub use by_hand::{CutError, InOrder, Taken, bring_in_order, cut_by_hand, foresee
 pub use damage::DamagedRange;
 pub use give_up::give_up_all;
 pub use report::{CutReport, RecoveryReport};
+pub(crate) use rollback::Rollback;
 
 use super::backup::RESTORE_MARK;
 use super::memory::{Disk, HotTier};
 use super::node_state::{
     BootId, NodeState, NodeStateError, NodeStateStore, StartDecision, StartInput,
 };
-use super::recovery_table::{Decision, Finding};
+use super::recovery_table::{Decision, Finding, Zone};
 use super::segment_header::HeaderError;
 use super::syncer::SyncerStart;
 use super::terms::TermStartAt;
@@ -192,9 +197,23 @@ pub fn recover<D: Disk, H: HotTier>(
     node_state: &NodeStateStore<D::File>,
     boot: Boot,
 ) -> Result<Recovered<H::Memory, H::View>, RecoveryError> {
+    recover_with_rollback(disk, hot, settings, node_state, boot).map(|(recovered, _)| recovered)
+}
+
+/// The result of recovery on the hot tier `H`.
+type RecoveredOn<H> = Recovered<<H as HotTier>::Memory, <H as HotTier>::View>;
+
+/// Like [`recover`], and also returns the rollback that made the node provisional, if any.
+pub(crate) fn recover_with_rollback<D: Disk, H: HotTier>(
+    disk: &D,
+    hot: &mut H,
+    settings: &RecoverySettings,
+    node_state: &NodeStateStore<D::File>,
+    boot: Boot,
+) -> Result<(RecoveredOn<H>, Option<Rollback>), RecoveryError> {
     assert_eq!(node_state.owner(), (settings.group, settings.node), "one node, one state");
     let previous = node_state.state();
-    let (scan, start) = judge(disk, hot, settings, previous.as_ref(), boot)?;
+    let (scan, start, rollback) = judge(disk, hot, settings, previous.as_ref(), boot)?;
     if settings.mutants.has(Mutant::KeepCleanMark) && previous.is_some() {
         node_state.assume_start(&start.state);
     } else {
@@ -203,6 +222,7 @@ pub fn recover<D: Disk, H: HotTier>(
     let mut report = RecoveryReport::new(&scan, previous.as_ref(), &start);
     let seal_number = settle::settle(disk, settings, &scan, &mut report)?;
     let tail = scan.tail;
+    node_state.record_extent(tail.position, scan.marks.epoch).map_err(RecoveryError::NodeState)?;
     let last = Leadership { generation: scan.generation(), term: tail.term };
     let known_commit = Commit(scan.marks.commit.position().min(tail.position));
     let sync = SyncerStart {
@@ -214,7 +234,7 @@ pub fn recover<D: Disk, H: HotTier>(
         terms: scan.terms.iter().collect(),
     };
     let segments = rebuild::rebuild(disk, hot, settings, scan, start.hot_intact)?;
-    Ok(Recovered {
+    let recovered = Recovered {
         tail,
         last,
         terms: sync.terms.clone(),
@@ -225,7 +245,8 @@ pub fn recover<D: Disk, H: HotTier>(
         state: start.state,
         stateless: start.stateless,
         report,
-    })
+    };
+    Ok((recovered, rollback))
 }
 
 /// What was found of a log, with the hot segments that were opened for it.
@@ -238,11 +259,16 @@ fn judge<D: Disk, H: HotTier>(
     settings: &RecoverySettings,
     previous: Option<&NodeState>,
     boot: Boot,
-) -> Result<(Scanned<H>, StartDecision), RecoveryError> {
+) -> Result<(Scanned<H>, StartDecision, Option<Rollback>), RecoveryError> {
     let same_tier = is_same_tier(previous, hot, boot);
-    let scan = scan::examine(disk, hot, settings, previous, same_tier)?;
+    let mut scan = scan::examine(disk, hot, settings, previous, same_tier)?;
     if scan.decision == Decision::Damage {
         return Err(damaged(disk, settings, &scan));
+    }
+    let rollback = rollback::detect(disk, settings, previous, &scan)?;
+    if rollback.is_some() {
+        // The seals that are gone may have claimed more than the log now holds.
+        (scan.zone, scan.decision) = (Zone::Claimed, Decision::CutProvisional);
     }
     let input = StartInput {
         boot_id: boot.boot_id,
@@ -252,8 +278,14 @@ fn judge<D: Disk, H: HotTier>(
         tail: scan.tail.position,
         first_incarnation: boot.first_incarnation,
     };
-    let start = NodeState::start(previous, settings.group, settings.node, input);
-    Ok((scan, start))
+    let mut start = NodeState::start(previous, settings.group, settings.node, input);
+    if rollback == Some(Rollback::Copied) {
+        // After the copy was made, the node may have used later incarnations and reported more of
+        // this log as committed.
+        start.state.incarnation = start.state.incarnation.max(boot.first_incarnation);
+        start.state.unsure_to = scan.tail.position;
+    }
+    Ok((scan, start, rollback))
 }
 
 /// Whether the hot tier is the one that the node was last started with, in the same boot of the machine.

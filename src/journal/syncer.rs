@@ -4,6 +4,9 @@
 //! file where the batch ends; then one sync per file touched, older file first; then the durable position. A report carries
 //! the cut epoch, so that one that crosses a cut on its way makes nothing durable.
 //!
+//! The first batch that ends in a segment, and the first after a start or a cut, is also recorded in the node state before it is
+//! reported: recovery then notices if that segment disappears with its seals.
+//!
 //! What the core must do for this to be right: before it sends [`CoreToSync::Cut`] it stores the new `cut_epoch` and then the
 //! lowered `verified`, both with release ordering, and it leaves every byte above the cut alone until
 //! [`SyncToCore::CutDone`]. The keeper sends [`SegmentOpened`](crate::link::SegmentOpened) before the core's `SegmentReady`.
@@ -113,6 +116,8 @@ pub struct Syncer<D: Disk, V> {
     certain: Position,
     seal_number: u64,
     epoch: CutEpoch,
+    /// The segment and the epoch for which this run last recorded the log extent.
+    recorded: Option<(Position, CutEpoch)>,
     generation: Generation,
     terms: TermTable,
     gathering_since: Option<Nanos>,
@@ -174,6 +179,7 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
             certain: start.durable.position,
             seal_number: start.seal_number,
             epoch: start.epoch,
+            recorded: None,
             generation: start.generation,
             terms: TermTable::new(start.terms),
             gathering_since: None,
@@ -321,9 +327,21 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
         let batch = self.gather(end);
         let bytes = batch.end.position.since(self.durable.position);
         self.write(&batch)?;
+        self.record_extent(batch.end.position)?;
         self.durable = batch.end;
         self.publish(bytes);
         self.release();
+        Ok(())
+    }
+
+    /// Records the segment in which the durable log now ends, unless it is recorded already.
+    fn record_extent(&mut self, end: Position) -> Result<(), SyncFailure> {
+        let base = seal_base(end, self.log_start, self.settings.segment_bytes);
+        if self.recorded != Some((base, self.epoch)) {
+            let recorded = self.node_state.record_extent(end, self.epoch);
+            recorded.map_err(io::Error::other).map_err(failed("recording", base))?;
+            self.recorded = Some((base, self.epoch));
+        }
         Ok(())
     }
 

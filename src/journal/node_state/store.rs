@@ -5,6 +5,8 @@
 //! and the other still holds the newest state. Opening completes an update that was cut short. The file is born under
 //! another name with both copies whole, so that a file without a valid copy is always damage.
 //!
+//! A third block holds the log extent ([`Extent`]), which is updated independently of the state.
+//!
 //! Control and the sync thread share one store. Both may block; the core never comes here.
 
 use core::fmt;
@@ -14,7 +16,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::{BootId, CleanMark, NodeState, Refused, Truncation};
+use super::{BootId, CleanMark, Extent, NodeState, Refused, Truncation};
 use crate::frame::Predecessor;
 use crate::frame::crc::crc32c;
 use crate::journal::memory::{Disk, DurableFile};
@@ -97,6 +99,7 @@ struct Inner<F> {
     /// None until the first start writes a state.
     current: Option<(F, NodeState)>,
     number: u64,
+    extent: Option<Extent>,
     poisoned: bool,
 }
 
@@ -114,7 +117,7 @@ impl<F: DurableFile> NodeStateStore<F> {
         if names.iter().any(|name| name == BIRTH_NAME) {
             disk.remove(BIRTH_NAME).map_err(NodeStateError::Io)?;
         }
-        let mut inner = Inner { current: None, number: 0, poisoned: false };
+        let mut inner = Inner { current: None, number: 0, extent: None, poisoned: false };
         if names.iter().any(|name| name == NODE_STATE_NAME) {
             let mut file = disk.open(NODE_STATE_NAME).map_err(NodeStateError::Io)?;
             let (state, number, both) = read(&file)?;
@@ -127,7 +130,8 @@ impl<F: DurableFile> NodeStateStore<F> {
             if !both {
                 write_copies(&mut file, &state, number).map_err(NodeStateError::Io)?;
             }
-            inner = Inner { current: Some((file, state)), number, poisoned: false };
+            let extent = Extent::read(&file);
+            inner = Inner { current: Some((file, state)), number, extent, poisoned: false };
         }
         Ok(Self { group, node, inner: Mutex::new(inner) })
     }
@@ -191,6 +195,24 @@ impl<F: DurableFile> NodeStateStore<F> {
             inner.write(changed.clone())?;
         }
         Ok(changed)
+    }
+
+    /// Records durably that the log is durable up to `end` in cut epoch `epoch`. Does nothing on a
+    /// node without state, whose next start is provisional anyway.
+    pub(in crate::journal) fn record_extent(
+        &self,
+        end: Position,
+        epoch: CutEpoch,
+    ) -> Result<(), NodeStateError> {
+        let inner = &mut *self.lock();
+        if inner.poisoned {
+            return Err(NodeStateError::Poisoned);
+        }
+        let Some((file, _)) = &mut inner.current else { return Ok(()) };
+        let written = Extent::write(file, inner.extent, end, epoch);
+        inner.poisoned = written.is_err();
+        inner.extent = Some(written.map_err(NodeStateError::Io)?);
+        Ok(())
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner<F>> {

@@ -103,7 +103,7 @@ pub fn foresee<D: Disk, H: HotTier>(
     previous: Option<&NodeState>,
     boot: Boot,
 ) -> Result<RecoveryReport, RecoveryError> {
-    let (scan, start) = judge(disk, hot, settings, previous, boot)?;
+    let (scan, start, _) = judge(disk, hot, settings, previous, boot)?;
     let mut report = RecoveryReport::new(&scan, previous, &start);
     settle::foresee(disk, settings, &scan, &mut report);
     Ok(report)

@@ -15,13 +15,13 @@ use crate::journal::recovery_table::{Decision, Finding, Zone, decide};
 use crate::journal::seal::Seal;
 use crate::journal::segment_file::file_offset;
 use crate::journal::segment_header::{
-    HeaderError, SegmentHeader, restore_magic_and_version,
+    HeaderError, SEAL_OFFSETS, SegmentHeader, restore_magic_and_version,
 };
 use crate::journal::snapshot::{SnapshotReader, snapshots};
 use crate::journal::syncer::note_term;
 use crate::journal::terms::TermTable;
 use crate::limits::{
-    FRAME_ALIGNMENT, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES,
+    FRAME_ALIGNMENT, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, SEAL_BYTES, SEGMENT_HEADER_BYTES,
 };
 use crate::types::{Commit, CutEpoch, Generation, Leadership, Position};
 
@@ -307,7 +307,9 @@ fn look<D: Disk>(
         Err(error) if error.may_be_torn() => None,
         Err(error) => return Err(RecoveryError::Header { name: name.to_owned(), error }),
     };
-    let seal = Seal::newest(&page, settings.group);
+    // A file that ends between its two seals may have lost the newer one.
+    let has_both = length >= (SEAL_OFFSETS[1] + SEAL_BYTES) as u64;
+    let seal = Seal::newest(&page, settings.group).filter(|_| has_both);
     let seals_lost = Seal::both_lost(&page, settings.group);
     Ok(Found { length, header, restored, blank, seal, seals_lost })
 }

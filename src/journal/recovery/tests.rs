@@ -476,7 +476,7 @@ fn a_lost_node_state_is_no_state_and_a_damaged_one_is_refused() {
     assert!(rig.node().stateless);
     let report = &rig.node().report;
     assert!(report.state_missing && report.provisional);
-    assert_eq!(state.len(), 8192);
+    assert_eq!(state.len(), 3 * 4096, "two copies and the log extent");
 }
 
 #[test]
