@@ -273,6 +273,12 @@ impl DurableFile for HostFile {
         read_full(&self.file, bytes, offset)
     }
 
+    fn created(&self) -> Option<u64> {
+        let created = self.file.metadata().ok()?.created().ok()?;
+        let since_epoch = created.duration_since(std::time::UNIX_EPOCH).ok()?;
+        u64::try_from(since_epoch.as_nanos()).ok().filter(|&nanos| nanos != 0)
+    }
+
     #[allow(unsafe_code)] // a call that the standard library does not have
     fn reserve(&mut self, length: u64) -> bool {
         let in_pieces = background::is_entered() && is_in_memory(&self.file);

@@ -10,7 +10,9 @@ use crate::io::hot_tier::HOT_PATH_FILE;
 use crate::journal::incoming::{INCOMING_FOLDER, IncomingSettings, install};
 use crate::journal::node_state::{NodeState, NodeStateStore};
 use crate::journal::parting::PARTING_NAME;
-use crate::journal::recovery::{Boot, Recovered, RecoveryError, RecoverySettings, recover};
+use crate::journal::recovery::{
+    Boot, Recovered, RecoveryError, RecoverySettings, Rollback, recover_with_rollback,
+};
 use crate::journal::snapshot::{SNAPSHOT_FOLDER, SnapshotError, of_another_version};
 use crate::link::{Shared, Wake};
 use crate::runtime::config::Settings;
@@ -53,6 +55,8 @@ pub(super) struct Opened<E: Storage> {
     created: bool,
     /// A snapshot of another node that has taken the place of the log.
     installed: Option<Position>,
+    /// Recovery found that the data directory may have lost acknowledged entries.
+    rollback: Option<Rollback>,
 }
 
 impl<E: Environment> Opened<E> {
@@ -78,16 +82,16 @@ impl<E: Environment> Opened<E> {
         let incoming = IncomingSettings::new(settings.group.id, settings.group.segment_bytes);
         let epoch = store.state().map_or(CutEpoch(0), |state| state.cut_epoch());
         let installed = install(&disk, &incoming, epoch).map_err(host("installing a snapshot"))?;
-        let mut recovered = recover(&disk, &mut hot, &recovery, &store, boot);
+        let mut recovered = recover_with_rollback(&disk, &mut hot, &recovery, &store, boot);
         if let Err(RecoveryError::Damage { ranges, certain }) = &recovered {
             let state = store.state();
             let generation = state.map(|state| state.leadership.generation).unwrap_or_default();
             let damaged = Damaged { ranges, certain: *certain, generation };
             if mend(storage, settings, options, &disk, &damaged)? {
-                recovered = recover(&disk, &mut hot, &recovery, &store, boot);
+                recovered = recover_with_rollback(&disk, &mut hot, &recovery, &store, boot);
             }
         }
-        let mut recovered = recovered
+        let (mut recovered, rollback) = recovered
             .map_err(|error| NodeError::Recovery { directory: directory.clone(), error })?;
         if settings.own().observer {
             recovered.state = store.update(NodeState::observe).map_err(NodeError::NodeState)?;
@@ -103,6 +107,7 @@ impl<E: Environment> Opened<E> {
             warnings,
             created,
             installed,
+            rollback,
         })
     }
 }
@@ -187,6 +192,9 @@ fn announce<E: Environment>(events: &mut EventSink, opened: &Opened<E>, network:
         events.line(1001, "this node was created: its data directory had no state of one");
     }
     events.line(1191, &format!("started: {}", recovered.report));
+    if let Some(rollback) = opened.rollback {
+        events.line(1230, &rollback.to_string());
+    }
     if let Some(position) = opened.installed {
         let text =
             format!("the log is another node's from here on, up to its snapshot at {position}");
