@@ -214,6 +214,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         core.share_positions();
         core.share_applied();
         core.share_durability();
+        // The catch-up transport needs the generation to serve repairs before any election.
+        core.publish_role();
         core.find_list();
         core
     }
