@@ -2,7 +2,7 @@
 //!
 //! One file at a time, and only what nobody can cut or write any more. Somebody else reads and judges the file
 //! (`journal::repair`), and says what it lacks; this machine asks one node after the other for it, in pieces, over the catch-up
-//! lane, and orders the swap once everything fits. Peers serve what is committed; the lane carries
+//! lane, and orders the swap once everything fits. Peers serve what is committed (but see `Repairs::purpose`); the lane carries
 //! nothing between generations.
 
 mod cover;
@@ -361,8 +361,18 @@ impl Repairs {
             return self.nobody(now, from);
         };
         let number = self.question(now, node, Wanted::Bytes { from, to });
-        let range = RangeRequest { number, purpose: Purpose::Repair, from, to };
+        let range = RangeRequest { number, purpose: self.purpose(), from, to };
         self.outputs.push_back(RepairOutput::Ask(node, LaneRequest::Range(range)));
+    }
+
+    /// Peers serve a repair up to their commit position. After a power loss that position can lag
+    /// until a leader is elected, and the election may need this node. So every second attempt at
+    /// start-up asks for all durable bytes, as a leader sync does. Those may be of a divergent
+    /// suffix; the checksum chain of this node's own log rejects them then.
+    fn purpose(&self) -> Purpose {
+        let case = self.current.as_ref().and_then(|current| self.cases.get(&current.base));
+        let retry = case.is_some_and(|case| case.failures % 2 == 1);
+        if self.certain.is_some() && retry { Purpose::LeaderSync } else { Purpose::Repair }
     }
 
     /// The number of the next question.

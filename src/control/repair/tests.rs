@@ -215,3 +215,28 @@ fn d17_a_file_that_leaves_is_repaired_no_more_and_the_next_one_has_its_turn() {
     assert_eq!((outputs(&mut repairs).len(), repairs.damaged_segments().count()), (0, 0));
     assert_eq!(repairs.deadline(), Nanos(u64::MAX));
 }
+
+#[test]
+fn only_a_starting_node_asks_for_uncommitted_bytes_after_a_failed_attempt() {
+    let (committed, durable) = (Purpose::Repair, Purpose::LeaderSync);
+    for (starting, expected) in [(false, [committed; 3]), (true, [committed, durable, committed])] {
+        let mut repairs = Repairs::new(100, NodeId(1), (0..2).map(NodeId), SEGMENT);
+        if starting {
+            repairs.not_running(Position(2 * SEGMENT));
+        }
+        repairs.handle(Nanos(0), RepairReport::Damaged(BASE));
+        let purposes = [1, 2, 3].map(|attempt| {
+            let now = attempt * AGAIN_MAX_NS;
+            repairs.tick(Nanos(now));
+            needs(&mut repairs, now);
+            let Some(RepairOutput::Ask(node, LaneRequest::Range(range))) =
+                outputs(&mut repairs).pop()
+            else {
+                panic!("attempt {attempt} asks nobody");
+            };
+            told(&mut repairs, now, node, answer(range.number, SEGMENT + 64, &[]));
+            range.purpose
+        });
+        assert_eq!(purposes, expected);
+    }
+}
