@@ -18,6 +18,9 @@ mod by_hand;
 mod by_hand_tests;
 mod damage;
 mod give_up;
+mod members;
+#[cfg(test)]
+mod members_tests;
 mod rebuild;
 mod report;
 mod rollback;
@@ -39,6 +42,7 @@ use std::io;
 pub use by_hand::{CutError, InOrder, Taken, bring_in_order, cut_by_hand, foresee, foresee_cut};
 pub use damage::DamagedRange;
 pub use give_up::give_up_all;
+pub(crate) use members::readable_members;
 pub use report::{CutReport, RecoveryReport};
 pub(crate) use rollback::Rollback;
 

@@ -1,8 +1,9 @@
 //! Where exactly a log is damaged: from the first frame that cannot be proven to the first that can be again.
 
 use core::fmt;
+use std::collections::BTreeMap;
 
-use super::scan::{Reader, Scan};
+use super::scan::{Found, Reader, Scan};
 use super::{RecoverySettings, Stop};
 use crate::frame::{FRAME_VERSION, FrameError, FrameHeader, Kind, Predecessor};
 use crate::journal::memory::{Disk, segment_name};
@@ -52,7 +53,7 @@ pub(super) fn ranges<D: Disk, M, V>(
     settings: &RecoverySettings,
     scan: &Scan<M, V>,
 ) -> Vec<DamagedRange> {
-    let mut search = Search { reader: Reader::new(disk, settings.segment_bytes), settings, scan };
+    let mut search = Search::new(disk, settings, &scan.files);
     let mut ranges = Vec::new();
     if let Some(base) = scan.lost_seals {
         let to = scan.beyond.unwrap_or(scan.tail.position);
@@ -100,7 +101,7 @@ pub(super) fn count_entries<D: Disk, M, V>(
     scan: &Scan<M, V>,
     end: Position,
 ) -> u64 {
-    let mut search = Search { reader: Reader::new(disk, settings.segment_bytes), settings, scan };
+    let mut search = Search::new(disk, settings, &scan.files);
     let mut entries = 0;
     let mut at = scan.tail.position;
     while at < end {
@@ -118,13 +119,22 @@ pub(super) fn count_entries<D: Disk, M, V>(
     entries
 }
 
-struct Search<'a, D: Disk, M, V> {
-    reader: Reader<'a, D>,
+/// Finds frames in a damaged log.
+pub(super) struct Search<'a, D: Disk> {
+    pub(super) reader: Reader<'a, D>,
     settings: &'a RecoverySettings,
-    scan: &'a Scan<M, V>,
+    files: &'a BTreeMap<Position, Found>,
 }
 
-impl<D: Disk, M, V> Search<'_, D, M, V> {
+impl<'a, D: Disk> Search<'a, D> {
+    pub(super) fn new(
+        disk: &'a D,
+        settings: &'a RecoverySettings,
+        files: &'a BTreeMap<Position, Found>,
+    ) -> Self {
+        Self { reader: Reader::new(disk, settings.segment_bytes), settings, files }
+    }
+
     /// Follows the chain as far as it goes.
     fn walk(&mut self, mut at: Predecessor) -> (Predecessor, Stop) {
         loop {
@@ -137,7 +147,7 @@ impl<D: Disk, M, V> Search<'_, D, M, V> {
 
     /// Where the chain goes on behind the bad frame that follows `before`: a stored checksum from which the next frame's
     /// checksum follows, or the header page of the next segment.
-    fn resume(&mut self, before: Predecessor) -> Option<Predecessor> {
+    pub(super) fn resume(&mut self, before: Predecessor) -> Option<Predecessor> {
         let segment_bytes = self.settings.segment_bytes;
         let end = before.position.segment_base(segment_bytes).plus(segment_bytes);
         let mut at = before.position;
@@ -149,7 +159,7 @@ impl<D: Disk, M, V> Search<'_, D, M, V> {
             }
             at = at.plus(FRAME_ALIGNMENT as u64);
         }
-        let next = self.scan.files.range(end..).find_map(|(_, found)| found.header)?;
+        let next = self.files.range(end..).find_map(|(_, found)| found.header)?;
         Some(next.before)
     }
 
@@ -177,7 +187,7 @@ impl<D: Disk, M, V> Search<'_, D, M, V> {
 
     /// A frame follows from `after`, or a segment says it begins there.
     fn continues(&mut self, after: Predecessor) -> bool {
-        if let Some(header) = self.scan.files.get(&after.position).and_then(|f| f.header) {
+        if let Some(header) = self.files.get(&after.position).and_then(|f| f.header) {
             return header.before == after;
         }
         self.reader.frame(after).is_ok()

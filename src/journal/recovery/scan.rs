@@ -251,7 +251,7 @@ fn name_nothing(
     Stop { finding, ..stop }
 }
 
-fn find_files<D: Disk>(
+pub(super) fn find_files<D: Disk>(
     disk: &D,
     settings: &RecoverySettings,
 ) -> Result<(BTreeMap<Position, Found>, Vec<String>), RecoveryError> {

@@ -12,16 +12,18 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use super::open::recovery;
 use super::settings::{mender, repairs_machine};
 use super::{NodeError, NodeOptions, host};
 use crate::control::lane::wire::{LaneEnd, LaneMessage, LaneNodes, decode, encode};
 use crate::control::lane::{LaneInput, LaneRequest};
 use crate::control::repair::{RepairOutput, Repairs};
 use crate::frame::Predecessor;
+use crate::frame::members::MemberList;
 use crate::io::clock::HostClock;
 use crate::journal::Disk;
 use crate::journal::mender::Mender;
-use crate::journal::recovery::DamagedRange;
+use crate::journal::recovery::{DamagedRange, readable_members};
 use crate::journal::recovery_table::Finding;
 use crate::link::{RepairReport, SharedWords};
 use crate::runtime::carrier::{LaneFault, is_tls};
@@ -66,10 +68,17 @@ pub(super) fn mend<E: Environment>(
     for range in damaged.ranges {
         events.line(1170, &format!("damage: {range}"));
     }
+    let logged =
+        readable_members(disk, &recovery(settings), damaged.certain.position).map_err(|error| {
+            NodeError::Recovery { directory: settings.node.data_dir.clone(), error }
+        })?;
+    let sources = repair_sources(settings, &logged);
+    let mut machine = repairs_machine(settings);
+    machine.set_nodes(settings.node.id, sources.iter().map(|(node, _)| *node));
     let mut mending = Mending {
         mender: mender(settings, disk.clone(), Arc::new(SharedWords::default())),
-        machine: repairs_machine(settings),
-        lane: Dialler::new(settings, net, damaged.generation),
+        machine,
+        lane: Dialler::new(settings, net, sources, damaged.generation),
         events,
         open: Vec::new(),
     };
@@ -87,6 +96,14 @@ pub(super) fn mend<E: Environment>(
         }
     }
     Ok(true)
+}
+
+/// The nodes to ask, with their catch-up addresses: the members in the log, and configured nodes
+/// that the log does not mention. The readable part of the log may predate their joining.
+fn repair_sources(settings: &Settings, logged: &MemberList) -> Vec<(NodeId, SocketAddr)> {
+    let members = logged.members().map(|member| (member.node(), member.catch_up.into()));
+    let others = settings.members.iter().filter(|member| logged.find(member.id).is_none());
+    members.chain(others.map(|member| (member.id, member.catch_up))).collect()
 }
 
 struct Mending<D: Disk> {
@@ -166,9 +183,12 @@ struct Line {
 }
 
 impl Dialler {
-    fn new(settings: &Settings, net: Box<dyn LaneNet>, generation: Generation) -> Self {
-        let addresses =
-            settings.members.iter().map(|member| (member.id, member.catch_up)).collect();
+    fn new(
+        settings: &Settings,
+        net: Box<dyn LaneNet>,
+        addresses: Vec<(NodeId, SocketAddr)>,
+        generation: Generation,
+    ) -> Self {
         let nodes = LaneNodes { group: settings.group.id, own: settings.node.id, generation };
         Self {
             net,

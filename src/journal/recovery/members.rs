@@ -1,0 +1,57 @@
+//! Reads the member list from a log that is too damaged to recover, so that repair can ask the
+//! current members for the missing bytes.
+
+use std::io::Read;
+
+use zerocopy::FromBytes;
+
+use super::damage::Search;
+use super::scan::find_files;
+use super::{RecoveryError, RecoverySettings, io_error};
+use crate::frame::members::{LIST_IMAGE, ListImage, MemberList};
+use crate::frame::{Kind, Predecessor};
+use crate::journal::memory::Disk;
+use crate::journal::snapshot::{SnapshotReader, snapshots};
+use crate::types::{GroupId, Position};
+
+/// The newest member list that is still readable: in the newest usable snapshot, or in the entries
+/// between that snapshot and `end`. Damaged ranges are skipped. The list is empty if there is none.
+pub(crate) fn readable_members<D: Disk>(
+    disk: &D,
+    settings: &RecoverySettings,
+    end: Position,
+) -> Result<MemberList, RecoveryError> {
+    let (files, _) = find_files(disk, settings)?;
+    let positions = snapshots(disk).map_err(io_error("listing", "the snapshots"))?;
+    let mut newest_first = positions.into_iter().rev().filter(|&position| position <= end);
+    let snapshot = newest_first.find_map(|position| in_snapshot(disk, settings.group, position));
+    let (mut at, mut list) =
+        snapshot.unwrap_or_else(|| (Predecessor::genesis(settings.group), MemberList::default()));
+    let mut search = Search::new(disk, settings, &files);
+    while at.position < end {
+        if let Ok((header, payload)) = search.reader.frame(at) {
+            if header.kind() == Some(Kind::Membership) {
+                list = MemberList::read(payload);
+            }
+            at = at.after(&header);
+        } else if let Some(resumed) = search.resume(at) {
+            at = resumed;
+        } else {
+            break;
+        }
+    }
+    Ok(list)
+}
+
+/// The last entry that a snapshot covers, and the member list at that entry.
+fn in_snapshot<D: Disk>(
+    disk: &D,
+    group: GroupId,
+    position: Position,
+) -> Option<(Predecessor, MemberList)> {
+    let mut reader = SnapshotReader::open(disk, group, position).ok()?;
+    let mut start = [0; LIST_IMAGE.end];
+    reader.read_exact(&mut start).ok()?;
+    let (_, list) = ListImage::read_from_bytes(&start[LIST_IMAGE]).ok()?.read()?;
+    Some((reader.stamp().before, list))
+}
