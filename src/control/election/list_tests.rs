@@ -1,7 +1,7 @@
 //! Nodes that go by different member lists, or whose voters may be others by now.
 
 use super::Input;
-use super::rig::{Rig, member, recency};
+use super::rig::{Rig, Role, leadership, member, recency, settings};
 use crate::control::message::{Message, Standing};
 use crate::link::Recency;
 use crate::types::{Incarnation, Nanos, NodeId};
@@ -40,4 +40,16 @@ fn r5_a_candidate_that_stood_still_does_not_win_by_the_ballots_of_before() {
         rig.deliver(0, 3, 2, vote);
         assert_eq!(rig.leaders.len(), leaders);
     }
+}
+
+#[test]
+fn node_without_state_follows_an_unlisted_leader_but_gives_it_no_vote() {
+    let mut rig = Rig::new([settings(0, &[1; 3])]);
+    rig.nodes[0].machine.handle(rig.now, Input::Tick);
+    let (recency, asked) = (recency(4, 640), rig.nodes[0].settings.instance);
+    rig.deliver(0, 3, 5, Message::VoteRequest { recency, instance: 9, transfer: false, asked });
+    assert_eq!(rig.nodes[0].writes, 0);
+    rig.deliver(0, 3, 5, Message::Lead { founder: Some(Incarnation(100)), covers: false });
+    assert_eq!(rig.nodes[0].role, Role::Follows(leadership(5), NodeId(3)));
+    assert_eq!(rig.nodes[0].machine.standing(), Standing::Stateless, "until it is admitted");
 }

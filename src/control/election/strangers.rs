@@ -15,7 +15,15 @@ impl Election {
     pub(super) fn on_stranger(&mut self, now: Nanos, envelope: Envelope) {
         let Envelope { from, leadership, message } = envelope;
         let same = leadership.generation == self.promised.generation;
-        if !self.is_founded() || self.has(Mutant::JudgeByList) {
+        if self.has(Mutant::JudgeByList) {
+            return;
+        }
+        if !self.is_founded() {
+            // A node without state knows only the configured members, and the leader may have been
+            // added later. The node follows that leader, but answers no unlisted candidate.
+            if matches!(message, Message::Lead { .. }) {
+                self.called(now, Target { leadership, leader: from }, None);
+            }
             return;
         }
         if !same {
