@@ -1,0 +1,66 @@
+//! A node repairs its log, or rejoins with an empty one, without an operator.
+
+use std::fs;
+
+use crate::faults::{
+    PAGE, add_voter, all_vote, assert_nothing_lost, flip, grown, lead, member, reboot, segments,
+};
+
+#[test]
+fn damage_is_repaired_after_a_power_loss_before_any_election() {
+    let (mut group, caller) = grown(3, &[]);
+    for node in 0..3 {
+        group.kill(node);
+        reboot(&group, node);
+    }
+    flip(&segments(&group, 2)[1], PAGE + 900);
+    (0..3).for_each(|node| group.start_node(node));
+    group.wait_for_event(2, "Q-1171");
+    assert_nothing_lost(group, &[&caller]);
+}
+
+#[test]
+fn damage_is_repaired_from_members_that_the_configuration_does_not_list() {
+    let (mut group, caller) = grown(3, &[]);
+    lead(&mut group, 0);
+    for replaced in [1, 2] {
+        add_voter(&mut group);
+        member(&group, &["remove", &replaced.to_string()]);
+        group.kill(replaced);
+    }
+    group.settle();
+    group.stop(0);
+    reboot(&group, 0);
+    // Before the member lists, in their segment.
+    flip(segments(&group, 0).last().unwrap(), PAGE + 900);
+    group.start_node(0);
+    group.wait_for_event(0, "Q-1171");
+    lead(&mut group, 0);
+    assert_nothing_lost(group, &[&caller]);
+}
+
+#[test]
+fn emptied_founder_rejoins_while_an_added_node_leads() {
+    let (mut group, caller) = grown(3, &[]);
+    let added = add_voter(&mut group);
+    lead(&mut group, added);
+    group.stop(1);
+    reboot(&group, 1);
+    fs::remove_dir_all(group.data(1)).unwrap();
+    group.start_node(1);
+    all_vote(&mut group);
+    assert_eq!(group.status(1).unwrap()["leader"], added);
+    assert_nothing_lost(group, &[&caller]);
+}
+
+#[test]
+fn flipped_bit_in_magic_or_version_is_repaired_without_a_peer() {
+    let (mut group, caller) = grown(1, &[]);
+    group.stop(0);
+    reboot(&group, 0);
+    let files = segments(&group, 0);
+    flip(&files[0], 3);
+    flip(files.last().unwrap(), 8);
+    group.start_node(0);
+    assert_nothing_lost(group, &[&caller]);
+}
