@@ -569,27 +569,19 @@ fn every_event_is_explained() {
     codes("src/control/event.rs", "Self::QuorumRegained => ");
     codes("src/control/event.rs", "Self::Readmitted => ");
     codes("src/control/event.rs", "Self::InsufficientNodes => ");
-    codes("src/runtime/node/giving_up.rs", ".line(");
-    codes("src/runtime/node/open.rs", ".line(");
-    codes("src/runtime/node/survivor.rs", ".line(");
-    codes("src/runtime/node/wiring.rs", ".line(");
-    codes("src/runtime/control_thread.rs", ".line(");
+    codes("src/control/repair.rs", "} => ");
     codes("src/runtime/events.rs", "self.write(");
-    codes("src/runtime/orders.rs", ".line(");
-    codes("src/runtime/closing.rs", ".line(");
-    codes("src/runtime/member_desk.rs", ".line(");
-    codes("src/runtime/location_desk.rs", ".line(");
-    codes("src/runtime/charge.rs", ".line(");
-    codes("src/runtime/losses.rs", ".line(");
-    codes("src/runtime/key_desk.rs", ".line(");
-    codes("src/runtime/certificate_desk.rs", ".line(");
-    codes("src/control/repair.rs", "} => ");
-    codes("src/runtime/scrub.rs", ".line(");
-    codes("src/runtime/snapshots.rs", ".line(");
-    codes("src/runtime/renewal.rs", ".line(");
-    codes("src/runtime/retention.rs", ".line(");
-    codes("src/runtime/scrub.rs", ".line(");
-    codes("src/control/repair.rs", "} => ");
+    let mut paths = vec![root.join("src/runtime")];
+    while let Some(path) = paths.pop() {
+        if path.is_dir() {
+            paths.extend(path.read_dir().unwrap().map(|entry| entry.unwrap().path()));
+            continue;
+        }
+        let text = std::fs::read_to_string(path).unwrap();
+        let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
+        let numbers = code.split(".line(").skip(1).filter_map(|rest| rest.trim_start().get(..4));
+        real.extend(numbers.filter(|digits| digits.parse::<u16>().is_ok()).map(str::to_owned));
+    }
     real.sort();
     real.dedup();
     assert_eq!(told, real);
