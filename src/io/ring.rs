@@ -322,7 +322,7 @@ mod tests {
     #[test]
     fn what_waits_comes_in_order_and_no_more_than_the_ring_holds() {
         let (from, to) = pair();
-        let (mut ring, mut counters) = (Ring::new(3, 256, false), NetworkCounters::default());
+        let (mut ring, mut counters) = (Ring::new(3, false), NetworkCounters::default());
         assert_eq!(ring.receive(to.as_fd(), None, &mut counters), 0);
         for n in 0..5_u8 {
             from.send(&vec![n; usize::from(n) * 10]).unwrap();
@@ -338,20 +338,19 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_dropped_and_counted() {
+    fn the_largest_datagram_arrives_whole_without_offload() {
         let (from, to) = pair();
-        let (mut ring, mut counters) = (Ring::new(2, 100, false), NetworkCounters::default());
-        from.send(&[1; 101]).unwrap();
-        from.send(&[2; 100]).unwrap();
-        assert_eq!(ring.receive(to.as_fd(), None, &mut counters), 0);
+        let (mut ring, mut counters) = (Ring::new(2, false), NetworkCounters::default());
+        let largest = vec![1; crate::limits::DATAGRAM_BYTES_MAX];
+        from.send(&largest).unwrap();
         assert_eq!(ring.receive(to.as_fd(), None, &mut counters), 1);
-        assert_eq!((ring.datagram(0).1, counters.truncated), (&[2_u8; 100][..], 1));
+        assert_eq!((ring.datagram(0).1, counters.truncated), (&largest[..], 0));
     }
 
     #[test]
     fn own_datagrams_are_dropped_by_node() {
         let (from, to) = pair();
-        let (mut ring, mut counters) = (Ring::new(4, 100, false), NetworkCounters::default());
+        let (mut ring, mut counters) = (Ring::new(4, false), NetworkCounters::default());
         for node in [1, 2, 1] {
             let header = DatagramHeader::new(
                 DatagramKind::Heartbeat,

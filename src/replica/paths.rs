@@ -171,7 +171,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             self.network.send_on_path((Recipients::Group, full), &probe, &[], &[]);
         }
         if count > 0 {
-            let to = Recipients::Nodes(&probed[..count]);
+            // With forced multicast, a unicast heartbeat would hide that the log does not arrive.
+            let to = if self.settings.multicast {
+                Recipients::Group
+            } else {
+                Recipients::Nodes(&probed[..count])
+            };
             self.network.send_on_path((to, full), &header, &[], &[]);
         }
         self.plan_paths();

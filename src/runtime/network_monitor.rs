@@ -16,7 +16,7 @@ use crate::frame::members::ListedMember;
 use crate::io::udp::kernel_drops;
 use crate::limits::NODES_MAX;
 use crate::link::{FollowerWords, SharedWords};
-use crate::stream::datagram::REFUSE_BOOTSTRAPPING;
+use crate::stream::datagram::{REFUSE_BOOTSTRAPPING, STATUS_ENTERING};
 use crate::stream::network::PathOptions;
 use crate::types::{Leadership, Nanos, NodeId};
 
@@ -37,7 +37,9 @@ struct Member {
     /// Time in this term for which it has answered and still gets unicast.
     unicast_ns: u64,
     datagram_bytes: Option<u64>,
-    /// Time for which it has answered control messages but echoed nothing.
+    /// Its position at the last look.
+    verified: u64,
+    /// Time for which it has answered control messages but taken none of the log.
     starved_ns: u64,
     starvation_reported: bool,
     /// It has received multicast in this term.
@@ -116,9 +118,16 @@ impl NetworkMonitor {
             let receives = echo > Nanos(0) && now.since(echo) <= self.leader_timeout_ns;
             let answers = addresses.heard(node).is_some_and(|at| now.since(at) < CONTROL_SILENT_NS);
             if receives {
-                (member.starved_ns, member.starvation_reported) = (0, false);
                 self.report_transport(&mut member, (node, row), step_ns, events);
                 self.report_size(&mut member, (node, row), events);
+            }
+            // A member that catches up over TCP acknowledges nothing here, and that is in order.
+            let streams = load(&row.flags) & u64::from(STATUS_ENTERING) == 0;
+            let verified = load(&row.verified);
+            let unmoved = core::mem::replace(&mut member.verified, verified) == verified;
+            let stuck = streams && unmoved && verified < load(&words.verified);
+            if receives && !stuck {
+                (member.starved_ns, member.starvation_reported) = (0, false);
             } else if answers {
                 member.starved_ns += step_ns;
                 self.report_starvation(&mut member, node, events);

@@ -163,7 +163,7 @@ loss = 1.5
         ":2: group.id = 12: takes text of 1 to 16 hexadecimal digits, not all 0",
         ":3: group.windw_bytes: no such key; did you mean group.window_bytes?",
         ":4: group.durability.leader = \"disc\": takes \"memory\" or \"disk\"",
-        ":7: members.0.data = \"127.0.0.1:0\": takes \"ip:port\", neither of them 0, such as \"127.0.0.1:7000\"",
+        ":7: members.0.data = \"127.0.0.1:0\": takes \"ip:port\", neither of them 0, such as \"127.0.0.1:7000\"; for members also \"name:port\" (up to 136 bytes)",
         ":10: node.id = \"0\": takes a whole number, 0 to 15",
         ":12: timing.heartbeat: no such key; did you mean timing.heartbeat_ms?",
         ":13: timings: no such key; did you mean timing?",

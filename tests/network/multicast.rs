@@ -114,3 +114,13 @@ fn a_member_whose_interface_is_recreated_gets_unicast() {
         assert_eq!(term(&group), before);
     });
 }
+
+#[test]
+fn the_leader_reports_a_member_that_forced_multicast_does_not_reach() {
+    in_lab(3, |lab| {
+        let group = lab.start(&["transport.kind=multicast"]);
+        lab.on_switch("bridge link set dev port2 mcast_flood off");
+        wait_for_text(&group, 0, "Q-1204 node 2 answers control messages");
+        assert!(group.told(0).contains("Check that multicast reaches it"));
+    });
+}

@@ -1,0 +1,217 @@
+//! Tests of member list changes.
+
+use super::*;
+use crate::types::{Commit, Position};
+
+const NOW: Nanos = Nanos(Nanos::SECOND);
+
+fn member(node: u16, role: MemberRole) -> ListedMember {
+    let at = |port| SocketAddr::from(([10, 0, 0, node as u8], port));
+    ListedMember::new(NodeId(node), role, 1, &format!("node-{node}")).at(at(1), at(2), at(2))
+}
+
+/// Node 0 leads three voters, and nothing is under way.
+fn leader() -> Changes {
+    let list = (0..3).map(|node| member(node, MemberRole::Voter));
+    Changes::new(NodeId(0), MemberList::of(list).unwrap(), ListInForce::default())
+}
+
+fn known(node: NodeId) -> Weighed {
+    let commit = Commit(Position(640));
+    let (term_opened, promised) = (Position(64), Position(640));
+    Weighed { node, term_opened, commit, provisional: false, promised }
+}
+
+/// Asks, and lets the core say `known`; the list that is ordered, if one is.
+fn ordered(changes: &mut Changes, wish: Wish, known: &Weighed) -> Option<ListOrder> {
+    changes.ask(NOW, wish, Nanos::SECOND).unwrap();
+    changes.tick(NOW, true);
+    changes.weighed(known, |_| true);
+    core::iter::from_fn(|| changes.poll()).find_map(|output| match output {
+        ChangeOutput::List(order) => Some(order),
+        ChangeOutput::ToCore(_) => None,
+    })
+}
+
+/// It is done: the core has it in its log, and it is committed.
+fn done(changes: &mut Changes, wish: Wish) {
+    let known = known(wish.node());
+    let order = ordered(changes, wish, &known).expect("nothing stands against it");
+    let sequence = Sequence(order.after.0 + 1);
+    changes.adopt(&ListInForce { sequence, end: Position(640), list: order.list });
+    assert_eq!(changes.fate().1, Fate::Open(None), "not before it is known as committed");
+    changes.weighed(&known, |_| true);
+    assert_eq!(changes.fate().1, Fate::Done);
+}
+
+fn refused(changes: &mut Changes, wish: Wish) -> WishRefusal {
+    let known = known(wish.node());
+    assert_eq!(ordered(changes, wish, &known), None);
+    match changes.fate().1 {
+        Fate::Refused(why) => why,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_node_joins_votes_and_leaves_and_its_number_and_name_are_not_given_again_by_mistake() {
+    let mut changes = leader();
+    let new = member(3, MemberRole::Observer);
+    done(&mut changes, Wish::Add { member: new, again: false });
+    done(&mut changes, Wish::Promote { node: NodeId(3), priority: 2 });
+    assert_eq!(changes.members().iter().filter(|member| member.voter).count(), 4);
+    done(&mut changes, Wish::Remove(NodeId(3)));
+    assert_eq!(changes.members().len(), 3);
+    let used = WishRefusal::UsedBefore(NodeId(3));
+    assert_eq!(refused(&mut changes, Wish::Add { member: new, again: false }), used);
+    let named = ListedMember::new(NodeId(4), MemberRole::Observer, 1, "node-3");
+    assert_eq!(refused(&mut changes, Wish::Add { member: named, again: false }), used);
+    done(&mut changes, Wish::Add { member: new, again: true });
+    assert_eq!(changes.list().all().count(), 4, "it is not on the list twice");
+}
+
+#[test]
+fn few_voters_are_those_who_are_no_majority_of_the_configurations() {
+    let mut changes = leader();
+    assert_eq!(changes.few_voters(), None);
+    for (voters, few) in [(1, Some((1, 3))), (2, None)] {
+        let role = |n| if n < voters { MemberRole::Voter } else { MemberRole::Observer };
+        let list = MemberList::of((0..3).map(|node| member(node, role(node)))).unwrap();
+        changes.adopt(&ListInForce { sequence: Sequence(9), end: Position(640), list });
+        assert_eq!(changes.few_voters(), few);
+    }
+}
+
+#[test]
+fn every_refusal_has_its_name() {
+    let mut changes = leader();
+    let list = WishRefusal::List;
+    let (leads, other, nobody) = (NodeId(0), NodeId(1), NodeId(9));
+    assert_eq!(refused(&mut changes, Wish::Remove(leads)), list(Refusal::Leads(leads)));
+    assert_eq!(refused(&mut changes, Wish::Demote(nobody)), list(Refusal::Unknown(nobody)));
+    let twice = Wish::Add { member: member(1, MemberRole::Observer), again: false };
+    assert_eq!(refused(&mut changes, twice), list(Refusal::Known(other)));
+    let mut taken = member(1, MemberRole::Observer);
+    taken.node = 4.into();
+    let wish = Wish::Add { member: taken, again: false };
+    assert_eq!(refused(&mut changes, wish), WishRefusal::NameTaken(other));
+    let named = ListedMember::new(NodeId(4), MemberRole::Observer, 1, "new");
+    let (data, control, catch_up) = (taken.data, taken.control, taken.catch_up);
+    let named = named.at(data.into(), control.into(), catch_up.into());
+    let wish = Wish::Add { member: named, again: false };
+    assert_eq!(refused(&mut changes, wish), WishRefusal::AddressTaken(other));
+    changes.ask(NOW, Wish::Remove(other), Nanos::SECOND).unwrap();
+    assert_eq!(changes.ask(NOW, Wish::Remove(other), 1), Err(WishRefusal::Busy));
+    changes.weighed(&known(other), |_| false);
+    let alone = WishRefusal::NoMajority { live: 1, needed: 2 };
+    assert_eq!(changes.fate().1, Fate::Refused(alone));
+    changes.ask(NOW, Wish::Remove(other), Nanos::SECOND).unwrap();
+    changes.tick(NOW, false);
+    assert_eq!(changes.fate().1, Fate::Refused(WishRefusal::NotLeading));
+}
+
+#[test]
+fn what_passes_by_itself_is_waited_for_and_named_when_it_does_not() {
+    let mut changes = leader();
+    done(&mut changes, Wish::Add { member: member(3, MemberRole::Observer), again: false });
+    let promote = Wish::Promote { node: NodeId(3), priority: 1 };
+    let blank = Weighed { provisional: true, ..known(NodeId(3)) };
+    assert_eq!(ordered(&mut changes, promote, &blank), None);
+    let why = WishRefusal::List(Refusal::Provisional(NodeId(3)));
+    assert_eq!(changes.fate().1, Fate::Open(Some(why)));
+    changes.tick(NOW.plus(2 * Nanos::SECOND), true);
+    assert_eq!(changes.fate().1, Fate::Refused(why));
+    done(&mut changes, promote);
+}
+
+fn two() -> Changes {
+    let list = (0..2).map(|node| member(node, MemberRole::Voter));
+    Changes::new(NodeId(0), MemberList::of(list).unwrap(), ListInForce::default())
+}
+
+#[test]
+fn g19_nobody_may_go_on_alone_and_g22_of_two_one_at_most_as_long_as_there_are_two() {
+    let may = |node| Wish::Solo { node: NodeId(node), after_s: Some(7) };
+    assert_eq!(refused(&mut leader(), may(1)), WishRefusal::NotTwo);
+    let mut changes = two();
+    let all = Commit(Position(640));
+    assert_eq!(changes.pact(all), None, "by itself");
+    done(&mut changes, may(1));
+    let pact = Pact { alone: NodeId(1), other: NodeId(0), parted: false, wait_s: 7 };
+    assert_eq!(changes.pact(all), Some(pact));
+    done(&mut changes, Wish::Add { member: member(2, MemberRole::Observer), again: false });
+    let solo = WishRefusal::Solo(NodeId(1));
+    assert_eq!(refused(&mut changes, Wish::Promote { node: NodeId(2), priority: 1 }), solo);
+    assert_eq!(refused(&mut changes, Wish::Remove(NodeId(1))), solo);
+    assert_eq!(refused(&mut changes, Wish::Demote(NodeId(1))), solo);
+    assert_eq!(refused(&mut changes, Wish::Rank { node: NodeId(1), priority: 0 }), solo);
+    done(&mut changes, may(0));
+    assert_eq!(changes.pact(all).map(|pact| pact.alone), Some(NodeId(0)), "the last one wins");
+    done(&mut changes, Wish::Solo { node: NodeId(0), after_s: None });
+    assert_eq!(changes.pact(all), None);
+    done(&mut changes, Wish::Promote { node: NodeId(2), priority: 1 });
+}
+
+#[test]
+fn g23_that_it_may_counts_when_it_is_committed_and_that_it_may_not_at_once() {
+    let mut changes = two();
+    let order =
+        ordered(&mut changes, Wish::Solo { node: NodeId(0), after_s: Some(5) }, &known(NodeId(0)));
+    let on = ListInForce { sequence: Sequence(1), end: Position(640), list: order.unwrap().list };
+    changes.adopt(&on);
+    assert_eq!(changes.pact(Commit(Position(608))), None, "the other one may not know it");
+    assert!(changes.pact(Commit(Position(640))).is_some());
+    let off = on.list.all().map(|member| member.agreed(Solo::No));
+    let list = MemberList::of(off).unwrap();
+    changes.adopt(&ListInForce { sequence: Sequence(2), end: Position(900), list });
+    assert_eq!(changes.pact(Commit(Position(640))), None);
+    changes.adopt(&ListInForce { sequence: Sequence(3), end: Position(999), ..on });
+    assert_eq!(changes.pact(Commit(Position(640))), None, "that was taken back in between");
+}
+
+#[test]
+fn g14_after_a_start_the_log_says_whether_it_may_though_its_newest_list_is_not_committed() {
+    let list = MemberList::of([
+        member(0, MemberRole::Voter).may_go_on_after(5),
+        member(1, MemberRole::Voter),
+    ]);
+    let list = list.unwrap();
+    let newest = ListInForce { sequence: Sequence(9), end: Position(640), list };
+    let known = Commit(Position(600));
+    for granted in [false, true] {
+        let mut changes = two();
+        if granted {
+            changes.grant();
+        }
+        assert_eq!(changes.pact(known), None, "the log has not been told of yet");
+        changes.adopt(&newest);
+        assert_eq!(changes.pact(known).is_some(), granted);
+    }
+}
+
+#[test]
+fn who_was_gone_while_one_went_on_alone_votes_again_by_itself_and_orders_come_first() {
+    let [own, gone] = [member(0, MemberRole::Voter), member(1, MemberRole::Observer)];
+    let list = MemberList::of([own.agreed(Solo::May), gone.agreed(Solo::Parted)]).unwrap();
+    let now = ListInForce { sequence: Sequence(9), end: Position(64), list };
+    let mut changes = two();
+    changes.adopt(&now);
+    let orders = |changes: &mut Changes, at: Nanos, known: Weighed| {
+        changes.tick(at, true);
+        changes.weighed(&known, |_| true);
+        let lists = core::iter::from_fn(|| changes.poll()).filter_map(|output| match output {
+            ChangeOutput::List(order) => Some(order.list),
+            ChangeOutput::ToCore(_) => None,
+        });
+        lists.last()
+    };
+    let blank = Weighed { provisional: true, ..known(NodeId(1)) };
+    assert_eq!(orders(&mut changes, NOW, blank), None);
+    let number = changes.ask(NOW, Wish::Rank { node: NodeId(0), priority: 3 }, 1).unwrap();
+    changes.tick(NOW.plus(2), true);
+    assert_eq!(changes.fate(), (number, Fate::Refused(WishRefusal::TooSlow)));
+    let list = orders(&mut changes, NOW.plus(3), known(NodeId(1))).unwrap();
+    let pact = Pact { alone: NodeId(0), other: NodeId(1), parted: false, wait_s: 5 };
+    assert_eq!(list.pact(), Some(pact), "for the next time too");
+    assert_eq!(changes.fate().0, number, "nobody asked for it");
+}
