@@ -279,9 +279,14 @@ impl LaneEnd {
         header.commit = self.receiver.received().position().0.into();
         let plain = header.flags;
         let mut calls = 0;
-        let path = (Recipients::Destination(to), self.path.datagram_bytes());
+        let limit = self.path.datagram_bytes();
         let mut send = |header: &DatagramHeader, bytes: &[u8]| {
-            network.send_on_path(path, header, lane.as_bytes(), bytes);
+            if limit == usize::MAX {
+                network.send(to, header, lane.as_bytes(), bytes);
+            } else {
+                let path = (Recipients::Destination(to), limit);
+                network.send_on_path(path, header, lane.as_bytes(), bytes);
+            }
             calls += 1;
         };
         while let Some(transmit) = self.sender.poll(now) {
