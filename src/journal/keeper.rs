@@ -83,6 +83,8 @@ pub enum KeeperEvent {
         /// Why.
         kind: io::ErrorKind,
     },
+    /// Another program removed the hot tier's storage, and the tier has recreated it.
+    HotTierRecreated,
 }
 
 /// A step in making a segment.
@@ -242,6 +244,10 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
             return;
         }
         self.space_at = now.plus(self.settings.space_interval_ns);
+        if self.hot.recreate_if_removed() {
+            self.events.push_back(KeeperEvent::HotTierRecreated);
+            self.retry_now();
+        }
         let left = self.disk.space_left().ok().flatten();
         let word = left.map_or(0, |bytes| bytes.saturating_add(1));
         self.shared.words().free_bytes.store(word, Ordering::Relaxed);
@@ -288,6 +294,7 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
         let held = self.next.0.saturating_sub(self.lowest.0) / segment_bytes;
         self.next <= verified.segment_base(segment_bytes).plus(ahead)
             && held < self.settings.hot_segments_max
+            && !self.hot.must_recycle()
     }
 
     fn begin(&mut self) -> io::Result<Stage<D::File, H::Memory, H::View>> {

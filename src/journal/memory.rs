@@ -63,6 +63,15 @@ pub trait HotTier {
     fn remove(&mut self, base: Position) -> io::Result<()>;
     /// A random number kept in the tier itself and made when the tier is new: tells whether it is the one of last time.
     fn id(&self) -> u64;
+    /// Whether the tier has no room for another segment, but holds enough for the log to advance. The next segment is then
+    /// created after an old one has been removed, and the lack of room is not an error.
+    fn must_recycle(&self) -> bool {
+        false
+    }
+    /// Recreates the tier's storage if another program has removed it, and returns whether it did. Called a few times a second.
+    fn recreate_if_removed(&mut self) -> bool {
+        false
+    }
 }
 
 /// A file that the sync thread or the keeper writes explicitly. One owner, one descriptor.

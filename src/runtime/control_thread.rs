@@ -421,6 +421,11 @@ impl<E: Storage> ControlThread<E> {
                 KeeperEvent::Resumed { base } => {
                     self.events.line(1109, &format!("segments are made again, from {base}"));
                 }
+                KeeperEvent::HotTierRecreated => {
+                    let text = "the hot tier's folder was emptied or removed, and has been \
+                                recreated; restart the node to restore its counters file";
+                    self.events.line(1241, text);
+                }
                 KeeperEvent::NotRemoved { base, kind } => {
                     let text = format!("hot segment {base} could not be removed: {kind}");
                     self.events.line(1192, &text);
