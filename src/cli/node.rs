@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_USAGE};
+use quorate::io::bus_error::exit_on_mapping_fault;
 use quorate::runtime::node::survivor::go_on_as_agreed;
 use quorate::runtime::terminal::complain;
 use quorate::runtime::{Ended, Node, NodeOptions};
@@ -45,7 +46,9 @@ pub(crate) fn run(args: &Args) -> u8 {
     let service = BuiltIn::new(settings.group.service, settings.group.book);
     let crew = Some(OWN_PROGRAM.into());
     let mut options = NodeOptions { quiet: args.quiet, stop, crew, ..NodeOptions::default() };
-    if let Err(error) = signal_hook::flag::register(SIGHUP, Arc::clone(&options.reload)) {
+    // A reload always logs its result, and writing that event reopens a rotated event file.
+    let reload = signal_hook::flag::register(SIGHUP, Arc::clone(&options.reload));
+    if let Err(error) = reload.and_then(|_| exit_on_mapping_fault()) {
         complain(&format!("signals: {error}"));
         return EXIT_FAILURE;
     }

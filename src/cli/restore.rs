@@ -53,7 +53,7 @@ pub(crate) fn run(args: &Args) -> u8 {
         segment_bytes: settings.group.segment_bytes,
         as_new_group: args.as_new_group.is_some(),
     };
-    let disk = match HostDisk::open(&settings.node.data_dir) {
+    let disk = match HostDisk::open_for_node(&settings.node.data_dir) {
         Ok(disk) => disk,
         Err(error) => {
             complain(&error);

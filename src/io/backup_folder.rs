@@ -7,6 +7,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use super::files::{DiskError, HostDisk, LOCK_NAME};
+use super::ownership::create_directory_like;
 use crate::journal::Disk;
 use crate::journal::backup::MANIFEST_NAME;
 use crate::journal::parse_segment_name;
@@ -86,6 +87,9 @@ impl BackupFolder {
         let mut name = path.file_name().map_or_else(OsString::new, OsString::from);
         name.push(PARTIAL_SUFFIX);
         let partial = path.with_file_name(name);
+        if let Ok(replaced) = fs::metadata(&path) {
+            create_directory_like(&partial, &replaced).map_err(host(&partial))?;
+        }
         let disk = HostDisk::open(&partial).map_err(|error| match error {
             DiskError::InUse { directory: path, .. } => BackupFolderError::InUse { path },
             DiskError::Host { path, error } => BackupFolderError::Host { path, error },

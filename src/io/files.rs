@@ -4,18 +4,19 @@ use core::fmt;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::background;
+use super::file_system::{is_in_memory, overwrite_in_place};
+use super::host_files::is_host_file;
+use super::ownership::Owner;
 use crate::journal::node_state::BootId;
 use crate::journal::{Disk, DurableFile};
 
 /// Name of the file whose lock says that a node owns the directory; it holds the node's process id.
 pub const LOCK_NAME: &str = "lock";
-/// Put by file systems into their root, readable by nobody, and nobody's.
-const LOST_AND_FOUND: &str = "lost+found";
 /// Where Linux tells which boot this is.
 const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
 /// A memory file system gets each page that is reserved: background work takes so many bytes of it at a time.
@@ -25,6 +26,7 @@ const RESERVE_BYTES: u64 = 4096;
 #[derive(Clone, Debug)]
 pub struct HostDisk {
     directory: PathBuf,
+    owner: Owner,
     _lock: Arc<Held>,
 }
 
@@ -83,15 +85,30 @@ impl HostDisk {
     /// # Errors
     /// [`DiskError`].
     pub fn open(directory: &Path) -> Result<Self, DiskError> {
+        Self::open_as(directory, Owner::default())
+    }
+
+    /// Like [`HostDisk::open`], for a tool that fills a data directory on behalf of a node. If the process is root, a missing
+    /// directory gets the owner of the nearest directory above it.
+    ///
+    /// # Errors
+    /// [`DiskError`].
+    pub fn open_for_node(directory: &Path) -> Result<Self, DiskError> {
+        let above = directory.ancestors().find(|above| above.is_dir());
+        Self::open_as(directory, Owner::of_node(above.unwrap_or(Path::new("."))))
+    }
+
+    /// `creator` receives the directories that have to be created.
+    fn open_as(directory: &Path, creator: Owner) -> Result<Self, DiskError> {
         let host = |path: &Path| {
             let path = path.to_owned();
             move |error| DiskError::Host { path, error }
         };
-        create_directory(directory).map_err(host(directory))?;
+        create_directory(directory, creator).map_err(host(directory))?;
         let path = directory.join(LOCK_NAME);
-        let mut options = OpenOptions::new();
-        options.read(true).write(true).create(true).truncate(false).mode(0o600);
-        let mut lock = options.open(&path).map_err(host(&path))?;
+        let owner = Owner::of_node(directory);
+        let lock = owner.open(File::options().read(true).write(true), &path, 0o600);
+        let mut lock = lock.map_err(host(&path))?;
         match lock.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
@@ -104,7 +121,7 @@ impl HostDisk {
         }
         lock.set_len(0).map_err(host(&path))?;
         lock.write_all(format!("{}\n", std::process::id()).as_bytes()).map_err(host(&path))?;
-        Ok(Self { directory: directory.to_owned(), _lock: Arc::new(Held(lock)) })
+        Ok(Self { directory: directory.to_owned(), owner, _lock: Arc::new(Held(lock)) })
     }
 
     /// Bytes that may still be written to new files.
@@ -121,9 +138,11 @@ impl HostDisk {
         &self.directory
     }
 
-    fn parent(&self, name: &str) -> PathBuf {
-        let path = self.directory.join(name);
-        path.parent().map_or_else(|| self.directory.clone(), Path::to_owned)
+    /// Creates the folders in the relative path `name`.
+    fn create_folders(&self, name: &str) -> io::Result<()> {
+        name.match_indices('/').try_for_each(|(end, _)| {
+            self.owner.create_directory(&self.directory.join(&name[..end]), 0o777)
+        })
     }
 }
 
@@ -136,10 +155,11 @@ impl Disk for HostDisk {
     }
 
     fn create(&self, name: &str) -> io::Result<HostFile> {
-        fs::create_dir_all(self.parent(name))?;
-        let mut options = OpenOptions::new();
-        options.read(true).write(true).create_new(true).mode(0o600);
-        Ok(HostFile { file: options.open(self.directory.join(name))? })
+        self.create_folders(name)?;
+        let path = self.directory.join(name);
+        let file = self.owner.create(File::options().read(true).write(true), &path, 0o600)?;
+        overwrite_in_place(&file);
+        Ok(HostFile { file })
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
@@ -147,7 +167,7 @@ impl Disk for HostDisk {
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        fs::create_dir_all(self.parent(to))?;
+        self.create_folders(to)?;
         fs::rename(self.directory.join(from), self.directory.join(to))
     }
 
@@ -158,7 +178,7 @@ impl Disk for HostDisk {
     fn sync_directory(&self) -> io::Result<()> {
         for entry in fs::read_dir(&self.directory)? {
             let entry = entry?;
-            if entry.file_type()?.is_dir() && entry.file_name() != LOST_AND_FOUND {
+            if !is_host_file(&entry.file_name().to_string_lossy()) && entry.file_type()?.is_dir() {
                 File::open(entry.path())?.sync_all()?;
             }
         }
@@ -172,19 +192,16 @@ impl Disk for HostDisk {
 
 /// Makes a directory with all above it. Its name is on the disk when the one above was synced: else a power loss could take a
 /// node's whole directory with it, and with that what the node has promised.
-fn create_directory(directory: &Path) -> io::Result<()> {
+fn create_directory(directory: &Path, owner: Owner) -> io::Result<()> {
     let above = match directory.parent() {
         None => return Ok(()),
         Some(above) if above.as_os_str().is_empty() => Path::new("."),
         Some(above) => above,
     };
     if !above.is_dir() {
-        create_directory(above)?;
+        create_directory(above, owner)?;
     }
-    match fs::create_dir(directory) {
-        Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
-        _ => {}
-    }
+    owner.create_directory(directory, 0o777)?;
     match File::open(above).and_then(|above| above.sync_all()) {
         // Who may not read it has not made anything in it just now.
         Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(()),
@@ -192,16 +209,19 @@ fn create_directory(directory: &Path) -> io::Result<()> {
     }
 }
 
-/// Names of the files in a directory and in its folders, sorted.
+/// Names of the files in a directory and in its folders, sorted. Files of the host are left out.
 pub(super) fn list_directory(directory: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
-        if !entry.file_type()?.is_dir() {
-            names.push(name);
-        } else if name != LOST_AND_FOUND {
+        if is_host_file(&name) {
+            continue;
+        }
+        if entry.file_type()?.is_dir() {
             list_folder(&entry.path(), &name, &mut names)?;
+        } else {
+            names.push(name);
         }
     }
     names.sort_unstable();
@@ -212,6 +232,9 @@ fn list_folder(path: &Path, folder: &str, names: &mut Vec<String>) -> io::Result
     for entry in fs::read_dir(path)? {
         let entry = entry?;
         let name = entry.file_name();
+        if is_host_file(&name.to_string_lossy()) {
+            continue;
+        }
         // A folder in a folder is nothing of ours: listed with a slash, so that it is noticed.
         let slash = if entry.file_type()?.is_dir() { "/" } else { "" };
         names.push(format!("{folder}/{}{slash}", name.to_string_lossy()));
@@ -245,17 +268,6 @@ pub(super) fn read_full(file: &File, bytes: &mut [u8], offset: u64) -> io::Resul
         }
     }
     Ok(done)
-}
-
-#[allow(unsafe_code)] // a call that the standard library does not have
-pub(super) fn is_in_memory(file: &File) -> bool {
-    let mut found = core::mem::MaybeUninit::<libc::statfs>::uninit();
-    // SAFETY: the descriptor is open, and `found` has room for the result.
-    if unsafe { libc::fstatfs(file.as_raw_fd(), found.as_mut_ptr()) } != 0 {
-        return false;
-    }
-    // SAFETY: the call succeeded, so it filled the structure.
-    i128::from(unsafe { found.assume_init() }.f_type) == i128::from(libc::TMPFS_MAGIC)
 }
 
 impl DurableFile for HostFile {
@@ -401,7 +413,7 @@ mod tests {
 
     #[test]
     fn in_memory_background_work_reserves_all_of_it_in_pieces() {
-        use std::os::unix::fs::MetadataExt;
+        use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
         let mut options = OpenOptions::new();
         options.write(true).custom_flags(libc::O_TMPFILE);
         let Ok(file) = options.open(crate::io::hot_tier::MEMORY_DIRECTORY) else {

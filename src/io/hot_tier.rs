@@ -12,17 +12,18 @@
 
 use core::fmt;
 use core::hash::BuildHasher;
-use std::fs::{self, DirBuilder, File, TryLockError};
+use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use super::background;
+use super::file_system::{copies_on_write, is_in_memory, overwrite_in_place};
 use super::files::Held;
-use super::files::is_in_memory;
 use super::mapping::{MappedMemory, MappedView, map_segment};
-use super::spares::{SPARE_NAMES, Spares};
-use crate::frame::crc::crc32c;
+use super::ownership::Owner;
+use super::spares::Spares;
+use super::tier_place::{Place, choose, prepare};
 use crate::journal::{HotTier, parse_segment_name, segment_name};
 use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::types::Position;
@@ -33,8 +34,6 @@ pub const HOT_PATH_FILE: &str = "hot.path";
 pub const HOT_ID_FILE: &str = "hot.id";
 /// Where memory file systems are, on the hosts this runs on.
 pub const MEMORY_DIRECTORY: &str = "/dev/shm";
-/// Name of the tier inside the data directory, where there is no memory file system.
-const FALLBACK_DIRECTORY: &str = "hot";
 /// Zeroes are written in blocks of this size where the tier is on a disk: larger ones make the kernel use larger folios, which
 /// are dearer to write back. And in the background, where a fresh page can take a whole stint.
 const SMALL_BLOCK_BYTES: usize = 4096;
@@ -163,14 +162,19 @@ impl std::error::Error for HotTierError {
 #[derive(Debug)]
 pub struct HostHotTier {
     directory: PathBuf,
+    data_directory: PathBuf,
+    owner: Owner,
     segment_bytes: u64,
+    segments_min: u64,
     id: u64,
     new: bool,
     spares: Spares,
     /// The segment that was created last, if it was a spare and is not opened yet: it is zero, and mapped.
     wiped: Option<(Position, (MappedMemory, MappedView))>,
     /// Holds the lock, until the spares are gone.
-    _lock: Held,
+    lock: Held,
+    /// See [`Place::claim`].
+    _claim: Option<Held>,
 }
 
 impl HostHotTier {
@@ -183,13 +187,25 @@ impl HostHotTier {
     ) -> Result<(Self, Option<HotTierWarning>), HotTierError> {
         let data = &settings.data_directory;
         let canonical = data.canonicalize().map_err(host(data))?;
-        let (directory, warning) = choose(settings, &canonical)?;
-        let (lock, id, new) = identify(&directory)?;
+        let owner = Owner::of_node(&canonical);
+        let Place { directory, warning, claim } = choose(settings, &canonical)?;
+        let (lock, id, new) = identify(&directory, owner, draw())?;
         let path_file = canonical.join(HOT_PATH_FILE);
-        write_path(&path_file, &directory, &canonical).map_err(host(&path_file))?;
-        let (segment_bytes, spares) = (settings.segment_bytes, Spares::new(&directory));
-        let lock = Held(lock);
-        Ok((Self { directory, segment_bytes, id, new, spares, wiped: None, _lock: lock }, warning))
+        write_path(&path_file, &directory, &canonical, owner).map_err(host(&path_file))?;
+        let tier = Self {
+            spares: Spares::new(&directory),
+            directory,
+            data_directory: canonical,
+            owner,
+            segment_bytes: settings.segment_bytes,
+            segments_min: settings.segments_min,
+            id,
+            new,
+            wiped: None,
+            lock: Held(lock),
+            _claim: claim,
+        };
+        Ok((tier, warning))
     }
 
     /// Where it is.
@@ -233,8 +249,9 @@ impl HotTier for HostHotTier {
             self.wiped = Some((base, mapped));
             return Ok(());
         }
-        let options = File::options().write(true).create_new(true).mode(0o600).clone();
-        options.open(path)?.set_len(self.file_bytes())
+        let file = self.owner.create(File::options().write(true), &path, 0o600)?;
+        overwrite_in_place(&file);
+        file.set_len(self.file_bytes())
     }
 
     fn populate(&mut self, base: Position, offset: u64, length: u64) -> io::Result<()> {
@@ -266,7 +283,10 @@ impl HotTier for HostHotTier {
         }
         let wiped = self.take_wiped(base);
         let (memory, view) = wiped.map_or_else(|| map_segment(&file, self.segment_bytes), Ok)?;
-        self.spares.note(base, &view);
+        // A copy-on-write file from an earlier version is replaced, not recycled.
+        if !copies_on_write(&file) {
+            self.spares.note(base, &view);
+        }
         Ok((memory, view))
     }
 
@@ -283,6 +303,26 @@ impl HotTier for HostHotTier {
     fn id(&self) -> u64 {
         self.id
     }
+
+    fn must_recycle(&self) -> bool {
+        self.spares.allocated() >= self.segments_min
+            && !self.spares.has_free()
+            && free_bytes(&self.directory).is_ok_and(|free| free < self.file_bytes())
+    }
+
+    /// The identity stays the same. Recovery notices a missing segment by itself and then does not trust the tier.
+    fn recreate_if_removed(&mut self) -> bool {
+        let named = fs::metadata(self.directory.join(HOT_ID_FILE));
+        if named.is_ok() && self.lock.0.metadata().is_ok_and(|locked| locked.nlink() > 0) {
+            return false;
+        }
+        if let Some(above) = self.directory.parent() {
+            let _ = fs::create_dir_all(above); // `prepare` fails if this did
+        }
+        let locked = prepare(&self.directory, &self.data_directory)
+            .and_then(|()| identify(&self.directory, self.owner, self.id));
+        locked.map(|(lock, ..)| self.lock = Held(lock)).is_ok()
+    }
 }
 
 /// Bases of the segment files in a directory, sorted.
@@ -295,88 +335,9 @@ pub(super) fn list_segments(directory: &Path) -> io::Result<Vec<Position>> {
     Ok(bases)
 }
 
-fn host(path: &Path) -> impl FnOnce(io::Error) -> HotTierError {
+pub(super) fn host(path: &Path) -> impl FnOnce(io::Error) -> HotTierError {
     let path = path.to_path_buf();
     move |error| HotTierError::Host { path, error }
-}
-
-/// The directory to use, made when missing.
-fn choose(
-    settings: &HotTierSettings,
-    data: &Path,
-) -> Result<(PathBuf, Option<HotTierWarning>), HotTierError> {
-    let instead = data.join(FALLBACK_DIRECTORY);
-    let wanted =
-        settings.directory.clone().unwrap_or_else(|| memory_directory(MEMORY_DIRECTORY, data));
-    let warning = match prepare(&wanted, data) {
-        // What the last run left behind is worth more than a better place.
-        Ok(()) if holds_segments(&wanted) => return Ok((wanted, None)),
-        Ok(()) if holds_segments(&instead) => HotTierWarning::Kept { directory: instead.clone() },
-        Ok(()) => {
-            let file_bytes = SEGMENT_HEADER_BYTES as u64 + settings.segment_bytes;
-            let needed = settings.segments_min * file_bytes;
-            let available = available(&wanted).map_err(host(&wanted))?;
-            if available >= needed {
-                return Ok((wanted, None));
-            }
-            // Nothing of a node that could not start there is left behind.
-            let _ = fs::remove_dir(&wanted);
-            HotTierWarning::Small { directory: wanted, available, needed, instead: instead.clone() }
-        }
-        // What an operator asked for is not replaced by something else.
-        Err(error) if settings.directory.is_some() => return Err(error),
-        Err(error @ HotTierError::Foreign { .. }) => return Err(error),
-        Err(error) => HotTierWarning::Missing {
-            directory: wanted,
-            error: match error {
-                HotTierError::Host { error, .. } => error.to_string(),
-                other => other.to_string(),
-            },
-            instead: instead.clone(),
-        },
-    };
-    prepare(&instead, data)?;
-    Ok((instead, Some(warning)))
-}
-
-/// A tier with an identity and segments.
-fn holds_segments(directory: &Path) -> bool {
-    directory.join(HOT_ID_FILE).exists()
-        && list_segments(directory).is_ok_and(|bases| !bases.is_empty())
-}
-
-/// The tier of a data directory in a memory file system: two nodes on a host never share one.
-fn memory_directory(memory: &str, data: &Path) -> PathBuf {
-    let name = data.as_os_str().as_encoded_bytes();
-    let hash = u64::from(crc32c(0, name)) << 32 | u64::from(crc32c(!0, name));
-    Path::new(memory).join(format!("quorate-{hash:016x}"))
-}
-
-/// Makes the directory for this user alone. One that is there must belong to whoever owns the data directory: anybody may
-/// have made it.
-fn prepare(directory: &Path, data: &Path) -> Result<(), HotTierError> {
-    match DirBuilder::new().mode(0o700).create(directory) {
-        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(host(directory)(error)),
-        _ => {
-            let found = fs::symlink_metadata(directory).map_err(host(directory))?;
-            let own = fs::metadata(data).map_err(host(data))?;
-            if found.is_dir() && found.uid() == own.uid() {
-                Ok(())
-            } else {
-                Err(HotTierError::Foreign { directory: directory.to_path_buf() })
-            }
-        }
-    }
-}
-
-/// Bytes that segments may take there: what is free, and what segments hold already.
-fn available(directory: &Path) -> io::Result<u64> {
-    let mut bytes = free_bytes(directory)?;
-    for base in list_segments(directory)? {
-        bytes += fs::metadata(directory.join(segment_name(base)))?.blocks() * 512;
-    }
-    let spares = SPARE_NAMES.iter().filter_map(|name| fs::metadata(directory.join(name)).ok());
-    Ok(bytes + spares.map(|spare| spare.blocks() * 512).sum::<u64>())
 }
 
 /// Bytes that an ordinary user may still take on the file system of `path`.
@@ -396,11 +357,11 @@ pub fn free_bytes(path: &Path) -> io::Result<u64> {
     Ok(found.f_bavail * found.f_frsize)
 }
 
-/// Locks the tier and reads its identity; draws one when it has none.
-fn identify(directory: &Path) -> Result<(File, u64, bool), HotTierError> {
+/// Locks the tier and reads its identity; writes `id` if it has none.
+fn identify(directory: &Path, owner: Owner, id: u64) -> Result<(File, u64, bool), HotTierError> {
     let path = directory.join(HOT_ID_FILE);
-    let options = File::options().read(true).write(true).create(true).mode(0o600).clone();
-    let file = options.open(&path).map_err(host(&path))?;
+    let file = owner.open(File::options().read(true).write(true), &path, 0o600);
+    let file = file.map_err(host(&path))?;
     match file.try_lock() {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => {
@@ -410,7 +371,6 @@ fn identify(directory: &Path) -> Result<(File, u64, bool), HotTierError> {
     }
     let text = fs::read_to_string(&path).map_err(host(&path))?;
     if text.is_empty() {
-        let id = draw();
         file.write_all_at(format!("{id:016x}\n").as_bytes(), 0).map_err(host(&path))?;
         return Ok((file, id, true));
     }
@@ -443,7 +403,7 @@ pub fn told_tier(data_directory: &Path) -> io::Result<PathBuf> {
     }
 }
 
-fn write_path(file: &Path, directory: &Path, data: &Path) -> io::Result<()> {
+fn write_path(file: &Path, directory: &Path, data: &Path, owner: Owner) -> io::Result<()> {
     let lines =
         [directory.as_os_str().as_encoded_bytes(), data.as_os_str().as_encoded_bytes(), b""];
     let text = lines.join(&b'\n');
@@ -452,7 +412,7 @@ fn write_path(file: &Path, directory: &Path, data: &Path) -> io::Result<()> {
     }
     // Renamed into place: a tool never reads half of it.
     let new = file.with_extension("path.new");
-    File::create(&new)?.write_all(&text)?;
+    owner.create_replacement(&new, file, 0o666)?.write_all(&text)?;
     fs::rename(new, file)
 }
 
@@ -460,6 +420,7 @@ fn write_path(file: &Path, directory: &Path, data: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
     use crate::io::test_directory::TestDirectory;
+    use crate::io::tier_place::memory_directory;
     use crate::journal::{SegmentMemory, SegmentView};
 
     const SEGMENT: u64 = 64 * 1024;
@@ -560,6 +521,23 @@ mod tests {
         drop(tier);
         let (tier, warning) = HostHotTier::open(&large).unwrap();
         assert_eq!((tier.directory(), warning), (data.path().join("chosen").as_path(), None));
+    }
+
+    #[test]
+    fn removed_folder_is_recreated_locked_and_with_the_same_identity() {
+        let data = TestDirectory::new("recreated");
+        let above = data.path().join("above");
+        fs::create_dir(&above).unwrap();
+        let settings = settings(&data, Some(&above.join("chosen")));
+        let (mut tier, _) = HostHotTier::open(&settings).unwrap();
+        assert!(!tier.recreate_if_removed());
+        fs::remove_dir_all(&above).unwrap();
+        assert!(tier.recreate_if_removed() && !tier.recreate_if_removed());
+        tier.create(Position(0)).unwrap();
+        assert!(matches!(HostHotTier::open(&settings), Err(HotTierError::InUse { .. })));
+        let id = tier.id();
+        drop(tier);
+        assert_eq!(HostHotTier::open(&settings).unwrap().0.id(), id);
     }
 
     #[test]

@@ -62,6 +62,11 @@ impl Watched {
 }
 
 impl Retired {
+    /// Whether all other holders have dropped the mapping. Only a hint: [`Retired::is_alone`] also synchronizes with them.
+    pub(super) fn is_last(&self) -> bool {
+        Arc::strong_count(&self.0) == 1
+    }
+
     /// No memory or view of it is left, and so none can be had any more.
     pub(super) fn is_alone(&mut self) -> bool {
         Arc::get_mut(&mut self.0).is_some()

@@ -19,11 +19,13 @@ use core::sync::atomic::{AtomicU64, Ordering};
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 
 use memmap2::{MmapOptions, MmapRaw};
 
+use super::file_system::{copies_on_write, overwrite_in_place};
+use super::ownership::Owner;
 use crate::frame::crc::crc32c;
 use crate::link::{Layout, SharedPage, SharedWords};
 use crate::types::{Commit, Durable, Position, Verified};
@@ -63,14 +65,14 @@ impl MappedWords {
     pub fn create(tier: &Path) -> io::Result<Self> {
         let path = tier.join(SHARED_WORDS_FILE);
         let head = head();
-        let mut options = File::options();
-        options.read(true).write(true).create(true).mode(0o600);
-        let mut file = options.open(&path)?;
-        if same_words(&file, &head)? {
+        let owner = Owner::of_node(tier);
+        let mut file = owner.open(File::options().read(true).write(true), &path, 0o600)?;
+        if same_words(&file, &head)? && !copies_on_write(&file) {
             file.write_all_at(&head[..LAYOUT_AT], 0)?;
         } else {
             let new = path.with_extension("words.new");
-            file = options.truncate(true).open(&new)?;
+            file = owner.create_temporary(&new, 0o600)?;
+            overwrite_in_place(&file);
             file.write_all_at(&head, 0)?;
             // Written, not only made longer: room that is missing is an error here, and no signal later.
             file.write_all_at(&vec![0; FILE_BYTES - WORDS_AT], WORDS_AT as u64)?;

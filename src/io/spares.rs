@@ -42,6 +42,17 @@ impl Spares {
         self.mapped.push((base, view.watch()));
     }
 
+    /// Segments of this process that occupy memory, including spares and files that have lost their name.
+    pub(super) fn allocated(&self) -> u64 {
+        let mapped = self.mapped.iter().filter(|(_, watched)| watched.is_held()).count();
+        (mapped + self.slots.iter().filter(|slot| slot.held.is_some()).count()) as u64
+    }
+
+    /// Whether a spare is no longer in use by any other thread.
+    pub(super) fn has_free(&self) -> bool {
+        self.slots.iter().any(|slot| slot.held.as_ref().is_some_and(Retired::is_last))
+    }
+
     /// Takes the file of the segment at `base` away from `path`. False: it is of no use, and still there.
     pub(super) fn keep(&mut self, base: Position, path: &Path) -> bool {
         let of_base = self.mapped.extract_if(.., |(of, _)| *of == base);

@@ -1,12 +1,13 @@
 //! The files behind the keys of datagrams: the secrets, and from where on a node numbers what it sends.
 
 use core::fmt;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use crate::io::ownership::Owner;
 use crate::stream::keys::{Key, KeyFault, KeyKind, Keyring, SECRET_BYTES};
 
 /// In the data directory: the number from which on this life of the node has numbered its datagrams.
@@ -109,7 +110,7 @@ pub fn draw_key(kind: KeyKind, id: u8) -> io::Result<Key> {
     Ok(Key::new(kind, id, secret))
 }
 
-/// Writes a key file that only its owner may read, or leaves the one that is there as it is.
+/// Writes a key file atomically. A new file gets mode 0600; a replaced file keeps its owner, group and their permissions.
 ///
 /// # Errors
 /// [`KeyFileError::Host`].
@@ -117,7 +118,7 @@ pub fn write_keys(path: &Path, keys: &Keyring) -> Result<(), KeyFileError> {
     write_secret(path, &keys.text(&KeyKind::ALL))
 }
 
-/// Writes a file that only its owner may read, or leaves the one that is there as it is.
+/// Writes a secret file atomically, with the same permissions as [`write_keys`].
 pub(super) fn write_secret(path: &Path, text: &str) -> Result<(), KeyFileError> {
     let fresh = path.with_extension("new");
     let written = replace(&fresh, path, text);
@@ -129,8 +130,12 @@ pub(super) fn write_secret(path: &Path, text: &str) -> Result<(), KeyFileError> 
 
 /// Puts a file of this text in the place of the one at `path`, once all of it is on the disk.
 pub(super) fn replace(fresh: &Path, path: &Path, text: &str) -> io::Result<()> {
-    let options = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).clone();
-    let mut file = options.open(fresh)?;
+    replace_for(Owner::default(), fresh, path, text)
+}
+
+/// Like [`replace`]; `owner` receives the file if `path` does not exist yet.
+fn replace_for(owner: Owner, fresh: &Path, path: &Path, text: &str) -> io::Result<()> {
+    let mut file = owner.create_replacement(fresh, path, 0o600)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
     fs::rename(fresh, path)?;
@@ -152,7 +157,8 @@ pub(super) fn first_number(data_dir: &Path) -> io::Result<u64> {
     };
     let clock = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
     let first = following(last, u64::try_from(clock).unwrap_or(0));
-    replace(&data_dir.join(format!("{NUMBERS_NAME}.new")), &path, &format!("{first}\n"))?;
+    let fresh = data_dir.join(format!("{NUMBERS_NAME}.new"));
+    replace_for(Owner::of_node(data_dir), &fresh, &path, &format!("{first}\n"))?;
     Ok(first)
 }
 
