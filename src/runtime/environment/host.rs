@@ -15,6 +15,7 @@ use crate::io::hot_tier::{HostHotTier, HotTierSettings};
 use crate::io::send_sockets::SendSockets;
 use crate::io::shared_page::MappedWords;
 use crate::io::udp::{NetworkCounters, UdpNetwork, UdpSettings};
+use crate::limits::HOT_WINDOWS_MIN;
 use crate::link::{Shared, Wake};
 use crate::runtime::carrier::net::TcpLane;
 use crate::runtime::carrier::tls::TlsLane;
@@ -28,8 +29,6 @@ use crate::types::Nanos;
 
 /// Send buffer of each control socket, in bytes: more than the kernel queues for a dead host.
 const CONTROL_BUFFER_BYTES: usize = 256 * 1024;
-/// Hot segments that must find room when a node starts.
-const HOT_SEGMENTS_MIN: u64 = 4;
 
 /// UDP, the data directory, and a hot tier in memory where the host has one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -160,6 +159,13 @@ impl ControlNetwork for HostControl {
     }
 }
 
+/// Hot segments that must fit for the next one to be ready in time: the previous, the current and the next segment. If the core
+/// keeps the previous segment for more than half of the current one, recycling it comes too late, and a fourth is needed.
+fn hot_segments_min(settings: &Settings) -> u64 {
+    let kept_bytes = HOT_WINDOWS_MIN * settings.group.window_bytes;
+    if 2 * kept_bytes <= settings.group.segment_bytes { 3 } else { 4 }
+}
+
 impl Storage for Host {
     type Disk = HostDisk;
     type HotTier = HostHotTier;
@@ -177,7 +183,7 @@ impl Storage for Host {
             data_directory: folder.directory().to_owned(),
             directory: settings.node.hot_dir.clone(),
             segment_bytes: settings.group.segment_bytes,
-            segments_min: HOT_SEGMENTS_MIN,
+            segments_min: hot_segments_min(settings),
         })
         .map_err(NodeError::HotTier)?;
         Ok((tier, warning.iter().map(ToString::to_string).collect()))
