@@ -1,12 +1,12 @@
 //! A session with unanswered commands, in a file: the ticket on the first line, then one command on each, in hexadecimal digits.
 
 use std::fmt::Write as _;
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use quorate::client::SessionTicket;
+use quorate::io::ownership::create_replacement;
 
 /// What is kept; nothing for the first time.
 #[derive(Default)]
@@ -46,8 +46,7 @@ impl Kept {
             text.push('\n');
         }
         let new = file.with_extension("new");
-        let mut options = OpenOptions::new();
-        let mut writer = options.write(true).create(true).truncate(true).mode(0o600).open(&new)?;
+        let mut writer = create_replacement(&new, file, 0o600)?;
         writer.write_all(text.as_bytes())?;
         writer.sync_all()?;
         fs::rename(&new, file)

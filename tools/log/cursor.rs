@@ -3,7 +3,7 @@
 use core::fmt;
 use core::str::FromStr;
 use std::fs;
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 use zerocopy::FromBytes;
@@ -11,6 +11,7 @@ use zerocopy::FromBytes;
 use quorate::error::{EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
 use quorate::frame::{FrameHeader, Predecessor};
 use quorate::io::log_reader::LogReader;
+use quorate::io::ownership::create_replacement;
 use quorate::journal::reader::Found;
 use quorate::limits::{FRAME_BYTES_MAX, FRAME_HEADER_BYTES};
 use quorate::runtime::terminal::complain;
@@ -121,7 +122,8 @@ impl Cursors {
         let (Some(file), Some(cursor)) = (&self.cursor_file, cursor) else { return Ok(()) };
         let mut new = file.clone().into_os_string();
         new.push(".new");
-        fs::write(&new, format!("{cursor}\n"))?;
+        create_replacement(new.as_ref(), file, 0o666)?
+            .write_all(format!("{cursor}\n").as_bytes())?;
         fs::rename(&new, file)
     }
 }

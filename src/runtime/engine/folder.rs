@@ -9,6 +9,7 @@ use std::path::Path;
 use super::{EngineError, Laid};
 use crate::io::files::HostDisk;
 use crate::io::hot_tier::told_tier;
+use crate::io::ownership::create_replacement;
 use crate::journal::Disk;
 use crate::journal::node_state::NODE_STATE_NAME;
 use crate::runtime::config::{
@@ -134,7 +135,7 @@ fn reopen(
 /// Writes a file that is there whole or not at all, also after a power loss.
 fn write_whole(path: &Path, text: &str) -> io::Result<()> {
     let fresh = path.with_extension("toml.new");
-    let mut file = File::create(&fresh)?;
+    let mut file = create_replacement(&fresh, path, 0o666)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
     fs::rename(&fresh, path)?;
