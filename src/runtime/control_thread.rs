@@ -315,6 +315,7 @@ impl<E: Storage> ControlThread<E> {
                 self.events.line(1192, &refused.to_string());
             }
             self.tell_of_the_disk();
+            self.events.report_dropped();
             self.snapshots.tell(&mut self.events);
             self.retention.tell(&mut self.events);
             self.lane.repairs.losses.tell(&mut self.events);
@@ -353,6 +354,7 @@ impl<E: Storage> ControlThread<E> {
         self.ended.store(true, Ordering::Release);
         self.sleepers.iter().for_each(wake::Waker::wake);
         self.lane.wake();
+        self.events.flush(); // before the admin socket closes
         ended
     }
 

@@ -1,49 +1,76 @@
-//! Where events go: one line each to stderr for people, one JSON object each to `events.jsonl` for programs, and to
-//! whoever listens in process.
+//! Publishes events: as text on stderr, as JSON in `events.jsonl`, and to a listener in the same process.
+//!
+//! Writer threads do the I/O, so a stalled output costs lines and never blocks the caller.
 
-use std::fs::{File, OpenOptions};
-use std::io::{self, Write};
-use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::io;
+use std::path::Path;
+use std::time::{Instant, SystemTime};
 
 use crossbeam_channel::{Sender, TrySendError};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
+use super::event_file::EventFile;
+use super::line_writer::{FLUSH_TIMEOUT, LineWriter};
+use super::terminal::stderr_writer;
 use crate::control::event::Event;
 use crate::frame::loss::Loss;
+use crate::io::host_files;
 use crate::link::Shared;
 use crate::types::{NodeId, Position, Sequence};
 
-/// Name of the file of events in a data directory.
-pub const EVENTS_NAME: &str = "events.jsonl";
-/// Name of the one before it.
-pub const EVENTS_ASIDE_NAME: &str = "events.1.jsonl";
-/// Size at which the file of events is set aside, bytes.
-const EVENTS_BYTES_MAX: u64 = 16 * 1024 * 1024;
+/// The event file in a data directory.
+pub const EVENTS_NAME: &str = host_files::EVENTS_NAME;
+/// The previous event file, after the node has rotated it.
+pub const EVENTS_ASIDE_NAME: &str = host_files::EVENTS_ASIDE_NAME;
 
-/// Writes events down.
+/// Publishes the events of one node. Dropping it waits up to two seconds for queued lines to be written.
 #[derive(Debug)]
 pub struct EventSink {
     node: NodeId,
-    quiet: bool,
-    path: PathBuf,
-    file: File,
-    written_bytes: u64,
+    /// `None` if the node is quiet.
+    stderr: Option<LineWriter>,
+    file: LineWriter,
     listener: Option<Sender<Event>>,
     counted: Option<Shared>,
 }
 
 impl EventSink {
-    /// Appends to the file of events in `data_dir`.
+    /// Appends to the event file in `data_dir` and, unless `quiet`, to stderr.
     ///
     /// # Errors
-    /// The host's.
+    /// The file cannot be opened, or a writer thread cannot be started.
     pub fn open(data_dir: &Path, node: NodeId, quiet: bool) -> io::Result<Self> {
-        let path = data_dir.join(EVENTS_NAME);
-        let file = OpenOptions::new().create(true).append(true).open(&path)?;
-        let written_bytes = file.metadata()?.len();
-        Ok(Self { node, quiet, path, file, written_bytes, listener: None, counted: None })
+        let mut file = EventFile::open(data_dir)?;
+        let file = LineWriter::spawn("quorate-events", move |line| file.append(line))?;
+        let stderr = (!quiet).then(stderr_writer).transpose()?;
+        Ok(Self { node, stderr, file, listener: None, counted: None })
+    }
+
+    /// Reports lines that an output has dropped, once that output works again.
+    pub(crate) fn report_dropped(&mut self) {
+        let stderr = self.stderr.as_ref().and_then(LineWriter::take_dropped);
+        for (output, dropped) in [("stderr", stderr), (EVENTS_NAME, self.file.take_dropped())] {
+            let Some(dropped) = dropped else { continue };
+            let text = format!("dropped {dropped} events because {output} was blocked or failing");
+            self.write(1240, &text, json!({"output": output, "dropped": dropped}));
+        }
+    }
+
+    /// Waits, with a timeout, until both outputs have written their queued lines.
+    pub(crate) fn flush(&self) {
+        let deadline = Instant::now() + FLUSH_TIMEOUT;
+        self.file.flush(deadline);
+        if let Some(stderr) = &self.stderr {
+            stderr.flush(deadline);
+        }
+    }
+
+    /// The `events` object of `quorate status --json`.
+    pub(crate) fn json(&self) -> Value {
+        let of =
+            |writer: &LineWriter| json!({"pending": writer.pending(), "dropped": writer.dropped()});
+        json!({"file": of(&self.file), "stderr": self.stderr.as_ref().map(of)})
     }
 
     /// Also counts every event by its kind among the words that the node shares.
@@ -97,10 +124,8 @@ impl EventSink {
             let ns = u64::try_from(time.as_nanosecond()).unwrap_or(0);
             shared.words().count_event(code, ns, told);
         }
-        if !self.quiet {
-            // In one piece, since nodes may share a terminal. Nobody to tell if stderr is gone.
-            let line = format!("{time:.3} node {} Q-{code} {told}\n", self.node);
-            let _ = io::stderr().write_all(line.as_bytes());
+        if let Some(stderr) = &self.stderr {
+            stderr.push(format!("{time:.3} node {} Q-{code} {told}\n", self.node));
         }
         let mut object = json!({
             "time": time.to_string(), "node": self.node.0, "code": format!("Q-{code}"), "text": told,
@@ -108,19 +133,13 @@ impl EventSink {
         if !details.is_null() {
             object["details"] = details;
         }
-        let line = format!("{object}\n");
-        if self.written_bytes > EVENTS_BYTES_MAX {
-            let aside = self.path.with_file_name(EVENTS_ASIDE_NAME);
-            let fresh = std::fs::rename(&self.path, aside)
-                .and_then(|()| OpenOptions::new().create(true).append(true).open(&self.path));
-            if let Ok(fresh) = fresh {
-                (self.file, self.written_bytes) = (fresh, 0);
-            }
-        }
-        // A full disk must not stop the node over a line of text; stderr has it.
-        if self.file.write_all(line.as_bytes()).is_ok() {
-            self.written_bytes += line.len() as u64;
-        }
+        self.file.push(format!("{object}\n"));
+    }
+}
+
+impl Drop for EventSink {
+    fn drop(&mut self) {
+        self.flush();
     }
 }
 

@@ -193,6 +193,7 @@ impl<E: Storage> ControlThread<E> {
         status["retention"] = self.retention.json();
         status["memory_bytes"] = resident_bytes(std::process::id()).into();
         status["disk"] = self.disk.json();
+        status["events"] = self.events.json();
         status["controls"] = self.orders.controls.json();
         status["group_stop"] = self.orders.closing.json();
         status["scrub"] = self.lane.repairs.json();

@@ -2,7 +2,10 @@
 
 use core::fmt::Display;
 use std::io::{self, BufWriter, ErrorKind, IsTerminal, Write};
+use std::sync::OnceLock;
+use std::time::Instant;
 
+use super::line_writer::{FLUSH_TIMEOUT, LineWriter};
 use crate::error::{EXIT_DONE, EXIT_FAILURE};
 use crate::io::screen::rows;
 
@@ -26,15 +29,39 @@ pub fn with_stdout(body: impl FnOnce(&mut dyn Write) -> io::Result<u8>) -> u8 {
     }
 }
 
-/// Says something on stderr, each line with the program's name in front.
+/// The writer of event lines to stderr. One serves the whole process, so that lines stay in order when a node restarts.
+static STDERR: OnceLock<LineWriter> = OnceLock::new();
+
+/// Returns the process's stderr writer, and starts its thread on first use.
+pub(super) fn stderr_writer() -> io::Result<LineWriter> {
+    if let Some(writer) = STDERR.get() {
+        return Ok(writer.clone());
+    }
+    let writer = LineWriter::spawn("quorate-stderr", write_stderr)?;
+    Ok(STDERR.get_or_init(|| writer).clone())
+}
+
+/// Uses one write for the line, because several processes may share a terminal.
+fn write_stderr(line: &str) -> io::Result<()> {
+    io::stderr().write_all(line.as_bytes())
+}
+
+/// Prints a message on stderr, with the program's name before each line.
+///
+/// In a process that has written events to stderr, the message follows those events, and the call waits at most two seconds.
 pub fn complain(message: &dyn Display) {
     let name = std::env::args_os().next();
     let name = name.as_deref().map(std::path::Path::new).and_then(|path| path.file_stem());
     let name = name.map_or_else(|| "quorate".into(), |name| name.to_string_lossy());
-    let mut err = io::stderr().lock();
-    for line in message.to_string().lines() {
-        // In one piece, or lines of several processes mix. Nobody is left to be told when stderr is gone.
-        let _ = err.write_all(format!("{name}: {line}\n").as_bytes());
+    let message = message.to_string();
+    let lines = message.lines().map(|line| format!("{name}: {line}\n"));
+    if let Some(writer) = STDERR.get() {
+        lines.for_each(|line| writer.push(line));
+        writer.flush(Instant::now() + FLUSH_TIMEOUT);
+    } else {
+        let _locked = io::stderr().lock();
+        // There is nowhere to report a failure of stderr.
+        lines.for_each(|line| drop(write_stderr(&line)));
     }
 }
 
