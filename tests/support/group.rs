@@ -304,6 +304,7 @@ impl Group {
 
     /// What the node wrote to stderr, over all its lives.
     pub(crate) fn told(&self, node: usize) -> String {
+        self.flush_events(node);
         fs::read_to_string(self.folder.path().join(format!("node-{node}.err"))).unwrap_or_default()
     }
     fn describe(&self, node: usize) -> String {
@@ -318,6 +319,7 @@ impl Group {
     }
     /// Its events, over all its lives.
     pub(crate) fn events(&self, node: usize) -> String {
+        self.flush_events(node);
         fs::read_to_string(self.data(node).join("events.jsonl")).unwrap_or_default()
     }
     /// How often it has said `code` by now. What it answers and does runs ahead of what it says: who has answered twice more has
@@ -397,9 +399,27 @@ impl Group {
     pub(crate) fn runs(&self) -> impl Iterator<Item = usize> {
         (0..self.nodes.len()).filter(|node| self.nodes[*node].process.is_some())
     }
+    /// The status of a node, taken when the node has written all its events so far.
     pub(crate) fn status(&self, node: usize) -> Option<Value> {
-        let answer = ask(&self.nodes[node].settings.node.admin_socket, "status").ok()?;
-        serde_json::from_str(&answer).ok()
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            let answer = ask(&self.nodes[node].settings.node.admin_socket, "status").ok()?;
+            let status: Value = serde_json::from_str(&answer).ok()?;
+            let pending = |output: &str| status["events"][output]["pending"].as_u64() > Some(0);
+            if !pending("file") && !pending("stderr") {
+                return Some(status);
+            }
+            assert!(Instant::now() < deadline, "node {node} does not write its events");
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    }
+    /// Waits until a running node has written its queued events. A suspended node is not asked.
+    fn flush_events(&self, node: usize) {
+        let Some(process) = &self.nodes[node].process else { return };
+        let stat = fs::read_to_string(format!("/proc/{}/stat", process.id())).unwrap_or_default();
+        if !stat.contains(") T ") && !std::thread::panicking() {
+            self.status(node);
+        }
     }
     pub(crate) fn word(&self, node: usize, name: &str) -> u64 {
         let status = self.status(node).expect("it answers");
