@@ -65,10 +65,14 @@ impl Loss {
     pub fn commands(&self) -> u64 {
         self.sessions.values().sum()
     }
-}
 
-impl fmt::Display for Loss {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    /// The text of [`fmt::Display`] without the number of promised entries, for callers that do not know it.
+    #[must_use]
+    pub fn totals(&self) -> impl fmt::Display {
+        Totals(self)
+    }
+
+    fn write_totals(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} entries", self.entries)?;
         if let Some((first, last)) = self.sequences {
             write!(f, " ({first} to {last})")?;
@@ -81,6 +85,21 @@ impl fmt::Display for Loss {
             let more = if self.sessions.len() > SESSIONS_NAMED { ", …" } else { "" };
             write!(f, " ({}{more})", named.join(", "))?;
         }
+        Ok(())
+    }
+}
+
+struct Totals<'a>(&'a Loss);
+
+impl fmt::Display for Totals<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.write_totals(f)
+    }
+}
+
+impl fmt::Display for Loss {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.write_totals(f)?;
         match self.promised_entries {
             0 => write!(f, "; none had been promised"),
             promised => write!(f, "; {promised} had been promised, and may have been committed"),

@@ -1,20 +1,23 @@
 //! `quorate-log loss`: what was cut from a log, counted as the node's own report (Q-1122) counts it.
 
+use core::cell::OnceCell;
 use core::ops::ControlFlow;
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
-use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
+use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate::frame::loss::Loss;
-use quorate::io::log_reader::LogReader;
+use quorate::io::log_reader::{LogReader, SegmentFile};
+use quorate::journal::parse_segment_name;
 use quorate::runtime::events::loss_json;
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::types::Position;
 
-use crate::args::{EVERYTHING, Source};
-use crate::ls::saved;
+use crate::args::{EVERYTHING, Source, refused};
+use crate::loss_reports::{self, promised_in_cut, promised_in_segment};
+use crate::ls::{QUARANTINE, saved};
 use crate::walk::{Step, walk};
 
 /// Counts what was cut: entries, sessions and bytes, for each file of quarantine/; exit code 1: some cannot be read
@@ -26,7 +29,7 @@ Examples:
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,
-    /// Everything below had been promised, as Q-1104 said: those entries are counted apart
+    /// Count entries below this position as promised (acknowledged) [default: the count in the node's Q-1122 event]
     #[arg(long, value_name = "POSITION")]
     promised: Option<u64>,
 }
@@ -37,45 +40,109 @@ pub(crate) fn run(args: &Args) -> u8 {
         complain(&format!("{}: there is no such file", path.display()));
         return quorate::error::EXIT_USAGE;
     }
+    let directory = if path.is_file() { data_directory(path) } else { Some(path.to_owned()) };
+    let reports = directory.as_deref().map(loss_reports::read).unwrap_or_default();
+    let quarantined = directory.as_deref().map(saved).unwrap_or_default();
+    let paths: Vec<_> = if path.is_file() {
+        vec![path]
+    } else {
+        quarantined.iter().map(|file| file.path.as_path()).collect()
+    };
     with_stdout(|out| {
         let mut code = EXIT_DONE;
-        if path.is_file() {
-            return count(out, args, path);
-        }
-        for file in saved(path) {
-            code = code.max(count(out, args, &file.path)?);
+        let segments = OnceCell::new();
+        for path in paths {
+            let loss = match count(path, args.promised.unwrap_or(0), true) {
+                Ok((loss, found)) => {
+                    code = code.max(found);
+                    loss
+                }
+                Err(refused) => {
+                    code = code.max(refused);
+                    continue;
+                }
+            };
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            let promised = if args.promised.is_some() || loss.entries == 0 {
+                Some(loss.promised_entries)
+            } else if is_moved_segment(path) {
+                let segments = segments.get_or_init(|| moved_segments(&quarantined));
+                promised_in_segment(&reports, &segments.iter().collect::<Vec<_>>(), &loss)
+            } else {
+                promised_in_cut(&reports, &name, &loss)
+            };
+            print(out, args.source.json, path, loss, promised)?;
         }
         Ok(code)
     })
 }
 
-fn count(out: &mut dyn Write, args: &Args, path: &Path) -> io::Result<u8> {
-    let mut reader = match LogReader::open(path, EVERYTHING) {
-        Ok(reader) => reader,
-        Err(error) => return Ok(crate::args::refused(&error)),
-    };
-    let promised = Position(args.promised.unwrap_or(0));
+/// The data directory whose `quarantine/` contains `file`.
+fn data_directory(file: &Path) -> Option<PathBuf> {
+    let file = file.canonicalize().ok()?;
+    file.parent().filter(|folder| folder.ends_with(QUARANTINE))?.parent().map(Path::to_owned)
+}
+
+/// Whether the file is a whole segment of a discarded log: `<base>.qlog`, or `<number>-<base>.qlog` if that name was taken.
+fn is_moved_segment(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let numbered = name.split_once('-').filter(|(number, _)| number.parse::<u32>().is_ok());
+    parse_segment_name(numbered.map_or(&name, |(_, rest)| rest)).is_some()
+}
+
+/// Counts all whole segments in quarantine, in log order.
+fn moved_segments(quarantined: &[SegmentFile]) -> Vec<Loss> {
+    let moved = quarantined.iter().filter(|file| is_moved_segment(&file.path));
+    let mut losses: Vec<_> =
+        moved.filter_map(|file| Some(count(&file.path, 0, false).ok()?.0)).collect();
+    losses.sort_by_key(|loss| loss.sequences);
+    losses
+}
+
+/// Counts the entries of a file, and prints its problems if `verbose`. Both results carry an exit code.
+fn count(path: &Path, promised: u64, verbose: bool) -> Result<(Loss, u8), u8> {
+    let mut reader = LogReader::open(path, EVERYTHING).map_err(|error| refused(&error))?;
     let mut loss = Loss::default();
     let mut code = EXIT_DONE;
-    walk(&mut reader, |step| {
+    let walked = walk(&mut reader, |step| {
         match step {
             Step::Frame(_, found) => {
-                loss.count(found.position, &found.header, found.payload, promised);
+                loss.count(found.position, &found.header, found.payload, Position(promised));
             }
-            // What was torn when it was cut is no entry; what is behind it is.
+            // A torn frame is not an entry; the entries after it still count.
             Step::Problem(problem) => {
-                complain(&format_args!("not counted: {problem}"));
+                if verbose {
+                    complain(&format_args!("not counted: {problem}"));
+                }
                 code = if problem.to.is_some() { EXIT_FINDINGS } else { code };
             }
         }
         Ok(ControlFlow::Continue(()))
+    });
+    walked.map_err(|error| {
+        complain(&format_args!("{}: {error}", path.display()));
+        EXIT_FAILURE
     })?;
-    if args.source.json {
+    Ok((loss, code))
+}
+
+fn print(
+    out: &mut dyn Write,
+    json: bool,
+    path: &Path,
+    loss: Loss,
+    promised: Option<u64>,
+) -> io::Result<()> {
+    let path = path.display();
+    if json {
         let mut object = loss_json(&loss);
-        object["file"] = json!(path.display().to_string());
-        writeln!(out, "{object}")?;
+        object["promised_entries"] = json!(promised);
+        object["file"] = json!(path.to_string());
+        writeln!(out, "{object}")
+    } else if let Some(promised_entries) = promised {
+        writeln!(out, "{path}: {}", Loss { promised_entries, ..loss })
     } else {
-        writeln!(out, "{}: {loss}", path.display())?;
+        let totals = loss.totals();
+        writeln!(out, "{path}: {totals}; unknown how many had been promised (no Q-1122 event)")
     }
-    Ok(code)
 }

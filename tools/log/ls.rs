@@ -16,7 +16,7 @@ use crate::args::Source;
 use crate::render::table;
 
 /// Folder of saved bytes in a data directory.
-const QUARANTINE: &str = "quarantine";
+pub(crate) const QUARANTINE: &str = "quarantine";
 
 /// Lists the files of a log, hot and durable, and what was cut from it
 #[derive(clap::Args)]

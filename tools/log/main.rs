@@ -27,6 +27,7 @@ mod latency;
 mod list;
 mod locations;
 mod loss;
+mod loss_reports;
 mod ls;
 mod members;
 #[cfg(test)]
