@@ -1,0 +1,122 @@
+//! The node runs as an unprivileged user, and the operator runs tools as root.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::Command;
+
+use crate::group::{Group, SMALL, quorate};
+use crate::support::{Process, assert_serves, log_tool, run, succeeded};
+
+const USER: u32 = 4321;
+const GROUP: u32 = 4322;
+
+/// A group of one whose files belong to [`USER`]. `None` if this process cannot change owners.
+fn unprivileged_group() -> Option<Group> {
+    let group = Group::found(1, "echo", SMALL);
+    if chown(group.hot(0).parent().unwrap(), Some(USER), Some(GROUP)).is_err() {
+        println!("SKIPPED: changing owners needs root");
+        return None;
+    }
+    run(Command::new("chown").args(["-R", &format!("{USER}:{GROUP}")]).arg(group.path()));
+    // The build directory may be closed to other users.
+    let (built, reachable) = (env!("CARGO_BIN_EXE_quorate"), group.path().join("quorate"));
+    if fs::hard_link(built, &reachable).is_err() {
+        run(Command::new("cp").arg(built).arg(reachable));
+    }
+    Some(group)
+}
+
+fn as_user(group: &Group) -> Command {
+    let mut command = Command::new(group.path().join("quorate"));
+    command.env_clear().uid(USER).gid(GROUP);
+    command
+}
+
+fn assert_runs_as_user(group: &Group) {
+    let mut node = Process::start(group, &mut as_user(group));
+    node.wait_until_leader();
+    assert_serves(group);
+    node.stop();
+}
+
+fn create_directory(path: &Path, (user, group, mode): (u32, u32, u32)) {
+    fs::create_dir(path).unwrap();
+    chown(path, Some(user), Some(group)).unwrap();
+    fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
+}
+
+fn access(path: &Path) -> (u32, u32, u32) {
+    let found = fs::metadata(path).unwrap();
+    (found.uid(), found.gid(), found.mode() & 0o7777)
+}
+
+fn assert_user_owns_all_in(directory: &Path) {
+    let mut find = Command::new("find");
+    find.arg(directory).args(["-mindepth", "1", "!", "-uid", &USER.to_string()]);
+    assert_eq!(run(&mut find), "");
+}
+
+#[test]
+fn node_starts_on_a_root_owned_volume_also_after_root_has_repaired_it() {
+    let Some(group) = unprivileged_group() else { return };
+    create_directory(group.data(0), (0, GROUP, 0o2775));
+    assert_runs_as_user(&group);
+    // As after a reboot, the tool has to create the hot tier.
+    fs::remove_dir_all(group.hot(0)).unwrap();
+    fs::remove_file(group.data(0).join("events.jsonl")).unwrap();
+    succeeded(&group.run(0, "recover", &["--overwrite", "--yes"]));
+    log_tool("truncate", group.data(0), &["--after", "2", "--below-commit", "--apply"]);
+    assert!(group.data(0).join("quarantine").exists());
+    assert_user_owns_all_in(group.data(0));
+    assert_user_owns_all_in(group.hot(0).parent().unwrap());
+    Process::start(&group, &mut as_user(&group)).wait_until_answers();
+}
+
+#[test]
+fn node_starts_after_root_has_restored_a_backup() {
+    let Some(group) = unprivileged_group() else { return };
+    assert_runs_as_user(&group);
+    let backup = group.path().join("backup");
+    create_directory(&backup, (USER, GROUP, 0o750));
+    succeeded(&group.run(0, "backup", &["--to", backup.to_str().unwrap()]));
+    assert_eq!(access(&backup), (USER, GROUP, 0o750));
+    assert_user_owns_all_in(&backup);
+    for directory in [Some((USER, GROUP, 0o700)), Some((0, GROUP, 0o775)), None] {
+        fs::remove_dir_all(group.data(0)).unwrap();
+        directory.inspect(|access| create_directory(group.data(0), *access));
+        succeeded(&group.run(0, "restore", &["--from", backup.to_str().unwrap()]));
+        assert_runs_as_user(&group);
+    }
+}
+
+#[test]
+fn replaced_key_and_certificate_files_keep_owner_and_mode() {
+    let Some(group) = unprivileged_group() else { return };
+    let (config, keys) = (&group.nodes[0].file, &group.nodes[0].settings.keys);
+    let (key, certificate) = (keys.file.as_ref().unwrap(), keys.certificate.as_ref().unwrap());
+    chown(certificate, Some(0), None).unwrap();
+    fs::set_permissions(certificate, Permissions::from_mode(0o640)).unwrap();
+    run(quorate().args(["key", "add", "--config"]).arg(config));
+    let authority = config.with_file_name("authority.pem");
+    run(quorate().args(["cert", "node", "--config"]).arg(config).arg("--authority").arg(authority));
+    assert_eq!([access(key), access(certificate)], [(USER, GROUP, 0o600), (0, GROUP, 0o640)]);
+    assert_runs_as_user(&group);
+}
+
+#[test]
+fn hot_directory_that_another_user_controls_is_refused() {
+    let Some(group) = unprivileged_group() else { return };
+    for foreign in [(USER + 7, GROUP, 0o770), (0, 0, 0o777)] {
+        create_directory(&group.hot(0), foreign);
+        let stderr = group.path().join("stderr");
+        let mut command = as_user(&group);
+        command.stderr(fs::File::create(&stderr).unwrap());
+        assert_eq!(Process::start(&group, &mut command).wait().code(), Some(3));
+        assert!(fs::read_to_string(stderr).unwrap().contains("belongs to another user"));
+        fs::remove_dir(group.hot(0)).unwrap();
+    }
+    create_directory(&group.hot(0), (0, GROUP, 0o2770));
+    assert_runs_as_user(&group);
+}
