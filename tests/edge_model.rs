@@ -1,4 +1,4 @@
-//! Who is in charge of a location: every schedule within small bounds, and what the machines rely on.
+//! Who is in charge of a location: a bounded search of schedules, which may stop before it is complete.
 //!
 //! `cargo test --test edge_model -- --nocapture` prints what was explored.
 

@@ -1,5 +1,5 @@
-//! The shipped election type, with the shipped node state and commit rule, explored exhaustively within small bounds; each
-//! rule that is taken out must be missed.
+//! The shipped election type, with the shipped node state and commit rule, model-checked within small bounds.
+//! `holds` requires a complete search, and `holds_so_far` accepts a partial one. Disabling a rule must produce a violation.
 //!
 //! `cargo test --features sim --test model -- --nocapture` prints what was explored.
 
