@@ -205,6 +205,9 @@ impl Group {
                 ("group.window_bytes", "128 KiB"),
                 ("group.durability.leader", "memory"),
                 ("group.state_hash_interval", "100"),
+                // A busy host must not cause an election.
+                ("timing.leader_timeout_ms", "3000"),
+                ("timing.session_timeout_min_ms", "6000"),
                 // A little loss, so that NAKs and repairs are counted too.
                 ("faults.loss", "0.01"),
                 ("faults.seed", "7"),

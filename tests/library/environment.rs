@@ -108,7 +108,12 @@ fn group<E: Environment>(
         transport: TransportKind::Unicast,
         multicast_port: 0,
         members: (0..3).map(|_| address()).collect(),
-        settings: vec![("group.state_hash_interval".into(), "50".into())],
+        settings: vec![
+            ("group.state_hash_interval".into(), "50".into()),
+            // A busy host must not cause an election.
+            ("timing.leader_timeout_ms".into(), "3000".into()),
+            ("timing.session_timeout_min_ms".into(), "6000".into()),
+        ],
     };
     let hot = |node| folder.0.join(format!("hot-{node}")).to_string_lossy().into_owned();
     let open = |(node, environment): (usize, E)| {

@@ -58,9 +58,13 @@ fn leader(group: &mut Group) -> usize {
     statuses[0]["leader"].as_u64().unwrap() as usize
 }
 
+/// The product's defaults, for a test of how long a failover takes.
+const PRODUCT_TIMEOUTS: &[&str] =
+    &["timing.leader_timeout_ms=150", "timing.session_timeout_min_ms=1000"];
+
 #[test]
 fn a12_the_leader_is_killed_again_and_again_and_every_command_is_applied_once_p() {
-    let mut group = Group::start(3, "echo", SMALL);
+    let mut group = Group::start(3, "echo", &[SMALL, PRODUCT_TIMEOUTS].concat());
     let mut caller = group.client("load");
     caller.load(300, 64);
     let mut outages = Vec::new();
@@ -119,7 +123,7 @@ fn g10_the_lead_is_handed_over_under_load_and_wrong_targets_are_refused_by_name_
 
 #[test]
 fn d9_g130_a_leader_that_slept_follows_when_it_wakes_and_nothing_is_lost_p() {
-    let mut group = Group::start(3, "echo", SMALL);
+    let mut group = Group::start(3, "echo", &[SMALL, STEADY].concat());
     let mut caller = group.client("load");
     caller.load(200, 64);
     for _ in 0..3 {

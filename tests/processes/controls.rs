@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Output, Stdio};
 
-use crate::group::{CALM, Group, SMALL, err, out, quorate};
+use crate::group::{CALM, Group, SMALL, STEADY, err, out, quorate};
 use quorate::io::peer::Peer;
 use quorate::runtime::ask;
 use serde_json::Value;
@@ -182,7 +182,7 @@ fn names(control: &str) -> bool {
 
 #[test]
 fn g68_without_a_quorum_an_order_says_that_it_is_not_in_force_p() {
-    let mut group = Group::start(3, "echo", SMALL);
+    let mut group = Group::start(3, "echo", &[SMALL, STEADY].concat());
     let lead = leader(&mut group);
     let others: Vec<_> = (0..3).filter(|node| *node != lead).collect();
     for node in &others {

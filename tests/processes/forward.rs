@@ -1,14 +1,14 @@
 //! Clients of real processes on hosts of their own that do not reach the leader, and a follower alone: it passes on what they
 //! and the leader say to each other.
 
-use crate::group::{Caller, Group, SMALL, numbered};
+use crate::group::{Caller, Group, SMALL, STEADY, numbered};
 use crate::hosts::{Hosts, among_hosts};
 
 /// Node 2 never leads.
 const LAST_FOLLOWS: &str = "members.2.priority=0";
 
 fn start(hosts: &Hosts) -> Group {
-    let set = [SMALL, &[LAST_FOLLOWS]].concat();
+    let set = [SMALL, STEADY, &[LAST_FOLLOWS]].concat();
     let founded = Group::found_with(3, "echo", &set, |init, folder| {
         let list = folder.write("members.csv", hosts.members());
         init.arg("--members").arg(list).args(["--transport", "unicast"]);

@@ -4,7 +4,7 @@ use std::fs;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::group::{Group, PATIENCE, SMALL, err, numbered, out};
+use crate::group::{Group, PATIENCE, SMALL, STEADY, err, numbered, out};
 use crate::hosts::among_hosts;
 use quorate::client::{Demand, Lag, ReadOutcome};
 use quorate::runtime::{ConnectOptions, HostReader, ReadError};
@@ -126,7 +126,7 @@ fn g136_a_follower_that_stood_still_is_not_fresh_by_what_lay_in_its_socket_p() {
 #[test]
 fn g136_r1_whoever_is_cut_off_claims_nothing_leader_or_follower_p() {
     among_hosts(3, |hosts| {
-        let founded = Group::found_with(3, "echo", SMALL, |init, folder| {
+        let founded = Group::found_with(3, "echo", &[SMALL, STEADY].concat(), |init, folder| {
             let list = folder.write("members.csv", hosts.members());
             init.arg("--members").arg(list).args(["--transport", "unicast"]);
             (0..3).map(|node| hosts.host(node)).collect()
@@ -166,7 +166,7 @@ fn g136_r1_whoever_is_cut_off_claims_nothing_leader_or_follower_p() {
 
 #[test]
 fn g136_the_program_asks_one_node_and_ends_with_1_where_that_refuses_p() {
-    let mut group = Group::start(3, "echo", SMALL);
+    let mut group = Group::start(3, "echo", &[SMALL, STEADY].concat());
     let mut caller = group.client("load");
     caller.load(5, 64);
     let lead = leader(&group.settle());

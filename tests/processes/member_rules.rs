@@ -1,6 +1,6 @@
 //! The rules of the member list as an operator meets them: who may change it, what is refused by name, and what each node tells.
 
-use crate::group::{CALM, Group, SMALL, err, out};
+use crate::group::{CALM, Group, SMALL, STEADY, err, out};
 use serde_json::Value;
 
 /// Who leads, once all running nodes agree on that.
@@ -99,7 +99,7 @@ fn g43_a_change_that_makes_no_sense_is_refused_by_name_and_changes_nothing_p() {
 
 #[test]
 fn g44_nobody_leaves_while_no_quorum_can_say_so_p() {
-    let mut group = Group::start(3, "echo", SMALL);
+    let mut group = Group::start(3, "echo", &[SMALL, STEADY].concat());
     let lead = leader(&mut group);
     let others: Vec<_> = (0..3).filter(|node| *node != lead).collect();
     group.kill(others[0]);

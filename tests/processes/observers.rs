@@ -11,7 +11,9 @@ const OBSERVED: &[&str] = &["members.3.observer=true", "members.3.priority=9"];
 
 #[test]
 fn e37_k9_an_observer_receives_everything_and_never_leads_not_alone_nor_after_a_restart_p() {
-    let mut group = Group::found(4, "echo", &[SMALL, OBSERVED].concat());
+    // Shorter than the time for which the observer is watched alone below.
+    let timeout = &["timing.leader_timeout_ms=400"][..];
+    let mut group = Group::found(4, "echo", &[SMALL, OBSERVED, timeout].concat());
     // The voters found the group without it, and nobody waits for it.
     (0..3).for_each(|node| group.start_node(node));
     group.wait_until("the voters are whole", |statuses| {

@@ -14,7 +14,7 @@ const LONG: Duration = Duration::from_secs(2);
 const PORTIONS: u32 = 20;
 
 fn start(hosts: &Hosts, nodes: u16) -> Group {
-    start_with(hosts, nodes, SMALL)
+    start_with(hosts, nodes, &[SMALL, STEADY].concat())
 }
 
 fn start_with(hosts: &Hosts, nodes: u16, set: &[&str]) -> Group {

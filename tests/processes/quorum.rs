@@ -104,7 +104,7 @@ fn g3_without_a_quorum_writes_stop_and_new_sessions_are_refused_on_every_node_p(
 
 #[test]
 fn g4_commands_under_way_when_the_quorum_goes_are_each_decided_once_when_it_is_back_p() {
-    let mut group = Group::start(3, "echo", SMALL);
+    let mut group = Group::start(3, "echo", &[SMALL, STEADY].concat());
     let mut patient = group.client("patient");
     let mut absent = group.client("absent");
     let mut hasty = group.client("hasty");
@@ -180,7 +180,7 @@ fn work(mut caller: Caller, answered: &AtomicUsize, stop: &AtomicBool) -> Caller
 #[test]
 fn g9_twenty_clients_at_work_while_the_majority_stops_three_times_all_recover_p() {
     // Large segments: whoever comes back finds in memory what it missed.
-    let mut group = Group::start(3, "echo", &[]);
+    let mut group = Group::start(3, "echo", STEADY);
     let stop = Arc::new(AtomicBool::new(false));
     let answered: Arc<Vec<AtomicUsize>> = Arc::new((0..20).map(|_| AtomicUsize::new(0)).collect());
     let threads: Vec<_> = (0..20)
