@@ -6,6 +6,9 @@
 //! ([`check::CHECKERS`]). When the faults end, the group must come back to work by itself. The same plan gives the same
 //! run, event for event: [`Outcome::trace_hash`] says so.
 
+// Without the feature only a few seeds are tested, and the helpers of the scenarios (`cargo test-sim`) are unused.
+#![cfg_attr(not(feature = "sim"), allow(dead_code))]
+
 mod acts;
 mod agenda;
 pub mod check;
@@ -32,6 +35,7 @@ mod reader;
 mod replay;
 mod retention;
 #[cfg(test)]
+#[cfg(feature = "sim")]
 mod scenarios;
 mod solo;
 mod steps;
@@ -39,6 +43,7 @@ mod stories;
 mod strangers;
 mod survivors;
 #[cfg(test)]
+#[cfg(feature = "sim")]
 mod tests;
 mod trace;
 mod wire;

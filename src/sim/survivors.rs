@@ -352,6 +352,7 @@ impl Machine {
 }
 
 #[cfg(test)]
+#[cfg(feature = "sim")]
 mod tests {
     use super::super::coverage::Coverage;
     use super::super::world::run;

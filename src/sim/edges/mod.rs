@@ -11,6 +11,7 @@ mod links;
 mod nemesis;
 mod plan;
 #[cfg(test)]
+#[cfg(feature = "sim")]
 mod scenarios;
 mod sites;
 mod world;
