@@ -8,3 +8,4 @@ mod documents;
 mod layers;
 mod r15;
 mod style;
+mod tiers;

@@ -133,7 +133,7 @@ fn r10_one_node_that_stands_still_again_and_again_stalls_nobody_p() {
 /// Also k1_: all nodes have the same numbers for the same commands.
 #[test]
 fn g5_the_order_of_a_clients_commands_is_kept_when_the_leader_is_lost_p() {
-    let mut group = Group::start(3, "sequencer", SMALL);
+    let mut group = Group::start(3, "sequencer", &[SMALL, STEADY].concat());
     let mut callers = vec![group.client("one"), group.client("two")];
     for round in 0..2 {
         for number in 0..200 {
