@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::group::{CALM, Caller, Group, PATIENCE, SMALL, STEADY, err, numbered, out};
+use crate::group::{BRISK, CALM, Caller, Group, PATIENCE, SMALL, STEADY, err, numbered, out};
 use quorate::client::ClientState;
 use serde_json::Value;
 
@@ -58,13 +58,9 @@ fn leader(group: &mut Group) -> usize {
     statuses[0]["leader"].as_u64().unwrap() as usize
 }
 
-/// The product's defaults, for a test of how long a failover takes.
-const PRODUCT_TIMEOUTS: &[&str] =
-    &["timing.leader_timeout_ms=150", "timing.session_timeout_min_ms=1000"];
-
 #[test]
 fn a12_the_leader_is_killed_again_and_again_and_every_command_is_applied_once_p() {
-    let mut group = Group::start(3, "echo", &[SMALL, PRODUCT_TIMEOUTS].concat());
+    let mut group = Group::start(3, "echo", &[SMALL, BRISK].concat());
     let mut caller = group.client("load");
     caller.load(300, 64);
     let mut outages = Vec::new();

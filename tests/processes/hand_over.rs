@@ -4,7 +4,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::group::{CALM, Caller, Group, PATIENCE, SMALL, STEADY, err};
+use crate::group::{BRISK, CALM, Caller, Group, PATIENCE, SMALL, STEADY, err};
 use serde_json::Value;
 
 /// One leads with a quorum, and all others follow it.
@@ -104,7 +104,7 @@ fn g97_a_target_that_dies_or_is_late_and_orders_that_overlap_cost_nothing_and_th
 
 #[test]
 fn g14_g16_of_two_the_only_voter_goes_on_without_the_other_and_starts_again_alone_p() {
-    let mut group = Group::start(2, "echo", &[SMALL, &["members.1.observer=true"]].concat());
+    let mut group = Group::start(2, "echo", &[SMALL, BRISK, &["members.1.observer=true"]].concat());
     let mut caller = group.client("load");
     caller.load(50, 64);
     let term = group.settle()[0]["term"].clone();

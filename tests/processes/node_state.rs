@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::thread;
 use std::time::Duration;
 
-use crate::group::{Caller, Group, SMALL, err, quorate};
+use crate::group::{BRISK, Caller, Group, SMALL, err, quorate};
 
 /// Where the second copy begins.
 const COPY: usize = 4096;
@@ -105,15 +105,15 @@ fn a_node_state_of_another_group_is_refused_by_name_p() {
 fn d6_a_node_whose_state_is_gone_beside_its_log_helps_to_elect_nobody_p() {
     let (mut group, mut caller) = lived();
     group.start_node(0);
-    group.start_node(1);
+    group.start_node_with(1, BRISK);
     group.settle();
     fs::remove_file(state(&group, 2)).unwrap();
     // Its leader gone, it and the one left are two of three, and no quorum: it may have voted, and does not know for whom.
     group.stop(0);
-    group.start_node(2);
+    group.start_node_with(2, BRISK);
     group.wait_until("both run", |statuses| {
         let standing = |node: usize| statuses[node]["standing"].as_str().unwrap_or("").to_owned();
-        standing(0) == "voter" && standing(1) == "stateless"
+        standing(0) == "voter" && standing(1) == "stateless" && statuses[0]["quorum"] == false
     });
     thread::sleep(Duration::from_millis(1500));
     for node in [1, 2] {

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::group::{Caller, Group, PATIENCE, SMALL, STEADY, err, numbered, out};
+use crate::group::{BRISK, Caller, Group, PATIENCE, SMALL, STEADY, err, numbered, out};
 use quorate::client::{ClientState, Outcome, Refusal};
 use quorate::runtime::{ConnectError, ConnectOptions, HostClient};
 use quorate::types::Nanos;
@@ -259,7 +259,7 @@ fn g66_a_quorum_that_is_lost_without_any_traffic_is_told_and_so_is_its_return_p(
 
 #[test]
 fn g103_a_node_that_starts_without_a_leader_waits_says_so_and_joins_when_there_is_one_p() {
-    let mut group = Group::start(3, "echo", SMALL);
+    let mut group = Group::start(3, "echo", &[SMALL, BRISK].concat());
     let mut caller = group.client("load");
     caller.load(50, 64);
     group.settle();
@@ -279,7 +279,7 @@ fn g103_a_node_that_starts_without_a_leader_waits_says_so_and_joins_when_there_i
 
 #[test]
 fn k3_nodes_that_are_started_together_are_whole_before_they_take_changes_p() {
-    let mut group = Group::found(3, "echo", SMALL);
+    let mut group = Group::found(3, "echo", &[SMALL, BRISK].concat());
     group.start_node(0);
     group.start_node(1);
     group.wait_until("two run", lost);

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, IntoBytes};
 
-use crate::group::{Caller, Folder, Group, PATIENCE, SMALL, numbered, out, quorate};
+use crate::group::{BRISK, Caller, Folder, Group, PATIENCE, SMALL, numbered, out, quorate};
 use quorate::Engine;
 use quorate::client::{ClientState, Outcome, Refusal};
 use quorate::frame::payload::{CommandPrefix, SessionOpen};
@@ -576,7 +576,7 @@ fn a_node_with_other_constants_is_refused_by_name_and_does_no_harm_p() {
 /// Also g35_.
 #[test]
 fn a_stranger_among_blank_nodes_keeps_the_group_from_being_founded_p() {
-    let mut group = Group::found(3, "echo", SMALL);
+    let mut group = Group::found(3, "echo", &[SMALL, BRISK].concat());
     group.start_node(0);
     group.start_node(1);
     group.start_node_with(2, &["group.durability.follower=disk"]);

@@ -51,6 +51,10 @@ pub(crate) const CALM: &[&str] =
 pub(crate) const STEADY: &[&str] =
     &["timing.leader_timeout_ms=800", "timing.session_timeout_min_ms=2000"];
 
+/// The product's defaults, for tests that measure a failover, or that watch for several timeouts that nobody is elected.
+pub(crate) const BRISK: &[&str] =
+    &["timing.leader_timeout_ms=150", "timing.session_timeout_min_ms=1000"];
+
 /// A folder of one test, gone with it.
 pub(crate) struct Folder(PathBuf);
 
