@@ -18,6 +18,7 @@ mod by_hand;
 mod by_hand_tests;
 mod damage;
 mod give_up;
+#[cfg(any(test, feature = "io"))]
 mod members;
 #[cfg(test)]
 mod members_tests;
@@ -42,6 +43,7 @@ use std::io;
 pub use by_hand::{CutError, InOrder, Taken, bring_in_order, cut_by_hand, foresee, foresee_cut};
 pub use damage::DamagedRange;
 pub use give_up::give_up_all;
+#[cfg(any(test, feature = "io"))]
 pub(crate) use members::readable_members;
 pub use report::{CutReport, RecoveryReport};
 pub(crate) use rollback::Rollback;

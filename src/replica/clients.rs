@@ -129,6 +129,7 @@ impl Clients {
 
     /// Memory for what is on its way from and to clients.
     #[cfg(test)]
+    #[cfg(feature = "io")]
     pub(super) fn pool_bytes(&self) -> usize {
         self.lanes.pools().iter().map(|pool| pool.chunk_count() * pool.chunk_bytes()).sum()
     }

@@ -302,6 +302,7 @@ impl World {
     }
 
     /// Memory that a core has for its clients' traffic.
+    #[cfg(feature = "io")]
     pub(crate) fn client_pool_bytes(&self) -> usize {
         self.nodes[0].core.clients.pool_bytes()
     }

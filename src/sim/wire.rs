@@ -168,8 +168,8 @@ impl Network for SimNetwork {
                 self.joined.extend_from_slice(bytes);
             }
             let datagram: Rc<[u8]> = self.joined[..].into();
-            let mut shared = self.port.borrow_mut();
-            let mut send = |to| shared.outbox.push(Sent { to, bytes: Rc::clone(&datagram) });
+            let mut port = self.port.borrow_mut();
+            let mut send = |to| port.outbox.push(Sent { to, bytes: Rc::clone(&datagram) });
             let members = self.members.iter().copied();
             let among = |nodes: &[NodeId], member: &Endpoint| {
                 nodes.iter().any(|node| *member == Endpoint::Node(node.0.into()))
@@ -182,7 +182,7 @@ impl Network for SimNetwork {
                     members.filter(|member| among(&[node], member)).for_each(send);
                 }
                 Recipients::Nodes(nodes) => {
-                    members.filter(|member| among(nodes, member)).for_each(send)
+                    members.filter(|member| among(nodes, member)).for_each(send);
                 }
                 Recipients::Destination(Destination::Address(to)) => send(Endpoint::at(to)),
             }
