@@ -118,7 +118,7 @@ fn authority(settings: &Settings, to: &Path) -> Result<String, String> {
 fn trust(settings: &Settings, to: &Path) -> Result<String, String> {
     let own = settings.keys.certificate.as_ref();
     let own = own.ok_or("keys.certificate is not set: it names the file with the authorities")?;
-    let text = Trust::text(own, settings.group.id).map_err(|error| error.to_string())?;
+    let text = Trust::text_with_members(own, settings).map_err(|error| error.to_string())?;
     write_certificates(to, &text).map_err(|error| error.to_string())?;
     Ok(format!("{}: for the edges of this group's locations", to.display()))
 }

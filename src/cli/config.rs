@@ -63,7 +63,12 @@ fn check(args: &FileArgs) -> u8 {
             Ok(()) => EXIT_DONE,
             Err(error) => {
                 complain(&error);
-                return EXIT_FINDINGS;
+                return with_stdout(|out| {
+                    if args.json {
+                        writeln!(out, "{}", json!({ "good": false, "errors": [error] }))?;
+                    }
+                    Ok(EXIT_FINDINGS)
+                });
             }
         },
         Err(errors) if unreadable(errors) => EXIT_USAGE,
@@ -111,11 +116,10 @@ fn keys(settings: &Settings) -> Result<(), String> {
     if let Some(path) = &settings.keys.file {
         read_keys(path, &KeyKind::ALL).map_err(|error| error.to_string())?;
     }
-    if let Some(path) = &settings.keys.certificate {
-        let read = Credentials::read(path, settings.group.id, settings.node.id);
-        if read.map_err(|error| error.to_string())?.until() <= SystemTime::now() {
-            return Err(format!("certificate {}: its time is over", path.display()));
-        }
+    let credentials = Credentials::configured(settings).map_err(|error| error.to_string())?;
+    if let Some((credentials, path)) = credentials.zip(settings.keys.certificate.as_ref()) {
+        let checked = credentials.check(SystemTime::now());
+        checked.map_err(|why| format!("certificate {}: {why}", path.display()))?;
     }
     Ok(())
 }

@@ -6,23 +6,22 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::carrier::LaneFault;
-use super::certificates::{CertificateFileError, Credentials};
+use super::certificates::{CertificateFileError, Credentials, EXPIRY_WARNING, MemberHosts, date};
 use super::config::Settings;
 use super::events::EventSink;
 use super::lane_desk::LaneDesk;
 use super::location_desk::LocationDesk;
+use super::peers::{self, Peer};
+use crate::frame::members::MemberList;
 use crate::types::{GroupId, Nanos, NodeId};
 
 /// Shortest time between two lines about refusals of one kind, ns.
 const TELL_NS: u64 = 60 * Nanos::SECOND;
 /// Shortest time between two lines about the end of the node's own certificate, ns.
 const REMIND_NS: u64 = 24 * 3600 * Nanos::SECOND;
-/// So long before that end the first line comes.
-const SOON: core::time::Duration = core::time::Duration::from_secs(30 * 24 * 3600);
 
 /// What control knows of the certificates.
 #[derive(Debug)]
@@ -30,9 +29,12 @@ pub(super) struct CertificateDesk {
     /// Where the node's own is kept; none: connections are plain.
     file: Option<PathBuf>,
     of: (GroupId, NodeId),
-    until: Option<SystemTime>,
-    /// For the connections, which have older ones yet.
-    renewed: Option<Arc<Credentials>>,
+    /// The members' DNS names, as the catch-up transport has them.
+    hosts: MemberHosts,
+    /// The certificate in use.
+    current: Option<Arc<Credentials>>,
+    /// The connections still use an earlier certificate.
+    renewed: bool,
     remind_at: Nanos,
     tell_at: HashMap<Discriminant<LaneFault>, Nanos>,
 }
@@ -42,10 +44,15 @@ impl CertificateDesk {
     /// The file cannot be used.
     pub(super) fn open(settings: &Settings) -> Result<Self, CertificateFileError> {
         let (file, of) = (settings.keys.certificate.clone(), (settings.group.id, settings.node.id));
-        let (tell_at, remind_at) = (HashMap::new(), Nanos(0));
-        let mut desk = Self { file, of, until: None, renewed: None, remind_at, tell_at };
-        desk.until = desk.read()?.map(|read| read.until());
-        Ok(desk)
+        Ok(Self {
+            file,
+            of,
+            hosts: Peer::hosts(&peers::configured(settings)),
+            current: Credentials::configured(settings)?.map(Arc::new),
+            renewed: false,
+            remind_at: Nanos(0),
+            tell_at: HashMap::new(),
+        })
     }
 
     /// Whether connections between nodes prove who is at their ends.
@@ -53,30 +60,30 @@ impl CertificateDesk {
         self.file.is_some()
     }
 
-    fn read(&self) -> Result<Option<Credentials>, CertificateFileError> {
-        let (group, node) = self.of;
-        self.file.as_ref().map(|path| Credentials::read(path, group, node)).transpose()
-    }
-
-    /// What the file has now, if it is any good.
+    /// Reads the file again.
     ///
     /// # Errors
-    /// Why it is not.
+    /// Why other nodes would reject its certificate.
     pub(super) fn fresh(&self) -> Result<Option<Credentials>, String> {
-        let read = self.read().map_err(|error| error.to_string())?;
-        match read.as_ref().map(Credentials::until) {
-            Some(until) if until <= SystemTime::now() => {
-                Err(format!("the certificate of this node ended at {}", date(until)))
-            }
-            _ => Ok(read),
-        }
+        let (Some(path), (group, node)) = (&self.file, self.of) else { return Ok(None) };
+        let read = Credentials::read_with_hosts(path, group, node, self.hosts.clone());
+        let read = read.map_err(|error| error.to_string())?;
+        problem(&read, SystemTime::now()).map_or(Ok(Some(read)), Err)
     }
 
     /// Has it used for connections from now on.
     pub(super) fn use_now(&mut self, fresh: Option<Credentials>) {
-        self.until = fresh.as_ref().map(Credentials::until);
-        self.renewed = fresh.map(Arc::new);
+        (self.current, self.renewed) = (fresh.map(Arc::new), true);
         self.remind_at = Nanos(0);
+    }
+
+    /// Makes the DNS names of a new member list the ones that certificates are checked against.
+    pub(super) fn set_members(&mut self, list: &MemberList, lane: &LaneDesk) {
+        let hosts: MemberHosts = list.hosts().map(|(node, host)| (node, host.to_owned())).collect();
+        if hosts != self.hosts {
+            lane.set_hosts(hosts.clone());
+            (self.hosts, self.remind_at) = (hosts, Nanos(0));
+        }
     }
 
     /// Hands new ones to the lane, and says what is wrong with its connections, and when this node's certificate is about to end.
@@ -86,9 +93,11 @@ impl CertificateDesk {
         (lane, locations): (&LaneDesk, &LocationDesk),
         events: &mut EventSink,
     ) {
-        if let Some(credentials) = self.renewed.take() {
-            locations.renew(&credentials);
-            lane.renew(credentials);
+        if let Some(credentials) = &self.current
+            && core::mem::take(&mut self.renewed)
+        {
+            locations.renew(credentials);
+            lane.renew(Arc::clone(credentials));
         }
         while let Some((who, fault)) = lane.unproven() {
             let tell_at = self.tell_at.entry(discriminant(&fault)).or_insert(Nanos(0));
@@ -97,25 +106,37 @@ impl CertificateDesk {
                 events.line(1196, &format!("no catch-up connection: {who} {fault}"));
             }
         }
-        if let Some(until) = self.until
+        if let Some(current) = &self.current
             && now >= self.remind_at
         {
             self.remind_at = now.plus(REMIND_NS);
-            let time = SystemTime::now();
-            if until <= time + SOON {
-                let ends = if until <= time { "ended" } else { "ends" };
-                events
-                    .line(1196, &format!("the certificate of this node {ends} at {}", date(until)));
+            let (time, until) = (SystemTime::now(), current.until());
+            if let Some(problem) = problem(current, time) {
+                events.line(1196, &problem);
+            } else if let Err(why) = current.check_name(self.hosts.clone(), self.of.1) {
+                let text =
+                    format!("the certificate of this node does not fit the member list: {why}");
+                events.line(1196, &text);
+            } else if until <= time + EXPIRY_WARNING {
+                events.line(1196, &format!("the certificate of this node ends at {}", date(until)));
             }
         }
     }
 
     /// For `quorate status`: until when the node's own is good.
     pub(super) fn json(&self) -> Value {
-        json!(self.until.map(date))
+        json!(self.current.as_ref().map(|current| date(current.until())))
     }
 }
 
-fn date(at: SystemTime) -> String {
-    Timestamp::try_from(at).unwrap_or(Timestamp::MAX).to_string()
+/// Why other nodes reject the node's own certificate at `now`, if they do.
+fn problem(credentials: &Credentials, now: SystemTime) -> Option<String> {
+    if credentials.until() <= now {
+        return Some(format!(
+            "the certificate of this node ended at {}",
+            date(credentials.until())
+        ));
+    }
+    let why = credentials.check(now).err()?;
+    Some(format!("other nodes reject the certificate of this node: {why}"))
 }

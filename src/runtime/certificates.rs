@@ -1,8 +1,12 @@
-//! Certificates: by which nodes know each other on their TCP connections, and who makes them.
+//! Certificates: how nodes authenticate each other on TCP connections, and how they are issued.
 //!
-//! A node has one file with its own certificate, its private key, and the certificates of the authorities that it trusts. The
-//! name in a certificate says which node of which group it is of, so that one of another group is refused even where both have
-//! one authority.
+//! A node has one file with its certificate, its private key, and the authorities that it trusts.
+//! The names in a certificate must identify one member: see [`names`].
+
+mod chain;
+#[cfg(test)]
+mod company_tests;
+mod names;
 
 use core::fmt;
 use std::path::{Path, PathBuf};
@@ -13,16 +17,22 @@ use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, date_time_ymd,
 };
-use rustls::client::danger::ServerCertVerifier;
-use rustls::client::{Resumption, WebPkiServerVerifier, verify_server_name};
+use rustls::client::{Resumption, WantsClientCert};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::version::TLS13;
-use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
+use rustls::{CertificateError, ClientConfig, ConfigBuilder, RootCertStore, ServerConfig};
 
+pub(super) use self::chain::date;
+use self::chain::{Chain, UNKNOWN_ISSUER, system_time};
+pub(super) use self::names::MemberHosts;
+use self::names::{MemberNames, MemberVerifier, node_name};
+use super::config::Settings;
 use super::key_file::{KeyFileError, read_secret, write_secret};
+use super::peers::{self, Peer};
 use crate::types::{GroupId, NodeId};
 
 /// An authority is good for so long, days.
@@ -32,8 +42,8 @@ const BEFORE: Duration = Duration::from_secs(24 * 3600);
 /// Behind a certificate in a file.
 const END: &str = "-----END CERTIFICATE-----";
 const DAY: Duration = Duration::from_secs(24 * 3600);
-/// When every certificate that ends has ended: the year 9999.
-const FOR_EVER: Duration = Duration::from_secs(253_402_300_799);
+/// How long before its expiry a certificate is reported.
+pub(super) const EXPIRY_WARNING: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// Why certificates cannot be used. Never says what is in a file.
 #[derive(Debug)]
@@ -61,19 +71,10 @@ impl fmt::Display for CertificateFileError {
 
 impl std::error::Error for CertificateFileError {}
 
-/// The name of a node in its certificate.
-pub(super) fn name_of(group: GroupId, node: NodeId) -> String {
-    format!("node-{node}.{:016x}.quorate", group.0)
-}
-
-fn server_name(group: GroupId, node: NodeId) -> ServerName<'static> {
-    // Letters, digits and dots: always a name.
-    ServerName::try_from(name_of(group, node)).expect("a name of a node is one")
-}
-
-/// What a node shows others on a connection, and what it wants to be shown.
+/// What a node presents on a connection, and what it requires of the other side.
 pub struct Credentials {
-    group: GroupId,
+    names: Arc<MemberNames>,
+    chain: Chain,
     /// Until when the node's certificate is good.
     until: SystemTime,
     pub(super) client: Arc<ClientConfig>,
@@ -89,13 +90,36 @@ impl fmt::Debug for Credentials {
 }
 
 impl Credentials {
-    /// Reads the file of a node of this group. One whose time is over is read too: see [`Credentials::until`].
+    /// Reads the file `keys.certificate` of the configured node; `None` if the key is not set. The
+    /// certificate may have the node name, or the DNS name of the member in `settings`.
+    ///
+    /// An expired or server-only certificate is read too: see [`Credentials::check`].
     ///
     /// # Errors
-    /// [`CertificateFileError`].
+    /// The file cannot be read, or is not this node's.
+    pub fn configured(settings: &Settings) -> Result<Option<Self>, CertificateFileError> {
+        let (group, node) = (settings.group.id, settings.node.id);
+        let hosts = Peer::hosts(&peers::configured(settings));
+        let path = settings.keys.certificate.as_ref();
+        path.map(|path| Self::read_with_hosts(path, group, node, hosts)).transpose()
+    }
+
+    /// Reads a file whose certificate has the node name, `node-N.GROUP.quorate`.
+    ///
+    /// # Errors
+    /// The file cannot be read, or is not this node's.
     pub fn read(path: &Path, group: GroupId, node: NodeId) -> Result<Self, CertificateFileError> {
+        Self::read_with_hosts(path, group, node, Vec::new())
+    }
+
+    pub(super) fn read_with_hosts(
+        path: &Path,
+        group: GroupId,
+        node: NodeId,
+        hosts: MemberHosts,
+    ) -> Result<Self, CertificateFileError> {
         let text = read_secret(path).map_err(CertificateFileError::File)?;
-        Self::parse(&text, group, node)
+        Self::parse_with_names(&text, MemberNames::new(group, hosts), node)
             .map_err(|what| CertificateFileError::Content { path: path.to_owned(), what })
     }
 
@@ -104,25 +128,35 @@ impl Credentials {
     /// # Errors
     /// What is wrong with it.
     pub fn parse(text: &str, group: GroupId, node: NodeId) -> Result<Self, String> {
-        let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
-        let mut all = all.map_err(|error| format!("it is damaged: {error}"))?.into_iter();
-        let own = all.next().ok_or("there is no certificate in it")?;
-        let mut roots = RootCertStore::empty();
-        for authority in all {
-            roots.add(authority).map_err(|error| format!("an authority in it: {error}"))?;
+        Self::parse_with_names(text, MemberNames::new(group, Vec::new()), node)
+    }
+
+    fn parse_with_names(text: &str, names: Arc<MemberNames>, node: NodeId) -> Result<Self, String> {
+        let mut authorities = parse_certificates(text)?;
+        if authorities.is_empty() {
+            return Err("there is no certificate in it".to_owned());
         }
-        if roots.is_empty() {
-            return Err("no certificate of an authority stands behind the node's own".to_owned());
+        let leaf = authorities.remove(0);
+        if authorities.is_empty() {
+            return Err("no certificate of an authority follows the node's own".to_owned());
         }
+        let roots = root_store(&authorities)?;
         let key = PrivateKeyDer::from_pem_slice(text.as_bytes())
             .map_err(|_| "there is no private key in it that can be used")?;
-        let (roots, provider) = (Arc::new(roots), Arc::new(provider()));
-        let until = ends(&own, &roots, &provider, &server_name(group, node))?;
+        let chain = Chain::new(leaf, authorities);
+        chain.check_issued()?;
+        names.check(&chain.leaf, node).map_err(|mismatch| mismatch.to_string())?;
+
         let wrong = |error| format!("its key and certificates do not go together: {error}");
-        let edges = edge_config(&own, &key, Arc::clone(&provider)).map_err(wrong)?;
-        let (client, server) = configs(own, key, roots, provider).map_err(wrong)?;
-        let [server, edges] = [server, edges].map(Arc::new);
-        Ok(Self { group, until, client: Arc::new(client), server, edges })
+        let client = client_builder(&roots, &names)
+            .and_then(|builder| builder.with_client_auth_cert(chain.sent(), key.clone_key()));
+        let client = without_resumption(client.map_err(wrong)?);
+        let nodes = WebPkiClientVerifier::builder_with_provider(roots, Arc::new(provider()));
+        let nodes = nodes.build().map_err(|error| error.to_string())?;
+        let server = server_config(&chain, &key, nodes).map_err(wrong)?;
+        let edges = server_config(&chain, &key, WebPkiClientVerifier::no_client_auth());
+        let edges = edges.map_err(wrong)?;
+        Ok(Self { names, until: chain.expiry(), chain, client, server, edges })
     }
 
     /// Until when the node's certificate is good.
@@ -131,15 +165,39 @@ impl Credentials {
         self.until
     }
 
-    /// The name by which a node of this group is known.
-    pub(super) fn name(&self, node: NodeId) -> ServerName<'static> {
-        server_name(self.group, node)
+    /// Checks that other nodes accept the certificate at `now`, as a server and as a client.
+    ///
+    /// # Errors
+    /// The certificate or an intermediate is expired, not yet valid, or for one role only. The
+    /// text says which, and what to do.
+    pub fn check(&self, now: SystemTime) -> Result<(), String> {
+        self.chain.check_usable(now)
     }
 
-    /// Whether a certificate that an authority vouches for is this node's.
+    /// The name to dial a member by.
+    pub(super) fn name(&self, node: NodeId) -> ServerName<'static> {
+        self.names.server_name(node)
+    }
+
+    /// Whether a certificate with a trusted issuer identifies `node`.
     pub(super) fn is_of(&self, certificate: &CertificateDer<'_>, node: NodeId) -> bool {
-        let parsed = ParsedCertificate::try_from(certificate);
-        parsed.is_ok_and(|parsed| verify_server_name(&parsed, &self.name(node)).is_ok())
+        self.names.check(certificate, node).is_ok()
+    }
+
+    /// Checks that the node's own certificate identifies `node` among members with these names.
+    pub(super) fn check_name(&self, hosts: MemberHosts, node: NodeId) -> Result<(), String> {
+        let names = MemberNames::new(self.names.group, hosts);
+        names.check(&self.chain.leaf, node).map_err(|mismatch| mismatch.to_string())
+    }
+
+    /// The DNS names that identify members.
+    pub(super) fn hosts(&self) -> MemberHosts {
+        self.names.hosts()
+    }
+
+    /// Replaces those names, also for connections that are open.
+    pub(super) fn set_hosts(&self, hosts: MemberHosts) {
+        self.names.set_hosts(hosts);
     }
 }
 
@@ -150,106 +208,117 @@ pub(super) fn provider() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
 }
 
-/// When a certificate ends that one of these authorities made out in this name.
-fn ends(
-    own: &CertificateDer<'_>,
-    roots: &Arc<RootCertStore>,
-    provider: &Arc<CryptoProvider>,
-    name: &ServerName<'_>,
-) -> Result<SystemTime, String> {
-    let provider = Arc::clone(provider);
-    let verifier = WebPkiServerVerifier::builder_with_provider(Arc::clone(roots), provider).build();
-    let verifier = verifier.map_err(|error| error.to_string())?;
-    let judge =
-        |at| verifier.verify_server_cert(own, &[], name, &[], UnixTime::since_unix_epoch(at));
-    let until = match judge(FOR_EVER) {
-        Err(rustls::Error::InvalidCertificate(CertificateError::ExpiredContext {
-            not_after,
-            ..
-        })) => Duration::from_secs(not_after.as_secs()),
-        _ => FOR_EVER,
-    };
-    judge(until).map_err(|error| explain(&error))?;
-    Ok(UNIX_EPOCH + until)
+fn parse_certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, String> {
+    let all: Result<_, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
+    all.map_err(|error| format!("it is damaged: {error}"))
 }
 
-/// What is wrong with a certificate, in words that say what to do.
+fn root_store(authorities: &[CertificateDer<'static>]) -> Result<Arc<RootCertStore>, String> {
+    let mut roots = RootCertStore::empty();
+    for authority in authorities {
+        roots.add(authority.clone()).map_err(|error| format!("an authority in it: {error}"))?;
+    }
+    Ok(Arc::new(roots))
+}
+
+/// Explains why the certificate of the other side was rejected.
 pub(super) fn explain(error: &rustls::Error) -> String {
     let rustls::Error::InvalidCertificate(error) = error else { return error.to_string() };
     match error {
-        // Of another authority that has the same name, the signature is wrong.
+        // Another authority with the same name gives a bad signature.
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-            "no authority that this node trusts has made it: it is of another group, or the authority was changed"
-                .to_owned()
+            UNKNOWN_ISSUER.to_owned()
         }
-        CertificateError::NotValidForNameContext { expected, presented } => {
-            let names = presented.iter().map(|name| name.trim_start_matches("DnsName(\"").trim_end_matches("\")"));
-            let names = names.collect::<Vec<_>>().join(", ");
-            format!("it is made out to {names}, not to {}", expected.to_str())
+        CertificateError::ExpiredContext { not_after, .. } => {
+            format!("the certificate expired at {}", date(system_time(*not_after)))
         }
+        CertificateError::NotValidYetContext { not_before, .. } => {
+            format!("it is not valid before {}", date(system_time(*not_before)))
+        }
+        CertificateError::InvalidPurposeContext { .. } => {
+            "it needs both extended key usages, serverAuth and clientAuth".to_owned()
+        }
+        CertificateError::Other(error) => error.to_string(),
         error => error.to_string(),
     }
 }
 
-/// How a node dials, and how it is dialled. Each connection shows everything anew: what a reload no longer trusts is not
-/// resumed.
-fn configs(
-    own: CertificateDer<'static>,
-    key: PrivateKeyDer<'static>,
-    roots: Arc<RootCertStore>,
-    provider: Arc<CryptoProvider>,
-) -> Result<(ClientConfig, ServerConfig), rustls::Error> {
-    let mut client = ClientConfig::builder_with_provider(Arc::clone(&provider))
+/// The start of a configuration for dialling members.
+fn client_builder(
+    roots: &Arc<RootCertStore>,
+    names: &Arc<MemberNames>,
+) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, rustls::Error> {
+    let provider = Arc::new(provider());
+    let algorithms = provider.signature_verification_algorithms;
+    let verifier =
+        MemberVerifier { roots: Arc::clone(roots), names: Arc::clone(names), algorithms };
+    Ok(ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&TLS13])?
-        .with_root_certificates(Arc::clone(&roots))
-        .with_client_auth_cert(vec![own.clone()], key.clone_key())?;
+        .dangerous() // rustls's name for any custom verifier
+        .with_custom_certificate_verifier(Arc::new(verifier)))
+}
+
+/// Sessions are never resumed, so a peer that a reload no longer trusts cannot come back.
+fn without_resumption(mut client: ClientConfig) -> Arc<ClientConfig> {
     client.resumption = Resumption::disabled();
-    let clients = WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(&provider))
-        .build()
-        .map_err(|error| rustls::Error::General(error.to_string()))?;
-    let mut server = ServerConfig::builder_with_provider(provider)
+    Arc::new(client)
+}
+
+fn server_config(
+    chain: &Chain,
+    key: &PrivateKeyDer<'static>,
+    clients: Arc<dyn ClientCertVerifier>,
+) -> Result<Arc<ServerConfig>, rustls::Error> {
+    let mut server = ServerConfig::builder_with_provider(Arc::new(provider()))
         .with_protocol_versions(&[&TLS13])?
         .with_client_cert_verifier(clients)
-        .with_single_cert(vec![own], key)?;
+        .with_single_cert(chain.sent(), key.clone_key())?;
     server.session_storage = Arc::new(NoServerSessionStorage {});
     server.send_tls13_tickets = 0;
-    Ok((client, server))
+    Ok(Arc::new(server))
 }
 
-/// How a node is dialled by edges.
-fn edge_config(
-    own: &CertificateDer<'static>,
-    key: &PrivateKeyDer<'static>,
-    provider: Arc<CryptoProvider>,
-) -> Result<ServerConfig, rustls::Error> {
-    let mut server = ServerConfig::builder_with_provider(provider)
-        .with_protocol_versions(&[&TLS13])?
-        .with_no_client_auth()
-        .with_single_cert(vec![own.clone()], key.clone_key())?;
-    server.session_storage = Arc::new(NoServerSessionStorage {});
-    server.send_tls13_tickets = 0;
-    Ok(server)
-}
-
-/// What an edge knows of its group: which it is, and whose certificates its nodes have. No secret is in it.
+/// What an edge knows of its group: its id, its authorities and its members' DNS names. It holds no secret.
 pub struct Trust {
-    group: GroupId,
+    names: Arc<MemberNames>,
     pub(super) client: Arc<ClientConfig>,
 }
 
 impl Trust {
     /// Before the group's number, in the first line of a file.
     const GROUP: &str = "group ";
+    /// Before a member's id and DNS name, in a later line.
+    const MEMBER: &str = "member ";
 
-    /// Of a node's file: the text of one for edges.
+    /// The text of a trust file with the authorities in a node's file, for nodes whose
+    /// certificates have node names.
     ///
     /// # Errors
     /// [`CertificateFileError`].
     pub fn text(path: &Path, group: GroupId) -> Result<String, CertificateFileError> {
-        let all = trusted(path)?;
-        // The first is the node's own.
-        let end = all.find(END).map_or(0, |at| at + END.len() + 1);
-        Ok(format!("{}{:016x}\n{}", Self::GROUP, group.0, &all[end..]))
+        Ok(Self::format(&trusted(path)?, group, &[]))
+    }
+
+    /// As [`Trust::text`], with the members' DNS names: those of the running node's member list,
+    /// or else those in `settings`.
+    ///
+    /// # Errors
+    /// [`CertificateFileError`].
+    pub fn text_with_members(
+        path: &Path,
+        settings: &Settings,
+    ) -> Result<String, CertificateFileError> {
+        let members = peers::of_running_node(settings);
+        let hosts = Peer::hosts(&members.unwrap_or_else(|| peers::configured(settings)));
+        Ok(Self::format(&trusted(path)?, settings.group.id, &hosts))
+    }
+
+    fn format(certificates: &str, group: GroupId, hosts: &[(NodeId, String)]) -> String {
+        // The first certificate is the node's own.
+        let end = certificates.find(END).map_or(0, |at| at + END.len() + 1);
+        let mut lines = vec![format!("{}{:016x}", Self::GROUP, group.0)];
+        lines.extend(hosts.iter().map(|(node, host)| format!("{}{node} {host}", Self::MEMBER)));
+        lines.join("\n") + "\n" + &certificates[end..]
     }
 
     /// Reads one.
@@ -264,32 +333,33 @@ impl Trust {
         let group = text.lines().next().and_then(|line| line.strip_prefix(Self::GROUP));
         let group = group.and_then(|group| u64::from_str_radix(group.trim(), 16).ok());
         let group = GroupId(group.ok_or("its first line does not say of which group it is")?);
-        let mut roots = RootCertStore::empty();
-        for authority in CertificateDer::pem_slice_iter(text.as_bytes()) {
-            let authority = authority.map_err(|error| format!("it is damaged: {error}"))?;
-            roots.add(authority).map_err(|error| format!("an authority in it: {error}"))?;
+        let mut hosts = Vec::new();
+        for (line, number) in text.lines().zip(1..) {
+            let Some(member) = line.strip_prefix(Self::MEMBER) else { continue };
+            let host = member.split_once(' ').and_then(|(node, host)| {
+                Some((NodeId(node.parse().ok()?), host.trim().to_owned()))
+            });
+            hosts.push(host.ok_or_else(|| format!("line {number} is not `member ID DNS-NAME`"))?);
         }
-        if roots.is_empty() {
+        let authorities = parse_certificates(text)?;
+        if authorities.is_empty() {
             return Err("there is no certificate of an authority in it".to_owned());
         }
-        let mut client = ClientConfig::builder_with_provider(Arc::new(provider()))
-            .with_protocol_versions(&[&TLS13])
-            .map_err(|error| error.to_string())?
-            .with_root_certificates(roots)
-            .with_no_client_auth();
-        client.resumption = Resumption::disabled();
-        Ok(Self { group, client: Arc::new(client) })
+        let names = MemberNames::new(group, hosts);
+        let client = client_builder(&root_store(&authorities)?, &names);
+        let client = client.map_err(|error| error.to_string())?.with_no_client_auth();
+        Ok(Self { names, client: without_resumption(client) })
     }
 
-    /// The name by which a node of this group is known.
+    /// The name to dial a member by.
     pub(super) fn name(&self, node: NodeId) -> ServerName<'static> {
-        server_name(self.group, node)
+        self.names.server_name(node)
     }
 }
 
 impl fmt::Debug for Trust {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Trust in {:016x}", self.group.0)
+        write!(f, "Trust in {:016x}", self.names.group.0)
     }
 }
 
@@ -350,7 +420,7 @@ impl Authority {
     pub fn certify(&self, node: NodeId, from: SystemTime, days: u32) -> Result<String, String> {
         let key = KeyPair::generate().map_err(|error| error.to_string())?;
         let mut params = params(from, days);
-        params.subject_alt_names = CertificateParams::new(vec![name_of(self.group, node)])
+        params.subject_alt_names = CertificateParams::new(vec![node_name(self.group, node)])
             .map_err(|error| error.to_string())?
             .subject_alt_names;
         params.distinguished_name.push(DnType::CommonName, format!("node {node}"));

@@ -100,6 +100,11 @@ impl LaneDesk {
         self.insist(CarrierOrder::Renew(credentials));
     }
 
+    /// Sets the DNS names that identify members in certificates.
+    pub(super) fn set_hosts(&self, hosts: Vec<(NodeId, String)>) {
+        self.insist(CarrierOrder::Hosts(hosts));
+    }
+
     fn insist(&self, order: CarrierOrder) {
         if let Some(link) = &self.carrier {
             // It takes its orders at once, and is never so far behind that this has no room for long.

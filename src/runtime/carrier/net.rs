@@ -41,6 +41,8 @@ pub trait LaneNet: Send {
     fn connect(&mut self, node: NodeId, to: SocketAddr) -> io::Result<Box<dyn LaneStream>>;
     /// From now on this node shows others these certificates. By default it shows none.
     fn renew(&mut self, _credentials: &Arc<Credentials>) {}
+    /// Sets the DNS name of each member that is listed by name. By default names are not used.
+    fn set_hosts(&mut self, _hosts: &[(NodeId, String)]) {}
 }
 
 /// Plain TCP.

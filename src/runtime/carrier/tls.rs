@@ -105,7 +105,12 @@ impl LaneNet for TlsLane {
     }
 
     fn renew(&mut self, credentials: &Arc<Credentials>) {
+        credentials.set_hosts(self.credentials.hosts());
         self.credentials = Arc::clone(credentials);
+    }
+
+    fn set_hosts(&mut self, hosts: &[(NodeId, String)]) {
+        self.credentials.set_hosts(hosts.to_vec());
     }
 }
 
