@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use serde_json::{Map, Value, json};
 
 use crate::distribution::{Distribution, PERCENTILES, Unit};
-use crate::environment::{Disturbance, Environment, is_debug_build};
+use crate::environment::{Environment, is_debug_build};
 use crate::load::Outcome;
 use crate::rounds::{Plan, Series};
 
@@ -35,7 +35,7 @@ impl Validity {
             why.push("debug build: measure with --release".to_owned());
         }
         if let Some(found) = environment.disturbance() {
-            let Disturbance { stolen, others } = found;
+            let (stolen, others) = (found.stolen, found.others);
             if stolen > STOLEN_PERCENT_MAX {
                 why.push(format!("the hypervisor took {stolen:.1} % of the CPU time away"));
             }

@@ -2,10 +2,10 @@
 
 use std::ops::RangeInclusive;
 
-use quorate::limits::{SEGMENT_BYTES_DEFAULT, SOCKET_BUFFER_BYTES_DEFAULT};
-
-use crate::environment::is_virtual;
-use crate::facts::Facts;
+use super::cpus::is_virtual;
+use super::facts::Facts;
+use crate::limits::SEGMENT_BYTES_DEFAULT;
+use crate::runtime::doctor::Verdict;
 
 /// Longest way out of a sleep that a CPU may take, in microseconds: of the order of a commit.
 const WAKE_UP_US_MAX: u64 = 10;
@@ -21,54 +21,55 @@ const MEMORY_FREE_BYTES_MIN: u64 = 3 * 4 * SEGMENT_BYTES_DEFAULT;
 const QUICK_CLOCKS: [&str; 4] =
     ["tsc", "arch_sys_counter", "kvm-clock", "hyperv_clocksource_tsc_page"];
 
-/// How a property of the host is judged.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Verdict {
-    /// As wanted.
-    Good,
-    /// It costs something, and there are reasons to have it so.
-    Note,
-    /// It spoils latencies.
-    Finding,
-    /// The host does not tell.
-    Unknown,
-}
-
-impl Verdict {
-    /// As it is printed.
-    pub(crate) const fn name(self) -> &'static str {
-        match self {
-            Self::Good => "good",
-            Self::Note => "note",
-            Self::Finding => "finding",
-            Self::Unknown => "unknown",
-        }
-    }
-}
+/// Stands for the wanted socket buffer size in the texts of a check.
+const BUFFER_BYTES: &str = "{buffer}";
 
 /// One property of the host.
-pub(crate) struct Check {
-    pub(crate) name: &'static str,
+struct Check {
+    name: &'static str,
     judge: fn(&Facts) -> Option<Judged>,
-    pub(crate) wanted: &'static str,
-    /// What it does to latencies otherwise.
-    pub(crate) effect: &'static str,
-    /// A command to paste, or what else helps.
-    pub(crate) fix: &'static str,
+    wanted: &'static str,
+    effect: &'static str,
+    fix: &'static str,
 }
 
 /// What was found, and how it is judged.
-pub(crate) type Judged = (String, Verdict);
+type Judged = (String, Verdict);
 
-impl Check {
-    /// Judges a host.
-    pub(crate) fn judge(&self, facts: &Facts) -> Judged {
-        (self.judge)(facts).unwrap_or_else(|| ("unknown".to_owned(), Verdict::Unknown))
-    }
+/// The result of checking one property of the host.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct HostCheck {
+    /// The property, such as "swap".
+    pub name: &'static str,
+    /// What the host has.
+    pub value: String,
+    /// Whether that value harms latency.
+    pub verdict: Verdict,
+    /// The recommended value.
+    pub wanted: String,
+    /// What another value does to latency.
+    pub effect: &'static str,
+    /// A command to paste, or what else helps.
+    pub fix: String,
+}
+
+/// Checks every property of a host, the most important first.
+#[must_use]
+pub fn check_host(facts: &Facts) -> Vec<HostCheck> {
+    let buffer_bytes = facts.wanted_buffer_bytes().to_string();
+    let run = |check: &Check| {
+        let judged = (check.judge)(facts);
+        let (value, verdict) = judged.unwrap_or_else(|| ("unknown".to_owned(), Verdict::Unknown));
+        let [wanted, fix] =
+            [check.wanted, check.fix].map(|text| text.replace(BUFFER_BYTES, &buffer_bytes));
+        HostCheck { name: check.name, value, verdict, wanted, effect: check.effect, fix }
+    };
+    CHECKS.iter().map(run).collect()
 }
 
 /// All of them, the most telling ones first.
-pub(crate) const CHECKS: [Check; 17] = [
+const CHECKS: [Check; 17] = [
     Check {
         name: "stolen time",
         judge: stolen,
@@ -142,16 +143,16 @@ pub(crate) const CHECKS: [Check; 17] = [
     Check {
         name: "receive buffers",
         judge: |facts| socket_buffers(facts, "/proc/sys/net/core/rmem_max"),
-        wanted: "4194304 bytes (transport.socket_buffer_bytes)",
+        wanted: "{buffer} bytes (transport.socket_buffer_bytes)",
         effect: "bursts are lost, and asked for again",
-        fix: "sudo sysctl -w net.core.rmem_max=4194304",
+        fix: "sudo sysctl -w net.core.rmem_max={buffer}",
     },
     Check {
         name: "send buffers",
         judge: |facts| socket_buffers(facts, "/proc/sys/net/core/wmem_max"),
-        wanted: "4194304 bytes (transport.socket_buffer_bytes)",
+        wanted: "{buffer} bytes (transport.socket_buffer_bytes)",
         effect: "a burst is not taken by the host at once",
-        fix: "sudo sysctl -w net.core.wmem_max=4194304",
+        fix: "sudo sysctl -w net.core.wmem_max={buffer}",
     },
     Check {
         name: "memory file system",
@@ -297,7 +298,7 @@ fn swap(facts: &Facts) -> Option<Judged> {
 
 fn socket_buffers(facts: &Facts, path: &str) -> Option<Judged> {
     let bytes: usize = facts.text(path)?.parse().ok()?;
-    Some((format!("{bytes} bytes"), good_if(bytes >= SOCKET_BUFFER_BYTES_DEFAULT)))
+    Some((format!("{bytes} bytes"), good_if(bytes >= facts.wanted_buffer_bytes())))
 }
 
 fn memory_file_system(facts: &Facts) -> Option<Judged> {
@@ -349,14 +350,20 @@ fn virtual_machine(facts: &Facts) -> Option<Judged> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::environment::Disturbance;
+    use crate::limits::SOCKET_BUFFER_BYTES_DEFAULT;
+    use crate::runtime::doctor::host::Disturbance;
 
     const IDLE: &str = "/sys/devices/system/cpu/cpu1/cpuidle";
 
     /// What is found under this name on such a host.
     fn found(name: &str, facts: &Facts) -> (String, Verdict) {
-        let check = CHECKS.iter().find(|check| check.name == name);
-        check.unwrap_or_else(|| panic!("no check is called {name}")).judge(facts)
+        let check = named(name, facts);
+        (check.value, check.verdict)
+    }
+
+    fn named(name: &str, facts: &Facts) -> HostCheck {
+        let check = check_host(facts).into_iter().find(|check| check.name == name);
+        check.unwrap_or_else(|| panic!("no check is called {name}"))
     }
 
     #[track_caller]
@@ -366,8 +373,8 @@ mod tests {
 
     #[test]
     fn a_host_that_tells_nothing_is_unknown_throughout() {
-        for check in &CHECKS {
-            assert_eq!(check.judge(&Facts::default()).1, Verdict::Unknown, "{}", check.name);
+        for check in check_host(&Facts::default()) {
+            assert_eq!(check.verdict, Verdict::Unknown, "{}", check.name);
         }
     }
 
@@ -389,9 +396,10 @@ mod tests {
                 (path.as_str(), "\u{1}-,[x 7-"),
                 ("/sys/devices/system/cpu/isolated", "1"),
             ]);
-            let judged = CHECKS.iter().filter(|check| check.name != "isolated CPUs");
+            let judged =
+                check_host(&facts).into_iter().filter(|check| check.name != "isolated CPUs");
             for check in judged {
-                assert_eq!(check.judge(&facts).1, Verdict::Unknown, "{path}: {}", check.name);
+                assert_eq!(check.verdict, Verdict::Unknown, "{path}: {}", check.name);
             }
         }
     }
@@ -533,10 +541,18 @@ mod tests {
     }
 
     #[test]
+    fn socket_buffers_are_checked_against_the_configured_size() {
+        let mut facts = Facts::from([("/proc/sys/net/core/rmem_max", "4194304")]);
+        facts.socket_buffer_bytes = Some(8_000_000);
+        let check = named("receive buffers", &facts);
+        assert_eq!(check.verdict, Verdict::Finding);
+        assert_eq!(check.fix, "sudo sysctl -w net.core.rmem_max=8000000");
+    }
+
+    #[test]
     fn figures_in_the_advice_are_those_that_are_judged_by() {
         let text = |name| {
-            let check =
-                CHECKS.iter().find(|check| check.name == name).expect("a name of the table");
+            let check = named(name, &Facts::default());
             format!("{} {}", check.wanted, check.fix)
         };
         for (name, figure) in [

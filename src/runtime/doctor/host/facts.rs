@@ -5,9 +5,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate::io::hot_tier::{MEMORY_DIRECTORY, free_bytes};
-
-use crate::environment::{Disturbance, Environment};
+use super::cpus::{CpuWatch, Disturbance};
+use crate::io::hot_tier::{MEMORY_DIRECTORY, free_bytes};
+use crate::limits::SOCKET_BUFFER_BYTES_DEFAULT;
 
 /// How long it is watched who has the CPUs.
 const WATCHED: Duration = Duration::from_secs(1);
@@ -33,31 +33,43 @@ const PATTERNS: &[&str] = &[
 ];
 
 /// All that is judged.
-#[derive(Default)]
-pub(crate) struct Facts {
+#[derive(Debug, Default)]
+pub struct Facts {
     texts: BTreeMap<String, String>,
     /// Who else had the CPUs while they were watched.
     pub(crate) disturbance: Option<Disturbance>,
     /// Room in the memory file system.
     pub(crate) memory_free_bytes: Option<u64>,
+    /// The configured `transport.socket_buffer_bytes`; `None`: the default.
+    pub(crate) socket_buffer_bytes: Option<usize>,
 }
 
 impl Facts {
-    /// Reads them, and watches the CPUs for a moment.
+    /// Reads the facts, and watches the CPUs for a second.
+    #[must_use]
+    pub fn watch() -> Self {
+        let (cpus, facts) = (CpuWatch::start(), Self::read());
+        std::thread::sleep(WATCHED);
+        Self { disturbance: cpus.disturbance(), ..facts }
+    }
+
+    /// Reads the facts that take no time to measure.
     pub(crate) fn read() -> Self {
-        let environment = Environment::read();
         let paths = PATTERNS.iter().flat_map(|pattern| expand(pattern));
         let texts = paths.filter_map(|path| {
             // What is missing, or not for this user, is unknown.
             Some((path.to_str()?.to_owned(), fs::read_to_string(&path).ok()?))
         });
-        let texts = texts.collect();
-        std::thread::sleep(WATCHED);
         Self {
-            texts,
-            disturbance: environment.disturbance(),
+            texts: texts.collect(),
             memory_free_bytes: free_bytes(Path::new(MEMORY_DIRECTORY)).ok(),
+            ..Self::default()
         }
+    }
+
+    /// The socket buffer size that the host must allow.
+    pub(super) fn wanted_buffer_bytes(&self) -> usize {
+        self.socket_buffer_bytes.unwrap_or(SOCKET_BUFFER_BYTES_DEFAULT)
     }
 
     /// The text of a file, without the space around it.

@@ -1,0 +1,119 @@
+//! Checks that need no peer: this node's addresses, files and kernel limits.
+
+use core::net::SocketAddr;
+use std::net::UdpSocket;
+use std::time::SystemTime;
+
+use super::host::{Facts, check_host};
+use super::report::{Check, Verdict};
+use crate::io::port::{self, Protocol};
+use crate::runtime::certificates::{Credentials, EXPIRY_WARNING, date};
+use crate::runtime::config::Settings;
+use crate::runtime::key_file::read_keys;
+use crate::runtime::peers::Peer;
+use crate::stream::keys::{KeyKind, Keyring};
+
+/// The host checks that can cause packet loss or stop a node. The others only affect latency.
+const ESSENTIAL: [&str; 3] = ["receive buffers", "send buffers", "open files"];
+
+/// Checks the kernel settings. Those that only affect latency need `tuning`, and are at most notes.
+pub(super) fn host(settings: &Settings, tuning: bool) -> Vec<Check> {
+    let mut facts = if tuning { Facts::watch() } else { Facts::read() };
+    facts.socket_buffer_bytes = Some(settings.transport.socket_buffer_bytes);
+    let checks = check_host(&facts).into_iter().filter_map(|check| {
+        let essential = ESSENTIAL.contains(&check.name);
+        let detail = format!("{}; wanted: {}; else {}", check.value, check.wanted, check.effect);
+        (essential || tuning).then(|| match check.verdict {
+            Verdict::Good => Check::good(check.name, check.value),
+            Verdict::Unknown => Check::unknown(check.name, "the host does not say"),
+            Verdict::Finding if essential => Check::finding(check.name, detail, check.fix),
+            Verdict::Finding | Verdict::Note => Check::note(check.name, detail, check.fix),
+        })
+    });
+    checks.collect()
+}
+
+/// Reads the key file. `Err`: it cannot be used, so peers cannot be probed.
+pub(super) fn keys(settings: &Settings) -> (Check, Result<Option<Keyring>, ()>) {
+    const NAME: &str = "keys";
+    let Some(path) = &settings.keys.file else {
+        let detail = "none: anyone who reaches the ports can pose as a node";
+        return (
+            Check::note(NAME, detail, "see `quorate key --help`, and set keys.file"),
+            Ok(None),
+        );
+    };
+    match read_keys(path, &KeyKind::ALL) {
+        Ok(keys) => (Check::good(NAME, path.display().to_string()), Ok(Some(keys))),
+        Err(error) => {
+            let fix = "copy the group's key file there with mode 600, and run as its owner";
+            (Check::finding(NAME, error.to_string(), fix), Err(()))
+        }
+    }
+}
+
+/// Reads the certificate file and checks it against the members' names.
+pub(super) fn certificate(settings: &Settings, members: &[Peer]) -> (Check, Option<Credentials>) {
+    const NAME: &str = "certificate";
+    const FIX: &str = "install a valid certificate (`quorate cert node`, or your own authority), then run `quorate key reload`";
+    let Some(path) = &settings.keys.certificate else {
+        let detail = "none: catch-up connections are not encrypted";
+        return (Check::note(NAME, detail, "see `quorate cert --help`"), None);
+    };
+    let (group, node) = (settings.group.id, settings.node.id);
+    let credentials = match Credentials::read_with_hosts(path, group, node, Peer::hosts(members)) {
+        Ok(credentials) => credentials,
+        Err(error) => return (Check::finding(NAME, error.to_string(), FIX), None),
+    };
+    let (now, until) = (SystemTime::now(), credentials.until());
+    let check = match credentials.check(now) {
+        Err(why) => Check::finding(NAME, format!("{}: {why}", path.display()), FIX),
+        Ok(()) if until <= now + EXPIRY_WARNING => {
+            Check::note(NAME, format!("expires at {}", date(until)), FIX)
+        }
+        Ok(()) => Check::good(NAME, format!("valid until {}", date(until))),
+    };
+    (check, Some(credentials))
+}
+
+/// Checks that this host has the node's addresses.
+pub(super) fn addresses(settings: &Settings, own: &Peer) -> Result<Check, Check> {
+    const NAME: &str = "addresses";
+    if let Some(check) = unresolved(own) {
+        return Err(Check { name: NAME, ..check });
+    }
+    for (_, address) in sockets(settings, own) {
+        // Port 0: binding the node's own port could make a starting node fail.
+        UdpSocket::bind((address.ip(), 0)).map_err(|error| {
+            let detail = format!("cannot bind {}: {error}", address.ip());
+            let fix = "run this on the node's own host; behind NAT, set node.bind";
+            Check::finding(NAME, detail, fix)
+        })?;
+    }
+    let [data, control, catch_up] = sockets(settings, own).map(|(_, address)| address);
+    Ok(Check::good(NAME, format!("data {data}, control {control}, catch-up {catch_up}")))
+}
+
+/// A finding if the member's DNS name has no address.
+pub(super) fn unresolved(member: &Peer) -> Option<Check> {
+    let addresses = [member.data, member.control, member.catch_up];
+    let host =
+        member.host.as_ref().filter(|_| addresses.iter().any(|it| it.ip().is_unspecified()))?;
+    let fix = format!("add the DNS record, or correct the name; try `getent hosts {host}`");
+    Some(Check::finding("peer", format!("{host} does not resolve"), fix))
+}
+
+/// Checks that no other process has a port of the stopped node. Sees only this user's processes.
+pub(super) fn stopped_node(settings: &Settings, own: &Peer) -> Check {
+    let taken = sockets(settings, own)
+        .into_iter()
+        .find_map(|(protocol, address)| Some((address, port::holder(protocol, address)?)));
+    let Some((address, holder)) = taken else { return Check::good("node", "not running") };
+    let detail = format!("does not answer, and {holder} has {address}");
+    Check::finding("node", detail, "stop that process, or give the node other ports")
+}
+
+fn sockets(settings: &Settings, own: &Peer) -> [(Protocol, SocketAddr); 3] {
+    [(Protocol::Udp, own.data), (Protocol::Udp, own.control), (Protocol::Tcp, own.catch_up)]
+        .map(|(protocol, address)| (protocol, settings.bound(address)))
+}

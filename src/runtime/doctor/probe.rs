@@ -1,0 +1,307 @@
+//! UDP probes of the data port, the control port, the path MTU and multicast.
+//!
+//! The data port is probed with a local query that every version refuses at once: it needs no
+//! session, does not reach the service, and uses no replay counter.
+
+use core::cell::RefCell;
+use core::net::{IpAddr, SocketAddr};
+use std::io::{self, ErrorKind};
+use std::net::UdpSocket;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use zerocopy::{FromBytes, IntoBytes};
+
+use super::wall_clock_ns;
+use super::wire::{Answer, NodeInfo, Reply, Request};
+use crate::io::multicast::MulticastSettings;
+use crate::io::probe_socket;
+use crate::limits::DATAGRAM_BYTES_MIN;
+use crate::stream::datagram::{DatagramHeader, DatagramKind, parse};
+use crate::stream::guard::Guard;
+use crate::stream::keys::Keyring;
+use crate::stream::local::{ANSWERS_DIAGNOSTICS, ANY_AGE_NS, LocalAnswerBody, LocalQueryBody};
+use crate::types::{GroupId, Leadership, NodeId};
+
+/// Interval at which an unanswered probe is repeated.
+const RESEND: Duration = Duration::from_millis(200);
+/// A size counts as too large once this many datagrams of it are lost while small ones arrive.
+const SIZE_TRIES: usize = 5;
+/// How long a large probe may arrive after the small one that was sent behind it.
+const REORDER: Duration = Duration::from_millis(5);
+/// Round trips from which the clock offset is estimated.
+const CLOCK_SAMPLES: usize = 4;
+/// Room for any reply to a probe.
+const REPLY_BYTES_MAX: usize = 512;
+
+/// Why a port did not answer.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Failure {
+    /// The host said that nothing listens there.
+    Closed,
+    Silent,
+    /// Any other error, such as a missing route.
+    Error(String),
+}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        match error.kind() {
+            ErrorKind::ConnectionRefused => Self::Closed,
+            ErrorKind::TimedOut | ErrorKind::WouldBlock => Self::Silent,
+            _ => Self::Error(error.to_string()),
+        }
+    }
+}
+
+/// An answer from a data port.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct DataReply {
+    pub(super) node: NodeId,
+    /// This host's client keys verify the answer.
+    pub(super) verified: bool,
+    /// The node is recent enough to answer diagnostic requests.
+    pub(super) answers_diagnostics: bool,
+}
+
+/// An answer from a control port.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct ControlReply {
+    pub(super) reply: Reply,
+    pub(super) round_trip: Duration,
+    /// This host's wall clock halfway through the round trip, in nanoseconds.
+    pub(super) local_time_ns: u64,
+}
+
+impl ControlReply {
+    pub(super) const fn info(&self) -> Option<&NodeInfo> {
+        match &self.reply {
+            Reply::Info { info, .. } => Some(info),
+            _ => None,
+        }
+    }
+}
+
+/// Sends probes as a member's host.
+#[derive(Debug)]
+pub(super) struct Prober {
+    pub(super) group: GroupId,
+    pub(super) keys: Option<Keyring>,
+    pub(super) timeout: Duration,
+    /// The next nonce. It starts at a random number.
+    pub(super) nonces: AtomicU64,
+}
+
+impl Prober {
+    fn nonce(&self) -> u64 {
+        self.nonces.fetch_add(1, Ordering::Relaxed)
+    }
+
+    fn guard(&self) -> Guard {
+        Guard::new(self.group, self.keys.clone(), 0, None)
+    }
+
+    /// A local query of `size` bytes that waits for an entry no log reaches, for no time.
+    fn query(&self, nonce: u64, size: usize) -> Vec<u8> {
+        let mut header =
+            DatagramHeader::new(DatagramKind::LocalQuery, self.group, None, Leadership::default());
+        let query = LocalQueryBody {
+            nonce: nonce.into(),
+            number: self.nonce().into(),
+            within: ANY_AGE_NS.into(),
+            at_least: u64::MAX.into(),
+            wait: 0.into(),
+        };
+        let mut guard = self.guard();
+        guard.number(&mut header);
+        let mut body = query.as_bytes().to_vec();
+        body.resize(size - size_of::<DatagramHeader>() - guard.tag_bytes(), 0);
+        let tag = guard.tag(&header, [&body, &[]]);
+        [header.as_bytes(), &body, &tag.as_bytes()[..guard.tag_bytes()]].concat()
+    }
+
+    /// The nonce and the sender of an answer to a query.
+    fn data_reply(&self, bytes: &[u8]) -> Option<(u64, DataReply)> {
+        let (header, DatagramKind::LocalAnswer, body) = parse(bytes, self.group).ok()? else {
+            return None;
+        };
+        let (answer, _) = LocalAnswerBody::ref_from_prefix(body).ok()?;
+        let reply = DataReply {
+            node: header.node()?,
+            verified: self.guard().admit(bytes, |_| true).is_some(),
+            answers_diagnostics: answer.reserved & ANSWERS_DIAGNOSTICS != 0,
+        };
+        Some((answer.nonce.get(), reply))
+    }
+
+    /// Calls `send` at intervals until `take` accepts a datagram or the timeout passes.
+    fn exchange<T>(
+        &self,
+        socket: &UdpSocket,
+        mut send: impl FnMut() -> io::Result<usize>,
+        mut take: impl FnMut(&[u8]) -> Option<T>,
+    ) -> io::Result<T> {
+        let deadline = Instant::now() + self.timeout;
+        while Instant::now() < deadline {
+            send()?;
+            if let Some(taken) = receive(socket, deadline.min(Instant::now() + RESEND), &mut take)?
+            {
+                return Ok(taken);
+            }
+        }
+        Err(ErrorKind::TimedOut.into())
+    }
+
+    pub(super) fn data_port(&self, from: IpAddr, to: SocketAddr) -> Result<DataReply, Failure> {
+        let (socket, nonce) = (probe_socket::connected(from, to)?, self.nonce());
+        let send = || socket.send(&self.query(nonce, DATAGRAM_BYTES_MIN));
+        let take = |bytes: &[u8]| self.data_reply(bytes).filter(|(echo, _)| *echo == nonce);
+        Ok(self.exchange(&socket, send, take)?.1)
+    }
+
+    /// The largest UDP payload, up to `wanted`, that reaches a data port unfragmented. The port
+    /// must answer small probes. Needs no ICMP.
+    pub(super) fn largest_datagram(
+        &self,
+        from: IpAddr,
+        to: SocketAddr,
+        wanted: usize,
+    ) -> Result<usize, Failure> {
+        let (mut fits, mut too_large, mut size) = (DATAGRAM_BYTES_MIN, wanted + 1, wanted);
+        while fits + 1 < too_large {
+            match self.arrives(&probe_socket::connected(from, to)?, size) {
+                Ok(true) => fits = size,
+                Err(error) if !probe_socket::is_too_large(&error) => return Err(error.into()),
+                _ => too_large = size,
+            }
+            size = fits.midpoint(too_large);
+        }
+        Ok(fits)
+    }
+
+    /// Sends a small probe behind each large one. The answer to the small one shows that the large
+    /// one was lost, without a timeout, and that the peer is still there.
+    fn arrives(&self, socket: &UdpSocket, size: usize) -> io::Result<bool> {
+        let large = self.nonce();
+        let echo = |bytes: &[u8]| self.data_reply(bytes).map(|(nonce, _)| nonce);
+        for _ in 0..SIZE_TRIES {
+            let small = self.nonce();
+            socket.send(&self.query(large, size))?;
+            let send = || socket.send(&self.query(small, DATAGRAM_BYTES_MIN));
+            let take = |bytes: &[u8]| echo(bytes).filter(|nonce| [large, small].contains(nonce));
+            if self.exchange(socket, send, take)? == large {
+                return Ok(true);
+            }
+        }
+        let late = |bytes: &[u8]| echo(bytes).filter(|nonce| *nonce == large);
+        Ok(receive(socket, Instant::now() + REORDER, late)?.is_some())
+    }
+
+    /// The fastest of several exchanges with a control port. First waits until the node hears all
+    /// of `expected`, or the timeout passes: a node that has just started needs a moment.
+    pub(super) fn control_port(
+        &self,
+        from: IpAddr,
+        to: SocketAddr,
+        expected: &[NodeId],
+    ) -> Result<ControlReply, Failure> {
+        let socket = probe_socket::connected(from, to)?;
+        let deadline = Instant::now() + self.timeout;
+        let mut best = self.ask(&socket)?;
+        let lacks_one = |info: &NodeInfo| expected.iter().any(|node| !info.hears.contains(node));
+        while best.info().is_some_and(lacks_one) && Instant::now() < deadline {
+            thread::sleep(RESEND);
+            best = self.ask(&socket)?;
+        }
+        if best.info().is_some() {
+            for sample in (1..CLOCK_SAMPLES).map_while(|_| self.ask(&socket).ok()) {
+                if sample.round_trip < best.round_trip {
+                    best = sample;
+                }
+            }
+        }
+        Ok(best)
+    }
+
+    fn ask(&self, socket: &UdpSocket) -> io::Result<ControlReply> {
+        let pending = RefCell::new(Vec::new());
+        let send = || {
+            let nonce = self.nonce();
+            let request = Request::new(self.group, self.keys.as_ref(), nonce);
+            pending.borrow_mut().push((nonce, Instant::now(), wall_clock_ns()));
+            socket.send(request.as_bytes())
+        };
+        self.exchange(socket, send, |bytes| {
+            let (echo, reply) = Answer::decode(bytes, self.keys.as_ref())?;
+            let (_, at, wall_ns) = *pending.borrow().iter().find(|(nonce, ..)| *nonce == echo)?;
+            let round_trip = at.elapsed();
+            let local_time_ns = wall_ns + round_trip.as_nanos() as u64 / 2;
+            Some(ControlReply { reply, round_trip, local_time_ns })
+        })
+    }
+
+    /// The nodes that answer a query sent to the multicast group. Stops once all of `expected` have.
+    pub(super) fn multicast_receivers(
+        &self,
+        settings: &MulticastSettings,
+        from: IpAddr,
+        expected: &[NodeId],
+    ) -> io::Result<Vec<NodeId>> {
+        let (socket, group) = probe_socket::multicast_sender(settings, from)?;
+        let (nonce, mut answered) = (self.nonce(), Vec::new());
+        let send = || socket.send_to(&self.query(nonce, DATAGRAM_BYTES_MIN), group);
+        let take = |bytes: &[u8]| {
+            let (_, reply) = self.data_reply(bytes).filter(|(echo, _)| *echo == nonce)?;
+            if expected.contains(&reply.node) && !answered.contains(&reply.node) {
+                answered.push(reply.node);
+            }
+            (answered.len() == expected.len()).then_some(())
+        };
+        match self.exchange(&socket, send, take) {
+            Err(error) if error.kind() != ErrorKind::TimedOut => Err(error),
+            _ => Ok(answered),
+        }
+    }
+
+    /// Whether a multicast datagram of the leader, which sends heartbeats, arrives at this host.
+    pub(super) fn receives_multicast(
+        &self,
+        settings: &MulticastSettings,
+        own: (NodeId, IpAddr),
+        (leader, source): (NodeId, IpAddr),
+    ) -> io::Result<bool> {
+        let socket = probe_socket::multicast_receiver(settings, own, source)?;
+        let take = |bytes: &[u8]| {
+            let (header, ..) = parse(bytes, self.group).ok()?;
+            (header.node() == Some(leader)).then_some(())
+        };
+        Ok(receive(&socket, Instant::now() + self.timeout, take)?.is_some())
+    }
+}
+
+/// Receives until `take` accepts a datagram. `None` if the deadline passes first.
+fn receive<T>(
+    socket: &UdpSocket,
+    deadline: Instant,
+    mut take: impl FnMut(&[u8]) -> Option<T>,
+) -> io::Result<Option<T>> {
+    let mut buffer = [0; REPLY_BYTES_MAX];
+    loop {
+        let left = deadline.saturating_duration_since(Instant::now());
+        // The last read takes what arrived while this thread was not running.
+        socket.set_read_timeout(Some(left.max(Duration::from_micros(1))))?;
+        let taken = match socket.recv(&mut buffer) {
+            Ok(length) => take(&buffer[..length]),
+            Err(error)
+                if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) =>
+            {
+                None
+            }
+            Err(error) => return Err(error),
+        };
+        if taken.is_some() || left.is_zero() {
+            return Ok(taken);
+        }
+    }
+}

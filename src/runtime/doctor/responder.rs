@@ -1,0 +1,111 @@
+//! The node's side of `quorate doctor`: answers diagnostic requests on the control thread.
+
+use core::net::SocketAddr;
+
+use zerocopy::IntoBytes;
+
+use super::wire::{Answer, NodeInfo, Request};
+use super::{multicast_group, wall_clock_ns};
+use crate::runtime::config::Settings;
+use crate::runtime::control_thread::ControlThread;
+use crate::runtime::environment::{ControlNetwork, Storage};
+use crate::stream::keys::Keyring;
+use crate::types::{GroupId, Nanos};
+
+/// Limits per second. Replies to forged, unreachable addresses wait for ARP in the send buffer of
+/// the control socket, and must not crowd out election messages.
+const ANSWERS_PER_SECOND: u32 = 64;
+const REFUSALS_PER_SECOND: u32 = 16;
+
+/// Decides which diagnostic requests get a reply.
+#[derive(Debug, Default)]
+pub(in crate::runtime) struct Responder {
+    multicast: Option<SocketAddr>,
+    /// The end of the current second, and the replies sent in it. Refusals are counted apart, so
+    /// a sender without the key cannot use up the answers.
+    window_end: Nanos,
+    answers: u32,
+    refusals: u32,
+}
+
+impl Responder {
+    pub(in crate::runtime) fn new(settings: &Settings) -> Self {
+        Self { multicast: multicast_group(settings), ..Self::default() }
+    }
+
+    /// Whether the request is authentic, and the reply unless the rate limit drops it.
+    fn reply(
+        &mut self,
+        now: Nanos,
+        request: &Request,
+        (group, keys): (GroupId, Option<&Keyring>),
+        info: impl FnOnce() -> NodeInfo,
+    ) -> (bool, Option<Answer>) {
+        if now >= self.window_end {
+            (self.window_end, self.answers, self.refusals) = (now.plus(Nanos::SECOND), 0, 0);
+        }
+        let within = |sent: &mut u32, limit| {
+            *sent = sent.saturating_add(1);
+            *sent <= limit
+        };
+        match request.authenticate(group, keys) {
+            Ok(()) => {
+                let allowed = within(&mut self.answers, ANSWERS_PER_SECOND);
+                (true, allowed.then(|| request.answer(&info(), keys)))
+            }
+            Err(why) => {
+                let allowed = within(&mut self.refusals, REFUSALS_PER_SECOND);
+                (false, allowed.then(|| request.refuse(why)))
+            }
+        }
+    }
+}
+
+impl<E: Storage> ControlThread<E> {
+    /// Replies if `bytes` is a diagnostic request, and returns whether it is authentic. `None` for
+    /// any other datagram.
+    pub(in crate::runtime) fn answer_doctor(
+        &mut self,
+        network: &mut impl ControlNetwork,
+        bytes: &[u8],
+        from: SocketAddr,
+        now: Nanos,
+    ) -> Option<bool> {
+        let request = Request::parse(bytes)?;
+        let multicast = self.responder.multicast;
+        let info = || NodeInfo {
+            node: self.members.changes.own(),
+            leader: self.outlook.leader(),
+            hears: self.machine.present().collect(),
+            time_ns: wall_clock_ns(),
+            multicast,
+            tls: self.keys.certificates.is_used(),
+        };
+        let of = (self.group, self.keys.guard.keys());
+        let (authentic, reply) = self.responder.reply(now, request, of, info);
+        if let Some(reply) = reply {
+            network.send(from, reply.as_bytes());
+        }
+        Some(authentic)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::wire::tests::{GROUP, info, keyring};
+    use super::*;
+
+    #[test]
+    fn replies_are_rate_limited_and_refusals_do_not_use_up_answers() {
+        let (keys, mut responder) = (keyring(&[1], 9), Responder::default());
+        let mut replies = |now, asker| {
+            let request = Request::new(GROUP, asker, 1);
+            let reply = |_| responder.reply(Nanos(now), &request, (GROUP, Some(&keys)), info).1;
+            (0..1000).filter_map(reply).count() as u32
+        };
+        assert_eq!(replies(5, None), REFUSALS_PER_SECOND);
+        assert_eq!(replies(6, Some(&keys)), ANSWERS_PER_SECOND);
+        assert_eq!(replies(Nanos::SECOND, Some(&keys)), 0);
+        assert_eq!(replies(Nanos::SECOND + 5, Some(&keys)), ANSWERS_PER_SECOND);
+    }
+}

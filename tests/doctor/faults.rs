@@ -1,0 +1,221 @@
+//! Each kind of fault is found, and only that fault.
+
+use std::net::UdpSocket;
+use std::time::Duration;
+use std::{fs, thread};
+
+use quorate::runtime::{read_keys, write_keys};
+use quorate::stream::datagram::{DatagramHeader, DatagramKind};
+use quorate::stream::keys::{Key, KeyKind};
+use quorate::stream::local::{LocalAnswerBody, LocalQueryBody};
+use serde_json::json;
+use zerocopy::{FromBytes, FromZeros, IntoBytes};
+
+use crate::hosts::address;
+use crate::lab::{in_lab, succeed, until, with_group};
+
+const PEER_CHECKS: [&str; 8] = [
+    "data port",
+    "control port",
+    "catch-up port",
+    "multicast",
+    "path MTU",
+    "clock",
+    "keys",
+    "certificate",
+];
+
+#[test]
+fn healthy_group_has_no_finding_and_does_not_notice_the_checks() {
+    with_group(|lab| {
+        let traces = |node| {
+            let status = lab.status(node);
+            let kept = [
+                "/term",
+                "/keys/refused",
+                "/catch_up/refused",
+                "/words/sessions",
+                "/words/control_refused",
+                "/words/dropped_garbage",
+            ];
+            kept.map(|path| {
+                status.pointer(path).unwrap_or_else(|| panic!("{path}: {status:#}")).clone()
+            })
+        };
+        let before = [0, 1, 2].map(traces);
+        for node in 0..3 {
+            let diagnosis = lab.doctor(node);
+            diagnosis.finds(&[]).says("node", "good: running");
+            for peer in (0..3).filter(|peer| *peer != node) {
+                for name in PEER_CHECKS {
+                    diagnosis.says(&format!("{peer} {name}"), "good: ");
+                }
+            }
+        }
+        lab.doctor(1).says("0 multicast", "both directions");
+        let text = succeed(&mut lab.at(0, "quorate doctor --tuning"));
+        assert!(text.contains("isolated CPUs") && text.ends_with("findings: 0\n"), "{text}");
+        assert_eq!([0, 1, 2].map(traces), before);
+        for events in [0, 1, 2].map(|node| lab.events(node)) {
+            assert!(
+                ["Q-1193", "Q-1194", "Q-1196"].iter().all(|code| !events.contains(code)),
+                "{events}"
+            );
+        }
+    });
+}
+
+#[test]
+fn stopped_and_unreachable_peers_are_told_apart_from_a_stopped_node() {
+    with_group(|lab| {
+        lab.kill(2);
+        lab.doctor(2).finds(&[]).says("node", "not running").says("0 certificate", "good: ");
+        lab.hosts.cut(0, 1);
+        lab.doctor(0)
+            .finds(&["1 peer", "2 peer"])
+            .says("1 peer", "down or unreachable")
+            .says("2 peer", "start node 2");
+    });
+}
+
+#[test]
+fn each_blocked_port_is_named() {
+    with_group(|lab| {
+        let from = format!("ip saddr {}", address(1));
+        for (key, protocol, name) in [
+            ("data", "udp", "data"),
+            ("catch_up", "tcp", "catch-up"),
+            ("control", "udp", "control"),
+        ] {
+            let (port, label) = (lab.port(key), format!("2 {name} port"));
+            lab.drop_incoming(2, &format!("{from} {protocol} dport {port}"));
+            let fix = format!("allow {} port {port}", protocol.to_uppercase());
+            lab.doctor(1).finds(&[&label]).says(&label, &fix);
+        }
+        // Node 2's own probes pass its firewall, but its node no longer hears node 1.
+        until("node 2 misses node 1", || lab.status(2)["present"] == json!([0, 2]));
+        lab.doctor(2).finds(&["1 control port"]).says("1 control port", "node 2 gets no");
+    });
+}
+
+#[test]
+fn missing_multicast_is_found_from_both_ends() {
+    with_group(|lab| {
+        lab.drop_incoming(2, "ip daddr 224.0.0.0/4");
+        lab.doctor(1).finds(&[]).says("2 multicast", "note: ").says("0 multicast", "good: ");
+        let required = "quorate doctor --set transport.kind=multicast";
+        lab.doctor_with(1, required).finds(&["2 multicast"]).says("2 multicast", "reach the peer");
+        lab.doctor_with(2, required).finds(&["0 multicast"]).says("0 multicast", "reach this host");
+    });
+}
+
+#[test]
+fn small_path_mtu_is_measured_without_icmp() {
+    with_group(|lab| {
+        // The bridge drops larger frames silently. Some kernels allow 4 more bytes for a VLAN tag.
+        lab.hosts.set_link(2, &["mtu", "1400"]);
+        lab.doctor(0)
+            .finds(&["2 path MTU"])
+            .says("2 path MTU", "the path MTU is 140")
+            .says("2 path MTU", "transport.datagram_bytes = 137");
+        lab.doctor_with(0, "quorate doctor --set transport.datagram_bytes=1372").finds(&[]);
+        succeed(&mut lab.on(1, "ip link set eth0 mtu 1300"));
+        lab.doctor(1).finds(&["0 path MTU", "2 path MTU"]).says("0 path MTU", "MTU is 1300");
+    });
+}
+
+#[test]
+fn wrong_keys_are_not_taken_for_blocked_ports() {
+    with_group(|lab| {
+        let file = lab.path("g/group.key");
+        lab.kill(2);
+        let line = format!("quorate doctor --set keys.file={}", lab.path("wrong.key").display());
+        for kind in KeyKind::ALL {
+            let mut keys = read_keys(&file, &KeyKind::ALL).unwrap();
+            let id = keys.signer(kind).unwrap().id;
+            keys.remove(kind, id);
+            keys.add(Key::new(kind, id, [7; 32])).unwrap();
+            write_keys(&lab.path("wrong.key"), &keys).unwrap();
+            let words = format!("rejects this host's {} key", kind.name());
+            lab.doctor_with(2, &line).finds(&["0 keys", "1 keys"]).says("0 keys", &words);
+        }
+        lab.doctor_with(1, &line).says("node", "other keys than the key file");
+    });
+}
+
+#[test]
+fn foreign_certificate_is_found_from_both_ends() {
+    with_group(|lab| {
+        succeed(&mut lab.at(2, "quorate cert authority --to foreign.pem"));
+        succeed(
+            &mut lab.at(2, "quorate cert node --authority foreign.pem --trust g/authority.pem"),
+        );
+        lab.doctor(2)
+            .finds(&["0 certificate", "1 certificate"])
+            .says("0 certificate", "the peer rejects this node's");
+        succeed(&mut lab.at(2, "quorate key reload"));
+        lab.doctor(0)
+            .finds(&["2 certificate"])
+            .says("2 certificate", "no authority that this node");
+    });
+}
+
+#[test]
+fn clock_offset_is_measured() {
+    with_group(|lab| {
+        let shifted = "faketime -m --exclude-monotonic -f +5s quorate doctor";
+        lab.doctor_with(1, shifted)
+            .finds(&["0 clock", "2 clock"])
+            .says("0 clock", "ms behind this");
+    });
+}
+
+#[test]
+fn problems_of_this_host_need_no_peer() {
+    in_lab(|lab| {
+        lab.init(address);
+        let buffers = "quorate doctor --set transport.socket_buffer_bytes=1073741824";
+        lab.doctor_with(0, buffers).says("receive buffers", "net.core.rmem_max=1073741824");
+        succeed(&mut lab.on(0, "ip address flush dev eth0"));
+        lab.doctor(0).finds(&["addresses"]).says("peers", "unknown: not checked");
+        fs::remove_file(lab.path("g/group.key")).unwrap();
+        fs::remove_file(lab.path("g/node-1.pem")).unwrap();
+        lab.doctor(1).finds(&["keys", "certificate"]);
+        let unreadable = lab.on(0, "quorate doctor --config missing.toml").output().unwrap();
+        assert_eq!(unreadable.status.code(), Some(2));
+    });
+}
+
+/// Node 1 is a stand-in that answers local queries without the flag for diagnostic requests.
+#[test]
+fn old_peer_is_reported_and_gets_no_diagnostic_request() {
+    in_lab(|lab| {
+        let here = address(lab.hosts.clients() as u16);
+        lab.init(|node| if node == 1 { here.clone() } else { address(node) });
+        let [data, control] = [9000, 9001].map(|port| UdpSocket::bind((&*here, port)).unwrap());
+        data.set_read_timeout(Some(Duration::from_millis(50))).unwrap();
+        let mut buffer = [0; 2048];
+        let diagnosis = thread::scope(|scope| {
+            let doctor = scope.spawn(|| lab.doctor(0));
+            while !doctor.is_finished() {
+                let Ok((_, from)) = data.recv_from(&mut buffer) else { continue };
+                let (mut header, body) = DatagramHeader::read_from_prefix(&buffer).unwrap();
+                (header.kind, header.node) = (DatagramKind::LocalAnswer as u8, 1.into());
+                let nonce = LocalQueryBody::read_from_prefix(body).unwrap().0.nonce;
+                let answer = LocalAnswerBody { nonce, ..LocalAnswerBody::new_zeroed() };
+                let mut datagram = [header.as_bytes(), answer.as_bytes()].concat();
+                let keys = read_keys(&lab.path("g/group.key"), &KeyKind::ALL).unwrap();
+                let tag = keys.signer(KeyKind::Client).unwrap().tag(&[&datagram]);
+                datagram.extend(tag.to_le_bytes());
+                data.send_to(&datagram, from).unwrap();
+            }
+            doctor.join().unwrap()
+        });
+        diagnosis.says("1 data port", "good: ").says("1 path MTU", "good: ");
+        for check in ["1 control port", "1 clock", "1 keys"] {
+            diagnosis.says(check, "unknown: the peer's version is too old");
+        }
+        control.set_nonblocking(true).unwrap();
+        control.recv(&mut buffer).unwrap_err();
+    });
+}
