@@ -8,6 +8,7 @@ mod client;
 mod config;
 mod crew;
 mod demo;
+mod doctor;
 mod edge;
 mod events;
 mod flags;
@@ -62,6 +63,7 @@ enum Command {
     Restore(restore::Args),
     Recover(recover::Args),
     Status(status::Args),
+    Doctor(doctor::Args),
     Events(events::Args),
     Stop(stop::Args),
     Tail(tail::Args),
@@ -104,6 +106,7 @@ pub(crate) fn run() -> ExitCode {
         Command::Restore(args) => restore::run(&args),
         Command::Recover(args) => recover::run(&args),
         Command::Status(args) => status::run(&args),
+        Command::Doctor(args) => doctor::run(&args),
         Command::Events(args) => events::run(&args),
         Command::Stop(args) => stop::run(&args),
         Command::Transfer(args) => transfer::run_transfer(&args),

@@ -23,6 +23,7 @@ mod option;
 pub mod ownership;
 pub mod peer;
 pub mod port;
+pub(crate) mod probe_socket;
 pub mod process;
 mod ring;
 pub mod screen;

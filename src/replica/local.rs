@@ -22,7 +22,8 @@ use crate::mutants::Mutant;
 use crate::service::{Reply, Service};
 use crate::stream::datagram::{DatagramKind, parse};
 use crate::stream::local::{
-    ANY_AGE_NS, CommitAnswer, CommitQuestion, LocalAnswerBody, LocalOutcome, LocalQueryBody,
+    ANSWERS_DIAGNOSTICS, ANY_AGE_NS, CommitAnswer, CommitQuestion, LocalAnswerBody, LocalOutcome,
+    LocalQueryBody,
 };
 use crate::stream::network::{Destination, Network, Recipients};
 use crate::stream::path_mtu::DATAGRAM_BYTES_SAFE;
@@ -359,7 +360,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             nonce,
             number,
             outcome: outcome as u8,
-            reserved: 0,
+            reserved: ANSWERS_DIAGNOSTICS,
             code: U16::new(0),
             length: U32::new(0),
             term: U32::new(self.locals.applied_term.0),

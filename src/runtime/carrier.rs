@@ -82,6 +82,8 @@ pub(super) enum CarrierOrder {
     Say(NodeId, u64, String),
     /// Certificates have changed: whoever is connected shows his again.
     Renew(Arc<Credentials>),
+    /// The DNS names that identify members in certificates from now on.
+    Hosts(Vec<(NodeId, String)>),
 }
 
 /// What nodes say to each other for persons.
@@ -350,6 +352,7 @@ impl<D: Disk> Carrier<D> {
                 self.tell(LaneInput::Fetched { number, what });
             }
             CarrierOrder::Addresses(ref addresses) => self.settings.addresses.clone_from(addresses),
+            CarrierOrder::Hosts(ref hosts) => self.net.set_hosts(hosts),
             CarrierOrder::Renew(ref credentials) => {
                 self.net.renew(credentials);
                 for connection in std::mem::take(&mut self.connections).into_values() {
@@ -439,7 +442,7 @@ impl<D: Disk> Carrier<D> {
             return Err(Ending::Refused(Refused::Stranger));
         }
         if !connection.vouches_for(from) {
-            let why = format!("it says that it is node {from}, for which the certificate is not");
+            let why = format!("it claims to be node {from}, which its names do not identify");
             return Err(Ending::Unproven(LaneFault::Certificate(why)));
         }
         match connection.end() {

@@ -20,6 +20,7 @@ use super::carrier::CarrierOrder;
 use super::control_dropped::ControlDropped;
 use super::cycles::Cycles;
 use super::disk_desk::DiskDesk;
+use super::doctor::Responder;
 use super::environment::{ControlNetwork, FileOf, Storage};
 use super::events::EventSink;
 use super::key_desk::KeyDesk;
@@ -105,6 +106,8 @@ pub(super) struct ControlThread<E: Storage> {
     pub(super) door: Door,
     /// What came to the control port and was not let in.
     pub(super) dropped: ControlDropped,
+    /// Answers `quorate doctor`.
+    pub(super) responder: Responder,
     /// The keys, and the guard of the control port.
     pub(super) keys: KeyDesk,
     pub(super) link: ControlLink,
@@ -442,7 +445,9 @@ impl<E: Storage> ControlThread<E> {
     fn take_datagrams(&mut self, network: &mut impl ControlNetwork, now: Nanos) {
         let mut buffer = [0; 2048];
         while let Some((length, from)) = network.receive(&mut buffer) {
-            if !self.take_datagram(&buffer[..length], from, now) {
+            let bytes = &buffer[..length];
+            let answered = self.answer_doctor(network, bytes, from, now);
+            if !answered.unwrap_or_else(|| self.take_datagram(bytes, from, now)) {
                 self.shared.words().control_refused.fetch_add(1, Ordering::Relaxed);
             }
         }

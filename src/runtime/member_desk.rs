@@ -342,6 +342,7 @@ impl<E: Storage> ControlThread<E> {
             let (own, list) = (self.members.changes.own(), self.members.changes.list());
             self.lane.set_members(own, list);
             self.retention.set_nodes(own, list.members().map(ListedMember::node));
+            self.keys.certificates.set_members(list, &self.lane);
             if self.members.changes.is_logged() {
                 self.door.set_constants(self.door.constants().listed_by_log());
             }

@@ -14,6 +14,8 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 /// [`LocalQueryBody::within`]: however old the state is. [`LocalAnswerBody::lag`] and `heard`: nobody can tell.
 pub const ANY_AGE_NS: u64 = u64::MAX;
+/// Flag in [`LocalAnswerBody::reserved`]: the node's control port answers diagnostic requests.
+pub(crate) const ANSWERS_DIAGNOSTICS: u8 = 1;
 
 /// A question to one node. What is asked follows.
 #[derive(
@@ -45,7 +47,7 @@ pub struct LocalAnswerBody {
     pub number: U64,
     /// [`LocalOutcome`].
     pub outcome: u8,
-    /// Reserved, 0.
+    /// Flags. 1: the node's control port answers diagnostic requests.
     pub reserved: u8,
     /// Of a rejection.
     pub code: U16,

@@ -79,9 +79,8 @@ impl Transport for Host {
         let lane = TcpLane::open(address);
         let lane =
             lane.map_err(|error| NodeError::Control(SourceError::catch_up(address, error)))?;
-        let Some(path) = &settings.keys.certificate else { return Ok(Some(Box::new(lane))) };
-        let credentials = Credentials::read(path, settings.group.id, settings.node.id)
-            .map_err(NodeError::Certificates)?;
+        let credentials = Credentials::configured(settings).map_err(NodeError::Certificates)?;
+        let Some(credentials) = credentials else { return Ok(Some(Box::new(lane))) };
         Ok(Some(Box::new(TlsLane::new(lane, credentials))))
     }
 

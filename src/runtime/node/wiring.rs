@@ -39,6 +39,7 @@ use crate::runtime::control_dropped::ControlDropped;
 use crate::runtime::control_thread::{ControlThread, Ended, Sources};
 use crate::runtime::crew::{CrewLink, CrewOptions, CrewRunner, open_crew};
 use crate::runtime::disk_desk::DiskDesk;
+use crate::runtime::doctor::Responder;
 use crate::runtime::edge_door::EdgeDoor;
 use crate::runtime::edge_log::EdgeLog;
 use crate::runtime::environment::{
@@ -130,6 +131,7 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
         disk: DiskDesk::new(settings.disk),
         door,
         dropped: ControlDropped::default(),
+        responder: Responder::new(settings),
         keys,
         link: control_link,
         core_waker: Arc::new(bells.core.1),
@@ -272,11 +274,10 @@ fn order_desk<S: Service, D: Disk + Clone>(
     let mut orders = OrderDesk::new(settings, state);
     let (crew, link) = crew_keeper(settings, options, control, ended)?.unzip();
     orders.locations.crew = link;
-    let (Some(listen), Some(file)) = (settings.edge.listen, &settings.keys.certificate) else {
+    let credentials = Credentials::configured(settings).map_err(NodeError::Certificates)?;
+    let (Some(listen), Some(credentials)) = (settings.edge.listen, credentials) else {
         return Ok((Edges { door: None, crew, log: None }, orders));
     };
-    let read = Credentials::read(file, settings.group.id, settings.node.id);
-    let credentials = read.map_err(NodeError::Certificates)?;
     let door = EdgeDoor::open(listen, credentials.edges, Arc::clone(control), Arc::clone(ended));
     let (door, link) = door.map_err(host("listening at edge.listen"))?;
     orders.locations.door = Some(link);
