@@ -2,10 +2,10 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_USAGE};
+use quorate::io::ownership::create_replacement;
 use quorate::runtime::config::{Layers, Origin, Settings};
 use quorate::runtime::node::readdress;
 use quorate::runtime::terminal::{complain, with_stdout};
@@ -122,12 +122,8 @@ fn with_value(line: &str, field: &str, value: &str) -> Option<String> {
 /// Replaces a file atomically, keeping its owner and mode.
 fn replace(path: &Path, text: &str) -> io::Result<()> {
     let path = path.canonicalize()?;
-    let (old, temporary) = (fs::metadata(&path)?, path.with_extension("toml.new"));
-    let mut file = File::create(&temporary)?;
-    file.set_permissions(old.permissions())?;
-    if file.metadata().is_ok_and(|new| new.uid() == 0) {
-        fchown(&file, Some(old.uid()), Some(old.gid()))?;
-    }
+    let temporary = path.with_extension("toml.new");
+    let mut file = create_replacement(&temporary, &path, 0o666)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
     fs::rename(&temporary, &path)?;

@@ -252,7 +252,7 @@ mod tests {
         let authority = Authority::new(GroupId(7)).expect("an authority").text();
         let group = format!("group {:016x}\n", 7);
         fs::write(at("trust"), group + &authority).expect("it may write");
-        let nodes = nodes_of("0=10.0.0.1:7500,1=10.0.0.2:7500").expect("two nodes");
+        let nodes = nodes_of("0=10.0.0.1:7500,1=b.example:7500").expect("two nodes");
         let options = ClientOptions {
             location: RecordId::new("london").expect("short"),
             name: RecordId::new("panel-1").expect("short"),
@@ -261,9 +261,9 @@ mod tests {
             secret: at("secret"),
             trust: at("trust"),
             edge: "10.0.0.5:7600".parse().expect("an address"),
-            nodes: nodes.clone(),
+            nodes: Vec::new(),
         };
-        make_client(&options, &at("panel")).expect("all is there");
+        make_client_with_nodes(&options, &nodes, &at("panel")).expect("all is there");
         assert!(make_client(&options, &at("panel")).is_err(), "there is one");
         let mut client = ClientFile::read(&at("panel")).expect("it was just written");
         let key = bytes(&key).expect("a key");
@@ -275,6 +275,8 @@ mod tests {
         }
 
         assert_eq!(client.places.first, Side::Edge, "it is in charge most of the time");
+        client.pointed(Side::Master, "0=10.0.0.8:7500,1=10.0.0.9:7500");
+        assert_eq!(client.places.of(Side::Master), "0=10.0.0.8:7500,1=b.example:7500");
         client.pointed(Side::Master, "0=10.0.0.9:7500");
         client.pointed(Side::Master, "");
         let again = ClientFile::read(&at("panel")).expect("it is there").places;
