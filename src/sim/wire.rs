@@ -168,8 +168,8 @@ impl Network for SimNetwork {
                 self.joined.extend_from_slice(bytes);
             }
             let datagram: Rc<[u8]> = self.joined[..].into();
-            let mut port = self.port.borrow_mut();
-            let mut send = |to| port.outbox.push(Sent { to, bytes: Rc::clone(&datagram) });
+            let mut mailbox = self.port.borrow_mut();
+            let mut send = |to| mailbox.outbox.push(Sent { to, bytes: Rc::clone(&datagram) });
             let members = self.members.iter().copied();
             let among = |nodes: &[NodeId], member: &Endpoint| {
                 nodes.iter().any(|node| *member == Endpoint::Node(node.0.into()))
