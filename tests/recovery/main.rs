@@ -6,5 +6,6 @@
 mod group;
 
 mod faults;
+mod matrix;
 mod rollback;
 mod startup_repair;
