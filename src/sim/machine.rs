@@ -30,7 +30,9 @@ use crate::journal::keeper::{Keeper, KeeperSettings};
 use crate::journal::memory_disk::{MemoryDisk, MemoryFile};
 use crate::journal::mender::Mender;
 use crate::journal::node_state::{BootId, NodeState, NodeStateStore};
-use crate::journal::recovery::{Boot, Recovered, RecoveryError, RecoverySettings, recover};
+use crate::journal::recovery::{
+    Boot, Recovered, RecoveryError, RecoverySettings, recover_with_rollback,
+};
 use crate::journal::scrub::ScrubSettings;
 use crate::journal::snapshot::{SNAPSHOT_FOLDER, set_aside_for};
 use crate::journal::syncer::{Syncer, SyncerSettings};
@@ -165,6 +167,8 @@ pub(super) struct Started {
     pub(super) vote: Option<NodeId>,
     /// Recovery cut bytes that were torn.
     pub(super) torn: bool,
+    /// Recovery took the vote from it, because a recorded segment is lost.
+    pub(super) rolled_back: bool,
     /// A snapshot of another node has taken the place of the log.
     pub(super) installed: Option<Position>,
     /// Bytes of its files had changed.
@@ -318,7 +322,9 @@ impl Machine {
             action: "installing a snapshot".to_owned(),
             error,
         })?;
-        let mut recovered = recover(&self.disk, &mut self.tier, &settings, &store, boot)?;
+        let was_voter = store.state().is_some_and(|state| !state.provisional);
+        let (mut recovered, rollback) =
+            recover_with_rollback(&self.disk, &mut self.tier, &settings, &store, boot)?;
         if plan.observers[self.node] {
             recovered.state = store.update(NodeState::observe).map_err(RecoveryError::NodeState)?;
         }
@@ -336,6 +342,7 @@ impl Machine {
             fence: recovered.state.leadership,
             vote: recovered.state.vote,
             torn: recovered.report.cut.is_some(),
+            rolled_back: was_voter && rollback.is_some(),
             installed,
             rotted: false,
             stranger: false,

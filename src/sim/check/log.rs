@@ -469,9 +469,14 @@ impl Logs {
             return Err(Violation::new("durable_lost", text));
         };
         // Seed 5000523: what no seal says yet, and rots before the power fails, looks torn. It is cut, and the node says that it
-        // may have forgotten something.
-        let taken_for_torn = started.rotted && started.torn && started.provisional;
-        if tail.position < known.durable && !taken_for_torn {
+        // may have forgotten something. The same holds for a segment that was lost with its seals.
+        let noticed = started.torn || started.rolled_back;
+        let admits_loss = started.rotted && noticed && started.provisional;
+        if started.rolled_back && !started.rotted && !started.stateless {
+            let text = format!("node {node} reports a lost segment, but no file was damaged");
+            return Err(Violation::new("durable_lost", text));
+        }
+        if tail.position < known.durable && !admits_loss {
             let text =
                 format!("node {node}: {} was durable, came back with {tail:?}", known.durable);
             return Err(Violation::new("durable_lost", text));
@@ -494,7 +499,7 @@ impl Logs {
         // What was wiped before is forgotten still.
         if !started.stateless || !forgotten.is_empty() {
             known.forgotten = (last + 1, if started.provisional { forgotten } else { Vec::new() });
-            known.durable_then = if taken_for_torn { known.durable } else { Position(0) };
+            known.durable_then = if admits_loss { known.durable } else { Position(0) };
         }
         known.committed = known.committed.min(known.ends.len());
         known.durable = tail.position;

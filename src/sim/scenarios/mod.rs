@@ -6,6 +6,7 @@ mod elections;
 mod failures;
 mod holes;
 mod ladder;
+mod lost_segments;
 mod networks;
 mod planted;
 mod power;
