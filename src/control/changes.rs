@@ -161,6 +161,8 @@ pub struct Changes {
     host: Option<String>,
     /// Addresses that override the logged ones until the log has them too.
     readdressed: Option<MemberList>,
+    /// They may be logged now.
+    logs_addresses: bool,
     number: u64,
     fate: Fate,
     outputs: VecDeque<ChangeOutput>,
@@ -180,6 +182,7 @@ impl Changes {
             asked: None,
             host: None,
             readdressed: None,
+            logs_addresses: false,
             number: 0,
             fate: Fate::Done,
             outputs: VecDeque::new(),
@@ -294,16 +297,33 @@ impl Changes {
         self.host = host;
     }
 
-    /// Makes this node, whenever it leads, write the addresses of `list` to the log.
+    /// Overrides the logged addresses with those of `list`, or ends the override.
     #[cfg(feature = "io")]
     pub(crate) fn set_readdressed(&mut self, list: Option<&MemberList>) {
-        self.readdressed = list.copied();
+        (self.readdressed, self.logs_addresses) = (list.copied(), false);
     }
 
-    /// Whether the member list is committed and has the addresses that are in use.
+    /// Makes this node log the overriding addresses whenever it leads, unless they would be the
+    /// log's first DNS names and not all members support those.
     #[cfg(feature = "io")]
-    pub(crate) fn is_readdressed(&self, commit: Commit) -> bool {
-        self.now.end <= commit.0 && self.addressed() == *self.list()
+    pub(crate) fn log_addresses(&mut self, names_supported: bool) {
+        let has_names = |list: &MemberList| list.hosts().next().is_some();
+        self.logs_addresses =
+            names_supported || has_names(self.list()) || !has_names(&self.addressed());
+    }
+
+    /// Whether the override has served its purpose: the member list is committed and has the new
+    /// addresses. A follower needs only its own and the leader's; where the list differs for
+    /// another member, the leader has changed it since or is about to.
+    #[cfg(feature = "io")]
+    pub(crate) fn is_readdressed(&self, commit: Commit, leader: Option<NodeId>) -> bool {
+        let (list, addressed) = (self.list(), self.addressed());
+        let agrees = |node| {
+            list.find(node) == addressed.find(node) && list.host(node) == addressed.host(node)
+        };
+        let follows =
+            leader.is_some_and(|node| node != self.own && agrees(node) && agrees(self.own));
+        self.now.end <= commit.0 && (follows || addressed == *list)
     }
 
     /// The member list with the addresses that are in use.
@@ -315,7 +335,7 @@ impl Changes {
     /// Time passed; whether this node leads.
     pub fn tick(&mut self, now: Nanos, leads: bool) {
         self.rejoin_two(now, leads);
-        let may_readdress = leads && self.asked.is_none() && self.readdressed.is_some();
+        let may_readdress = leads && self.asked.is_none() && self.logs_addresses;
         if may_readdress && self.addressed() != *self.list() {
             self.ask_by_itself(now, Wish::Readdress(self.own));
         }

@@ -2,7 +2,7 @@
 //! by `quorate readdress`. Lives on the control thread, which passes changes on to the core and
 //! the catch-up transport.
 
-use core::net::SocketAddr;
+use core::net::{IpAddr, SocketAddr};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -45,6 +45,8 @@ struct Contact {
 #[derive(Debug)]
 pub(super) struct AddressBook {
     names: Names,
+    /// The address that this node has chosen among those of its name.
+    own_ip: IpAddr,
     data_dir: PathBuf,
     readdressing: bool,
     feature_marked: bool,
@@ -54,13 +56,19 @@ pub(super) struct AddressBook {
 }
 
 /// The member list with usable addresses, for a node that is not running. Blocks for lookups.
-pub(super) fn reachable(settings: &Settings, list: &MemberList) -> MemberList {
+///
+/// The error describes a name for which DNS gave no definite answer. Its address stays unspecified.
+pub(super) fn reachable(settings: &Settings, list: &MemberList) -> (MemberList, io::Result<()>) {
     let readdressing = settings.node.data_dir.join(READDRESS_MARKER).exists();
     let list = if readdressing { list.with_addresses_of(&configured(settings)) } else { *list };
     let mut names = Names::new(settings.family(), None);
-    names.set_hosts(list.hosts());
-    names.wait();
-    locate(&list, &names)
+    names.set_hosts(list.hosts().filter(|(node, _)| *node != settings.node.id));
+    let unknown = names.wait_for_all().map(|(host, why)| {
+        io::Error::other(format!(
+            "cannot resolve {host}: {why}. Repair DNS, or add it to /etc/hosts"
+        ))
+    });
+    (locate(&list, &names), unknown.map_or(Ok(()), Err))
 }
 
 fn locate(list: &MemberList, names: &Names) -> MemberList {
@@ -95,6 +103,19 @@ fn differences(configured: &MemberList, logged: &MemberList) -> Vec<String> {
     (0..NODES_MAX as u16).map(NodeId).filter_map(difference).collect()
 }
 
+fn report_differences(configured: &MemberList, logged: &MemberList, events: &mut EventSink) {
+    let differences = differences(configured, logged);
+    if !logged.is_empty() && !differences.is_empty() {
+        let text = format!(
+            "the configuration file and the log disagree about members, and the log is used: {}. \
+             Update the file; or, if all addresses have changed, stop the nodes and run \
+             `quorate readdress` on each",
+            differences.join("; ")
+        );
+        events.line(1208, &text);
+    }
+}
+
 /// Creates an empty file durably.
 pub(super) fn write_marker(data_dir: &Path, name: &str) -> io::Result<()> {
     File::create(data_dir.join(name))?.sync_all()?;
@@ -113,23 +134,17 @@ impl AddressBook {
         let data_dir = settings.node.data_dir.clone();
         let readdressing = data_dir.join(READDRESS_MARKER).exists();
         let configured = configured(settings);
-        let differences = differences(&configured, logged);
         if readdressing {
             changes.set_readdressed(Some(&configured));
             let text =
                 "using the member addresses of the configuration file until the log has them";
             events.line(1209, text);
-        } else if !logged.is_empty() && !differences.is_empty() {
-            let text = format!(
-                "the configuration file and the log disagree about members, and the log is used: \
-                 {}. Update the file; or, if all addresses have changed, stop the nodes and run \
-                 `quorate readdress` on each",
-                differences.join("; ")
-            );
-            events.line(1208, &text);
+        } else {
+            report_differences(&configured, logged, events);
         }
         Self {
             names: Names::new(settings.family(), Some(wake)),
+            own_ip: settings.own().control.ip(),
             feature_marked: data_dir.join(FEATURE_MARKER).exists(),
             data_dir,
             readdressing,
@@ -169,12 +184,11 @@ impl AddressBook {
 
     /// Collects and starts lookups. Returns whether an address has changed.
     pub(super) fn resolve(&mut self, now: Nanos, own: NodeId, events: &mut EventSink) -> bool {
-        if let Some(address) = self.control_address(own) {
-            self.names.heard(now, own, address.ip());
-        }
+        self.names.heard(now, own, self.own_ip);
         let changes = self.names.poll(now);
-        for Resolution { node, host, result } in &changes {
+        for Resolution { node, host, result, rotated } in &changes {
             match result {
+                Ok(_) if *rotated => {}
                 Ok(ip) => events.line(1206, &format!("node {node}: {host} resolves to {ip}")),
                 Err(why) => {
                     let text = format!("node {node}: cannot resolve {host}, retrying: {why}");
@@ -225,11 +239,11 @@ impl AddressBook {
         self.contacts.get(usize::from(node.0))?.heard
     }
 
-    /// A member other than `except` that has not reported support for DNS names.
-    pub(super) fn outdated_member(&self, except: [NodeId; 2]) -> Option<NodeId> {
+    /// A member other than `own` that has not reported support for DNS names.
+    pub(super) fn outdated_member(&self, own: NodeId) -> Option<NodeId> {
         let level = |node: NodeId| Some(self.contacts.get(usize::from(node.0))?.feature_level);
         let mut others = self.located.members().map(ListedMember::node);
-        others.find(|node| !except.contains(node) && level(*node) < Some(FEATURE_LEVEL))
+        others.find(|node| *node != own && level(*node) < Some(FEATURE_LEVEL))
     }
 
     /// Marks the data directory once the log has a member list with DNS names.
@@ -251,6 +265,7 @@ impl AddressBook {
     /// Ends the override, because a committed member list has the new addresses.
     pub(super) fn end_readdressing(&mut self, changes: &mut Changes, events: &mut EventSink) {
         self.readdressing = false;
+        report_differences(&changes.addressed(), changes.list(), events);
         changes.set_readdressed(None);
         let path = self.data_dir.join(READDRESS_MARKER);
         match fs::remove_file(&path).and_then(|()| File::open(&self.data_dir)?.sync_all()) {

@@ -318,10 +318,7 @@ impl<E: Storage> ControlThread<E> {
                 self.events.line(1192, &refused.to_string());
             }
             self.tell_of_the_disk();
-            self.events.report_dropped();
-            self.snapshots.tell(&mut self.events);
-            self.retention.tell(&mut self.events);
-            self.lane.repairs.losses.tell(&mut self.events);
+            self.report_background_work();
             self.take_facts(now);
             self.take_locations(now);
             self.outlook.look(now, self.shared.words(), &self.machine);
@@ -359,6 +356,13 @@ impl<E: Storage> ControlThread<E> {
         self.lane.wake();
         self.events.flush(); // before the admin socket closes
         ended
+    }
+
+    fn report_background_work(&mut self) {
+        self.events.report_dropped();
+        self.snapshots.tell(&mut self.events);
+        self.retention.tell(&mut self.events);
+        self.lane.repairs.losses.tell(&mut self.events);
     }
 
     fn anchor_clock(&mut self) {

@@ -139,7 +139,7 @@ impl MemberDesk {
             Err(why) => return json!({"error": why}),
         };
         let first_name = host.is_some() && self.changes.list().hosts().next().is_none();
-        let outdated = self.addresses.outdated_member([self.changes.own(), wish.node()]);
+        let outdated = self.addresses.outdated_member(self.changes.own());
         if let Some(node) = outdated.filter(|_| first_name) {
             let why = format!(
                 "node {node} has not reported support for DNS names (feature level 1): start or \
@@ -369,9 +369,12 @@ impl<E: Storage> ControlThread<E> {
         let own = self.members.changes.own();
         let mut changed = self.members.addresses.resolve(now, own, &mut self.events);
         if self.members.addresses.is_readdressing() && self.has_all_lists() {
+            let names_supported = self.members.addresses.outdated_member(own).is_none();
+            self.members.changes.log_addresses(names_supported);
+            let leader = self.outlook.leader();
             let commit = Commit(Position(self.shared.words().commit.load(Ordering::Acquire)));
             let MemberDesk { changes, addresses, .. } = &mut self.members;
-            if changes.is_readdressed(commit) {
+            if changes.is_readdressed(commit, leader) {
                 addresses.end_readdressing(changes, &mut self.events);
                 changed = true;
             }

@@ -30,6 +30,10 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 /// How much longer [`Names::wait`] blocks once one name has resolved.
 const WAIT_FOR_OTHERS: Duration = Duration::from_millis(300);
 
+/// What glibc and musl say if DNS answers that a name has no address. The standard library exposes
+/// only the text of the error.
+const NO_SUCH_NAME: [&str; 3] = ["not known", "No address", "does not resolve"];
+
 /// The address family that a group uses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Family {
@@ -46,6 +50,8 @@ pub(crate) struct Resolution {
     pub(crate) host: String,
     /// After a failure, the last known address stays in use.
     pub(crate) result: Result<IpAddr, String>,
+    /// The name still has the previous address, but the member is silent there.
+    pub(crate) rotated: bool,
 }
 
 type Answer = (NodeId, String, Result<Vec<IpAddr>, String>);
@@ -180,12 +186,26 @@ impl Names {
         self.wait_at_most(WAIT_MAX);
     }
 
+    /// As [`Names::wait`], but for every lookup. Returns a name for which DNS gave no definite
+    /// answer, with the reason: its member may be running.
+    pub(crate) fn wait_for_all(&mut self) -> Option<(&str, &str)> {
+        self.collect(WAIT_MAX, WAIT_MAX);
+        let unresolved = self.entries.iter().filter(|entry| entry.ip.is_none());
+        let mut all =
+            unresolved.map(|entry| (&*entry.host, entry.failure.as_deref().unwrap_or("no answer")));
+        all.find(|(_, why)| !NO_SUCH_NAME.iter().any(|text| why.contains(text)))
+    }
+
     fn wait_at_most(&mut self, limit: Duration) {
+        self.collect(limit, WAIT_FOR_OTHERS);
+    }
+
+    fn collect(&mut self, limit: Duration, after_first_success: Duration) {
         self.poll(HostClock.now());
         let mut deadline = Instant::now() + limit.min(WAIT_MAX);
         while !self.in_flight.is_empty() {
             if self.entries.iter().any(|entry| entry.ip.is_some()) {
-                deadline = deadline.min(Instant::now() + WAIT_FOR_OTHERS);
+                deadline = deadline.min(Instant::now() + after_first_success);
             }
             let Ok(answer) = self.answers.1.recv_deadline(deadline) else { return };
             self.take(HostClock.now(), answer);
@@ -197,16 +217,22 @@ impl Names {
         let entry =
             self.entries.iter_mut().find(|entry| entry.node == node && entry.host == host)?;
         entry.due = now.plus(REFRESH_NS);
-        let result = result.and_then(|all| self.family.select(all)).map(|all| {
-            let preferred = [entry.seen_at, entry.ip].into_iter().flatten();
-            preferred.into_iter().find(|ip| all.contains(ip)).unwrap_or(all[0])
+        let mut rotated = false;
+        let result = result.and_then(|all| self.family.select(all)).map(|mut all| {
+            all.sort_unstable();
+            all.dedup();
+            let current = all.iter().position(|ip| Some(*ip) == entry.ip);
+            // Only silent members are looked up again, so the next address gets its turn.
+            let seen = entry.seen_at.take().filter(|ip| all.contains(ip));
+            rotated = current.is_some() && seen.is_none() && entry.failure.is_none();
+            seen.unwrap_or(all[current.map_or(0, |index| (index + 1) % all.len())])
         });
         let failed_before = core::mem::replace(&mut entry.failure, result.clone().err()).is_some();
         let changed = match result {
             Ok(ip) => entry.ip.replace(ip) != Some(ip) || failed_before,
             Err(_) => !failed_before,
         };
-        changed.then_some(Resolution { node, host, result })
+        changed.then_some(Resolution { node, host, result, rotated })
     }
 }
 
@@ -267,10 +293,30 @@ mod tests {
     fn a_failure_is_reported_once_and_keeps_the_last_address() {
         let mut names = names(&["a"]);
         assert_eq!(answer(&mut names, Ok(&[1])), Some(Ok(ip(1))));
-        assert_eq!(answer(&mut names, Ok(&[2, 1])), None);
+        assert_eq!(answer(&mut names, Ok(&[1])), None);
         assert_eq!(answer(&mut names, Err("down")), Some(Err("down".to_owned())));
         assert_eq!(answer(&mut names, Err("down")), None);
         assert_eq!(located(&names, 1), ip(1));
+    }
+
+    #[test]
+    fn each_address_of_a_silent_member_is_tried_in_turn() {
+        let mut names = names(&["a"]);
+        for (records, expected) in [([2, 1, 3], 1), ([1, 3, 2], 2), ([3, 2, 1], 3), ([2, 1, 3], 1)]
+        {
+            assert_eq!(answer(&mut names, Ok(&records)), Some(Ok(ip(expected))));
+        }
+    }
+
+    #[test]
+    fn only_a_definite_answer_shows_that_a_name_is_gone() {
+        let mut names = names(&["a", "gone", "later"]);
+        names.lookup = |host| match host {
+            "gone" => Err("Name or service not known".to_owned()),
+            "later" => Err("Temporary failure in name resolution".to_owned()),
+            _ => Ok(vec![ip(1)]),
+        };
+        assert_eq!(names.wait_for_all().map(|(host, _)| host), Some("later"));
     }
 
     #[test]
@@ -278,6 +324,7 @@ mod tests {
         let mut names = names(&["a"]);
         names.heard(Nanos(0), NODE, ip(3));
         assert_eq!(answer(&mut names, Ok(&[1, 2])), Some(Ok(ip(1))));
-        assert_eq!(answer(&mut names, Ok(&[1, 3])), Some(Ok(ip(3))));
+        names.heard(Nanos(0), NODE, ip(3));
+        assert_eq!(answer(&mut names, Ok(&[1, 2, 3])), Some(Ok(ip(3))));
     }
 }

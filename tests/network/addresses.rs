@@ -99,3 +99,26 @@ fn a_configuration_that_disagrees_with_the_log_is_reported() {
     assert!(group.told(1).contains("quorate readdress"));
     commit(&mut group, 1, 100);
 }
+
+#[test]
+fn readdress_refuses_a_file_that_lacks_a_logged_member() {
+    let mut group = Group::start(1, "echo", &[]);
+    assert!(group.run(0, "member", &["add", "--data", &group.free_address()]).status.success());
+    group.stop(0);
+    let refused = group.run(0, "readdress", &[]);
+    assert!(err(&refused).contains("the log has node 1, which"), "{}", err(&refused));
+    assert!(!refused.status.success() && !group.data(0).join("readdress-pending").exists());
+}
+
+#[test]
+fn a_late_node_does_not_override_an_address_that_has_changed_again() {
+    let mut group = Group::start(3, "echo", &["members.1.priority=0", "members.2.priority=0"]);
+    assert!(group.run(0, "member", &["priority", "0", "5"]).status.success());
+    group.settle();
+    group.stop(2);
+    assert!(group.run(2, "readdress", &[]).status.success());
+    // Its file is wrong about node 1, as it would be after a later move of that node.
+    group.start_node_with(2, &[&format!("members.1.data={}", group.free_address())]);
+    wait_for_text(&group, 2, "Q-1208");
+    wait_for_text(&group, 2, "the new member addresses are committed");
+}

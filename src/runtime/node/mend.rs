@@ -102,7 +102,7 @@ pub(super) fn mend<E: Environment>(
 /// The nodes to ask, with their catch-up addresses: the members in the log, and configured nodes
 /// that the log does not mention. The readable part of the log may predate their joining.
 fn repair_sources(settings: &Settings, logged: &MemberList) -> Vec<(NodeId, SocketAddr)> {
-    let (settings, logged) = (&settings.resolved(), &reachable(settings, logged));
+    let (settings, logged) = (&settings.resolved(), &reachable(settings, logged).0);
     let members = logged.members().map(|member| (member.node(), member.catch_up.into()));
     let others = settings.members.iter().filter(|member| logged.find(member.id).is_none());
     members.chain(others.map(|member| (member.id, member.catch_up))).collect()

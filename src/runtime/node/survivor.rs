@@ -14,7 +14,7 @@ use zerocopy::IntoBytes;
 
 use super::open::{Opened, boot, recovery};
 use super::settings::{election_settings, group_constants, hot_settings, state_limits};
-use super::{NodeError, NodeOptions, bring_up, host};
+use super::{NodeError, NodeOptions, bring_up, host, own_address};
 use crate::control::disk::DiskState;
 use crate::control::message::{Envelope, Message, Opinion, is_ours};
 use crate::control::rejoin::{
@@ -29,6 +29,7 @@ use crate::journal::opening::Opening;
 use crate::link::Recency;
 use crate::replica::alone::agreed;
 use crate::replica::members::in_force;
+use crate::runtime::address_book::reachable;
 use crate::runtime::config::Settings;
 use crate::runtime::control_thread::Bell;
 use crate::runtime::environment::{ControlNetwork, Host, MemoryOf, Transport};
@@ -293,8 +294,10 @@ pub(super) fn hear(
     list: &MemberList,
     promised: Leadership,
 ) -> Result<Vec<(NodeId, Opinion)>, SurvivorError> {
-    let settings = &settings.resolved();
-    let list = &crate::runtime::address_book::reachable(settings, list);
+    let settings = &own_address::resolve(settings, &NodeOptions::default())?;
+    // A member that cannot be asked must not be taken for dead.
+    let (list, resolved) = reachable(settings, list);
+    resolved.map_err(host("asking the other members"))?;
     let bell = Bell::new().map_err(NodeError::Control)?;
     let mut network = Host.control(settings, bell.waker())?;
     let (mut keys, _) = KeyDesk::open(settings, &Arc::default())?;
