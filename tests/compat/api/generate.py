@@ -267,7 +267,10 @@ class Api:
         return f"fn f{angled(lifetimes + others)}(v: {self.self_type}){where} {{ {body()} }}"
 
     def field_type(self, field, value):
-        return f"let _: &{self.type(field['inner']['struct_field'])} = &{value};"
+        type = field["inner"]["struct_field"]
+        if "array" in type and self.self_type.startswith(INTERNAL_MODULE):
+            type = {"slice": type["array"]["type"]}
+        return f"let _: &{self.type(type)} = &{value};"
 
     def variant(self, id, variant):
         fields, _ = self.fields(variant["inner"]["variant"]["kind"])
