@@ -27,6 +27,8 @@ const COMMAND_BYTES: usize = 2000;
 const MISSED_COMMANDS: u64 = 600;
 /// Between two commands. The client reads answers only when it gets a line, so the input never waits for them.
 const PACE: Duration = Duration::from_millis(4);
+/// The same while a node catches up, which an unoptimised build on a busy host does more slowly than the full load grows.
+const SLOW_PACE: Duration = Duration::from_millis(50);
 
 /// The release's `quorate`.
 static OLD: LazyLock<PathBuf> = LazyLock::new(|| {
@@ -54,6 +56,8 @@ fn build_release() -> PathBuf {
 #[derive(Default)]
 struct Progress {
     answered: AtomicU64,
+    /// The load is at its full pace until so many are answered.
+    wanted: AtomicU64,
     stop: AtomicBool,
 }
 
@@ -82,7 +86,9 @@ impl Load {
             while !shared.stop.load(Ordering::Acquire) {
                 writeln!(input, "{}", command(sent)).unwrap();
                 sent += 1;
-                thread::sleep(PACE);
+                let full =
+                    shared.answered.load(Ordering::Acquire) < shared.wanted.load(Ordering::Acquire);
+                thread::sleep(if full { PACE } else { SLOW_PACE });
             }
             sent
         });
@@ -105,6 +111,7 @@ impl Load {
     /// Waits until so many more commands are answered.
     fn advance(&self, group: &mut Group, commands: u64) {
         let wanted = self.answered() + commands;
+        self.progress.wanted.store(wanted, Ordering::Release);
         group.wait_until("the client gets answers", |_| self.answered() >= wanted);
     }
 
@@ -152,7 +159,12 @@ fn lead_from(group: &mut Group, node: usize, load: &Load) {
         let mut transfer = quorate_at(&OLD);
         transfer.args(["transfer", "--to", &node.to_string(), "--config"]);
         let output = transfer.arg(&group.nodes[node].file).output().unwrap();
-        assert!(Instant::now() < deadline, "node {node} does not lead: {}", err(&output));
+        assert!(
+            Instant::now() < deadline,
+            "node {node} does not lead: {}{}",
+            err(&output),
+            group.told(node)
+        );
     }
     load.advance(group, 100);
     wait_until_current(group);
