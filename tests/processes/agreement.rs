@@ -353,7 +353,7 @@ fn r16_a_gap_shorter_than_the_leader_timeout_causes_no_election_p() {
 #[test]
 fn r7_numbers_are_the_logs_own_and_the_same_everywhere_p() {
     let mut group = Group::start(3, "sequencer", &[SMALL, CALM].concat());
-    let mut callers = [group.client("one"), group.client("two"), group.client("three")];
+    let mut callers = ["one", "two", "three"].map(|name| group.client(name));
     let mut seen = Vec::new();
     for round in 0..60 {
         for caller in &mut callers {
