@@ -58,7 +58,7 @@ fn replies_to_dead_clients_cause_no_failed_send() {
             // The clock stands still for the client, so that it does not give up on the leader.
             let applied = group.word(0, "commands_applied") + 2;
             for _ in 0..2 {
-                client.client.send(&[7; 30_000]).unwrap();
+                client.client.send(&vec![7; 30_000]).unwrap();
             }
             client.client.flush(now);
             group.wait_until("they are applied", |all| {

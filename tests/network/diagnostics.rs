@@ -127,9 +127,9 @@ fn without_ipv6_multicast_all(command: &mut std::process::Command) {
 #[test]
 fn ipv6_works_on_a_kernel_without_ipv6_multicast_all() {
     in_lab(2, |lab| {
-        (0..=2).for_each(|n| {
-            drop(lab.on(n, &format!("ip addr add fd77::{}/64 dev eth0 nodad", n + 1)))
-        });
+        for n in 0..=2 {
+            lab.on(n, &format!("ip addr add fd77::{}/64 dev eth0 nodad", n + 1));
+        }
         let mut group = lab.init("fd77::1,9000\nfd77::2,9000", "echo", &[]);
         for node in 0..2 {
             let mut command = quorate_on(&lab.hosts.host(node));

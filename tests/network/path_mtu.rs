@@ -60,9 +60,9 @@ fn a_node_receives_larger_datagrams_than_it_sends() {
     let group = Group::start(1, "echo", &["transport.datagram_bytes=600", "transport.gso=false"]);
     let input = group.path().join("input");
     std::fs::write(&input, "x".repeat(30_000)).unwrap();
-    let mut send = quorate();
-    send.args(["send", "--set", "transport.datagram_bytes=20000", "--timeout", "40", "--config"]);
-    let sent = send.arg(&group.nodes[0].file).arg("--input").arg(input).output().unwrap();
+    let mut client = quorate();
+    client.args(["send", "--set", "transport.datagram_bytes=20000", "--timeout", "40", "--config"]);
+    let sent = client.arg(&group.nodes[0].file).arg("--input").arg(input).output().unwrap();
     assert!(sent.status.success() && err(&sent).is_empty(), "{}", err(&sent));
     assert_eq!(group.word(0, "dropped_truncated"), 0);
 }
