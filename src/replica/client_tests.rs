@@ -6,7 +6,10 @@ use zerocopy::little_endian::U32;
 use zerocopy::{FromBytes, IntoBytes};
 
 use super::tests::{Faults, GROUP, TestNetwork, World, address};
+use super::unapplied::FRAMES_MAX;
 use crate::client::{Client, ClientSettings, ClientState, CloseCause, Refusal};
+use crate::frame::Kind;
+use crate::frame::payload::CommandPrefix;
 use crate::stream::datagram::{
     DatagramHeader, DatagramKind, FLAG_LANE, HelloBody, LaneHeader, WelcomeBody, parse,
 };
@@ -271,33 +274,44 @@ fn d10_a_leader_logs_no_command_before_the_one_before_it() {
     assert_eq!(tail.sequence.0, before.sequence.0 + 2, "each once");
 }
 
-#[test]
-fn d10_what_a_leader_logged_too_early_is_taken_when_it_comes_again() {
-    let mut world = World::new(3, Faults::default(), 16);
+/// A group whose client has had command 1 applied everywhere.
+fn after_one_command(seed: u64) -> (World, Raw) {
+    let mut world = World::new(3, Faults::default(), seed);
     world.lead(1);
     assert!(world.run(1000, |world| world.all_applied() && world.nodes[0].core.commit.0.0 > 0));
     let mut raw = Raw::open(&mut world);
     raw.command(1, b"");
     assert!(world.run(500, |_| raw.poll() && raw.answers == [(1, AnswerKind::Applied)]));
     assert!(world.run(1000, |world| world.all_applied()));
-    // The next leader commits nothing for now: whether the client lacks a command that comes first here, it cannot know.
+    (world, raw)
+}
+
+/// Stops or resumes all disks. Nothing commits while they are stopped.
+fn stall(world: &mut World, stalled: bool) {
+    world.nodes.iter_mut().for_each(|node| node.stalled = stalled);
+}
+
+/// The client sequences of the commands in the log of node 1, in log order.
+fn logged(world: &World) -> Vec<u64> {
+    let log = &world.nodes[1].core.log;
+    let frames = log.frames(log.hot_base(), log.tail().position);
+    let commands = frames.filter(|(_, header, _)| header.kind() == Some(Kind::Command));
+    let prefixes = commands.map(|(_, _, payload)| CommandPrefix::read_from_prefix(payload));
+    prefixes.map(|prefix| prefix.expect("whole").0.client_sequence.get()).collect()
+}
+
+#[test]
+fn a_new_leader_logs_no_command_out_of_order_before_its_term_opens() {
+    let (mut world, mut raw) = after_one_command(16);
     world.led_by(1, 2);
-    world.nodes.iter_mut().for_each(|node| node.stalled = true);
+    stall(&mut world, true);
     raw.begin(&mut world, 1);
-    let opened = world.nodes[1].core.log.tail().sequence.0;
     for number in [3, 4, 6] {
         raw.command(number, b"");
     }
-    world.run(200, |_| !raw.poll());
-    assert_eq!(
-        world.nodes[1].core.log.tail().sequence.0,
-        opened + 2,
-        "but that 5 is missing it can"
-    );
-    world.nodes.iter_mut().for_each(|node| node.stalled = false);
-    let gaps = [(6, AnswerKind::Gap), (3, AnswerKind::Gap), (4, AnswerKind::Gap)];
-    let told = world.run(5000, |_| raw.poll() && gaps.iter().all(|gap| raw.answers.contains(gap)));
-    assert!(told, "{:?}", raw.answers);
+    let gaps = [(3, AnswerKind::Gap), (4, AnswerKind::Gap), (6, AnswerKind::Gap)];
+    assert!(world.run(500, |_| raw.poll() && raw.answers == gaps), "{:?}", raw.answers);
+    stall(&mut world, false);
     raw.begin(&mut world, 1);
     for number in 2..=4 {
         raw.command(number, b"");
@@ -306,7 +320,57 @@ fn d10_what_a_leader_logged_too_early_is_taken_when_it_comes_again() {
         assert!(answered, "{number}: {:?}", raw.answers);
     }
     assert!(world.run(1000, |world| world.all_applied()));
+    assert_eq!(logged(&world), [1, 2, 3, 4]);
     world.assert_equal_logs();
+}
+
+#[test]
+fn a_command_resent_after_a_failover_is_not_appended_again() {
+    let (mut world, mut raw) = after_one_command(18);
+    stall(&mut world, true);
+    raw.command(2, b"");
+    raw.command(3, b"");
+    assert!(world.run(500, |world| logged(world) == [1, 2, 3]));
+    world.led_by(1, 2);
+    raw.begin(&mut world, 1);
+    for number in 2..=4 {
+        raw.command(number, b"");
+    }
+    // The new command is appended before the term opens.
+    assert!(world.run(500, |world| logged(world).last() == Some(&4)));
+    stall(&mut world, false);
+    let answers = [2, 3, 4].map(|number| (number, AnswerKind::Applied));
+    assert!(world.run(5000, |_| raw.poll() && raw.answers == answers), "{:?}", raw.answers);
+    assert_eq!(logged(&world), [1, 2, 3, 4]);
+}
+
+#[test]
+fn a_session_resumes_when_the_term_opens_if_too_many_entries_are_unapplied() {
+    let mut world = World::new(3, Faults::default(), 19);
+    world.lead(1);
+    let mut user = User::new(&world);
+    assert!(world.run(20_000, |world| user.poll(world.now) == ClientState::Open));
+    assert!(world.run(1000, |world| world.all_applied()));
+    stall(&mut world, true);
+    world.append(FRAMES_MAX as u64, 0);
+    user.client.send(b"behind the backlog").expect("open");
+    assert!(world.run(5000, |world| {
+        user.poll(world.now);
+        logged(world) == [1]
+    }));
+    world.led_by(1, 2);
+    let hellos = user.client.counters().hellos;
+    assert!(world.run(100_000, |world| {
+        user.poll(world.now);
+        user.client.counters().hellos > hellos + 6
+    }));
+    assert_eq!(user.client.state(), ClientState::Connecting);
+    stall(&mut world, false);
+    assert!(world.run(5000, |world| {
+        user.poll(world.now);
+        user.answers == 1
+    }));
+    assert_eq!(logged(&world), [1]);
 }
 
 #[test]

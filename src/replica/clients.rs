@@ -17,6 +17,7 @@ use super::invitations::Invitations;
 use super::quorum;
 use super::settings::CoreSettings;
 use super::text::Text;
+use super::unapplied;
 use crate::frame::Kind;
 use crate::frame::payload::{CommandPrefix, SessionOpen};
 use crate::journal::SegmentMemory;
@@ -25,7 +26,7 @@ use crate::limits::{
 };
 use crate::mutants::Mutant;
 use crate::service::{CloseReason, Reply, Service};
-use crate::session::{Answer, Outcome, State, Verdict};
+use crate::session::{Answer, Outcome, SessionInfo, State, Verdict};
 use crate::stream::datagram::{
     DatagramHeader, DatagramKind, FLAG_LANE, HelloBody, LaneHeader, RefuseBody, RefuseReason,
     WelcomeBody,
@@ -67,6 +68,9 @@ pub(super) struct Clients {
     owing: VecDeque<LaneIndex>,
     scratch: Box<[u8]>,
     expiry_at: Nanos,
+    /// Below this position the log may hold commands that no lane accounts for: those of earlier
+    /// terms and of closed lanes.
+    pub(super) untracked_end: Position,
 }
 
 /// What a leader knows of one lane's commands.
@@ -78,8 +82,6 @@ struct Ingress {
     /// The last command whose answer was written to the lane, or that needs none: what comes first tells where they begin. Until
     /// then nothing is answered, or the answers to what comes again would stand behind those to what came later.
     answered: Option<ClientSequence>,
-    /// A command of this lane was taken in or turned away: what follows is the next one, or misses it.
-    judged: bool,
     owes: bool,
     /// The message at the front is a query that waits.
     queries: bool,
@@ -124,6 +126,7 @@ impl Clients {
             owing: VecDeque::with_capacity(settings.lanes_max),
             scratch: vec![0; scratch_bytes.min(REPLY_BYTES_MAX)].into_boxed_slice(),
             expiry_at: Nanos(0),
+            untracked_end: Position(0),
         }
     }
 
@@ -192,11 +195,6 @@ impl Clients {
             }
             Outcome::Refused { session, client_sequence, why } => {
                 if let Some(lane) = self.lanes.find(session) {
-                    if let (Verdict::Gap { .. }, Some(info)) = (why, state.sessions().info(session))
-                    {
-                        // It is in the log, and took no effect: when it comes again, it is not there yet.
-                        self.ingress[lane.0 as usize].appended = info.last;
-                    }
                     let kind = refusal(why);
                     let header = AnswerHeader::new(kind, client_sequence, state.sequence());
                     // Without room the client learns it by asking again.
@@ -274,27 +272,21 @@ impl Clients {
         self.lanes.answer(lane, header, &[bytes]).is_ok()
     }
 
-    /// A lane begins for a session that is open.
-    fn begin<S: Service>(
+    /// Begins a lane for a session whose commands through `appended` are in the log.
+    fn begin(
         &mut self,
         now: Nanos,
-        state: &State<S>,
         session: SessionId,
+        appended: ClientSequence,
         hello: PendingHello,
-    ) -> Option<ClientSequence> {
-        let last = state.sessions().info(session)?.last;
-        // Commands of an older lane may be in the log and not applied yet: they are not appended again.
-        let appended = self
-            .lanes
-            .find(session)
-            .map_or(last, |old| self.ingress[old.0 as usize].appended.max(last));
+    ) -> Option<()> {
         let opened = self.lanes.open(now, session, hello.epoch, hello.from).ok()?;
         if let crate::stream::lanes::Opened::New(lane) = opened {
             // What an older lane in this place asked is not in this one: its client asks again.
             self.queries.retain(|query| query.lane != lane);
             self.ingress[lane.0 as usize] = Ingress { session, appended, ..Ingress::default() };
         }
-        Some(last)
+        Some(())
     }
 }
 
@@ -346,9 +338,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let session = SessionId(body.session.get());
         let known = self.state.sessions().info(session);
         if known.is_some_and(|info| info.nonce == pending.nonce) {
-            // Also before the term is open: its commands share the sync of the term's first entry. What of them is in the
-            // log and not applied yet comes again, behind itself, and is answered with what the first one did.
-            return self.welcome(now, session, pending);
+            // Also before the term is open, so that its commands share the sync of the term's first entry.
+            if !self.welcome(now, session, pending) && !opened {
+                self.clients.early.keep(from, hello);
+            }
+            return;
         }
         if !opened {
             return self.clients.early.keep(from, hello); // whether its session is there is not known yet
@@ -357,7 +351,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return self.refuse(now, from, body.nonce, RefuseReason::UnknownSession);
         }
         if let Some(session) = self.state.sessions().find_nonce(pending.nonce) {
-            return self.welcome(now, session, pending);
+            self.welcome(now, session, pending);
+            return;
         }
         let waiting = self.clients.hellos.iter_mut().find(|known| known.nonce == pending.nonce);
         if let Some(known) = waiting {
@@ -398,15 +393,28 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         };
         let Some(hello) = self.clients.hellos.remove(at) else { return };
         match session {
-            Some(session) => self.welcome(now, session, hello),
+            Some(session) => _ = self.welcome(now, session, hello),
             None => self.refuse(now, hello.from, U64::new(nonce), RefuseReason::SessionsFull),
         }
     }
 
-    fn welcome(&mut self, now: Now, session: SessionId, hello: PendingHello) {
-        let Some(last) = self.clients.begin(now.at, &self.state, session, hello) else {
-            return self.refuse(now, hello.from, U64::new(hello.nonce), RefuseReason::BackPressure);
+    /// Answers a hello for an open session. Returns false, with nothing sent, while too many entries
+    /// are unapplied to tell which commands of the session are in the log.
+    fn welcome(&mut self, now: Now, session: SessionId, hello: PendingHello) -> bool {
+        let Some(SessionInfo { last, .. }) = self.state.sessions().info(session) else {
+            return false;
         };
+        let appended = if let Some(old) = self.clients.lanes.find(session) {
+            Some(self.clients.ingress[old.0 as usize].appended.max(last))
+        } else {
+            let frames = self.log.frames(self.applied.0, self.clients.untracked_end);
+            unapplied::last_command(frames, session, last)
+        };
+        let Some(appended) = appended else { return false };
+        if self.clients.begin(now.at, session, appended, hello).is_none() {
+            self.refuse(now, hello.from, U64::new(hello.nonce), RefuseReason::BackPressure);
+            return true;
+        }
         let time = self.cluster_time(now);
         self.state.sessions_mut().touch(session, time);
         let body = WelcomeBody {
@@ -419,6 +427,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         };
         let header = self.header(DatagramKind::Welcome, now);
         self.send(Destination::Address(hello.from), &header, body.as_bytes());
+        true
     }
 
     fn refuse(&mut self, now: Now, to: SocketAddr, nonce: U64, reason: RefuseReason) {
@@ -565,7 +574,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             let Some(lane) = self.clients.lanes.next_ready() else { break };
             let Ok(Some(message)) = self.clients.lanes.message(lane) else { continue };
             let number = message.request().client_sequence();
-            self.clients.ingress[lane.0 as usize].judged = true;
             if !self.tell_client(lane, AnswerKind::NoQuorum, number) {
                 self.clients.lanes.put_back(lane);
                 break;
@@ -642,7 +650,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let Some(info) = self.state.sessions().info(ingress.session) else {
             return self.tell_client(lane, AnswerKind::UnknownSession, command);
         };
-        // Commands of an earlier leader's may have been applied since the lane began.
         let appended = ingress.appended.max(info.last);
         let again = command <= appended && self.settings.mutants.has(Mutant::ApplyTwice);
         let answered = &mut self.clients.ingress[lane.0 as usize].answered;
@@ -656,11 +663,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             self.counters.duplicates += 1;
             return true; // in the log already: its answer comes when it is applied
         }
-        let opened = matches!(&self.work, Work::Leader(leading) if leading.opened);
-        // Before the term is open a client may have the answers of commands that are not applied here yet: what is missing
-        // before this one is judged when it is applied.
-        let judged = core::mem::replace(&mut self.clients.ingress[lane.0 as usize].judged, true);
-        if (opened || judged) && command.0 != appended.0 + 1 && !again {
+        if command.0 != appended.0 + 1 && !again {
             self.counters.gaps_refused += 1;
             return self.tell_client(lane, AnswerKind::Gap, command);
         }
@@ -790,6 +793,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         if matches!(why, CloseReason::Protocol | CloseReason::GivenUp) {
             self.clients.lanes.close(lane); // nothing behind this can be understood, or can follow
+            self.clients.untracked_end = self.log.tail().position;
         } else {
             self.clients.lanes.consume(now.at, lane);
         }

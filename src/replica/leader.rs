@@ -139,6 +139,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             other.voter = peer.voter && peer.node != self.settings.identity.node;
         }
         self.sender.restart(self.log.hot_base(), tail.position);
+        self.clients.untracked_end = tail.position;
         self.work = Work::Leader(Leading {
             leadership,
             others,

@@ -55,6 +55,7 @@ pub mod take_over;
 #[cfg(test)]
 pub(crate) mod tests;
 mod text;
+mod unapplied;
 
 pub use self::core::{Core, Deadlines, Now, Start};
 pub use self::observe::{Doing, Observation};
