@@ -173,7 +173,7 @@ impl Mutant {
         (Self::AcknowledgeAhead, "acknowledge-ahead", &["committed_on_a_quorum"]),
         (Self::AcknowledgeUnmatched, "acknowledge-unmatched", &["committed_on_a_quorum"]),
         (Self::NoCheckQuorum, "no-check-quorum", &["check_quorum"]),
-        (Self::ApplyTwice, "apply-twice", &["applied_twice"]),
+        (Self::ApplyTwice, "apply-twice", &["applied_twice", "logged_twice"]),
         (Self::AnswerWithoutQuorum, "answer-without-quorum", &["linearizable"]),
         (Self::CutCommitted, "cut-committed", &["committed_cut", "cut_kept", "assertion"]),
         (Self::ReservedVoteUndecided, "reserved-vote-undecided", ELECTED_WRONGLY),

@@ -1,11 +1,13 @@
 //! What must always hold, looked at after every step of every thread. One file for each kind of promise.
 
+mod commands;
 mod effects;
 mod history;
 mod leadership;
 mod local;
 mod log;
 
+use commands::Commands;
 use effects::Effects;
 use history::History;
 use leadership::Leaderships;
@@ -86,6 +88,7 @@ pub const CHECKERS: &[&str] = &[
     "promise_lost",
     "state_hash",
     "applied_twice",
+    "logged_twice",
     "applied_order",
     "answered_too_early",
     "acknowledged_lost",
@@ -109,6 +112,7 @@ pub(super) struct Checks {
     logs: Logs,
     leaderships: Leaderships,
     history: History,
+    commands: Commands,
     locals: Locals,
     effects: Effects,
     /// Nothing is checked any more.
@@ -128,6 +132,7 @@ impl Checks {
             logs: Logs::new(plan),
             leaderships: Leaderships::new(plan),
             history: History::new(plan.nodes, voters(plan)),
+            commands: Commands::default(),
             locals: Locals::default(),
             effects: Effects::default(),
             rests: false,
@@ -155,6 +160,7 @@ impl Checks {
             self.logs.leader_is_complete(node, observed.fence)?;
         }
         self.history.applied(node, core.state().service())?;
+        self.commands.follow(core, observed.applied.0)?;
         self.history.hash(node, shared)
     }
 

@@ -1,0 +1,57 @@
+//! Checks that no command is in the committed log twice.
+
+use std::collections::BTreeMap;
+
+use zerocopy::FromBytes;
+
+use super::{Checked, Violation};
+use crate::frame::Kind;
+use crate::frame::payload::CommandPrefix;
+use crate::sim::machine::SimCore;
+use crate::types::{Position, Sequence};
+
+/// The commands of the committed log.
+#[derive(Default)]
+pub(super) struct Commands {
+    /// End of the entries that were checked.
+    checked: Position,
+    /// The entry of each command, by session and client sequence.
+    entries: BTreeMap<(u64, u64), Sequence>,
+}
+
+impl Commands {
+    /// Checks the entries below `applied` that this core is the first to apply.
+    pub(super) fn follow(&mut self, core: &SimCore, applied: Position) -> Checked {
+        let from = self.checked.max(core.log().hot_base());
+        self.checked = self.checked.max(applied);
+        for (_, header, payload) in core.log().frames(from, applied) {
+            if matches!(header.kind(), Some(Kind::Command | Kind::CommandBatch))
+                && let Ok((prefix, _)) = CommandPrefix::ref_from_prefix(payload)
+            {
+                let command = (prefix.session.get(), prefix.client_sequence.get());
+                self.add(command, header.sequence())?;
+            }
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, (session, number): (u64, u64), entry: Sequence) -> Checked {
+        let Some(first) = self.entries.insert((session, number), entry) else { return Ok(()) };
+        let text = format!("command {session}/{number} is in entries {first} and {entry}");
+        Err(Violation::new("logged_twice", text))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_second_entry_of_one_command_is_a_violation() {
+        let mut commands = Commands::default();
+        assert_eq!(commands.add((2, 1), Sequence(4)), Ok(()));
+        assert_eq!(commands.add((3, 1), Sequence(5)), Ok(()));
+        let violation = commands.add((2, 1), Sequence(7)).expect_err("a repeat");
+        assert_eq!(violation.text, "command 2/1 is in entries 4 and 7");
+    }
+}
