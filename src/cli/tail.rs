@@ -52,6 +52,7 @@ pub(crate) fn run(args: &Args) -> u8 {
         }
     };
     let kind = settings.group.service;
+    let mut repeats = reader.repeats();
     with_stdout(|out| {
         let mut left = args.count.unwrap_or(u64::MAX);
         let mut sought = args.from.is_none();
@@ -66,6 +67,15 @@ pub(crate) fn run(args: &Args) -> u8 {
                 Ok(Some(found)) => {
                     if found.header.kind() == Some(Kind::Padding) {
                         continue;
+                    }
+                    match repeats.original(&found) {
+                        Ok(None) => {}
+                        Ok(Some(_)) => continue,
+                        Err(trouble) => complain(&format!(
+                            "{}: cannot check term {} for repeated commands: {trouble}",
+                            directory.display(),
+                            found.header.term()
+                        )),
                     }
                     print(out, kind, args.json, found.position, &found.header, found.payload)?;
                     left -= 1;

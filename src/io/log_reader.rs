@@ -7,6 +7,7 @@
 
 mod files;
 mod place;
+mod repeats;
 
 use core::fmt;
 use std::fs::{self, File};
@@ -30,6 +31,7 @@ use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::types::{Commit, GroupId, Position, Sequence, Timestamp};
 
 pub use place::{Reads, Target};
+pub use repeats::Repeats;
 
 /// What to read.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]

@@ -4,12 +4,14 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 use quorate::error::{EXIT_FAILURE, EXIT_USAGE};
-use quorate::io::log_reader::LogReader;
+use quorate::io::log_reader::{LogReader, Repeats};
+use quorate::journal::reader::Found;
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::service::ServiceKind;
+use quorate::types::Sequence;
 
 use crate::args::Source;
-use crate::decode::Commands;
+use crate::decode::{Commands, fields};
 use crate::decoder::{Decoder, Program};
 use crate::list::{Entry, Listing, Visit};
 use crate::problem::Problem;
@@ -73,13 +75,18 @@ impl Look {
 }
 
 /// Writes entries and problems as they come.
-pub(crate) struct Print<'a> {
-    pub(crate) show: Commands<'a>,
+struct Print<'a> {
+    show: Commands<'a>,
+    repeats: Repeats,
 }
 
 impl Visit for Print<'_> {
     fn entry(&mut self, out: &mut dyn Write, entry: Entry<'_>) -> io::Result<bool> {
-        render::entry(out, self.show, &entry.found).map(|()| true)
+        let mut details = fields(&entry.found, self.show);
+        if let Some(first) = original(&mut self.repeats, &entry.found) {
+            details.insert(0, ("repeat_of", first.0.into()));
+        }
+        render::with_details(out, self.show, &entry.found, details).map(|()| true)
     }
 
     fn problem(&mut self, out: &mut dyn Write, problem: &Problem) -> io::Result<()> {
@@ -105,13 +112,23 @@ fn dump(
 ) -> io::Result<u8> {
     let show = args.look.commands(args.source.json, decoder);
     render::heading(out, show)?;
-    let listed = args.listing.list(out, show.json, reader, &mut Print { show })?;
+    let mut print = Print { show, repeats: reader.repeats() };
+    let listed = args.listing.list(out, show.json, reader, &mut print)?;
     // Behind the data, where both go to one terminal.
     out.flush()?;
     if let Some(end) = listed.end {
         say_end(reader, end);
     }
     Ok(listed.code.max(decoder_code(decoder)))
+}
+
+/// The earlier entry whose command `found` repeats. Warns if damage prevents the check.
+pub(crate) fn original(repeats: &mut Repeats, found: &Found<'_>) -> Option<Sequence> {
+    repeats.original(found).unwrap_or_else(|trouble| {
+        let term = found.header.term();
+        complain(&format_args!("cannot check term {term} for repeated commands: {trouble}"));
+        None
+    })
 }
 
 /// The exit code that a decoder earned.

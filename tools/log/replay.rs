@@ -29,7 +29,7 @@ use quorate::types::{Position, Timestamp};
 
 use crate::args::Source;
 use crate::decode::Commands;
-use crate::dump::say_end;
+use crate::dump::{original, say_end};
 use crate::render::{self, print_fields, time_text};
 use crate::select::Stretch;
 use crate::walk::{Step, lowest, walk};
@@ -150,6 +150,7 @@ fn play(
     }
     let mut pace = Pace { speed: args.speed, begun: None };
     let (mut code, mut shown) = (EXIT_DONE, 0);
+    let mut repeats = reader.repeats();
     let end = walk(reader, |step| {
         let (before, found) = match step {
             Step::Frame(before, found) => (before, found),
@@ -169,7 +170,10 @@ fn play(
         if !is_padding && (args.stretch.ends_before(&found) || args.most == Some(shown)) {
             return Ok(ControlFlow::Break(()));
         }
-        let wanted = !is_padding && args.stretch.holds(&found);
+        // With a service, the session table recognizes repeats.
+        let wanted = !is_padding
+            && args.stretch.holds(&found)
+            && (player.is_some() || original(&mut repeats, &found).is_none());
         if wanted {
             shown += 1;
             let left = pace.left(found.header.timestamp());
@@ -272,9 +276,7 @@ impl Player {
         if !shown {
             return Ok(());
         }
-        let (Outcome::Replied { session, client_sequence: number, answer }
-        | Outcome::Repeated { session, client_sequence: number, answer }) = applied.outcome
-        else {
+        let Outcome::Replied { session, client_sequence: number, answer } = applied.outcome else {
             return Ok(());
         };
         let mut bytes = vec![0; REPLY_BYTES_MAX];

@@ -10,13 +10,13 @@ use std::time::Instant;
 use quorate::error::{EXIT_DONE, EXIT_FAILURE};
 use quorate::frame::Predecessor;
 use quorate::io::background;
-use quorate::io::log_reader::{LogReader, OpenError, Target};
+use quorate::io::log_reader::{LogReader, OpenError, Repeats, Target};
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::types::Sequence;
 
 use crate::args::Source;
 use crate::decode::Commands;
-use crate::dump::{Look, decoder_code, say_end};
+use crate::dump::{Look, decoder_code, original, say_end};
 use crate::render;
 use crate::select::Selection;
 use crate::walk::{End, Step, Why, lowest, skim, start_at, walk};
@@ -73,7 +73,8 @@ fn tail(
     } else {
         args.selection.stretch().start(reader);
     }
-    let (lines, mut code, mut end) = last(args, show, reader)?;
+    let mut repeats = reader.repeats();
+    let (lines, mut code, mut end) = last(args, show, reader, &mut repeats)?;
     for line in lines {
         out.write_all(&line)?;
     }
@@ -95,7 +96,7 @@ fn tail(
             complain(&error);
             return Ok(EXIT_FAILURE);
         }
-        end = walk(reader, |step| print(out, args, show, &mut code, step))?;
+        end = walk(reader, |step| print(out, args, show, &mut repeats, &mut code, step))?;
         background::give_way();
         out.flush()?;
     }
@@ -128,6 +129,7 @@ fn print(
     out: &mut dyn Write,
     args: &Args,
     show: Commands<'_>,
+    repeats: &mut Repeats,
     code: &mut u8,
     step: Step<'_>,
 ) -> io::Result<ControlFlow<()>> {
@@ -140,7 +142,9 @@ fn print(
         Step::Frame(_, found) if args.selection.stretch().is_over(&found) => {
             return Ok(ControlFlow::Break(()));
         }
-        Step::Frame(_, found) if args.selection.wants(&found) => {
+        Step::Frame(_, found)
+            if args.selection.wants(&found) && original(repeats, &found).is_none() =>
+        {
             render::entry(out, show, &found)?;
         }
         Step::Frame(..) => {}
@@ -151,12 +155,17 @@ fn print(
 type Lines = VecDeque<Vec<u8>>;
 
 /// The last lines from where the reader stands, problems in between included.
-fn last(args: &Args, show: Commands<'_>, reader: &mut LogReader) -> io::Result<(Lines, u8, End)> {
+fn last(
+    args: &Args,
+    show: Commands<'_>,
+    reader: &mut LogReader,
+    repeats: &mut Repeats,
+) -> io::Result<(Lines, u8, End)> {
     let mut lines = Lines::new();
     let mut code = EXIT_DONE;
     let end = walk(reader, |step| {
         let mut line = Vec::new();
-        let flow = print(&mut line, args, show, &mut code, step)?;
+        let flow = print(&mut line, args, show, repeats, &mut code, step)?;
         if !line.is_empty() {
             lines.push_back(line);
         }

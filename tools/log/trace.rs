@@ -21,6 +21,7 @@ use quorate::types::{Position, Sequence, Timestamp};
 
 use crate::args::Source;
 use crate::counters::page;
+use crate::dump::original;
 use crate::find::arrive;
 use crate::get::{gone, wanted};
 use crate::peer::{Peer, others};
@@ -121,6 +122,12 @@ fn trace(args: &Args, reader: &mut LogReader) -> Result<Option<Vec<Event>>, Trou
         "chain": format!("{:08x}", header.chain().0),
     });
     events.push(Event { what: "appended", time: Some(header.timestamp()), detail });
+    let mut repeats = reader.repeats();
+    if let Some(found) = entry(reader, Target::Position(command.position))?
+        && let Some(first) = original(&mut repeats, &found)
+    {
+        events.push(Event { what: "repeat", time: None, detail: json!({ "repeat_of": first.0 }) });
+    }
     reader.restart(behind);
     events.extend(afterwards(reader, &command));
     events.extend(facts(args, reader, &command));
@@ -202,6 +209,10 @@ fn afterwards(reader: &mut LogReader, command: &Command) -> Vec<Event> {
         if found.header.kind() == Some(Kind::SessionClose) {
             events.push(Event { what: "session closed", time: Some(time), detail });
             return Ok(ControlFlow::Break(()));
+        }
+        if of(&found).is_some_and(|later| later.prefix.client_sequence.get() == number) {
+            events.push(Event { what: "repeated", time: Some(time), detail });
+            return Ok(ControlFlow::Continue(()));
         }
         let has_reply = CommandPrefix::read_from_prefix(found.payload)
             .is_ok_and(|(prefix, _)| prefix.received_through.get() >= number);

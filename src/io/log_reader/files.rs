@@ -29,7 +29,7 @@ pub(super) struct Files {
     pub(super) reads: Cell<Reads>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) enum Place {
     /// One file, its payload starting here.
     File(PathBuf, Position),

@@ -1,0 +1,171 @@
+//! Recognizes commands that are in a log twice.
+
+use std::collections::HashMap;
+
+use zerocopy::FromBytes;
+
+use super::{Files, LogReader, Target};
+use crate::frame::Kind;
+use crate::frame::payload::CommandPrefix;
+use crate::io::background::Pace;
+use crate::journal::reader::{Found, Trouble, Walker};
+use crate::types::{Position, Sequence, Term};
+
+/// How far the log is searched on each side of a term's start, in bytes: four replication windows
+/// of the default size.
+const REACH_BYTES: u64 = 16 * 1024 * 1024;
+
+/// Tells whether an entry repeats an earlier command. Created by [`LogReader::repeats`].
+///
+/// A leader that runs version 0.1.0 can append a command again when its client resends it during a
+/// failover. The service applies the command once. A program that acts on the log must skip the
+/// repeat.
+///
+/// Repeats follow the start of a term closely, so only the 16 MiB on each side of it are searched.
+/// The search has its own read position: entries can be checked in any order, wherever reading
+/// began. A repeat is not recognized once retention has deleted the first copy.
+///
+/// ```no_run
+/// use quorate::io::log_reader::{LogReader, ReadOptions};
+///
+/// let mut reader = LogReader::open("group/node-0".as_ref(), ReadOptions::default())?;
+/// let mut repeats = reader.repeats();
+/// while let Ok(Some(found)) = reader.next_frame() {
+///     if let Ok(None) = repeats.original(&found) {
+///         println!("{}", found.header.sequence());
+///     }
+/// }
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[derive(Debug)]
+pub struct Repeats {
+    reader: LogReader,
+    /// The term that was checked last, and the position from which it has no repeats.
+    term: Option<(Term, Position)>,
+    /// `first` holds the commands from here up to the position of `reader`.
+    from: Position,
+    /// The first entry of each command, by session and client sequence.
+    first: HashMap<(u64, u64), (Position, Sequence)>,
+    pace: Pace,
+}
+
+impl LogReader {
+    /// Returns a detector of repeated commands in this log.
+    #[must_use]
+    pub fn repeats(&self) -> Repeats {
+        let source = self.walker.source();
+        let files = Files::new(source.segment_bytes, source.place.clone());
+        let files = Files { cut: source.cut, ..files };
+        let mut reader = Self {
+            path: self.path.clone(),
+            segments: self.segments.clone(),
+            tier: self.tier.clone(),
+            shared: None,
+            end: Position(u64::MAX),
+            walker: Walker::new(files, source.segment_bytes, self.before()),
+            ..*self
+        };
+        reader.find_page();
+        let (first, pace) = (HashMap::new(), Pace::default());
+        Repeats { reader, term: None, from: Position(u64::MAX), first, pace }
+    }
+}
+
+impl Repeats {
+    /// Returns the earlier entry that holds the same command as `found`, or `None` if `found` is
+    /// not a repeat.
+    ///
+    /// # Errors
+    /// The part of the log that must be searched is damaged or was deleted meanwhile. The error is
+    /// returned once; later entries of the same term count as not repeated.
+    pub fn original(&mut self, found: &Found<'_>) -> Result<Option<Sequence>, Trouble> {
+        let Some(command) = command_of(found) else { return Ok(None) };
+        let term = found.header.term();
+        match self.search(term, found.position) {
+            Ok(false) => Ok(None),
+            Ok(true) => {
+                let first = self.first.get(&command).filter(|(at, _)| *at < found.position);
+                Ok(first.map(|&(_, sequence)| sequence))
+            }
+            Err(trouble) => {
+                (self.term, self.from) = (Some((term, Position(0))), Position(u64::MAX));
+                Err(trouble)
+            }
+        }
+    }
+
+    /// Records the commands before `position`. Returns false if no repeat can be there.
+    fn search(&mut self, term: Term, position: Position) -> Result<bool, Trouble> {
+        let end = match self.term {
+            Some((known, end)) if known == term => end,
+            _ => self.enter(term, position)?,
+        };
+        if position >= end {
+            return Ok(false);
+        }
+        self.reach(position);
+        while self.reader.before().position < position
+            && let Some(found) = self.reader.next_frame()?
+        {
+            if let Some(command) = command_of(&found) {
+                self.first.entry(command).or_insert((found.position, found.header.sequence()));
+            }
+            self.pace.give_way_at(found.position);
+        }
+        Ok(true)
+    }
+
+    /// Prepares the search around the start of `term`, which holds `position`. Returns the position
+    /// from which the term has no repeats.
+    fn enter(&mut self, term: Term, position: Position) -> Result<Position, Trouble> {
+        self.reach(position);
+        if self.reader.has_left(self.reader.segments.first().map_or(position, |file| file.base)) {
+            self.refresh();
+        }
+        let searched = self.reader.before();
+        self.reader.go_to(Target::Term(term))?;
+        let start = self.reader.before();
+        let from = Position(start.position.0.saturating_sub(REACH_BYTES));
+        // A new leader may have truncated entries that were read before they were committed.
+        let resumes =
+            self.reader.stops_at_commit() && (self.from..=searched.position).contains(&from);
+        let has_earlier_term = start.sequence.0 > 0 && start.term < term;
+        if resumes {
+            self.first.retain(|_, (at, _)| *at >= from);
+            self.reader.restart(searched);
+            self.from = from;
+        } else if has_earlier_term {
+            self.first.clear();
+            self.pace = Pace::default();
+            self.reader.go_to(Target::Position(from))?;
+            self.from = from;
+        } else {
+            self.from = Position(u64::MAX);
+        }
+        let end = if has_earlier_term { start.position.plus(REACH_BYTES) } else { Position(0) };
+        self.term = Some((term, end));
+        Ok(end)
+    }
+
+    /// Makes sure that the reader knows the files and the commit position up to `position`.
+    fn reach(&mut self, position: Position) {
+        let base = position.segment_base(self.reader.segment_bytes());
+        let mut files = self.reader.segments.iter().rev();
+        let known = files.any(|file| file.base == base && file.header.is_ok());
+        if !known || self.reader.limit() <= position {
+            self.refresh();
+        }
+    }
+
+    fn refresh(&mut self) {
+        // After a failure the old list stays in use, and a read that needs more reports it.
+        let _ = self.reader.refresh();
+    }
+}
+
+/// Session and client sequence, if the entry is a command or a batch.
+fn command_of(found: &Found<'_>) -> Option<(u64, u64)> {
+    let is_command = matches!(found.header.kind(), Some(Kind::Command | Kind::CommandBatch));
+    let (prefix, _) = CommandPrefix::ref_from_prefix(found.payload).ok().filter(|_| is_command)?;
+    Some((prefix.session.get(), prefix.client_sequence.get()))
+}
