@@ -45,6 +45,13 @@ enum Phase {
     Closed(CloseCause),
 }
 
+/// When heartbeats were sent to check that a node which owes a reply is alive.
+#[derive(Clone, Copy, Debug)]
+struct Probes {
+    first: Nanos,
+    last: Nanos,
+}
+
 /// Everything but the network.
 #[derive(Debug)]
 pub(super) struct Session {
@@ -83,6 +90,7 @@ pub(super) struct Session {
     in_flight_max: usize,
     /// When bytes last moved, either way, or the lane began, or the first request was made after quiet.
     waits_since: Nanos,
+    probes: Option<Probes>,
     pub(super) counters: ClientCounters,
 }
 
@@ -124,6 +132,7 @@ impl Session {
             command_bytes_max: COMMAND_BYTES_MAX,
             in_flight_max: settings.in_flight_max,
             waits_since: Nanos(0),
+            probes: None,
             counters: ClientCounters::default(),
             settings,
         }
@@ -456,6 +465,11 @@ impl Session {
             self.say_hello(ask, network);
             return 1;
         }
+        if self.is_open() && now >= self.probe_due() {
+            let first = self.unanswered_probes().map_or(now, |probes| probes.first);
+            self.probes = Some(Probes { first, last: now });
+            self.end.probe();
+        }
         self.transmit(now, network)
     }
 
@@ -515,6 +529,21 @@ impl Session {
         }
     }
 
+    /// The probes sent since the node was last heard.
+    fn unanswered_probes(&self) -> Option<Probes> {
+        self.probes.filter(|probes| probes.first > self.end.heard())
+    }
+
+    /// When to probe the node. Once it has acknowledged a request, it is silent until the reply, so
+    /// only a probe can tell a slow commit from a crash.
+    fn probe_due(&self) -> Nanos {
+        if self.outbox.unanswered() == 0 || self.outbox.tail() > self.end.acknowledged() {
+            return Nanos(u64::MAX);
+        }
+        let since = self.unanswered_probes().map_or(self.end.heard(), |probes| probes.last);
+        since.plus(self.settings.end.heartbeat_ns)
+    }
+
     /// When the node has been silent for too long.
     fn patience_ends(&self) -> Nanos {
         let (settings, heard) = (&self.settings, self.end.heard());
@@ -524,7 +553,10 @@ impl Session {
         if self.outbox.unanswered() == 0 {
             return silent;
         }
-        silent.min(self.waits_since.plus(settings.answer_timeout_ns))
+        // Counted from the first probe, so that a program that polls rarely keeps its lane.
+        let probed =
+            self.unanswered_probes().map(|probes| probes.first.plus(settings.reconnect_ns));
+        probed.unwrap_or(silent).min(silent).min(self.waits_since.plus(settings.answer_timeout_ns))
     }
 
     pub(super) fn deadline(&self) -> Nanos {
@@ -541,7 +573,9 @@ impl Session {
         match &self.phase {
             Phase::Closed(_) => Nanos(u64::MAX),
             Phase::Searching(search) => search.deadline().min(closing),
-            Phase::Open => self.end.deadline().min(self.patience_ends()).min(closing),
+            Phase::Open => {
+                self.end.deadline().min(self.patience_ends()).min(self.probe_due()).min(closing)
+            }
         }
     }
 }

@@ -397,6 +397,54 @@ fn a_command_that_comes_again_is_answered_before_those_behind_it() {
     assert_eq!(raw.answers, both);
 }
 
+/// A client whose command the leader has acknowledged and cannot commit.
+fn awaiting_a_reply(seed: u64) -> (World, User) {
+    let mut world = World::new(3, Faults::default(), seed);
+    world.lead(1);
+    let mut user = User::new(&world);
+    assert!(world.run(20_000, |world| user.poll(world.now) == ClientState::Open));
+    world.nodes[0].stalled = true;
+    user.client.send(b"a command").expect("open");
+    world.run(250, |world| user.poll(world.now) != ClientState::Open);
+    assert_eq!(user.answers, 0);
+    (world, user)
+}
+
+#[test]
+fn a_client_leaves_a_leader_that_dies_holding_its_command() {
+    let (mut world, mut user) = awaiting_a_reply(20);
+    world.wire.borrow_mut().cut_off = vec![address(0)];
+    let died = world.now;
+    world.led_by(1, 2);
+    assert!(world.run(100_000, |world| {
+        user.poll(world.now);
+        user.answers == 1
+    }));
+    let took = world.now.since(died);
+    assert!(took < 200 * Nanos::MILLISECOND, "{took} ns");
+}
+
+#[test]
+fn a_client_stays_with_a_live_leader_that_commits_slowly() {
+    for poll_every_ns in [0, 200 * Nanos::MILLISECOND] {
+        let (mut world, mut user) = awaiting_a_reply(21);
+        let (until, mut polled) = (world.now.plus(700 * Nanos::MILLISECOND), world.now);
+        assert!(world.run(100_000, |world| {
+            if world.now.since(polled) >= poll_every_ns {
+                polled = world.now;
+                assert_eq!(user.poll(world.now), ClientState::Open);
+            }
+            world.now >= until
+        }));
+        world.nodes[0].stalled = false;
+        assert!(world.run(5000, |world| {
+            user.poll(world.now);
+            user.answers == 1
+        }));
+        assert_eq!(user.client.counters().lanes, 1);
+    }
+}
+
 #[test]
 fn g3_a_follower_that_hears_its_leader_no_more_says_no_quorum_and_names_nobody() {
     let mut world = World::new(3, Faults::default(), 3);

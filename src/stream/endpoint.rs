@@ -262,6 +262,11 @@ impl LaneEnd {
         self.status_due = Nanos(0);
     }
 
+    /// Makes the next [`LaneEnd::transmit`] send a heartbeat, which the other end answers at once.
+    pub(crate) fn probe(&mut self) {
+        self.sender.speak_now();
+    }
+
     /// Sends all that is due; returns how many times it called the network. `template` gives group, node, leadership and
     /// incarnation.
     pub fn transmit<N: Network>(
