@@ -401,6 +401,17 @@ pub enum CoreToControl {
     },
 }
 
+impl CoreToControl {
+    /// Whether the node's log has diverged from the group's, if this message says so either way.
+    pub(crate) const fn diverged(&self) -> Option<bool> {
+        match self {
+            Self::Event(CoreEvent::Diverged { .. } | CoreEvent::KeepsLog { .. }) => Some(true),
+            Self::Entered { .. } => Some(false),
+            _ => None,
+        }
+    }
+}
+
 /// What the core reports besides. Numbers only: control writes the words.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]

@@ -135,6 +135,9 @@ fn text(value: &Value) -> String {
 }
 
 fn human(out: &mut dyn Write, status: &Value) -> io::Result<()> {
+    if let Some(why) = status["diverged"].as_object() {
+        writeln!(out, "{:<12} {} {}", "DIVERGED", text(&why["code"]), text(&why["text"]))?;
+    }
     for key in [
         "node",
         "name",

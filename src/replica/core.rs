@@ -108,6 +108,8 @@ pub struct Core<N, M, S> {
     pub(super) cutting: Option<Cutting>,
     pub(super) may_ack_memory: bool,
     pub(super) provisional: bool,
+    /// The log contradicts the group's, and the node has not entered a term since.
+    pub(super) diverged: bool,
     /// In force: what the newest applied entries say.
     pub(super) controls: Values,
     /// One of them.
@@ -196,6 +198,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             cutting: None,
             may_ack_memory: false,
             provisional,
+            diverged: false,
             controls,
             durability,
             listed,
@@ -596,6 +599,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Hands a fact to control. Answers to requests have slots that nothing else may take.
     pub(super) fn tell(&mut self, fact: CoreToControl) {
+        self.diverged = fact.diverged().unwrap_or(self.diverged);
         let answer = matches!(
             fact,
             CoreToControl::Fenced { .. }

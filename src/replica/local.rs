@@ -19,7 +19,7 @@ use crate::journal::SegmentMemory;
 use crate::journal::hot::HotLog;
 use crate::limits::{LOCAL_QUERIES_MAX, LOCAL_QUESTION_BYTES_MAX, LOCAL_REPLY_BYTES_MAX};
 use crate::mutants::Mutant;
-use crate::service::{Reply, Service};
+use crate::service::{Rejection, Reply, Service};
 use crate::stream::datagram::{DatagramKind, parse};
 use crate::stream::local::{
     ANSWERS_DIAGNOSTICS, ANY_AGE_NS, CommitAnswer, CommitQuestion, LocalAnswerBody, LocalOutcome,
@@ -306,6 +306,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if matches!(self.work, Work::Halted) {
             return Some(LocalOutcome::Stopping);
         }
+        if self.diverged {
+            return Some(LocalOutcome::Rejected);
+        }
         let there = self.state.sequence() >= waiting.at_least || self.planted(Mutant::IgnoreDemand);
         if there && waiting.is_satisfied(since, self.locals.known) {
             return Some(LocalOutcome::Answered);
@@ -328,6 +331,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             }
         } else {
             self.counters.local_refusals += 1;
+            if outcome == LocalOutcome::Rejected {
+                code = Rejection::DIVERGED.0;
+            }
         }
         let length = reply.written().len();
         let mut answer = self.local_answer(now, waiting.nonce, waiting.number, outcome);

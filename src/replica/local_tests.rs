@@ -26,12 +26,12 @@ fn network(world: &World, port: u16) -> TestNetwork {
     TestNetwork { own: address(port), members, wire: Rc::clone(&world.wire), batch: vec![] }
 }
 
-fn reader(world: &World) -> Reader<TestNetwork> {
+pub(super) fn reader(world: &World) -> Reader<TestNetwork> {
     Reader::new(GROUP, 5, network(world, 1000))
 }
 
 /// Asks, and lets time pass until the answer is here.
-fn ask(
+pub(super) fn ask(
     world: &mut World,
     reader: &mut Reader<TestNetwork>,
     node: u16,

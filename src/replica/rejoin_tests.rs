@@ -1,8 +1,11 @@
 //! Cores that are told to follow in a generation which went on from an older log than theirs.
 
+use super::local_tests::{ask, reader};
 use super::pull_tests::behind;
 use super::tests::{Faults, World, leadership};
+use crate::client::{Demand, ReadOutcome};
 use crate::link::{ControlToCore, CoreEvent, CoreToControl, MatchReply, Purpose};
+use crate::service::Rejection;
 use crate::types::{Chain, Generation, Leadership, NodeId, Position, Term};
 
 /// First leadership of a generation that a person opened.
@@ -99,4 +102,19 @@ fn d2_logs_that_part_below_memory_are_kept_too() {
     let diverged =
         |f: &CoreToControl| matches!(f, CoreToControl::Event(CoreEvent::Diverged { .. }));
     assert!(world.keeps(0).is_none() && world.nodes[0].facts.iter().any(diverged));
+}
+
+#[test]
+fn a_diverged_node_refuses_queries_until_it_enters_a_term() {
+    let kept = parts_below_memory(|chain| chain);
+    let contradicted = parts_below_memory(|chain| Chain(chain.0 ^ 1));
+    for mut world in [kept, contradicted] {
+        world.cut_off(&[]);
+        let mut reader = reader(&world);
+        let (outcome, _, reply) = ask(&mut world, &mut reader, 0, Demand::default());
+        assert_eq!(outcome, ReadOutcome::Rejected { code: Rejection::DIVERGED.0 });
+        assert!(reply.is_empty());
+        world.nodes[0].order(ControlToCore::Lead(newer()));
+        assert_eq!(ask(&mut world, &mut reader, 0, Demand::default()).0, ReadOutcome::Answered);
+    }
 }

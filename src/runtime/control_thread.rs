@@ -404,6 +404,7 @@ impl<E: Storage> ControlThread<E> {
             self.orders.on_core(&fact);
             self.lane.repairs.losses.on_core(&fact);
             self.note_parting(&fact);
+            self.outlook.on_core(&fact);
             self.lane.on_core(now, &fact);
             if let CoreToControl::Opened(leadership) = fact {
                 self.lead_locations(now, leadership);

@@ -263,6 +263,15 @@ fn with_outlook(mut status: Value, outlook: &Outlook, now: Nanos) -> Value {
         object.insert("since".into(), format!("{:.3}", outlook.since()).into());
         object.insert("since_ms".into(), outlook.lasts_ms(now).into());
         object.insert("last_transfer".into(), outlook.last_transfer().into());
+        let divergence = outlook
+            .divergence()
+            .map(|event| json!({"code": format!("Q-{}", event.code()), "text": event.to_string()}));
+        if divergence.is_some() {
+            // The node hears the leader, but replicates nothing.
+            object.insert("role".into(), "none".into());
+            object.insert("standing".into(), "diverged".into());
+        }
+        object.insert("diverged".into(), divergence.into());
     }
     status
 }

@@ -7,7 +7,7 @@ use jiff::Timestamp;
 
 use crate::control::election::Election;
 use crate::control::event::Event;
-use crate::link::SharedWords;
+use crate::link::{CoreToControl, SharedWords};
 use crate::types::{Nanos, NodeId};
 
 /// The latest look at it.
@@ -18,6 +18,8 @@ pub(super) struct Outlook {
     since: (Nanos, Timestamp),
     /// How the last hand-over by this node ended, in words.
     last_transfer: Option<String>,
+    /// Why the node does not follow, while its log contradicts the group's.
+    divergence: Option<Event>,
 }
 
 /// What is seen at one moment.
@@ -32,7 +34,7 @@ impl Outlook {
     /// Before anything was seen.
     pub(super) fn new(now: Nanos) -> Self {
         let seen = Seen { quorum: false, leader: None, term: 0 };
-        Self { seen, since: (now, wall()), last_transfer: None }
+        Self { seen, since: (now, wall()), last_transfer: None, divergence: None }
     }
 
     /// Keeps how a hand-over ended, for whoever ordered it.
@@ -40,6 +42,22 @@ impl Outlook {
         if matches!(event, Event::Transferred { .. } | Event::TransferFailed { .. }) {
             self.last_transfer = Some(event.to_string());
         }
+    }
+
+    /// Tracks whether the log has diverged.
+    pub(super) fn on_core(&mut self, fact: &CoreToControl) {
+        match (fact.diverged(), fact) {
+            (Some(true), CoreToControl::Event(event)) => {
+                self.divergence = Event::of_core(*event).into_iter().flatten().next();
+            }
+            (Some(false), _) => self.divergence = None,
+            _ => {}
+        }
+    }
+
+    /// The event that reported the divergence, while it lasts.
+    pub(super) fn divergence(&self) -> Option<&Event> {
+        self.divergence.as_ref()
     }
 
     /// Looks.

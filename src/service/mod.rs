@@ -151,6 +151,8 @@ impl Rejection {
     pub const EVENTS_FULL: Self = Self(0xFF06);
     /// The event is too long.
     pub const EVENT_TOO_LONG: Self = Self(0xFF07);
+    /// The node refuses local queries because its log has diverged from the group's.
+    pub const DIVERGED: Self = Self(0xFF08);
 
     /// What a code of the engine means, in words.
     #[must_use]
@@ -158,6 +160,9 @@ impl Rejection {
         match self {
             Self::MALFORMED_BATCH => Some("the lengths in the batch do not add up"),
             Self::REPLY_TOO_LONG => Some("the reply does not fit"),
+            Self::DIVERGED => {
+                Some("this node's log has diverged from the group's; ask another node")
+            }
             Self::REPLY_SPACE => Some("the group has no room to keep the reply"),
             Self::TIMERS_FULL => Some("as many timers are pending as may be"),
             Self::UNIT_TIMERS_FULL => Some("changes more timers at once than can be undone"),

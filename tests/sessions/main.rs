@@ -7,4 +7,5 @@ mod group;
 #[path = "../support/log_files/mod.rs"]
 mod log_files;
 
+mod diverged;
 mod repeats;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::history::History;
 use super::{Checked, Violation};
 use crate::client::ReadOutcome;
+use crate::service::Rejection;
 use crate::sim::reader::Read;
 use crate::types::{Nanos, Sequence};
 
@@ -34,6 +35,8 @@ impl Locals {
             (ReadOutcome::Behind, Some(lag)) if lag.sequence >= asked.demand.at_least => {
                 return fail("local_demand", "it holds what it refuses");
             }
+            // One of two voters keeps its log until it learns that the other continued as agreed.
+            (ReadOutcome::Rejected { code }, _) if code == Rejection::DIVERGED.0 => return Ok(()),
             (ReadOutcome::Rejected { .. } | ReadOutcome::TooLong, _) => {
                 return fail("local_answer", "no question is one to be rejected");
             }
