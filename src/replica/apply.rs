@@ -98,7 +98,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             && !leading.opened
             && applied >= leading.term_opened
         {
-            leading.opened = true;
+            (leading.opened, leading.opened_at) = (true, now.at);
             self.open_outgoing();
             self.state.sessions_mut().name_again();
             while let Some((from, hello)) = self.clients.early.take() {

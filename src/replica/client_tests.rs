@@ -545,3 +545,20 @@ fn d23_a_captured_datagram_keeps_no_session_alive() {
     assert_eq!(world.nodes[0].core.state.service().seen().count, 1);
     assert!(world.nodes[0].core.counters.replayed > 100);
 }
+
+#[test]
+fn session_expiry_does_not_depend_on_cluster_time() {
+    const YEAR_NS: u64 = 365 * 86_400 * Nanos::SECOND;
+    let mut world = World::new(1, Faults::default(), 22);
+    world.lead(1);
+    let mut raw = Raw::open(&mut world);
+    let sessions = |world: &World| world.nodes[0].core.state.sessions().count();
+    world.nodes[0].wall_ahead_ns = YEAR_NS;
+    assert!(!world.run(500, |world| sessions(world) == 0), "a step closes no session");
+    raw.command(1, b"");
+    assert!(world.run(500, |_| raw.poll() && raw.answers == [(1, AnswerKind::Applied)]));
+    // The clock is corrected, so cluster time stands still for a year. The client is dead.
+    world.nodes[0].wall_ahead_ns = 0;
+    assert!(world.run(150_000, |world| sessions(world) == 0));
+    assert!(world.nodes[0].core.state.time().0 > YEAR_NS);
+}

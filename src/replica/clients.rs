@@ -388,6 +388,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             Outcome::SessionsFull { nonce } => (nonce, None),
             _ => return,
         };
+        if let Some(session) = session {
+            self.state.sessions_mut().hear(session, now.at); // even if it gets no lane
+        }
         let Some(at) = self.clients.hellos.iter().position(|hello| hello.nonce == nonce) else {
             return;
         };
@@ -415,8 +418,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             self.refuse(now, hello.from, U64::new(hello.nonce), RefuseReason::BackPressure);
             return true;
         }
-        let time = self.cluster_time(now);
-        self.state.sessions_mut().touch(session, time);
+        self.state.sessions_mut().hear(session, now.at);
         let body = WelcomeBody {
             nonce: U64::new(hello.nonce),
             session: U64::new(session.0),
@@ -464,10 +466,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         taken: Result<SessionId, Option<LaneHeader>>,
     ) {
         match taken {
-            Ok(session) => {
-                let time = self.cluster_time(now);
-                self.state.sessions_mut().touch(session, time);
-            }
+            Ok(session) => self.state.sessions_mut().hear(session, now.at),
             Err(Some(lane)) => {
                 // It has a lane of another leader, or of another life of this one: it says hello again.
                 self.refuse_lane(now, from, lane, RefuseReason::UnknownSession);

@@ -40,6 +40,8 @@ pub(super) struct Leading {
     pub(super) term_opened: Position,
     /// The term's own entry is committed and applied. Before that, clients whose sessions are known may send commands.
     pub(super) opened: bool,
+    /// When the term opened. The silence of sessions counts from here.
+    pub(super) opened_at: Nanos,
     /// A quorum echoed a fresh stamp.
     pub(super) quorum: bool,
     /// The quorum was lost, or never there in time: this node leads no more, and waits for control to say so. It accepts,
@@ -145,6 +147,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             others,
             term_opened: Position(u64::MAX),
             opened: false,
+            opened_at: now.at,
             quorum: false,
             over: false,
             lanes_told: LaneIndex(0),

@@ -3,13 +3,13 @@
 use zerocopy::IntoBytes;
 use zerocopy::little_endian::U64;
 
-use super::core::{Core, Now};
+use super::core::{Core, Now, Work};
 use crate::frame::Kind;
 use crate::frame::payload::SessionClose;
 use crate::journal::SegmentMemory;
 use crate::service::{CloseReason, Service};
 use crate::stream::network::Network;
-use crate::types::{SessionId, Timestamp};
+use crate::types::SessionId;
 
 /// A new leader gives every client so many leader timeouts to find it.
 const GRACE_TIMEOUTS: u64 = 10;
@@ -24,13 +24,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Closes one session whose client has been silent for too long.
     pub(super) fn expire_session(&mut self, now: Now) {
-        let grace_ns = GRACE_TIMEOUTS * self.settings.leader_timeout_ns;
-        let not_before = Timestamp(self.state.term_started().0.saturating_add(grace_ns));
-        let time = self.cluster_time(now);
-        if let Some(session) = self.state.sessions_mut().expired(time, not_before)
+        let Work::Leader(leading) = &self.work else { return };
+        let not_before = leading.opened_at.plus(GRACE_TIMEOUTS * self.settings.leader_timeout_ns);
+        if let Some(session) = self.state.sessions_mut().silent(now.at, not_before)
             && !self.append_close(now, session, CloseReason::Silent)
         {
-            self.state.sessions_mut().touch(session, time); // tried again when it falls silent again
+            self.state.sessions_mut().hear(session, now.at); // tried again when it falls silent again
         }
     }
 }

@@ -164,6 +164,8 @@ pub(crate) struct Node {
     pub(crate) facts: Vec<CoreToControl>,
     /// Sync does nothing.
     pub(crate) stalled: bool,
+    /// How far its wall clock is ahead of the monotonic clock.
+    pub(crate) wall_ahead_ns: u64,
 }
 
 /// A group.
@@ -351,7 +353,18 @@ impl Node {
         let tier = HeapHotTier::new(SEGMENT_BYTES, 1);
         let facts = Vec::new();
         let next_segment = Position(0);
-        Self { core, control, sync, keeper, shared, tier, next_segment, facts, stalled: false }
+        Self {
+            core,
+            control,
+            sync,
+            keeper,
+            shared,
+            tier,
+            next_segment,
+            facts,
+            stalled: false,
+            wall_ahead_ns: 0,
+        }
     }
 
     pub(crate) fn give(&self, chunk: LogChunk) {
@@ -363,7 +376,7 @@ impl Node {
     }
 
     fn step(&mut self, now: Nanos) {
-        self.core.step(Now { at: now, time: Timestamp(now.0) });
+        self.core.step(Now { at: now, time: Timestamp(now.0 + self.wall_ahead_ns) });
         self.facts.extend(self.control.from_core.try_iter());
         if self.core.log.end_of_room().0 < self.core.log.tail().position.0 + 2 * SEGMENT_BYTES {
             let base = self.next_segment;

@@ -7,7 +7,7 @@ use crate::limits::{
 };
 use crate::service::hash::Fingerprint;
 use crate::service::index::Index;
-use crate::types::{ClientSequence, Sequence, SessionId, Timestamp};
+use crate::types::{ClientSequence, Nanos, Sequence, SessionId, Timestamp};
 
 /// Sessions that one call of [`Sessions::expired`] looks at.
 const EXPIRY_LOOKS: usize = 64;
@@ -76,7 +76,7 @@ pub struct SessionInfo {
     pub id: SessionId,
     /// Drawn by the client when it opened it.
     pub nonce: u64,
-    /// Silence after which it may be closed, ns of cluster time.
+    /// Silence after which it may be closed, ns.
     pub timeout: u64,
     /// The last command that was applied.
     pub last: ClientSequence,
@@ -118,8 +118,8 @@ struct Slot {
     digest: u64,
     older: u32,
     newer: u32,
-    /// When it was last heard, cluster time: local, not replicated.
-    heard: Timestamp,
+    /// When it was last heard, ns on the caller's clock: local, not replicated.
+    heard: u64,
     /// [`Sessions::expired`] has named it: local, not replicated.
     named: bool,
 }
@@ -297,9 +297,13 @@ impl Sessions {
     }
     /// The client was heard at `time`, besides the log: keeps the session from expiring *here*. Local, not replicated.
     pub fn touch(&mut self, session: SessionId, time: Timestamp) {
+        self.hear(session, Nanos(time.0));
+    }
+    /// As [`Sessions::touch`], on the monotonic clock of [`Sessions::silent`].
+    pub(crate) fn hear(&mut self, session: SessionId, now: Nanos) {
         if let Some(slot) = self.by_id.get(session.0) {
             let slot = &mut self.slots[slot as usize];
-            slot.heard = slot.heard.max(time);
+            slot.heard = slot.heard.max(now.0);
             slot.named = false;
         }
     }
@@ -322,14 +326,21 @@ impl Sessions {
     /// log, nor [touched](Sessions::touch), nor before `not_before` (term start plus grace). Each is named once until it is
     /// touched or [`Sessions::name_again`] is called. `None` says only that none of those looked at is.
     pub fn expired(&mut self, time: Timestamp, not_before: Timestamp) -> Option<SessionId> {
+        self.next_expired(time.0, |slot| slot.info.active.0.max(slot.heard).max(not_before.0))
+    }
+    /// As [`Sessions::expired`], on the monotonic clock. Only [`Sessions::hear`] counts as activity,
+    /// because the times in the log are cluster time, which can jump or stand still.
+    pub(crate) fn silent(&mut self, now: Nanos, not_before: Nanos) -> Option<SessionId> {
+        self.next_expired(now.0, |slot| slot.heard.max(not_before.0))
+    }
+    fn next_expired(&mut self, now: u64, heard: impl Fn(&Slot) -> u64) -> Option<SessionId> {
         for _ in 0..EXPIRY_LOOKS.min(self.count()) {
             if self.cursor == NONE {
                 self.cursor = self.oldest;
             }
             let slot = &mut self.slots[self.cursor as usize];
             self.cursor = slot.newer;
-            let heard = slot.info.active.max(slot.heard).max(not_before);
-            if !slot.named && time.0.saturating_sub(heard.0) > slot.info.timeout {
+            if !slot.named && now.saturating_sub(heard(slot)) > slot.info.timeout {
                 slot.named = true;
                 return Some(slot.info.id);
             }
@@ -341,7 +352,7 @@ impl Sessions {
         let mut at = self.oldest;
         while at != NONE {
             let slot = &mut self.slots[at as usize];
-            (slot.named, slot.heard) = (false, Timestamp(0));
+            (slot.named, slot.heard) = (false, 0);
             at = slot.newer;
         }
     }
@@ -428,7 +439,7 @@ impl Slot {
         digest: 0,
         older: NONE,
         newer: NONE,
-        heard: Timestamp(0),
+        heard: 0,
         named: false,
     };
 }
