@@ -182,6 +182,7 @@ fn human(out: &mut dyn Write, status: &Value) -> io::Result<()> {
         writeln!(out, "{key:<12} {}", text(&words[key]))?;
     }
     writeln!(out, "{:<12} {}", "disk", text(&status["disk"]["state"]))?;
+    clock(out, &status["clock"])?;
     super::set::human(out, &status["controls"])?;
     let taking = &status["catch_up"]["taking"];
     if taking.is_object() {
@@ -206,6 +207,21 @@ fn human(out: &mut dyn Write, status: &Value) -> io::Result<()> {
     });
     dropped(out, "data port", data.chain(refused_data))?;
     dropped(out, "control port", control.chain(refused_control))
+}
+
+/// Problems of the wall clock; nothing while there are none.
+fn clock(out: &mut dyn Write, clock: &Value) -> io::Result<()> {
+    if let Some(ms) = clock["skew_ms"].as_i64() {
+        writeln!(
+            out,
+            "{:<12} {ms:+} ms; this host's wall clock is not used (Q-1250)",
+            "clock_skew"
+        )?;
+    }
+    if let Some(ms) = clock["cluster_time_ahead_ms"].as_i64() {
+        writeln!(out, "{:<12} {ms} ms ahead of the wall clock (Q-1252)", "cluster_time")?;
+    }
+    Ok(())
 }
 
 /// On a leader, how each member is reached; and the last error of a send.

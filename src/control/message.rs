@@ -232,9 +232,9 @@ pub struct ControlDatagram {
     /// position. Reserve, reserved: the coming term. Gone: sequence.
     pub first: U64,
     /// State hash: hash. Opinion, vote request: generation of the last frame. Lead, vote,
-    /// readmit: an incarnation, plus one (0: none). Reserve: the candidate.
+    /// readmit: an incarnation, plus one (0: none). Reserve: the candidate. Announce: the sender's wall clock.
     pub second: U64,
-    /// Announce, following, vote request: the sender's instance. Vote: the receiver's.
+    /// Announce, following, vote request: the sender's instance. Vote: the receiver's. Opinion: the sender's wall clock.
     pub instance: U64,
     /// Canvass, opinion: the round. Vote request: the receiver's instance. Vote: generation of the last frame.
     /// Announce: the sender's highest feature level.
@@ -397,6 +397,33 @@ pub(crate) fn feature_level(bytes: &[u8]) -> Option<u64> {
     matches!(wire.message()?, Message::Announce(_)).then(|| wire.round.get())
 }
 
+#[cfg(any(test, feature = "io", feature = "sim"))]
+impl ControlDatagram {
+    /// The field for the sender's wall clock. Announcements are periodic, and a candidate has
+    /// opinions from a majority before it leads. Version 0.1.0 sends 0 and ignores the field.
+    fn clock_field(&mut self) -> Option<&mut U64> {
+        match self.message()? {
+            Message::Announce(_) => Some(&mut self.second),
+            Message::Opinion(_) => Some(&mut self.instance),
+            _ => None,
+        }
+    }
+
+    /// Adds the sender's wall clock, if this kind of message carries it.
+    pub(crate) fn with_clock(mut self, wall: crate::types::Timestamp) -> Self {
+        if let Some(field) = self.clock_field() {
+            field.set(wall.0);
+        }
+        self
+    }
+
+    /// The sender's wall clock, if the datagram in `bytes` carries it.
+    pub(crate) fn clock(bytes: &[u8]) -> Option<crate::types::Timestamp> {
+        let wall = Self::read_from_bytes(bytes).ok()?.clock_field()?.get();
+        (wall != 0).then_some(crate::types::Timestamp(wall))
+    }
+}
+
 impl ControlDatagram {
     /// A kind that says one number.
     fn of_kind(&mut self, kind: u8, first: u64) -> u8 {
@@ -539,6 +566,12 @@ mod tests {
             let envelope = Envelope { from: NodeId(2), leadership, message };
             let wire = envelope.encode(GroupId(5), &constants);
             assert_eq!(Envelope::decode(wire.as_bytes(), GroupId(5)), Ok((envelope, constants)));
+            assert_eq!(ControlDatagram::clock(wire.as_bytes()), None);
+            let wall = crate::types::Timestamp(77);
+            let timed = wire.with_clock(wall);
+            assert_eq!(Envelope::decode(timed.as_bytes(), GroupId(5)), Ok((envelope, constants)));
+            let carries = matches!(message, Message::Announce(_) | Message::Opinion(_));
+            assert_eq!(ControlDatagram::clock(timed.as_bytes()), carries.then_some(wall));
             let other = Envelope::decode(wire.as_bytes(), GroupId(6));
             assert_eq!(other, Err(ControlError::Group(GroupId(5))));
             assert_eq!(

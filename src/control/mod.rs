@@ -4,6 +4,8 @@
 //! a clock, sends, writes or sleeps. [`election::Election`] is the one of a node.
 
 pub mod changes;
+#[cfg(any(test, feature = "io", feature = "sim"))]
+pub(crate) mod clock;
 pub mod closing;
 pub mod constants;
 pub mod controls;

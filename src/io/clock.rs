@@ -59,7 +59,7 @@ impl Anchor {
     }
 
     /// What to add to the monotonic clock.
-    fn offset(self) -> i64 {
+    pub(crate) fn offset(self) -> i64 {
         self.wall.0.wrapping_sub(self.monotonic.0).cast_signed()
     }
 }

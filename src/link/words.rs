@@ -345,6 +345,8 @@ shared_words! {
     stages_every,
     /// Error number of the last failed send; 0: none (core).
     send_errno,
+    /// Cluster time after the last applied entry, ns since the Unix epoch (core).
+    cluster_time,
     /// Datagrams dropped because they were longer than a receive buffer (core).
     dropped_truncated,
     /// Datagrams that the kernel dropped because a socket's receive buffer was full (control).

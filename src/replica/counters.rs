@@ -104,6 +104,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let counters = &self.counters;
         words.hot_base.store(self.log.hot_base().0, Relaxed);
         words.sessions.store(self.state.sessions().count() as u64, Relaxed);
+        words.cluster_time.store(self.state.time().0, Relaxed);
         words.commands_applied.store(counters.commands_applied, Relaxed);
         words.back_pressure.store(counters.back_pressure, Relaxed);
         words.duplicates.store(counters.duplicates, Relaxed);

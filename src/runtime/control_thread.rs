@@ -17,6 +17,7 @@ use zerocopy::IntoBytes;
 
 use super::admin::{Admin, FIRST_TOKEN};
 use super::carrier::CarrierOrder;
+use super::clock_monitor::ClockMonitor;
 use super::control_dropped::ControlDropped;
 use super::cycles::Cycles;
 use super::disk_desk::DiskDesk;
@@ -36,16 +37,16 @@ use super::watch::Watch;
 use crate::control::constants::Door;
 use crate::control::election::{Election, Glance, Input, Output};
 use crate::control::lane::{LaneInput, LaneOutput};
-use crate::control::message::{Envelope, feature_level, is_ours};
+use crate::control::message::{ControlDatagram, Envelope, feature_level, is_ours};
 use crate::frame::Predecessor;
-use crate::io::clock::{Anchor, Anchoring, Correction, HostClock};
+use crate::io::clock::{HostClock, wall_time};
 use crate::io::cpu::Refused;
 use crate::io::port::{self, Holder};
 use crate::io::wake;
 use crate::journal::keeper::{KeeperEvent, KeeperStep};
 use crate::journal::node_state::{CleanMark, NodeStateStore};
 use crate::link::{ControlLink, ControlToCore, CoreToControl, Promise, Shared, ThreadOf, Wake};
-use crate::types::{Commit, Durable, GroupId, Nanos, Position};
+use crate::types::{Commit, Durable, GroupId, Nanos, Position, Timestamp};
 
 const SOCKET: Token = Token(0);
 pub(super) const ADMIN: Token = Token(1);
@@ -54,8 +55,6 @@ const _: () = assert!(WAKER.0 < FIRST_TOKEN);
 
 /// Longest sleep: the clock is anchored and the stop flag looked at as often, ns.
 const SLEEP_NS: u64 = 50 * Nanos::MILLISECOND;
-/// How often the wall clock is compared with the monotonic one, ns.
-const ANCHOR_NS: u64 = Nanos::SECOND;
 /// How long an orderly stop waits for the disk before it leaves without a clean mark, ns.
 const STOP_TIMEOUT_NS: u64 = 10 * Nanos::SECOND;
 
@@ -117,7 +116,7 @@ pub(super) struct ControlThread<E: Storage> {
     pub(super) store: Arc<NodeStateStore<FileOf<E>>>,
     pub(super) shared: Shared,
     pub(super) clock: HostClock,
-    pub(super) wall: Anchoring,
+    pub(super) wall: ClockMonitor,
     pub(super) events: EventSink,
     /// Set from outside to stop the node.
     pub(super) stop: Arc<AtomicBool>,
@@ -285,7 +284,6 @@ impl<E: Storage> ControlThread<E> {
         refused: &Receiver<Refused>,
     ) -> Ended {
         let mut polled = Events::with_capacity(64);
-        let mut anchor_at = Nanos(0);
         let (mut cycles, mut began) = (Cycles::new(ThreadOf::Control), self.clock.now());
         let started = self.wall.reader().timestamp(began);
         self.shared.words().started.store(started.0, Ordering::Relaxed);
@@ -306,14 +304,12 @@ impl<E: Storage> ControlThread<E> {
             began = now;
             self.take_lists(now);
             self.follow_addresses(now);
-            if now >= anchor_at {
-                anchor_at = now.plus(ANCHOR_NS);
-                self.anchor_clock();
-            }
             self.contention.look(now);
             self.disk.look(now, self.shared.words(), &mut self.machine, &mut self.events);
             self.machine.handle(now, Input::Glance(Glance::of(self.shared.words())));
             self.take_datagrams(&mut sources.network, now);
+            // Before any order to lead goes to the core.
+            self.check_clock();
             while let Ok(refused) = refused.try_recv() {
                 self.events.line(1192, &refused.to_string());
             }
@@ -365,10 +361,9 @@ impl<E: Storage> ControlThread<E> {
         self.lane.repairs.losses.tell(&mut self.events);
     }
 
-    fn anchor_clock(&mut self) {
-        if let Correction::Stepped(by) = self.wall.correct(Anchor::measure(self.clock)) {
-            self.events.line(1114, &format!("the wall clock jumped by {by} ns"));
-        }
+    fn check_clock(&mut self) {
+        let cluster = Timestamp(self.shared.words().cluster_time.load(Ordering::Relaxed));
+        self.wall.update(&self.members.changes.members(), cluster, &mut self.events);
     }
 
     fn watch_network(&mut self, now: Nanos) {
@@ -469,7 +464,7 @@ impl<E: Storage> ControlThread<E> {
     }
 
     fn send(&mut self, network: &mut impl ControlNetwork, to: SocketAddr, envelope: Envelope) {
-        let datagram = envelope.encode(self.group, self.door.constants());
+        let datagram = envelope.encode(self.group, self.door.constants()).with_clock(wall_time());
         let mut datagram = datagram.as_bytes().to_vec();
         self.keys.guard.append(envelope.from, &mut datagram);
         network.send(to, &datagram);
@@ -496,6 +491,9 @@ impl<E: Storage> ControlThread<E> {
         let listed = self.members.knows(&envelope, from);
         match self.door.admit(&envelope, &constants, listed) {
             Ok(()) => {
+                if let Some(wall) = ControlDatagram::clock(bytes).filter(|_| listed) {
+                    self.wall.hear(envelope.from, wall);
+                }
                 self.retention.hear(&envelope);
                 self.hear_of_leaving(&envelope);
                 self.machine.handle(now, Input::Message(envelope));

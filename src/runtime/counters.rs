@@ -15,7 +15,7 @@ use crate::link::{Cell, Layout, STAGES_TABLE, Table};
 /// How often is looked again, where that is wanted.
 const WATCH: Duration = Duration::from_secs(1);
 /// Words that do not grow by what the node does: they have no rate.
-const STATES: [&str; 21] = [
+const STATES: [&str; 22] = [
     "cut_epoch",
     "generation",
     "term",
@@ -37,6 +37,7 @@ const STATES: [&str; 21] = [
     "time",
     "started",
     "stages_every",
+    "cluster_time",
 ];
 /// What an operator looks at first: positions and what they were called in.
 const POSITIONS: [&str; 6] =

@@ -10,6 +10,7 @@ mod changes;
 mod charge;
 mod client_desk;
 mod client_file;
+mod clock_monitor;
 mod closing;
 pub mod config;
 mod control_dropped;

@@ -194,6 +194,7 @@ impl<E: Storage> ControlThread<E> {
         status["memory_bytes"] = resident_bytes(std::process::id()).into();
         status["disk"] = self.disk.json();
         status["events"] = self.events.json();
+        status["clock"] = self.wall.json();
         status["controls"] = self.orders.controls.json();
         status["group_stop"] = self.orders.closing.json();
         status["scrub"] = self.lane.repairs.json();

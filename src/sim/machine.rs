@@ -15,6 +15,7 @@ use super::plan::Plan;
 use super::retention::Worker;
 use super::wire::{Endpoint, SharedPort, SimNetwork};
 use crate::control::changes::Changes;
+use crate::control::clock::ClockGuard;
 use crate::control::closing::Closing;
 use crate::control::disk::{DiskSettings, DiskWatch};
 use crate::control::election::{Election, ElectionSettings, Glance, Member};
@@ -104,6 +105,8 @@ pub(super) type SimCore = Core<SimNetwork, HeapMemory, Ledger>;
 pub(super) struct Process {
     pub(super) core: SimCore,
     pub(super) control: Election,
+    /// Its monotonic clock is the world's, so that drift does not change timestamps.
+    pub(super) clock_guard: ClockGuard,
     pub(super) lane: Lane,
     /// Who is in the group, and what of that is to change; what was asked for last.
     pub(super) changes: Changes,
@@ -446,6 +449,7 @@ impl Machine {
             masters: Masters::default(),
             core,
             control: Election::new(settings),
+            clock_guard: ClockGuard::new(own, Nanos(0), self.clock.wall(Nanos(0))),
             incoming: Incoming::new(incoming_settings(plan)),
             worker: Worker::of(plan, self.node, &self.disk, &shared),
             lane: Lane::new(seed, NodeId(self.node as u16), nodes()),

@@ -495,7 +495,7 @@ impl World {
         self.machines.iter().filter(|machine| self.belongs(machine.node)).any(|machine| {
             let Some(process) = &machine.process else { return false };
             let (state, doing) = (process.core.state(), process.core.observe().doing);
-            let time = state.time().max(machine.clock.wall(self.now));
+            let time = state.time().max(process.clock_guard.time(self.now));
             let first = state.effects().timers.first();
             matches!(doing, Doing::Leads { .. }) && first.is_some_and(|timer| timer.due <= time)
         })

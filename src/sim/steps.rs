@@ -15,7 +15,7 @@ use crate::control::disk::DiskFacts;
 use crate::control::election::{Glance, Input, Output};
 use crate::control::holdings::Holdings;
 use crate::control::lane::LaneInput;
-use crate::control::message::{Envelope, Message, is_ours};
+use crate::control::message::{ControlDatagram, Envelope, Message, is_ours};
 use crate::journal::keeper::KeeperEvent;
 use crate::journal::node_state::{CleanMark, NodeStateError};
 use crate::journal::recovery::RecoveryError;
@@ -63,7 +63,8 @@ impl World {
     fn step_core(&mut self, node: usize) -> Result<(), Violation> {
         let machine = &mut self.machines[node];
         let Some(process) = &mut machine.process else { return Ok(()) };
-        let now = Now { at: machine.clock.local(self.now), time: machine.clock.wall(self.now) };
+        let now =
+            Now { at: machine.clock.local(self.now), time: process.clock_guard.time(self.now) };
         let work = process.core.step(now);
         let observed = process.core.observe();
         self.trace.event(self.now, [observed.tail.position.0, observed.commit.0.0, work as u64]);
@@ -207,6 +208,7 @@ impl World {
         for letter in letters {
             self.open_letter(node, local, &letter)?;
         }
+        self.check_clock(node);
         self.look_at_disk(node, local);
         self.take_facts(node, local)?;
         if self.group_end.is_some() {
@@ -275,8 +277,18 @@ impl World {
             Violation::keyed(process.witness.wrong())?;
         }
         let Ok((envelope, _)) = Envelope::decode(bytes, GROUP) else { return Ok(()) };
+        if let Some(wall) = ControlDatagram::clock(bytes) {
+            let now = self.now;
+            self.process(node).clock_guard.hear(now, envelope.from, wall);
+        }
         self.trace.line(self.now, || format!("node {node}: hears {envelope:?}"));
         self.hear(node, local, envelope)
+    }
+
+    fn check_clock(&mut self, node: usize) {
+        let (now, wall) = (self.now, self.machines[node].clock.wall(self.now));
+        let process = self.process(node);
+        process.clock_guard.update(now, wall, &process.changes.members());
     }
 
     fn look_at_disk(&mut self, node: usize, local: Nanos) {
@@ -352,7 +364,9 @@ impl World {
                     }
                     let durable = self.process(node).shared.words().durable.load(Acquire);
                     let envelope = Holdings::fill_in(envelope, Durable(Position(durable)));
-                    let mut bytes = envelope.encode(GROUP, &constants).as_bytes().to_vec();
+                    let wall = self.machines[node].clock.wall(self.now);
+                    let datagram = envelope.encode(GROUP, &constants).with_clock(wall);
+                    let mut bytes = datagram.as_bytes().to_vec();
                     self.process(node).guard.append(envelope.from, &mut bytes);
                     let bytes: Rc<[u8]> = bytes.into();
                     let to = usize::from(to.0);

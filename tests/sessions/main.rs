@@ -7,5 +7,6 @@ mod group;
 #[path = "../support/log_files/mod.rs"]
 mod log_files;
 
+mod clocks;
 mod diverged;
 mod repeats;

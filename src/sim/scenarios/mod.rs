@@ -1,6 +1,7 @@
 //! Scenarios by number: a fixed world without faults of its own, given strikes at given times, then the ordinary phases, in
 //! which every client must be answered and all nodes must agree. All checkers look on.
 
+mod clocks;
 mod disks;
 mod elections;
 mod failures;

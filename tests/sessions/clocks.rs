@@ -1,0 +1,66 @@
+//! Nodes whose wall clocks are wrong. Needs libfaketime.
+
+use std::fs;
+use std::path::PathBuf;
+
+use quorate::io::clock::wall_time;
+use quorate::types::Nanos;
+
+use crate::group::{Group, out, quorate};
+
+const DAY_NS: u64 = 86_400 * Nanos::SECOND;
+
+fn libfaketime() -> Option<PathBuf> {
+    let folders = fs::read_dir("/usr/lib").ok()?.flatten();
+    folders
+        .map(|folder| folder.path().join("faketime/libfaketimeMT.so.1"))
+        .find(|path| path.exists())
+}
+
+fn set_clock(group: &Group, node: usize, offset: &str) {
+    let new = group.path().join("clock.new");
+    fs::write(&new, offset).unwrap();
+    fs::rename(new, group.path().join(format!("clock-{node}"))).unwrap();
+}
+
+/// The time of the last committed entry, in whole days ahead of the true time.
+fn days_ahead(group: &Group, node: usize) -> u64 {
+    let lines = out(&group.run(node, "tail", &["--no-follow", "--json"]));
+    let last: serde_json::Value = serde_json::from_str(lines.lines().last().unwrap()).unwrap();
+    (last["timestamp"].as_u64().unwrap() + DAY_NS / 2 - wall_time().0) / DAY_NS
+}
+
+#[test]
+fn only_a_majority_of_clocks_moves_cluster_time() {
+    let Some(library) = libfaketime() else {
+        eprintln!("skipped: libfaketime is not installed");
+        return;
+    };
+    let mut group = Group::found(3, "echo", &[]);
+    for node in 0..3 {
+        set_clock(&group, node, "+0");
+        let mut command = quorate();
+        command.env("LD_PRELOAD", &library);
+        command.env("FAKETIME_TIMESTAMP_FILE", group.path().join(format!("clock-{node}")));
+        command.env("FAKETIME_NO_CACHE", "1").env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
+        group.start_node_as(node, command, &[]);
+    }
+    let leader = group.settle().iter().position(|status| status["role"] == "leader").unwrap();
+    let mut caller = group.client("clock");
+
+    set_clock(&group, leader, "+365d");
+    group.wait_for_event(leader, "Q-1250");
+    assert!(out(&group.run(leader, "status", &[])).contains("clock_skew   +3153"));
+    caller.call(b"one clock is wrong");
+    assert_eq!(days_ahead(&group, leader), 0);
+
+    (0..3).for_each(|node| set_clock(&group, node, "+365d"));
+    group.wait_for_event(leader, "Q-1251");
+    caller.call(b"all clocks agree");
+    assert_eq!(days_ahead(&group, leader), 365);
+
+    (0..3).for_each(|node| set_clock(&group, node, "+0"));
+    group.wait_for_event(leader, "Q-1252");
+    assert!(group.status(leader).unwrap()["clock"]["cluster_time_ahead_ms"].is_u64());
+    caller.assert_all_applied();
+}
