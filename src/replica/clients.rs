@@ -37,7 +37,7 @@ use crate::stream::message::{
     ANSWER_TO_QUERY, AnswerHeader, AnswerKind, RequestHeader, RequestKind,
 };
 use crate::stream::network::{Destination, Network};
-use crate::types::{ClientSequence, Nanos, Position, Sequence, SessionId, Timestamp};
+use crate::types::{ClientSequence, Nanos, Position, Sequence, SessionId};
 
 /// Hellos that wait for their session to be committed, at most: more are answered with back-pressure.
 const HELLOS_MAX: usize = 1024;
@@ -519,26 +519,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             let (peer, header) = (end.peer(), LaneHeader { session, epoch });
             self.refuse_lane(now, peer, header, RefuseReason::Stopping);
         }
-    }
-
-    pub(super) fn cluster_time(&self, now: Now) -> Timestamp {
-        if self.settings.mutants.has(Mutant::ClockGoesBack) {
-            return now.time;
-        }
-        self.state.time().max(now.time)
-    }
-
-    /// Appends an entry of the engine's own; whether there was room.
-    pub(super) fn append_entry(&mut self, now: Now, kind: Kind, parts: &[&[u8]]) -> bool {
-        let term = self.fence.term;
-        let time = self.cluster_time(now);
-        let appended = self.log.append(kind, term, time, parts).is_ok();
-        if appended {
-            self.appended();
-        } else {
-            self.out_of_segments();
-        }
-        appended
     }
 
     /// Takes what clients sent and sends what they are owed. Returns how much was done.

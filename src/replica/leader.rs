@@ -23,7 +23,7 @@ use crate::stream::datagram::{
 use crate::stream::lanes::LaneIndex;
 use crate::stream::network::{Destination, Network};
 use crate::stream::{Report, Sender, SenderSettings, Transmit};
-use crate::types::{Commit, Incarnation, Leadership, Nanos, NodeId, Position, Tail};
+use crate::types::{Commit, Incarnation, Leadership, Nanos, NodeId, Position, Tail, Timestamp};
 
 /// Bytes handed to the network in one piece: as many datagrams as segmentation offload takes at once.
 const SEND_BYTES_MAX: usize = 60 * 1024;
@@ -203,6 +203,26 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.tell(CoreToControl::Entered { leadership, leads: true, tail: Tail(end) });
         self.state.role_changed(Role::Leader);
         true
+    }
+
+    pub(super) fn cluster_time(&self, now: Now) -> Timestamp {
+        if self.settings.mutants.has(Mutant::ClockGoesBack) {
+            return now.time;
+        }
+        self.state.time().max(now.time)
+    }
+
+    /// Appends an entry of the engine's own; whether there was room.
+    pub(super) fn append_entry(&mut self, now: Now, kind: Kind, parts: &[&[u8]]) -> bool {
+        let term = self.fence.term;
+        let time = self.cluster_time(now);
+        let appended = self.log.append(kind, term, time, parts).is_ok();
+        if appended {
+            self.appended();
+        } else {
+            self.out_of_segments();
+        }
+        appended
     }
 
     /// Bytes were appended: they may be sent, synced and, alone in a group, committed.
