@@ -33,7 +33,7 @@ fn days_ahead(group: &Group, node: usize) -> u64 {
 #[test]
 fn only_a_majority_of_clocks_moves_cluster_time() {
     let Some(library) = libfaketime() else {
-        eprintln!("skipped: libfaketime is not installed");
+        crate::programs::missing("libfaketime");
         return;
     };
     let mut group = Group::found(3, "echo", &[]);

@@ -6,6 +6,8 @@
 mod group;
 #[path = "../support/log_files/mod.rs"]
 mod log_files;
+#[path = "../support/programs.rs"]
+mod programs;
 
 mod clocks;
 mod diverged;
