@@ -392,6 +392,9 @@ mod tests {
     #[test]
     fn k6_seed_6000002774_a_log_that_begins_above_the_parting_is_told_to_be_given_up() {
         let plan = Plan { loses_quorum: true, ..Plan::draw(6_000_002_774, None) };
+        assert_eq!(run(&plan, false).violation, None);
+        // That world no longer has a node give up its whole log after the overwrite. This one does.
+        let plan = Plan { loses_quorum: true, ..Plan::draw_short(17, None) };
         let outcome = run(&plan, false);
         assert_eq!(outcome.violation, None);
         for what in ["log-overwrites", "log-given-up"] {
