@@ -88,17 +88,15 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
     let Opened { lock, disk, hot, store, recovered, shared, .. } = opened;
     let Front { sources, control_waker: waker, network, catch_up, keys, mut events } = front;
     let (sleepers, multicast) = (bells.wakers(), network.is_multicast());
-    let description = describe(settings, state.service().name(), multicast);
-    let door = Door::new(group_constants(settings, state.service().name()));
+    let (description, door) = identity(settings, state.service().name(), multicast);
     let (core_link, control_link, sync_link, keeper_link) = link();
     let (ended, shared_cpu) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(true)));
     let (scrub, repairs) = scrubbing(settings, disk.clone(), &shared, &waker, &recovered.report);
     let (carrier, lane) = lane::<E>(settings, catch_up, &disk, repairs, (&shared, &ended, &waker))?;
     let (edges, orders) = order_desk(settings, &state, options, (&disk, &shared, &waker, &ended))?;
-    let tries = options.alone_tries;
     let wakers = CoreWakers { control: Arc::clone(&waker), sync: Arc::new(bells.sync.1) };
     let core_settings = core_settings(settings, recovered.identity(), multicast);
-    let machine = election(settings, &recovered, &state);
+    let (machine, tries) = (election(settings, &recovered, &state), options.alone_tries);
     let (retention_work, retention) = retention_parts::<E>(settings, &disk, &shared);
     let renewal = Renewal::new(disk.clone(), core_settings.segment_bytes);
     let tiers = Durable::<E> { disk, hot, store: &store, shared: &shared, sync_link, keeper_link };
@@ -110,7 +108,7 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
     let core = Core::new(core_settings, network, log, state, core_link, words, wakers, start);
     let core = equip::<E, S>(core, settings, options);
     let idler = Idler::new(idle_kind(settings.threads.idle), bells.core.0, Arc::clone(&shared_cpu));
-    let common = common(&shared, &ended, &bells.core.1);
+    let (common, core_number) = (common(&shared, &ended, &bells.core.1), Arc::default());
     let core_sleep = (idler, Hurry::new(bells.gathering.1));
     let core_thread = CoreThread::new(core, core_sleep, wall.reader(), &common, &settings.threads);
     let sync_sleep = (bells.sync.0, Gathering(bells.gathering.0));
@@ -120,7 +118,6 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
     let (rate, others) = (settings.snapshot.bytes_per_second, (retention_work, scrub));
     let (snapshot_thread, snapshots) =
         SnapshotThread::new(snapshotter, others, newest, &common, rate, bells.snapshot);
-    let core_number = Arc::new(AtomicU32::new(0));
     let control_thread = ControlThread {
         group: settings.group.id,
         machine,
@@ -164,6 +161,11 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
         core_number,
         lock,
     })
+}
+
+/// The fixed part of the node's status, and the check of its peers' group constants.
+fn identity(settings: &Settings, service: &str, multicast: bool) -> (serde_json::Value, Door) {
+    (describe(settings, service, multicast), Door::new(group_constants(settings, service)))
 }
 
 /// The core with what its node is to show and to hand out.

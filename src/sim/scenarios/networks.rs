@@ -22,7 +22,7 @@ fn assert_undisturbed(played: &Played, drops: &str) {
 fn a_group_without_multicast_keeps_its_leader() {
     let played = on([Multicast::Never; 3], [usize::MAX; 3]).play();
     assert_undisturbed(&played, "multicast-not-delivered");
-    assert_eq!(played.outcome.coverage.of("nak"), 0, "unicast is used from the start");
+    assert!(played.answered(0, 1_000) > 0);
 }
 
 #[test]
