@@ -452,8 +452,8 @@ impl Session {
             self.waits_since = now;
         }
         self.tick_close(now, handler);
-        if self.is_open() && now >= self.patience_ends() {
-            self.search(now, None);
+        if self.is_open() && self.may_be_silent(now) {
+            self.check_node(now);
         }
         let mut ask = None;
         if let Phase::Searching(search) = &mut self.phase {
@@ -464,11 +464,6 @@ impl Session {
         if let Some(ask) = ask {
             self.say_hello(ask, network);
             return 1;
-        }
-        if self.is_open() && now >= self.probe_due() {
-            let first = self.unanswered_probes().map_or(now, |probes| probes.first);
-            self.probes = Some(Probes { first, last: now });
-            self.end.probe();
         }
         self.transmit(now, network)
     }
@@ -529,6 +524,26 @@ impl Session {
         }
     }
 
+    /// A cheap test that is true whenever [`Session::check_node`] has work.
+    fn may_be_silent(&self, now: Nanos) -> bool {
+        let settings = &self.settings;
+        now.since(self.end.heard()) >= settings.end.heartbeat_ns.min(settings.reconnect_ns)
+            || now.since(self.waits_since) >= settings.answer_timeout_ns
+    }
+
+    /// Probes a silent node, or gives it up.
+    #[cold]
+    fn check_node(&mut self, now: Nanos) {
+        let owed = self.outbox.tail() > self.end.acknowledged();
+        if now >= self.patience_ends(owed) {
+            self.search(now, None);
+        } else if now >= self.probe_due(owed) {
+            let first = self.unanswered_probes().map_or(now, |probes| probes.first);
+            self.probes = Some(Probes { first, last: now });
+            self.end.probe();
+        }
+    }
+
     /// The probes sent since the node was last heard.
     fn unanswered_probes(&self) -> Option<Probes> {
         self.probes.filter(|probes| probes.first > self.end.heard())
@@ -536,19 +551,18 @@ impl Session {
 
     /// When to probe the node. Once it has acknowledged a request, it is silent until the reply, so
     /// only a probe can tell a slow commit from a crash.
-    fn probe_due(&self) -> Nanos {
-        if self.outbox.unanswered() == 0 || self.outbox.tail() > self.end.acknowledged() {
+    fn probe_due(&self, owed: bool) -> Nanos {
+        if owed || self.outbox.unanswered() == 0 {
             return Nanos(u64::MAX);
         }
         let since = self.unanswered_probes().map_or(self.end.heard(), |probes| probes.last);
         since.plus(self.settings.end.heartbeat_ns)
     }
 
-    /// When the node has been silent for too long.
-    fn patience_ends(&self) -> Nanos {
+    /// When the node has been silent for too long. `owed`: it has not acknowledged all bytes.
+    fn patience_ends(&self, owed: bool) -> Nanos {
         let (settings, heard) = (&self.settings, self.end.heard());
         let idle = settings.end.keep_alive_ns.saturating_mul(3).max(settings.reconnect_ns);
-        let owed = self.outbox.tail() > self.end.acknowledged();
         let silent = heard.plus(if owed { settings.reconnect_ns } else { idle });
         if self.outbox.unanswered() == 0 {
             return silent;
@@ -574,7 +588,9 @@ impl Session {
             Phase::Closed(_) => Nanos(u64::MAX),
             Phase::Searching(search) => search.deadline().min(closing),
             Phase::Open => {
-                self.end.deadline().min(self.patience_ends()).min(self.probe_due()).min(closing)
+                let owed = self.outbox.tail() > self.end.acknowledged();
+                let silence = self.patience_ends(owed).min(self.probe_due(owed));
+                self.end.deadline().min(silence).min(closing)
             }
         }
     }

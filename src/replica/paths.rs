@@ -30,6 +30,8 @@ struct Path {
     mtu: PathMtu,
     /// The newest send time that the member has echoed.
     echo: Nanos,
+    /// The position in its last status. It goes back when the member has lost its log.
+    received: Position,
     /// The member has been silent for a leader timeout. It gets only heartbeats by unicast, so
     /// that a dead member does not double the work of a leader that multicasts.
     silent: bool,
@@ -62,8 +64,13 @@ pub(super) struct Paths {
 impl Paths {
     pub(super) fn new(settings: &CoreSettings, options: Option<PathOptions>) -> Self {
         let mtu = PathMtu::new(options.map_or(usize::MAX, |options| options.datagram_bytes));
-        let path =
-            Path { multicast: MulticastTrust::default(), mtu, echo: Nanos(0), silent: false };
+        let path = Path {
+            multicast: MulticastTrust::default(),
+            mtu,
+            echo: Nanos(0),
+            received: Position(0),
+            silent: false,
+        };
         let (interval_ns, never) = (settings.resting_heartbeat_ns(), Nanos(u64::MAX));
         let members = [path; NODES_MAX];
         Self { options, interval_ns, members, plan: None, probe_at: never, mtu_probe_at: Nanos(0) }
@@ -190,7 +197,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let returns = path.silent && echo > path.echo;
         path.echo = path.echo.max(echo);
         path.silent &= !returns;
-        let mut changed = returns | path.mtu.on_status(Position(status.received.get()), echo);
+        path.received = Position(status.received.get());
+        let mut changed = returns | path.mtu.on_status(path.received, echo);
         if options.optional_multicast {
             changed |= path.multicast.on_status(now.at, (status.reserved.get(), echo), interval_ns);
         }
@@ -205,8 +213,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Takes what a member's NAK says about the path to it.
     pub(super) fn on_path_nak(&mut self, now: Now, peer: usize, ranges: &[NakRange]) {
-        let received = self.sender.received(self.settings.other_index(peer)).position();
-        self.paths.path(self.settings.peers[peer].node).mtu.on_nak(now.at, received, ranges);
+        let path = self.paths.path(self.settings.peers[peer].node);
+        path.mtu.on_nak(now.at, path.received, ranges);
     }
 }
 

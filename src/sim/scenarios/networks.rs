@@ -46,3 +46,11 @@ fn a_new_leader_finds_out_about_the_paths_again() {
         on(multicast, [usize::MAX, usize::MAX, 1_372]).at(1_000, Fault::Crash, 0, 1_500).play();
     assert!(played.answered(1_600, 2_400) > 0);
 }
+
+#[test]
+fn a_small_mtu_is_found_for_a_member_that_has_lost_its_log() {
+    // Single small commands fit the path; the repairs for a whole log do not.
+    let mut script = on([Multicast::Always; 3], [usize::MAX, usize::MAX, 1_372]);
+    (script.plan.command_bytes_max, script.plan.in_flight) = (16, 1);
+    assert_undisturbed(&script.at(1_500, Fault::Wipe, 2, 5).play(), "too-large-for-path");
+}
