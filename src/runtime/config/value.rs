@@ -255,8 +255,9 @@ mod tests {
     fn addresses_are_of_their_sort() {
         assert!(from_text(Takes::Address, "127.0.0.1:7000").is_ok());
         assert!(from_text(Takes::MulticastAddress, "239.1.2.3:7000").is_ok());
-        for bad in ["127.0.0.1:0", "0.0.0.0:7000", "239.1.2.3:7000", "localhost:7000", "127.0.0.1"]
-        {
+        let named = from_text(Takes::Address, "localhost:7000");
+        assert_eq!(named, Ok(Value::Text("localhost:7000".to_owned())));
+        for bad in ["127.0.0.1:0", "0.0.0.0:7000", "239.1.2.3:7000", "localhost:0", "127.0.0.1"] {
             assert!(from_text(Takes::Address, bad).is_err(), "{bad}");
         }
         assert!(from_text(Takes::MulticastAddress, "127.0.0.1:7000").is_err());
