@@ -402,7 +402,7 @@ pub enum CoreToControl {
 }
 
 impl CoreToControl {
-    /// Whether the node's log has diverged from the group's, if this message says so either way.
+    /// Whether the node's log has diverged from the group's, or `None` if this message does not report it.
     pub(crate) const fn diverged(&self) -> Option<bool> {
         match self {
             Self::Event(CoreEvent::Diverged { .. } | CoreEvent::KeepsLog { .. }) => Some(true),

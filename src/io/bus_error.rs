@@ -39,7 +39,7 @@ extern "C" fn handle(signal: libc::c_int, info: *mut libc::siginfo_t, _: *mut li
     }
     let mut stderr = libc::pollfd { fd: libc::STDERR_FILENO, events: libc::POLLOUT, revents: 0 };
     // A full pipe must not keep the process alive.
-    // SAFETY: async-signal-safe, and `stderr` is the one entry that the call is told of.
+    // SAFETY: async-signal-safe, and the pointer is to one valid `pollfd`, matching the count.
     if unsafe { libc::poll(&raw mut stderr, 1, 0) } == 1 {
         // SAFETY: async-signal-safe, and reads only the bytes of `MESSAGE`.
         unsafe { libc::write(stderr.fd, MESSAGE.as_ptr().cast(), MESSAGE.len()) };

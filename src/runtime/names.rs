@@ -1,8 +1,8 @@
 //! Resolves the DNS names of members without blocking the caller.
 //!
 //! Each lookup runs on a short-lived thread, so a slow name delays neither the caller nor another
-//! name. At most one lookup per node id is in flight. DNS supplies only an address: whoever uses
-//! it still identifies a member by its authenticated node id.
+//! name. At most one lookup per node id is in flight. DNS supplies only an address: a member is
+//! always identified by its authenticated node id.
 
 mod endpoint;
 mod members;

@@ -77,7 +77,9 @@ fn a_member_falls_back_to_unicast_and_returns_without_an_election() {
 
         lab.on_switch("bridge link set dev port2 mcast_flood on");
         wait_for_transports(&mut group, ["multicast", "multicast"]);
-        group.wait_until("it says so", |statuses| statuses[2]["transport"] == "multicast");
+        group.wait_until("node 2 reports multicast", |statuses| {
+            statuses[2]["transport"] == "multicast"
+        });
         assert_eq!(group.told(0).matches("Q-1200 node 2").count(), 2);
         assert_eq!(term(&group), before);
     });
