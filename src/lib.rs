@@ -65,6 +65,8 @@ pub mod session;
 #[cfg(any(test, feature = "sim"))]
 pub mod sim;
 pub mod stream;
+#[doc(hidden)]
+pub mod text;
 pub mod types;
 
 #[cfg(feature = "io")]

@@ -113,7 +113,7 @@ pub enum Mutant {
     // From here on: rules that the simulator does not plant.
     /// A snapshot that came from another node is used without a look at its blocks (`journal/incoming/tests.rs`).
     TakeUnverified,
-    // From here on: rules that only the model looks for (`tests/model.rs`), because it sees further or sooner.
+    // From here on: rules that only the model looks for (`tests/model/main.rs`), because it sees further or sooner.
     /// A frame is taken whatever stands before it.
     SkipChain,
     /// The clean mark of the last stop is not removed by a start.

@@ -2,44 +2,25 @@
 //! [`quorate::error`]. What a subcommand does is the library's; what it reads from the command line and what it prints is
 //! decided here.
 
-mod backup;
-mod cert;
-mod client;
-mod config;
-mod crew;
+mod cluster;
+mod data;
 mod demo;
-mod doctor;
 mod edge;
-mod events;
 mod flags;
-mod give_up;
-mod guard;
-mod inherited;
-mod init;
-mod kept_session;
-mod key;
-mod location;
-mod member_file;
-mod members;
-mod node;
-mod query;
-mod readdress;
-mod recover;
-mod requests;
-mod restore;
-mod send;
-mod set;
+mod security;
 #[cfg(feature = "sim")]
 mod simulate;
-mod snapshot;
-mod status;
-mod stop;
-mod tail;
-mod transfer;
 
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+
+use self::cluster::{
+    config, doctor, init, members, node, readdress, recover, set, status, stop, transfer,
+};
+use self::data::{backup, events, query, restore, send, snapshot, tail};
+use self::edge::{agent, client, guard, location, supervisor};
+use self::security::{cert, key};
 
 /// A replicated state machine engine for low-latency, trading-style deployments.
 ///
@@ -74,13 +55,13 @@ enum Command {
     Member(members::ChangeArgs),
     Readdress(readdress::Args),
     Location(location::Args),
-    Edge(edge::Args),
+    Edge(agent::Args),
     #[command(subcommand)]
     Client(client::Args),
     #[command(subcommand)]
     Guard(guard::Args),
     #[command(hide = true)]
-    Crew(crew::Args),
+    Crew(supervisor::Args),
     #[command(subcommand)]
     Key(key::Args),
     #[command(subcommand)]
@@ -116,10 +97,10 @@ pub(crate) fn run() -> ExitCode {
         Command::Member(args) => members::run_change(&args),
         Command::Readdress(args) => readdress::run(&args),
         Command::Location(args) => location::run(&args),
-        Command::Edge(args) => edge::run(&args),
+        Command::Edge(args) => agent::run(&args),
         Command::Client(args) => client::run(&args),
         Command::Guard(args) => guard::run(&args),
-        Command::Crew(args) => crew::run(args),
+        Command::Crew(args) => supervisor::run(args),
         Command::Key(args) => key::run(&args),
         Command::Cert(args) => cert::run(&args),
         Command::Config(args) => config::run(&args),

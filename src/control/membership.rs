@@ -5,7 +5,7 @@
 //! a quorum of the list before and one of the list after always share a node. What votes are counted by is the list as it
 //! stands after the fence, like every other fact that a vote is decided on.
 //!
-//! Every schedule of these rules is explored (`tests/model.rs`).
+//! Every schedule of these rules is explored (`tests/model/main.rs`).
 
 use core::fmt;
 

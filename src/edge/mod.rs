@@ -6,7 +6,7 @@
 //! the higher one through, so that two who cannot ask each other never count as equals. [`Masters`] and [`Outpost`] are these
 //! with their links and times.
 //!
-//! `docs/EDGE.md` has the rules and what happens in each fault; `tests/edge_model.rs` explores every schedule within small
+//! `docs/EDGE.md` has the rules and what happens in each fault; `tests/model/edge_main.rs` explores every schedule within small
 //! bounds.
 
 mod call;

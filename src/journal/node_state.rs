@@ -1,7 +1,7 @@
 //! What a node must never forget: its term, its vote, its life as a voter, and what it was allowed to promise.
 //!
 //! The state changes only through the functions here, each of which refuses what its write-order rule forbids. The rules
-//! (DESIGN §6, explored exhaustively in `tests/model.rs`):
+//! (DESIGN §6, explored exhaustively in `tests/model/main.rs`):
 //!
 //! 1. A new boot id or incarnation, `provisional`, and the removal of the clean mark are **one** write, durable before the
 //!    first acknowledgement or vote after a start.

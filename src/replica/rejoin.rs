@@ -4,7 +4,7 @@
 //! generations nothing says so: a generation is opened by a person, who may not have known what others had committed. Then a
 //! node gives up nothing that it may have been the one to commit: it refuses, naming both sides, until a person decides.
 //!
-//! Every schedule of these rules is explored (`tests/model.rs`).
+//! Every schedule of these rules is explored (`tests/model/main.rs`).
 
 use crate::mutants::{Mutant, Mutants};
 use crate::types::{Commit, Generation, Position};

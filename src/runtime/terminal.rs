@@ -5,9 +5,9 @@ use std::io::{self, BufWriter, ErrorKind, IsTerminal, Write};
 use std::sync::OnceLock;
 use std::time::Instant;
 
-use super::line_writer::{FLUSH_TIMEOUT, LineWriter};
 use crate::error::{EXIT_DONE, EXIT_FAILURE};
 use crate::io::screen::rows;
+use crate::runtime::telemetry::line_writer::{FLUSH_TIMEOUT, LineWriter};
 
 /// Runs `body` with a buffered stdout and returns its exit code. A reader that goes away (`| head`) ends it quietly: what
 /// it wanted, it has.

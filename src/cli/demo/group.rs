@@ -14,8 +14,8 @@ use quorate::io::hot_tier::MEMORY_DIRECTORY;
 use quorate::runtime::config::{Layers, Settings, VARIABLE_PREFIX};
 
 use super::{Args, DemoError, check};
-use crate::cli::init::free_doors;
-use crate::cli::status::request;
+use crate::cli::cluster::init::free_doors;
+use crate::cli::cluster::status::request;
 
 /// How long nodes may take to start, to settle, and to stop.
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);

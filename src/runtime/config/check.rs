@@ -4,6 +4,7 @@ use core::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use super::addresses::{ADDRESS_FIELDS, endpoint};
+use super::enums::{Idle, RungName, Scheduling, TransportKind};
 use super::error::{ConfigError, ConfigErrors, Rule};
 use super::keys::{Default, KEYS, Key, find};
 use super::layers::{Layers, is_auto};
@@ -13,7 +14,6 @@ use super::settings::{
     ThreadSettings, TimingSettings, TransportSettings, Values,
 };
 use super::value::Value;
-use super::words::{Idle, RungName, Scheduling, TransportKind};
 use crate::control::disk::DiskSettings;
 use crate::io::faults::FaultSettings;
 use crate::journal::retention::RetentionLimits;

@@ -1,7 +1,7 @@
 //! The one table of settings. Parsing, ranges, defaults, `QUORATE_*` names, `config show` and `config reference` all read it,
 //! so a key that is added here exists everywhere, and a key that is not here exists nowhere.
 
-use super::words::{Idle, RungName, Scheduling, TransportKind};
+use super::enums::{Idle, RungName, Scheduling, TransportKind};
 use crate::limits::{
     CATCH_UP_BYTES_PER_SECOND_DEFAULT, COMMAND_BYTES_MAX, DATAGRAM_BYTES_DEFAULT,
     DATAGRAM_BYTES_MAX, DATAGRAM_BYTES_MIN, DISK_FULL_BYTES_DEFAULT, DISK_LOW_BYTES_DEFAULT,

@@ -4,19 +4,20 @@
 //! [`KEYS`] is the one table that both are made from. Every error says where, which key, and what would be right.
 
 mod addresses;
+mod bootstrap;
 mod check;
+mod enums;
 mod error;
-mod found;
 mod keys;
 mod layers;
 mod members;
 mod settings;
 mod show;
 mod value;
-mod words;
 
+pub use self::bootstrap::{Founding, FoundingMember, certificate_name, joining_file};
+pub use self::enums::{Idle, RungName, Scheduling, TransportKind};
 pub use error::{ConfigError, ConfigErrors, NoFile, Origin, Rule};
-pub use found::{Founding, FoundingMember, certificate_name, joining_file};
 pub use keys::{Default, KEYS, Key, SERVICES, Takes, VARIABLE_PREFIX, nearest, variable};
 pub use layers::{Assigned, Layers, default_file};
 pub use members::{MemberLine, MemberLineError, line_error, read_members, write_members};
@@ -27,4 +28,3 @@ pub use settings::{
 };
 pub use show::{reference_json, reference_markdown, settings_json, settings_toml};
 pub use value::Value;
-pub use words::{Idle, RungName, Scheduling, TransportKind};

@@ -5,8 +5,8 @@ use core::net::{IpAddr, SocketAddr};
 use core::ops::Deref;
 use std::path::PathBuf;
 
+use super::enums::{Idle, Scheduling, TransportKind};
 use super::layers::Assigned;
-use super::words::{Idle, Scheduling, TransportKind};
 use crate::control::disk::DiskSettings;
 use crate::io::faults::FaultSettings;
 use crate::journal::retention::RetentionLimits;

@@ -13,7 +13,7 @@ use rustls::{ClientConnection, Error};
 use socket2::{Domain, Socket, Type};
 
 use super::probe::Failure;
-use crate::runtime::certificates::{Credentials, explain};
+use crate::runtime::security::certificates::{Credentials, explain};
 use crate::types::NodeId;
 
 /// A node closes a connection from an unlisted address within this time, plus one round trip.

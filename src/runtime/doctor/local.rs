@@ -7,10 +7,10 @@ use std::time::SystemTime;
 use super::host::{Facts, check_host};
 use super::report::{Check, Verdict};
 use crate::io::port::{self, Protocol};
-use crate::runtime::certificates::{Credentials, EXPIRY_WARNING, date};
+use crate::runtime::admin::peers::Peer;
 use crate::runtime::config::Settings;
-use crate::runtime::key_file::read_keys;
-use crate::runtime::peers::Peer;
+use crate::runtime::security::certificates::{Credentials, EXPIRY_WARNING, date};
+use crate::runtime::security::key_file::read_keys;
 use crate::stream::keys::{KeyKind, Keyring};
 
 /// The host checks that can cause packet loss or stop a node. The others only affect latency.

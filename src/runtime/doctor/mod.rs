@@ -23,7 +23,7 @@ pub use self::report::{Check, Report, Verdict};
 pub(super) use self::responder::Responder;
 use self::survey::Survey;
 use super::config::{Settings, TransportKind};
-use super::peers;
+use crate::runtime::admin::peers;
 
 /// Options of [`examine`].
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -7,8 +7,8 @@ use zerocopy::IntoBytes;
 use super::wire::{Answer, NodeInfo, Request};
 use super::{multicast_group, wall_clock_ns};
 use crate::runtime::config::Settings;
-use crate::runtime::control_thread::ControlThread;
 use crate::runtime::environment::{ControlNetwork, Storage};
+use crate::runtime::node::control::ControlThread;
 use crate::stream::keys::Keyring;
 use crate::types::{GroupId, Nanos};
 
@@ -19,7 +19,7 @@ const REFUSALS_PER_SECOND: u32 = 16;
 
 /// Decides which diagnostic requests get a reply.
 #[derive(Debug, Default)]
-pub(in crate::runtime) struct Responder {
+pub(crate) struct Responder {
     multicast: Option<SocketAddr>,
     /// The end of the current second, and the replies sent in it. Refusals are counted apart, so
     /// a sender without the key cannot use up the answers.
@@ -29,7 +29,7 @@ pub(in crate::runtime) struct Responder {
 }
 
 impl Responder {
-    pub(in crate::runtime) fn new(settings: &Settings) -> Self {
+    pub(crate) fn new(settings: &Settings) -> Self {
         Self { multicast: multicast_group(settings), ..Self::default() }
     }
 
@@ -64,7 +64,7 @@ impl Responder {
 impl<E: Storage> ControlThread<E> {
     /// Replies if `bytes` is a diagnostic request, and returns whether it is authentic. `None` for
     /// any other datagram.
-    pub(in crate::runtime) fn answer_doctor(
+    pub(crate) fn answer_doctor(
         &mut self,
         network: &mut impl ControlNetwork,
         bytes: &[u8],

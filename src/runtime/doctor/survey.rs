@@ -10,10 +10,10 @@ use super::report::Check;
 use super::wire::Reply;
 use super::{catch_up, local, multicast_group};
 use crate::io::udp::Transport;
-use crate::runtime::certificates::Credentials;
+use crate::runtime::admin::peers::Peer;
 use crate::runtime::config::{Settings, TransportKind};
 use crate::runtime::node::udp_settings;
-use crate::runtime::peers::Peer;
+use crate::runtime::security::certificates::Credentials;
 use crate::types::NodeId;
 
 /// One run of the network checks.

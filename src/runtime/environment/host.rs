@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use socket2::{SockRef, Socket};
 
+use super::lane::TcpLane;
 use super::{ControlNetwork, LaneNet, LiveNetwork, Storage, Transport};
 use crate::io::cpu::Refused;
 use crate::io::files::HostDisk;
@@ -17,13 +18,12 @@ use crate::io::shared_page::MappedWords;
 use crate::io::udp::{NetworkCounters, UdpNetwork, UdpSettings};
 use crate::limits::HOT_WINDOWS_MIN;
 use crate::link::{Shared, Wake};
-use crate::runtime::carrier::net::TcpLane;
-use crate::runtime::carrier::tls::TlsLane;
-use crate::runtime::certificates::Credentials;
+use crate::runtime::client::session::{ConnectError, ConnectOptions};
 use crate::runtime::config::Settings;
-use crate::runtime::control_thread::SourceError;
-use crate::runtime::host_client::{ConnectError, ConnectOptions};
+use crate::runtime::node::control::SourceError;
 use crate::runtime::node::{NodeError, udp_settings};
+use crate::runtime::security::certificates::Credentials;
+use crate::runtime::security::tls::TlsLane;
 use crate::stream::guard::Guard;
 use crate::types::Nanos;
 

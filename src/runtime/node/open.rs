@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use super::mend::{Damaged, mend};
+use super::control::{Bell, Sources};
+use super::recovery::startup_repair::{Damaged, mend};
 use super::{MARKER_NAMES, NodeError, NodeOptions, host};
 use crate::io::files::{HostDisk, LOCK_NAME, boot_id};
 use crate::io::hot_tier::HOT_PATH_FILE;
@@ -16,13 +17,12 @@ use crate::journal::recovery::{
 use crate::journal::snapshot::{SNAPSHOT_FOLDER, SnapshotError, of_another_version};
 use crate::link::{Shared, Wake};
 use crate::runtime::config::Settings;
-use crate::runtime::control_thread::{Bell, Sources};
 use crate::runtime::environment::{
     Environment, FileOf, LaneNet, LiveNetwork, MemoryOf, Storage, Transport, ViewOf,
 };
-use crate::runtime::events::{EVENTS_ASIDE_NAME, EVENTS_NAME, EventSink};
-use crate::runtime::key_desk::KeyDesk;
-use crate::runtime::key_file::NUMBERS_NAME;
+use crate::runtime::security::key_file::NUMBERS_NAME;
+use crate::runtime::security::key_reload::KeyDesk;
+use crate::runtime::telemetry::event_sink::{EVENTS_ASIDE_NAME, EVENTS_NAME, EventSink};
 use crate::types::{CutEpoch, Incarnation, Position};
 
 /// What a node puts into its data directory besides its log and state; folders end in `/`.

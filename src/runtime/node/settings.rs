@@ -6,6 +6,7 @@ use std::hash::BuildHasher;
 
 use serde_json::json;
 
+use super::catch_up::transport::CarrierSettings;
 use crate::control::constants::{Constant, GroupConstants};
 use crate::control::election::{ElectionSettings, Member, Mutants};
 use crate::control::lane::Lane;
@@ -28,13 +29,12 @@ use crate::link::Shared;
 use crate::replica::retainer::RetainerSettings;
 use crate::replica::snapshotter::SnapshotSettings;
 use crate::replica::{CoreSettings, Peer};
-use crate::runtime::carrier::CarrierSettings;
 use crate::runtime::config::{MemberSettings, Settings, TransportKind};
 use crate::session::{SessionLimits, StateLimits};
 use crate::types::{CutEpoch, Nanos};
 
 /// The settings to open the network with, and for `auto` the ones that add multicast.
-pub(in crate::runtime) fn udp_settings(
+pub(crate) fn udp_settings(
     settings: &Settings,
     kind: TransportKind,
 ) -> (UdpSettings, Option<UdpSettings>) {
@@ -173,18 +173,14 @@ pub(super) fn lane_machine(settings: &Settings) -> Lane {
 }
 
 /// The machine that has damaged files repaired.
-pub(in crate::runtime) fn repairs_machine(settings: &Settings) -> Repairs {
+pub(crate) fn repairs_machine(settings: &Settings) -> Repairs {
     let first = RandomState::new().hash_one(5_u8);
     let nodes = settings.members.iter().map(|member| member.id);
     Repairs::new(first, settings.node.id, nodes, settings.group.segment_bytes)
 }
 
 /// Who reads the durable files again.
-pub(in crate::runtime) fn mender<D: Disk + Clone>(
-    settings: &Settings,
-    disk: D,
-    shared: Shared,
-) -> Mender<D> {
+pub(crate) fn mender<D: Disk + Clone>(settings: &Settings, disk: D, shared: Shared) -> Mender<D> {
     let scrub = ScrubSettings {
         group: settings.group.id,
         segment_bytes: settings.group.segment_bytes,

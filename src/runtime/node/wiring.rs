@@ -6,10 +6,28 @@ use std::thread::{self, JoinHandle};
 
 use crossbeam_channel::{Sender, bounded};
 
+use super::catch_up::LaneDesk;
+use super::catch_up::transport::Carrier;
+use super::control::clock_monitor::ClockMonitor;
+use super::control::cluster_view::Outlook;
+use super::control::disk_health::DiskDesk;
+use super::control::drop_stats::ControlDropped;
+use super::control::membership::MemberDesk;
+use super::control::network_monitor::NetworkMonitor;
+use super::control::{ControlThread, Ended, Sources};
+use super::idle::Idler;
+use super::maintenance::retention::{RetentionDesk, RetentionWork, archive, retention};
+use super::maintenance::scrub::{RepairDesk, scrubbing};
+use super::maintenance::snapshots::SnapshotThread;
 use super::open::{Front, MODULES_FOLDER, Opened};
+use super::recovery::restart::Renewal;
+use super::run_queue::Watch;
 use super::settings::{
     carrier_settings, core_settings, describe, election_settings, group_constants, hot_settings,
     lane_machine, retainer_settings, syncer_settings,
+};
+use super::threads::{
+    Common, CoreOf, CoreThread, Gathering, Hurry, KeeperThread, SyncThread, idle_kind,
 };
 use super::{NodeError, NodeOptions, host};
 use crate::control::constants::Door;
@@ -32,34 +50,16 @@ use crate::link::{CoreWakers, KeeperLink, Shared, SyncLink, Wake, link};
 use crate::replica::retainer::Retainer;
 use crate::replica::snapshotter::Snapshotter;
 use crate::replica::{Core, CoreSettings, Start};
-use crate::runtime::carrier::Carrier;
-use crate::runtime::certificates::Credentials;
-use crate::runtime::clock_monitor::ClockMonitor;
+use crate::runtime::admin::commands::OrderDesk;
 use crate::runtime::config::{EdgeSettings, Scheduling, Settings};
-use crate::runtime::control_dropped::ControlDropped;
-use crate::runtime::control_thread::{ControlThread, Ended, Sources};
-use crate::runtime::crew::{CrewLink, CrewOptions, CrewRunner, open_crew};
-use crate::runtime::disk_desk::DiskDesk;
 use crate::runtime::doctor::Responder;
-use crate::runtime::edge_door::EdgeDoor;
-use crate::runtime::edge_log::EdgeLog;
+use crate::runtime::edge::leader::log_server::EdgeLog;
+use crate::runtime::edge::net::listener::EdgeDoor;
+use crate::runtime::edge::supervisor::{CrewLink, CrewOptions, CrewRunner, open_crew};
 use crate::runtime::environment::{
     Environment, FileOf, LaneNet, LiveNetwork, MemoryOf, Storage, ViewOf,
 };
-use crate::runtime::idle::Idler;
-use crate::runtime::lane_desk::LaneDesk;
-use crate::runtime::member_desk::MemberDesk;
-use crate::runtime::network_monitor::NetworkMonitor;
-use crate::runtime::orders::OrderDesk;
-use crate::runtime::outlook::Outlook;
-use crate::runtime::renewal::Renewal;
-use crate::runtime::retention::{RetentionDesk, RetentionWork, archive, retention};
-use crate::runtime::scrub::{RepairDesk, scrubbing};
-use crate::runtime::snapshots::SnapshotThread;
-use crate::runtime::threads::{
-    Common, CoreOf, CoreThread, Gathering, Hurry, KeeperThread, SyncThread, idle_kind,
-};
-use crate::runtime::watch::Watch;
+use crate::runtime::security::certificates::Credentials;
 use crate::service::Service;
 use crate::session::State;
 use crate::types::{Applied, Commit};

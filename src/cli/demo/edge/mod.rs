@@ -21,7 +21,7 @@ use self::wire::wire;
 use super::group::{ASK_INTERVAL, Group, PATIENCE, failed, this_program};
 use super::kill::leader;
 use super::{Args, DemoError, check};
-use crate::cli::status::request;
+use crate::cli::cluster::status::request;
 
 /// Silence after which the group takes over: the shortest that there is.
 const TIMEOUT: Duration = Duration::from_secs(10);

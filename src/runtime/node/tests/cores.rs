@@ -151,7 +151,7 @@ fn r15_timing_leader_timeout_ms() {
 
 #[test]
 fn r15_transport_client_pool_bytes() {
-    // What becomes of traffic that the pool has no room for: tests/library/client_lanes.rs.
+    // What becomes of traffic that the pool has no room for: tests/api/library/client_lanes.rs.
     for (text, bytes) in [("8 MiB", 8 << 20), ("32 MiB", 32 << 20)] {
         let world = unled(&[("transport.client_pool_bytes", text)]);
         assert_eq!(world.client_pool_bytes(), bytes);

@@ -78,7 +78,7 @@ fn r15_transport_kind() {
     let group = multicast_group("239.255.78.1");
     let with = |kind| sent(&[("transport.kind", kind), ("transport.group", &group)], 100);
     assert_eq!((with("unicast"), with("multicast")), (2, 1));
-    // tests/network/multicast.rs covers the switch to multicast.
+    // tests/cluster/network/multicast.rs covers the switch to multicast.
     assert_eq!(with("auto"), 2, "no member has confirmed multicast yet");
     assert_eq!(sent(&[("transport.kind", "auto")], 100), 2, "no group is configured");
 }

@@ -1,0 +1,54 @@
+//! `quorate doctor`.
+
+use std::time::Duration;
+
+use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
+use quorate::runtime::doctor::{DoctorOptions, examine};
+use quorate::runtime::terminal::{complain, with_stdout};
+
+use crate::cli::flags::ConfigFlags;
+
+/// Check this host against each running member: ports, multicast, path MTU, clocks, keys and
+/// certificates
+///
+/// Prints each problem with its fix, and exits with 1 if there is one. The local node need not
+/// run. The checks do not disturb a running group.
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    #[command(flatten)]
+    config: ConfigFlags,
+    /// Wait this many milliseconds for each answer
+    #[arg(long, value_name = "MS", default_value_t = 2000,
+          value_parser = clap::value_parser!(u64).range(100..=60_000))]
+    timeout_ms: u64,
+    /// Also report host settings that only affect latency, such as CPU isolation
+    #[arg(long)]
+    tuning: bool,
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+pub(crate) fn run(args: &Args) -> u8 {
+    let settings = match args.config.settings() {
+        Ok(settings) => settings,
+        Err(code) => return code,
+    };
+    let mut options = DoctorOptions::default();
+    options.timeout = Duration::from_millis(args.timeout_ms);
+    options.tuning = args.tuning;
+    match examine(&settings, &options) {
+        Ok(report) => with_stdout(|out| {
+            if args.json {
+                writeln!(out, "{}", report.to_json())?;
+            } else {
+                write!(out, "{report}")?;
+            }
+            Ok(if report.findings() == 0 { EXIT_DONE } else { EXIT_FINDINGS })
+        }),
+        Err(error) => {
+            complain(&format!("cannot run the checks: {error}"));
+            EXIT_FAILURE
+        }
+    }
+}

@@ -1,0 +1,16 @@
+//! Subcommands that create, run, inspect and change a group.
+
+pub(crate) mod config;
+pub(crate) mod delta_control;
+pub(crate) mod discard;
+pub(crate) mod doctor;
+pub(crate) mod init;
+pub(crate) mod member_file;
+pub(crate) mod members;
+pub(crate) mod node;
+pub(crate) mod readdress;
+pub(crate) mod recover;
+pub(crate) mod set;
+pub(crate) mod status;
+pub(crate) mod stop;
+pub(crate) mod transfer;

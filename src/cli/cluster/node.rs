@@ -1,0 +1,107 @@
+//! `quorate node`: runs one node until it is stopped.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+
+use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_USAGE};
+use quorate::io::bus_error::exit_on_mapping_fault;
+use quorate::runtime::node::survivor::go_on_as_agreed;
+use quorate::runtime::terminal::complain;
+use quorate::runtime::{Ended, Node, NodeOptions};
+use quorate::service::BuiltIn;
+
+use super::delta_control::contradiction;
+use crate::cli::flags::ConfigFlags;
+
+/// Runs one node until it gets SIGTERM or SIGINT, or must stop by itself
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    #[command(flatten)]
+    config: ConfigFlags,
+    /// Writes events to the data directory only, not to stderr
+    #[arg(long)]
+    quiet: bool,
+    /// Ends when this process ends: for programs that start nodes
+    #[arg(long, value_name = "PID", hide = true)]
+    with_parent: Option<u32>,
+}
+
+pub(crate) fn run(args: &Args) -> u8 {
+    let settings = match args.config.settings() {
+        Ok(settings) => settings,
+        Err(code) => return code,
+    };
+    let own = settings.members.iter().find(|member| member.id == settings.node.id);
+    let variable = |name: &str| std::env::var_os(name).map(|value| value.to_string_lossy().into());
+    if let Some(why) = contradiction(variable, own.is_some_and(|member| member.observer)) {
+        complain(&why);
+        return EXIT_USAGE;
+    }
+    let stop = Arc::new(AtomicBool::new(false));
+    if let Err(code) = stop_on_signals(&stop).and_then(|()| end_with(args.with_parent)) {
+        return code;
+    }
+    let service = BuiltIn::new(settings.group.service, settings.group.book);
+    let crew = Some(OWN_PROGRAM.into());
+    let mut options = NodeOptions { quiet: args.quiet, stop, crew, ..NodeOptions::default() };
+    // A reload always logs its result, and writing that event reopens a rotated event file.
+    let reload = signal_hook::flag::register(SIGHUP, Arc::clone(&options.reload));
+    if let Err(error) = reload.and_then(|_| exit_on_mapping_fault()) {
+        complain(&format!("signals: {error}"));
+        return EXIT_FAILURE;
+    }
+    loop {
+        let node = match Node::start(&settings, service.clone(), options.clone()) {
+            Ok(node) => node,
+            Err(error) => {
+                complain(&error);
+                return EXIT_FAILURE;
+            }
+        };
+        match node.wait() {
+            Ended::Renewed if !options.stop.load(Ordering::Acquire) => options.alone_tries = 0,
+            Ended::Alone if !options.stop.load(Ordering::Acquire) => {
+                let went = go_on_as_agreed(&settings, service.clone());
+                let went = went.unwrap_or_else(|error| {
+                    complain(&error);
+                    false
+                });
+                options.alone_tries = if went { 0 } else { options.alone_tries + 1 };
+            }
+            Ended::Orderly | Ended::Renewed | Ended::Alone => return EXIT_DONE,
+            Ended::Unsynced | Ended::Halted => return EXIT_FAILURE,
+        }
+    }
+}
+
+/// This very program, also when another version has taken the place of its file.
+pub(crate) const OWN_PROGRAM: &str = "/proc/self/exe";
+
+/// SIGTERM and SIGINT ask it to stop.
+pub(crate) fn stop_on_signals(stop: &Arc<AtomicBool>) -> Result<(), u8> {
+    for signal in [SIGINT, SIGTERM] {
+        // A second signal ends the process at once, as an operator expects of one that hangs.
+        signal_hook::flag::register_conditional_shutdown(
+            signal,
+            i32::from(EXIT_FAILURE),
+            Arc::clone(stop),
+        )
+        .and_then(|_| signal_hook::flag::register(signal, Arc::clone(stop)))
+        .map_err(|error| {
+            complain(&format!("signals: {error}"));
+            EXIT_FAILURE
+        })?;
+    }
+    Ok(())
+}
+
+/// Ends this process when its parent ends, if that is wanted.
+pub(crate) fn end_with(parent: Option<u32>) -> Result<(), u8> {
+    let Some(parent) = parent else { return Ok(()) };
+    quorate::io::process::die_with_parent(parent).map_err(|error| {
+        complain(&format!("process {parent}: {error}"));
+        EXIT_FAILURE
+    })
+}

@@ -1,0 +1,143 @@
+//! `quorate readdress`: moves a stopped node to new member addresses.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_USAGE};
+use quorate::io::ownership::create_replacement;
+use quorate::runtime::config::{Layers, Origin, Settings};
+use quorate::runtime::node::readdress;
+use quorate::runtime::terminal::{complain, with_stdout};
+
+use super::member_file::{self, MemberFileError};
+use crate::cli::flags::ConfigFlags;
+
+/// Change the addresses of all members while the group is stopped
+///
+/// Run it for every node, with the same addresses, and then start the nodes. Each uses the addresses
+/// in its configuration file instead of the logged ones, until the new leader has logged them. To
+/// move one member of a running group, use `quorate member address`.
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    #[command(flatten)]
+    config: ConfigFlags,
+    /// Write these addresses to the configuration file first: `host,port` per line, in the order of
+    /// its members [default: the file is already edited]
+    #[arg(long, value_name = "FILE")]
+    members: Option<PathBuf>,
+}
+
+/// A configuration file with new addresses.
+struct Edit {
+    path: PathBuf,
+    text: String,
+    settings: Settings,
+}
+
+pub(crate) fn run(args: &Args) -> u8 {
+    let mut settings = match args.config.settings() {
+        Ok(settings) => settings,
+        Err(code) => return code,
+    };
+    let edit = args.members.as_ref().map(|list| edit(&args.config, &settings, list));
+    let edit = match edit.transpose() {
+        Ok(edit) => edit,
+        Err(why) => {
+            complain(&format!("{why}; nothing was changed"));
+            return EXIT_USAGE;
+        }
+    };
+    let write = || edit.as_ref().map_or(Ok(()), |edit| replace(&edit.path, &edit.text));
+    if let Err(error) = readdress(&settings, write) {
+        complain(&error);
+        return EXIT_FAILURE;
+    }
+    settings = edit.map_or(settings, |edit| edit.settings);
+    with_stdout(|out| {
+        writeln!(out, "From its next start, node {} uses these addresses:", settings.node.id)?;
+        for member in &settings.members {
+            let [data, control, catch_up] = settings.endpoints(member);
+            writeln!(
+                out,
+                "{:>4}  data {data}  control {control}  catch-up {catch_up}",
+                member.id.0
+            )?;
+        }
+        Ok(EXIT_DONE)
+    })
+}
+
+/// Replaces each member address on its own line, which keeps the file's comments and layout.
+fn edit(config: &ConfigFlags, settings: &Settings, list: &Path) -> Result<Edit, String> {
+    let nodes = member_file::read(list).map_err(|error| match error {
+        MemberFileError::Unreadable(error) => format!("{}: {error}", list.display()),
+        MemberFileError::Invalid(errors) => errors.to_string(),
+    })?;
+    let (found, expected) = (nodes.len(), settings.members.len());
+    if found != expected {
+        return Err(format!(
+            "{}: {found} members, but the configuration has {expected}",
+            list.display()
+        ));
+    }
+    let old: Layers = config.layers().map_err(|errors| errors.to_string())?;
+    let mut new = config.layers().map_err(|errors| errors.to_string())?;
+    let mut file: Option<(PathBuf, Vec<String>)> = None;
+    for (place, node) in nodes.iter().enumerate() {
+        for (field, address) in node.addresses() {
+            let key = format!("members.{place}.{field}");
+            let Some(assigned) = old.get(&key) else { continue };
+            let by_hand = || {
+                let origin = &assigned.origin;
+                format!("{origin}: cannot rewrite {key}; edit it, and run without --members")
+            };
+            let Origin::File { path, line } = &assigned.origin else { return Err(by_hand()) };
+            if file.is_none() {
+                let text = fs::read_to_string(path)
+                    .map_err(|error| format!("{}: {error}", path.display()))?;
+                file =
+                    Some((path.clone(), text.split_inclusive('\n').map(str::to_owned).collect()));
+            }
+            let line = file.as_mut().and_then(|(_, lines)| lines.get_mut(line.checked_sub(1)?));
+            let line = line.ok_or_else(by_hand)?;
+            *line = with_value(line, field, &address.to_string()).ok_or_else(by_hand)?;
+            new = new.flag("--members", &key, &address.to_string());
+        }
+    }
+    let settings = new.check().map_err(|errors| errors.to_string())?;
+    let (path, lines) = file.ok_or("the configuration has no members")?;
+    Ok(Edit { path, text: lines.concat(), settings })
+}
+
+/// A line `field = "…"` with another string between the quotes.
+fn with_value(line: &str, field: &str, value: &str) -> Option<String> {
+    let (key, rest) = line.split_once('=')?;
+    let start = rest.find(['"', '\''])? + 1;
+    let end = start + rest[start..].find(['"', '\''])?;
+    let plain = key.trim() == field && end > start;
+    plain.then(|| format!("{key}={}{value}{}", &rest[..start], &rest[end..]))
+}
+
+/// Replaces a file atomically, keeping its owner and mode.
+fn replace(path: &Path, text: &str) -> io::Result<()> {
+    let path = path.canonicalize()?;
+    let temporary = path.with_extension("toml.new");
+    let mut file = create_replacement(&temporary, &path, 0o666)?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()?;
+    fs::rename(&temporary, &path)?;
+    path.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::with_value;
+
+    #[test]
+    fn only_the_value_of_a_plain_assignment_is_replaced() {
+        let line = with_value("  data = 'a:1' # \"old\"\r\n", "data", "b:2");
+        assert_eq!(line.as_deref(), Some("  data = 'b:2' # \"old\"\r\n"));
+        assert_eq!(with_value("members = [{ data = \"a:1\" }]", "data", "b:2"), None);
+    }
+}

@@ -1,0 +1,10 @@
+//! Subcommands that send commands and read, snapshot or back up a node's data.
+
+pub(crate) mod backup;
+pub(crate) mod events;
+pub(crate) mod query;
+pub(crate) mod restore;
+pub(crate) mod send;
+pub(crate) mod session_file;
+pub(crate) mod snapshot;
+pub(crate) mod tail;

@@ -1,0 +1,8 @@
+//! Subcommands for edges, locations, their clients and fencing guards.
+
+pub(crate) mod agent;
+pub(crate) mod client;
+pub(crate) mod guard;
+pub(crate) mod location;
+pub(crate) mod requests;
+pub(crate) mod supervisor;

@@ -1,0 +1,310 @@
+//! What `quorate location` has done by modules, and with the repository of a location, wherever they are.
+
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::Subcommand;
+use quorate::edge::Act;
+use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
+use quorate::runtime::terminal::{complain, with_stdout};
+use quorate::runtime::{ClientEnd, LocationCaller, LocationError, LocationRequest, RequestEnd};
+use serde_json::{Map, Value, json};
+
+use crate::cli::cluster::node::stop_on_signals;
+
+/// How often a module is asked what it has written.
+const LISTEN_INTERVAL: Duration = Duration::from_millis(200);
+
+#[derive(clap::Args)]
+pub(crate) struct Within {
+    /// How long it may take, in milliseconds
+    #[arg(long, value_name = "MS", default_value_t = 10_000,
+          value_parser = clap::value_parser!(u64).range(1..=3_600_000))]
+    within_ms: u64,
+}
+
+/// Exit codes: 1 it was not done, 3 nobody knows
+#[derive(Subcommand)]
+pub(crate) enum Asked {
+    /// Has a module do something, wherever it runs, and prints what it says; exit code 1: it was not done, 3: nobody knows
+    ///
+    /// Ctrl-C cancels it and waits to hear whether that came in time; a second one does not wait.
+    Exec {
+        /// Id of the module
+        module: String,
+        /// What it is to do: a word of its own
+        method: String,
+        /// With what: one line, such as JSON
+        #[arg(default_value = "")]
+        text: String,
+        #[command(flatten)]
+        within: Within,
+    },
+    /// Tells of the modules of a location whether they run, how often they started again, how they ended last, and what they
+    /// wrote last
+    Status {
+        /// Id of the location
+        location: String,
+    },
+    /// Prints what a module has written lately, and goes on with what it writes, until it is interrupted
+    Debug {
+        /// Id of the module
+        module: String,
+    },
+    /// Starts a module again, with new files if some are given: only where it runs now
+    Reload {
+        /// Id of the module
+        module: String,
+        /// A file that takes the place of the one of that name in the folder `files` of its driver; may be given more than once
+        #[arg(long = "file", value_name = "PATH")]
+        files: Vec<PathBuf>,
+        #[command(flatten)]
+        within: Within,
+    },
+    /// Tells a module its name, index and address again, as the group keeps them
+    Update {
+        /// Id of the module
+        module: String,
+        #[command(flatten)]
+        within: Within,
+    },
+    /// Has the modules of a system forget what they only keep to be quick
+    Expire {
+        /// Id of the system
+        system: String,
+        #[command(flatten)]
+        within: Within,
+    },
+    /// Starts the modules of a system that was stopped
+    Start {
+        /// Id of the system
+        system: String,
+        #[command(flatten)]
+        within: Within,
+    },
+    /// Stops the modules of a system; they rest, wherever the location goes, until `start`
+    Stop {
+        /// Id of the system
+        system: String,
+        #[command(flatten)]
+        within: Within,
+    },
+    /// Takes what is new into the repository of the location's host, and prints the commit that is there then
+    Pull {
+        /// Id of the location
+        location: String,
+        #[command(flatten)]
+        then: Then,
+    },
+    /// Puts that repository to a commit, whatever was changed there
+    Reset {
+        /// Id of the location
+        location: String,
+        /// Which; without: the newest where it comes from
+        #[arg(default_value = "")]
+        commit: String,
+        #[command(flatten)]
+        then: Then,
+    },
+}
+
+#[derive(clap::Args)]
+pub(crate) struct Then {
+    /// Starts the modules of the location again, if that went well
+    #[arg(long)]
+    reload: bool,
+    #[command(flatten)]
+    within: Within,
+}
+
+impl Within {
+    pub(crate) const fn time(&self) -> Duration {
+        Duration::from_millis(self.within_ms)
+    }
+}
+
+/// Who was asked, and what came of it.
+type Ends = Vec<(String, ClientEnd)>;
+
+/// Has it done, and prints what came of it.
+pub(crate) fn run(
+    asked: &Asked,
+    caller: &LocationCaller,
+    as_json: bool,
+) -> Result<u8, LocationError> {
+    let cancel = Arc::default();
+    let only_listens = matches!(asked, Asked::Status { .. } | Asked::Debug { .. });
+    if !only_listens && let Err(code) = stop_on_signals(&cancel) {
+        return Ok(code);
+    }
+    let caller = &caller.clone().cancelled_by(cancel);
+    let one = |request: &LocationRequest, within: &Within| {
+        let end = caller.request(request, within.time())?;
+        Ok(vec![(request.target.clone(), end)])
+    };
+    let ends = match asked {
+        Asked::Status { location } => {
+            let modules = caller.status(location)?;
+            return Ok(with_stdout(|out| {
+                if as_json {
+                    writeln!(out, "{}", Value::from(modules))?;
+                } else {
+                    tell_modules(out, &modules)?;
+                }
+                Ok(EXIT_DONE)
+            }));
+        }
+        Asked::Debug { module } => return Ok(listen(caller, module, as_json)),
+        Asked::Exec { module, method, text, within } => {
+            one(&LocationRequest::exec(module, method, text), within)
+        }
+        Asked::Reload { module, files, within } => {
+            Ok(vec![(module.clone(), caller.reload(module, files, within.time())?)])
+        }
+        Asked::Update { module, within } => {
+            one(&LocationRequest::new(Act::Update, module, ""), within)
+        }
+        Asked::Expire { system, within } => all(caller, ("system", system), Act::Expire, within),
+        Asked::Start { system, within } => caller.run_system(system, true, within.time()),
+        Asked::Stop { system, within } => caller.run_system(system, false, within.time()),
+        Asked::Pull { location, then } => {
+            repository(caller, &LocationRequest::new(Act::Pull, location, ""), then)
+        }
+        Asked::Reset { location, commit, then } => {
+            repository(caller, &LocationRequest::new(Act::Reset, location, commit), then)
+        }
+    }?;
+    Ok(tell(&ends, as_json))
+}
+
+/// The same of each module of a system or a location.
+fn all(
+    caller: &LocationCaller,
+    (kind, id): (&str, &str),
+    act: Act,
+    within: &Within,
+) -> Result<Ends, LocationError> {
+    let modules = caller.modules(kind, id)?;
+    let runs = modules.iter().filter(|module| module["stopped"] != true);
+    let ids: Vec<_> = runs.map(|module| module["id"].as_str().unwrap_or_default()).collect();
+    let requests: Vec<_> = ids.iter().map(|id| LocationRequest::new(act, id, "")).collect();
+    let ends = caller.requests(&requests, within.time())?;
+    Ok(ids.into_iter().map(str::to_owned).zip(ends).collect())
+}
+
+/// Changes the repository; if that went well the group keeps the commit, and the modules start again if that is wanted.
+fn repository(
+    caller: &LocationCaller,
+    request: &LocationRequest,
+    then: &Then,
+) -> Result<Ends, LocationError> {
+    let location = &request.target;
+    let told = caller.request(request, then.within.time())?;
+    let mut ends = vec![(location.clone(), told.clone())];
+    if let RequestEnd::Done(commit) = told.end {
+        caller.edit(("location", location), json!({"commit": commit}))?;
+        if then.reload {
+            ends.extend(all(caller, ("location", location), Act::Reload, &then.within)?);
+        }
+    }
+    Ok(ends)
+}
+
+/// Whether it is done, was not, or nobody knows.
+pub(crate) const fn exit_code(end: &RequestEnd) -> u8 {
+    match end {
+        RequestEnd::Done(_) => EXIT_DONE,
+        RequestEnd::Failed(_) | RequestEnd::NotDone(_) | RequestEnd::Offline(_) => EXIT_FINDINGS,
+        RequestEnd::Unknown(_) => EXIT_FAILURE,
+    }
+}
+
+/// Prints what came of each, and returns the worst exit code. One that is done says only what it was asked for.
+fn tell(ends: &[(String, ClientEnd)], as_json: bool) -> u8 {
+    let worst = ends.iter().map(|(_, told)| exit_code(&told.end)).max().unwrap_or(EXIT_DONE);
+    if as_json {
+        return with_stdout(|out| {
+            if let [(_, end)] = ends {
+                writeln!(out, "{}", end.json())?;
+            } else {
+                let all = ends.iter().map(|(id, end)| (id.clone(), end.json()));
+                writeln!(out, "{}", Value::from(all.collect::<Map<_, _>>()))?;
+            }
+            Ok(worst)
+        });
+    }
+    let ends: Vec<_> = ends.iter().map(|(id, told)| (id, &told.end)).collect();
+    let line = |id: &str, end: &RequestEnd| {
+        if ends.len() == 1 { end.to_string() } else { format!("{id}: {end}") }
+    };
+    for (id, end) in ends.iter().filter(|(_, end)| !end.is_done()) {
+        complain(&line(id, end));
+    }
+    with_stdout(|out| {
+        for (id, end) in ends.iter().filter(|(_, end)| end.is_done()) {
+            writeln!(out, "{}", line(id, end))?;
+        }
+        Ok(worst)
+    })
+}
+
+/// A line for each module, and one for what it wrote last.
+pub(crate) fn tell_modules(out: &mut dyn Write, modules: &[Value]) -> io::Result<()> {
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    for module in modules {
+        let how = &module["how"];
+        let [id, system, stage] = ["id", "system", "stage"].map(|key| text(&module[key]));
+        let mut told = vec![how["state"].as_str().unwrap_or("nobody can tell now").to_owned()];
+        if let Some(ms) = how["for_ms"].as_u64() {
+            told.push(format!("for {} s", ms / 1000));
+            told.push(format!("restarts {}", how["restarts"]));
+        }
+        for (key, name) in [("exit", "last end"), ("says", "says")] {
+            let said = text(&how[key]);
+            if !said.is_empty() {
+                told.push(format!("{name}: {said}"));
+            }
+        }
+        writeln!(out, "module {id} of {system} ({stage}): {}", told.join(", "))?;
+        let line = text(&how["line"]);
+        if !line.is_empty() {
+            writeln!(out, "    {line}")?;
+        }
+    }
+    Ok(())
+}
+
+/// Prints what a module writes, until nobody reads it.
+fn listen(caller: &LocationCaller, module: &str, as_json: bool) -> u8 {
+    let mut listener = caller.listen(module);
+    let mut silent = None;
+    loop {
+        match listener.hear() {
+            Ok((lines, missed)) => {
+                silent = None;
+                if missed > 0 {
+                    complain(&format!("{missed} lines are missing here"));
+                }
+                let print = |line: &String| {
+                    let line = if as_json { json!(line).to_string() } else { line.clone() };
+                    writeln!(io::stdout(), "{line}")
+                };
+                if lines.iter().try_for_each(print).is_err() {
+                    return EXIT_DONE;
+                }
+                if !lines.is_empty() {
+                    continue;
+                }
+            }
+            // It may run again soon, or elsewhere.
+            Err(end) if silent.as_ref() != Some(&end) => {
+                complain(&end);
+                silent = Some(end);
+            }
+            Err(_) => {}
+        }
+        std::thread::sleep(LISTEN_INTERVAL);
+    }
+}

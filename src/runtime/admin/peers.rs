@@ -1,0 +1,81 @@
+//! The member list as a command-line tool sees it: from the running node, or from the settings.
+
+use core::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use serde_json::Value;
+
+use super::socket::ask_value;
+use crate::frame::members::MemberRole;
+use crate::runtime::config::{MemberSettings, Settings};
+use crate::runtime::names::{Endpoint, Names};
+use crate::types::NodeId;
+
+/// How long [`resolve`] starts new waits for slow DNS lookups.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A member and its addresses. An address given by DNS name has an unspecified IP until resolved.
+#[derive(Clone, Debug)]
+pub(crate) struct Peer {
+    pub(crate) node: NodeId,
+    pub(crate) host: Option<String>,
+    pub(crate) data: SocketAddr,
+    pub(crate) control: SocketAddr,
+    pub(crate) catch_up: SocketAddr,
+}
+
+impl Peer {
+    pub(crate) fn of(member: &MemberSettings) -> Self {
+        let MemberSettings { id: node, data, control, catch_up, .. } = *member;
+        Self { node, host: member.host.clone(), data, control, catch_up }
+    }
+
+    /// One entry of the answer to the admin request `members`.
+    fn parse(member: &Value) -> Option<Self> {
+        let endpoint = |key: &str| member[key].as_str()?.parse::<Endpoint>().ok();
+        let all = [endpoint("data")?, endpoint("control")?, endpoint("catch_up")?];
+        let host = all.iter().find_map(Endpoint::host).map(str::to_owned);
+        let [data, control, catch_up] = all.each_ref().map(Endpoint::address);
+        let node = NodeId(member["node"].as_u64()?.try_into().ok()?);
+        Some(Self { node, host, data, control, catch_up })
+    }
+
+    /// The DNS name of each member that has one.
+    pub(crate) fn hosts(members: &[Self]) -> Vec<(NodeId, String)> {
+        members.iter().filter_map(|member| Some((member.node, member.host.clone()?))).collect()
+    }
+}
+
+/// The members in the settings.
+pub(crate) fn configured(settings: &Settings) -> Vec<Peer> {
+    settings.members.iter().map(Peer::of).collect()
+}
+
+/// The current members, if the configured node runs and lets this user ask.
+pub(crate) fn of_running_node(settings: &Settings) -> Option<Vec<Peer>> {
+    let answer = ask_value(&settings.node.admin_socket, "members").ok()?;
+    let members = answer["members"].as_array()?.iter();
+    members.filter(|member| member["role"] != MemberRole::Removed.name()).map(Peer::parse).collect()
+}
+
+/// Looks up the members' DNS names in parallel. A name that fails leaves its addresses unspecified.
+pub(crate) fn resolve(settings: &Settings, members: &mut [Peer]) {
+    let mut names = Names::new(settings.family(), None);
+    let hosts = Peer::hosts(members);
+    names.set_hosts(hosts.iter().map(|(node, host)| (*node, host.as_str())));
+    let deadline = Instant::now() + RESOLVE_TIMEOUT;
+    let unresolved = SocketAddr::from(([0; 4], 0));
+    // One wait ends soon after the first answer, but a slow name is not a missing one.
+    loop {
+        names.wait();
+        let open = hosts.iter().filter(|(node, _)| names.locate(*node, unresolved) == unresolved);
+        if open.count() <= names.failures().count() || Instant::now() >= deadline {
+            break;
+        }
+    }
+    for Peer { node, data, control, catch_up, .. } in members {
+        for address in [data, control, catch_up] {
+            *address = names.locate(*node, *address);
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! The admin socket: a Unix socket in the data directory, one request line in, one JSON line out.
+
+use std::collections::HashMap;
+use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use mio::net::{UnixListener, UnixStream};
+use mio::{Interest, Registry, Token};
+use serde_json::Value;
+
+use crate::io::peer::Peer;
+
+/// Connections at once.
+const CONNECTIONS_MAX: usize = 16;
+/// Longest request line, bytes.
+const REQUEST_BYTES_MAX: usize = 4096;
+/// First token of connections; lower ones belong to the control thread.
+pub(crate) const FIRST_TOKEN: usize = 16;
+/// How long a client of the socket waits for its answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often it is looked whether the leader has answered.
+const RELAY_INTERVAL: Duration = Duration::from_millis(2);
+
+/// The listening side, polled by the control thread.
+#[derive(Debug)]
+pub(crate) struct Admin {
+    listener: UnixListener,
+    path: PathBuf,
+    connections: HashMap<usize, Connection>,
+    next_token: usize,
+}
+
+#[derive(Debug)]
+struct Connection {
+    stream: UnixStream,
+    peer: Peer,
+    request: Vec<u8>,
+    answer: Vec<u8>,
+}
+
+impl Admin {
+    /// Listens at `path`, for this user only or, with `others`, for whoever reaches it: what they may is judged by order. A
+    /// socket that a dead node left behind is replaced: the caller holds the data directory's lock.
+    pub(crate) fn open(
+        path: &Path,
+        others: bool,
+        registry: &Registry,
+        token: Token,
+    ) -> io::Result<Self> {
+        match std::fs::remove_file(path) {
+            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+        let mut listener = UnixListener::bind(path)?;
+        let mode = if others { 0o666 } else { 0o600 };
+        std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode))?;
+        registry.register(&mut listener, token, Interest::READABLE)?;
+        Ok(Self {
+            listener,
+            path: path.into(),
+            connections: HashMap::new(),
+            next_token: FIRST_TOKEN,
+        })
+    }
+
+    /// Takes new connections.
+    pub(crate) fn accept(&mut self, registry: &Registry) {
+        while let Ok((mut stream, _)) = self.listener.accept() {
+            if self.connections.len() >= CONNECTIONS_MAX
+                && let Some(oldest) = self.connections.keys().min().copied()
+            {
+                // Whoever sits there and says nothing keeps nobody out.
+                self.connections.remove(&oldest);
+            }
+            let token = self.next_token;
+            self.next_token += 1;
+            let interest = Interest::READABLE | Interest::WRITABLE;
+            let Ok(peer) = Peer::of(&stream) else { continue };
+            if registry.register(&mut stream, Token(token), interest).is_ok() {
+                let connection =
+                    Connection { stream, peer, request: Vec::new(), answer: Vec::new() };
+                self.connections.insert(token, connection);
+            }
+        }
+    }
+
+    /// A connection can be read or written: answers whole request lines with what `answer` gives.
+    pub(crate) fn ready(&mut self, token: Token, mut answer: impl FnMut(&Peer, &str) -> String) {
+        let Some(connection) = self.connections.get_mut(&token.0) else { return };
+        if connection.exchange(&mut answer).is_err() {
+            self.connections.remove(&token.0);
+        }
+    }
+}
+
+impl Connection {
+    /// An error ends the connection; so does its orderly end, once everything is answered.
+    fn exchange(&mut self, answer: &mut impl FnMut(&Peer, &str) -> String) -> io::Result<()> {
+        let mut ended = false;
+        let mut buffer = [0; 1024];
+        loop {
+            match self.stream.read(&mut buffer) {
+                Ok(0) => {
+                    ended = true;
+                    break;
+                }
+                Ok(count) => self.request.extend_from_slice(&buffer[..count]),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => break,
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+            if self.request.len() > REQUEST_BYTES_MAX {
+                return Err(ErrorKind::InvalidData.into());
+            }
+        }
+        while let Some(end) = self.request.iter().position(|&byte| byte == b'\n') {
+            let line: Vec<u8> = self.request.drain(..=end).collect();
+            let line = String::from_utf8_lossy(&line);
+            self.answer.extend_from_slice(answer(&self.peer, line.trim()).as_bytes());
+            self.answer.push(b'\n');
+        }
+        while !self.answer.is_empty() {
+            match self.stream.write(&self.answer) {
+                Ok(count) => drop(self.answer.drain(..count)),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        if ended { Err(ErrorKind::UnexpectedEof.into()) } else { Ok(()) }
+    }
+}
+
+impl Drop for Admin {
+    fn drop(&mut self) {
+        // Left behind, it would only be replaced at the next start.
+        let _ = std::fs::remove_file(&self.path);
+    }
+}
+
+/// Asks a running node: one request line, one answer line.
+///
+/// # Errors
+/// The host's: `NotFound` or `ConnectionRefused` mean that no node runs there.
+pub fn ask(path: &Path, request: &str) -> io::Result<String> {
+    let mut stream = std::os::unix::net::UnixStream::connect(path)?;
+    stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
+    stream.set_write_timeout(Some(ANSWER_TIMEOUT))?;
+    stream.write_all(format!("{request}\n").as_bytes())?;
+    read_answer(stream)
+}
+
+/// A signal breaks off a read that has a time-out, also one that is handled: the answer is still wanted.
+fn read_answer(stream: impl Read) -> io::Result<String> {
+    let mut answer = String::new();
+    BufReader::new(stream).read_line(&mut answer)?;
+    if answer.ends_with('\n') { Ok(answer) } else { Err(ErrorKind::UnexpectedEof.into()) }
+}
+
+/// The same, with the answer read.
+///
+/// # Errors
+/// The host's; `InvalidData`: it is no answer of a node.
+pub fn ask_value(path: &Path, request: &str) -> io::Result<Value> {
+    let answer = ask(path, request)?;
+    serde_json::from_str(&answer).map_err(|why| io::Error::new(ErrorKind::InvalidData, why))
+}
+
+/// Has whoever leads asked, by way of a node. Where nodes do not prove to each other who they are it refuses, unless it leads.
+///
+/// # Errors
+/// As with [`ask_value`].
+pub fn ask_leader(path: &Path, order: &str) -> io::Result<Value> {
+    let answer = ask_value(path, &format!("lead {order}"))?;
+    let Some(number) = answer["relayed"].as_u64() else { return Ok(answer) };
+    loop {
+        let said = ask_value(path, &format!("relayed {number}"))?;
+        if said["waits"] != true {
+            return Ok(said);
+        }
+        std::thread::sleep(RELAY_INTERVAL);
+    }
+}
+
+/// A refusal, and where the order should go.
+#[must_use]
+pub fn with_the_leader(path: &Path, why: &str) -> String {
+    let elsewhere = |status: &Value| status["role"] != "leader" && !status["leader"].is_null();
+    let refused = why.contains("does not lead");
+    let status = refused.then(|| ask_value(path, "status").ok().filter(elsewhere)).flatten();
+    status.map_or_else(|| why.to_owned(), |status| format!("{why}: node {} does", status["leader"]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_signal_does_not_cost_the_answer() {
+        struct Signalled(bool);
+        impl Read for Signalled {
+            fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+                if core::mem::take(&mut self.0) {
+                    Err(ErrorKind::Interrupted.into())
+                } else {
+                    Ok(0)
+                }
+            }
+        }
+        assert_eq!(read_answer(Signalled(true).chain(&b"{}\n"[..])).unwrap(), "{}\n");
+        assert_eq!(read_answer(&b"{"[..]).unwrap_err().kind(), ErrorKind::UnexpectedEof);
+    }
+}

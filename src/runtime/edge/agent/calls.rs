@@ -1,0 +1,82 @@
+//! What modules and clients of an edge want of modules elsewhere: asked of whoever leads the group, each once.
+
+use std::collections::BTreeMap;
+
+use crate::edge::{CallId, Calls, End, Life, LinkId, ModuleCall, Request, Response, TaskEnd, Told};
+use crate::runtime::edge::supervisor::{Answer, CrewOrder};
+use crate::types::Nanos;
+
+/// Who called.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum CalledBy {
+    /// A module; those who run it know the call by this number.
+    Module(u64),
+    /// A client on that connection, which calls it so.
+    Client(LinkId, CallId),
+}
+
+/// The calls of an edge.
+#[derive(Debug, Default)]
+pub(crate) struct EdgeCalls {
+    calls: Calls<ModuleCall>,
+    callers: BTreeMap<CallId, CalledBy>,
+}
+
+/// What came of one, for the module that called.
+pub(crate) fn called(number: u64, end: End<Told>) -> CrewOrder {
+    let end = match response(0, end).result.map(|told| told.end) {
+        Some(TaskEnd::Done(text)) => Answer::Done(text),
+        Some(TaskEnd::Failed(text)) => Answer::Failed(text),
+        Some(TaskEnd::Untaken(text)) => Answer::Untaken(text),
+        None => Answer::Unknown,
+    };
+    CrewOrder::Called { number, end }
+}
+
+/// The same for who called over a connection.
+pub(crate) fn response(id: CallId, end: End<Told>) -> Response<Told> {
+    let result = match end {
+        End::Answered(told) => Some(told),
+        End::NotSent => Some(Told::untaken("nobody could be asked in time")),
+        End::Unknown => None,
+    };
+    Response { id, result }
+}
+
+impl EdgeCalls {
+    /// Somebody wants this. Returns what he is told if that cannot be.
+    pub(crate) fn ask(&mut self, now: Nanos, by: CalledBy, call: ModuleCall) -> Option<End<Told>> {
+        let until = now.plus(u64::from(call.within_ms) * Nanos::MILLISECOND);
+        let Some(id) = self.calls.ask(call, until) else {
+            return Some(End::Answered(Told::untaken("too many calls are open")));
+        };
+        self.callers.insert(id, by);
+        None
+    }
+
+    /// The link is up, to a node in that leadership.
+    pub(crate) fn connected(&mut self, leadership: Life) {
+        self.calls.connected(leadership);
+    }
+
+    pub(crate) const fn broken(&mut self) {
+        self.calls.broken();
+    }
+
+    /// What is to be sent next.
+    pub(crate) fn send(&mut self) -> Option<Request<ModuleCall>> {
+        self.calls.send()
+    }
+
+    /// The group has answered.
+    pub(crate) fn answered(&mut self, answer: Response<Told>) -> Option<(CalledBy, End<Told>)> {
+        let (id, end) = self.calls.answered(answer)?;
+        Some((self.callers.remove(&id)?, end))
+    }
+
+    /// The next one whose time is over.
+    pub(crate) fn expired(&mut self, now: Nanos) -> Option<(CalledBy, End<Told>)> {
+        let (id, end) = self.calls.expired(now)?;
+        Some((self.callers.remove(&id)?, end))
+    }
+}

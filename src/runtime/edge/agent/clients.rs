@@ -1,0 +1,300 @@
+//! Clients of the location at its edge: their modules do what they want where the edge is in charge; else they are told where the
+//! group is, or the group is asked for them.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::thread::{self, JoinHandle};
+
+use super::calls::{CalledBy, response};
+use super::{EdgeOptions, EdgeProcess, NO_MODULES};
+use crate::edge::{
+    Act, Ask, CALLS_MAX, CallId, Change, Charge, EdgeFrame, End, LinkId, ModuleCall, Pointed,
+    Pointer, Reception, Response, Task, TaskEnd, Told,
+};
+use crate::frame::locations::{Body, Record, RecordId};
+use crate::link::Wake;
+use crate::runtime::edge::api::client_credentials::nodes_text;
+use crate::runtime::edge::leader::clients::turn_out;
+use crate::runtime::edge::net::listener::{Asked, DOUBT, DoorLink, DoorNews, DoorOrder, EdgeDoor};
+use crate::runtime::edge::net::pinned_tls::pinned_server;
+use crate::runtime::edge::net::secret::LocationSecret;
+use crate::runtime::edge::supervisor::{Answer, CrewOrder};
+use crate::types::Nanos;
+
+/// Numbers of what clients want of modules; what the group wants has lower ones.
+const FIRST_NUMBER: u64 = 1 << 63;
+/// Shortest time between two lines about clients that are refused, ns.
+const REFUSED_NS: u64 = 10 * Nanos::SECOND;
+
+/// The clients of an edge.
+pub(super) struct Clients {
+    door: DoorLink,
+    at: SocketAddr,
+    next: u64,
+    /// What modules here are doing for them.
+    open: BTreeMap<u64, Open>,
+    refused_at: Option<Nanos>,
+}
+
+#[derive(Clone, Copy)]
+struct Open {
+    link: LinkId,
+    id: CallId,
+    /// With what the edge was in charge then.
+    charge: Charge,
+    until: Nanos,
+}
+
+impl Clients {
+    /// Serves them, if that is wanted: on a thread of its own.
+    pub(super) fn open(
+        options: &EdgeOptions,
+        secret: &LocationSecret,
+        waker: &Arc<dyn Wake>,
+        ended: &Arc<AtomicBool>,
+    ) -> Result<Option<(JoinHandle<()>, Self)>, String> {
+        let Some(at) = options.clients else { return Ok(None) };
+        if at.ip().is_unspecified() || at.port() == 0 {
+            return Err(format!(
+                "{at}: clients are told this address: it must be one that they reach"
+            ));
+        }
+        let server = pinned_server(secret).map_err(|error| error.to_string())?;
+        let (waker, ended) = (Arc::clone(waker), Arc::clone(ended));
+        let (door, link) = EdgeDoor::open(at, Arc::new(server), waker, ended)
+            .map_err(|error| format!("listening for clients at {at}: {error}"))?;
+        let thread = thread::Builder::new().name("quorate-clients".into()).spawn(|| door.run());
+        let thread = thread.map_err(|error| format!("starting a thread: {error}"))?;
+        let (next, open, refused_at) = (FIRST_NUMBER, BTreeMap::new(), None);
+        Ok(Some((thread, Self { door: link, at, next, open, refused_at })))
+    }
+
+    /// What finds no room is for a client that waits, and says later that it does not know.
+    fn order(&self, order: DoorOrder) {
+        self.door.order(order);
+    }
+
+    pub(super) fn answer(&self, link: LinkId, id: CallId, end: End<Told>) {
+        self.order(DoorOrder::Answer(link, response(id, end)));
+    }
+}
+
+/// The module of this id, as it is called from elsewhere.
+fn call_of(records: &[Record], ask: &Ask) -> Option<ModuleCall> {
+    let found = records.iter().find_map(|record| match record.body() {
+        Some(Body::Module(module)) if record.head().id == ask.target => Some(module),
+        _ => None,
+    })?;
+    let Ask { method, text, within_ms, .. } = ask.clone();
+    let (system, name, index) = (found.system, found.name, found.index.get());
+    Some(ModuleCall { system, name, index, method, text, within_ms })
+}
+
+impl EdgeProcess<'_> {
+    /// Tells the group where clients are served.
+    pub(super) fn tell_place(&mut self, now: Nanos) {
+        let Some(place) = self.clients.as_ref().map(|clients| clients.at.to_string()) else {
+            return;
+        };
+        let pointer = Pointer { id: 0, why: Pointed::Served, place };
+        if let Some((_, line)) = &mut self.link
+            && let Err(error) = line.say(&EdgeFrame::Pointer(pointer))
+        {
+            self.lost(now, &error);
+        }
+    }
+
+    /// The edge has a new secret: it shows that one, and keeps no client that the old one vouched for.
+    pub(super) fn renew_door(&self) {
+        if let Ok(server) = pinned_server(&self.secret) {
+            self.order(DoorOrder::Renew(Arc::new(server)));
+        }
+        self.order(DoorOrder::Keys(self.options.location, vec![self.secret.public()]));
+    }
+
+    /// Takes what clients want, and ends what takes too long.
+    pub(super) fn hear_clients(&mut self, now: Nanos) {
+        let Some(clients) = &mut self.clients else { return };
+        while let Some((number, late)) =
+            clients.open.iter().find(|(_, open)| now >= open.until).map(|(at, late)| (*at, *late))
+        {
+            clients.open.remove(&number);
+            clients.answer(late.link, late.id, End::Unknown);
+        }
+        while let Some(news) =
+            self.clients.as_ref().and_then(|clients| clients.door.news.try_recv().ok())
+        {
+            match news {
+                DoorNews::Knocks(link, location, client) => {
+                    let is_void = client.is_some_and(|name| self.records.revokes(&name));
+                    let is_good = location == self.options.location && !is_void;
+                    let keys = is_good.then(|| self.secret.public()).into_iter().collect();
+                    self.order(DoorOrder::Judge(link, keys, self.life));
+                }
+                DoorNews::Refused(from, _, as_what) => self.tell_refused(
+                    now,
+                    &format!(
+                        "somebody at {from} says to be {as_what} of this location, and {DOUBT}"
+                    ),
+                ),
+                DoorNews::Ask(link, asked) => {
+                    let Asked { name, ask, .. } = *asked;
+                    if !self.turns_out(link, ask.id, &name) {
+                        self.ask_from_client(now, link, ask);
+                    }
+                }
+                DoorNews::Change(link, _, change) => {
+                    if !self.turns_out(link, change.order, &change.by) {
+                        self.change_from_client(now, link, *change);
+                    }
+                }
+                // An edge connects to its group.
+                DoorNews::Connected(link, ..) => self.order(DoorOrder::Turn(link)),
+                DoorNews::Word(..)
+                | DoorNews::Answer(..)
+                | DoorNews::Call(..)
+                | DoorNews::Served(..)
+                | DoorNews::Copied(..)
+                | DoorNews::Ledger(..)
+                | DoorNews::Broken(_) => {}
+            }
+        }
+    }
+
+    fn order(&self, order: DoorOrder) {
+        if let Some(clients) = &self.clients {
+            clients.order(order);
+        }
+    }
+
+    /// Whether a client was revoked since it was let in. Then it is told so.
+    fn turns_out(&self, link: LinkId, id: CallId, name: &RecordId) -> bool {
+        let revoked = self.records.revokes(name);
+        if revoked {
+            for order in turn_out(link, id) {
+                self.order(order);
+            }
+        }
+        revoked
+    }
+
+    fn tell_refused(&mut self, now: Nanos, text: &str) {
+        let Some(clients) = &mut self.clients else { return };
+        if clients.refused_at.is_none_or(|at| now.since(at) >= REFUSED_NS) {
+            clients.refused_at = Some(now);
+            (self.tell)(text);
+        }
+    }
+
+    fn ask_from_client(&mut self, now: Nanos, link: LinkId, ask: Ask) {
+        let charge = self.charge(now);
+        let (id, linked) = (ask.id, self.outpost.is_linked());
+        let refused = match (Reception::of(charge.is_some(), linked, ask.pass_on), charge) {
+            (Reception::Here, Some(charge)) => self.have_done(now, (link, charge), ask).err(),
+            (Reception::PassOn | Reception::Here, _) => match call_of(self.records.known(), &ask) {
+                Some(call) => {
+                    let refused = self.calls.ask(now, CalledBy::Client(link, id), call);
+                    return refused.into_iter().for_each(|end| {
+                        self.order(DoorOrder::Answer(link, response(id, end)));
+                    });
+                }
+                None => Some("the location has no such module"),
+            },
+            (Reception::Point | Reception::Offline, _) => return self.point(now, link, id),
+        };
+        if let Some(why) = refused {
+            let end = End::Answered(Told::untaken(why));
+            self.order(DoorOrder::Answer(link, response(id, end)));
+        }
+    }
+
+    /// With what the edge is in charge, if it is.
+    pub(super) fn charge(&self, now: Nanos) -> Option<Charge> {
+        let token = if self.crew.is_some() { self.driven.1 } else { self.outpost.site().drives() };
+        Some(Charge { token: token?, age_ms: self.outpost.silent_ns(now) / Nanos::MILLISECOND })
+    }
+
+    /// A client wants a module to be otherwise. It is at once, and the group hears of it.
+    fn change_from_client(&mut self, now: Nanos, link: LinkId, change: Change) {
+        let id = change.order;
+        let Some(right) = self.charge(now) else { return self.point(now, link, id) };
+        let told = match self.records.change(&self.options.data_dir, change) {
+            Ok(()) => {
+                self.drive_anew();
+                let text = "it is so here, and the group will hear of it".to_owned();
+                Told { end: TaskEnd::Done(text), charge: Some(right) }
+            }
+            Err(why) => Told::untaken(why),
+        };
+        self.order(DoorOrder::Answer(link, Response { id, result: Some(told) }));
+    }
+
+    /// Takes what the group says of a change that was made here. False: it is of something else.
+    pub(super) fn take_judgement(&mut self, answer: &Response<Told>) -> bool {
+        let Some(Told { end, .. }) = &answer.result else { return false };
+        let taken = matches!(end, TaskEnd::Done(_));
+        let change = match self.records.judged(&self.options.data_dir, (answer.id, taken)) {
+            Ok(None) => return false,
+            Ok(Some(change)) => change,
+            Err(error) => {
+                // It is told again after the next start, which changes nothing more.
+                (self.tell)(&format!("{}: {error}", self.options.data_dir.display()));
+                return true;
+            }
+        };
+        if let TaskEnd::Untaken(why) | TaskEnd::Failed(why) = end {
+            let Change { target, by, fields, .. } = change;
+            (self.tell)(&format!("the group refuses what {by} made of {target}, {fields}: {why}"));
+            self.drive_anew();
+        }
+        true
+    }
+
+    /// Says where the group is, and whether it can be asked.
+    fn point(&self, now: Nanos, link: LinkId, id: CallId) {
+        let silent_ms = self.outpost.silent_ns(now) / Nanos::MILLISECOND;
+        let is_there = self.outpost.is_linked();
+        let why = if is_there { Pointed::There } else { Pointed::Offline(silent_ms) };
+        let place = nodes_text(&self.nodes.located());
+        self.order(DoorOrder::Point(link, Pointer { id, why, place }));
+    }
+
+    /// Has a module here do it.
+    fn have_done(
+        &mut self,
+        now: Nanos,
+        (link, charge): (LinkId, Charge),
+        ask: Ask,
+    ) -> Result<(), &'static str> {
+        let (Some(clients), Some(crew)) = (&mut self.clients, &self.crew) else {
+            return Err(NO_MODULES);
+        };
+        if clients.open.len() >= CALLS_MAX {
+            return Err("too many tasks are open");
+        }
+        let Ask { id, target, method, text, within_ms, .. } = ask;
+        let until = now.plus(u64::from(within_ms) * Nanos::MILLISECOND);
+        let number = clients.next;
+        clients.next += 1;
+        self.ledger.count();
+        clients.open.insert(number, Open { link, id, charge, until });
+        crew.order(CrewOrder::task(0, number, &Task { act: Act::Exec, target, method, text }));
+        Ok(())
+    }
+
+    /// Tells a client what came of what it wants. False: that number is none of theirs.
+    pub(super) fn answer_client(&mut self, number: u64, end: &Answer) -> bool {
+        let Some(clients) = self.clients.as_mut().filter(|_| number >= FIRST_NUMBER) else {
+            return false;
+        };
+        // One that took too long was answered.
+        if let Some(Open { link, id, charge, .. }) = clients.open.remove(&number) {
+            let end = Option::from(end.clone());
+            let told = |end| End::Answered(Told { end, charge: Some(charge) });
+            clients.answer(link, id, end.map_or(End::Unknown, told));
+        }
+        true
+    }
+}

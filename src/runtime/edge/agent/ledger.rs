@@ -1,0 +1,68 @@
+//! The edge's half of its location's ledger: on its disk before it acts by itself, and told to the group whenever it can be.
+
+use std::fs;
+use std::io::ErrorKind;
+
+use super::{EdgeOptions, EdgeProcess};
+use crate::edge::{EdgeFrame, Ledger, Side, Token};
+use crate::frame::crc::crc32c;
+use crate::frame::locations::{Body, LedgerRecord, Ordered, Record};
+use crate::io::clock::wall_time;
+use crate::runtime::edge::leader::ledger::ledger_in;
+use crate::runtime::edge::net::secret::{bytes_of, digits};
+use crate::runtime::security::key_file::replace;
+use crate::types::Nanos;
+
+/// In the edge's folder: the record as the log has one, in hexadecimal digits, and its checksum.
+const NAME: &str = "edge.ledger";
+
+fn text(record: &Record) -> String {
+    format!("{} {:08x}\n", digits(record.payload()), crc32c(0, record.payload()))
+}
+
+fn parse(found: &str) -> Option<LedgerRecord> {
+    let record = Record::read(&bytes_of(found.split_once(' ')?.0)?).ok()?;
+    ledger_in(&record).copied().filter(|_| text(&record) == found)
+}
+
+/// What is written down. Nothing is decided by it, so an edge starts without, too.
+pub(super) fn read_ledger(options: &EdgeOptions, tell: &mut dyn FnMut(&str)) -> Ledger {
+    let path = options.data_dir.join(NAME);
+    let found = fs::read_to_string(&path);
+    let record = found.as_deref().ok().and_then(parse);
+    if record.is_none() && !found.is_err_and(|error| error.kind() == ErrorKind::NotFound) {
+        tell(&format!("{} cannot be read: the ledger begins anew", path.display()));
+    }
+    Ledger::new(Side::Edge, record)
+}
+
+impl EdgeProcess<'_> {
+    /// The modules run with this token, or are about to.
+    pub(super) fn note(&mut self, now: Nanos, token: Option<Token>) {
+        if !self.ledger.acts(wall_time(), token) {
+            return;
+        }
+        let path = self.options.data_dir.join(NAME);
+        // That it acts by itself is in its state by now: the devices do not wait for a disk that has no room for the times.
+        if let Err(error) =
+            replace(&path.with_extension("new"), &path, &text(&self.ledger_record()))
+        {
+            (self.tell)(&format!("{}: {error}", path.display()));
+        }
+        self.tell_ledger(now);
+    }
+
+    pub(super) fn tell_ledger(&mut self, now: Nanos) {
+        let frame = EdgeFrame::Record(Box::new(self.ledger_record()));
+        if let Some((_, line)) = &mut self.link
+            && let Err(error) = line.say(&frame)
+        {
+            self.lost(now, &error);
+        }
+    }
+
+    fn ledger_record(&self) -> Record {
+        let body = Body::Ledger(self.ledger.record());
+        Record::new(self.options.location, Ordered::default(), &body).expect("it has an id")
+    }
+}

@@ -1,0 +1,539 @@
+//! The edge of a location as a process: it dials whoever leads its group, and is in charge of the location when it was given it,
+//! or when the group is silent. Then it runs the modules there, and has them do what clients of the location want.
+
+pub(crate) mod calls;
+mod clients;
+mod ledger;
+mod log;
+pub(crate) mod records;
+mod state;
+pub(crate) mod tasks;
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use mio::{Events, Poll, Token as PollToken, Waker};
+
+use self::calls::{CalledBy, EdgeCalls, called};
+use self::clients::Clients;
+use self::ledger::read_ledger;
+use self::log::LogDesk;
+pub use self::log::LogKeeping;
+use self::records::EdgeRecords;
+use self::state::{read_state, write_state};
+use self::tasks::{EdgeTasks, Taken};
+use super::leader::local_modules::want;
+use super::net::connection::EdgeLine;
+use super::net::connector::{Attempt, Greeted};
+use super::net::secret::{LocationSecret, Signed};
+use super::supervisor::{
+    Answer, CrewLink, CrewNews, CrewOptions, CrewOrder, OwnModules, open_crew,
+};
+use crate::edge::{
+    EdgeFrame, End, Knock, Ledger, Outpost, OutpostOutput, Request, Response, SILENCE_NS, Task,
+    Token, Told, next_life,
+};
+use crate::frame::locations::{Record, RecordId, is_id};
+use crate::io::clock::{HostClock, wall_time};
+use crate::link::Wake;
+use crate::runtime::names::{Endpoint, Family, MemberAddresses};
+use crate::runtime::node::control::ControlWaker;
+use crate::runtime::security::certificates::Trust;
+use crate::stream::prng::Prng;
+use crate::types::{Nanos, NodeId};
+
+/// Longest sleep: the order to stop is looked for as often, ns.
+const SLEEP_NS: u64 = 100 * Nanos::MILLISECOND;
+/// In its folder: its token, and what its modules say.
+const MODULES_FOLDER: &str = "modules";
+/// How long it waits for its modules when it is to end, ns; then they are killed.
+const LEAVE_NS: u64 = 60 * Nanos::SECOND;
+/// What is told who wants something of modules where there are none.
+const NO_MODULES: &str = "this edge runs no modules";
+/// Nodes have the numbers below.
+const WAKER: PollToken = PollToken(usize::MAX);
+
+/// What an edge needs to know.
+#[derive(Clone, Debug)]
+pub struct EdgeOptions {
+    /// Its location.
+    pub location: RecordId,
+    /// Where it writes down what it has agreed to.
+    pub data_dir: PathBuf,
+    /// File with the secret of the location.
+    pub secret: PathBuf,
+    /// File with the authorities of its group.
+    pub trust: PathBuf,
+    /// Nodes of the group, and where each lets edges in.
+    pub nodes: Vec<(NodeId, SocketAddr)>,
+    /// The program `quorate`, which runs the modules in a process of its own.
+    pub program: PathBuf,
+    /// File with this host's programs for modules. None: nothing runs here, and the edge only tells that it is in charge.
+    pub drivers: Option<PathBuf>,
+    /// Modules within this process, in the place of such programs.
+    pub modules: Option<OwnModules>,
+    /// File with the key by which guards are asked.
+    pub guard_key: Option<PathBuf>,
+    /// Where it serves clients of the location, who are told this address. None: it serves none.
+    pub clients: Option<SocketAddr>,
+    /// How much of the group's log it keeps.
+    pub log: LogKeeping,
+    /// Set from outside to stop it.
+    pub stop: Arc<AtomicBool>,
+}
+
+struct EdgeProcess<'a> {
+    options: &'a EdgeOptions,
+    nodes: MemberAddresses,
+    secret: LocationSecret,
+    trust: Trust,
+    outpost: Outpost,
+    life: u64,
+    random: Prng,
+    poll: Poll,
+    /// The link to the group's leader.
+    link: Option<(NodeId, EdgeLine)>,
+    /// While there is none, and when those that are under way have failed.
+    attempts: Vec<Attempt>,
+    give_up: Option<Nanos>,
+    refused: Option<NodeId>,
+    /// Nodes of which it was told that they are not believed.
+    doubted: BTreeSet<NodeId>,
+    records: EdgeRecords,
+    ledger: Ledger,
+    crew: Option<CrewLink>,
+    /// Number of the last order to the modules, and with what they are to run.
+    driven: (u64, Option<Token>),
+    tasks: EdgeTasks,
+    calls: EdgeCalls,
+    clients: Option<Clients>,
+    /// The copy of the group's log.
+    log: Option<LogDesk>,
+    /// It ends when its modules have stopped, for this reason; by then at the latest.
+    leaves: Option<(Result<(), String>, Nanos)>,
+    tell: &'a mut dyn FnMut(&str),
+}
+
+/// Runs an edge until it is told to stop, or another one has taken its place; `tell` is told what happens, a line each.
+///
+/// # Errors
+/// Why it cannot run, or goes on no more.
+pub fn run_edge(options: &EdgeOptions, tell: &mut dyn FnMut(&str)) -> Result<(), String> {
+    let nodes = options.nodes.iter().map(|(node, address)| (*node, (*address).into()));
+    run_edge_with_nodes(options, nodes.collect(), tell)
+}
+
+/// As [`run_edge`], with `nodes` in place of [`EdgeOptions::nodes`]. DNS names among them are
+/// resolved in the background whenever the edge is not connected.
+///
+/// # Errors
+/// As [`run_edge`].
+pub fn run_edge_with_nodes(
+    options: &EdgeOptions,
+    nodes: Vec<(NodeId, Endpoint)>,
+    tell: &mut dyn FnMut(&str),
+) -> Result<(), String> {
+    let named = |path: &Path, error: String| format!("{}: {error}", path.display());
+    if !is_id(&options.location) {
+        return Err(format!("{:?} is no id of a location", options.location));
+    }
+    let secret = LocationSecret::read(&options.secret)?;
+    let trust = Trust::read(&options.trust).map_err(|error| named(&options.trust, error))?;
+    let host = |error: io::Error| named(&options.data_dir, error.to_string());
+    fs::create_dir_all(&options.data_dir).map_err(host)?;
+    let lock = fs::File::create(options.data_dir.join("edge.lock")).map_err(host)?;
+    lock.try_lock().map_err(|_| named(&options.data_dir, "another edge runs here".into()))?;
+    let (last, record) = read_state(&options.data_dir).map_err(host)?;
+    let mut random = Prng::new(HostClock.now().0 ^ u64::from(std::process::id()) << 32);
+    let life = next_life(last, wall_time().0 / Nanos::SECOND, random.next_u64());
+    write_state(&options.data_dir, life, record).map_err(host)?;
+    let outpost = Outpost::new(HostClock.now(), life, record);
+    let records = EdgeRecords::read(&options.data_dir, tell).map_err(host)?;
+    let poll = Poll::new().map_err(host)?;
+    let ended = Arc::new(AtomicBool::new(false));
+    let waker = Arc::new(ControlWaker(Waker::new(poll.registry(), WAKER).map_err(host)?));
+    let waker: Arc<dyn Wake> = waker;
+    let (keeper, crew) = crew(options, &waker, &ended).map_err(host)?.unzip();
+    let (door, clients) = Clients::open(options, &secret, &waker, &ended)?.unzip();
+    let (writer, log) =
+        LogDesk::open(&options.data_dir, options.log, (&waker, &ended)).map_err(host)?.unzip();
+    let mut process = EdgeProcess {
+        options,
+        nodes: MemberAddresses::new(nodes, Family::Any),
+        secret,
+        trust,
+        outpost,
+        life,
+        random,
+        poll,
+        link: None,
+        attempts: Vec::new(),
+        give_up: None,
+        refused: None,
+        doubted: BTreeSet::new(),
+        records,
+        ledger: read_ledger(options, tell),
+        crew,
+        driven: (0, None),
+        tasks: EdgeTasks::new(life),
+        calls: EdgeCalls::default(),
+        clients,
+        log,
+        leaves: None,
+        tell,
+    };
+    let end = process.run();
+    drop(process);
+    ended.store(true, Ordering::Release);
+    // If it panicked the process that runs the modules has lost its owner, and ended all of them.
+    keeper.map(JoinHandle::join);
+    door.map(JoinHandle::join);
+    writer.map(JoinHandle::join);
+    end
+}
+
+/// What runs the modules, if this host has any, or can ask guards.
+fn crew(
+    options: &EdgeOptions,
+    waker: &Arc<dyn Wake>,
+    ended: &Arc<AtomicBool>,
+) -> io::Result<Option<(JoinHandle<()>, CrewLink)>> {
+    let EdgeOptions { drivers, modules, guard_key, program, .. } = options.clone();
+    let folder = options.data_dir.join(MODULES_FOLDER);
+    let options = CrewOptions { folder, drivers, guard_key };
+    let Some((crew, link)) = open_crew((Some(program), modules), options, waker, ended)? else {
+        return Ok(None);
+    };
+    Ok(Some((thread::Builder::new().name("quorate-modules".into()).spawn(crew)?, link)))
+}
+
+impl EdgeProcess<'_> {
+    fn run(&mut self) -> Result<(), String> {
+        let mut polled = Events::with_capacity(16);
+        loop {
+            let now = HostClock.now();
+            if self.options.stop.load(Ordering::Acquire) {
+                self.leave(now, Ok(()));
+            }
+            self.hear_crew(now);
+            self.hear_clients(now);
+            self.look_at_calls(now);
+            self.copy_log(now);
+            self.note(now, self.outpost.site().drives());
+            if let Some((why, until)) = &self.leaves
+                && (self.outpost.site().drives().is_none() || now >= *until)
+            {
+                let why = why.clone();
+                (self.tell)("stopped");
+                return why;
+            }
+            if self.link.is_none()
+                && self.nodes.refresh(now)
+                && let Some(failures) = self.nodes.failures()
+            {
+                (self.tell)(&failures);
+            }
+            self.outpost.tick(now);
+            while let Some(output) = self.outpost.poll() {
+                self.obey(now, output)?;
+            }
+            let next = self.outpost.deadline().min(self.give_up.unwrap_or(Nanos(u64::MAX)));
+            let next = next.min(self.next_piece_at());
+            let sleep = next.since(now).clamp(Nanos::MILLISECOND, SLEEP_NS);
+            match self.poll.poll(&mut polled, Some(Duration::from_nanos(sleep))) {
+                Err(error) if error.kind() != ErrorKind::Interrupted => {
+                    return Err(format!("poll: {error}"));
+                }
+                _ => {}
+            }
+            let now = HostClock.now();
+            self.listen(now);
+            self.try_on(now);
+        }
+    }
+
+    /// It is to end, and its modules before it.
+    fn leave(&mut self, now: Nanos, why: Result<(), String>) {
+        if self.leaves.is_none() {
+            self.leaves = Some((why, now.plus(LEAVE_NS)));
+            self.drive(None, false);
+        }
+    }
+
+    /// The modules are to run with this token, or to stop: at once, if somebody else may start them soon and asks nobody.
+    fn drive(&mut self, token: Option<Token>, hurry: bool) {
+        let Some(crew) = &self.crew else { return self.outpost.drives(token) };
+        let (number, driven) = &mut self.driven;
+        (*number, *driven) = (*number + 1, token);
+        let mut want = want((0, *number), self.options.location, token, self.records.known());
+        want.hurry = hurry;
+        crew.order(CrewOrder::Want(want));
+        if token.is_some() {
+            // From now on they may act.
+            self.outpost.drives(token);
+        }
+    }
+
+    /// What is known of the modules has changed.
+    fn drive_anew(&mut self) {
+        if self.driven.1.is_some() && self.leaves.is_none() {
+            self.drive(self.driven.1, false);
+        }
+    }
+
+    fn hear_crew(&mut self, now: Nanos) {
+        while let Some(news) = self.crew.as_ref().and_then(|crew| crew.news.try_recv().ok()) {
+            match news {
+                CrewNews::Stopped { number, .. } if self.driven == (number, None) => {
+                    (self.tell)("nothing runs here any more");
+                    self.outpost.drives(None);
+                }
+                CrewNews::Refused { token, seen, .. } => {
+                    if let Ok(token) = token.parse()
+                        && self.driven.1 == Some(token)
+                    {
+                        (self.tell)(&format!("a guard refuses {token}: it has seen {seen}"));
+                        self.outpost.refused(token);
+                        self.outpost.tick(now);
+                    }
+                }
+                CrewNews::Answered { number, end } => self.take_answer(now, number, end),
+                CrewNews::Call { number, call } => {
+                    let by = CalledBy::Module(number);
+                    let refused = match call.read() {
+                        Ok(call) => self.calls.ask(now, by, call),
+                        Err(why) => Some(End::Answered(Told::untaken(why))),
+                    };
+                    if let Some(end) = refused {
+                        self.answer_caller(by, end);
+                    }
+                }
+                CrewNews::Told { text } => (self.tell)(&text),
+                _ => {}
+            }
+        }
+    }
+
+    /// Sends what modules and clients want of modules elsewhere, and ends what takes too long.
+    fn look_at_calls(&mut self, now: Nanos) {
+        while let Some((by, end)) = self.calls.expired(now) {
+            self.answer_caller(by, end);
+        }
+        while let Some((_, line)) = &mut self.link
+            && let Some(request) = self.calls.send()
+        {
+            if let Err(error) = line.say(&EdgeFrame::Call(Box::new(request))) {
+                self.lost(now, &error);
+            }
+        }
+        if let Some((_, line)) = &mut self.link
+            && let Some(change) = self.records.send()
+            && let Err(error) = line.say(&EdgeFrame::Change(Box::new(change)))
+        {
+            self.lost(now, &error);
+        }
+    }
+
+    /// Tells a module or a client what came of its call.
+    fn answer_caller(&self, by: CalledBy, end: End<Told>) {
+        match (by, &self.crew, &self.clients) {
+            (CalledBy::Module(number), Some(crew), _) => crew.order(called(number, end)),
+            (CalledBy::Client(link, id), _, Some(clients)) => clients.answer(link, id, end),
+            _ => {}
+        }
+    }
+
+    fn obey(&mut self, now: Nanos, output: OutpostOutput) -> Result<(), String> {
+        match output {
+            OutpostOutput::Dial => {
+                self.read_keys();
+                self.attempts = Attempt::at_all(&self.poll, &self.trust, &self.nodes.located());
+                self.give_up = Some(now.plus(SILENCE_NS));
+                self.try_on(now);
+            }
+            OutpostOutput::Say(word) => {
+                let said = self.link.as_mut().map(|(_, line)| line.say(&EdgeFrame::Word(word)));
+                if let Some(Err(error)) = said {
+                    self.lost(now, &error);
+                }
+            }
+            OutpostOutput::Close => {
+                (self.tell)("the link is silent: closed");
+                self.link = None;
+                self.calls.broken();
+            }
+            OutpostOutput::Write(record) => {
+                // Without it no effect may follow: an edge that cannot write ends.
+                write_state(&self.options.data_dir, self.life, Some(record))
+                    .map_err(|error| format!("{}: {error}", self.options.data_dir.display()))?;
+                self.outpost.written(HostClock.now());
+            }
+            OutpostOutput::Drive(token) => {
+                (self.tell)(&charge_text(token));
+                // While it leaves it takes nothing on.
+                if token.is_none() || self.leaves.is_none() {
+                    self.note(now, token.or(self.outpost.site().drives()));
+                    self.drive(token, token.is_none() && !self.outpost.is_linked());
+                }
+            }
+            OutpostOutput::Decided(verdict) => (self.tell)(&format!("decided: {verdict}")),
+            OutpostOutput::Differs => {
+                let text = "the group has decided otherwise, which holds: it goes by other rules";
+                (self.tell)(&format!("{text} than this version"));
+            }
+            OutpostOutput::End => {
+                let why = "another edge of this location started later: this one ends";
+                self.leave(now, Err(why.into()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Its files may have been replaced. Where one cannot be read just now, what it had is as good as it was.
+    fn read_keys(&mut self) {
+        if let Ok(trust) = Trust::read(&self.options.trust) {
+            self.trust = trust;
+        }
+        if let Ok(secret) = LocationSecret::read(&self.options.secret)
+            && secret.public() != self.secret.public()
+        {
+            self.secret = secret;
+            self.renew_door();
+            (self.tell)(&format!("{} has a new secret", self.options.secret.display()));
+        }
+    }
+
+    /// Takes what the leader has said.
+    fn listen(&mut self, now: Nanos) {
+        while let Some((_, line)) = &mut self.link {
+            match line.flush().and_then(|()| line.hear()) {
+                Ok(Some(EdgeFrame::Word(word))) => self.outpost.hear(now, word),
+                Ok(None) => return,
+                Ok(Some(EdgeFrame::List(count))) => self.records.begin(count),
+                Ok(Some(EdgeFrame::Record(record))) => self.learn(&record),
+                Ok(Some(EdgeFrame::Task(asker, request))) => self.take_task(now, asker, &request),
+                Ok(Some(EdgeFrame::Log(piece))) => self.take_piece(now, *piece),
+                Ok(Some(EdgeFrame::Answer(answer))) if self.take_judgement(&answer) => {}
+                Ok(Some(EdgeFrame::Answer(answer))) => {
+                    if let Some((by, end)) = self.calls.answered(answer) {
+                        self.answer_caller(by, end);
+                    }
+                }
+                Ok(Some(_)) => return self.lost(now, &ErrorKind::InvalidData.into()),
+                Err(error) => return self.lost(now, &error),
+            }
+        }
+    }
+
+    /// A module here is to do something.
+    fn take_task(&mut self, now: Nanos, asker: u64, request: &Request<Task>) {
+        let charge = match (&self.crew, self.charge(now)) {
+            (Some(_), Some(charge)) => Ok(charge),
+            (None, _) => Err(NO_MODULES),
+            (_, None) => Err("the edge is not in charge now"),
+        };
+        match (self.tasks.take(asker, request, charge), &self.crew) {
+            (Taken::Order(order), Some(crew)) => crew.order(order),
+            (Taken::Say(answer), _) => self.answer(now, Some(answer)),
+            (Taken::Void, _) => self.lost(now, &ErrorKind::InvalidData.into()),
+            (Taken::Wait | Taken::Order(_), _) => {}
+        }
+    }
+
+    /// A module says what came of a task, of the group's or of a client's.
+    fn take_answer(&mut self, now: Nanos, number: u64, end: Answer) {
+        if !self.answer_client(number, &end) {
+            let answer = self.tasks.done(number, end.into());
+            self.answer(now, answer);
+        }
+    }
+
+    /// Says what came of a task. Without a link the group asks again.
+    fn answer(&mut self, now: Nanos, answer: Option<Response<Told>>) {
+        if let (Some((_, line)), Some(answer)) = (&mut self.link, answer)
+            && let Err(error) = line.say(&EdgeFrame::Answer(answer))
+        {
+            self.lost(now, &error);
+        }
+    }
+
+    /// The group tells what it knows of the location.
+    fn learn(&mut self, record: &Record) {
+        match self.records.take(&self.options.data_dir, record) {
+            Ok(true) => self.drive_anew(),
+            Ok(false) => {}
+            // It goes on with them, and lacks them when it starts again.
+            Err(error) => {
+                (self.tell)(&format!("{}: {error}", self.options.data_dir.display()));
+            }
+        }
+    }
+
+    fn lost(&mut self, now: Nanos, error: &io::Error) {
+        self.link = None;
+        self.calls.broken();
+        (self.tell)(&format!("the link is lost: {error}"));
+        self.outpost.closed(now, self.random.next_u64());
+    }
+
+    /// Goes on with the attempts: the first node that lets it in leads the group.
+    fn try_on(&mut self, now: Nanos) {
+        let Some(give_up) = self.give_up else { return };
+        let (location, life) = (self.options.location, self.life);
+        let mut others = Vec::new();
+        for mut attempt in core::mem::take(&mut self.attempts) {
+            let greeted = attempt.step(|line| {
+                let proof = self.secret.sign(Signed::Edge, &line.challenge(&location, life)?);
+                Some(EdgeFrame::Knock(Knock { location, life, proof }))
+            });
+            match greeted {
+                Greeted::In(leadership) => {
+                    (self.tell)(&format!("connected: node {} leads the group", attempt.node));
+                    (self.give_up, self.refused) = (None, None);
+                    self.doubted.remove(&attempt.node);
+                    self.link = Some((attempt.node, attempt.line));
+                    self.outpost.connected(now);
+                    self.calls.connected(leadership);
+                    self.records.connected();
+                    self.copy_anew(now);
+                    self.tell_place(now);
+                    self.tell_ledger(now);
+                    return self.listen(now);
+                }
+                Greeted::Waits => others.push(attempt),
+                Greeted::Refused => {
+                    if self.refused.replace(attempt.node).is_none() {
+                        let why = "there is no such location, or it has another secret";
+                        (self.tell)(&format!("node {} refuses this edge: {why}", attempt.node));
+                    }
+                }
+                Greeted::Doubtful(why) => {
+                    if self.doubted.insert(attempt.node) {
+                        (self.tell)(&format!("node {} is not believed: {why}", attempt.node));
+                    }
+                }
+                Greeted::Elsewhere | Greeted::Gone => {} // another node may lead
+            }
+        }
+        if others.is_empty() || now >= give_up {
+            self.give_up = None;
+            self.outpost.closed(now, self.random.next_u64());
+        } else {
+            self.attempts = others;
+        }
+    }
+}
+
+fn charge_text(token: Option<Token>) -> String {
+    token.map_or_else(
+        || "not in charge".into(),
+        |token| format!("in charge of the location, with {token}"),
+    )
+}

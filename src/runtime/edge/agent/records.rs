@@ -1,0 +1,320 @@
+//! What an edge knows of its location, kept for the time when nobody can be asked: the records that the group told it, and what
+//! was changed here since and the group has not judged yet.
+
+use std::fs;
+use std::io::{self, ErrorKind, Write};
+use std::path::Path;
+
+use serde_json::{Map, Value};
+
+use crate::edge::{Change, EdgeFrame, JOURNAL_MAX, Journal};
+use crate::frame::controls::Who;
+use crate::frame::crc::crc32c;
+use crate::frame::locations::{Ordered, Record, RecordId, RecordKind};
+use crate::runtime::edge::api::fields as location_fields;
+use crate::runtime::edge::leader::clients::clients_in;
+use crate::types::Sequence;
+
+/// The file of the records, and that of the changes.
+const RECORDS_NAME: &str = "edge.records";
+const CHANGES_NAME: &str = "edge.changes";
+
+/// The records, those that are on their way, and the changes.
+#[derive(Debug, Default)]
+pub(crate) struct EdgeRecords {
+    /// As the group has them.
+    told: Vec<Record>,
+    /// The same with the changes.
+    known: Vec<Record>,
+    /// So many belong together, and have come so far.
+    coming: Option<(usize, Vec<Record>)>,
+    changes: Journal<Change>,
+}
+
+fn is_about(change: &Change, record: &Record) -> bool {
+    (record.kind(), record.head().id) == (Some(RecordKind::Module), change.target)
+}
+
+/// What a change makes of the records.
+pub(crate) fn change_records(records: &mut [Record], change: &Change) -> Result<(), String> {
+    let kind = RecordKind::Module;
+    let record = records.iter_mut().find(|record| is_about(change, record));
+    let record = record.ok_or("the location has no such module")?;
+    let fields = fields_of(change)?;
+    let ordered = Ordered {
+        after: Sequence(record.head().after.get()),
+        order: change.order,
+        by: Who::new(change.by.as_str().as_bytes()),
+    };
+    *record = location_fields::record((kind, change.target), ordered, Some(record), &fields)?;
+    Ok(())
+}
+
+/// What of a module is to be otherwise. It stays in its system: another one may be somebody else's.
+pub(crate) fn fields_of(change: &Change) -> Result<Map<String, Value>, String> {
+    let fields: Option<Map<_, _>> = serde_json::from_str(&change.fields).ok();
+    let fields = fields.filter(|fields| !fields.is_empty() && !fields.contains_key("system"));
+    fields.ok_or_else(|| "a change names fields of a module, and not its system".into())
+}
+
+impl EdgeRecords {
+    /// What was known last. Records that are damaged are as good as none: the group tells them again. Nobody tells changes again:
+    /// then the file is kept beside, and `tell` is told.
+    pub(crate) fn read(folder: &Path, tell: &mut dyn FnMut(&str)) -> io::Result<Self> {
+        let told = read(&folder.join(RECORDS_NAME))?.unwrap_or_default().into_iter();
+        let told = told.filter_map(|frame| match frame {
+            EdgeFrame::Record(record) => Some(*record),
+            _ => None,
+        });
+        let path = folder.join(CHANGES_NAME);
+        let changes = read(&path)?.unwrap_or_else(|| {
+            let aside = path.with_extension("damaged");
+            let kept = fs::rename(&path, &aside).is_ok();
+            let file = if kept { &aside } else { &path }.display();
+            tell(&format!(
+                "{file}: damaged: what was changed here and the group has not heard is lost"
+            ));
+            Vec::new()
+        });
+        let changes = changes.into_iter().filter_map(|frame| match frame {
+            EdgeFrame::Change(change) => Some(*change),
+            _ => None,
+        });
+        let changes = Journal::new(changes);
+        let mut records = Self { told: told.collect(), changes, ..Self::default() };
+        records.renew();
+        Ok(records)
+    }
+
+    pub(crate) fn known(&self) -> &[Record] {
+        &self.known
+    }
+
+    /// Whether a client of that name may ask no more.
+    pub(crate) fn revokes(&self, name: &RecordId) -> bool {
+        clients_in(&self.known).is_some_and(|clients| clients.revoked().any(|one| one == name))
+    }
+
+    fn renew(&mut self) {
+        self.known.clone_from(&self.told);
+        for change in self.changes.all() {
+            // One that no longer fits the group refuses too.
+            let _ = change_records(&mut self.known, change);
+        }
+    }
+
+    /// So many follow.
+    pub(crate) fn begin(&mut self, count: usize) {
+        self.coming = Some((count, Vec::with_capacity(count)));
+    }
+
+    /// One has come. Returns whether that was the last one, and all of them are on the disk.
+    pub(crate) fn take(&mut self, folder: &Path, record: &Record) -> io::Result<bool> {
+        let Some((count, coming)) = &mut self.coming else { return Ok(false) };
+        coming.push(*record);
+        if coming.len() < *count {
+            return Ok(false);
+        }
+        self.told = core::mem::take(coming);
+        self.coming = None;
+        self.renew();
+        self.write_told(folder)?;
+        Ok(true)
+    }
+
+    /// A client wants a module to be otherwise: it is from now on, and the group will hear of it.
+    ///
+    /// # Errors
+    /// Why it is not.
+    pub(crate) fn change(&mut self, folder: &Path, mut change: Change) -> Result<(), String> {
+        let before = self.known.iter().find(|record| is_about(&change, record));
+        change.base = before.map_or(0, |record| record.head().order.get());
+        change_records(&mut self.known.clone(), &change)?;
+        if !self.changes.add(change) {
+            return Err(format!(
+                "{JOURNAL_MAX} changes wait for the group to hear of them: no more fit"
+            ));
+        }
+        if let Err(error) = self.write_changes(folder) {
+            self.changes.forget_last();
+            return Err(format!("it cannot be written down: {error}"));
+        }
+        self.renew();
+        Ok(())
+    }
+
+    /// There is a new link to the group.
+    pub(crate) const fn connected(&mut self) {
+        self.changes.connected();
+    }
+
+    /// What the group is to hear now.
+    pub(crate) fn send(&mut self) -> Option<Change> {
+        self.changes.send().cloned()
+    }
+
+    /// The group has judged the change of this order. None: there is none, or it was judged before.
+    pub(crate) fn judged(
+        &mut self,
+        folder: &Path,
+        (order, taken): (u64, bool),
+    ) -> io::Result<Option<Change>> {
+        let Some(change) = self.changes.judged(|change| change.order == order) else {
+            return Ok(None);
+        };
+        let has_it = |record: &Record| {
+            is_about(&change, record) && record.head().order.get() == change.order
+        };
+        if !taken {
+            self.renew();
+        } else if !self.told.iter().any(has_it) {
+            // The group tells it in a moment: until then it stays as it is.
+            let _ = change_records(&mut self.told, &change);
+            self.write_told(folder)?;
+        }
+        self.write_changes(folder)?;
+        Ok(Some(change))
+    }
+
+    fn write_told(&self, folder: &Path) -> io::Result<()> {
+        let frames = self.told.iter().map(|record| EdgeFrame::Record(Box::new(*record)));
+        write(&folder.join(RECORDS_NAME), frames)
+    }
+
+    fn write_changes(&self, folder: &Path) -> io::Result<()> {
+        let frames = self.changes.all().map(|change| EdgeFrame::Change(Box::new(change.clone())));
+        write(&folder.join(CHANGES_NAME), frames)
+    }
+}
+
+/// Frames as they go over the link, and their checksum. None: the file is damaged; where there is none, nothing was written.
+fn read(path: &Path) -> io::Result<Option<Vec<EdgeFrame>>> {
+    match fs::read(path) {
+        Ok(bytes) => Ok(parse(&bytes)),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Some(Vec::new())),
+        Err(error) => Err(error),
+    }
+}
+
+fn parse(bytes: &[u8]) -> Option<Vec<EdgeFrame>> {
+    let (mut rest, sum) = bytes.split_last_chunk::<4>()?;
+    if u32::from_le_bytes(*sum) != crc32c(0, rest) {
+        return None;
+    }
+    let mut frames = Vec::new();
+    while !rest.is_empty() {
+        let (frame, length) = EdgeFrame::read(rest).ok()??;
+        frames.push(frame);
+        rest = &rest[length..];
+    }
+    Some(frames)
+}
+
+fn write(path: &Path, frames: impl Iterator<Item = EdgeFrame>) -> io::Result<()> {
+    let mut bytes = Vec::new();
+    frames.for_each(|frame| frame.append(&mut bytes));
+    let sum = crc32c(0, &bytes);
+    bytes.extend_from_slice(&sum.to_le_bytes());
+    let fresh = path.with_extension("new");
+    let mut file = fs::File::create(&fresh)?;
+    file.write_all(&bytes)?;
+    file.sync_all()?;
+    fs::rename(fresh, path)?;
+    fs::File::open(path.parent().unwrap_or(path))?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use zerocopy::FromZeros;
+
+    use super::*;
+    use crate::frame::locations::{Body, ModuleRecord, SystemRecord, Text};
+    use crate::io::test_directory::TestDirectory;
+
+    fn read_all(folder: &TestDirectory) -> (EdgeRecords, Vec<String>) {
+        let mut told = Vec::new();
+        let records = EdgeRecords::read(folder.path(), &mut |text| told.push(text.to_owned()));
+        (records.expect("it may read"), told)
+    }
+
+    #[test]
+    fn records_count_when_all_have_come_and_outlive_a_restart() {
+        let folder = TestDirectory::new("edge-records");
+        let system = |name: &str| {
+            let system = SystemRecord {
+                name: Text::new(name).expect("short"),
+                ..SystemRecord::new_zeroed()
+            };
+            let id = Text::new(name).expect("short");
+            Record::new(id, Ordered::default(), &Body::System(&system)).expect("a record")
+        };
+        let (mut records, _) = read_all(&folder);
+        records.begin(2);
+        assert!(!records.take(folder.path(), &system("a")).expect("it may write"));
+        assert!(records.known().is_empty());
+        assert!(records.take(folder.path(), &system("b")).expect("it may write"));
+        assert_eq!(read_all(&folder).0.known(), [system("a"), system("b")]);
+        let path = folder.path().join(RECORDS_NAME);
+        let mut bytes = fs::read(&path).expect("it is there");
+        bytes[30] ^= 1;
+        fs::write(&path, bytes).expect("it is ours");
+        assert!(read_all(&folder).0.known().is_empty());
+    }
+
+    #[test]
+    fn e31_a_change_holds_at_once_outlives_a_restart_and_ends_as_the_group_says() {
+        let folder = TestDirectory::new("edge-changes");
+        let module = ModuleRecord {
+            system: Text::new("room").expect("short"),
+            name: Text::new("Display").expect("short"),
+            index: 1.into(),
+            stage: 1,
+            ..ModuleRecord::new_zeroed()
+        };
+        let id = Text::new("screen").expect("short");
+        let ordered = Ordered { order: 5, ..Ordered::default() };
+        let module = Record::new(id, ordered, &Body::Module(&module)).expect("a record");
+        // Another kind of the same id is something else.
+        let system = SystemRecord {
+            name: Text::new("Screen").expect("short"),
+            ..SystemRecord::new_zeroed()
+        };
+        let system = Record::new(id, Ordered::default(), &Body::System(&system));
+        let (mut records, _) = read_all(&folder);
+        records.begin(2);
+        for record in [system.expect("a record"), module] {
+            records.take(folder.path(), &record).expect("it may write");
+        }
+        let index = |records: &EdgeRecords| match records.known()[1].body() {
+            Some(Body::Module(module)) => module.index.get(),
+            _ => 0,
+        };
+        let change = |order, fields: &str| Change {
+            order,
+            target: id,
+            by: Text::new("panel").expect("short"),
+            base: 0,
+            fields: fields.into(),
+        };
+        for wrong in ["{}", "7", r#"{"system": "hall"}"#, r#"{"index": 0}"#, r#"{"colour": 1}"#] {
+            assert!(records.change(folder.path(), change(6, wrong)).is_err(), "{wrong}");
+        }
+        for (order, fields) in [(7, r#"{"index": 2}"#), (8, r#"{"index": 3}"#)] {
+            records.change(folder.path(), change(order, fields)).expect("it may be");
+        }
+        let (mut again, _) = read_all(&folder);
+        assert_eq!((index(&again), again.known()), (3, records.known()));
+        let sent = again.send().expect("the oldest");
+        assert_eq!((sent.order, sent.base, again.send()), (7, 5, None));
+        assert!(again.judged(folder.path(), (8, true)).expect("it may write").is_none());
+        assert!(again.judged(folder.path(), (7, true)).expect("it may write").is_some());
+        let sent = again.send().expect("the next one");
+        assert_eq!((sent.order, sent.base, index(&again)), (8, 7, 3));
+        assert!(again.judged(folder.path(), (8, false)).expect("it may write").is_some());
+        assert_eq!((index(&again), index(&read_all(&folder).0)), (2, 2), "the group's holds");
+        fs::write(folder.path().join(CHANGES_NAME), "torn").expect("it is ours");
+        let (last, told) = read_all(&folder);
+        assert!(index(&last) == 2 && told[0].contains("damaged"), "{told:?}");
+        assert!(folder.path().join("edge.damaged").exists());
+    }
+}

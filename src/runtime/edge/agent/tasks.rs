@@ -1,0 +1,85 @@
+//! What the group has the modules of an edge do: each task once, however often the link breaks.
+
+use std::collections::BTreeMap;
+
+use crate::edge::{
+    Act, CallId, Charge, Life, Request, Response, Served, Serving, Task, TaskEnd, Told,
+};
+use crate::runtime::edge::supervisor::{CANCELLED, CrewOrder};
+
+/// The tasks of an edge.
+#[derive(Debug)]
+pub(crate) struct EdgeTasks {
+    life: Life,
+    /// The leadership that asks, and what it was answered.
+    asker: u64,
+    served: Served<Told>,
+    /// What is being done: its number at the modules, the asker's, and with what the edge was in charge then.
+    open: BTreeMap<u64, (CallId, Charge)>,
+    next: u64,
+}
+
+/// What is to be done about one.
+pub(crate) enum Taken {
+    /// Have it done.
+    Order(CrewOrder),
+    /// Answer this.
+    Say(Response<Told>),
+    /// It is being done.
+    Wait,
+    /// Whoever asks breaks the rules.
+    Void,
+}
+
+impl EdgeTasks {
+    pub(crate) const fn new(life: Life) -> Self {
+        Self { life, asker: 0, served: Served::new(life), open: BTreeMap::new(), next: 1 }
+    }
+
+    /// A task has come. `charge`: with what the edge is in charge, or why no module can take one now.
+    pub(crate) fn take(
+        &mut self,
+        asker: u64,
+        request: &Request<Task>,
+        charge: Result<Charge, &str>,
+    ) -> Taken {
+        if asker != self.asker {
+            // What the last one asked is still done, and nobody hears of it.
+            (self.asker, self.served) = (asker, Served::new(self.life));
+            self.open.clear();
+        }
+        let cancels = request.body.act == Act::Cancel;
+        match self.served.take(request) {
+            Serving::Do => {}
+            Serving::Wait if cancels => {
+                let open = self.open.iter().find(|(_, (id, _))| *id == request.id);
+                return open.map_or(Taken::Wait, |(&number, _)| {
+                    Taken::Order(CrewOrder::task(0, number, &request.body))
+                });
+            }
+            Serving::Wait => return Taken::Wait,
+            Serving::Say(answer) => return Taken::Say(answer),
+            Serving::Void => return Taken::Void,
+        }
+        let charge = match if cancels { Err(CANCELLED) } else { charge } {
+            Ok(charge) => charge,
+            Err(why) => {
+                let answer = self.served.done(request.id, Told::untaken(why));
+                return answer.map_or(Taken::Wait, Taken::Say);
+            }
+        };
+        let number = self.next;
+        self.next += 1;
+        self.open.insert(number, (request.id, charge));
+        Taken::Order(CrewOrder::task(0, number, &request.body))
+    }
+
+    /// A module has answered; None: it has ended before. Returns what is to be said.
+    pub(crate) fn done(&mut self, number: u64, end: Option<TaskEnd>) -> Option<Response<Told>> {
+        let (id, charge) = self.open.remove(&number)?;
+        match end {
+            Some(end) => self.served.done(id, Told { end, charge: Some(charge) }),
+            None => Some(self.served.lost(id)),
+        }
+    }
+}

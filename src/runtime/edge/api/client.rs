@@ -1,0 +1,349 @@
+//! Clients of a location, as programs: they have its modules do something, at the edge or at the group, whichever is in charge.
+
+use core::fmt;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::thread::sleep;
+use std::time::Duration;
+
+use mio::{Events, Poll};
+use rustls::{ClientConfig, ClientConnection};
+use serde_json::Value;
+
+use super::admin::drawn;
+use super::client_credentials::ClientFile;
+use super::requests::{ClientEnd, RequestEnd};
+use crate::edge::{
+    Ask, BEAT_NS, CALL_MS, CallId, Change, EdgeFrame, Hail, Pointed, Pointer, Refused, Route,
+    SILENCE_NS, Side, Step, Word, is_task_text,
+};
+use crate::frame::locations::{RecordId, is_id};
+use crate::io::clock::HostClock;
+use crate::runtime::edge::net::connection::EdgeLine;
+use crate::runtime::edge::net::connector::{Attempt, Greeted};
+use crate::runtime::edge::net::pinned_tls::pinned_client;
+use crate::runtime::edge::net::secret::Signed;
+use crate::runtime::names::{Family, MemberAddresses};
+use crate::types::{Nanos, NodeId};
+
+/// While the sides hand over, or elect somebody, they are asked this often.
+const PAUSE: Duration = Duration::from_millis(100);
+/// Whoever is asked ends what takes too long; the client waits so much longer to hear that, ns.
+const GRACE_NS: u64 = 2 * Nanos::SECOND;
+/// What stands where a side is: an edge has no number.
+const EDGE: NodeId = NodeId(0);
+
+const fn not_done(why: String) -> ClientEnd {
+    ClientEnd::without_charge(RequestEnd::NotDone(why))
+}
+
+fn unknown(why: &str) -> RequestEnd {
+    RequestEnd::Unknown(why.to_owned())
+}
+
+/// A client of a location.
+pub struct LocationClient {
+    file: ClientFile,
+    /// How the edge is dialled.
+    edge: Arc<ClientConfig>,
+    pass_on: bool,
+    poll: Poll,
+    /// To whom it is connected.
+    line: Option<(Side, EdgeLine)>,
+    asked: CallId,
+}
+
+impl fmt::Debug for LocationClient {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Hail { location, name, .. } = self.file.hail;
+        write!(f, "LocationClient {name:?} of {location:?}")
+    }
+}
+
+/// What a side said.
+enum Said {
+    Ended(ClientEnd),
+    /// The other one is in charge, and there.
+    There(String),
+    /// It is not in charge, and cannot ask the other one, which was there; for so long, ms.
+    Offline(String, u64),
+    /// It cannot be reached.
+    Nothing(String),
+}
+
+impl LocationClient {
+    /// The one of this file, which `quorate client new` wrote. It asks whom it was pointed to last, also by another process.
+    ///
+    /// # Errors
+    /// What is wrong with the file.
+    pub fn open(file: &Path) -> Result<Self, String> {
+        let file = ClientFile::read(file)?;
+        let edge = Arc::new(pinned_client(&file.key).map_err(|error| error.to_string())?);
+        let poll = Poll::new().map_err(|error| error.to_string())?;
+        Ok(Self { file, edge, pass_on: false, poll, line: None, asked: 0 })
+    }
+
+    /// From now on whoever is asked is to ask the other side, where that one is in charge, and not to point to it.
+    pub const fn pass_on(&mut self, wanted: bool) {
+        self.pass_on = wanted;
+    }
+
+    /// Has a module of the location do something, at whoever is in charge, and waits until it is known what came of it. Nothing
+    /// is asked twice that may have been done.
+    pub fn exec(&mut self, module: &str, method: &str, text: &str, within: Duration) -> ClientEnd {
+        let [target, does] = [module, method].map(|id| RecordId::new(id).filter(is_id));
+        let (Some(target), Some(method)) = (target, does) else {
+            return not_done(format!("{module:?} {method:?}: one of them is no name of its kind"));
+        };
+        if !is_task_text(text) {
+            return not_done("the text of a task is one line, and not a long one".into());
+        }
+        self.want(within, |id, within_ms, pass_on| {
+            let text = text.to_owned();
+            (id, EdgeFrame::Ask(Box::new(Ask { id, target, method, text, within_ms, pass_on })))
+        })
+    }
+
+    /// Has a module be otherwise: `fields` is a JSON object with those that change, as `quorate location module show --json`
+    /// names them. At an edge it is so at once, also while nobody can ask the group, which hears of it later. If somebody has
+    /// changed the module there meanwhile, that holds.
+    pub fn change(&mut self, module: &str, fields: &Value, within: Duration) -> ClientEnd {
+        let (target, fields) = (RecordId::new(module).filter(is_id), fields.to_string());
+        let Some(target) = target.filter(|_| is_task_text(&fields)) else {
+            return not_done(format!("{module:?} is no id of a module, or too much is to change"));
+        };
+        let (order, by) = (drawn(), self.file.hail.name);
+        self.want(within, |_, _, _| {
+            let change = Change { order, target, by, base: 0, fields: fields.clone() };
+            (order, EdgeFrame::Change(Box::new(change)))
+        })
+    }
+
+    /// Asks one side, and then where it is pointed. `frame` says what is wanted, by a number for it, how long it may take in ms,
+    /// and whether it is to be passed on; and by which number it is answered.
+    fn want(
+        &mut self,
+        within: Duration,
+        frame: impl Fn(CallId, u32, bool) -> (CallId, EdgeFrame),
+    ) -> ClientEnd {
+        let until = now().plus(u64::try_from(within.as_nanos()).unwrap_or(u64::MAX));
+        let mut route = Route::new(self.file.places.first, self.pass_on);
+        let mut why = Vec::new();
+        loop {
+            let (side, pass_on) = route.whom();
+            let left = u32::try_from(until.since(now()) / Nanos::MILLISECOND).unwrap_or(u32::MAX);
+            if left == 0 {
+                return not_done(format!("nobody took it in time: {}", why.join("; ")));
+            }
+            self.asked += 1;
+            let wanted = frame(self.asked, left.min(*CALL_MS.end()), pass_on);
+            let refused = match self.ask(side, &wanted, until) {
+                Said::Ended(end) => {
+                    if !pass_on && end.charge.is_some() {
+                        self.file.pointed(side, "");
+                    }
+                    return end;
+                }
+                Said::There(place) => {
+                    self.file.pointed(side.other(), &place);
+                    why.clear();
+                    Refused::Pointed
+                }
+                Said::Offline(place, silent_ms) => {
+                    why.push(self.offline(side, &place, silent_ms));
+                    Refused::Offline
+                }
+                Said::Nothing(text) => {
+                    why.push(text);
+                    Refused::Unreachable
+                }
+            };
+            match route.refused(refused) {
+                Step::Ask => {}
+                Step::AskAgain => sleep(PAUSE),
+                Step::GiveUp => {
+                    return ClientEnd::without_charge(RequestEnd::Offline(why.join("; ")));
+                }
+            }
+        }
+    }
+
+    /// What a side says that is cut off, with where the other one is.
+    fn offline(&self, side: Side, place: &str, silent_ms: u64) -> String {
+        let other = if place.is_empty() { self.file.places.of(side.other()) } else { place.into() };
+        let [side, there] = [side, side.other()].map(who);
+        let silent = silent_ms / 1000;
+        format!("{side} is not in charge, and has not heard {there}, at {other}, for {silent} s")
+    }
+
+    fn ask(&mut self, side: Side, wanted: &(CallId, EdgeFrame), until: Nanos) -> Said {
+        let nothing = |why: String| Said::Nothing(format!("{} {why}", who(side)));
+        loop {
+            let mut line = match self.connected(side, until) {
+                Ok(Some(line)) => line,
+                Ok(None) => {
+                    let at = self.file.places.of(side);
+                    return nothing(format!("does not answer at {at}"));
+                }
+                Err(why) => return Said::Ended(not_done(why)),
+            };
+            match exchange(&mut self.poll, &mut line, wanted, until.plus(GRACE_NS)) {
+                Ok(Some(said)) => {
+                    self.line = Some((side, line));
+                    return said;
+                }
+                // That node leads no more, and has not taken it.
+                Ok(None) if now() < until => {}
+                Ok(None) => return nothing("elects somebody".into()),
+                Err(error) => {
+                    let why = format!("it may have been done, but the connection is lost: {error}");
+                    return Said::Ended(ClientEnd::without_charge(unknown(&why)));
+                }
+            }
+        }
+    }
+
+    /// The connection to that side: the one that is there, if it is still good, or a new one. None: it does not answer.
+    ///
+    /// # Errors
+    /// It does not let this client in.
+    fn connected(&mut self, side: Side, until: Nanos) -> Result<Option<EdgeLine>, String> {
+        if let Some((to, mut line)) = self.line.take()
+            && to == side
+            && is_up(&mut line)
+        {
+            return Ok(Some(line));
+        }
+        let give_up = until.min(now().plus(SILENCE_NS));
+        loop {
+            match self.dial(side, give_up) {
+                // A group that just elects somebody.
+                Dialled::Elsewhere if now() < give_up => sleep(PAUSE),
+                Dialled::Elsewhere | Dialled::Nobody => return Ok(None),
+                Dialled::In(line) => return Ok(Some(*line)),
+                Dialled::Refused => {
+                    let text = "does not let this client in: its time is over, it was revoked, or the location has another secret";
+                    return Err(format!("{} {text}", who(side)));
+                }
+            }
+        }
+    }
+
+    /// Dials all places of a side at once.
+    fn dial(&mut self, side: Side, give_up: Nanos) -> Dialled {
+        let mut attempts = match side {
+            Side::Master => {
+                let mut nodes = MemberAddresses::new(self.file.places.nodes.clone(), Family::Any);
+                nodes.wait_at_most(Duration::from_nanos(give_up.since(now())));
+                Attempt::at_all(&self.poll, &self.file.trust, &nodes.located())
+            }
+            Side::Edge => {
+                let at = self.file.places.edge;
+                let tls = ClientConnection::new(Arc::clone(&self.edge), at.ip().into());
+                let begin = |tls| Attempt::begin(&self.poll, (EDGE, at), tls);
+                tls.ok().and_then(begin).into_iter().collect()
+            }
+        };
+        let mut events = Events::with_capacity(16);
+        let mut dialled = Dialled::Nobody;
+        while !attempts.is_empty() && now() < give_up {
+            for mut attempt in core::mem::take(&mut attempts) {
+                match attempt.step(|line| self.greeting(line)) {
+                    Greeted::In(_) => return Dialled::In(Box::new(attempt.line)),
+                    Greeted::Waits => attempts.push(attempt),
+                    Greeted::Refused => return Dialled::Refused,
+                    Greeted::Elsewhere => dialled = Dialled::Elsewhere,
+                    Greeted::Doubtful(_) | Greeted::Gone => {}
+                }
+            }
+            if !attempts.is_empty() {
+                wait(&mut self.poll, &mut events, give_up);
+            }
+        }
+        dialled
+    }
+
+    /// Who this is, proven on that connection.
+    fn greeting(&self, line: &EdgeLine) -> Option<EdgeFrame> {
+        let hail = self.file.hail;
+        let challenge = line.challenge(&hail.location, hail.until_s)?;
+        let proof = self.file.secret.sign(Signed::Client, &challenge);
+        Some(EdgeFrame::Hail(Box::new(Hail { proof, ..hail })))
+    }
+}
+
+/// What came of dialling a side.
+enum Dialled {
+    In(Box<EdgeLine>),
+    /// Somebody answers, and cannot serve clients now.
+    Elsewhere,
+    Refused,
+    Nobody,
+}
+
+const fn who(side: Side) -> &'static str {
+    match side {
+        Side::Edge => "the edge",
+        Side::Master => "the group",
+    }
+}
+
+fn now() -> Nanos {
+    HostClock.now()
+}
+
+/// Sleeps until something comes, or until then.
+fn wait(poll: &mut Poll, events: &mut Events, until: Nanos) {
+    let sleep = until.since(now()).max(Nanos::MILLISECOND);
+    // What the poll could not do it is asked again.
+    let _ = poll.poll(events, Some(Duration::from_nanos(sleep)));
+}
+
+/// Whether a connection that was not used for a while is still good. What came too late for its request is forgotten.
+fn is_up(line: &mut EdgeLine) -> bool {
+    loop {
+        match line.hear() {
+            Ok(Some(EdgeFrame::Turned(_))) | Err(_) => return false,
+            Ok(Some(_)) => {}
+            Ok(None) => return true,
+        }
+    }
+}
+
+/// Says what is wanted, and waits for what comes of it. None: it was not taken, for that node does not lead.
+fn exchange(
+    poll: &mut Poll,
+    line: &mut EdgeLine,
+    (asked, frame): &(CallId, EdgeFrame),
+    give_up: Nanos,
+) -> io::Result<Option<Said>> {
+    line.say(frame)?;
+    let mut events = Events::with_capacity(16);
+    let mut beat_at = now().plus(BEAT_NS);
+    loop {
+        match line.flush().and_then(|()| line.hear())? {
+            Some(EdgeFrame::Answer(answer)) if answer.id == *asked => {
+                return Ok(Some(Said::Ended(answer.result.into())));
+            }
+            Some(EdgeFrame::Pointer(Pointer { id, why, place })) if id == *asked => {
+                return Ok(Some(match why {
+                    Pointed::Offline(silent_ms) => Said::Offline(place, silent_ms),
+                    Pointed::There | Pointed::Served => Said::There(place),
+                }));
+            }
+            Some(EdgeFrame::Turned(_)) => return Ok(None),
+            // What came of another one, too late.
+            Some(_) => continue,
+            None => {}
+        }
+        if now() >= give_up {
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        if now() >= beat_at {
+            beat_at = now().plus(BEAT_NS);
+            line.say(&EdgeFrame::Word(Word::Beat(0)))?;
+        }
+        wait(poll, &mut events, beat_at.min(give_up));
+    }
+}

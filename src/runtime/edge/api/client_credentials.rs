@@ -1,0 +1,291 @@
+//! The file by which a client of a location is known, and knows both sides. Whoever has the location's secret makes it, and
+//! nobody has to write down that it exists: the secret vouches for it.
+
+use std::fmt::Display;
+use std::fs::{self, OpenOptions};
+use std::io::Write;
+use std::net::SocketAddr;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use serde::{Deserialize, Serialize};
+
+use crate::edge::{Hail, Side};
+use crate::frame::locations::{RecordId, is_id};
+use crate::runtime::edge::net::secret::{LocationSecret, Signed, bytes, bytes_of, digits};
+use crate::runtime::names::Endpoint;
+use crate::runtime::security::certificates::Trust;
+use crate::runtime::security::key_file::{read_secret, replace};
+use crate::types::NodeId;
+
+/// What a new client is to be.
+#[derive(Clone, Debug)]
+pub struct ClientOptions {
+    /// The location whose modules it asks.
+    pub location: RecordId,
+    /// What it is called.
+    pub name: RecordId,
+    /// For how long it may ask.
+    pub lasts: Duration,
+    /// Whether it may change modules too.
+    pub changes: bool,
+    /// File with the location's secret.
+    pub secret: PathBuf,
+    /// File with the authorities of the group.
+    pub trust: PathBuf,
+    /// Where the edge serves clients.
+    pub edge: SocketAddr,
+    /// Nodes of the group, and where each lets edges and clients in.
+    pub nodes: Vec<(NodeId, SocketAddr)>,
+}
+
+/// What the file says.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ClientText {
+    location: String,
+    name: String,
+    until_s: u64,
+    changes: bool,
+    edge: SocketAddr,
+    nodes: String,
+    /// The client's own secret, the key of the location's, and what that one signed.
+    secret: String,
+    key: String,
+    voucher: String,
+    /// The authorities of the group.
+    trust: String,
+}
+
+/// A client, as its file describes it.
+pub(crate) struct ClientFile {
+    pub(crate) hail: Hail,
+    pub(crate) secret: LocationSecret,
+    /// By which the edge is known, and the nodes.
+    pub(crate) key: [u8; 32],
+    pub(crate) trust: Trust,
+    pub(crate) places: Places,
+    last: PathBuf,
+}
+
+/// Where both sides are, and which one was in charge last.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Places {
+    pub(crate) edge: SocketAddr,
+    pub(crate) nodes: Vec<(NodeId, Endpoint)>,
+    pub(crate) first: Side,
+}
+
+/// Nodes as they are written: `0=10.0.0.1:7500,1=10.0.0.2:7500`.
+pub(crate) fn nodes_text(nodes: &[(NodeId, impl Display)]) -> String {
+    nodes.iter().map(|(node, at)| format!("{node}={at}")).collect::<Vec<_>>().join(",")
+}
+
+fn nodes_of(text: &str) -> Option<Vec<(NodeId, Endpoint)>> {
+    let node = |text: &str| {
+        let (node, at) = text.split_once('=')?;
+        Some((NodeId(node.parse().ok()?), at.parse().ok()?))
+    };
+    text.split(',').map(node).collect()
+}
+
+/// Writes the file of a new client, which only its owner may read.
+///
+/// # Errors
+/// What is wrong with a file, or that there is one of that name.
+pub fn make_client(options: &ClientOptions, to: &Path) -> Result<(), String> {
+    let nodes = options.nodes.iter().map(|(node, address)| (*node, (*address).into()));
+    make_client_with_nodes(options, &nodes.collect::<Vec<_>>(), to)
+}
+
+/// As [`make_client`], with `nodes`, which may have DNS names, in place of
+/// [`ClientOptions::nodes`].
+///
+/// # Errors
+/// As [`make_client`].
+pub fn make_client_with_nodes(
+    options: &ClientOptions,
+    nodes: &[(NodeId, Endpoint)],
+    to: &Path,
+) -> Result<(), String> {
+    let named =
+        |path: &Path, error: &dyn ToString| format!("{}: {}", path.display(), error.to_string());
+    let location = LocationSecret::read(&options.secret)?;
+    let trust =
+        fs::read_to_string(&options.trust).map_err(|error| named(&options.trust, &error))?;
+    Trust::parse(&trust).map_err(|error| named(&options.trust, &error))?;
+    let own = LocationSecret::draw().map_err(|error| error.to_string())?;
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let hail = Hail {
+        location: options.location,
+        name: options.name,
+        until_s: (now + options.lasts).as_secs(),
+        changes: options.changes,
+        key: own.public(),
+        voucher: [0; 64],
+        proof: [0; 64],
+    };
+    let text = ClientText {
+        location: hail.location.to_string(),
+        name: hail.name.to_string(),
+        until_s: hail.until_s,
+        changes: hail.changes,
+        edge: options.edge,
+        nodes: nodes_text(nodes),
+        secret: digits(own.seed()),
+        key: digits(&location.public()),
+        voucher: digits(&location.sign(Signed::Voucher, &hail.vouched())),
+        trust,
+    };
+    let text = toml::to_string(&text).map_err(|error| error.to_string())?;
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(to);
+    let written = file.as_mut().map_err(|error| std::io::Error::from(error.kind()));
+    let written = written.and_then(|file| {
+        file.write_all(text.as_bytes())?;
+        file.sync_all()
+    });
+    written.map_err(|error| named(to, &error))
+}
+
+impl ClientFile {
+    /// Reads it, and where the client was pointed last. An error never says what is in it.
+    pub(crate) fn read(path: &Path) -> Result<Self, String> {
+        let text = read_secret(path).map_err(|error| error.to_string())?;
+        let wrong = |what: &str| format!("{}: {what}", path.display());
+        let text: ClientText =
+            toml::from_str(&text).map_err(|_| wrong("it is no file of a client"))?;
+        let id = |text: &str| RecordId::new(text).filter(is_id);
+        let voucher = bytes_of(&text.voucher).and_then(|voucher| voucher.try_into().ok());
+        let (Some(location), Some(name), Some(secret), Some(key), Some(voucher), Some(nodes)) = (
+            id(&text.location),
+            id(&text.name),
+            bytes(&text.secret).and_then(LocationSecret::new),
+            bytes(&text.key),
+            voucher,
+            nodes_of(&text.nodes),
+        ) else {
+            return Err(wrong("it is damaged"));
+        };
+        let trust = Trust::parse(&text.trust).map_err(|error| wrong(&error))?;
+        let (until_s, changes, proof) = (text.until_s, text.changes, [0; 64]);
+        let hail = Hail { location, name, until_s, changes, key: secret.public(), voucher, proof };
+        let last = beside(path, ".last");
+        let mut places = Places { edge: text.edge, nodes, first: Side::Edge };
+        // It only saves a question: a client starts whatever is the matter with it.
+        if let Ok(text) = fs::read(&last) {
+            places.take(&String::from_utf8_lossy(&text));
+        }
+        Ok(Self { hail, secret, key, trust, places, last })
+    }
+
+    /// That side is in charge, and there; where it is not said where, it is where it was. The next start begins with that.
+    pub(crate) fn pointed(&mut self, side: Side, place: &str) {
+        let before = self.places.clone();
+        self.places.take(&format!("{} {place}", name_of(side)));
+        if self.places != before {
+            let text = format!("{}\n", self.places.text());
+            // Where nothing can be written the next start asks the wrong side first.
+            let _ = replace(&beside(&self.last, ".new"), &self.last, &text);
+        }
+    }
+}
+
+/// The file with this behind its name.
+fn beside(path: &Path, ending: &str) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(ending);
+    name.into()
+}
+
+const fn name_of(side: Side) -> &'static str {
+    match side {
+        Side::Edge => "edge",
+        Side::Master => "group",
+    }
+}
+
+impl Places {
+    /// What is no place changes none.
+    fn take(&mut self, text: &str) {
+        let (side, place) = text.trim().split_once(' ').unwrap_or((text.trim(), ""));
+        if side == name_of(Side::Edge) {
+            self.edge = place.parse().unwrap_or(self.edge);
+            self.first = Side::Edge;
+        } else if side == name_of(Side::Master) {
+            // An edge reports IP addresses; a name outlasts them.
+            let named =
+                |node| self.nodes.iter().find(|(id, at)| *id == node && at.host().is_some());
+            let keep_name = |told: (NodeId, Endpoint)| named(told.0).cloned().unwrap_or(told);
+            if let Some(told) = nodes_of(place) {
+                self.nodes = told.into_iter().map(keep_name).collect();
+            }
+            self.first = Side::Master;
+        }
+    }
+
+    fn text(&self) -> String {
+        format!("{} {}", name_of(self.first), self.of(self.first))
+    }
+
+    /// Where a side is, for people.
+    pub(crate) fn of(&self, side: Side) -> String {
+        match side {
+            Side::Edge => self.edge.to_string(),
+            Side::Master => nodes_text(&self.nodes),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::io::test_directory::TestDirectory;
+    use crate::runtime::{Authority, draw_location_secret};
+    use crate::types::GroupId;
+
+    #[test]
+    fn e30_a_client_is_vouched_for_and_keeps_where_it_was_pointed_last() {
+        let folder = TestDirectory::new("client-file");
+        let at = |name: &str| folder.path().join(name);
+        let key = draw_location_secret(&at("secret")).expect("a new file");
+        let authority = Authority::new(GroupId(7)).expect("an authority").text();
+        let group = format!("group {:016x}\n", 7);
+        fs::write(at("trust"), group + &authority).expect("it may write");
+        let nodes = nodes_of("0=10.0.0.1:7500,1=b.example:7500").expect("two nodes");
+        let options = ClientOptions {
+            location: RecordId::new("london").expect("short"),
+            name: RecordId::new("panel-1").expect("short"),
+            lasts: Duration::from_secs(60),
+            changes: false,
+            secret: at("secret"),
+            trust: at("trust"),
+            edge: "10.0.0.5:7600".parse().expect("an address"),
+            nodes: Vec::new(),
+        };
+        make_client_with_nodes(&options, &nodes, &at("panel")).expect("all is there");
+        assert!(make_client(&options, &at("panel")).is_err(), "there is one");
+        let mut client = ClientFile::read(&at("panel")).expect("it was just written");
+        let key = bytes(&key).expect("a key");
+        assert_eq!(client.key, key);
+        assert!(Signed::Voucher.is_by(&key, &client.hail.vouched(), &client.hail.voucher));
+        let later = Hail { until_s: client.hail.until_s + 1, ..client.hail };
+        for other in [later, Hail { changes: true, ..client.hail }] {
+            assert!(!Signed::Voucher.is_by(&key, &other.vouched(), &other.voucher));
+        }
+
+        assert_eq!(client.places.first, Side::Edge, "it is in charge most of the time");
+        client.pointed(Side::Master, "0=10.0.0.8:7500,1=10.0.0.9:7500");
+        assert_eq!(client.places.of(Side::Master), "0=10.0.0.8:7500,1=b.example:7500");
+        client.pointed(Side::Master, "0=10.0.0.9:7500");
+        client.pointed(Side::Master, "");
+        let again = ClientFile::read(&at("panel")).expect("it is there").places;
+        assert_eq!((again.first, again.of(Side::Master)), (Side::Master, "0=10.0.0.9:7500".into()));
+        assert_eq!(again.edge, options.edge);
+        for torn in [&b"torn"[..], b"group \xff\xfe"] {
+            fs::write(at("panel.last"), torn).expect("it is ours");
+            let again = ClientFile::read(&at("panel")).expect("it is there").places;
+            assert_eq!((again.edge, again.nodes), (options.edge, nodes.clone()), "as it was made");
+        }
+    }
+}

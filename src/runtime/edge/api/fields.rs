@@ -1,0 +1,417 @@
+//! The fields of locations, systems and modules as people and programs write them, and what is refused when one is saved.
+
+use core::ops::RangeInclusive;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use jiff::{SignedDuration, Timestamp};
+use serde_json::{Map, Value, json};
+use zerocopy::FromZeros;
+
+use crate::edge::{Profile, TIMEOUT_MIN_NS, Window};
+use crate::frame::locations::{
+    Body, ClientsRecord, Kept, LocationRecord, ModuleRecord, Ordered, Record, RecordId, RecordKind,
+    STAGES, SecretRecord, SystemRecord, Text, is_id,
+};
+use crate::frame::members::MemberAddress;
+use crate::io::peer::{group_number, user_number};
+use crate::runtime::edge::leader::ledger::ledger_json;
+use crate::runtime::edge::leader::ownership::charge_json;
+use crate::runtime::edge::net::secret::digits;
+use crate::session::Locations;
+use crate::types::Nanos;
+
+/// Who can have a location, in the order of their numbers.
+const OWNERS: [&str; 3] = ["nobody", "edge", "group"];
+/// Who can get what nobody has, likewise.
+const NEITHER: [&str; 2] = ["edge", "master"];
+/// How long an edge is silent before the group takes over, unless the location says otherwise, ms.
+const TIMEOUT_MS_DEFAULT: u32 = 20_000;
+/// Such times, ms.
+const TIMEOUT_MS: RangeInclusive<u32> = 10_000..=24 * 3_600_000;
+
+/// The record `id` with `set` changed in it, or in a new one.
+///
+/// # Errors
+/// What is wrong with which field.
+pub(crate) fn record(
+    (kind, id): (RecordKind, RecordId),
+    ordered: Ordered,
+    now: Option<&Record>,
+    set: &Map<String, Value>,
+) -> Result<Record, String> {
+    let now = now.and_then(Record::body);
+    let made = match kind {
+        RecordKind::Location => {
+            let mut location = match now {
+                Some(Body::Location(now)) => *now,
+                _ => new_location(id),
+            };
+            set.iter().try_for_each(|(key, value)| set_location(&mut location, key, value))?;
+            check_window(&mut location)?;
+            Record::new(id, ordered, &Body::Location(&location))
+        }
+        RecordKind::System => {
+            let mut system = match now {
+                Some(Body::System(now)) => *now,
+                _ => SystemRecord { name: named(id), ..SystemRecord::new_zeroed() },
+            };
+            set.iter().try_for_each(|(key, value)| set_system(&mut system, key, value))?;
+            Record::new(id, ordered, &Body::System(&system))
+        }
+        RecordKind::Module => {
+            let mut module = match now {
+                Some(Body::Module(now)) => *now,
+                _ => new_module(id),
+            };
+            set.iter().try_for_each(|(key, value)| set_module(&mut module, key, value))?;
+            if module.system.is_empty() {
+                return Err("a module belongs to a system: say which".into());
+            }
+            Record::new(id, ordered, &Body::Module(&module))
+        }
+        RecordKind::Clients => {
+            let mut clients = match now {
+                Some(Body::Clients(now)) => *now,
+                _ => ClientsRecord::new_zeroed(),
+            };
+            set.iter().try_for_each(|(key, value)| set_clients(&mut clients, key, value))?;
+            Record::new(id, ordered, &Body::Clients(&clients))
+        }
+        RecordKind::Secret => {
+            let given = set.get("verifier").filter(|_| set.len() == 1);
+            let given = words("verifier", given.ok_or("a secret has a verifier, and no more")?)?;
+            Record::new(id, ordered, &Body::Secret(&SecretRecord { verifier: verifier(&given)? }))
+        }
+        RecordKind::Assignment | RecordKind::Ledger => {
+            return Err("who has a location, and had it, is for its group to say".into());
+        }
+    };
+    made.map_err(|why| why.to_string())
+}
+
+fn new_location(id: RecordId) -> LocationRecord {
+    let (name, timeout) = (named(id), TIMEOUT_MS_DEFAULT.into());
+    LocationRecord { name, timeout, failover: 1, ..LocationRecord::new_zeroed() }
+}
+
+fn new_module(id: RecordId) -> ModuleRecord {
+    let (name, index, stage) = (named(id), 1.into(), 1);
+    ModuleRecord { name, index, stage, ..ModuleRecord::new_zeroed() }
+}
+
+/// Until it has a name people call it by its id.
+fn named<const N: usize>(id: RecordId) -> Text<N> {
+    Text::new(id.as_str()).unwrap_or_default()
+}
+
+fn set_location(record: &mut LocationRecord, key: &str, value: &Value) -> Result<(), String> {
+    match key {
+        "name" => record.name = name(key, value)?,
+        "description" => record.description = text(key, value)?,
+        "failover" => record.failover = flag(key, value)?,
+        "held" => record.held = flag(key, value)?,
+        "profile" => record.profile = one_of(key, value, &Profile::NAMES)?,
+        "neither_has_control" => record.neither = one_of(key, value, &NEITHER)?,
+        "timeout" => record.timeout = timeout(&words(key, value)?)?.into(),
+        "window_start" => record.window_start = text(key, value)?,
+        "window_zone" => record.window_zone = text(key, value)?,
+        "window_length" => {
+            let seconds = duration(key, &words(key, value)?)?.as_secs();
+            let seconds = u32::try_from(seconds).ok().filter(|seconds| *seconds > 0);
+            record.window_length = seconds.ok_or("a window takes at least a second")?.into();
+        }
+        "commit" => record.commit = text(key, value)?,
+        "verifier" => record.verifier = verifier(&words(key, value)?)?,
+        "admins" => fill(&mut record.admins, key, value, admin)?,
+        "guards" => fill(&mut record.guards, key, value, |words| host_address(key, words))?,
+        _ => return Err(format!("a location has no {key:?}")),
+    }
+    Ok(())
+}
+
+fn set_system(record: &mut SystemRecord, key: &str, value: &Value) -> Result<(), String> {
+    match key {
+        "name" => record.name = name(key, value)?,
+        "description" => record.description = text(key, value)?,
+        "location" => record.location = text(key, value)?,
+        _ => return Err(format!("a system has no {key:?}")),
+    }
+    Ok(())
+}
+
+fn set_module(record: &mut ModuleRecord, key: &str, value: &Value) -> Result<(), String> {
+    match key {
+        "system" => record.system = text(key, value)?,
+        "name" => record.name = name(key, value)?,
+        "address" => record.address = address(key, value)?,
+        "driver" => record.driver = driver(key, value)?,
+        "index" => {
+            let index = value.as_u64().and_then(|index| u16::try_from(index).ok());
+            let index = index.filter(|index| *index > 0);
+            record.index = index.ok_or("index takes a number from 1 to 65535")?.into();
+        }
+        "stage" => record.stage = one_of(key, value, &STAGES)? + 1,
+        "stopped" => record.stopped = flag(key, value)?,
+        "always" => record.always = flag(key, value)?,
+        _ => return Err(format!("a module has no {key:?}")),
+    }
+    Ok(())
+}
+
+fn set_clients(record: &mut ClientsRecord, key: &str, value: &Value) -> Result<(), String> {
+    match key {
+        "edge" => record.edge = host_address(key, &words(key, value)?)?,
+        "revoked" => fill(&mut record.revoked, key, value, |words| {
+            let name = RecordId::new(words).filter(is_id);
+            name.ok_or_else(|| format!("{words:?} is no name of a client"))
+        })?,
+        _ => return Err(format!("of clients no {key:?} is known")),
+    }
+    Ok(())
+}
+
+fn words(key: &str, value: &Value) -> Result<String, String> {
+    value.as_str().map(ToOwned::to_owned).ok_or_else(|| format!("{key} takes text, not {value}"))
+}
+
+fn flag(key: &str, value: &Value) -> Result<u8, String> {
+    value.as_bool().map(u8::from).ok_or_else(|| format!("{key} takes true or false, not {value}"))
+}
+
+/// The place of a word among those that are allowed.
+fn one_of(key: &str, value: &Value, names: &[&str]) -> Result<u8, String> {
+    let words = words(key, value)?;
+    let place = names.iter().position(|name| *name == words);
+    let place = place.ok_or_else(|| format!("{key} takes {}: {words:?}", names.join(", ")))?;
+    Ok(place as u8)
+}
+
+fn text<const N: usize>(key: &str, value: &Value) -> Result<Text<N>, String> {
+    let words = words(key, value)?;
+    Text::new(&words).ok_or_else(|| format!("{key} takes at most {N} bytes of one line: {words:?}"))
+}
+
+fn name<const N: usize>(key: &str, value: &Value) -> Result<Text<N>, String> {
+    let name: Text<N> = text(key, value)?;
+    if name.as_str().trim().is_empty() { Err(format!("{key} is empty")) } else { Ok(name) }
+}
+
+fn duration(key: &str, words: &str) -> Result<SignedDuration, String> {
+    let duration = words.parse();
+    duration.map_err(|_| format!("{key} takes a time such as 30s, 2h or 1h 30m: {words:?}"))
+}
+
+fn timeout(words: &str) -> Result<u32, String> {
+    let milliseconds = duration("timeout", words)?.as_millis();
+    let allowed = u32::try_from(milliseconds).ok().filter(|ms| TIMEOUT_MS.contains(ms));
+    allowed.ok_or_else(|| {
+        let text =
+            "timeout takes from 10s, by which an edge that lives knows that it is alone, to 24h";
+        format!("{text}: {words:?}")
+    })
+}
+
+fn verifier(words: &str) -> Result<[u8; 32], String> {
+    let digits = |at: usize| words.get(2 * at..2 * at + 2);
+    let mut bytes = [0; 32];
+    for (at, byte) in bytes.iter_mut().enumerate() {
+        let read = digits(at).and_then(|digits| u8::from_str_radix(digits, 16).ok());
+        *byte = read.filter(|_| words.len() == 64).ok_or("verifier takes 64 hexadecimal digits")?;
+    }
+    Ok(bytes)
+}
+
+/// A list takes the place of the one before, as a whole.
+fn fill<T: FromZeros + Copy, const N: usize>(
+    list: &mut [T; N],
+    key: &str,
+    value: &Value,
+    one: impl Fn(&str) -> Result<T, String>,
+) -> Result<(), String> {
+    let values = value.as_array().ok_or_else(|| format!("{key} takes a list"))?;
+    if values.len() > N {
+        return Err(format!("{key} takes at most {N}, not {}", values.len()));
+    }
+    *list = [T::new_zeroed(); N];
+    for (place, value) in list.iter_mut().zip(values) {
+        *place = one(&words(key, value)?)?;
+    }
+    Ok(())
+}
+
+fn admin(words: &str) -> Result<Text<32>, String> {
+    let name = words.strip_prefix('@').unwrap_or(words);
+    let good = !name.is_empty() && !name.contains(|c: char| c.is_whitespace() || c == '@');
+    let admin = Text::new(words).filter(|_| good);
+    admin.ok_or_else(|| format!("admins takes users, and groups with an `@`: {words:?}"))
+}
+
+fn host_address(key: &str, words: &str) -> Result<MemberAddress, String> {
+    let address: Option<SocketAddr> = words.parse().ok();
+    let reachable = |address: &SocketAddr| address.port() != 0 && !address.ip().is_unspecified();
+    let address = address.filter(reachable);
+    address.map(Into::into).ok_or_else(|| format!("{key} takes addresses, IP:PORT: {words:?}"))
+}
+
+/// `HOST:PORT`, or a URI.
+fn address<const N: usize>(key: &str, value: &Value) -> Result<Text<N>, String> {
+    let address: Text<N> = text(key, value)?;
+    let words = address.as_str();
+    let port = |port: &str| port.parse::<u16>().is_ok_and(|port| port != 0);
+    let good = !words.contains(char::is_whitespace)
+        && match (words.split_once("://"), words.rsplit_once(':')) {
+            (Some((scheme, rest)), _) => !scheme.is_empty() && !rest.is_empty(),
+            (None, Some((host, rest))) => !host.is_empty() && port(rest),
+            (None, None) => words.is_empty(),
+        };
+    if good { Ok(address) } else { Err(format!("{key} takes HOST:PORT or a URI: {words:?}")) }
+}
+
+/// What a host calls one of its programs; empty: none.
+fn driver(key: &str, value: &Value) -> Result<RecordId, String> {
+    let driver: RecordId = text(key, value)?;
+    let good = driver.is_empty() || is_id(&driver);
+    good.then_some(driver).ok_or_else(|| {
+        format!("{key} takes the name of one, lower-case letters, digits, `-`, `_`, `.`: {value}")
+    })
+}
+
+/// All of a window or nothing of it, and one that comes.
+fn check_window(record: &mut LocationRecord) -> Result<(), String> {
+    if record.window_start.is_empty() {
+        (record.window_zone, record.window_length) = (Text::default(), 0.into());
+        return Ok(());
+    }
+    if record.window_zone.is_empty() {
+        record.window_zone = Text::new("UTC").unwrap_or_default();
+    }
+    if record.window_length.get() == 0 {
+        return Err("a window has a length: window_length is missing".into());
+    }
+    window(record).transpose().map(drop)
+}
+
+/// The restore window of a location, if it has one.
+fn window(record: &LocationRecord) -> Option<Result<Window, String>> {
+    let length = SignedDuration::from_secs(record.window_length.get().into());
+    let (start, zone) = (record.window_start.as_str(), record.window_zone.as_str());
+    let of = |window: Result<Window, _>| window.map_err(|why| format!("window {start:?}: {why}"));
+    (!start.is_empty()).then(|| of(Window::new(start, zone, length, Timestamp::now())))
+}
+
+/// What is saved, and perhaps not meant.
+pub(crate) fn warnings(record: &Record) -> Vec<String> {
+    let Some(Body::Location(location)) = record.body() else { return Vec::new() };
+    let mut warnings = Vec::new();
+    if let Some(Ok(window)) = window(location)
+        && window.is_always_open(Timestamp::now())
+    {
+        warnings.push("the window never closes: the next begins before one has ended".to_owned());
+    }
+    let unknown = |admin: &&str| match admin.strip_prefix('@') {
+        Some(group) => group_number(group).is_none(),
+        None => user_number(admin).is_none(),
+    };
+    let unknown = location.admins().filter(unknown);
+    warnings.extend(unknown.map(|admin| format!("this host does not know {admin:?}")));
+    warnings
+}
+
+/// What an entry says of a location, a system or a module, as programs read it.
+#[must_use]
+pub fn record_json(record: &Record) -> Value {
+    let id = record.head().id.as_str();
+    let kind = record.kind().map(RecordKind::name);
+    let mut told = json!({"kind": kind, "id": id});
+    let fields = match record.body() {
+        None => json!({"removed": true}),
+        Some(Body::Location(location)) => location_json(location),
+        Some(Body::System(system)) => {
+            let location = Some(system.location.as_str()).filter(|location| !location.is_empty());
+            json!({
+                "name": system.name.as_str(), "description": system.description.as_str(),
+                "location": location,
+            })
+        }
+        Some(Body::Module(module)) => json!({
+            "system": module.system.as_str(), "name": module.name.as_str(),
+            "index": module.index.get(), "address": module.address.as_str(),
+            "driver": module.driver.as_str(),
+            "stage": STAGES.get(usize::from(module.stage) - 1), "stopped": module.stopped == 1,
+            "always": module.always == 1,
+        }),
+        Some(Body::Assignment(assignment)) => json!({
+            "epoch": assignment.epoch.get(), "offered": assignment.offered.get(),
+            "owner": OWNERS.get(usize::from(assignment.owner)),
+            "alone": assignment.alone == 1, "incidents": assignment.incidents.get(),
+            "profile": Profile::numbered(assignment.profile.get()).name(),
+        }),
+        Some(Body::Ledger(ledger)) => ledger_json(ledger),
+        Some(Body::Secret(secret)) => json!({"verifier": digits(&secret.verifier)}),
+        Some(Body::Clients(clients)) => json!({
+            "edge": clients.edge().map(|edge| edge.to_string()),
+            "revoked": clients.revoked().map(RecordId::as_str).collect::<Vec<_>>(),
+        }),
+    };
+    if let (Value::Object(told), Value::Object(fields)) = (&mut told, fields) {
+        told.extend(fields);
+    }
+    told
+}
+
+fn location_json(location: &LocationRecord) -> Value {
+    let window = (!location.window_start.is_empty()).then(|| {
+        json!({
+            "start": location.window_start.as_str(), "zone": location.window_zone.as_str(),
+            "length_s": location.window_length.get(),
+        })
+    });
+    let verifier = (location.verifier != [0; 32]).then(|| digits(&location.verifier));
+    json!({
+        "name": location.name.as_str(), "description": location.description.as_str(),
+        "failover": location.failover == 1, "held": location.held == 1,
+        "profile": Profile::NAMES.get(usize::from(location.profile)),
+        "neither_has_control": NEITHER.get(usize::from(location.neither)),
+        "timeout_ms": location.timeout.get(),
+        "window": window, "commit": location.commit.as_str(),
+        "admins": location.admins().collect::<Vec<_>>(),
+        "guards": location.guards().map(|guard| guard.to_string()).collect::<Vec<_>>(),
+        "verifier": verifier,
+    })
+}
+
+/// The same of one that is there, with who made it so, when, and by which entry.
+pub(crate) fn kept_json(kept: &Kept) -> Value {
+    let mut told = record_json(&kept.record);
+    told["entry"] = kept.sequence.0.into();
+    told["since"] = time_text(kept.time).into();
+    told["by"] = kept.record.by().to_string().into();
+    told["after"] = kept.record.head().after.get().into();
+    told["order"] = kept.record.head().order.get().into();
+    if kept.record.kind() == Some(RecordKind::Location) {
+        told["in_charge"] = charge_json(&kept.assigned);
+    }
+    told
+}
+
+/// All of them, each with who made it so, when, and by which entry: what the order `locations` is answered.
+#[must_use]
+pub fn locations_json(locations: &Locations) -> Value {
+    let mut all: Vec<_> = locations.all().collect();
+    all.sort_by_key(|kept| (kept.record.kind(), kept.record.head().id.as_str()));
+    let of = |kind| {
+        let those = all.iter().filter(|kept| kept.record.kind() == Some(kind));
+        those.map(|kept| kept_json(kept)).collect::<Vec<_>>()
+    };
+    let [locations, systems, modules] =
+        [RecordKind::Location, RecordKind::System, RecordKind::Module].map(of);
+    json!({"locations": locations, "systems": systems, "modules": modules})
+}
+
+/// As people read it, UTC.
+pub(crate) fn time_text(time: crate::types::Timestamp) -> String {
+    format!("{:.3}", Timestamp::UNIX_EPOCH + Duration::from_nanos(time.0))
+}
+
+const _: () = assert!(TIMEOUT_MIN_NS == *TIMEOUT_MS.start() as u64 * Nanos::MILLISECOND);

@@ -1,0 +1,480 @@
+//! What programs want of modules and of the repository of a location, wherever they are: each request has one end, which is true.
+
+use core::fmt;
+use std::fs;
+use std::path::PathBuf;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use serde_json::{Map, Value, json};
+
+use super::admin::{LocationCaller, LocationError, TRIES_MAX, drawn, text_of};
+use crate::edge::{Act, Charge, TASK_TEXT_BYTES_MAX, TaskEnd, Told};
+use crate::frame::crc::crc32c;
+use crate::runtime::admin::socket::{ask_leader, with_the_leader};
+use crate::runtime::edge::net::secret::digits;
+use crate::runtime::edge::supervisor::{CANCELLED, FILE_BYTES_MAX, is_file_name};
+
+/// How often it is looked what came of one.
+const LOOK_INTERVAL: Duration = Duration::from_millis(5);
+/// The leader ends what takes too long; whoever asks waits so much longer to hear it.
+const GRACE: Duration = Duration::from_secs(2);
+/// A node takes no longer order, bytes.
+const ORDER_BYTES_MAX: usize = 4000;
+/// Bytes of a file in one request: in hexadecimal, with its name, they fit.
+const PART_BYTES: usize = 900;
+const _: () = assert!(2 * PART_BYTES + 100 < TASK_TEXT_BYTES_MAX);
+/// Parts that are on their way at once.
+const PARTS_MAX: usize = 64;
+/// How long it may take to hear how a module is.
+const STATUS_PATIENCE: Duration = Duration::from_secs(1);
+
+/// What came of a request.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum RequestEnd {
+    /// It is done, and this came of it.
+    Done(String),
+    /// It was tried, and this is why it could not be.
+    Failed(String),
+    /// Nothing was done, for this reason.
+    NotDone(String),
+    /// Nothing was done: who is in charge cannot be asked from here. Says where that one was.
+    Offline(String),
+    /// It may have been done, or may still be.
+    Unknown(String),
+}
+
+impl RequestEnd {
+    /// What came of it, or why.
+    #[must_use]
+    pub fn text(&self) -> &str {
+        match self {
+            Self::Done(text)
+            | Self::Failed(text)
+            | Self::NotDone(text)
+            | Self::Offline(text)
+            | Self::Unknown(text) => text,
+        }
+    }
+
+    /// Whether it is done.
+    #[must_use]
+    pub const fn is_done(&self) -> bool {
+        matches!(self, Self::Done(_))
+    }
+
+    const fn name(&self) -> &'static str {
+        match self {
+            Self::Done(_) => "done",
+            Self::Failed(_) => "failed",
+            Self::NotDone(_) => "not_done",
+            Self::Offline(_) => "offline",
+            Self::Unknown(_) => "unknown",
+        }
+    }
+
+    /// The same for programs.
+    #[must_use]
+    pub fn json(&self) -> Value {
+        json!({"end": self.name(), "text": self.text()})
+    }
+
+    fn of(end: &Value) -> Self {
+        let text = text_of(&end["text"]).to_owned();
+        match text_of(&end["end"]) {
+            "done" => Self::Done(text),
+            "failed" => Self::Failed(text),
+            "not_done" => Self::NotDone(text),
+            "offline" => Self::Offline(text),
+            _ => Self::Unknown(text),
+        }
+    }
+}
+
+impl fmt::Display for RequestEnd {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Done(text) => f.write_str(text),
+            other => write!(f, "{}: {}", other.name().replace('_', " "), other.text()),
+        }
+    }
+}
+
+impl From<Option<TaskEnd>> for RequestEnd {
+    fn from(end: Option<TaskEnd>) -> Self {
+        match end {
+            Some(TaskEnd::Done(text)) => Self::Done(text),
+            Some(TaskEnd::Failed(text)) => Self::Failed(text),
+            Some(TaskEnd::Untaken(text)) => Self::NotDone(text),
+            None => Self::Unknown("it may have been done, or may still be".into()),
+        }
+    }
+}
+
+/// What came of a request, and by what right.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ClientEnd {
+    /// What came of it.
+    pub end: RequestEnd,
+    /// Of the side that had it done. None: nobody did anything, or nobody knows.
+    pub charge: Option<Charge>,
+}
+
+impl ClientEnd {
+    /// The same for programs.
+    #[must_use]
+    pub fn json(&self) -> Value {
+        let mut told = self.end.json();
+        told["token"] = self.charge.map(|charge| charge.token.to_string()).into();
+        told["authority"] = self.charge.map(|charge| charge.token.claim.name()).into();
+        told["age_ms"] = self.charge.map(|charge| charge.age_ms).into();
+        told
+    }
+
+    fn of(told: &Value) -> Self {
+        let charge = text_of(&told["token"]).parse().ok().zip(told["age_ms"].as_u64());
+        let charge = charge.map(|(token, age_ms)| Charge { token, age_ms });
+        Self { end: RequestEnd::of(told), charge }
+    }
+
+    pub(crate) const fn without_charge(end: RequestEnd) -> Self {
+        Self { end, charge: None }
+    }
+}
+
+impl From<Option<Told>> for ClientEnd {
+    fn from(told: Option<Told>) -> Self {
+        let charge = told.as_ref().and_then(|told| told.charge);
+        Self { end: told.map(|told| told.end).into(), charge }
+    }
+}
+
+/// Something that is wanted.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct LocationRequest {
+    /// What.
+    pub act: Act,
+    /// Id of the module, or of the location if it is about its repository.
+    pub target: String,
+    /// With [`Act::Exec`]: what the module is to do.
+    pub method: String,
+    /// With what: one line.
+    pub text: String,
+}
+
+impl LocationRequest {
+    /// Of a module, or of the repository of a location.
+    #[must_use]
+    pub fn new(act: Act, target: &str, text: &str) -> Self {
+        Self { act, target: target.into(), method: String::new(), text: text.into() }
+    }
+
+    /// A module is to do something of its own.
+    #[must_use]
+    pub fn exec(module: &str, method: &str, text: &str) -> Self {
+        Self { method: method.into(), ..Self::new(Act::Exec, module, text) }
+    }
+
+    /// The order by which it is wanted, with its own `act`, or no more, with [`Act::Cancel`].
+    fn order(&self, act: Act, number: u64, within: Duration) -> String {
+        let Self { target, method, text, .. } = self;
+        let word = match act {
+            Act::Part => "part",
+            act if act.only_tells() => "look",
+            _ => "task",
+        };
+        let kind = if self.act.is_of_location() { "location" } else { "module" };
+        let within = u64::try_from(within.as_millis()).unwrap_or(u64::MAX).max(1);
+        let mut order = json!({"act": act.name(), "text": text, "order": number});
+        order[kind] = (&**target).into();
+        order["within_ms"] = within.into();
+        if act.has_method() {
+            order["method"] = (&**method).into();
+        }
+        format!("{word} {order}")
+    }
+}
+
+impl LocationCaller {
+    /// Has this done, and waits until it is known what came of it.
+    ///
+    /// # Errors
+    /// No node answers: nothing was done.
+    pub fn request(
+        &self,
+        request: &LocationRequest,
+        within: Duration,
+    ) -> Result<ClientEnd, LocationError> {
+        let ends = self.requests(std::slice::from_ref(request), within)?;
+        Ok(ends.into_iter().next().expect("one request has one end"))
+    }
+
+    /// The same of many at once. Those of one module are done in this order.
+    ///
+    /// # Errors
+    /// No node answers: nothing was done.
+    pub fn requests(
+        &self,
+        requests: &[LocationRequest],
+        within: Duration,
+    ) -> Result<Vec<ClientEnd>, LocationError> {
+        let mut open = Vec::new();
+        for request in requests {
+            let (number, until) = (drawn(), Instant::now() + within + GRACE);
+            let order = request.order(request.act, number, within);
+            let refused = |why: &str| Err(RequestEnd::NotDone(why.to_owned()));
+            open.push(if self.is_cancelled() {
+                refused(CANCELLED)
+            } else if order.len() > ORDER_BYTES_MAX {
+                refused("the text is too long for one request: pass the rest by a file")
+            } else {
+                match ask_leader(self.socket(), &order) {
+                    Ok(answer) => match answer["error"].as_str() {
+                        Some(why) => refused(&with_the_leader(self.socket(), why)),
+                        None => Ok((number, until)),
+                    },
+                    Err(error) if open.is_empty() => return Err(error.into()),
+                    Err(error) => Err(RequestEnd::Unknown(error.to_string())),
+                }
+            });
+        }
+        let mut recalls: Vec<_> = requests
+            .iter()
+            .zip(&open)
+            .filter_map(|(request, one)| {
+                Some(request.order(Act::Cancel, one.as_ref().ok()?.0, within))
+            })
+            .collect();
+        let mut wait = |(number, until)| self.wait(number, until, &mut recalls);
+        Ok(open
+            .into_iter()
+            .map(|one| one.map_or_else(ClientEnd::without_charge, &mut wait))
+            .collect())
+    }
+
+    /// `recalls` are given as soon as nothing is wanted any more.
+    fn wait(&self, number: u64, until: Instant, recalls: &mut Vec<String>) -> ClientEnd {
+        loop {
+            if self.is_cancelled() {
+                for recall in recalls.drain(..) {
+                    let _ = ask_leader(self.socket(), &recall); // its end says whether that helped
+                }
+            }
+            match ask_leader(self.socket(), &format!("tasks {number}")) {
+                Ok(answer) if !answer["end"].is_null() => return ClientEnd::of(&answer["end"]),
+                Ok(answer) if answer["refused"] != true => {}
+                _ => return unknown("who leads now does not know of it: it may have been done"),
+            }
+            if Instant::now() >= until {
+                return unknown("it may have been done, or may still be");
+            }
+            sleep(LOOK_INTERVAL);
+        }
+    }
+
+    /// The modules of a location or a system that some driver runs, those first that start first.
+    ///
+    /// # Errors
+    /// There is no such location or system, or no node answers.
+    pub fn modules(&self, kind: &str, id: &str) -> Result<Vec<Value>, LocationError> {
+        self.entry(kind, id)?;
+        let all = self.locations("")?;
+        let list = |key: &str| all[key].as_array().cloned().unwrap_or_default();
+        let systems = list("systems");
+        let is_there = |system: &Value| {
+            let of = |one: &&Value| one["id"] == *system && one["location"] == id;
+            if kind == "system" { *system == id } else { systems.iter().any(|one| of(&one)) }
+        };
+        let mut modules = list("modules");
+        modules.retain(|module| is_there(&module["system"]) && module["driver"] != "");
+        modules.sort_by_key(|module| (stage(module), text_of(&module["id"]).to_owned()));
+        Ok(modules)
+    }
+
+    /// The modules of a location, each with how it is (`how`): its state, restarts, last exit and last line. Null where nobody
+    /// can tell it.
+    ///
+    /// # Errors
+    /// There is no such location, or no node answers.
+    pub fn status(&self, location: &str) -> Result<Vec<Value>, LocationError> {
+        let mut modules = self.modules("location", location)?;
+        let order = format!("locations location {location}");
+        let edge = ask_leader(self.socket(), &order)?["edge"].take();
+        let somebody = edge["connected"] == true || !edge["group_acts_with"].is_null();
+        let ask = |module: &Value| LocationRequest::new(Act::Status, text_of(&module["id"]), "");
+        let requests: Vec<_> = modules
+            .iter()
+            .filter(|module| somebody && module["stopped"] != true)
+            .map(ask)
+            .collect();
+        let mut ends = self.requests(&requests, STATUS_PATIENCE)?.into_iter();
+        for module in &mut modules {
+            module["how"] = if module["stopped"] == true {
+                json!({"state": "stopped"})
+            } else {
+                ends.next().and_then(|told| how(&told)).unwrap_or_default()
+            };
+        }
+        Ok(modules)
+    }
+
+    /// Starts a module again, with these files of it in the place of those that are there.
+    ///
+    /// # Errors
+    /// No node answers, or a file cannot be read or sent.
+    pub fn reload(
+        &self,
+        module: &str,
+        files: &[PathBuf],
+        within: Duration,
+    ) -> Result<ClientEnd, LocationError> {
+        let until = Instant::now() + within;
+        let mut names = Vec::new();
+        for path in files {
+            let refused = |why: &str| LocationError::Refused(format!("{}: {why}", path.display()));
+            let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+            if !is_file_name(name) {
+                return Err(refused("a name has letters, digits, `-`, `_` and `.`, 64 at most"));
+            }
+            let bytes = fs::read(path).map_err(|error| refused(&error.to_string()))?;
+            if bytes.len() as u64 > FILE_BYTES_MAX {
+                return Err(refused("it is too long to go by this way: use the repository"));
+            }
+            names.push(format!("{name} {} {:08x}", bytes.len(), crc32c(0, &bytes)));
+            let part = |(at, part): (usize, &[u8])| {
+                let text = format!("{} {name} {}", at * PART_BYTES, digits(part));
+                LocationRequest::new(Act::Part, module, &text)
+            };
+            let mut parts: Vec<_> = bytes.chunks(PART_BYTES).enumerate().map(part).collect();
+            if parts.is_empty() {
+                parts.push(part((0, &[])));
+            }
+            for some in parts.chunks(PARTS_MAX) {
+                let ends = self.requests(some, until.saturating_duration_since(Instant::now()))?;
+                if let Some(end) = ends.into_iter().map(|told| told.end).find(|end| !end.is_done())
+                {
+                    // Parts alone change nothing.
+                    let end = RequestEnd::NotDone(format!("{name}: {end}"));
+                    return Ok(ClientEnd::without_charge(end));
+                }
+            }
+        }
+        let left = until.saturating_duration_since(Instant::now());
+        self.request(&LocationRequest::new(Act::Reload, module, &names.join(" ")), left)
+    }
+
+    /// Starts or stops the modules of a system, but for those that always run, until somebody wants it otherwise: whoever is in
+    /// charge goes by that, now and later. Stage by stage; each module with what came of it.
+    ///
+    /// # Errors
+    /// There is no such system, no node answers, or the log does not take it.
+    pub fn run_system(
+        &self,
+        system: &str,
+        runs: bool,
+        within: Duration,
+    ) -> Result<Vec<(String, ClientEnd)>, LocationError> {
+        let until = Instant::now() + within;
+        let mut modules = self.modules("system", system)?;
+        modules.retain(|module| module["always"] != true);
+        if !runs {
+            modules.reverse();
+        }
+        let mut ends = Vec::new();
+        for stage in modules.chunk_by(|one, next| stage(one) == stage(next)) {
+            let ids = stage.iter().map(|module| text_of(&module["id"]));
+            ids.clone().try_for_each(|id| self.let_run(id, runs))?;
+            ends.extend(ids.map(|id| (id.to_owned(), self.settle(id, runs, until))));
+        }
+        Ok(ends)
+    }
+
+    /// Has the log say whether a module is to run. Where others want something of it at the same time they come one after the
+    /// other.
+    fn let_run(&self, module: &str, runs: bool) -> Result<(), LocationError> {
+        let is_so = || self.find("module", module).map(|found| found["stopped"] == !runs);
+        for tries in 1.. {
+            if is_so()? {
+                break;
+            }
+            match self.edit(("module", module), json!({"stopped": !runs})) {
+                Err(LocationError::Refused(_)) if tries < TRIES_MAX => {}
+                // Whose order it was does not matter.
+                Err(LocationError::Unsure(_)) if is_so().unwrap_or(false) => break,
+                done => return done.map(drop),
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until a module runs, or nothing of it does.
+    fn settle(&self, module: &str, runs: bool, until: Instant) -> ClientEnd {
+        let ask = LocationRequest::new(Act::Status, module, "");
+        loop {
+            let told = self.request(&ask, STATUS_PATIENCE);
+            let ClientEnd { end, charge } = told.unwrap_or_else(|why| unknown(&why.to_string()));
+            let how: Value = serde_json::from_str(end.text()).unwrap_or_default();
+            let state = text_of(&how["state"]);
+            if end.is_done() && state == if runs { "up" } else { "none" } {
+                let end = RequestEnd::Done(if runs { "it is up" } else { "it has stopped" }.into());
+                return ClientEnd { end, charge };
+            }
+            if Instant::now() >= until || self.is_cancelled() {
+                let why = if end.is_done() { format!("it is {state}") } else { end.to_string() };
+                return unknown(&format!("it is wanted, and not so yet: {why}"));
+            }
+            sleep(LOOK_INTERVAL);
+        }
+    }
+
+    /// What a module writes, from the oldest line on that is still known.
+    #[must_use]
+    pub fn listen(&self, module: &str) -> ModuleListener<'_> {
+        ModuleListener { caller: self, module: module.into(), at: String::new() }
+    }
+}
+
+fn unknown(why: &str) -> ClientEnd {
+    ClientEnd::without_charge(RequestEnd::Unknown(why.to_owned()))
+}
+
+/// How a module is, and by what right that is said.
+fn how(told: &ClientEnd) -> Option<Value> {
+    let RequestEnd::Done(text) = &told.end else { return None };
+    let (mut how, told): (Map<_, _>, _) = (serde_json::from_str(text).ok()?, told.json());
+    how.extend(["authority", "token", "age_ms"].map(|key| (key.to_owned(), told[key].clone())));
+    Some(how.into())
+}
+
+fn stage(module: &Value) -> usize {
+    let stage = text_of(&module["stage"]);
+    crate::frame::locations::STAGES.iter().position(|known| *known == stage).unwrap_or_default()
+}
+
+/// Hears what a module writes. Nobody keeps anything for a listener: it goes on where it was, also after the link was lost.
+#[derive(Debug)]
+pub struct ModuleListener<'a> {
+    caller: &'a LocationCaller,
+    module: String,
+    at: String,
+}
+
+impl ModuleListener<'_> {
+    /// What has come since, perhaps nothing, and how many lines before that are lost.
+    ///
+    /// # Errors
+    /// What came of asking instead: ask again later.
+    pub fn hear(&mut self) -> Result<(Vec<String>, u64), RequestEnd> {
+        let request = LocationRequest::new(Act::Output, &self.module, &self.at);
+        let end = self.caller.request(&request, STATUS_PATIENCE);
+        let end = end.map_or_else(|error| RequestEnd::NotDone(error.to_string()), |told| told.end);
+        if !end.is_done() {
+            return Err(end);
+        }
+        let told: Value = serde_json::from_str(end.text()).unwrap_or_default();
+        text_of(&told["at"]).clone_into(&mut self.at);
+        let lines = told["lines"].as_array().into_iter().flatten();
+        let lines = lines.map(|line| text_of(line).to_owned()).collect();
+        Ok((lines, told["missed"].as_u64().unwrap_or_default()))
+    }
+}

@@ -1,0 +1,131 @@
+//! The keys by which guards know who asks, and whoever asks a guard. The nodes of a group have one for all locations; of it the
+//! one of each location is made, which is all that its edge and its guards have.
+
+use std::fmt;
+use std::io;
+use std::path::Path;
+
+use ring::hmac;
+
+use super::drawn;
+use crate::frame::locations::{RecordId, is_id};
+use crate::runtime::edge::net::secret::{bytes, digits};
+use crate::runtime::security::key_file::{read_secret, write_secret};
+
+/// What a file of one begins with.
+const HEAD: &str = "quorate-guard-key-1";
+/// Whose it is, where it is not of one location.
+const ALL: &str = "*";
+
+/// A key.
+#[derive(Clone)]
+pub struct GuardKey {
+    /// None: of all locations.
+    location: Option<RecordId>,
+    secret: [u8; 32],
+}
+
+impl fmt::Debug for GuardKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("GuardKey").field("location", &self.location).finish_non_exhaustive()
+    }
+}
+
+/// A new one, of all locations.
+///
+/// # Errors
+/// The host's.
+pub fn draw_guard_key() -> io::Result<GuardKey> {
+    Ok(GuardKey { location: None, secret: drawn()? })
+}
+
+impl GuardKey {
+    /// Reads its file. An error never says what is in it.
+    ///
+    /// # Errors
+    /// Why it cannot be used.
+    pub fn read(path: &Path) -> Result<Self, String> {
+        let text = read_secret(path).map_err(|error| error.to_string())?;
+        let mut words = text.split_whitespace();
+        let (head, whose) = (words.next(), words.next().unwrap_or_default());
+        let location = RecordId::new(whose).filter(is_id);
+        let secret = words.next().and_then(bytes);
+        match secret {
+            Some(secret) if head == Some(HEAD) && (whose == ALL || location.is_some()) => {
+                Ok(Self { location, secret })
+            }
+            _ => Err(format!("{}: it is no key for guards", path.display())),
+        }
+    }
+
+    /// Writes it into a file that only its owner may read.
+    ///
+    /// # Errors
+    /// The host's.
+    pub fn write(&self, path: &Path) -> Result<(), String> {
+        let whose = self.location.as_ref().map_or(ALL, RecordId::as_str);
+        let text = format!("{HEAD} {whose} {}\n", digits(&self.secret));
+        write_secret(path, &text).map_err(|error| error.to_string())
+    }
+
+    /// Whose it is; None: of all locations.
+    #[must_use]
+    pub const fn location(&self) -> Option<&RecordId> {
+        self.location.as_ref()
+    }
+
+    /// The key of one location.
+    ///
+    /// # Errors
+    /// It is another one's.
+    pub fn of(&self, location: RecordId) -> Result<Self, String> {
+        let secret = match self.location {
+            Some(own) if own == location => self.secret,
+            Some(own) => return Err(format!("this key is of location {own:?}, not {location:?}")),
+            None => {
+                let mut secret = [0; 32];
+                let tag = self.tag(&[b"location ", location.as_str().as_bytes()].concat());
+                secret.copy_from_slice(tag.as_ref());
+                secret
+            }
+        };
+        Ok(Self { location: Some(location), secret })
+    }
+
+    pub(super) fn tag(&self, text: &[u8]) -> hmac::Tag {
+        hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &self.secret), text)
+    }
+
+    pub(super) fn is_tagged(&self, text: &[u8], tag: &[u8; 32]) -> bool {
+        let key = hmac::Key::new(hmac::HMAC_SHA256, &self.secret);
+        hmac::verify(&key, text, tag).is_ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::io::test_directory::TestDirectory;
+
+    #[test]
+    fn each_location_has_a_key_of_its_own_made_of_the_groups() {
+        let folder = TestDirectory::new("guard-key");
+        let [all, london] = ["all.key", "london.key"].map(|name| folder.path().join(name));
+        let id = |name| RecordId::new(name).expect("short");
+        draw_guard_key().expect("random numbers").write(&all).expect("a folder of this test");
+        let group = GuardKey::read(&all).expect("a key");
+        group.of(id("london")).expect("of all").write(&london).expect("a folder of this test");
+        let own = GuardKey::read(&london).expect("a key");
+        let tag = own.tag(b"text");
+        let of = |key: &GuardKey, name| {
+            let mut bytes = [0; 32];
+            bytes.copy_from_slice(tag.as_ref());
+            key.of(id(name)).expect("of all").is_tagged(b"text", &bytes)
+        };
+        assert!(of(&group, "london") && of(&own, "london") && !of(&group, "paris"));
+        assert!(own.of(id("paris")).is_err(), "it says nothing of others");
+        assert!(!format!("{own:?}").contains(&digits(&own.secret)));
+        std::fs::write(&london, "quorate-guard-key-1 london 12").expect("a folder of this test");
+        assert!(GuardKey::read(&london).expect_err("short").contains("no key for guards"));
+    }
+}

@@ -1,0 +1,261 @@
+//! The guard itself: it remembers the highest token that came, also over a restart, and lets no lower one pass.
+
+use std::fs::File;
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use zerocopy::{FromZeros, IntoBytes};
+
+use super::{GuardKey, Timed, drawn};
+use crate::edge::{
+    Admission, AnswerFrame, Guard, GuardAnswer, GuardQuestion, QuestionFrame, Token, answer_text,
+    question_text,
+};
+use crate::frame::crc::crc32c;
+use crate::io::clock::HostClock;
+use crate::runtime::security::key_file::replace;
+
+/// Who is listened to at once, at most.
+const CALLERS_MAX: usize = 256;
+/// How long a caller may be silent.
+const SILENCE: Duration = Duration::from_secs(60);
+/// How long a question may take to come, once it has begun, and its answer to leave.
+const FRAME_TIME: Duration = Duration::from_secs(3);
+/// How often it is looked whether it is to stop.
+const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// What a guard needs to know.
+#[derive(Clone, Debug)]
+pub struct GuardOptions {
+    /// Where it is asked.
+    pub listen: SocketAddr,
+    /// The file in which it keeps what it has seen.
+    pub state: PathBuf,
+    /// The key of its location.
+    pub key: GuardKey,
+    /// Set from outside to stop it.
+    pub stop: Arc<AtomicBool>,
+}
+
+struct Post {
+    guard: Mutex<Guard>,
+    state: PathBuf,
+    key: GuardKey,
+    callers: AtomicUsize,
+}
+
+/// Runs a guard until it is told to stop; `tell` is told where it listens and what came first with a new token.
+///
+/// # Errors
+/// Why it cannot run.
+pub fn run_guard(options: &GuardOptions, tell: &(dyn Fn(&str) + Sync)) -> Result<(), String> {
+    let named = |error: String| format!("{}: {error}", options.state.display());
+    let lock = File::create(options.state.with_extension("lock"));
+    let lock = lock.map_err(|error| named(error.to_string()))?;
+    lock.try_lock().map_err(|_| named("another guard has it".into()))?;
+    let highest = read_state(&options.state).map_err(named)?;
+    let at = |error: io::Error| format!("{}: {error}", options.listen);
+    let listener = TcpListener::bind(options.listen).map_err(at)?;
+    listener.set_nonblocking(true).map_err(at)?;
+    let address = listener.local_addr().map_err(at)?;
+    let seen = highest.map_or_else(|| "nothing yet".into(), |token| token.to_string());
+    tell(&format!("listens at {address}; highest token so far: {seen}"));
+    let post = Post {
+        guard: Mutex::new(Guard::new(HostClock.now(), highest)),
+        state: options.state.clone(),
+        key: options.key.clone(),
+        callers: AtomicUsize::new(0),
+    };
+    std::thread::scope(|scope| {
+        while !options.stop.load(Ordering::Acquire) {
+            match listener.accept() {
+                Ok((stream, _)) if post.callers.load(Ordering::Relaxed) < CALLERS_MAX => {
+                    post.callers.fetch_add(1, Ordering::Relaxed);
+                    let (post, stop) = (&post, &options.stop);
+                    scope.spawn(move || {
+                        // Whoever asks sees that nobody answers, and why is between the two.
+                        let _ = post.serve(&stream, stop, tell);
+                        post.callers.fetch_sub(1, Ordering::Relaxed);
+                    });
+                }
+                // Too many: it is turned away.
+                Ok(_) => {}
+                // Nobody is there, or there are no descriptors; others may come later.
+                Err(_) => std::thread::sleep(LOOK_INTERVAL),
+            }
+        }
+    });
+    Ok(())
+}
+
+impl Post {
+    fn serve(
+        &self,
+        stream: &TcpStream,
+        stop: &AtomicBool,
+        tell: &(dyn Fn(&str) + Sync),
+    ) -> io::Result<()> {
+        stream.set_nonblocking(false)?;
+        stream.set_nodelay(true)?;
+        let greeting = drawn()?;
+        Timed { stream, until: Instant::now() + FRAME_TIME }.write_all(&greeting)?;
+        let mut asked: Vec<[u8; 16]> = Vec::new();
+        while wait(stream, stop)? {
+            let mut timed = Timed { stream, until: Instant::now() + FRAME_TIME };
+            let mut frame = QuestionFrame::new_zeroed();
+            timed.read_exact(frame.as_mut_bytes())?;
+            let known = self.key.is_tagged(&question_text(&greeting, &frame), &frame.tag);
+            let question = frame.question().filter(|_| known && !asked.contains(&frame.nonce));
+            let question = question.ok_or(ErrorKind::InvalidData)?;
+            if asked.len() == QUESTIONS_MAX {
+                return Ok(());
+            }
+            asked.push(frame.nonce);
+            let mut answer = AnswerFrame::new(self.answer(question, tell)?);
+            let text = answer_text(&greeting, &frame, &answer);
+            answer.tag.copy_from_slice(self.key.tag(&text).as_ref());
+            timed.write_all(answer.as_bytes())?;
+        }
+        Ok(())
+    }
+
+    /// What is answered is on the disk first: an error is no answer.
+    fn answer(
+        &self,
+        question: GuardQuestion,
+        tell: &(dyn Fn(&str) + Sync),
+    ) -> io::Result<GuardAnswer> {
+        let now = HostClock.now();
+        // Nothing panics while it is held; and if it did, what is there is what was written down.
+        let mut guard = self.guard.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut next = guard.clone();
+        let outcome = match question {
+            GuardQuestion::Act(token) => next.admit(now, token),
+            GuardQuestion::Speak(epoch, silence_ns) => {
+                next.speak(now, epoch, silence_ns).map(|()| Admission::New)
+            }
+        };
+        match outcome {
+            Ok(Admission::New) if next.highest() != guard.highest() => {
+                write_state(&self.state, next.highest())?;
+                let seen = next.highest().map(|token| token.to_string()).unwrap_or_default();
+                tell(&format!("nothing below {seen} passes from now on"));
+            }
+            Ok(_) => {}
+            Err(refusal) => return Ok(GuardAnswer::Refused(refusal)),
+        }
+        *guard = next;
+        Ok(GuardAnswer::Passes)
+    }
+}
+
+/// Questions on one connection, at most: whoever has more comes again.
+const QUESTIONS_MAX: usize = 4096;
+
+/// Waits until something comes. False: it is over.
+fn wait(stream: &TcpStream, stop: &AtomicBool) -> io::Result<bool> {
+    let until = Instant::now() + SILENCE;
+    stream.set_read_timeout(Some(LOOK_INTERVAL))?;
+    while !stop.load(Ordering::Acquire) && Instant::now() < until {
+        match stream.peek(&mut [0]) {
+            Ok(count) => return Ok(count > 0),
+            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(false)
+}
+
+/// The highest token that came. A file that is damaged is an error: a guard that forgot lets everything pass.
+fn read_state(path: &Path) -> Result<Option<Token>, String> {
+    let text = match std::fs::read_to_string(path) {
+        Ok(text) => text,
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        Err(error) => return Err(error.to_string()),
+    };
+    let read = || {
+        let (token, sum) = text.trim_end().split_once(' ')?;
+        let good = u32::from_str_radix(sum, 16).ok()? == crc32c(0, token.as_bytes());
+        token.parse().ok().filter(|_| good)
+    };
+    let why = "it is damaged; without it lower tokens would pass. If nobody can act who should \
+               not, remove it";
+    read().map(Some).ok_or_else(|| why.into())
+}
+
+fn write_state(path: &Path, highest: Option<Token>) -> io::Result<()> {
+    let token = highest.map(|token| token.to_string()).unwrap_or_default();
+    let text = format!("{token} {:08x}\n", crc32c(0, token.as_bytes()));
+    replace(&path.with_extension("new"), path, &text)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+
+    use super::*;
+    use crate::edge::{Claim, Epoch};
+    use crate::frame::locations::RecordId;
+    use crate::io::test_directory::TestDirectory;
+    use crate::runtime::edge::guard::{AskError, ask_guard, draw_guard_key};
+
+    const PATIENCE: Duration = Duration::from_secs(30);
+
+    fn token(epoch: u64, claim: Claim) -> Token {
+        Token { epoch: Epoch(epoch), claim, incarnation: 1 }
+    }
+
+    /// Runs a guard, and `body` with where it listens.
+    fn with_guard(state: &Path, key: &GuardKey, body: impl FnOnce(SocketAddr)) {
+        let stop = Arc::new(AtomicBool::new(false));
+        let options = GuardOptions {
+            listen: ([127, 0, 0, 1], 0).into(),
+            state: state.to_owned(),
+            key: key.clone(),
+            stop: Arc::clone(&stop),
+        };
+        let (told, tells) = mpsc::channel::<String>();
+        let told = Mutex::new(told);
+        let running = std::thread::spawn(move || {
+            let tell = |text: &str| drop(told.lock().expect("no panic").send(text.to_owned()));
+            run_guard(&options, &tell)
+        });
+        let first = tells.recv().expect("it starts");
+        let address = first.split([' ', ';']).find_map(|word| word.parse().ok());
+        body(address.expect("it says where"));
+        stop.store(true, Ordering::Release);
+        running.join().expect("no panic").expect("it ran");
+    }
+
+    #[test]
+    fn e12_e41_a_guard_refuses_what_is_lower_also_after_a_restart_and_whoever_has_no_key() {
+        let folder = TestDirectory::new("guard");
+        let state = folder.path().join("guard.state");
+        let group = draw_guard_key().expect("random numbers");
+        let of = |name| group.of(RecordId::new(name).expect("short")).expect("of all");
+        let (key, other) = (of("london"), of("paris"));
+        let (edge, master) = (token(4, Claim::Autonomous), token(4, Claim::Failover));
+        with_guard(&state, &key, |address| {
+            let ask = |question| ask_guard(address, &key, question, PATIENCE).expect("answered");
+            assert_eq!(ask(GuardQuestion::Act(edge)), GuardAnswer::Passes);
+            let refused = ask(GuardQuestion::Act(master));
+            assert!(matches!(refused, GuardAnswer::Refused(refusal) if refusal.seen == edge));
+            let forged = ask_guard(address, &other, GuardQuestion::Act(edge), PATIENCE);
+            assert!(matches!(forged, Err(AskError::Silent(_))), "{forged:?}");
+        });
+        with_guard(&state, &key, |address| {
+            let ask = |question| ask_guard(address, &key, question, PATIENCE).expect("answered");
+            assert!(matches!(ask(GuardQuestion::Act(master)), GuardAnswer::Refused(_)));
+            let speak = GuardQuestion::Speak(Epoch(5), u64::MAX);
+            assert!(matches!(ask(speak), GuardAnswer::Refused(_)), "it was heard just now");
+            assert_eq!(ask(GuardQuestion::Speak(Epoch(5), 0)), GuardAnswer::Passes);
+            assert!(matches!(ask(GuardQuestion::Act(edge)), GuardAnswer::Refused(_)));
+        });
+        std::fs::write(&state, "4.granted.1 00000000\n").expect("a folder of this test");
+        assert!(read_state(&state).expect_err("damaged").contains("damaged"));
+    }
+}

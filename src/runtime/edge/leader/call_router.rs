@@ -1,0 +1,144 @@
+//! Modules and clients of locations that call modules, as the leader has them: it finds whom they mean, wherever that one runs.
+
+use super::LocationDesk;
+use super::clients::turn_out;
+use crate::edge::{
+    Act, Ask, CallId, End, LinkId, ModuleCall, Pointed, Pointer, Reception, Request, Response,
+    Serving, Task, Told,
+};
+use crate::frame::locations::{Body, RecordId};
+use crate::runtime::edge::agent::calls::{called, response};
+use crate::runtime::edge::api::admin::drawn;
+use crate::runtime::edge::net::listener::{Asked, DoorOrder};
+use crate::runtime::edge::supervisor::CallOrder;
+use crate::types::Nanos;
+
+/// Who called.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Caller {
+    /// A module on this node; what runs it knows the call by this number.
+    Here(u64),
+    /// One at the edge of this location, or a client there.
+    Edge(RecordId, CallId),
+    /// A client on that connection, which calls it so.
+    Client(LinkId, CallId),
+}
+
+impl LocationDesk {
+    /// A module on this node calls another one.
+    pub(crate) fn call_from_here(&mut self, now: Nanos, number: u64, call: &CallOrder) {
+        match call.read() {
+            Ok(call) => self.call(now, Caller::Here(number), call),
+            Err(why) => {
+                let end = End::Answered(Told::untaken(why));
+                self.tasks.called.push((Caller::Here(number), end));
+            }
+        }
+    }
+
+    /// One at an edge does. False: the edge breaks the rules.
+    pub(crate) fn call_from_edge(
+        &mut self,
+        now: Nanos,
+        link: LinkId,
+        request: Request<ModuleCall>,
+    ) -> bool {
+        let Some(location) = self.tasks.links.get(&link).copied() else { return true };
+        let Some((_, served)) = self.tasks.served.get_mut(&location) else { return true };
+        match served.take(&request) {
+            Serving::Do => self.call(now, Caller::Edge(location, request.id), request.body),
+            Serving::Say(answer) => self.answer_edge(&location, answer),
+            Serving::Wait => {}
+            Serving::Void => return false,
+        }
+        true
+    }
+
+    fn call(&mut self, now: Nanos, caller: Caller, call: ModuleCall) {
+        let ModuleCall { system, name, index, method, text, within_ms } = call;
+        let found = self.known.all().find(|kept| match kept.record.body() {
+            Some(Body::Module(module)) => {
+                (module.system, module.name, module.index.get()) == (system, name, index)
+            }
+            _ => false,
+        });
+        let Some(target) = found.map(|kept| kept.record.head().id) else {
+            let why = format!("system {system:?} has no module {name:?} {index}");
+            return self.tasks.called.push((caller, End::Answered(Told::untaken(why))));
+        };
+        let is_own = |of: RecordId| self.location_of(&target) == Some(of);
+        // A location may have its own modules do whatever they can.
+        let act = match caller {
+            Caller::Edge(location, _) if is_own(location) => Act::Exec,
+            _ => Act::Call,
+        };
+        self.begin_call(now, caller, Task { act, target, method, text }, within_ms);
+    }
+
+    fn begin_call(&mut self, now: Nanos, caller: Caller, task: Task, within_ms: u32) {
+        let number = drawn();
+        match self.start_task(now, number, task, within_ms.into()) {
+            Ok(()) => drop(self.tasks.callers.insert(number, caller)),
+            Err(why) => self.tasks.called.push((caller, End::Answered(Told::untaken(why)))),
+        }
+    }
+
+    /// A client of a location wants something of a module there.
+    pub(crate) fn ask_from_client(&mut self, now: Nanos, link: LinkId, asked: Asked) {
+        let Asked { location, name, ask } = asked;
+        if self.is_revoked(&location, &name) {
+            return turn_out(link, ask.id).into_iter().for_each(|order| self.order(order));
+        }
+        let Some(sight) = self.masters.sight(now, &location) else {
+            return self.order(DoorOrder::Turn(link));
+        };
+        let Ask { id, target, method, text, within_ms, pass_on } = ask;
+        let why = match Reception::of(sight.token.is_some(), sight.linked, pass_on) {
+            Reception::Here | Reception::PassOn => {
+                let caller = Caller::Client(link, id);
+                if self.location_of(&target) != Some(location) {
+                    let why = format!("location {location:?} has no module {target:?}");
+                    return self.tasks.called.push((caller, End::Answered(Told::untaken(why))));
+                }
+                let task = Task { act: Act::Exec, target, method, text };
+                return self.begin_call(now, caller, task, within_ms);
+            }
+            Reception::Point => Pointed::There,
+            Reception::Offline => Pointed::Offline(sight.silent_ns / Nanos::MILLISECOND),
+        };
+        let place = self.place_for_clients(&location);
+        self.order(DoorOrder::Point(link, Pointer { id, why, place }));
+    }
+
+    /// Tells those who called what came of it.
+    pub(crate) fn answer_callers(&mut self) {
+        for (caller, end) in std::mem::take(&mut self.tasks.called) {
+            match caller {
+                Caller::Here(number) => {
+                    if let Some(crew) = &self.crew {
+                        crew.order(called(number, end));
+                    }
+                }
+                Caller::Edge(location, id) => {
+                    let Some((_, served)) = self.tasks.served.get_mut(&location) else { continue };
+                    let answer = match response(id, end) {
+                        Response { result: Some(told), .. } => served.done(id, told),
+                        Response { result: None, .. } => Some(served.lost(id)),
+                    };
+                    if let Some(answer) = answer {
+                        self.answer_edge(&location, answer);
+                    }
+                }
+                Caller::Client(link, id) => self.order(DoorOrder::Answer(link, response(id, end))),
+            }
+        }
+    }
+
+    /// What does not reach it is asked again.
+    fn answer_edge(&self, location: &RecordId, answer: Response<Told>) {
+        let link = self.tasks.links.iter().find(|(_, of)| *of == location).map(|(link, _)| *link);
+        if let (Some(link), Some(door)) = (link, &self.door) {
+            door.order(DoorOrder::Answer(link, answer));
+        }
+    }
+}

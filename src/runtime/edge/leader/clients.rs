@@ -1,0 +1,91 @@
+//! What a leader knows of the clients of locations: where edges serve them, which the log keeps for the next leader, and which of
+//! them were revoked.
+
+use std::net::SocketAddr;
+
+use serde_json::{Value, json};
+
+use super::LocationDesk;
+use crate::edge::{CallId, LinkId, Response, Told};
+use crate::frame::locations::{Body, ClientsRecord, Record, RecordId, RecordKind};
+use crate::runtime::edge::api::admin::drawn;
+use crate::runtime::edge::net::listener::DoorOrder;
+use crate::runtime::environment::Storage;
+use crate::runtime::node::control::ControlThread;
+use crate::types::Nanos;
+
+/// What the log has not taken after so long is ordered again, ns.
+const AGAIN_NS: u64 = 100 * Nanos::MILLISECOND;
+/// Who is said to have wanted that in the log.
+const WHO: &str = "its edge";
+
+/// What is known of the clients of a location, if these are its records.
+pub(crate) fn clients_in<'a>(
+    records: impl IntoIterator<Item = &'a Record>,
+) -> Option<&'a ClientsRecord> {
+    records.into_iter().find_map(|record| match record.body() {
+        Some(Body::Clients(clients)) => Some(clients),
+        _ => None,
+    })
+}
+
+/// To a client that was let in before it was revoked: nothing was done, and its connection ends.
+pub(crate) fn turn_out(link: LinkId, id: CallId) -> [DoorOrder; 2] {
+    let result = Some(Told::untaken("this client was revoked"));
+    [DoorOrder::Answer(link, Response { id, result }), DoorOrder::Close(link)]
+}
+
+impl LocationDesk {
+    fn clients_of(&self, location: &RecordId) -> Option<&ClientsRecord> {
+        let found = self.known.find(RecordKind::Clients, location)?;
+        clients_in([&found.record])
+    }
+
+    /// Whether a client of that name may ask no more.
+    pub(crate) fn is_revoked(&self, location: &RecordId, name: &RecordId) -> bool {
+        self.clients_of(location).is_some_and(|clients| clients.revoked().any(|one| one == name))
+    }
+
+    /// An edge says where it serves clients.
+    pub(crate) fn serves_clients(&mut self, link: LinkId, place: &str) {
+        if let (Some(location), Ok(place)) = (self.tasks.links.get(&link), place.parse()) {
+            self.served.insert(*location, (place, Nanos(0)));
+        }
+    }
+
+    /// Where the edge of a location serves clients, for people; empty: it never said so.
+    pub(crate) fn place_for_clients(&self, location: &RecordId) -> String {
+        let told = self.served.get(location).map(|(place, _)| *place);
+        let place = told.or_else(|| self.clients_of(location)?.edge());
+        place.map_or_else(String::new, |place| place.to_string())
+    }
+
+    /// The next order by which the log is to have such a place; what it has is forgotten here.
+    fn next_place(&mut self, now: Nanos) -> Option<Value> {
+        let known = &self.known;
+        let kept = |id: &RecordId| known.find(RecordKind::Clients, id);
+        let place = |id: &RecordId| clients_in([&kept(id)?.record])?.edge();
+        self.served.retain(|id, (at, _): &mut (SocketAddr, _)| {
+            known.find(RecordKind::Location, id).is_some() && place(id) != Some(*at)
+        });
+        let (id, (at, next)) = self.served.iter_mut().find(|(_, (_, next))| now >= *next)?;
+        *next = now.plus(AGAIN_NS);
+        let (act, after) = kept(id).map_or(("create", 0), |kept| ("edit", kept.sequence.0));
+        Some(json!({
+            "do": act, "kind": RecordKind::Clients.name(), "id": id.as_str(), "after": after,
+            "order": drawn(), "set": {"edge": at.to_string()},
+        }))
+    }
+}
+
+impl<E: Storage> ControlThread<E> {
+    /// Has the log keep where edges serve clients: the next leader tells clients before it hears of the edge.
+    pub(crate) fn keep_places(&mut self, now: Nanos) {
+        if !self.orders.locations.masters.leads() {
+            self.orders.locations.served.clear();
+        } else if let Some(order) = self.orders.locations.next_place(now) {
+            // What is refused now is ordered again.
+            self.change_location(&order.to_string(), WHO, now);
+        }
+    }
+}

@@ -1,0 +1,174 @@
+//! Modules that this node runs for locations that the group is in charge of, and what edges are told of theirs.
+
+use super::LocationDesk;
+use super::ownership::location;
+use crate::edge::{Epoch, FORMER_NS, LinkId, MastersOutput, Token};
+use crate::frame::locations::{Body, Record, RecordId, RecordKind};
+use crate::runtime::edge::net::listener::DoorOrder;
+use crate::runtime::edge::supervisor::{CrewNews, CrewOrder, ModuleOrder, Want};
+use crate::session::Locations;
+use crate::types::Nanos;
+
+/// All that the group knows of a location: itself, its clients, its systems, and their modules.
+fn records_of(known: &Locations, id: &RecordId) -> Vec<Record> {
+    let own: Vec<_> = belonging(known, (RecordKind::Location, *id)).collect();
+    let systems = own.iter().filter(|record| record.kind() == Some(RecordKind::System));
+    let modules = systems.flat_map(|system| {
+        belonging(known, (RecordKind::System, system.head().id)).collect::<Vec<_>>()
+    });
+    let location = known.find(RecordKind::Location, id).map(|kept| kept.record);
+    location.into_iter().chain(own.iter().copied()).chain(modules).collect()
+}
+
+fn belonging(
+    known: &Locations,
+    owner: (RecordKind, RecordId),
+) -> impl Iterator<Item = Record> + '_ {
+    let of_it = known.all().filter(move |kept| kept.record.owner() == Some(owner));
+    of_it.map(|kept| kept.record)
+}
+
+/// What is to run at a location, as its records say.
+pub(crate) fn want(
+    (place, number): (usize, u64),
+    id: RecordId,
+    token: Option<Token>,
+    records: &[Record],
+) -> Want {
+    let mut want = Want { place, number, location: id.to_string(), ..Want::default() };
+    want.token = token.map(|token| token.to_string());
+    for record in records {
+        match record.body() {
+            Some(Body::Location(location)) => {
+                (want.guards, want.commit) =
+                    (location.guards().collect(), location.commit.to_string());
+            }
+            Some(Body::Module(module)) => {
+                want.modules.extend(ModuleOrder::new(&record.head().id, module));
+            }
+            _ => {}
+        }
+    }
+    want
+}
+
+impl LocationDesk {
+    /// The modules of a place are to run with this token, or to stop.
+    pub(crate) fn drive(&mut self, now: Nanos, place: usize, token: Option<Token>) {
+        let Some(crew) = &self.crew else { return self.masters.drives(now, place, token) };
+        let (number, driven) = &mut self.driven;
+        let here = self.known.at(place).filter(|kept| location(kept).is_some());
+        let id = match (driven.get(&place), here, token) {
+            (_, Some(kept), Some(_)) => kept.record.head().id,
+            // What is to stop is what runs, whatever has come to this place since.
+            (Some(before), _, None) => RecordId::new(&before.location).unwrap_or_default(),
+            _ => return self.masters.drives(now, place, None),
+        };
+        *number += 1;
+        let mut want = want((place, *number), id, token, &records_of(&self.known, &id));
+        want.pause_ms = self.led_at.plus(FORMER_NS).since(now) / Nanos::MILLISECOND;
+        want.hurry = token.is_none() && !self.masters.leads();
+        crew.order(CrewOrder::Want(want.clone()));
+        driven.insert(place, want);
+        if token.is_some() {
+            // From now on they may act.
+            self.masters.drives(now, place, token);
+        }
+    }
+
+    /// This node is to end: its modules end at once, for another one will lead.
+    pub(crate) fn leave(&mut self, now: Nanos) {
+        self.masters.resign();
+        while let Some(output) = self.masters.poll() {
+            if let MastersOutput::Drive(place, token) = output {
+                self.drive(now, place, token);
+            }
+        }
+    }
+
+    /// That the modules of a place do not run though the group is in charge of it, if that is so.
+    pub(crate) fn lacks_drivers(&self, place: usize) -> Option<String> {
+        let id = self.known.at(place).filter(|kept| location(kept).is_some())?.record.head().id;
+        let modules = want((place, 0), id, None, &records_of(&self.known, &id)).modules.len();
+        (self.crew.is_none() && modules > 0).then(|| {
+            format!(
+                "location {id:?}: the group is in charge, and its {modules} modules do not run: this \
+                 node has no edge.drivers"
+            )
+        })
+    }
+
+    /// The guards of a place are to speak for an edge that is silent.
+    pub(crate) fn ask_guards(&self, place: usize, epoch: Epoch, silence_ns: u64) {
+        let kept = self.known.at(place);
+        if let (Some(crew), Some(kept)) = (&self.crew, kept)
+            && let Some(of) = location(kept)
+        {
+            let (location, guards) = (kept.record.head().id.to_string(), of.guards().collect());
+            let epoch = epoch.0;
+            crew.order(CrewOrder::Speak { place, location, epoch, silence_ns, guards });
+        }
+    }
+
+    /// Takes what comes from the modules; returns what people want to know.
+    pub(crate) fn hear_crew(&mut self, now: Nanos) -> Vec<String> {
+        let mut texts = Vec::new();
+        while let Some(news) = self.crew.as_ref().and_then(|crew| crew.news.try_recv().ok()) {
+            match news {
+                CrewNews::Stopped { place, number } => {
+                    if self.driven.1.get(&place).is_some_and(|want| want.number == number) {
+                        self.driven.1.remove(&place);
+                        self.masters.drives(now, place, None);
+                    }
+                }
+                CrewNews::Refused { place, token, seen } => {
+                    if let (Ok(token), Ok(seen)) = (token.parse(), seen.parse()) {
+                        self.masters.refused(now, place, token, seen);
+                    }
+                }
+                CrewNews::Spoke { place, guard, epoch } => {
+                    self.masters.spoke(now, place, guard, Epoch(epoch));
+                }
+                CrewNews::Answered { number, end } => {
+                    self.tasks.done_here(now, number, end.into());
+                }
+                CrewNews::Call { number, call } => self.call_from_here(now, number, &call),
+                CrewNews::Told { text } => texts.push(text),
+                CrewNews::Began { .. } | CrewNews::Gone { .. } => {}
+            }
+        }
+        texts
+    }
+
+    /// Locations, systems or modules were changed: whoever runs modules hears of theirs.
+    pub(crate) fn spread(&mut self, now: Nanos) {
+        for (link, id) in self.masters.linked().collect::<Vec<_>>() {
+            self.tell_edge(link, &id);
+        }
+        let driven: Vec<_> = self.driven.1.values().cloned().collect();
+        for before in driven {
+            let Some(token) = before.token.as_deref().and_then(|token| token.parse().ok()) else {
+                continue;
+            };
+            let id = RecordId::new(&before.location).unwrap_or_default();
+            let records = records_of(&self.known, &id);
+            let now_wanted = want((before.place, before.number), id, Some(token), &records);
+            let what = |want: Want| (want.guards, want.commit, want.modules);
+            if what(now_wanted) != what(before.clone()) {
+                self.drive(now, before.place, Some(token));
+            }
+        }
+    }
+
+    /// Tells an edge all that is known of its location, if that is news.
+    pub(crate) fn tell_edge(&mut self, link: LinkId, id: &RecordId) {
+        let records = records_of(&self.known, id);
+        if self.told.get(&link) == Some(&records) {
+            return;
+        }
+        let order = DoorOrder::Tell(link, records.clone());
+        if self.door.as_ref().is_some_and(|door| door.order(order)) {
+            self.told.insert(link, records);
+        }
+    }
+}

@@ -1,0 +1,468 @@
+//! Locations, systems and modules on the control thread: what they are, and what people want changed of them.
+//!
+//! An order says on what it was decided, and carries a number by which whoever gave it finds what came of it: given again, it
+//! changes nothing more.
+
+pub(crate) mod call_router;
+pub(crate) mod clients;
+pub(crate) mod ledger;
+pub(crate) mod local_modules;
+pub(crate) mod log_server;
+pub(crate) mod module_changes;
+pub(crate) mod ownership;
+pub(crate) mod tasks;
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use serde_json::{Map, Value, json};
+
+use self::ledger::Ledgers;
+use self::module_changes::Changing;
+use self::ownership::wish_of;
+use self::tasks::Tasks;
+use super::api::fields as location_fields;
+use super::api::fields::{kept_json, locations_json, warnings};
+use super::net::listener::DoorLink;
+use super::supervisor::{CrewLink, Want};
+use crate::edge::{LinkId, Masters, Wish};
+use crate::frame::controls::Who;
+use crate::frame::locations::{Body, Kept, Ordered, Record, RecordId, RecordKind, is_id};
+use crate::runtime::environment::Storage;
+use crate::runtime::node::control::ControlThread;
+use crate::service::Service;
+use crate::session::{Locations, RecordRefusal, State};
+use crate::types::{Nanos, Position, Sequence};
+
+/// What the group knows of its locations, as far as this node applied its log.
+#[derive(Debug)]
+pub(crate) struct LocationDesk {
+    pub(crate) known: Locations,
+    /// While this node leads: who is in charge of them.
+    pub(crate) masters: Masters,
+    /// Where their edges connect, if they can.
+    pub(crate) door: Option<DoorLink>,
+    /// What runs their modules, if this node does.
+    pub(crate) crew: Option<CrewLink>,
+    /// The number of the last order to it, and with what each place was last to run.
+    pub(crate) driven: (u64, BTreeMap<usize, Want>),
+    /// What modules are to do.
+    pub(crate) tasks: Tasks,
+    /// When each side was in charge by itself.
+    pub(crate) ledgers: Ledgers,
+    /// Since its start this node has led, or followed somebody: the group is not just starting.
+    pub(crate) booted: bool,
+    /// When this node began to lead last.
+    pub(crate) led_at: Nanos,
+    /// What clients of locations want otherwise.
+    pub(crate) changes: Vec<Changing>,
+    /// Where edges serve clients, until the log has it; and when it is ordered next.
+    pub(crate) served: BTreeMap<RecordId, (SocketAddr, Nanos)>,
+    /// What each edge was told last of its location.
+    pub(crate) told: BTreeMap<LinkId, Vec<Record>>,
+    /// How far each edge's copy of the log was, and the log then.
+    pub(crate) copied: BTreeMap<LinkId, [Position; 2]>,
+    /// When it was told last that somebody was refused there.
+    pub(crate) refused_at: Nanos,
+    /// The location whose window was looked at last, and when.
+    pub(crate) window: (usize, Nanos),
+}
+
+/// An order, as far as all of them are alike.
+struct Order {
+    act: Act,
+    kind: RecordKind,
+    id: RecordId,
+    after: Sequence,
+    number: u64,
+    set: Map<String, Value>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Act {
+    Create,
+    Edit,
+    Remove,
+    /// It is about who has it.
+    Want(Wish),
+}
+
+/// What came of an order.
+enum Outcome {
+    /// This is to be in the log.
+    Wanted(Box<Record>, Vec<String>),
+    /// This entry did it.
+    Done(Sequence),
+    /// The masters are to know it.
+    Wish(RecordId, Wish),
+}
+
+impl LocationDesk {
+    /// What the log says so far.
+    pub(crate) fn new<S: Service>(state: &State<S>) -> Self {
+        Self::of(state.locations().clone())
+    }
+
+    fn of(known: Locations) -> Self {
+        Self {
+            known,
+            masters: Masters::default(),
+            door: None,
+            crew: None,
+            driven: (0, BTreeMap::new()),
+            tasks: Tasks::default(),
+            ledgers: Ledgers::new(),
+            booted: false,
+            led_at: Nanos(0),
+            changes: Vec::new(),
+            served: BTreeMap::new(),
+            told: BTreeMap::new(),
+            copied: BTreeMap::new(),
+            refused_at: Nanos(0),
+            window: (0, Nanos(0)),
+        }
+    }
+
+    /// The answer to `locations`, of all, and to `locations KIND ID`.
+    pub(crate) fn json(&self, now: Nanos, what: &str) -> Value {
+        let one =
+            what.split_once(' ').and_then(|(kind, id)| Some((kind_of(kind)?, RecordId::new(id)?)));
+        if let Some((kind, id)) = one {
+            let edge = (kind == RecordKind::Location).then(|| self.sight_json(now, &id));
+            let record = self.known.find(kind, &id).map(kept_json);
+            let refusals = self.door.as_ref().map(|door| door.refusals.json());
+            return json!({"record": record, "edge": edge, "refusals": refusals});
+        }
+        locations_json(&self.known)
+    }
+
+    /// Whether an order is about what belongs to locations, and `is_admin` of each of them. To create or remove a location is
+    /// nobody's as its admin.
+    pub(crate) fn is_administered(&self, order: &str, is_admin: impl Fn(&[&str]) -> bool) -> bool {
+        let Ok(order) = Order::read(order) else { return false };
+        let owner = |key: &str| order.set.get(key).and_then(Value::as_str).and_then(RecordId::new);
+        let now = self.known.find(order.kind, &order.id).map(|kept| kept.record);
+        let mut touched = Vec::new();
+        match order.kind {
+            RecordKind::Location if matches!(order.act, Act::Edit | Act::Want(_)) => {
+                touched.push(Some(order.id));
+            }
+            RecordKind::Clients | RecordKind::Secret => touched.push(Some(order.id)),
+            RecordKind::Location | RecordKind::Assignment | RecordKind::Ledger => return false,
+            RecordKind::System => {
+                touched.extend(now.map(|now| now.owner().map(|(_, location)| location)));
+                touched.extend(owner("location").map(Some));
+            }
+            RecordKind::Module => {
+                let systems = now.and_then(|now| now.owner()).map(|(_, system)| system);
+                for system in systems.into_iter().chain(owner("system")) {
+                    let system = self.known.find(RecordKind::System, &system);
+                    let location = system.and_then(|system| system.record.owner());
+                    touched.push(location.map(|(_, location)| location));
+                }
+            }
+        }
+        let administers = |location: &Option<RecordId>| {
+            location.is_some_and(|id| self.administers(&id, &is_admin))
+        };
+        !touched.is_empty() && touched.iter().all(administers)
+    }
+
+    /// The same of what is wanted of a module or a repository.
+    pub(crate) fn may_ask(&self, order: &str, is_admin: impl Fn(&[&str]) -> bool) -> bool {
+        let order: Value = serde_json::from_str(order).unwrap_or_default();
+        let location = self.location_of_order(&order);
+        location.is_some_and(|id| self.administers(&id, &is_admin))
+    }
+
+    fn administers(&self, location: &RecordId, is_admin: &impl Fn(&[&str]) -> bool) -> bool {
+        let found = self.known.find(RecordKind::Location, location);
+        found.is_some_and(|kept| match kept.record.body() {
+            Some(Body::Location(location)) => is_admin(&location.admins().collect::<Vec<_>>()),
+            _ => false,
+        })
+    }
+
+    fn decide(&self, order: &str, who: &str, leads: bool) -> Result<Outcome, String> {
+        let order = Order::read(order)?;
+        let (kind, name) = (order.kind, order.id);
+        let found = self.known.find(kind, &order.id);
+        if let Some(kept) = found
+            && kept.record.head().order.get() == order.number
+        {
+            return Ok(Outcome::Done(kept.sequence));
+        }
+        if !leads {
+            return Err("this node does not lead".into());
+        }
+        let of = |why: RecordRefusal| format!("{} {name:?}: {why}", kind.name());
+        let missing = || format!("there is no {} {name:?}", kind.name());
+        match (order.act, found) {
+            (Act::Create, Some(_)) => {
+                return Err(format!("there is a {} {name:?} already", kind.name()));
+            }
+            (Act::Edit | Act::Remove, None) if order.after.0 == 0 => return Err(missing()),
+            (Act::Edit | Act::Remove, kept) => {
+                let now = kept.map_or(Sequence(0), |kept| kept.sequence);
+                if now != order.after {
+                    return Err(of(RecordRefusal::Changed { now }));
+                }
+            }
+            (Act::Create, None) => {}
+            (Act::Want(wish), _) => return Ok(Outcome::Wish(order.id, wish)),
+        }
+        let by = Who::new(who.as_bytes());
+        let ordered = Ordered { after: order.after, order: order.number, by };
+        let record = if order.act == Act::Remove {
+            Record::removal(kind, order.id, ordered).map_err(|why| why.to_string())?
+        } else {
+            let now = found.map(|kept| &kept.record);
+            location_fields::record((kind, order.id), ordered, now, &order.set)?
+        };
+        self.known.judge(&record).map_err(of)?;
+        let warnings = warnings(&record);
+        Ok(Outcome::Wanted(Box::new(record), warnings))
+    }
+}
+
+impl Order {
+    fn read(text: &str) -> Result<Self, String> {
+        let order: Value = serde_json::from_str(text)
+            .map_err(|why| format!("an order is one JSON object: {why}"))?;
+        let word = |key: &str| order[key].as_str().unwrap_or_default();
+        let act = match word("do") {
+            "create" => Act::Create,
+            "edit" => Act::Edit,
+            "remove" => Act::Remove,
+            other => match wish_of(other).filter(|_| word("kind") == "location") {
+                Some(wish) => Act::Want(wish),
+                None => return Err(format!("a location is not changed by {other:?}")),
+            },
+        };
+        let kind = word("kind");
+        let id = word("id");
+        Ok(Self {
+            act,
+            kind: kind_of(kind)
+                .filter(|kind| *kind != RecordKind::Ledger)
+                .ok_or_else(|| format!("{kind:?} is no location, system or module"))?,
+            id: RecordId::new(id).filter(is_id).ok_or_else(|| {
+                format!("{id:?} is no id: at most 32 lower-case letters, digits, `-`, `_`, `.`")
+            })?,
+            after: Sequence(order["after"].as_u64().unwrap_or_default()),
+            number: order["order"]
+                .as_u64()
+                .filter(|order| *order != 0)
+                .ok_or("an order has a number")?,
+            set: order["set"].as_object().cloned().unwrap_or_default(),
+        })
+    }
+}
+
+fn kind_of(name: &str) -> Option<RecordKind> {
+    RecordKind::ALL.into_iter().find(|kind| kind.name() == name)
+}
+
+impl<E: Storage> ControlThread<E> {
+    /// `location {…}`: whether it was asked for, or is done already.
+    pub(crate) fn change_location(&mut self, order: &str, who: &str, now: Nanos) -> Value {
+        match self.orders.locations.decide(order, who, self.machine.leads()) {
+            Ok(Outcome::Wish(id, wish)) => self.orders.locations.want(now, &id, wish, who),
+            Ok(Outcome::Done(entry)) => json!({"entry": entry.0}),
+            Ok(Outcome::Wanted(record, warnings)) => {
+                // One is under way at most; what is not taken is ordered again.
+                let _ = self.link.to_locations.try_send(*record);
+                self.core_waker.wake();
+                json!({"asked": true, "warnings": warnings})
+            }
+            Err(why) => json!({"error": why, "refused": true}),
+        }
+    }
+
+    /// Takes what the core tells of them, and writes down who changed what.
+    pub(crate) fn take_locations(&mut self, now: Nanos) {
+        let mut changed = false;
+        while let Ok((place, kept)) = self.link.from_locations.try_recv() {
+            let desk = &mut self.orders.locations;
+            let before = desk.known.at(place).copied().unwrap_or_else(Kept::nothing);
+            desk.known.put(place, kept);
+            desk.masters.see(now, place, &kept);
+            self.tell_charge(&before, &kept);
+            if before.sequence == kept.sequence || kept.record.kind() == Some(RecordKind::Ledger) {
+                continue; // only who has it has changed, or who had it
+            }
+            self.orders.locations.edited(now, &kept);
+            changed = true;
+            let head = kept.record.head();
+            let what = kept.record.kind().map_or("", RecordKind::name);
+            let done = match (kept.is_there(), head.after.get()) {
+                (false, _) => "removed",
+                (true, 0) => "created",
+                (true, _) => "changed",
+            };
+            let (id, by, entry) = (head.id, kept.record.by(), kept.sequence);
+            self.events.line(1146, &format!("{by} {done} {what} {id:?}, entry {entry}"));
+        }
+        if changed {
+            self.orders.locations.spread(now);
+            // One of them may be done, and whoever waits for that has others behind it.
+            self.orders.locations.changes.iter_mut().for_each(|one| one.next = now);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::tasks::TASKS_MAX;
+    use super::*;
+    use crate::edge::CALLS_MAX;
+    use crate::types::{Generation, Leadership, Term, Timestamp};
+
+    /// A desk that leads, and whose orders are done at once.
+    struct Desk(LocationDesk, u64);
+
+    impl Desk {
+        fn give(&mut self, order: &Value) -> Result<(), String> {
+            match self.0.decide(&order.to_string(), "ann", true)? {
+                Outcome::Wanted(record, _) => {
+                    self.1 += 1;
+                    self.0.known.apply(&record, Sequence(self.1), Timestamp(0));
+                    Ok(())
+                }
+                Outcome::Done(_) | Outcome::Wish(..) => Err("done before".into()),
+            }
+        }
+    }
+
+    fn order(act: &str, kind: &str, id: &str, after: u64, set: Value) -> Value {
+        let mut order =
+            json!({"do": act, "kind": kind, "id": id, "after": after, "order": 1 + after});
+        order["set"] = set;
+        order
+    }
+
+    fn desk() -> Desk {
+        let mut desk = Desk(LocationDesk::of(Locations::default()), 0);
+        for (kind, id, set) in [
+            ("location", "london", json!({"admins": ["ann"]})),
+            ("location", "paris", json!({})),
+            ("system", "room", json!({"location": "london"})),
+            ("system", "hall", json!({})),
+            ("module", "screen", json!({"system": "room"})),
+        ] {
+            assert_eq!(desk.give(&order("create", kind, id, 0, set)), Ok(()));
+        }
+        desk
+    }
+
+    #[test]
+    fn an_admin_changes_a_location_and_what_belongs_to_it_and_nothing_else() {
+        let desk = desk().0;
+        let may = |act, kind, id, set| {
+            let order = order(act, kind, id, 1, set).to_string();
+            desk.is_administered(&order, |admins| admins.contains(&"ann"))
+        };
+        assert!(may("edit", "location", "london", json!({"timeout": "30s"})));
+        assert!(may("edit", "system", "room", json!({"name": "Room"})));
+        assert!(may("create", "system", "attic", json!({"location": "london"})));
+        assert!(may("remove", "module", "screen", json!({})));
+        assert!(may("create", "module", "lamp", json!({"system": "room"})));
+        assert!(may("create", "clients", "london", json!({"revoked": ["panel-1"]})));
+        for (act, kind, id, set) in [
+            ("remove", "location", "london", json!({})),
+            ("create", "location", "tokyo", json!({"admins": ["ann"]})),
+            ("edit", "location", "paris", json!({})),
+            ("create", "clients", "paris", json!({})),
+            ("edit", "system", "room", json!({"location": "paris"})),
+            ("edit", "system", "room", json!({"location": ""})),
+            ("edit", "system", "hall", json!({"location": "london"})),
+            ("create", "system", "attic", json!({})),
+            ("edit", "module", "screen", json!({"system": "hall"})),
+            ("create", "module", "lamp", json!({"system": "unknown"})),
+            ("sell", "location", "london", json!({})),
+        ] {
+            assert!(!may(act, kind, id, set.clone()), "{act} {kind} {id} {set}");
+        }
+    }
+
+    #[test]
+    fn an_order_that_is_given_again_changes_nothing_more() {
+        let mut desk = desk();
+        let edit = order("edit", "location", "paris", 2, json!({"name": "Paris"}));
+        assert_eq!(desk.give(&edit), Ok(()));
+        assert_eq!(desk.give(&edit), Err("done before".into()));
+        let late = order("edit", "location", "paris", 1, json!({"name": "Nice"}));
+        let why = desk.give(&late).expect_err("decided on an older state");
+        assert!(why.contains("changed meanwhile, by entry 6"), "{why}");
+        let elsewhere = desk.0.decide(
+            &order("remove", "location", "paris", 6, json!({})).to_string(),
+            "",
+            false,
+        );
+        assert_eq!(elsewhere.err().as_deref(), Some("this node does not lead"));
+    }
+
+    #[test]
+    fn what_is_no_order_is_refused_by_what_is_wrong() {
+        let mut desk = desk();
+        for (order, why) in [
+            (json!(7), "is not changed by"),
+            (order("edit", "planet", "mars", 0, json!({})), "no location, system or module"),
+            (order("create", "location", "Big", 0, json!({})), "is no id"),
+            (order("create", "location", "", 0, json!({})), "is no id"),
+            (order("create", "location", "x", 0, json!({"colour": "red"})), "has no \"colour\""),
+            (order("create", "location", "x", 0, json!({"failover": 1})), "true or false"),
+            (order("create", "location", "x", 0, json!({"verifier": "é".repeat(32)})), "64 hex"),
+            (order("create", "location", "x", 0, json!({"admins": vec!["a"; 9]})), "at most 8"),
+            (order("create", "location", "x", 0, json!({"name": "x".repeat(65)})), "64 bytes"),
+            (order("create", "module", "x", 0, json!({"system": "room", "index": 0})), "from 1"),
+            (
+                order("create", "module", "x", 0, json!({"system": "room", "stage": "later"})),
+                "device",
+            ),
+            (
+                order("create", "module", "x", 0, json!({"system": "room", "address": "host"})),
+                "HOST:PORT",
+            ),
+            (order("edit", "location", "nowhere", 0, json!({})), "there is no location"),
+        ] {
+            let told = desk.give(&order).expect_err("no order");
+            assert!(told.contains(why), "{order}: {told}");
+        }
+    }
+
+    /// As many locations as fit have as many tasks open as each may have.
+    #[test]
+    fn e23_a_leader_keeps_so_many_tasks_and_takes_others_when_those_are_forgotten() {
+        let mut desk = Desk(LocationDesk::of(Locations::default()), 0);
+        let full = TASKS_MAX / CALLS_MAX;
+        for number in 0..=full {
+            let [location, system, module] = ["l", "s", "m"].map(|of| format!("{of}{number}"));
+            for (kind, id, set) in [
+                ("location", &location, json!({})),
+                ("system", &system, json!({"location": location})),
+                ("module", &module, json!({"system": system})),
+            ] {
+                assert_eq!(desk.give(&order("create", kind, id, 0, set)), Ok(()));
+            }
+        }
+        let Desk(mut desk, _) = desk;
+        let generation = Generation { counter: 1, random: 0 };
+        desk.masters.lead(Leadership { generation, term: Term(1) });
+        let ask = |desk: &mut LocationDesk, second: u64, number: usize| {
+            let module = format!("m{}", (number - 1) / CALLS_MAX);
+            let mut order = json!({"module": module, "method": "dim", "text": "{}"});
+            (order["order"], order["within_ms"]) = (number.into(), 1000.into());
+            desk.task(Nanos(second * Nanos::SECOND), "task", &order.to_string())
+        };
+        for number in 1..=TASKS_MAX {
+            assert_eq!(ask(&mut desk, 0, number), json!({"asked": true}), "{number}");
+        }
+        // Nobody takes them, and that is known for a minute after their time.
+        for (second, has_room) in [(0, false), (2, false), (61, false), (63, true)] {
+            desk.look_at_tasks(Nanos(second * Nanos::SECOND));
+            let answer = ask(&mut desk, second, TASKS_MAX + 1);
+            assert_eq!(answer["asked"] == true, has_room, "{second} s: {answer}");
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! Modules that clients of their location want otherwise, as the leader has it: each change is an order like an operator's, given
+//! until the log has taken it or it is refused. Those that an edge has kept for the group come so too.
+
+use serde_json::{Value, json};
+
+use super::LocationDesk;
+use super::clients::turn_out;
+use crate::edge::{Change, JOURNAL_MAX, LinkId, Response, TaskEnd, Told};
+use crate::frame::locations::{RecordId, RecordKind};
+use crate::runtime::edge::agent::records::fields_of;
+use crate::runtime::edge::net::listener::DoorOrder;
+use crate::runtime::environment::Storage;
+use crate::runtime::node::control::ControlThread;
+use crate::types::Nanos;
+
+/// What the log has not taken after so long is ordered again, ns.
+const AGAIN_NS: u64 = 20 * Nanos::MILLISECOND;
+
+/// A change that is under way.
+#[derive(Debug)]
+pub(crate) struct Changing {
+    link: LinkId,
+    location: RecordId,
+    change: Change,
+    /// When it is looked again what came of it.
+    pub(crate) next: Nanos,
+}
+
+impl LocationDesk {
+    /// A client wants it, or an edge that has kept it.
+    pub(crate) fn change_module(
+        &mut self,
+        now: Nanos,
+        (link, location): (LinkId, Option<RecordId>),
+        change: Change,
+    ) {
+        let is_edge = location.is_none();
+        let location = location.or_else(|| self.tasks.links.get(&link).copied());
+        let Some(location) = location.filter(|_| self.masters.leads()) else {
+            return self.order(DoorOrder::Turn(link));
+        };
+        if !is_edge && self.is_revoked(&location, &change.by) {
+            return turn_out(link, change.order).into_iter().for_each(|order| self.order(order));
+        }
+        if is_edge {
+            // It says one after the other, and what it says again is the same.
+            self.changes.retain(|one| one.link != link);
+        } else if self.changes.len() >= JOURNAL_MAX {
+            let told = Told::untaken("too many changes are under way: ask again later");
+            return self.answer_change(link, change.order, Some(told));
+        }
+        self.changes.push(Changing { link, location, change, next: now });
+    }
+
+    fn answer_change(&self, link: LinkId, id: u64, result: Option<Told>) {
+        self.order(DoorOrder::Answer(link, Response { id, result }));
+    }
+
+    /// As an operator would order it.
+    fn order_of(&self, location: RecordId, change: &Change) -> Result<Value, String> {
+        let found = self.known.find(RecordKind::Module, &change.target);
+        let is_own = self.location_of(&change.target) == Some(location);
+        let none = || format!("location {location:?} has no module {:?}", change.target);
+        let kept = found.filter(|_| is_own).ok_or_else(none)?;
+        let order = kept.record.head().order.get();
+        if ![change.order, change.base].contains(&order) && change.base != 0 {
+            let (by, entry) = (kept.record.by(), kept.sequence);
+            return Err(format!("changed meanwhile, by {by} (entry {entry}), which holds"));
+        }
+        Ok(json!({
+            "do": "edit", "kind": "module", "id": change.target.as_str(), "after": kept.sequence.0,
+            "order": change.order, "set": fields_of(change)?,
+        }))
+    }
+}
+
+impl<E: Storage> ControlThread<E> {
+    /// Goes on with what is under way.
+    pub(crate) fn look_at_changes(&mut self, now: Nanos) {
+        for mut one in std::mem::take(&mut self.orders.locations.changes) {
+            let (link, id) = (one.link, one.change.order);
+            if !self.orders.locations.masters.leads() {
+                // The next leader knows whether it was done.
+                self.orders.locations.answer_change(link, id, None);
+            } else if now < one.next {
+                self.orders.locations.changes.push(one);
+            } else if let Some(end) = self.change_now(now, &one) {
+                let told = Told { end, charge: None };
+                self.orders.locations.answer_change(link, id, Some(told));
+            } else {
+                one.next = now.plus(AGAIN_NS);
+                self.orders.locations.changes.push(one);
+            }
+        }
+    }
+
+    /// None: it is on its way into the log.
+    fn change_now(&mut self, now: Nanos, one: &Changing) -> Option<TaskEnd> {
+        let Changing { location, change, .. } = one;
+        let who = format!("{} at {location}", change.by);
+        let answer = match self.orders.locations.order_of(*location, change) {
+            Ok(order) => self.change_location(&order.to_string(), &who, now),
+            Err(why) => json!({"error": why}),
+        };
+        if let Some(why) = answer["error"].as_str() {
+            let order = format!("module {} {}", change.target, change.fields);
+            self.events.order(&who, &order, &answer);
+            return Some(TaskEnd::Untaken(why.to_owned()));
+        }
+        answer["entry"].as_u64().map(|entry| TaskEnd::Done(format!("entry {entry}")))
+    }
+}

@@ -1,0 +1,336 @@
+//! Who is in charge of each location: what the masters on the control thread of the leader want done.
+
+use std::sync::Arc;
+
+use jiff::{SignedDuration, Timestamp};
+
+use serde_json::{Value, json};
+
+use super::LocationDesk;
+use crate::edge::{LinkId, MastersOutput, Profile, Side, Window, Wish, Word};
+use crate::frame::controls::Who;
+use crate::frame::locations::{Assigned, Body, Kept, LocationRecord, RecordId, RecordKind};
+use crate::io::clock::wall_time;
+use crate::runtime::edge::api::fields::time_text;
+use crate::runtime::edge::net::listener::{DOUBT, DoorNews, DoorOrder};
+use crate::runtime::environment::Storage;
+use crate::runtime::node::control::ControlThread;
+use crate::runtime::security::certificates::Credentials;
+use crate::types::{Leadership, Nanos};
+
+/// Shortest time between two looks at windows: each costs a search in time, ns.
+const WINDOW_NS: u64 = 200 * Nanos::MILLISECOND;
+/// Shortest time between two lines about edges that are refused, ns.
+const REFUSED_NS: u64 = 10 * Nanos::SECOND;
+
+/// What the log says of who has a location.
+pub(crate) fn charge_json(assigned: &Assigned) -> Value {
+    let record = &assigned.record;
+    let who = match (record.owner, record.alone) {
+        (_, 1) | (2, _) => "group",
+        (1, _) => "edge",
+        _ => "nobody",
+    };
+    let profile = Profile::numbered(record.profile.get());
+    json!({
+        "who": who, "alone": record.alone == 1, "epoch": record.epoch.get(),
+        "since": time_text(assigned.since), "by": assigned.by.to_string(),
+        "incidents": record.incidents.get(),
+        "offer": (record.offered != record.epoch).then(|| record.offered.get()),
+        "profile": profile.name(), "lease_s": profile.lease_ns().map(|ns| ns / Nanos::SECOND),
+    })
+}
+
+/// The same in words.
+fn charge_text(kept: &Kept) -> String {
+    let Assigned { record, by, sequence, .. } = &kept.assigned;
+    let who = match (record.owner, record.alone) {
+        (_, 1) => "the group has taken it: its edge is silent",
+        (2, _) => "the group has it",
+        (1, _) => "the edge has it",
+        _ => "nobody has it, until both sides agree",
+    };
+    let by = if by.bytes().is_empty() { String::new() } else { format!(", as {by} wanted") };
+    let (id, epoch) = (kept.record.head().id, record.epoch);
+    format!("location {id:?}: {who}{by} (epoch {epoch}, entry {sequence})")
+}
+
+impl LocationDesk {
+    /// This node leads, and knows what was before.
+    fn lead(&mut self, now: Nanos, leadership: Leadership) {
+        self.led_at = now;
+        self.masters.lead(leadership);
+        let boots = !core::mem::replace(&mut self.booted, true);
+        self.masters.see_all(now, self.known.placed(), boots);
+        self.ledgers.clear();
+        let ledgers =
+            self.known.all().filter(|kept| kept.record.kind() == Some(RecordKind::Ledger));
+        for id in ledgers.map(|kept| kept.record.head().id).collect::<Vec<_>>() {
+            self.ledger(id); // the leader before may have left it open
+        }
+    }
+
+    /// Somebody has changed this, or removed it.
+    pub(crate) fn edited(&mut self, now: Nanos, kept: &Kept) {
+        if matches!(kept.record.kind(), Some(RecordKind::Location | RecordKind::Secret)) {
+            let id = kept.record.head().id;
+            self.order(DoorOrder::Keys(id, self.keys_of(&id)));
+            self.look_at_window(now, &id);
+            self.ledger(id); // it goes with its location
+        }
+    }
+
+    /// What checks the secret of a location, and the next one if there is one.
+    fn keys_of(&self, id: &RecordId) -> Vec<[u8; 32]> {
+        let key = |kind| match self.known.find(kind, id)?.record.body()? {
+            Body::Location(location) => Some(location.verifier),
+            Body::Secret(next) => Some(next.verifier),
+            _ => None,
+        };
+        [RecordKind::Location, RecordKind::Secret].into_iter().filter_map(key).collect()
+    }
+
+    /// New connections of edges are shown these certificates.
+    pub(crate) fn renew(&self, credentials: &Credentials) {
+        if let Some(door) = &self.door {
+            door.order(DoorOrder::Renew(Arc::clone(&credentials.edges)));
+        }
+    }
+
+    /// An edge is told something; one that cannot be is given up.
+    fn say(&mut self, now: Nanos, link: LinkId, word: Word) {
+        let said = self.door.as_ref().is_some_and(|door| door.order(DoorOrder::Say(link, word)));
+        if !said {
+            self.masters.broken(now, link);
+        }
+    }
+
+    /// Takes what comes from edges; returns what is to be written down.
+    fn hear_edges(&mut self, now: Nanos) -> Option<String> {
+        let mut told = None;
+        while let Some(news) = self.door.as_ref().and_then(|door| door.news.try_recv().ok()) {
+            match news {
+                DoorNews::Knocks(link, id, client) => {
+                    let is_void = client.is_some_and(|name| self.is_revoked(&id, &name));
+                    let keys = if is_void { Vec::new() } else { self.keys_of(&id) };
+                    let judge = |life| DoorOrder::Judge(link, keys, life);
+                    self.order(self.masters.incarnation().map_or(DoorOrder::Turn(link), judge));
+                }
+                DoorNews::Connected(link, id, life) => {
+                    let leadership = self.masters.incarnation();
+                    if let Some(leadership) = leadership
+                        && self.masters.connected(now, &id, link, life)
+                    {
+                        // Nobody has looked while the edge was away, and its greeting comes next.
+                        self.look_at_window(now, &id);
+                        self.tell_edge(link, &id);
+                        self.tasks.connected(link, id, life, leadership);
+                    } else {
+                        self.order(DoorOrder::Turn(link));
+                    }
+                }
+                DoorNews::Refused(from, id, as_what) => {
+                    if self.refused_at == Nanos(0) || now.since(self.refused_at) >= REFUSED_NS {
+                        self.refused_at = now;
+                        told = Some(format!(
+                            "somebody at {from} says to be {as_what} of location {id:?}, and {DOUBT}"
+                        ));
+                    }
+                }
+                DoorNews::Word(link, word) => self.masters.hear(now, link, word),
+                DoorNews::Answer(link, answer) => self.tasks.answered(now, link, answer),
+                DoorNews::Call(link, call) => {
+                    if !self.call_from_edge(now, link, *call) {
+                        self.order(DoorOrder::Close(link));
+                        self.tasks.broken(link);
+                        self.masters.broken(now, link);
+                    }
+                }
+                DoorNews::Served(link, place) => self.serves_clients(link, &place),
+                DoorNews::Ask(link, asked) => self.ask_from_client(now, link, *asked),
+                DoorNews::Change(link, of, change) => self.change_module(now, (link, of), *change),
+                DoorNews::Copied(link, how_far) => drop(self.copied.insert(link, how_far)),
+                DoorNews::Ledger(link, told) => {
+                    if let Some(&id) = self.tasks.links.get(&link) {
+                        self.ledger(id).hear(&told);
+                    }
+                }
+                DoorNews::Broken(link) => {
+                    self.told.remove(&link);
+                    self.copied.remove(&link);
+                    self.tasks.broken(link);
+                    self.masters.broken(now, link);
+                }
+            }
+        }
+        told
+    }
+
+    /// What finds no room is of an edge that waits, and comes again.
+    pub(crate) fn order(&self, order: DoorOrder) {
+        if let Some(door) = &self.door {
+            door.order(order);
+        }
+    }
+
+    /// Looks whether the next location whose edge is connected is within its window.
+    fn look_at_windows(&mut self, now: Nanos) {
+        if !self.masters.leads() || now.since(self.window.1) < WINDOW_NS {
+            return;
+        }
+        let has_one = |kept: &Kept| {
+            let linked =
+                || self.masters.sight(now, &kept.record.head().id).map(|sight| sight.linked);
+            location(kept).is_some_and(|location| !location.window_start.is_empty())
+                && linked() == Some(true)
+        };
+        let mut those = self.known.placed().filter(|(_, kept)| has_one(kept));
+        let last = self.window.0;
+        let first = those.next();
+        let next = first.into_iter().chain(those).find(|(place, _)| *place > last).or(first);
+        self.window = (next.map_or(0, |(place, _)| place), now);
+        if let Some(id) = next.map(|(_, kept)| kept.record.head().id) {
+            self.look_at_window(now, &id);
+        }
+    }
+
+    fn look_at_window(&mut self, now: Nanos, id: &RecordId) {
+        let mut named = self.known.placed().filter(|(_, kept)| kept.record.head().id == *id);
+        if let Some((place, location)) = named.find_map(|(at, kept)| Some((at, location(kept)?))) {
+            self.masters.window(now, place, is_open(location));
+        }
+    }
+
+    /// What only a leader knows of a location.
+    pub(crate) fn sight_json(&self, now: Nanos, id: &RecordId) -> Value {
+        let Some(sight) = self.masters.sight(now, id) else { return Value::Null };
+        let mut linked = self.masters.linked().filter(|(_, of)| of == id);
+        let copied = linked.next().and_then(|(link, _)| self.copied.get(&link));
+        json!({
+            "connected": sight.linked, "silent_ms": sight.silent_ns / Nanos::MILLISECOND,
+            "group_acts_with": sight.token.map(|token| token.to_string()),
+            "log": copied.map(|[to, end]| json!({"to": to.0, "end": end.0})),
+        })
+    }
+
+    /// An operator wants something of who has a location.
+    pub(crate) fn want(&mut self, now: Nanos, id: &RecordId, wish: Wish, who: &str) -> Value {
+        match self.masters.want(now, id, wish, Who::new(who.as_bytes())) {
+            Ok(()) => json!({"asked": true}),
+            Err(why) => json!({"error": format!("location {id:?}: {why}"), "refused": true}),
+        }
+    }
+}
+
+impl<E: Storage> ControlThread<E> {
+    /// This node leads, and its core has told all that was before.
+    pub(crate) fn lead_locations(&mut self, now: Nanos, leadership: Leadership) {
+        self.take_locations(now);
+        self.orders.locations.lead(now, leadership);
+    }
+
+    /// Decides who is in charge of the locations, as long as this node leads.
+    pub(crate) fn charge_locations(&mut self, now: Nanos) {
+        let desk = &mut self.orders.locations;
+        if desk.masters.leads() && !self.machine.leads() {
+            desk.masters.resign();
+        }
+        desk.booted |= !self.machine.leads() && self.machine.hears(now);
+        if let Some(text) = desk.hear_edges(now) {
+            self.events.line(1149, &text);
+        }
+        self.look_at_changes(now);
+        self.keep_places(now);
+        let desk = &mut self.orders.locations;
+        let crew = desk.hear_crew(now);
+        for text in crew {
+            self.events.line(1144, &text);
+        }
+        let desk = &mut self.orders.locations;
+        desk.look_at_windows(now);
+        desk.look_at_tasks(now);
+        desk.answer_callers();
+        desk.masters.tick(now);
+        while let Some(output) = desk.masters.poll() {
+            match output {
+                MastersOutput::Log(record) => {
+                    // What finds no room is said again.
+                    let _ = self.link.to_locations.try_send(*record);
+                    self.core_waker.wake();
+                }
+                MastersOutput::Drive(place, token) => {
+                    if let Some(text) = token.and_then(|_| desk.lacks_drivers(place)) {
+                        self.events.line(1144, &text);
+                    }
+                    desk.drive(now, place, token);
+                }
+                MastersOutput::Say(link, word) => desk.say(now, link, word),
+                MastersOutput::Close(link) => {
+                    desk.told.remove(&link);
+                    desk.copied.remove(&link);
+                    desk.tasks.broken(link);
+                    desk.order(DoorOrder::Close(link));
+                }
+                MastersOutput::Decided(place, verdict) => {
+                    let id = desk.known.at(place).map(|kept| kept.record.head().id);
+                    let text = format!("location {:?}: {verdict}", id.unwrap_or_default());
+                    self.events.line(1143, &text);
+                }
+                MastersOutput::AskGuards(place, epoch, silence_ns) => {
+                    desk.ask_guards(place, epoch, silence_ns);
+                }
+            }
+        }
+        // Behind who is in charge, which is in a hurry. What finds no room is ordered again.
+        if let Some(record) = desk.look_at_ledgers(now, wall_time()) {
+            let _ = self.link.to_locations.try_send(record);
+            self.core_waker.wake();
+        }
+    }
+
+    /// Writes down that somebody else has a location.
+    pub(crate) fn tell_charge(&mut self, before: &Kept, now: &Kept) {
+        let has = |kept: &Kept| (kept.assigned.record.owner, kept.assigned.record.alone);
+        if now.record.kind() != Some(RecordKind::Location) || !now.is_there() {
+            return;
+        }
+        if before.is_there() && has(before) != has(now) {
+            self.events.line(1147, &charge_text(now));
+        }
+        let incidents = now.assigned.record.incidents.get();
+        if before.is_there() && incidents > before.assigned.record.incidents.get() {
+            let id = now.record.head().id;
+            let text = format!(
+                "location {id:?}: both sides were in charge of it at once, {incidents} times \
+                 since somebody last looked into it"
+            );
+            self.events.line(1148, &text);
+        }
+    }
+}
+
+pub(crate) fn location(kept: &Kept) -> Option<&LocationRecord> {
+    match kept.record.body() {
+        Some(Body::Location(location)) => Some(location),
+        _ => None,
+    }
+}
+
+/// Whether it is the time in which an edge gets its location back.
+fn is_open(location: &LocationRecord) -> bool {
+    let length = SignedDuration::from_secs(location.window_length.get().into());
+    let [start, zone] = [location.window_start.as_str(), location.window_zone.as_str()];
+    let now = Timestamp::now();
+    Window::new(start, zone, length, now).is_ok_and(|window| window.has_time(now))
+}
+
+/// The side that a wish names.
+pub(crate) fn wish_of(word: &str) -> Option<Wish> {
+    Some(match word {
+        "take-over" => Wish::Give(Side::Master),
+        "void" => Wish::Void,
+        "restore" => Wish::Give(Side::Edge),
+        "ack" => Wish::Seen,
+        _ => return None,
+    })
+}

@@ -1,0 +1,87 @@
+//! A TLS connection between an edge and a node of the group, in frames; and what proves who the edge is.
+
+use std::io::{self, ErrorKind, Read, Write};
+use std::os::fd::{AsFd, AsRawFd, RawFd};
+
+use crate::edge::{EDGE_FRAME_BYTES_MAX, EdgeFrame};
+use crate::frame::locations::RecordId;
+use crate::limits::LOCATION_RECORDS_MAX;
+use crate::runtime::node::catch_up::transport::TlsStream;
+
+/// Bytes that wait to go out, at most: all records that a location can have, and more than what is said meanwhile.
+const WAITING_BYTES_MAX: usize = (LOCATION_RECORDS_MAX + 64) * EDGE_FRAME_BYTES_MAX;
+/// What the secret of a location signs is drawn from the keys of the connection under this name.
+const LABEL: &[u8] = b"EXPORTER-quorate-edge";
+
+/// One end.
+pub(crate) struct EdgeLine {
+    stream: TlsStream,
+    input: Vec<u8>,
+    output: Vec<u8>,
+}
+
+impl EdgeLine {
+    pub(crate) const fn new(stream: TlsStream) -> Self {
+        Self { stream, input: Vec::new(), output: Vec::new() }
+    }
+
+    pub(crate) fn descriptor(&self) -> RawFd {
+        self.stream.as_fd().as_raw_fd()
+    }
+
+    /// What an edge signs to be let in: another connection, location or life has another one. None: the connection is not up yet.
+    pub(crate) fn challenge(&self, location: &RecordId, life: u64) -> Option<[u8; 32]> {
+        let context = [location.as_str().as_bytes(), &[0], &life.to_le_bytes()].concat();
+        self.stream.exported(LABEL, &context)
+    }
+
+    /// Sends a frame, as soon as the socket takes it.
+    ///
+    /// # Errors
+    /// The connection is of no use any more.
+    pub(crate) fn say(&mut self, frame: &EdgeFrame) -> io::Result<()> {
+        if self.output.len() > WAITING_BYTES_MAX {
+            return Err(ErrorKind::TimedOut.into());
+        }
+        frame.append(&mut self.output);
+        self.flush()
+    }
+
+    /// Sends what waits, as far as the socket takes it.
+    ///
+    /// # Errors
+    /// The connection is of no use any more.
+    pub(crate) fn flush(&mut self) -> io::Result<()> {
+        while !self.output.is_empty() {
+            match self.stream.write(&self.output) {
+                Ok(count) => drop(self.output.drain(..count)),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// The next frame that came. None: there is none yet.
+    ///
+    /// # Errors
+    /// The connection is of no use any more, or the other side sends something else.
+    pub(crate) fn hear(&mut self) -> io::Result<Option<EdgeFrame>> {
+        loop {
+            let read = EdgeFrame::read(&self.input);
+            if let Some((frame, length)) =
+                read.map_err(|why| io::Error::new(ErrorKind::InvalidData, why))?
+            {
+                self.input.drain(..length);
+                return Ok(Some(frame));
+            }
+            let mut bytes = [0; 4 * EDGE_FRAME_BYTES_MAX];
+            match self.stream.read(&mut bytes) {
+                Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
+                Ok(count) => self.input.extend_from_slice(&bytes[..count]),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(None),
+                Err(error) => return Err(error),
+            }
+        }
+    }
+}

@@ -1,0 +1,7 @@
+//! TLS connections between edges, location clients and the group.
+
+pub(crate) mod connection;
+pub(crate) mod connector;
+pub(crate) mod listener;
+pub(crate) mod pinned_tls;
+pub(crate) mod secret;

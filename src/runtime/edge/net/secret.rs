@@ -1,0 +1,143 @@
+//! The secret by which an edge proves that it is the one of its location: a file there, and in the log what checks the proof.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
+
+use crate::runtime::security::key_file::read_secret;
+
+/// Draws a secret, and writes it into a new file that only its owner may read. Returns the verifier, in hexadecimal digits: an
+/// Ed25519 public key, of which nobody can make the secret.
+///
+/// # Errors
+/// The host's; `AlreadyExists` where there is a file.
+pub fn draw_location_secret(path: &Path) -> io::Result<String> {
+    let secret = LocationSecret::draw()?;
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+    let written = writeln!(file, "{}", digits(secret.seed())).and_then(|()| file.sync_all());
+    written.inspect_err(|_| {
+        let _ = fs::remove_file(path); // half of a secret is none
+    })?;
+    Ok(digits(&secret.public()))
+}
+
+/// What a signature is good for, and nothing else: this stands before what is signed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Signed {
+    /// The edge of a location is at the other end of this connection.
+    Edge,
+    /// One of its clients is.
+    Client,
+    /// That is a client of the location.
+    Voucher,
+}
+
+impl Signed {
+    fn with(self, text: &[u8]) -> Vec<u8> {
+        let purpose: &[u8] = match self {
+            Self::Edge => b"quorate edge 1 ",
+            Self::Client => b"quorate client 1 ",
+            Self::Voucher => b"quorate voucher 1 ",
+        };
+        [purpose, text].concat()
+    }
+
+    /// Whether the secret behind this key has signed that.
+    pub(crate) fn is_by(self, key: &[u8; 32], text: &[u8], signature: &[u8; 64]) -> bool {
+        let verifier = UnparsedPublicKey::new(&ED25519, key);
+        *key != [0; 32] && verifier.verify(&self.with(text), signature).is_ok()
+    }
+}
+
+/// The secret of a location, at its edge, or that of one of its clients.
+pub(crate) struct LocationSecret {
+    seed: [u8; 32],
+    pair: Ed25519KeyPair,
+}
+
+impl LocationSecret {
+    /// Reads the file that [`draw_location_secret`] wrote. An error never says what is in it.
+    pub(crate) fn read(path: &Path) -> Result<Self, String> {
+        let text = read_secret(path).map_err(|error| error.to_string())?;
+        let secret = bytes(text.trim()).and_then(Self::new);
+        secret.ok_or_else(|| format!("{}: it is no secret of a location", path.display()))
+    }
+
+    pub(crate) fn new(seed: [u8; 32]) -> Option<Self> {
+        Some(Self { seed, pair: Ed25519KeyPair::from_seed_unchecked(&seed).ok()? })
+    }
+
+    /// A new one.
+    pub(crate) fn draw() -> io::Result<Self> {
+        let mut seed = [0; 32];
+        File::open("/dev/urandom")?.read_exact(&mut seed)?;
+        Self::new(seed).ok_or_else(|| io::Error::other("that is no seed"))
+    }
+
+    pub(crate) const fn seed(&self) -> &[u8; 32] {
+        &self.seed
+    }
+
+    /// What others check it by.
+    pub(crate) fn public(&self) -> [u8; 32] {
+        let mut key = [0; 32];
+        key.copy_from_slice(self.pair.public_key().as_ref());
+        key
+    }
+
+    pub(crate) fn sign(&self, what: Signed, text: &[u8]) -> [u8; 64] {
+        let mut signature = [0; 64];
+        signature.copy_from_slice(self.pair.sign(&what.with(text)).as_ref());
+        signature
+    }
+}
+
+pub(crate) fn bytes(digits: &str) -> Option<[u8; 32]> {
+    bytes_of(digits)?.try_into().ok()
+}
+
+/// What these hexadecimal digits say.
+pub(crate) fn bytes_of(digits: &str) -> Option<Vec<u8>> {
+    if !digits.len().is_multiple_of(2) || !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+        return None;
+    }
+    let byte = |at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
+    (0..digits.len()).step_by(2).map(byte).collect()
+}
+
+/// In hexadecimal.
+pub(crate) fn digits(bytes: &[u8]) -> String {
+    bytes.iter().fold(String::new(), |text, byte| text + &format!("{byte:02x}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+    use crate::io::test_directory::TestDirectory;
+
+    #[test]
+    fn a_secret_stays_in_its_file_and_the_verifier_checks_what_it_signs() {
+        let folder = TestDirectory::new("location-secret");
+        let path = folder.path().join("london.secret");
+        let verifier = draw_location_secret(&path).expect("a new file");
+        let secret = fs::read_to_string(&path).expect("it is there");
+        let mode = fs::metadata(&path).expect("it is there").permissions().mode();
+        assert_eq!((secret.trim().len(), verifier.len(), mode & 0o777), (64, 64, 0o600));
+        assert_ne!(secret.trim(), verifier);
+        let key = bytes(&verifier).expect("a key");
+        let read = LocationSecret::read(&path).expect("a secret");
+        let proof = read.sign(Signed::Edge, &[1; 32]);
+        assert!(Signed::Edge.is_by(&key, &[1; 32], &proof));
+        assert!(!Signed::Edge.is_by(&key, &[2; 32], &proof), "e29: of another connection");
+        assert!(!Signed::Voucher.is_by(&key, &[1; 32], &proof), "for something else");
+        assert!(!Signed::Edge.is_by(&[0; 32], &[1; 32], &proof), "a location without a secret");
+        let again = draw_location_secret(&path).expect_err("a secret is never replaced");
+        assert_eq!(again.kind(), io::ErrorKind::AlreadyExists);
+        assert_eq!(fs::read_to_string(&path).expect("it is there"), secret);
+    }
+}

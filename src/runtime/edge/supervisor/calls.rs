@@ -1,0 +1,102 @@
+//! Modules that call others: by system, name and index, wherever those run.
+
+use std::collections::BTreeMap;
+
+use super::location::{Place, Process};
+use super::message::{Answer, CallOrder, CrewNews};
+use super::module::{Asker, Running};
+use super::process::CrewProcess;
+use super::requests::Wanted;
+use crate::edge::{Act, CALLS_MAX, ModuleCall};
+use crate::frame::locations::RecordId;
+use crate::types::Nanos;
+
+/// Whoever looks for the other module elsewhere has so much longer to say what came of it, ns.
+pub(super) const GRACE_NS: u64 = 2 * Nanos::SECOND;
+
+/// A module that waits for an answer.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Caller {
+    /// Where it runs, and as which process: a later one knows nothing of the call.
+    pub(super) place: usize,
+    pub(super) group: u32,
+    /// Its own number for the call.
+    pub(super) number: u64,
+}
+
+/// Calls that have no end yet.
+#[derive(Debug, Default)]
+pub(super) struct OpenCalls {
+    last: u64,
+    open: BTreeMap<u64, (Caller, Nanos)>,
+}
+
+impl CrewProcess {
+    /// Takes what modules want of others, and ends what takes too long.
+    pub(super) fn take_calls(&mut self, now: Nanos) {
+        for (caller, call) in std::mem::take(&mut self.common.calls) {
+            self.calls.last += 1;
+            let number = self.calls.last;
+            let call = call.and_then(|call| call.read());
+            let within = call.as_ref().map_or(0, |call| u64::from(call.within_ms));
+            let (answer, grace_ns) = match &call {
+                Err(why) => (Some(Answer::Untaken(why.clone())), 0),
+                Ok(_) if self.calls.open.len() >= CALLS_MAX => {
+                    (Some(Answer::untaken("too many calls are open")), 0)
+                }
+                Ok(call) => self.call(now, (number, caller.place), call),
+            };
+            let until = now.plus(within * Nanos::MILLISECOND + grace_ns);
+            self.calls.open.insert(number, (caller, until));
+            self.common.answers.extend(answer.map(|answer| (Asker::Call(number), answer)));
+        }
+        let late = self.calls.open.iter().filter(|(_, (_, until))| now >= *until);
+        let late = late.map(|(number, _)| (Asker::Call(*number), Answer::Unknown));
+        self.common.answers.extend(late);
+    }
+
+    /// Asks the other module, if it runs here, or whoever knows where it does. None: the answer comes later; and by how
+    /// much later than the call allows, ns, for who asks elsewhere keeps to that time itself.
+    fn call(
+        &mut self,
+        now: Nanos,
+        (number, from): (u64, usize),
+        call: &ModuleCall,
+    ) -> (Option<Answer>, u64) {
+        let found =
+            self.places.iter_mut().find_map(|(at, place)| Some((*at, place.find(call)?, place)));
+        let Some((at, target, place)) = found else {
+            self.common.tell(&CrewNews::Call { number, call: CallOrder::new(call) });
+            return (None, GRACE_NS);
+        };
+        // Another location is another one's, also where the same host runs both.
+        let act = if at == from { Act::Exec } else { Act::Call };
+        let (asker, target, method) = (Asker::Call(number), target.as_str(), call.method.as_str());
+        let wanted = Wanted { asker, act, target, method, text: &call.text };
+        (place.request(now, &wanted, &self.common), 0)
+    }
+
+    /// Tells the module that called, if it still runs.
+    pub(super) fn end_call(&mut self, number: u64, answer: Answer) {
+        if let Some((caller, _)) = self.calls.open.remove(&number)
+            && let Some(place) = self.places.get_mut(&caller.place)
+            && let Some(running) = place.running(caller.group)
+        {
+            running.answer(caller.number, answer.fitted());
+        }
+    }
+}
+
+impl Place {
+    /// The module that is called so, if it is to run here.
+    fn find(&self, call: &ModuleCall) -> Option<RecordId> {
+        self.token.and_then(|_| self.want.find(call))
+    }
+
+    fn running(&mut self, group: u32) -> Option<&mut Running> {
+        self.modules.values_mut().find_map(|module| match &mut module.process {
+            Process::Runs(running, _) if running.pid == group => Some(&mut **running),
+            _ => None,
+        })
+    }
+}

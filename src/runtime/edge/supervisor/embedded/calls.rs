@@ -1,0 +1,85 @@
+//! Modules within this process that call others: by system, name and index, wherever those run.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
+use mio::Waker;
+
+use super::OwnCrew;
+use super::running::{Asker, Wanted};
+use crate::edge::{Act, CALLS_MAX, ModuleCall};
+use crate::runtime::edge::supervisor::calls::GRACE_NS;
+use crate::runtime::edge::supervisor::message::{Answer, CallOrder, CrewNews};
+use crate::types::Nanos;
+
+/// A module that waits for another one looks so often whether it is to end.
+const LOOK: Duration = Duration::from_millis(20);
+const TOO_MANY: &str = "too many calls are open";
+
+/// A call from a module of that place.
+pub(super) struct Calling {
+    place: usize,
+    call: ModuleCall,
+    answer: Sender<Answer>,
+}
+
+/// From one module to the thread that knows where the others are.
+#[derive(Clone, Debug)]
+pub(super) struct Line {
+    pub(super) place: usize,
+    pub(super) calls: Sender<Calling>,
+    pub(super) waker: Arc<Waker>,
+    /// The module is to end.
+    pub(super) ends: Arc<AtomicBool>,
+}
+
+fn patience_ns(call: &ModuleCall) -> u64 {
+    u64::from(call.within_ms) * Nanos::MILLISECOND
+}
+
+impl Line {
+    pub(super) fn call(&self, call: ModuleCall) -> Answer {
+        if self.ends.load(Ordering::Acquire) {
+            return Answer::untaken("the module that calls is to end");
+        }
+        let until = Instant::now() + Duration::from_nanos(patience_ns(&call) + GRACE_NS);
+        let (answer, answered) = bounded(1);
+        if self.calls.try_send(Calling { place: self.place, call, answer }).is_err() {
+            return Answer::untaken(TOO_MANY);
+        }
+        let _ = self.waker.wake(); // it looks by itself, too
+        while Instant::now() < until && !self.ends.load(Ordering::Acquire) {
+            match answered.recv_timeout(LOOK) {
+                Err(RecvTimeoutError::Timeout) => {}
+                end => return end.unwrap_or(Answer::Unknown),
+            }
+        }
+        Answer::Unknown
+    }
+}
+
+impl OwnCrew {
+    /// Asks the other module, if it runs here, or the owner, who knows where it does.
+    pub(super) fn take_calls(&mut self, now: Nanos) {
+        self.open.retain(|_, (_, until)| now < *until);
+        while let Ok(Calling { place: from, call, answer }) = self.calls.try_recv() {
+            let owner = &self.common.owner;
+            let mut driven = self.places.values().filter(|place| place.token.is_some());
+            let found = driven.find_map(|place| Some((place, place.want.find(&call)?)));
+            if let Some((place, target)) = found {
+                // Another location is another one's, also where the same host runs both.
+                let act = if place.want.place == from { Act::Exec } else { Act::Call };
+                let (asker, method) = (Asker::Module(answer), call.method.to_string());
+                place.request(now, &target, Wanted { asker, act, method, text: call.text }, owner);
+            } else if self.open.len() >= CALLS_MAX {
+                owner.end(Asker::Module(answer), Answer::untaken(TOO_MANY));
+            } else {
+                self.called += 1;
+                self.open.insert(self.called, (answer, now.plus(patience_ns(&call) + GRACE_NS)));
+                owner.tell(CrewNews::Call { number: self.called, call: CallOrder::new(&call) });
+            }
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! The thread of a module within this process, and what waits for it.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread::{self, JoinHandle};
+
+use crossbeam_channel::{Receiver, Sender, bounded};
+
+use super::module::{LocationModule, Make, ModuleCharge};
+use crate::edge::{Act, CALLS_MAX};
+use crate::link::Wake;
+use crate::runtime::edge::supervisor::message::{Answer, CANCELLED, CrewNews};
+use crate::types::Nanos;
+
+/// To the owner, from any thread.
+#[derive(Clone)]
+pub(super) struct Owner {
+    news: Sender<CrewNews>,
+    waker: Arc<dyn Wake>,
+    /// Its tasks that are still wanted, and that no module has begun.
+    waiting: Arc<Mutex<BTreeSet<u64>>>,
+}
+
+/// Who waits for what comes of a task.
+pub(super) enum Asker {
+    /// The owner, under this number.
+    Owner(u64),
+    /// Another module.
+    Module(Sender<Answer>),
+}
+
+impl Owner {
+    pub(super) fn new(news: Sender<CrewNews>, waker: Arc<dyn Wake>) -> Self {
+        Self { news, waker, waiting: Arc::default() }
+    }
+
+    pub(super) fn tell(&self, news: CrewNews) {
+        // Where the owner has ended nobody waits for it.
+        let _ = self.news.send(news);
+        self.waker.wake();
+    }
+
+    fn waiting(&self) -> MutexGuard<'_, BTreeSet<u64>> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// It wants a task done.
+    pub(super) fn asks(&self, number: u64) -> Asker {
+        self.waiting().insert(number);
+        Asker::Owner(number)
+    }
+
+    /// Whether a task is still wanted; if so, only who has taken it answers it.
+    fn take(&self, asker: &Asker) -> bool {
+        match asker {
+            Asker::Owner(number) => self.waiting().remove(number),
+            Asker::Module(_) => true,
+        }
+    }
+
+    /// Ends a task that no module has begun.
+    pub(super) fn end(&self, asker: Asker, end: Answer) {
+        if self.take(&asker) {
+            self.answer(asker, end);
+        }
+    }
+
+    /// It wants a task no more.
+    pub(super) fn cancels(&self, number: u64) {
+        self.end(Asker::Owner(number), Answer::untaken(CANCELLED));
+    }
+
+    fn answer(&self, asker: Asker, end: Answer) {
+        match asker {
+            Asker::Owner(number) => self.tell(CrewNews::Answered { number, end: end.fitted() }),
+            Asker::Module(to) => drop(to.try_send(end.fitted())), // it may have given up
+        }
+    }
+}
+
+/// Something that a module is to do.
+pub(super) struct Wanted {
+    pub(super) asker: Asker,
+    pub(super) act: Act,
+    pub(super) method: String,
+    pub(super) text: String,
+}
+
+/// What a module is to do. When it ends, also by a panic, nobody waits for it any longer.
+struct Mailbox {
+    wanted: Receiver<Wanted>,
+    doing: Option<Asker>,
+    owner: Owner,
+}
+
+impl Mailbox {
+    fn serve(&mut self, module: &mut dyn LocationModule, ends: &AtomicBool) {
+        while let Ok(Wanted { asker, act, method, text }) = self.wanted.recv() {
+            if ends.load(Ordering::Acquire) {
+                return self.owner.end(asker, Answer::untaken("it has ended"));
+            }
+            if !self.owner.take(&asker) {
+                continue;
+            }
+            self.doing = Some(asker);
+            let end = match act {
+                Act::Expire => {
+                    module.expire();
+                    Answer::Done(String::new())
+                }
+                Act::Call if !module.takes_foreign_calls() => {
+                    Answer::untaken("no other location may call it")
+                }
+                _ => Answer::of(module.run(&method, &text)),
+            };
+            self.done(end);
+        }
+    }
+
+    fn done(&mut self, end: Answer) {
+        if let Some(asker) = self.doing.take() {
+            self.owner.answer(asker, end);
+        }
+    }
+}
+
+impl Drop for Mailbox {
+    fn drop(&mut self) {
+        self.done(Answer::Unknown);
+        for Wanted { asker, .. } in self.wanted.try_iter() {
+            self.owner.end(asker, Answer::untaken("it has ended"));
+        }
+    }
+}
+
+/// One that was started.
+pub(super) struct Running {
+    pub(super) thread: JoinHandle<()>,
+    /// None: it is to end.
+    pub(super) to: Option<Sender<Wanted>>,
+    ends: Arc<AtomicBool>,
+    pub(super) charge: ModuleCharge,
+    /// It is made.
+    pub(super) is_up: Arc<AtomicBool>,
+    pub(super) since: Nanos,
+}
+
+impl Running {
+    /// `ends` is set when it is to end.
+    pub(super) fn start(
+        now: Nanos,
+        make: Arc<Make>,
+        charge: ModuleCharge,
+        ends: Arc<AtomicBool>,
+        owner: &Owner,
+    ) -> io::Result<Self> {
+        let (to, wanted) = bounded(CALLS_MAX);
+        let is_up = Arc::new(AtomicBool::new(false));
+        let (own, ready, its) = (charge.clone(), Arc::clone(&is_up), Arc::clone(&ends));
+        let mut mailbox = Mailbox { wanted, doing: None, owner: owner.clone() };
+        let thread =
+            thread::Builder::new().name(format!("module-{}", charge.id)).spawn(move || {
+                let id = own.id.clone();
+                match make(own) {
+                    Ok(mut module) => {
+                        ready.store(true, Ordering::Release);
+                        mailbox.serve(&mut *module, &its);
+                    }
+                    Err(why) => {
+                        let text = format!("module {id:?} is not started: {why}");
+                        mailbox.owner.tell(CrewNews::Told { text });
+                    }
+                }
+            })?;
+        Ok(Self { thread, to: Some(to), ends, charge, is_up, since: now })
+    }
+
+    pub(super) fn end(&mut self) {
+        self.ends.store(true, Ordering::Release);
+        self.to = None;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::io::wake::parking;
+
+    struct Counter(Vec<String>);
+
+    impl LocationModule for Counter {
+        fn run(&mut self, _: &str, text: &str) -> Result<String, String> {
+            self.0.push(text.to_owned());
+            Ok(String::new())
+        }
+    }
+
+    #[test]
+    fn e23_a_task_that_is_cancelled_while_it_waits_is_not_done_and_ends_once() {
+        let ((news, told), (to, wanted)) = (bounded(8), bounded(8));
+        let owner = Owner::new(news, Arc::new(parking().expect("a descriptor").1));
+        for number in [1, 2] {
+            let (asker, method, text) = (owner.asks(number), String::new(), number.to_string());
+            assert!(to.send(Wanted { asker, act: Act::Exec, method, text }).is_ok());
+        }
+        drop(to);
+        owner.cancels(1);
+        let mut module = Counter(Vec::new());
+        Mailbox { wanted, doing: None, owner: owner.clone() }.serve(&mut module, &false.into());
+        owner.cancels(2);
+        assert_eq!(module.0, ["2"]);
+        let ends = [(1, Answer::untaken(CANCELLED)), (2, Answer::Done(String::new()))];
+        assert!(told.try_iter().eq(ends.map(|(number, end)| CrewNews::Answered { number, end })));
+    }
+}

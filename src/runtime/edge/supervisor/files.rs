@@ -1,0 +1,112 @@
+//! Files of modules that are replaced from afar. They come in parts, beside those that are there, and take their places when all
+//! of them are whole.
+
+use std::fs::{self, File, OpenOptions, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use crate::frame::crc::crc32c;
+use crate::runtime::edge::net::secret::bytes_of;
+
+/// Longest file that comes so, bytes: what is longer comes with the repository.
+pub(crate) const FILE_BYTES_MAX: u64 = 256 * 1024;
+/// Longest name, bytes.
+const NAME_BYTES_MAX: usize = 64;
+/// What anybody may do with a file that was not there before.
+const MODE: u32 = 0o644;
+
+/// Whether a file of this name may come: one in the folder itself, and none that is hidden.
+pub(crate) fn is_file_name(name: &str) -> bool {
+    let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.starts_with('.') && name.bytes().all(fits)
+}
+
+fn coming(folder: &Path, name: &str) -> Result<PathBuf, String> {
+    let coming = || folder.join(format!(".{name}.new"));
+    is_file_name(name).then(coming).ok_or_else(|| format!("{name:?} is no name of a file here"))
+}
+
+/// Takes `OFFSET NAME DIGITS`: the bytes of that file from there on, in hexadecimal.
+pub(super) fn take_part(folder: &Path, part: &str) -> Result<String, String> {
+    let mut words = part.splitn(3, ' ');
+    let mut word = || words.next().unwrap_or_default();
+    let offset: u64 = word().parse().map_err(|_| "a part begins with where it belongs")?;
+    let path = coming(folder, word())?;
+    let bytes = bytes_of(word()).ok_or("a part is in hexadecimal digits")?;
+    let host = |error: io::Error| format!("{}: {error}", path.display());
+    let mut options = OpenOptions::new();
+    let options = if offset == 0 { options.create(true).truncate(true) } else { &mut options };
+    let mut file = options.write(true).append(offset != 0).open(&path).map_err(host)?;
+    let there = file.metadata().map_err(host)?.len();
+    if there != offset || there + bytes.len() as u64 > FILE_BYTES_MAX {
+        return Err(format!("a part for byte {offset} comes after {there} bytes"));
+    }
+    file.write_all(&bytes).map_err(host)?;
+    Ok(String::new())
+}
+
+/// Takes `NAME LENGTH CHECKSUM …`: those files have come, and take their places.
+pub(super) fn replace_files(folder: &Path, list: &str) -> Result<(), String> {
+    let words: Vec<_> = list.split(' ').collect();
+    let mut files = Vec::new();
+    for file in words.chunks(3) {
+        let [name, length, sum] = file else { return Err("a file has three words".into()) };
+        let path = coming(folder, name)?;
+        let bytes = fs::read(&path).map_err(|error| format!("{name}: {error}"))?;
+        let found = (bytes.len().to_string(), format!("{:08x}", crc32c(0, &bytes)));
+        if (&*found.0, &*found.1) != (*length, *sum) {
+            return Err(format!("{name} has not come whole: nothing is replaced"));
+        }
+        files.push((path, folder.join(name)));
+    }
+    for (fresh, old) in &files {
+        let host = |error: io::Error| format!("{}: {error}", old.display());
+        let mode = fs::metadata(old).map_or(MODE, |found| found.permissions().mode());
+        let file = File::open(fresh).map_err(host)?;
+        file.set_permissions(Permissions::from_mode(mode)).map_err(host)?;
+        file.sync_all().and_then(|()| fs::rename(fresh, old)).map_err(host)?;
+    }
+    File::open(folder).and_then(|folder| folder.sync_all()).map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::io::test_directory::TestDirectory;
+    use crate::runtime::edge::net::secret::digits;
+
+    #[test]
+    fn files_are_replaced_when_all_are_whole_and_not_before() {
+        let folder = TestDirectory::new("module-files");
+        let path = folder.path();
+        let read = |name: &str| fs::read_to_string(path.join(name)).expect("it is there");
+        fs::write(path.join("a.sh"), "old").expect("a folder of this test");
+        fs::set_permissions(path.join("a.sh"), Permissions::from_mode(0o755)).expect("it is ours");
+        let part =
+            |at: u64, name: &str, text: &str| format!("{at} {name} {}", digits(text.as_bytes()));
+        let sum = |text: &str| format!("{} {:08x}", text.len(), crc32c(0, text.as_bytes()));
+        for (at, name, text) in [(0, "a.sh", "new"), (3, "a.sh", " one"), (0, "b", "x")] {
+            assert_eq!(take_part(path, &part(at, name, text)), Ok(String::new()));
+        }
+        let late = take_part(path, &part(9, "a.sh", "!")).expect_err("one is missing");
+        assert!(late.contains("after 7 bytes"), "{late}");
+        let torn = format!("a.sh {} b {}", sum("new one"), sum("xy"));
+        assert!(replace_files(path, &torn).expect_err("b is shorter").contains("b has not"));
+        assert_eq!(read("a.sh"), "old");
+        let whole = format!("a.sh {} b {}", sum("new one"), sum("x"));
+        assert_eq!(replace_files(path, &whole), Ok(()));
+        assert_eq!((read("a.sh"), read("b")), ("new one".into(), "x".into()));
+        let mode = fs::metadata(path.join("a.sh")).expect("it is there").permissions().mode();
+        assert_eq!(mode & 0o777, 0o755, "it can be run as before");
+        assert!(replace_files(path, &whole).is_err(), "they have come once");
+        for name in ["", "../a", ".a", "a/b", &"a".repeat(65)] {
+            assert!(take_part(path, &part(0, name, "x")).is_err(), "{name:?}");
+        }
+        for wrong in ["", "x a 00", "0 b 0", "0 b \u{e9}", "0 b zz"] {
+            assert!(take_part(path, wrong).is_err(), "{wrong:?}");
+        }
+        let long = digits(&vec![0; FILE_BYTES_MAX as usize + 1]);
+        assert!(take_part(path, &format!("0 b {long}")).is_err());
+    }
+}

@@ -1,0 +1,328 @@
+//! The modules of locations that this side is in charge of. They run in a process of their own, which is started when there is
+//! something to run; this is its owner's end.
+
+mod calls;
+mod drivers;
+mod embedded;
+mod files;
+mod location;
+mod message;
+mod module;
+mod output_buffer;
+mod process;
+mod repository;
+mod requests;
+mod runner;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, ErrorKind, Read, Write};
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use crossbeam_channel::{Receiver, Sender, bounded};
+use mio::unix::pipe;
+use mio::{Events, Interest, Poll, Token as PollToken, Waker};
+
+pub use self::embedded::{LocationModule, ModuleCharge, OwnModules};
+pub(crate) use self::files::{FILE_BYTES_MAX, is_file_name};
+pub(crate) use self::message::{
+    Answer, CANCELLED, CallOrder, CrewNews, CrewOrder, ModuleOrder, Want,
+};
+pub use self::process::{CrewOptions, run_crew};
+pub(crate) use self::runner::{CrewRunner, open_crew};
+use crate::io::clock::HostClock;
+use crate::io::process::{end_group, running};
+use crate::link::Wake;
+use crate::types::Nanos;
+
+const INPUT: PollToken = PollToken(0);
+const OUTPUT: PollToken = PollToken(1);
+const WAKER: PollToken = PollToken(2);
+/// Longest sleep: the end of the owner is looked for as often.
+const SLEEP: Duration = Duration::from_millis(50);
+/// How long the process is left alone when it has ended by itself, ns.
+const RESTART_NS: u64 = Nanos::SECOND;
+/// How long modules have to end when their owner does, ns.
+const END_NS: u64 = 30 * Nanos::SECOND;
+/// How long the process may take to leave when nobody speaks to it any more, ns.
+const LEAVE_NS: u64 = 2 * Nanos::SECOND;
+/// Orders and news that wait, at most: more than there are tasks, so that the two ends never wait for each other.
+const QUEUE: usize = 2 * super::leader::tasks::TASKS_MAX;
+
+/// How the process is started.
+#[derive(Clone, Debug)]
+pub(crate) struct CrewProgram {
+    /// The program `quorate`.
+    pub(crate) program: PathBuf,
+    pub(crate) options: CrewOptions,
+}
+
+/// The owner's end.
+#[derive(Debug)]
+pub(crate) struct CrewLink {
+    pub(crate) news: Receiver<CrewNews>,
+    orders: Sender<CrewOrder>,
+    waker: Arc<Waker>,
+}
+
+impl CrewLink {
+    /// Waits where the process is behind, which it is for as long as the host takes to start one.
+    pub(crate) fn order(&self, order: CrewOrder) {
+        // Without the thread there are no modules any more.
+        let _ = self.orders.send(order);
+        // The only error is a full eventfd counter: then it is awake already.
+        let _ = self.waker.wake();
+    }
+}
+
+/// A thread that keeps the process going and passes on what is said.
+pub(crate) struct CrewKeeper {
+    program: CrewProgram,
+    poll: Poll,
+    orders: Receiver<CrewOrder>,
+    news: Sender<CrewNews>,
+    owner: Arc<dyn Wake>,
+    ended: Arc<AtomicBool>,
+    /// What is wanted at each place.
+    wanted: BTreeMap<usize, Want>,
+    process: Option<Process>,
+    start_at: Nanos,
+}
+
+struct Process {
+    child: Child,
+    input: pipe::Sender,
+    output: pipe::Receiver,
+    waiting: Vec<u8>,
+    heard: Vec<u8>,
+    /// Groups of the processes that it has started.
+    groups: BTreeSet<u32>,
+}
+
+impl CrewKeeper {
+    /// `ended`: the owner ends; `owner` is woken when there is news.
+    pub(crate) fn open(
+        program: CrewProgram,
+        owner: Arc<dyn Wake>,
+        ended: Arc<AtomicBool>,
+    ) -> io::Result<(Self, CrewLink)> {
+        let poll = Poll::new()?;
+        let waker = Arc::new(Waker::new(poll.registry(), WAKER)?);
+        let (to_keeper, orders) = bounded(QUEUE);
+        let (news, from_keeper) = bounded(QUEUE);
+        let (wanted, process, start_at) = (BTreeMap::new(), None, Nanos(0));
+        let keeper = Self { program, poll, orders, news, owner, ended, wanted, process, start_at };
+        Ok((keeper, CrewLink { news: from_keeper, orders: to_keeper, waker }))
+    }
+
+    /// Runs until the owner ends and no module runs any more.
+    pub(crate) fn run(mut self) {
+        let mut polled = Events::with_capacity(8);
+        let mut end_by = None;
+        loop {
+            // What the poll could not do it is asked again after a while.
+            let _ = self.poll.poll(&mut polled, Some(SLEEP));
+            let now = HostClock.now();
+            if self.ended.load(Ordering::Acquire) && end_by.is_none() {
+                end_by = Some(now.plus(END_NS));
+                self.wanted.clear();
+                self.say(&CrewOrder::End);
+            }
+            while let Ok(order) = self.orders.try_recv() {
+                if end_by.is_none() {
+                    self.take(now, &order);
+                }
+            }
+            let lives = self.process.as_mut().is_some_and(Process::turn);
+            self.pass_on();
+            if !lives && let Some(process) = self.process.take() {
+                process.bury();
+                self.start_at = now.plus(RESTART_NS);
+                self.settle();
+            }
+            match end_by {
+                Some(_) if self.process.is_none() => return,
+                Some(by) if now >= by => {
+                    if let Some(process) = self.process.take() {
+                        process.bury();
+                    }
+                    return;
+                }
+                _ => {}
+            }
+            if self.process.is_none() && now >= self.start_at && self.wants_something() {
+                self.start(now);
+            }
+        }
+    }
+
+    fn wants_something(&self) -> bool {
+        self.wanted.values().any(|want| want.token.is_some())
+    }
+
+    fn take(&mut self, now: Nanos, order: &CrewOrder) {
+        match order {
+            CrewOrder::Want(want) => {
+                self.wanted.insert(want.place, want.clone());
+                if self.process.is_none() {
+                    return self.settle();
+                }
+            }
+            CrewOrder::Speak { .. } if self.process.is_none() && now >= self.start_at => {
+                self.start(now);
+            }
+            CrewOrder::Task { number, .. } if self.process.is_none() => {
+                let end = Answer::Untaken("no module runs".into());
+                let _ = self.news.send(CrewNews::Answered { number: *number, end }); // as above
+                self.owner.wake();
+            }
+            CrewOrder::Task { .. }
+            | CrewOrder::Cancel { .. }
+            | CrewOrder::Called { .. }
+            | CrewOrder::Speak { .. }
+            | CrewOrder::End => {}
+        }
+        self.say(order);
+    }
+
+    /// Without the process nothing runs: who waits for that hears it.
+    fn settle(&mut self) {
+        let news = &self.news;
+        self.wanted.retain(|place, want| {
+            if want.token.is_none() {
+                let (place, number) = (*place, want.number);
+                // Where the owner has ended nobody waits for it.
+                let _ = news.send(CrewNews::Stopped { place, number });
+            }
+            want.token.is_some()
+        });
+        self.owner.wake();
+    }
+
+    fn start(&mut self, now: Nanos) {
+        match Process::start(&self.program, &self.poll) {
+            Ok(process) => {
+                self.process = Some(process);
+                for want in self.wanted.clone().into_values() {
+                    self.say(&CrewOrder::Want(want));
+                }
+            }
+            Err(error) => {
+                self.start_at = now.plus(RESTART_NS);
+                let program = self.program.program.display();
+                let text = format!("modules do not run: {program}: {error}");
+                let _ = self.news.send(CrewNews::Told { text }); // as above
+                self.owner.wake();
+            }
+        }
+    }
+
+    fn say(&mut self, order: &CrewOrder) {
+        if let Some(process) = &mut self.process
+            && let Ok(line) = serde_json::to_vec(order)
+        {
+            process.waiting.extend_from_slice(&line);
+            process.waiting.push(b'\n');
+            process.turn();
+        }
+    }
+
+    /// Hands on what the process has said.
+    fn pass_on(&mut self) {
+        let Some(process) = &mut self.process else { return };
+        let mut heard = false;
+        while let Some(end) = process.heard.iter().position(|byte| *byte == b'\n') {
+            let line: Vec<_> = process.heard.drain(..=end).collect();
+            // It is this very program.
+            let Ok(news) = serde_json::from_slice(&line) else { continue };
+            match news {
+                CrewNews::Began { group } => drop(process.groups.insert(group)),
+                CrewNews::Gone { group } => drop(process.groups.remove(&group)),
+                CrewNews::Stopped { place, number } => {
+                    let is_last = |want: &mut Want| want.number == number && want.token.is_none();
+                    if self.wanted.get_mut(&place).is_some_and(is_last) {
+                        self.wanted.remove(&place);
+                        let _ = self.news.send(news); // as above
+                    }
+                }
+                // Nobody has to know at any price.
+                told @ CrewNews::Told { .. } => drop(self.news.try_send(told)),
+                other => drop(self.news.send(other)),
+            }
+            heard = true;
+        }
+        if heard {
+            self.owner.wake();
+        }
+    }
+}
+
+impl Process {
+    fn start(program: &CrewProgram, poll: &Poll) -> io::Result<Self> {
+        let CrewProgram { program, options } = program;
+        let mut command = Command::new(program);
+        // No code of ours runs between fork and exec, so the host copies no page of a node for it.
+        command.arg0("quorate").args(["crew", "--folder"]).arg(&options.folder);
+        let files = [("--drivers", &options.drivers), ("--guard-key", &options.guard_key)];
+        for (flag, path) in files {
+            if let Some(path) = path {
+                command.arg(flag).arg(path);
+            }
+        }
+        command.stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut child = command.spawn()?;
+        let input = child.stdin.take().ok_or(ErrorKind::BrokenPipe)?;
+        let output = child.stdout.take().ok_or(ErrorKind::BrokenPipe)?;
+        let (mut input, mut output) = (pipe::Sender::from(input), pipe::Receiver::from(output));
+        input.set_nonblocking(true)?;
+        output.set_nonblocking(true)?;
+        poll.registry().register(&mut input, INPUT, Interest::WRITABLE)?;
+        poll.registry().register(&mut output, OUTPUT, Interest::READABLE)?;
+        let (waiting, heard, groups) = (Vec::new(), Vec::new(), BTreeSet::new());
+        Ok(Self { child, input, output, waiting, heard, groups })
+    }
+
+    /// Sends and takes what there is. False: it is gone.
+    fn turn(&mut self) -> bool {
+        while !self.waiting.is_empty() {
+            match self.input.write(&self.waiting) {
+                Ok(count) => drop(self.waiting.drain(..count)),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => break,
+                // What it said before is still to be heard.
+                Err(_) => self.waiting.clear(),
+            }
+        }
+        let mut bytes = [0; 4096];
+        loop {
+            match self.output.read(&mut bytes) {
+                Ok(count @ 1..) => self.heard.extend_from_slice(&bytes[..count]),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return true,
+                Ok(0) | Err(_) => return false,
+            }
+        }
+    }
+
+    /// Ends it, and waits until nothing runs any more that it has started.
+    fn bury(mut self) {
+        // It ends by itself when its input does, and takes all with it; if it cannot, the host kills the modules with it.
+        drop(self.input);
+        let until = HostClock.now().plus(LEAVE_NS);
+        while matches!(self.child.try_wait(), Ok(None)) && HostClock.now() < until {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        // Both fail only when it has ended already, which is what is wanted.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+        let left = |all: Vec<crate::io::process::Relative>| {
+            all.iter().any(|of| self.groups.contains(&of.group))
+        };
+        while running().is_ok_and(left) {
+            self.groups.iter().for_each(|group| end_group(*group, true));
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    }
+}

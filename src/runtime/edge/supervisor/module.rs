@@ -1,0 +1,315 @@
+//! One module as a process: what it is given, and what becomes of what it says.
+
+use std::collections::BTreeMap;
+use std::fs::{File, OpenOptions};
+use std::io::{self, Read, Write};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use mio::unix::pipe::{Receiver, Sender};
+
+use super::drivers::Driver;
+use super::message::{Answer, CallOrder, ModuleOrder};
+use super::output_buffer::{Said, cut};
+use crate::edge::{TASK_TEXT_BYTES_MAX, Token};
+use crate::frame::locations::RecordId;
+use crate::io::process::contain;
+
+/// Longest line of a module that is read as one, bytes.
+const LINE_BYTES_MAX: usize = 4096;
+/// Size at which what a module says is set aside; what was aside before is gone, bytes.
+const LOG_BYTES_MAX: u64 = 1024 * 1024;
+/// What a module has not read yet of what it is to do, at most, bytes.
+const WAITING_BYTES_MAX: usize = 1024 * 1024;
+/// Tasks that a module has not answered, at most.
+const OPEN_MAX: usize = 8192;
+/// A line that begins so is for the program that runs the module.
+const WORD: &str = "quorate: ";
+
+/// What a module says of itself.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Word {
+    /// It is up.
+    Ready,
+    /// How it is.
+    Status(String),
+    /// What came of the task of that number.
+    Ended(u64, Answer),
+    /// It calls another one, under this number of its own.
+    Call(u64, Result<CallOrder, String>),
+}
+
+/// Who wants to know what came of a task.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Asker {
+    /// The owner, under this number.
+    Owner(u64),
+    /// The place where the module is: it was told that its data has changed.
+    Place(usize, RecordId),
+    /// A module that has called it; that call has this number.
+    Call(u64),
+    /// The place whose modules start with that version of the code; whether it was looked for elsewhere too.
+    Code(usize, bool),
+}
+
+/// A module whose program was started.
+#[derive(Debug)]
+pub(super) struct Running {
+    /// Number of its process, and of the group of all that it starts.
+    pub(super) pid: u32,
+    /// What it is to do, if it takes that, and what it has not read yet.
+    input: Option<(Sender, Vec<u8>)>,
+    /// Tasks that it has not answered, by their numbers in this life of it.
+    open: BTreeMap<u64, Asker>,
+    next: u64,
+    output: Receiver,
+    line: Vec<u8>,
+    log: Log,
+}
+
+/// Where a module runs.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Surroundings<'a> {
+    pub(super) location: &'a str,
+    pub(super) token: Token,
+    /// Where the token that holds is written.
+    pub(super) token_file: &'a Path,
+    /// Guards, and the file with the key by which they are asked.
+    pub(super) guards: &'a str,
+    pub(super) guard_key: Option<&'a Path>,
+    /// Where what it says goes.
+    pub(super) folder: &'a Path,
+}
+
+/// A command with nothing in its environment but what it is told of the module.
+pub(super) fn prepared(
+    command: &[String],
+    driver: &Driver,
+    module: &ModuleOrder,
+    around: &Surroundings<'_>,
+) -> Command {
+    let (program, arguments) = command.split_first().expect("a driver has a command");
+    let mut prepared = Command::new(program);
+    prepared.args(arguments).current_dir(&driver.folder).env_clear();
+    prepared.envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
+    prepared.envs(&driver.environment);
+    prepared.env("MODULE_LOCATION", around.location).env("MODULE_ID", &module.id);
+    prepared.env("MODULE_SYSTEM", &module.system).env("MODULE_NAME", &module.name);
+    prepared.env("MODULE_INDEX", module.index.to_string()).env("MODULE_ADDRESS", &module.address);
+    prepared.env("MODULE_TOKEN", around.token.to_string());
+    prepared.env("MODULE_TOKEN_FILE", around.token_file).env("MODULE_GUARDS", around.guards);
+    prepared.envs(around.guard_key.map(|path| ("MODULE_GUARD_KEY", path)));
+    prepared.stdin(Stdio::null());
+    contain(&mut prepared);
+    prepared
+}
+
+impl Running {
+    pub(super) fn start(
+        driver: &Driver,
+        module: &ModuleOrder,
+        around: &Surroundings<'_>,
+    ) -> Result<Self, String> {
+        let log = Log::open(around.folder.join(format!("{}.log", module.id)));
+        let log = log.map_err(|error| format!("{}: {error}", around.folder.display()))?;
+        let mut command = prepared(&driver.command, driver, module, around);
+        command.stdin(if driver.tasks { Stdio::piped() } else { Stdio::null() });
+        let started = command.stdout(Stdio::piped()).spawn();
+        let mut child = started.map_err(|error| format!("{}: {error}", driver.command[0]))?;
+        let output = Receiver::from(child.stdout.take().expect("it was asked for"));
+        output.set_nonblocking(true).map_err(|error| error.to_string())?;
+        let input = child.stdin.take().map(Sender::from);
+        if let Some(input) = &input {
+            input.set_nonblocking(true).map_err(|error| error.to_string())?;
+        }
+        let input = input.map(|input| (input, Vec::new()));
+        let (pid, open, line) = (child.id(), BTreeMap::new(), Vec::new());
+        Ok(Self { pid, input, open, next: 1, output, line, log })
+    }
+
+    /// It is to do this.
+    pub(super) fn ask(&mut self, asker: Asker, line: &str) -> Result<(), &'static str> {
+        let (_, waiting) = self.input.as_mut().ok_or("its driver takes no tasks")?;
+        if waiting.len() > WAITING_BYTES_MAX {
+            return Err("it does not read what it is to do");
+        }
+        if self.open.len() >= OPEN_MAX {
+            return Err("it does not answer what it is asked: `reload` it");
+        }
+        waiting.extend_from_slice(format!("{} {line}\n", self.next).as_bytes());
+        self.open.insert(self.next, asker);
+        self.next += 1;
+        self.send();
+        Ok(())
+    }
+
+    /// Tells it what came of a call.
+    pub(super) fn answer(&mut self, number: u64, answer: Answer) {
+        let (how, text) = match answer {
+            Answer::Done(text) => ("done", text),
+            Answer::Failed(text) => ("failed", text),
+            Answer::Untaken(text) => ("not_done", text),
+            Answer::Unknown => ("unknown", "it may have been done".into()),
+        };
+        self.tell(&format!("answer {number} {how} {text}\n"));
+    }
+
+    /// Tells it that a task is wanted no more, if it has that one.
+    pub(super) fn cancel(&mut self, asker: Asker) {
+        if let Some((number, _)) = self.open.iter().find(|(_, of)| **of == asker) {
+            self.tell(&format!("cancel {number}\n"));
+        }
+    }
+
+    /// One that does not read, or cannot, is told nothing more.
+    fn tell(&mut self, line: &str) {
+        if let Some((_, waiting)) = &mut self.input
+            && waiting.len() <= WAITING_BYTES_MAX
+        {
+            waiting.extend_from_slice(line.as_bytes());
+            self.send();
+        }
+    }
+
+    /// It has ended: those whom it has not answered.
+    pub(super) fn unanswered(&self) -> impl Iterator<Item = Asker> + '_ {
+        self.open.values().copied()
+    }
+
+    fn send(&mut self) {
+        let Some((input, waiting)) = &mut self.input else { return };
+        while !waiting.is_empty() {
+            // An error: it reads nothing now, or nothing any more, and then it ends.
+            let Ok(count) = input.write(waiting) else { return };
+            waiting.drain(..count);
+        }
+    }
+
+    /// What it has said since: of itself, to those who asked it (`answers`), and to whoever listens.
+    pub(super) fn hear(
+        &mut self,
+        said: &mut Said,
+        answers: &mut Vec<(Asker, Answer)>,
+    ) -> Vec<Word> {
+        self.send();
+        let mut words = Vec::new();
+        let mut bytes = [0; LINE_BYTES_MAX];
+        // One that says more than this is heard again in the next turn: the others have theirs first.
+        for _ in 0..16 {
+            // An error: there is nothing now, or nothing any more.
+            let Ok(count @ 1..) = self.output.read(&mut bytes) else { break };
+            for byte in &bytes[..count] {
+                self.line.push(*byte);
+                if *byte == b'\n' || self.line.len() == LINE_BYTES_MAX {
+                    match word(&self.line) {
+                        // What nobody has asked is no answer.
+                        Some(Word::Ended(number, end)) => {
+                            answers.extend(self.open.remove(&number).map(|asker| (asker, end)));
+                        }
+                        Some(word) => words.push(word),
+                        None => {
+                            self.log.write(&self.line);
+                            said.push(&self.line);
+                        }
+                    }
+                    self.line.clear();
+                }
+            }
+        }
+        words
+    }
+}
+
+/// What a line says to the program that runs the module, if it does.
+fn word(line: &[u8]) -> Option<Word> {
+    let line = core::str::from_utf8(line).ok()?.trim_end();
+    match line.strip_prefix(WORD)?.split_once(' ') {
+        None if line == "quorate: ready" => Some(Word::Ready),
+        Some(("status", text)) if !text.chars().any(char::is_control) => {
+            Some(Word::Status(text.trim().to_owned()))
+        }
+        Some(("call", rest)) => {
+            let (number, call) = rest.split_once(' ').unwrap_or((rest, ""));
+            let call = serde_json::from_str(call).map_err(|why| format!("that is no call: {why}"));
+            Some(Word::Call(number.parse().ok()?, call))
+        }
+        Some((how @ ("done" | "failed"), rest)) => {
+            let (number, text) = rest.split_once(' ').unwrap_or((rest, ""));
+            let text = cut(text, TASK_TEXT_BYTES_MAX);
+            let end = if how == "done" { Answer::Done(text) } else { Answer::Failed(text) };
+            Some(Word::Ended(number.parse().ok()?, end))
+        }
+        _ => None,
+    }
+}
+
+/// What a module says, within bounds.
+#[derive(Debug)]
+struct Log {
+    path: PathBuf,
+    file: File,
+    bytes: u64,
+}
+
+impl Log {
+    fn open(path: PathBuf) -> io::Result<Self> {
+        let file = OpenOptions::new().create(true).append(true).open(&path)?;
+        let bytes = file.metadata()?.len();
+        Ok(Self { path, file, bytes })
+    }
+
+    /// A full disk must not stop a module over what it says.
+    fn write(&mut self, line: &[u8]) {
+        if self.bytes >= LOG_BYTES_MAX {
+            let aside = self.path.with_extension("1.log");
+            if std::fs::rename(&self.path, aside).is_ok()
+                && let Ok(fresh) = Self::open(self.path.clone())
+            {
+                *self = fresh;
+            }
+        }
+        if self.bytes < 2 * LOG_BYTES_MAX && self.file.write_all(line).is_ok() {
+            self.bytes += line.len() as u64;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::io::test_directory::TestDirectory;
+
+    #[test]
+    fn some_lines_are_for_who_runs_the_module() {
+        assert_eq!(word(b"quorate: ready\n"), Some(Word::Ready));
+        let done = Answer::Done("it is on".into());
+        assert_eq!(word(b"quorate: done 7 it is\ton\n"), Some(Word::Ended(7, done)));
+        let failed = Answer::Failed(String::new());
+        assert_eq!(word(b"quorate: failed 7\n"), Some(Word::Ended(7, failed)));
+        assert_eq!(
+            word(b"quorate: status lamp is hot\n"),
+            Some(Word::Status("lamp is hot".into()))
+        );
+        let call = br#"quorate: call 3 {"system": "room", "name": "Lamp 2", "method": "dim"}"#;
+        let Some(Word::Call(3, Ok(call))) = word(call) else { panic!("it is a call") };
+        let call = call.read().expect("it can be");
+        assert_eq!((call.name.as_str(), call.index, call.within_ms), ("Lamp 2", 1, 10_000));
+        assert!(matches!(word(b"quorate: call 3 dim"), Some(Word::Call(3, Err(_)))));
+        for line in [&b"ready\n"[..], b"quorate: ready now\n", b"quorate:\n", b"quorate: \xFF\n"] {
+            assert_eq!(word(line), None);
+        }
+    }
+
+    #[test]
+    fn what_a_module_says_is_kept_up_to_a_size() {
+        let folder = TestDirectory::new("module-log");
+        let path = folder.path().join("lamp.log");
+        let mut log = Log::open(path.clone()).expect("a folder of this test");
+        for _ in 0..5 * LOG_BYTES_MAX / 1024 {
+            log.write(&[b'x'; 1024]);
+        }
+        let size = |path: &Path| std::fs::metadata(path).expect("it is there").len();
+        assert!(size(&path) <= LOG_BYTES_MAX && size(&path) > 0);
+        assert_eq!(size(&path.with_extension("1.log")), LOG_BYTES_MAX);
+    }
+}

@@ -1,0 +1,438 @@
+//! The process that runs the modules of locations for a node or an edge. When its owner ends, however that comes about, it kills
+//! all of them and ends too.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::SocketAddr;
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use crossbeam_channel::{Receiver, Sender, unbounded};
+use mio::unix::pipe;
+use mio::{Events, Interest, Poll, Token as PollToken, Waker};
+
+use super::calls::{Caller, OpenCalls};
+use super::location::Place;
+use super::message::{Answer, CallOrder, CrewNews, CrewOrder};
+use super::module::Asker;
+use super::repository::Repository;
+use super::requests::Wanted;
+use crate::edge::{Act, Epoch, GuardAnswer, GuardQuestion, Token};
+use crate::frame::locations::RecordId;
+use crate::io::clock::HostClock;
+use crate::io::process::{adopt_orphans, end_group, ended_child, kill, reap, running};
+use crate::runtime::edge::guard::{GuardKey, ask_guard};
+use crate::types::Nanos;
+
+const INPUT: PollToken = PollToken(0);
+const OUTPUT: PollToken = PollToken(1);
+const WAKER: PollToken = PollToken(2);
+/// Longest sleep while something runs, and while something is ending, ns.
+const SLEEP_NS: (u64, u64) = (50 * Nanos::MILLISECOND, 2 * Nanos::MILLISECOND);
+/// How long a guard may take to answer.
+const GUARD_PATIENCE: Duration = Duration::from_secs(2);
+/// Guards that are asked at once, at most.
+const ASKED_MAX: usize = 256;
+/// Bytes to the owner that wait, at most: what people want to know is left out then.
+const WAITING_BYTES_MAX: usize = 1024 * 1024;
+
+/// What the process needs to know.
+#[derive(Clone, Debug)]
+pub struct CrewOptions {
+    /// Where tokens, and what modules say, are written.
+    pub folder: PathBuf,
+    /// The file with this host's programs for modules.
+    pub drivers: Option<PathBuf>,
+    /// The file with the key by which guards are asked.
+    pub guard_key: Option<PathBuf>,
+}
+
+/// What came of asking a guard.
+pub(super) struct Asked {
+    place: usize,
+    guard: usize,
+    question: GuardQuestion,
+    answer: Option<GuardAnswer>,
+}
+
+/// What the places share.
+pub(super) struct Common {
+    pub(super) options: CrewOptions,
+    pub(super) key: Option<GuardKey>,
+    /// What came of tasks, to be passed on.
+    pub(super) answers: Vec<(Asker, Answer)>,
+    /// What modules want of others.
+    pub(super) calls: Vec<(Caller, Result<CallOrder, String>)>,
+    output: Vec<u8>,
+    asked: Sender<Asked>,
+    waker: Arc<Waker>,
+    /// Guards that are being asked.
+    asking: usize,
+}
+
+pub(super) struct CrewProcess {
+    pub(super) common: Common,
+    poll: Poll,
+    input: (pipe::Receiver, Vec<u8>),
+    output: pipe::Sender,
+    pub(super) places: BTreeMap<usize, Place>,
+    pub(super) calls: OpenCalls,
+    repository: Repository,
+    guards: Receiver<Asked>,
+    ends: bool,
+}
+
+/// Runs modules as stdin says, until it says to end, or ends itself.
+///
+/// # Errors
+/// Why it cannot run.
+pub fn run_crew(options: CrewOptions) -> Result<(), String> {
+    let text = |error: io::Error| error.to_string();
+    adopt_orphans().map_err(text)?;
+    let named = |error: io::Error| format!("{}: {error}", options.folder.display());
+    fs::create_dir_all(&options.folder).map_err(named)?;
+    let key = options.guard_key.as_deref().map(GuardKey::read).transpose()?;
+    let own = |descriptor: io::Result<OwnedFd>| descriptor.map_err(text);
+    let mut input = pipe::Receiver::from(own(io::stdin().as_fd().try_clone_to_owned())?);
+    let mut output = pipe::Sender::from(own(io::stdout().as_fd().try_clone_to_owned())?);
+    input.set_nonblocking(true).and_then(|()| output.set_nonblocking(true)).map_err(text)?;
+    let poll = Poll::new().map_err(text)?;
+    let registry = poll.registry();
+    registry.register(&mut input, INPUT, Interest::READABLE).map_err(text)?;
+    registry.register(&mut output, OUTPUT, Interest::WRITABLE).map_err(text)?;
+    let waker = Arc::new(Waker::new(registry, WAKER).map_err(text)?);
+    let (asked, guards) = unbounded();
+    let (answers, calls, said) = (Vec::new(), Vec::new(), Vec::new());
+    let common = Common { options, key, answers, calls, output: said, asked, waker, asking: 0 };
+    let mut process = CrewProcess {
+        common,
+        poll,
+        input: (input, Vec::new()),
+        output,
+        places: BTreeMap::new(),
+        calls: OpenCalls::default(),
+        repository: Repository::default(),
+        guards,
+        ends: false,
+    };
+    let ended = process.run();
+    process.kill_all();
+    ended.map_err(text)
+}
+
+impl CrewProcess {
+    fn run(&mut self) -> io::Result<()> {
+        let mut polled = Events::with_capacity(16);
+        loop {
+            let now = HostClock.now();
+            let due = self.places.values().map(Place::deadline).min();
+            let ending = self.places.values().any(Place::is_clearing);
+            let most = if ending { SLEEP_NS.1 } else { SLEEP_NS.0 };
+            let sleep = due.map_or(most, |due| due.since(now).clamp(SLEEP_NS.1, most));
+            match self.poll.poll(&mut polled, Some(Duration::from_nanos(sleep))) {
+                Err(error) if error.kind() != ErrorKind::Interrupted => return Err(error),
+                _ => {}
+            }
+            if !self.listen()? {
+                return Ok(());
+            }
+            self.take_answers();
+            let now = HostClock.now();
+            self.take_ends(now)?;
+            for place in self.places.values_mut() {
+                place.turn(now, &mut self.common);
+            }
+            self.take_calls(now);
+            self.repository.turn(now, &mut self.common);
+            self.pass_on(now);
+            self.flush()?;
+            let rests = self.places.values().all(Place::rests);
+            if self.ends && rests && self.common.output.is_empty() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Takes what the owner wants. False: it is gone.
+    fn listen(&mut self) -> io::Result<bool> {
+        let mut bytes = [0; 4096];
+        loop {
+            match self.input.0.read(&mut bytes) {
+                Ok(0) => return Ok(false),
+                Ok(count) => self.input.1.extend_from_slice(&bytes[..count]),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => break,
+                Err(error) => return Err(error),
+            }
+        }
+        while let Some(end) = self.input.1.iter().position(|byte| *byte == b'\n') {
+            let line: Vec<_> = self.input.1.drain(..=end).collect();
+            self.obey(serde_json::from_slice(&line)?);
+        }
+        Ok(true)
+    }
+
+    fn obey(&mut self, order: CrewOrder) {
+        let now = HostClock.now();
+        match order {
+            CrewOrder::Want(want) if !self.ends => {
+                let token = want.token.as_deref().and_then(|token| token.parse().ok());
+                let (number, commit) = (want.place, want.commit.clone());
+                let place = self.places.entry(number).or_default();
+                let begins = token.is_some() && place.rests();
+                place.take(now, want, token);
+                if begins && !commit.is_empty() {
+                    place.waits_for_code(now);
+                    self.go_forward((number, false), &commit);
+                }
+            }
+            CrewOrder::Want(_) => {}
+            CrewOrder::Speak { place, location, epoch, silence_ns, guards } => {
+                let question = GuardQuestion::Speak(Epoch(epoch), silence_ns);
+                for guard in guards.iter().enumerate() {
+                    self.common.ask(place, &location, guard, question);
+                }
+            }
+            CrewOrder::Task { place, number, act, target, method, text } => {
+                let asker = Asker::Owner(number);
+                let answer = match (Act::of(act), self.places.get_mut(&place)) {
+                    (Some(act), Some(_)) if act.is_of_location() => {
+                        let taken = self.repository.ask(asker, act, &text, &self.common);
+                        taken.err().map(Answer::Untaken)
+                    }
+                    (Some(act), Some(place)) => {
+                        let (target, method, text) = (&*target, &*method, &*text);
+                        let wanted = Wanted { asker, act, target, method, text };
+                        place.request(now, &wanted, &self.common)
+                    }
+                    _ => Some(Answer::untaken("no module runs there")),
+                };
+                self.common.answers.extend(answer.map(|answer| (asker, answer)));
+            }
+            CrewOrder::Cancel { number } => {
+                let modules = self.places.values_mut().flat_map(|place| place.modules.values_mut());
+                modules.for_each(|module| module.cancel(Asker::Owner(number)));
+            }
+            CrewOrder::Called { number, end } => {
+                self.common.answers.push((Asker::Call(number), end));
+            }
+            CrewOrder::End => {
+                self.ends = true;
+                for place in self.places.values_mut() {
+                    place.stop(now);
+                }
+            }
+        }
+    }
+
+    /// Tells those who asked what came of it.
+    fn pass_on(&mut self, now: Nanos) {
+        for (asker, answer) in std::mem::take(&mut self.common.answers) {
+            match asker {
+                Asker::Owner(number) => {
+                    self.common.tell(&CrewNews::Answered { number, end: answer.fitted() });
+                }
+                Asker::Place(place, id) => {
+                    if let Some(place) = self.places.get_mut(&place) {
+                        place.updated(now, &id, &answer);
+                    }
+                }
+                Asker::Call(number) => self.end_call(number, answer),
+                Asker::Code(place, fetched) => self.take_code((place, fetched), answer),
+            }
+        }
+    }
+
+    /// The other side may have taken a newer version of the code meanwhile: this host follows before it starts anything.
+    fn go_forward(&mut self, (place, fetches): (usize, bool), commit: &str) {
+        if let Err(why) = self.repository.go_forward((place, fetches), commit, &self.common) {
+            // Most hosts have no repository.
+            self.take_code((place, true), Answer::Untaken(why));
+        }
+    }
+
+    fn take_code(&mut self, (number, fetched): (usize, bool), answer: Answer) {
+        let Some(place) = self.places.get_mut(&number) else { return };
+        let (location, commit) = (place.want.location.clone(), place.want.commit.clone());
+        let is_at = match answer {
+            // It does not know that commit yet.
+            Answer::Failed(_) if !fetched => return self.go_forward((number, true), &commit),
+            Answer::Done(at) if at == commit => None,
+            Answer::Done(at) => Some(format!("is at {at}")),
+            Answer::Failed(why) => Some(format!("does not get there: {why}")),
+            Answer::Untaken(_) | Answer::Unknown => None,
+        };
+        place.has_code();
+        if let Some(is_at) = is_at {
+            let text = format!(
+                "location {location:?} is at commit {commit}, and the repository here {is_at}: see `pull` and `reset`"
+            );
+            self.common.tell(&CrewNews::Told { text });
+        }
+    }
+
+    fn take_answers(&mut self) {
+        while let Ok(Asked { place, guard, question, answer }) = self.guards.try_recv() {
+            self.common.asking -= 1;
+            match (question, answer) {
+                (GuardQuestion::Act(token), answer) => {
+                    if let Some(GuardAnswer::Refused(refusal)) = answer {
+                        let (token, seen) = (token.to_string(), refusal.seen.to_string());
+                        self.common.tell(&CrewNews::Refused { place, token, seen });
+                    }
+                    if let Some(place) = self.places.get_mut(&place) {
+                        let refused = matches!(answer, Some(GuardAnswer::Refused(_)));
+                        place.answered(token, refused);
+                    }
+                }
+                (GuardQuestion::Speak(epoch, _), Some(GuardAnswer::Passes)) => {
+                    self.common.tell(&CrewNews::Spoke { place, guard, epoch: epoch.0 });
+                }
+                (GuardQuestion::Speak(..), _) => {}
+            }
+        }
+    }
+
+    /// Takes note of processes that have ended, and ends what they leave behind. Only when nothing is left has a module ended.
+    fn take_ends(&mut self, now: Nanos) -> io::Result<()> {
+        while let Some(pid) = ended_child() {
+            let place = self.places.values_mut().find(|place| place.has(pid));
+            if place.is_some() || self.repository.has(pid) {
+                // Its number is still its own, so the group is too.
+                end_group(pid, true);
+            }
+            match (place, reap(pid)) {
+                (Some(place), Some(status)) => {
+                    place.process_ended(now, pid, status, &mut self.common);
+                }
+                (None, Some(status)) if self.repository.has(pid) => {
+                    self.repository.ended(status, &mut self.common);
+                }
+                _ => {}
+            }
+        }
+        // Seen twice: who is found with a parent that ends meanwhile has another one the next time.
+        while self.places.values().any(Place::is_clearing) {
+            let is_clean = self.clear()?;
+            let mut done = true;
+            for place in self.places.values_mut() {
+                done &= place.cleared(now, &is_clean, &mut self.common);
+            }
+            if !done {
+                return Ok(());
+            }
+        }
+        Ok(())
+    }
+
+    /// Kills those who have left the group of their module and lost their parent: children of this process that it did not
+    /// start. Returns whether nothing is left of a group.
+    fn clear(&self) -> io::Result<impl Fn(u32) -> bool + use<>> {
+        let all = running()?;
+        let own = std::process::id();
+        let is_live = |group| {
+            self.repository.has(group) || self.places.values().any(|place| place.has(group))
+        };
+        let strays: Vec<_> = all
+            .iter()
+            .filter(|of| of.parent == own && !is_live(of.pid) && !is_live(of.group))
+            .collect();
+        for stray in &strays {
+            kill(stray.pid);
+        }
+        let none = strays.is_empty();
+        Ok(move |group| none && all.iter().all(|of| of.group != group))
+    }
+
+    /// The owner is gone, or this process cannot go on.
+    fn kill_all(&mut self) {
+        loop {
+            for group in self.places.values().flat_map(Place::groups) {
+                end_group(group, true);
+            }
+            while let Some(pid) = ended_child() {
+                let _ = reap(pid); // its end is what was wanted
+                for place in self.places.values_mut() {
+                    place.forget(pid);
+                }
+            }
+            let own = std::process::id();
+            let Ok(all) = running() else { return };
+            let mut left = all.iter().filter(|of| of.parent == own).peekable();
+            if left.peek().is_none() {
+                return;
+            }
+            left.for_each(|of| kill(of.pid));
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        while !self.common.output.is_empty() {
+            match self.output.write(&self.common.output) {
+                Ok(count) => drop(self.common.output.drain(..count)),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Common {
+    pub(super) fn tell(&mut self, news: &CrewNews) {
+        if matches!(news, CrewNews::Told { .. }) && self.output.len() > WAITING_BYTES_MAX {
+            return;
+        }
+        if let Ok(line) = serde_json::to_vec(news) {
+            self.output.extend_from_slice(&line);
+            self.output.push(b'\n');
+        }
+    }
+
+    /// Asks a guard, on a thread of its own. False: nobody can be asked now.
+    pub(super) fn ask(
+        &mut self,
+        place: usize,
+        location: &str,
+        (guard, address): (usize, &SocketAddr),
+        question: GuardQuestion,
+    ) -> bool {
+        let id = RecordId::new(location);
+        let key = self.key.as_ref().zip(id).and_then(|(key, id)| key.of(id).ok());
+        let Some(key) = key.filter(|_| self.asking < ASKED_MAX) else { return false };
+        let (address, asked, waker) = (*address, self.asked.clone(), Arc::clone(&self.waker));
+        let thread = std::thread::Builder::new().name("quorate-ask".into()).spawn(move || {
+            let answer = ask_guard(address, &key, question, GUARD_PATIENCE).ok();
+            // Nobody waits any more when the process ends.
+            let _ = asked.send(Asked { place, guard, question, answer });
+            let _ = waker.wake();
+        });
+        self.asking += usize::from(thread.is_ok());
+        thread.is_ok()
+    }
+
+    /// Lets modules of a location know the token that holds.
+    pub(super) fn write_token(&self, location: &str, token: Token) -> io::Result<()> {
+        let path = self.options.folder.join(format!("{location}.token"));
+        let fresh = path.with_extension("new");
+        fs::write(&fresh, format!("{token}\n"))?;
+        fs::rename(fresh, &path)
+    }
+
+    /// The key of a location's guards, in a file for its modules.
+    pub(super) fn write_key(&self, location: &str) -> Option<PathBuf> {
+        let id = RecordId::new(location)?;
+        let path = self.options.folder.join(format!("{location}.guard"));
+        let written = self.key.as_ref()?.of(id).and_then(|key| key.write(&path));
+        written.is_ok().then_some(path)
+    }
+}
+
+/// Nothing of a location is to have a token any more.
+pub(super) fn remove_token(folder: &Path, location: &str) {
+    // There may have been none.
+    let _ = fs::remove_file(folder.join(format!("{location}.token")));
+}

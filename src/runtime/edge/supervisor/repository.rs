@@ -1,0 +1,198 @@
+//! The repository from which the programs for modules are: `git` is asked, one thing after the other.
+
+use std::collections::VecDeque;
+use std::fs::{self, File};
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitStatus, Stdio};
+
+use super::drivers::Drivers;
+use super::message::Answer;
+use super::module::Asker;
+use super::output_buffer::cut;
+use super::process::Common;
+use crate::edge::Act;
+use crate::io::process::{contain, end_group};
+use crate::types::Nanos;
+
+/// What is wanted of it and waits, at most.
+const WAITING_MAX: usize = 64;
+/// How long one `git` may take, ns; and one for which modules wait.
+const STEP_NS: u64 = 300 * Nanos::SECOND;
+const CODE_STEP_NS: u64 = 10 * Nanos::SECOND;
+/// Where it writes, in the folder of the modules.
+const OUTPUT_NAME: &str = "repository.out";
+/// As much as is told of that, bytes.
+const TOLD_BYTES_MAX: usize = 1024;
+/// What each of them begins with: nothing goes on in the background when it has ended.
+const ALWAYS: [&str; 4] = ["-c", "gc.auto=0", "-c", "maintenance.auto=false"];
+
+/// The repository of this host.
+#[derive(Debug, Default)]
+pub(super) struct Repository {
+    jobs: VecDeque<Job>,
+    /// The first of them has this running, until then.
+    step: Option<(u32, Nanos)>,
+}
+
+#[derive(Debug)]
+struct Job {
+    asker: Asker,
+    folder: PathBuf,
+    /// The arguments of each `git`; what the last one says is the answer.
+    steps: Steps,
+}
+
+/// The arguments of each `git`.
+type Steps = VecDeque<Vec<String>>;
+
+/// What is to be asked.
+fn steps(act: Act, text: &str) -> Result<Steps, String> {
+    let to = if text.is_empty() { "@{upstream}" } else { text };
+    let all: &[&[&str]] = match act {
+        Act::Pull => &[&["pull", "--ff-only", "--quiet"]],
+        Act::Reset => &[&["fetch", "--quiet"], &["reset", "--hard", "--quiet", to]],
+        _ => &[],
+    };
+    steps_to(text, all)
+}
+
+/// By which a host comes to a newer commit, and loses nothing of its own.
+fn steps_forward(commit: &str, fetches: bool) -> Result<Steps, String> {
+    let fetch: &[&str] = &["fetch", "--quiet"];
+    let merge: &[&str] = &["merge", "--ff-only", "--quiet", commit];
+    let all = [fetch, merge];
+    steps_to(commit, if fetches { &all } else { &all[1..] })
+}
+
+/// These, and what it is at then.
+fn steps_to(commit: &str, all: &[&[&str]]) -> Result<Steps, String> {
+    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./".contains(&byte);
+    if commit.starts_with('-') || !commit.bytes().all(plain) {
+        return Err(format!("{commit:?} names no commit"));
+    }
+    let last: &[&str] = &["rev-parse", "HEAD"];
+    let all = all.iter().copied().chain([last]);
+    Ok(all.map(|step| step.iter().map(ToString::to_string).collect()).collect())
+}
+
+impl Repository {
+    /// Something is wanted of it. An error: nothing was done.
+    pub(super) fn ask(
+        &mut self,
+        asker: Asker,
+        act: Act,
+        text: &str,
+        common: &Common,
+    ) -> Result<(), String> {
+        self.add(asker, steps(act, text)?, common)
+    }
+
+    /// Modules are to start with this commit, or a newer one. An error: nothing was done.
+    pub(super) fn go_forward(
+        &mut self,
+        (place, fetches): (usize, bool),
+        commit: &str,
+        common: &Common,
+    ) -> Result<(), String> {
+        self.add(Asker::Code(place, fetches), steps_forward(commit, fetches)?, common)
+    }
+
+    fn add(&mut self, asker: Asker, steps: Steps, common: &Common) -> Result<(), String> {
+        if self.jobs.len() == WAITING_MAX {
+            return Err("too much is wanted of the repository".into());
+        }
+        let drivers = Drivers::read(common.options.drivers.as_deref())?;
+        let folder = drivers.repository.ok_or("this host's file of drivers names no repository")?;
+        self.jobs.push_back(Job { asker, folder, steps });
+        Ok(())
+    }
+
+    /// Whether it has started that process.
+    pub(super) fn has(&self, group: u32) -> bool {
+        self.step.is_some_and(|(own, _)| own == group)
+    }
+
+    /// Does what is due.
+    pub(super) fn turn(&mut self, now: Nanos, common: &mut Common) {
+        match self.step {
+            Some((group, until)) if now >= until => end_group(group, true),
+            Some(_) => {}
+            None => {
+                while self.step.is_none()
+                    && let Some(job) = self.jobs.front_mut()
+                {
+                    let step = job.steps.pop_front().unwrap_or_default();
+                    let output = common.options.folder.join(OUTPUT_NAME);
+                    match start("git", &job.folder, &step, &output) {
+                        Ok(group) => {
+                            let waits = matches!(job.asker, Asker::Code(..));
+                            let step_ns = if waits { CODE_STEP_NS } else { STEP_NS };
+                            self.step = Some((group, now.plus(step_ns)));
+                        }
+                        Err(why) => self.end(Answer::Failed(why), common),
+                    }
+                }
+            }
+        }
+    }
+
+    fn end(&mut self, answer: Answer, common: &mut Common) {
+        common.answers.extend(self.jobs.pop_front().map(|job| (job.asker, answer)));
+    }
+
+    /// A process that it has started has ended.
+    pub(super) fn ended(&mut self, status: ExitStatus, common: &mut Common) {
+        self.step = None;
+        let output = fs::read(common.options.folder.join(OUTPUT_NAME)).unwrap_or_default();
+        let output = String::from_utf8_lossy(&output).trim().replace('\n', "; ");
+        let output = cut(&output, TOLD_BYTES_MAX);
+        if !status.success() {
+            self.end(Answer::Failed(format!("git: {output} ({status})")), common);
+        } else if self.jobs.front().is_some_and(|job| job.steps.is_empty()) {
+            self.end(Answer::Done(output), common);
+        }
+    }
+}
+
+fn start(git: &str, folder: &Path, step: &[String], output: &Path) -> Result<u32, String> {
+    let file = File::create(output).map_err(|error| format!("{}: {error}", output.display()))?;
+    let mut command = Command::new(git);
+    command.args(ALWAYS).arg("-C").arg(folder).args(step);
+    // Nobody is there who could be asked for a password.
+    command.env("GIT_TERMINAL_PROMPT", "0").stdin(Stdio::null()).stdout(file);
+    contain(&mut command);
+    match command.spawn() {
+        Ok(child) => Ok(child.id()),
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            Err(format!("this host has no program `{git}`"))
+        }
+        Err(error) => Err(format!("{git}: {error}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::io::test_directory::TestDirectory;
+
+    #[test]
+    fn a_host_without_git_is_told_so() {
+        let folder = TestDirectory::new("no-git");
+        let started = start("git-of-nobody", folder.path(), &[], &folder.path().join("out"));
+        assert_eq!(started, Err("this host has no program `git-of-nobody`".into()));
+    }
+
+    #[test]
+    fn a_commit_is_a_name_and_never_an_option() {
+        for (act, text, count) in
+            [(Act::Commit, "", 1), (Act::Pull, "", 2), (Act::Reset, "v1.2/x", 3)]
+        {
+            assert_eq!(steps(act, text).expect("it can be asked").len(), count);
+        }
+        for text in ["--upload-pack=x", "a b", "a;b", "$(a)", "a\u{e9}"] {
+            assert!(steps(Act::Reset, text).is_err(), "{text}");
+            assert!(steps_forward(text, true).is_err(), "{text}");
+        }
+    }
+}

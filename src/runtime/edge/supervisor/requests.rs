@@ -1,0 +1,202 @@
+//! What is wanted of the modules of a place besides that they run.
+
+use serde_json::json;
+
+use super::drivers::{Driver, Known};
+use super::files::{replace_files, take_part};
+use super::location::{Module, Place, Process};
+use super::message::Answer;
+use super::module::Asker;
+use super::output_buffer::cut;
+use super::process::Common;
+use crate::edge::{Act, ModuleState};
+use crate::frame::locations::RecordId;
+use crate::types::Nanos;
+
+/// As much of a line and of a word about itself as a status has, bytes: with both it fits into an answer, also escaped.
+const LINE_BYTES_MAX: usize = 400;
+const WORD_BYTES_MAX: usize = 200;
+/// How long a module may take to say that it goes by its new data, ns: then it is started again.
+pub(super) const UPDATE_NS: u64 = 10 * Nanos::SECOND;
+
+/// One request.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Wanted<'a> {
+    pub(super) asker: Asker,
+    pub(super) act: Act,
+    pub(super) target: &'a str,
+    pub(super) method: &'a str,
+    pub(super) text: &'a str,
+}
+
+impl Place {
+    /// Something is wanted of a module. None: the answer comes later.
+    pub(super) fn request(
+        &mut self,
+        now: Nanos,
+        wanted: &Wanted<'_>,
+        common: &Common,
+    ) -> Option<Answer> {
+        let found = RecordId::new(wanted.target).filter(|id| self.modules.contains_key(id));
+        let Some(id) = found.filter(|_| self.token.is_some()) else {
+            let none = || Answer::Done(json!({"state": "none"}).to_string());
+            let is_asked = wanted.act == Act::Status;
+            return Some(if is_asked { none() } else { Answer::untaken("it does not run here") });
+        };
+        let (asker, text) = (wanted.asker, wanted.text);
+        let module = self.modules.get_mut(&id)?;
+        let taken = match wanted.act {
+            Act::Call if !module.knows(Known::Call) => Err("no other location may call it"),
+            Act::Exec | Act::Call => module.ask(asker, &format!("{} {text}", wanted.method)),
+            Act::Update if module.knows(Known::Update) => module.update(asker),
+            Act::Update => Err("its driver knows no updates: it is started again by `reload`"),
+            Act::Expire if module.knows(Known::Expire) => module.ask(asker, "expire"),
+            Act::Expire => return Some(Answer::Done("it keeps nothing".into())),
+            Act::Status => return Some(Answer::Done(self.status(now, &id))),
+            Act::Output => return Some(Answer::Done(module.said.since(text).to_string())),
+            Act::Part => {
+                let folder = match module.files(common) {
+                    Ok(folder) => folder,
+                    Err(why) => return Some(Answer::Untaken(why)),
+                };
+                return Some(Answer::of(take_part(&folder, text)));
+            }
+            Act::Reload => return self.reload(now, &id, wanted, common),
+            Act::Commit | Act::Pull | Act::Reset => Err("a module has no repository of its own"),
+            Act::Cancel => Err("that is no task"),
+        };
+        taken.err().map(Answer::untaken)
+    }
+
+    /// How a module is, as JSON.
+    fn status(&self, now: Nanos, id: &RecordId) -> String {
+        let state = match self.crew.state(now, id) {
+            Some(ModuleState::Up) => "up",
+            Some(ModuleState::Starts) => "starting",
+            Some(ModuleState::Ends) => "ending",
+            Some(ModuleState::Waits(_)) | None => "waiting",
+        };
+        let module = self.modules.get(id).map(|module| {
+            json!({
+                "state": state, "restarts": module.starts.saturating_sub(1),
+                "for_ms": now.since(module.since) / Nanos::MILLISECOND,
+                "exit": cut(&module.exit, WORD_BYTES_MAX),
+                "line": cut(module.said.last(), LINE_BYTES_MAX),
+                "says": cut(&module.says, WORD_BYTES_MAX),
+            })
+        });
+        module.unwrap_or_default().to_string()
+    }
+
+    fn reload(
+        &mut self,
+        now: Nanos,
+        id: &RecordId,
+        wanted: &Wanted<'_>,
+        common: &Common,
+    ) -> Option<Answer> {
+        let module = self.modules.get_mut(id)?;
+        if !wanted.text.is_empty() {
+            match module.files(common) {
+                Ok(folder) => {
+                    if let Err(why) = replace_files(&folder, wanted.text) {
+                        return Some(Answer::Failed(why));
+                    }
+                }
+                Err(why) => return Some(Answer::Untaken(why)),
+            }
+        }
+        module.reloads.push(wanted.asker);
+        self.start_anew(now, id);
+        None
+    }
+
+    /// A module ends, and starts again at once.
+    pub(super) fn start_anew(&mut self, now: Nanos, id: &RecordId) {
+        let token = self.token;
+        if let Some(module) = self.modules.get_mut(id).filter(|_| token.is_some()) {
+            (module.revision, module.update_by) = (module.revision + 1, None);
+            self.crew.anew(now, id);
+            let jobs = self.jobs();
+            self.crew.want(now, token, &jobs);
+        }
+    }
+
+    /// A module has said whether it goes by its new data.
+    pub(super) fn updated(&mut self, now: Nanos, id: &RecordId, answer: &Answer) {
+        if matches!(answer, Answer::Done(_)) {
+            if let Some(module) = self.modules.get_mut(id) {
+                module.update_by = None;
+            }
+        } else {
+            self.start_anew(now, id);
+        }
+    }
+
+    /// Answers those who wanted modules to start again, and starts those again that say nothing to their new data.
+    pub(super) fn look_at_reloads(&mut self, now: Nanos, common: &mut Common) {
+        let mut late = Vec::new();
+        for (id, module) in &mut self.modules {
+            if module.update_by.is_some_and(|by| now >= by) {
+                late.push(*id);
+            }
+            if module.reloads.is_empty() {
+                continue;
+            }
+            let is_wanted = self.want.modules.iter().any(|order| order.id == id.as_str());
+            let is_up = self.crew.state(now, id) == Some(ModuleState::Up);
+            let answer = match &module.process {
+                _ if self.token.is_none() || !is_wanted => {
+                    Answer::Failed("it is to run here no more".into())
+                }
+                Process::Runs(running, _) if is_up && module.started == module.revision => {
+                    Answer::Done(format!("it is up, as process {}", running.pid))
+                }
+                _ => continue,
+            };
+            module.answer_reloads(&answer, common);
+        }
+        for id in &late {
+            self.start_anew(now, id);
+        }
+    }
+}
+
+impl Module {
+    fn ask(&mut self, asker: Asker, line: &str) -> Result<(), &'static str> {
+        match &mut self.process {
+            Process::Runs(running, _) => running.ask(asker, line),
+            Process::None | Process::Clearing(..) => Err("it does not run now"),
+        }
+    }
+
+    /// Tells it that a task is wanted no more, if it has that one and can make something of it.
+    pub(super) fn cancel(&mut self, asker: Asker) {
+        if let Process::Runs(running, driver) = &mut self.process
+            && driver.knows(Known::Cancel)
+        {
+            running.cancel(asker);
+        }
+    }
+
+    pub(super) fn knows(&self, task: Known) -> bool {
+        matches!(&self.process, Process::Runs(_, driver) if driver.knows(task))
+    }
+
+    /// Tells it its data.
+    pub(super) fn update(&mut self, asker: Asker) -> Result<(), &'static str> {
+        let line = format!("update {}", self.order.data());
+        self.ask(asker, &line)
+    }
+
+    /// The folder of its files that may be replaced.
+    fn files(&self, common: &Common) -> Result<std::path::PathBuf, String> {
+        let driver = Driver::find(common.options.drivers.as_deref(), &self.order.driver)?;
+        driver.files.ok_or_else(|| "its driver has no files that may be replaced".into())
+    }
+
+    pub(super) fn answer_reloads(&mut self, answer: &Answer, common: &mut Common) {
+        let askers = self.reloads.drain(..);
+        common.answers.extend(askers.map(|asker| (asker, answer.clone())));
+    }
+}

@@ -1,0 +1,38 @@
+//! What runs the modules of an edge or a node: a process of its own, or threads of this one.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use super::embedded::OwnCrew;
+use super::{CrewKeeper, CrewLink, CrewOptions, CrewProgram, OwnModules};
+use crate::link::Wake;
+
+/// To be run on a thread of its own, until the owner ends.
+pub(crate) type CrewRunner = Box<dyn FnOnce() + Send>;
+
+/// `program` is `quorate`, and `modules` are within this one. None: the host has no modules, and can ask no guards.
+pub(crate) fn open_crew(
+    (program, modules): (Option<PathBuf>, Option<OwnModules>),
+    options: CrewOptions,
+    owner: &Arc<dyn Wake>,
+    ended: &Arc<AtomicBool>,
+) -> io::Result<Option<(CrewRunner, CrewLink)>> {
+    let (owner, ended) = (Arc::clone(owner), Arc::clone(ended));
+    match (modules, program) {
+        (Some(_), _) if options.drivers.is_some() => {
+            Err(io::Error::other("its modules are within this process, or programs: not both"))
+        }
+        (Some(modules), _) => {
+            let (crew, link) =
+                OwnCrew::open(modules, options.guard_key.as_deref(), (owner, ended))?;
+            Ok(Some((Box::new(|| crew.run()), link)))
+        }
+        (None, Some(program)) if options.drivers.is_some() || options.guard_key.is_some() => {
+            let (keeper, link) = CrewKeeper::open(CrewProgram { program, options }, owner, ended)?;
+            Ok(Some((Box::new(|| keeper.run()), link)))
+        }
+        (None, _) => Ok(None),
+    }
+}

@@ -1,0 +1,107 @@
+//! What catch-up connections are made of: streams of bytes that never block. TCP as it is, or with something around it.
+
+use std::io::{self, Read, Write};
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
+use std::os::fd::{AsFd, BorrowedFd};
+use std::sync::Arc;
+
+use socket2::{Domain, Protocol, Socket, Type};
+
+use crate::runtime::security::certificates::Credentials;
+use crate::types::NodeId;
+
+/// One connection. Reading and writing never block: `WouldBlock` until its descriptor says that there is more.
+pub trait LaneStream: Read + Write + AsFd + Send {
+    /// Whether the other side may say that it is this node. True where it proves nothing, as by default.
+    fn vouches_for(&self, _node: NodeId) -> bool {
+        true
+    }
+
+    /// Whether the other side has proven which node it is. By default it has not.
+    fn is_proven(&self) -> bool {
+        false
+    }
+}
+
+impl LaneStream for TcpStream {}
+
+/// How a node is dialled, and dials others.
+pub trait LaneNet: Send {
+    /// Becomes readable when somebody dials.
+    fn listener(&self) -> BorrowedFd<'_>;
+    /// The next connection that somebody dialled, and from where if that can be told. `WouldBlock`: there is none.
+    ///
+    /// # Errors
+    /// The host's.
+    fn accept(&mut self) -> io::Result<(Box<dyn LaneStream>, Option<IpAddr>)>;
+    /// Begins to dial a node. That it failed may be seen only when the connection is used.
+    ///
+    /// # Errors
+    /// The host's.
+    fn connect(&mut self, node: NodeId, to: SocketAddr) -> io::Result<Box<dyn LaneStream>>;
+    /// From now on this node shows others these certificates. By default it shows none.
+    fn renew(&mut self, _credentials: &Arc<Credentials>) {}
+    /// Sets the DNS name of each member that is listed by name. By default names are not used.
+    fn set_hosts(&mut self, _hosts: &[(NodeId, String)]) {}
+}
+
+/// Plain TCP.
+#[derive(Debug)]
+pub(crate) struct TcpLane {
+    listener: TcpListener,
+    own: IpAddr,
+}
+
+impl TcpLane {
+    /// Listens at `address`; dials from its IP address, by which the others know this node.
+    pub(crate) fn open(address: SocketAddr) -> io::Result<Self> {
+        let listener = TcpListener::bind(address)?;
+        listener.set_nonblocking(true)?;
+        Ok(Self { listener, own: address.ip() })
+    }
+
+    /// The next one that somebody dialled.
+    pub(crate) fn take(&self) -> io::Result<(TcpStream, IpAddr)> {
+        let (stream, from) = self.listener.accept()?;
+        stream.set_nonblocking(true)?;
+        stream.set_nodelay(true)?;
+        Ok((stream, from.ip()))
+    }
+
+    pub(crate) fn dial(&self, to: SocketAddr) -> io::Result<TcpStream> {
+        dial(to, Some(self.own))
+    }
+}
+
+/// Begins to dial, from this address if it is of the same family.
+pub(crate) fn dial(to: SocketAddr, from: Option<IpAddr>) -> io::Result<TcpStream> {
+    if to.ip().is_unspecified() {
+        // The kernel would connect to this host.
+        return Err(io::Error::new(io::ErrorKind::AddrNotAvailable, "its name is not resolved"));
+    }
+    let socket = Socket::new(Domain::for_address(to), Type::STREAM, Some(Protocol::TCP))?;
+    socket.set_nonblocking(true)?;
+    socket.set_tcp_nodelay(true)?;
+    if let Some(from) = from.filter(|from| from.is_ipv4() == to.is_ipv4()) {
+        socket.bind(&SocketAddr::new(from, 0).into())?;
+    }
+    match socket.connect(&to.into()) {
+        Err(error) if error.raw_os_error() != Some(libc::EINPROGRESS) => Err(error),
+        _ => Ok(socket.into()),
+    }
+}
+
+impl LaneNet for TcpLane {
+    fn listener(&self) -> BorrowedFd<'_> {
+        self.listener.as_fd()
+    }
+
+    fn accept(&mut self) -> io::Result<(Box<dyn LaneStream>, Option<IpAddr>)> {
+        let (stream, from) = self.take()?;
+        Ok((Box::new(stream), Some(from)))
+    }
+
+    fn connect(&mut self, _: NodeId, to: SocketAddr) -> io::Result<Box<dyn LaneStream>> {
+        Ok(Box::new(self.dial(to)?))
+    }
+}

@@ -1,0 +1,276 @@
+//! Where the members are reached: the member list, plus resolved DNS names and the addresses set
+//! by `quorate readdress`. Lives on the control thread, which passes changes on to the core and
+//! the catch-up transport.
+
+use core::net::{IpAddr, SocketAddr};
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::{Endpoint, Names, Resolution};
+use crate::control::changes::Changes;
+use crate::control::message::FEATURE_LEVEL;
+use crate::frame::members::{ListedMember, MemberAddress, MemberList};
+use crate::limits::NODES_MAX;
+use crate::link::{ControlToCore, Wake};
+use crate::runtime::config::Settings;
+use crate::runtime::node::control::membership::configured;
+use crate::runtime::telemetry::event_sink::EventSink;
+use crate::types::{Nanos, NodeId};
+
+/// Written by `quorate readdress`: the configuration's addresses override the logged ones.
+pub(crate) const READDRESS_MARKER: &str = "readdress-pending";
+/// Written once the log has a member list with DNS names. Releases that cannot read such a list
+/// refuse a data directory with an unknown file.
+const FEATURE_MARKER: &str = "needs-newer-quorate-feature-level-1";
+/// Marker files that a data directory may hold, in addition to [`crate::runtime::node::OWN_NAMES`].
+pub const MARKER_NAMES: &[&str] = &[READDRESS_MARKER, FEATURE_MARKER];
+
+/// A named member that sends from another address for this long is reported, in nanoseconds.
+const MISPLACED_NS: u64 = 10 * Nanos::SECOND;
+
+/// What the control thread has seen of one node id.
+#[derive(Clone, Copy, Debug, Default)]
+struct Contact {
+    heard: Option<Nanos>,
+    feature_level: u64,
+    /// Since when it sends from an address that its name does not resolve to.
+    misplaced: Option<Nanos>,
+    /// The override that the core has.
+    core_address: Option<SocketAddr>,
+}
+
+/// The members' current addresses.
+#[derive(Debug)]
+pub(crate) struct AddressBook {
+    names: Names,
+    /// The address that this node has chosen among those of its name.
+    own_ip: IpAddr,
+    data_dir: PathBuf,
+    readdressing: bool,
+    feature_marked: bool,
+    /// The member list with every known address filled in.
+    located: MemberList,
+    contacts: [Contact; NODES_MAX],
+}
+
+/// The member list with usable addresses, for a node that is not running. Blocks for lookups.
+///
+/// The error describes a name for which DNS gave no definite answer. Its address stays unspecified.
+pub(crate) fn reachable(settings: &Settings, list: &MemberList) -> (MemberList, io::Result<()>) {
+    let readdressing = settings.node.data_dir.join(READDRESS_MARKER).exists();
+    let list = if readdressing { list.with_addresses_of(&configured(settings)) } else { *list };
+    let mut names = Names::new(settings.family(), None);
+    names.set_hosts(list.hosts().filter(|(node, _)| *node != settings.node.id));
+    let unknown = names.wait_for_all().map(|(host, why)| {
+        io::Error::other(format!(
+            "cannot resolve {host}: {why}. Repair DNS, or add it to /etc/hosts"
+        ))
+    });
+    (locate(&list, &names), unknown.map_or(Ok(()), Err))
+}
+
+fn locate(list: &MemberList, names: &Names) -> MemberList {
+    list.map(|member| {
+        let at = |address: MemberAddress| names.locate(member.node(), address.into());
+        member.at(at(member.data), at(member.control), at(member.catch_up))
+    })
+}
+
+/// A member's data, control and catch-up address as the list has them.
+pub(crate) fn endpoints(list: &MemberList, member: &ListedMember) -> [Endpoint; 3] {
+    let host = list.host(member.node());
+    [member.data, member.control, member.catch_up].map(|at| Endpoint::new(host, at.into()))
+}
+
+/// How the configuration's members differ from the logged ones, one phrase per member.
+fn differences(configured: &MemberList, logged: &MemberList) -> Vec<String> {
+    let describe = |list: &MemberList, node: NodeId| {
+        let member = list.members().find(|member| member.node() == node);
+        member.map_or_else(
+            || "absent".to_owned(),
+            |member| {
+                let [data, control, catch_up] = endpoints(list, member);
+                format!("at {data} (control {control}, catch-up {catch_up})")
+            },
+        )
+    };
+    let difference = |node| {
+        let (file, log) = (describe(configured, node), describe(logged, node));
+        (file != log).then(|| format!("node {node} is {file} in the file, but {log} in the log"))
+    };
+    (0..NODES_MAX as u16).map(NodeId).filter_map(difference).collect()
+}
+
+fn report_differences(configured: &MemberList, logged: &MemberList, events: &mut EventSink) {
+    let differences = differences(configured, logged);
+    if !logged.is_empty() && !differences.is_empty() {
+        let text = format!(
+            "the configuration file and the log disagree about members, and the log is used: {}. \
+             Update the file; or, if all addresses have changed, stop the nodes and run \
+             `quorate readdress` on each",
+            differences.join("; ")
+        );
+        events.line(1208, &text);
+    }
+}
+
+/// Creates an empty file durably.
+pub(crate) fn write_marker(data_dir: &Path, name: &str) -> io::Result<()> {
+    File::create(data_dir.join(name))?.sync_all()?;
+    File::open(data_dir)?.sync_all()
+}
+
+impl AddressBook {
+    /// Reports at once if `logged`, the log's member list, disagrees with the configuration.
+    pub(crate) fn new(
+        settings: &Settings,
+        logged: &MemberList,
+        changes: &mut Changes,
+        wake: Arc<dyn Wake>,
+        events: &mut EventSink,
+    ) -> Self {
+        let data_dir = settings.node.data_dir.clone();
+        let readdressing = data_dir.join(READDRESS_MARKER).exists();
+        let configured = configured(settings);
+        if readdressing {
+            changes.set_readdressed(Some(&configured));
+            let text =
+                "using the member addresses of the configuration file until the log has them";
+            events.line(1209, text);
+        } else {
+            report_differences(&configured, logged, events);
+        }
+        Self {
+            names: Names::new(settings.family(), Some(wake)),
+            own_ip: settings.own().control.ip(),
+            feature_marked: data_dir.join(FEATURE_MARKER).exists(),
+            data_dir,
+            readdressing,
+            located: configured,
+            contacts: [Contact::default(); NODES_MAX],
+        }
+    }
+
+    /// The member list with every known address filled in.
+    pub(crate) const fn located(&self) -> &MemberList {
+        &self.located
+    }
+
+    /// Recomputes all addresses. Returns the orders that bring the core up to date.
+    pub(crate) fn update(&mut self, changes: &Changes) -> Vec<ControlToCore> {
+        let list = changes.addressed();
+        self.names.set_hosts(list.hosts());
+        self.located = locate(&list, &self.names);
+        let mut orders = Vec::new();
+        for (node, contact) in (0..).map(NodeId).zip(&mut self.contacts) {
+            let data = |list: &MemberList| list.find(node).map(|member| member.data.into());
+            // While readdressing, the core may adopt an older list before this thread sees it.
+            let differs = self.readdressing || data(&self.located) != data(changes.list());
+            let address = data(&self.located).filter(|_| differs);
+            if core::mem::replace(&mut contact.core_address, address) != address {
+                orders.push(ControlToCore::Locate { node, address });
+            }
+        }
+        orders
+    }
+
+    /// An order that repeats what the core already knows about `node`.
+    pub(crate) fn repeat_order(&self, node: NodeId) -> ControlToCore {
+        let address = self.contacts.get(usize::from(node.0)).and_then(|known| known.core_address);
+        ControlToCore::Locate { node, address }
+    }
+
+    /// Collects and starts lookups. Returns whether an address has changed.
+    pub(crate) fn resolve(&mut self, now: Nanos, own: NodeId, events: &mut EventSink) -> bool {
+        self.names.heard(now, own, self.own_ip);
+        let changes = self.names.poll(now);
+        for Resolution { node, host, result, rotated } in &changes {
+            match result {
+                Ok(_) if *rotated => {}
+                Ok(ip) => events.line(1206, &format!("node {node}: {host} resolves to {ip}")),
+                Err(why) => {
+                    let text = format!("node {node}: cannot resolve {host}, retrying: {why}");
+                    events.line(1207, &text);
+                }
+            }
+        }
+        !changes.is_empty()
+    }
+
+    /// The address of a member's control socket. Its IP is unspecified while unresolved.
+    pub(crate) fn control_address(&self, node: NodeId) -> Option<SocketAddr> {
+        let member = self.located.members().find(|member| member.node() == node);
+        member.map(|member| member.control.into())
+    }
+
+    /// Records an authenticated control message. Returns false if the message must be ignored
+    /// because DNS does not place the named sender at `from`, or not yet.
+    pub(crate) fn hear(
+        &mut self,
+        now: Nanos,
+        (node, from): (NodeId, SocketAddr),
+        feature_level: Option<u64>,
+        events: &mut EventSink,
+    ) -> bool {
+        let expected = self.control_address(node);
+        let Some(contact) = self.contacts.get_mut(usize::from(node.0)) else { return true };
+        self.names.heard(now, node, from.ip());
+        if expected == Some(from) {
+            (contact.heard, contact.misplaced) = (Some(now), None);
+            contact.feature_level = feature_level.unwrap_or(contact.feature_level);
+            return true;
+        }
+        let Some(expected) = expected.filter(|_| self.names.is_named(node)) else { return true };
+        if now.since(*contact.misplaced.get_or_insert(now)) >= MISPLACED_NS {
+            contact.misplaced = Some(Nanos(u64::MAX));
+            let text = format!(
+                "node {node} sends from {from}, but its name resolves to {expected} on this host; \
+                 ignoring its messages. Check DNS and /etc/hosts on both hosts"
+            );
+            events.line(1207, &text);
+        }
+        false
+    }
+
+    /// When a control message of the member last arrived.
+    pub(crate) fn heard(&self, node: NodeId) -> Option<Nanos> {
+        self.contacts.get(usize::from(node.0))?.heard
+    }
+
+    /// A member other than `own` that has not reported support for DNS names.
+    pub(crate) fn outdated_member(&self, own: NodeId) -> Option<NodeId> {
+        let level = |node: NodeId| Some(self.contacts.get(usize::from(node.0))?.feature_level);
+        let mut others = self.located.members().map(ListedMember::node);
+        others.find(|node| *node != own && level(*node) < Some(FEATURE_LEVEL))
+    }
+
+    /// Marks the data directory once the log has a member list with DNS names.
+    pub(crate) fn mark_feature_level(&mut self, changes: &Changes, events: &mut EventSink) {
+        if self.feature_marked || !changes.is_logged() || changes.list().hosts().next().is_none() {
+            return;
+        }
+        match write_marker(&self.data_dir, FEATURE_MARKER) {
+            Ok(()) => self.feature_marked = true,
+            Err(error) => events.line(1192, &format!("cannot create {FEATURE_MARKER}: {error}")),
+        }
+    }
+
+    /// Whether the configuration's addresses override the logged ones.
+    pub(crate) const fn is_readdressing(&self) -> bool {
+        self.readdressing
+    }
+
+    /// Ends the override, because a committed member list has the new addresses.
+    pub(crate) fn end_readdressing(&mut self, changes: &mut Changes, events: &mut EventSink) {
+        self.readdressing = false;
+        report_differences(&changes.addressed(), changes.list(), events);
+        changes.set_readdressed(None);
+        let path = self.data_dir.join(READDRESS_MARKER);
+        match fs::remove_file(&path).and_then(|()| File::open(&self.data_dir)?.sync_all()) {
+            Ok(()) => events.line(1209, "the new member addresses are committed"),
+            Err(error) => events.line(1192, &format!("cannot remove {}: {error}", path.display())),
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! The catch-up lane as the control thread has it: the machine, and the thread that carries it.
+
+pub(crate) mod connection;
+pub(crate) mod rate_limit;
+pub(crate) mod stats;
+pub(crate) mod transport;
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use self::transport::{CarrierLink, CarrierOrder, LaneFault, Passed};
+use super::maintenance::scrub::RepairDesk;
+use crate::control::lane::{Lane, LaneInput, Progress};
+use crate::frame::members::{ListedMember, MemberList};
+use crate::link::CoreToControl;
+use crate::runtime::admin::forward::Relays;
+use crate::runtime::security::certificates::Credentials;
+use crate::runtime::telemetry::event_sink::EventSink;
+use crate::types::{Nanos, NodeId};
+
+/// An order that must not be lost waits so long for room.
+const ORDER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The machine, and who carries for it. None: this node's transport carries nothing.
+pub(crate) struct LaneDesk {
+    pub(crate) machine: Lane,
+    pub(crate) carrier: Option<CarrierLink>,
+    /// What of this node's files is had back from others.
+    pub(crate) repairs: RepairDesk,
+}
+
+impl LaneDesk {
+    /// What of the core's facts is for the lane.
+    pub(crate) fn on_core(&mut self, now: Nanos, fact: &CoreToControl) {
+        match *fact {
+            CoreToControl::Lane(fact) => self.machine.handle(now, LaneInput::Core(fact)),
+            CoreToControl::Fenced { leadership, .. } => {
+                self.machine.handle(now, LaneInput::Fenced(leadership));
+            }
+            _ => {}
+        }
+    }
+
+    /// What came from other nodes.
+    pub(crate) fn take_news(&mut self, now: Nanos, relays: &mut Relays) {
+        while let Some(news) = self.carrier.as_ref().and_then(|link| link.news.try_recv().ok()) {
+            relays.on_lane(&news);
+            self.repairs.on_lane(now, &news);
+            self.machine.handle(now, news);
+        }
+        self.machine.handle(now, LaneInput::Tick);
+    }
+
+    /// Has damaged files repaired.
+    pub(crate) fn repair(&mut self, now: Nanos, events: &mut EventSink) {
+        if let Some(position) = self.carrier.as_ref().and_then(|link| link.counts.take_unreadable())
+        {
+            self.repairs.suspect(position);
+        }
+        for (to, order) in self.repairs.turn(now, events) {
+            if self.carrier.is_none() {
+                self.repairs.on_lane(now, &LaneInput::Broken(to));
+            }
+            self.order(now, to, order);
+        }
+    }
+
+    /// Has something carried to `to`. What the carrier has no room for is asked again, as what is lost on the way.
+    pub(crate) fn order(&mut self, now: Nanos, to: NodeId, order: CarrierOrder) {
+        match &self.carrier {
+            Some(link) => {
+                let _ = link.orders.try_send(order);
+                self.wake();
+            }
+            None => self.machine.handle(now, LaneInput::Broken(to)),
+        }
+    }
+
+    /// Has it look up what of a snapshot is here, or throw it away.
+    pub(crate) fn snapshot(&mut self, order: CarrierOrder) {
+        if let Some(link) = &self.carrier {
+            let _ = link.orders.try_send(order); // else it is given up, and begun again
+            self.wake();
+        }
+    }
+
+    /// The group has these members from now on.
+    pub(crate) fn set_members(&mut self, own: NodeId, list: &MemberList) {
+        let nodes = || list.members().map(ListedMember::node);
+        self.machine.set_nodes(own, nodes());
+        self.repairs.set_nodes(own, nodes());
+    }
+
+    /// The members serve catch-up at the addresses in `list` from now on.
+    pub(crate) fn set_addresses(&self, list: &MemberList) {
+        let addresses = list.members().map(|member| (member.node(), member.catch_up.into()));
+        self.insist(CarrierOrder::Addresses(addresses.collect()));
+    }
+
+    /// From now on this node shows others these certificates.
+    pub(crate) fn renew(&self, credentials: Arc<Credentials>) {
+        self.insist(CarrierOrder::Renew(credentials));
+    }
+
+    /// Sets the DNS names that identify members in certificates.
+    pub(crate) fn set_hosts(&self, hosts: Vec<(NodeId, String)>) {
+        self.insist(CarrierOrder::Hosts(hosts));
+    }
+
+    fn insist(&self, order: CarrierOrder) {
+        if let Some(link) = &self.carrier {
+            // It takes its orders at once, and is never so far behind that this has no room for long.
+            let _ = link.orders.send_timeout(order, ORDER_TIMEOUT);
+        }
+        self.wake();
+    }
+
+    /// Ends a sleep of the thread that carries the lane.
+    pub(crate) fn wake(&self) {
+        if let Some(link) = &self.carrier {
+            // The only error is a full eventfd counter: then it is awake already.
+            let _ = link.waker.wake();
+        }
+    }
+
+    /// The position up to which the log comes over the lane, for the keeper.
+    pub(crate) fn coming(&self) -> Arc<AtomicU64> {
+        self.carrier.as_ref().map(|link| Arc::clone(&link.coming)).unwrap_or_default()
+    }
+
+    /// The next order that another node passes on, or answer to one of this node's.
+    pub(crate) fn passed(&self) -> Option<Passed> {
+        self.carrier.as_ref()?.passed.try_recv().ok()
+    }
+
+    /// Who was refused for want of a good certificate, and why: the next one.
+    pub(crate) fn unproven(&self) -> Option<(String, LaneFault)> {
+        self.carrier.as_ref()?.unproven.try_recv().ok()
+    }
+
+    /// For `quorate status`.
+    pub(crate) fn json(&self, now: Nanos) -> Value {
+        let mut all = json!({ "behind": self.machine.is_behind(), "taking": null });
+        if let Some(progress) = self.machine.progress(now) {
+            let Progress { from, leader_sync, snapshot, position, goal, bytes_per_second } =
+                progress;
+            let what = match (leader_sync, snapshot) {
+                (true, _) => "leader-sync",
+                (false, Some(_)) => "snapshot",
+                (false, None) => "catch-up",
+            };
+            all["taking"] = json!({
+                "from": from.0, "for": what, "snapshot": snapshot.map(|at| at.0),
+                "position": position.0, "goal": goal.0, "bytes_per_second": bytes_per_second,
+            });
+        }
+        if let Some(link) = &self.carrier
+            && let (Some(all), Value::Object(counts)) = (all.as_object_mut(), link.counts.json())
+        {
+            all.extend(counts);
+        }
+        all
+    }
+}

@@ -1,0 +1,114 @@
+//! Publishes the checked wall-clock time to the core, and reports clock problems.
+
+use serde_json::{Value, json};
+
+use crate::control::clock::{ClockGuard, TOLERANCE_NS};
+use crate::control::election::Member;
+use crate::io::clock::{Anchor, Anchoring, HostClock, STEP_NS, WallOffset};
+use crate::runtime::telemetry::event_sink::EventSink;
+use crate::types::{Nanos, NodeId, Timestamp};
+
+/// How long a problem must last before it is reported, ns. Delayed messages cause short ones.
+const REPORT_AFTER_NS: u64 = Nanos::SECOND;
+/// Cluster time that is ahead by more than this is reported, ns. Two clocks that both agree with
+/// the majority can differ by this much.
+const AHEAD_NS: u64 = 2 * TOLERANCE_NS;
+
+/// A problem that is reported once, after it has lasted.
+#[derive(Debug, Default)]
+struct Problem {
+    since: Option<Nanos>,
+    /// Its size in milliseconds, once it is reported.
+    size_ms: Option<i64>,
+}
+
+impl Problem {
+    /// Takes its present size, ns. Returns whether its beginning or its end must be reported.
+    fn update(&mut self, now: Nanos, size_ns: Option<i64>) -> bool {
+        self.since = size_ns.map(|_| self.since.unwrap_or(now));
+        let lasts = self.since.is_some_and(|since| now.since(since) >= REPORT_AFTER_NS);
+        let reported = self.size_ms.is_some();
+        self.size_ms = size_ns.filter(|_| lasts).map(|ns| ns / Nanos::MILLISECOND.cast_signed());
+        reported != lasts
+    }
+}
+
+/// The control thread's view of the clocks.
+#[derive(Debug)]
+pub(crate) struct ClockMonitor {
+    guard: ClockGuard,
+    published: Anchoring,
+    /// The previous reading of the host's clocks.
+    last: Anchor,
+    skew: Problem,
+    ahead: Problem,
+}
+
+impl ClockMonitor {
+    pub(crate) fn new(own: NodeId) -> Self {
+        let last = Anchor::measure(HostClock);
+        let (guard, published) =
+            (ClockGuard::new(own, last.monotonic, last.wall), Anchoring::new(last));
+        Self { guard, published, last, skew: Problem::default(), ahead: Problem::default() }
+    }
+
+    /// The source of timestamps for entries.
+    pub(crate) fn reader(&self) -> WallOffset {
+        self.published.reader()
+    }
+
+    /// Records the wall clock of another member.
+    pub(crate) fn hear(&mut self, node: NodeId, wall: Timestamp) {
+        self.guard.hear(HostClock.now(), node, wall);
+    }
+
+    /// Reads the host's clocks and publishes the time to use.
+    pub(crate) fn update(
+        &mut self,
+        members: &[Member],
+        cluster: Timestamp,
+        events: &mut EventSink,
+    ) {
+        let host = Anchor::measure(HostClock);
+        let now = host.monotonic;
+        let jump = host.offset().saturating_sub(self.last.offset());
+        self.last = host;
+        if jump.saturating_abs() >= STEP_NS {
+            events.line(1114, &format!("the wall clock jumped by {jump} ns"));
+        }
+        let skew = self.guard.update(now, host.wall, members);
+        let time = self.guard.time(now);
+        self.published.correct(Anchor { wall: time, monotonic: now });
+        if self.skew.update(now, skew) {
+            match self.skew.size_ms {
+                Some(ms) => events.line(1250, &skew_text(ms)),
+                None => events.line(1251, "this host's wall clock is used for cluster time again"),
+            }
+        }
+        let ahead = cluster.0.saturating_sub(time.0);
+        let ahead = (ahead > AHEAD_NS).then(|| i64::try_from(ahead).unwrap_or(i64::MAX));
+        if self.ahead.update(now, ahead)
+            && let Some(ms) = self.ahead.size_ms
+        {
+            let text = format!(
+                "cluster time is {ms} ms ahead of the wall clock, and stands still until the clock \
+                 reaches it; timers wait until then. Check the time synchronization of all hosts"
+            );
+            events.line(1252, &text);
+        }
+    }
+
+    /// The `clock` object of the status. A value is null while there is no such problem.
+    pub(crate) fn json(&self) -> Value {
+        json!({"skew_ms": self.skew.size_ms, "cluster_time_ahead_ms": self.ahead.size_ms})
+    }
+}
+
+fn skew_text(ms: i64) -> String {
+    let direction = if ms > 0 { "ahead of" } else { "behind" };
+    format!(
+        "this host's wall clock is {} ms {direction} the group's, and is not used for cluster time. \
+         Check the time synchronization of all hosts",
+        ms.unsigned_abs()
+    )
+}

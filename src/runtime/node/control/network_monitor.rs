@@ -1,0 +1,257 @@
+//! Turns the network state that the core publishes into events and status.
+
+use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::io;
+use std::os::fd::OwnedFd;
+
+use serde_json::{Value, json};
+
+use crate::control::changes::Changes;
+use crate::control::election::Election;
+use crate::frame::members::ListedMember;
+use crate::io::udp::kernel_drops;
+use crate::limits::NODES_MAX;
+use crate::link::{FollowerWords, SharedWords};
+use crate::runtime::config::{Settings, TransportKind};
+use crate::runtime::environment::LiveNetwork;
+use crate::runtime::names::address_book::AddressBook;
+use crate::runtime::telemetry::event_sink::EventSink;
+use crate::stream::datagram::{REFUSE_BOOTSTRAPPING, STATUS_ENTERING};
+use crate::stream::network::PathOptions;
+use crate::types::{Leadership, Nanos, NodeId};
+
+/// How long a member must lack multicast, or the whole log, before that is reported.
+const PATIENCE_NS: u64 = 2 * Nanos::SECOND;
+/// A member whose last control message is older than this is down, not cut off from the log.
+const CONTROL_SILENT_NS: u64 = Nanos::SECOND;
+/// Longest step that is counted, so that a pause of this process proves nothing.
+const STEP_NS_MAX: u64 = 100 * Nanos::MILLISECOND;
+/// Least time between two reports of failed sends with different errors, and with the same one.
+const SEND_FAILURES_NS: [u64; 2] = [5 * Nanos::SECOND, 600 * Nanos::SECOND];
+
+/// What has been reported about one member. It is kept across terms, so that a fault which ends
+/// each term early is reported too.
+#[derive(Clone, Copy, Debug, Default)]
+struct Member {
+    multicast: Option<bool>,
+    /// Time in this term for which it has answered and still gets unicast.
+    unicast_ns: u64,
+    datagram_bytes: Option<u64>,
+    /// Its position at the last look.
+    verified: u64,
+    /// Time for which it has answered control messages but taken none of the log.
+    starved_ns: u64,
+    starvation_reported: bool,
+    /// It has received multicast in this term.
+    had_multicast: bool,
+}
+
+/// The reporter.
+#[derive(Debug)]
+pub(crate) struct NetworkMonitor {
+    options: Option<PathOptions>,
+    /// The core's sockets, whose drop counters the core has no time to read.
+    sockets: Vec<OwnedFd>,
+    forced_multicast: bool,
+    leader_timeout_ns: u64,
+    members: [Member; NODES_MAX],
+    term: u64,
+    looked_at: Nanos,
+    /// The count of failed sends at the last look; the errno and time of the last report.
+    send_failures: u64,
+    send_report: Option<(u64, Nanos)>,
+    /// The count of received multicast datagrams, and when it last changed.
+    multicasts: (u64, Option<Nanos>),
+}
+
+fn load(word: &AtomicU64) -> u64 {
+    word.load(Relaxed)
+}
+
+/// The members that this node leads, each with its row.
+fn followers(words: &SharedWords) -> impl Iterator<Item = (NodeId, &FollowerWords)> {
+    let node = |row: &FollowerWords| u16::try_from(load(&row.node).checked_sub(1)?).ok();
+    words.followers.iter().filter_map(move |row| Some((NodeId(node(row)?), row)))
+}
+
+const fn transport_name(multicast: bool) -> &'static str {
+    if multicast { "multicast" } else { "unicast" }
+}
+
+impl NetworkMonitor {
+    pub(crate) fn new(settings: &Settings, network: &impl LiveNetwork) -> Self {
+        Self {
+            options: network.path_options(),
+            sockets: network.descriptors().filter_map(|fd| fd.try_clone_to_owned().ok()).collect(),
+            forced_multicast: settings.transport.kind == TransportKind::Multicast,
+            leader_timeout_ns: settings.timing.leader_timeout_ns,
+            members: [Member::default(); NODES_MAX],
+            term: 0,
+            looked_at: Nanos(0),
+            send_failures: 0,
+            send_report: None,
+            multicasts: (0, None),
+        }
+    }
+
+    fn chooses_per_member(&self) -> bool {
+        self.options.is_some_and(|options| options.optional_multicast)
+    }
+
+    /// Reports what has changed since the last call.
+    pub(crate) fn look(
+        &mut self,
+        now: Nanos,
+        words: &SharedWords,
+        addresses: &AddressBook,
+        events: &mut EventSink,
+    ) {
+        let step_ns = now.since(core::mem::replace(&mut self.looked_at, now)).min(STEP_NS_MAX);
+        if core::mem::replace(&mut self.term, load(&words.term)) != self.term {
+            for member in &mut self.members {
+                (member.unicast_ns, member.had_multicast) = (0, false);
+            }
+        }
+        for (node, row) in followers(words) {
+            let Some(&(mut member)) = self.members.get(usize::from(node.0)) else { continue };
+            let echo = Nanos(load(&row.echo));
+            let receives = echo > Nanos(0) && now.since(echo) <= self.leader_timeout_ns;
+            let answers = addresses.heard(node).is_some_and(|at| now.since(at) < CONTROL_SILENT_NS);
+            if receives {
+                self.report_transport(&mut member, (node, row), step_ns, events);
+                self.report_size(&mut member, (node, row), events);
+            }
+            // A member that catches up over TCP acknowledges nothing here, and that is in order.
+            let streams = load(&row.flags) & u64::from(STATUS_ENTERING) == 0;
+            let verified = load(&row.verified);
+            let unmoved = core::mem::replace(&mut member.verified, verified) == verified;
+            let stuck = streams && unmoved && verified < load(&words.verified);
+            if receives && !stuck {
+                (member.starved_ns, member.starvation_reported) = (0, false);
+            } else if answers {
+                member.starved_ns += step_ns;
+                self.report_starvation(&mut member, node, events);
+            } else {
+                member.starved_ns = 0;
+            }
+            self.members[usize::from(node.0)] = member;
+        }
+        let multicasts = load(&words.multicasts_received);
+        if multicasts != self.multicasts.0 {
+            self.multicasts = (multicasts, (multicasts != 0).then_some(now));
+        }
+        words.dropped_kernel.store(self.sockets.iter().filter_map(kernel_drops).sum(), Relaxed);
+        self.report_send_failures(now, words, events);
+    }
+
+    fn report_transport(
+        &self,
+        member: &mut Member,
+        (node, row): (NodeId, &FollowerWords),
+        step_ns: u64,
+        events: &mut EventSink,
+    ) {
+        let multicast = load(&row.multicast) != 0;
+        member.had_multicast |= multicast;
+        member.unicast_ns += if multicast { 0 } else { step_ns };
+        // Every term starts with unicast, which is not worth a report.
+        let settled = member.had_multicast || member.unicast_ns >= PATIENCE_NS;
+        if !self.chooses_per_member() || !settled || member.multicast == Some(multicast) {
+            return;
+        }
+        member.multicast = Some(multicast);
+        if multicast {
+            events.line(1200, &format!("node {node} receives multicast; sending by multicast"));
+        } else {
+            let verb = if member.had_multicast { "stopped receiving" } else { "does not receive" };
+            events.line(1201, &format!("node {node} {verb} multicast; sending by unicast"));
+        }
+    }
+
+    fn report_size(
+        &self,
+        member: &mut Member,
+        (node, row): (NodeId, &FollowerWords),
+        events: &mut EventSink,
+    ) {
+        let Some(full) = self.options.map(|options| options.datagram_bytes as u64) else { return };
+        let bytes = load(&row.datagram_bytes);
+        let before = member.datagram_bytes.unwrap_or(full);
+        if bytes == 0 || bytes == before {
+            return;
+        }
+        member.datagram_bytes = Some(bytes);
+        if bytes < full {
+            let text = format!(
+                "the path to node {node} drops datagrams of {before} bytes but delivers heartbeats \
+                 (small MTU); sending at most {bytes} bytes. Correct the MTU, or set \
+                 transport.datagram_bytes = {bytes}"
+            );
+            events.line(1202, &text);
+        } else {
+            events.line(1203, &format!("the path to node {node} carries {full} bytes again"));
+        }
+    }
+
+    fn report_starvation(&self, member: &mut Member, node: NodeId, events: &mut EventSink) {
+        let due = member.starved_ns >= PATIENCE_NS.max(self.leader_timeout_ns);
+        if !due || core::mem::replace(&mut member.starvation_reported, true) {
+            return;
+        }
+        let remedy = if self.forced_multicast {
+            "Check that multicast reaches it, or set transport.kind = \"auto\""
+        } else {
+            "Check that the firewalls pass UDP between the data ports"
+        };
+        let text = format!(
+            "node {node} answers control messages but does not acknowledge the log. {remedy}; \
+             `quorate doctor` tests the network"
+        );
+        events.line(1204, &text);
+    }
+
+    fn report_send_failures(&mut self, now: Nanos, words: &SharedWords, events: &mut EventSink) {
+        let (failures, errno) = (load(&words.send_failures), load(&words.send_errno));
+        let waited = |(before, at)| now.since(at) >= SEND_FAILURES_NS[usize::from(before == errno)];
+        let failing = core::mem::replace(&mut self.send_failures, failures) != failures;
+        if failing && errno != 0 && self.send_report.is_none_or(waited) {
+            self.send_report = Some((errno, now));
+            let error = io::Error::from_raw_os_error(errno as i32);
+            let text =
+                format!("cannot send on the data socket: {error}; {failures} datagrams so far");
+            events.line(1205, &text);
+        }
+    }
+
+    /// Publishes which voters are silent, for the core to tell clients that it turns away.
+    pub(crate) fn share_absent_voters(words: &SharedWords, election: &Election, changes: &Changes) {
+        let is_absent = |node| node != changes.own() && election.present().all(|n| n != node);
+        let voters = changes.list().members().filter(|member| member.is_voter());
+        let absent = voters.map(ListedMember::node).filter(|node| is_absent(*node));
+        let mut bits = absent.fold(0, |bits, node| bits | 1 << (usize::from(node.0) % NODES_MAX));
+        if election.promised() == Leadership::default() && !changes.is_logged() {
+            bits |= REFUSE_BOOTSTRAPPING;
+        }
+        words.absent_voters.store(bits.into(), Relaxed);
+    }
+
+    /// Adds this node's transport, and on a leader each member's, to a status.
+    pub(crate) fn describe(&self, now: Nanos, words: &SharedWords, status: &mut Value) {
+        let configured = status["transport"] == "multicast";
+        let multicast = |row: &FollowerWords| configured || load(&row.multicast) != 0;
+        let member = |(node, row): (NodeId, &FollowerWords)| {
+            let (transport, bytes) = (transport_name(multicast(row)), load(&row.datagram_bytes));
+            json!({"node": node.0, "transport": transport, "datagram_bytes": bytes})
+        };
+        status["member_transports"] = followers(words).map(member).collect();
+        if self.chooses_per_member() {
+            let receives =
+                self.multicasts.1.is_some_and(|at| now.since(at) <= self.leader_timeout_ns);
+            let sends = followers(words).any(|(_, row)| multicast(row));
+            status["transport"] = transport_name(receives || sends).into();
+        }
+        let errno = load(&words.send_errno);
+        let error = (errno != 0).then(|| io::Error::from_raw_os_error(errno as i32).to_string());
+        status["send_error"] = error.into();
+    }
+}

@@ -1,0 +1,6 @@
+//! Background work on stored data: snapshots, retention, scrubbing and truncation reports.
+
+pub(crate) mod retention;
+pub(crate) mod scrub;
+pub(crate) mod snapshots;
+pub(crate) mod truncation_report;

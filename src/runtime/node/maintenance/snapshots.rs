@@ -1,0 +1,267 @@
+//! The replay worker's thread, and what the control thread says of it.
+
+use std::io::{self, ErrorKind};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use crossbeam_channel::{Receiver, Sender, bounded};
+use serde_json::{Value, json};
+
+use super::retention::RetentionWork;
+use super::scrub::ScrubWorker;
+use crate::io::background;
+use crate::io::clock::HostClock;
+use crate::io::wake::{Parker, Waker};
+use crate::journal::scrub::trouble_in;
+use crate::journal::snapshot::Stamp;
+use crate::link::{Shared, ThreadOf};
+use crate::replica::snapshotter::{SnapshotEvent, Snapshotter};
+use crate::runtime::environment::Storage;
+use crate::runtime::node::cycle_timer::Cycles;
+use crate::runtime::node::threads::Common;
+use crate::runtime::telemetry::event_sink::EventSink;
+use crate::service::Service;
+use crate::types::{Nanos, Position};
+
+/// How often the worker looks whether there is something to do, ns: who asks it for a snapshot wakes it, and the end of the node.
+const LOOK_NS: u64 = 200 * Nanos::MILLISECOND;
+/// Longest sleep to keep to a rate: the end of the node is looked for as often.
+const PACE_NAP: Duration = Duration::from_millis(50);
+/// While a file is repaired: bytes of another node may be here any moment.
+const REPAIR_LOOK: Duration = Duration::from_millis(1);
+/// Events of the worker that wait for control, at most.
+const EVENTS_MAX: usize = 16;
+
+/// Number of the newest request.
+type Asked = Arc<AtomicU64>;
+
+/// The worker's thread.
+pub(crate) struct SnapshotThread<E: Storage, S> {
+    machine: Snapshotter<E::Disk, S>,
+    retention: RetentionWork<E::Disk>,
+    scrub: ScrubWorker<E::Disk>,
+    ended: Arc<AtomicBool>,
+    shared: Shared,
+    bytes_per_second: u64,
+    asked: Asked,
+    events: Sender<SnapshotEvent>,
+    parker: Parker,
+}
+
+/// Where control hears of it, and asks it.
+pub(crate) struct SnapshotDesk {
+    asked: Asked,
+    waker: Waker,
+    events: Receiver<SnapshotEvent>,
+    newest: Option<Stamp>,
+    answered: u64,
+    failure: Option<String>,
+}
+
+impl<E: Storage, S: Service + Clone> SnapshotThread<E, S> {
+    /// The thread of a worker, not started yet, and control's side of it. The state of the node began with `newest`.
+    pub(crate) fn new(
+        machine: Snapshotter<E::Disk, S>,
+        (retention, scrub): (RetentionWork<E::Disk>, ScrubWorker<E::Disk>),
+        newest: Option<Stamp>,
+        common: &Common,
+        bytes_per_second: u64,
+        (parker, waker): (Parker, Waker),
+    ) -> (Self, SnapshotDesk) {
+        let (ended, shared) = (Arc::clone(&common.ended), Arc::clone(&common.shared));
+        let asked = Asked::default();
+        let (send, events) = bounded(EVENTS_MAX);
+        let to_worker = Arc::clone(&asked);
+        let desk =
+            SnapshotDesk { asked: to_worker, waker, events, newest, answered: 0, failure: None };
+        let thread = Self {
+            machine,
+            retention,
+            scrub,
+            ended,
+            shared,
+            bytes_per_second,
+            asked,
+            events: send,
+            parker,
+        };
+        (thread, desk)
+    }
+
+    /// Runs until the node ends.
+    pub(crate) fn run(mut self) {
+        let (ended, clock) = (Arc::clone(&self.ended), HostClock);
+        let mut pace = Pace::new(self.bytes_per_second, &ended);
+        let mut slow = Pace::new(self.scrub.bytes_per_second(), &ended);
+        let mut cycles = Cycles::new(ThreadOf::Snapshot);
+        while !ended.load(Ordering::Acquire) {
+            let began = clock.now();
+            let asked = self.asked.load(Ordering::Acquire);
+            self.machine.ask(asked);
+            let mut done = self.machine.step(clock.now(), &mut |bytes| pace.take(bytes as u64));
+            while let Some(event) = self.machine.poll_event() {
+                if let SnapshotEvent::Failed { error, .. } = &event
+                    && let Some(position) = trouble_in(error)
+                {
+                    self.scrub.suspect(position);
+                }
+                // Control takes them every 50 ms; there are a few an hour.
+                let _ = self.events.try_send(event);
+            }
+            if done == 0 {
+                done = self.let_go(clock.now(), &mut pace);
+            }
+            let waited =
+                if done > 0 { pace.take(done) } else { self.scrub_some(clock, &mut slow, asked) };
+            if waited.is_err() {
+                break;
+            }
+            let napped = pace.take_napped() + slow.take_napped();
+            cycles.took(done > 0, clock.now().since(began).saturating_sub(napped));
+            cycles.share(self.shared.words());
+        }
+    }
+}
+
+impl<E: Storage, S: Service + Clone> SnapshotThread<E, S> {
+    /// Between two snapshots: what may leave the log leaves.
+    fn let_go(&mut self, now: Nanos, pace: &mut Pace<'_>) -> u64 {
+        let (done, moved) = self.retention.step(now, &mut |bytes| pace.take(bytes as u64));
+        if moved {
+            // What cannot be looked at now is looked at when the next one is taken.
+            let _ = self.machine.look_again();
+        }
+        done
+    }
+
+    /// There is nothing else to do: the durable files are read again, or repaired.
+    fn scrub_some(&mut self, clock: HostClock, pace: &mut Pace<'_>, asked: u64) -> io::Result<()> {
+        let done = self.scrub.turn(clock.now());
+        while let Some(position) = self.scrub.bad_snapshot() {
+            self.machine.lose(position);
+        }
+        if self.scrub.brought() {
+            // What cannot be looked at now is looked at when the next one is taken.
+            let _ = self.machine.brought();
+        }
+        if self.scrub.is_repairing() {
+            if done == 0 {
+                pace.napping(|| std::thread::sleep(REPAIR_LOOK));
+            }
+            return Ok(());
+        }
+        if done == 0 {
+            let mail = || {
+                self.asked.load(Ordering::Acquire) != asked || self.ended.load(Ordering::Acquire)
+            };
+            pace.napping(|| self.parker.park(core::iter::empty(), Some(LOOK_NS), mail));
+        }
+        pace.take(done)
+    }
+}
+
+/// Keeps to a rate by waiting for each piece.
+struct Pace<'a> {
+    bytes_per_second: u64,
+    ended: &'a AtomicBool,
+    /// So long it slept, ns: that is no work.
+    napped_ns: u64,
+}
+
+impl<'a> Pace<'a> {
+    const fn new(bytes_per_second: u64, ended: &'a AtomicBool) -> Self {
+        Self { bytes_per_second, ended, napped_ns: 0 }
+    }
+
+    fn napping<T>(&mut self, nap: impl FnOnce() -> T) {
+        let began = HostClock.now();
+        nap();
+        self.napped_ns += HostClock.now().since(began);
+    }
+
+    /// How long it slept since this was last asked, ns.
+    fn take_napped(&mut self) -> u64 {
+        core::mem::take(&mut self.napped_ns)
+    }
+
+    /// Waits as long as `bytes` take. An error says that the node ends.
+    fn take(&mut self, bytes: u64) -> io::Result<()> {
+        background::give_way();
+        let wait_ns =
+            u128::from(bytes) * u128::from(Nanos::SECOND) / u128::from(self.bytes_per_second);
+        let mut left = Duration::from_nanos(wait_ns as u64);
+        loop {
+            if self.ended.load(Ordering::Acquire) {
+                return Err(ErrorKind::Interrupted.into());
+            }
+            if left.is_zero() {
+                return Ok(());
+            }
+            let nap = left.min(PACE_NAP);
+            self.napping(|| std::thread::sleep(nap));
+            left -= nap;
+        }
+    }
+}
+
+impl SnapshotDesk {
+    /// Asks for a snapshot: the number of the request, for [`SnapshotDesk::json`].
+    pub(crate) fn ask(&self) -> Value {
+        let request = self.asked.fetch_add(1, Ordering::AcqRel) + 1;
+        self.waker.wake();
+        json!({"request": request})
+    }
+
+    /// Tells the operator what the worker reports.
+    pub(crate) fn tell(&mut self, events: &mut EventSink) {
+        while let Ok(event) = self.events.try_recv() {
+            match event {
+                SnapshotEvent::Taken { stamp, answers } => {
+                    events.line(1130, &format!("snapshot {}", describe(&stamp)));
+                    (self.newest, self.answered) = (Some(stamp), answers);
+                    self.failure = None;
+                }
+                SnapshotEvent::Current { answers, .. } => {
+                    (self.answered, self.failure) = (answers, None);
+                }
+                SnapshotEvent::Damaged { position, error, kept_at } => {
+                    events.line(1131, &damaged(position, &error, kept_at.as_deref()));
+                }
+                SnapshotEvent::Failed { error, answers } => {
+                    events.line(1132, &format!("no snapshot was taken: {error}"));
+                    (self.answered, self.failure) = (answers, Some(error.to_string()));
+                }
+            }
+        }
+    }
+
+    /// What `quorate status` shows.
+    pub(crate) fn json(&self) -> Value {
+        let newest = self.newest.as_ref().map(|stamp| {
+            json!({
+                "position": stamp.before.position.0, "sequence": stamp.before.sequence.0,
+                "state_hash": format!("{:016x}", stamp.state_hash), "bytes": stamp.state_bytes,
+            })
+        });
+        json!({"newest": newest, "answered": self.answered, "failure": self.failure})
+    }
+}
+
+/// A snapshot in a line.
+pub(crate) fn describe(stamp: &Stamp) -> String {
+    format!(
+        "at entry {}, position {}: {} bytes, state hash {:016x}",
+        stamp.before.sequence, stamp.before.position, stamp.state_bytes, stamp.state_hash
+    )
+}
+
+/// What is said of one that cannot be used.
+pub(crate) fn damaged(
+    position: Position,
+    error: &dyn std::error::Error,
+    kept_at: Option<&str>,
+) -> String {
+    let kept = kept_at.map_or_else(String::new, |name| format!("; it is kept in {name}"));
+    format!("the snapshot at {position} cannot be used: {error}{kept}")
+}

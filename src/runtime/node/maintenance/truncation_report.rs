@@ -1,0 +1,116 @@
+//! Loss reports: when something was cut, the replay worker's thread counts it from the file that keeps it.
+
+use std::io;
+
+use crossbeam_channel::{Receiver, Sender, bounded};
+
+use crate::control::event::Event;
+use crate::journal::recovery::RecoveryReport;
+use crate::journal::{Disk, loss};
+use crate::link::{CoreEvent, CoreToControl};
+use crate::runtime::telemetry::event_sink::EventSink;
+use crate::types::{Nanos, Position};
+
+/// Cuts that wait to be counted, at most: a node cuts once in a leadership.
+const LOSSES_MAX: usize = 16;
+/// How long the file of a cut is waited for, ns: a disk that stands still longer than this stops the node.
+const PATIENCE_NS: u64 = 60 * Nanos::SECOND;
+
+/// A cut that is to be counted.
+#[derive(Clone, Copy, Debug)]
+struct Cut {
+    from: Position,
+    to: Position,
+    /// Everything below had been promised.
+    promised: Position,
+}
+
+/// What there is to say of it.
+#[derive(Debug)]
+enum Report {
+    Counted(Event),
+    Failed(Cut, io::Error),
+}
+
+/// The worker's side.
+pub(crate) struct LossWorker<D> {
+    disk: D,
+    orders: Receiver<Cut>,
+    reports: Sender<Report>,
+    /// The one that is waited for, and until when.
+    waiting: Option<(Cut, Nanos)>,
+}
+
+/// Control's side.
+pub(crate) struct LossDesk {
+    orders: Sender<Cut>,
+    reports: Receiver<Report>,
+}
+
+/// Both sides.
+pub(crate) fn losses<D: Disk>(disk: D) -> (LossWorker<D>, LossDesk) {
+    let (to_worker, orders) = bounded(LOSSES_MAX);
+    let (reports, to_control) = bounded(LOSSES_MAX);
+    let worker = LossWorker { disk, orders, reports, waiting: None };
+    (worker, LossDesk { orders: to_worker, reports: to_control })
+}
+
+impl<D: Disk> LossWorker<D> {
+    /// Looks for the file of a cut, and counts what is in it.
+    pub(crate) fn turn(&mut self, now: Nanos) {
+        if self.waiting.is_none() {
+            self.waiting = self.orders.try_recv().ok().map(|cut| (cut, now.plus(PATIENCE_NS)));
+        }
+        let Some((cut, until)) = self.waiting else { return };
+        let report = match self.count(cut) {
+            Ok(None) if now < until => return,
+            Ok(None) => Report::Failed(cut, io::ErrorKind::NotFound.into()),
+            Ok(Some(event)) => Report::Counted(event),
+            Err(error) => Report::Failed(cut, error),
+        };
+        // Control takes them every 50 ms.
+        let _ = self.reports.try_send(report);
+        self.waiting = None;
+    }
+
+    fn count(&self, cut: Cut) -> io::Result<Option<Event>> {
+        let Some(file) = loss::kept_file(&self.disk, cut.from, cut.to)? else { return Ok(None) };
+        let loss = loss::count(&self.disk, &file, cut.to, cut.promised)?;
+        Ok(Some(Event::Lost { loss, file }))
+    }
+}
+
+impl LossDesk {
+    /// Has counted what a start cut.
+    pub(crate) fn begin(&self, report: &RecoveryReport) {
+        if let Some(cut) = &report.cut {
+            self.cut(cut.from, cut.to, if cut.promised { cut.to } else { cut.from });
+        }
+    }
+
+    /// Has a cut counted.
+    fn cut(&self, from: Position, to: Position, promised: Position) {
+        // A node that cuts so often that these wait has told of each already, without the sessions.
+        let _ = self.orders.try_send(Cut { from, to, promised });
+    }
+
+    /// Hears of cuts.
+    pub(crate) fn on_core(&self, fact: &CoreToControl) {
+        if let CoreToControl::Event(CoreEvent::Cut { from, to, promised_bytes, .. }) = *fact {
+            self.cut(from, to, from.plus(promised_bytes));
+        }
+    }
+
+    /// Tells the operator.
+    pub(crate) fn tell(&self, events: &mut EventSink) {
+        while let Ok(report) = self.reports.try_recv() {
+            match report {
+                Report::Counted(event) => events.event(&event),
+                Report::Failed(Cut { from, to, .. }, error) => {
+                    let text = format!("what was cut from {from} to {to} was not counted: {error}");
+                    events.line(1123, &text);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,6 @@
+//! Recovery of a node that is not serving: start-up repair, restarts and forced recovery.
+
+pub mod discard;
+pub mod force_new_cluster;
+pub(crate) mod restart;
+pub(crate) mod startup_repair;

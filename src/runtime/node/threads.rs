@@ -1,0 +1,428 @@
+//! The loops of the core, sync and keeper threads: thin shells around their machines.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use crossbeam_channel::{Receiver, Sender, bounded};
+
+use super::cycle_timer::{CpuWaits, Cycles};
+use super::idle::{Deadlines, IdleKind, Idler};
+use crate::io::background;
+use crate::io::clock::{HostClock, WallOffset};
+use crate::io::wake::{Parker, Waker, Woke};
+use crate::journal::keeper::{Keeper, KeeperEvent};
+use crate::journal::syncer::Syncer;
+use crate::link::{Durability, Rung, Shared, SharedWords, ThreadOf};
+use crate::replica::{Core, Now};
+use crate::runtime::config::{Settings, ThreadSettings};
+use crate::runtime::environment::{Environment, LiveNetwork, MemoryOf, Storage, Transport, ViewOf};
+use crate::service::Service;
+use crate::types::{Nanos, Position};
+
+/// How often the counters of the network are shared, ns.
+const COUNTERS_NS: u64 = 5 * Nanos::MILLISECOND;
+/// Longest sleep of the sync thread while nothing is to be synced, ns: bytes wake it, and the end of the node.
+const SYNC_SLEEP_NS: u64 = 200 * Nanos::MILLISECOND;
+/// Where nobody waits for the disk, sync gathers at least this long, ns: it leaves the CPU to those who work.
+const MEMORY_GROUP_DELAY_NS: u64 = 5 * Nanos::MILLISECOND;
+/// More bytes than this it writes there as background work.
+const BULK_BYTES: u64 = 32 * 1024;
+/// But with more than this it does not keep up: neither it nor the keeper gives way.
+const BACKLOG_BYTES: u64 = 32 * 1024 * 1024;
+/// The shared word `role` of a leader.
+const ROLE_LEADER: u64 = 2;
+/// How often the keeper looks by itself what the core gave back, ns.
+const KEEPER_SLEEP_NS: u64 = 2 * Nanos::MILLISECOND;
+/// After so many looks in vain it sleeps until the log or the disk reaches another segment, or for so long, ns.
+const KEEPER_LOOKS: u32 = 50;
+const KEEPER_QUIET_SLEEP_NS: u64 = 200 * Nanos::MILLISECOND;
+
+/// The core of a node in an environment.
+pub(crate) type CoreOf<E, S> = Core<<E as Transport>::Network, MemoryOf<E>, S>;
+
+/// What the threads of a node have in common.
+pub(crate) struct Common {
+    pub(crate) shared: Shared,
+    /// Set when all must end.
+    pub(crate) ended: Arc<AtomicBool>,
+    /// Ends a sleep of the core.
+    pub(crate) core_waker: Waker,
+}
+
+/// The sleep of the sync thread while it gathers bytes. The core does not ring for each of them, but when somebody begins to
+/// wait for the disk: a follower that becomes the leader would else keep its first clients waiting for the rest of it.
+#[derive(Debug)]
+pub(crate) struct Gathering(pub(crate) Parker);
+
+/// The core's side of it.
+#[derive(Debug)]
+pub(crate) struct Hurry {
+    waker: Waker,
+    rung: Option<Rung>,
+}
+
+impl Gathering {
+    /// For so long, or until the node is on another rung than that.
+    fn sleep(&self, words: &SharedWords, on: Option<Rung>, ns: u64) -> Woke {
+        self.0.park(core::iter::empty(), Some(ns), || rung(words) != on)
+    }
+}
+
+impl Hurry {
+    pub(crate) const fn new(waker: Waker) -> Self {
+        Self { waker, rung: None }
+    }
+
+    fn look(&mut self, words: &SharedWords) {
+        let now = rung(words);
+        if core::mem::replace(&mut self.rung, now) != now {
+            self.waker.wake();
+        }
+    }
+}
+
+/// The core thread.
+pub(crate) struct CoreThread<E: Environment, S> {
+    core: CoreOf<E, S>,
+    idler: Idler,
+    hurry: Hurry,
+    clock: HostClock,
+    wall: WallOffset,
+    own_cycles: bool,
+    ended: Arc<AtomicBool>,
+    shared: Shared,
+}
+
+impl<E: Environment, S: Service> CoreThread<E, S> {
+    /// The thread, not started yet.
+    pub(crate) fn new(
+        core: CoreOf<E, S>,
+        (idler, hurry): (Idler, Hurry),
+        wall: WallOffset,
+        common: &Common,
+        settings: &ThreadSettings,
+    ) -> Self {
+        let (ended, shared) = (Arc::clone(&common.ended), Arc::clone(&common.shared));
+        let own_cycles = settings.own_cycles;
+        Self { core, idler, hurry, clock: HostClock, wall, own_cycles, ended, shared }
+    }
+
+    /// Runs until the node ends; gives the core back.
+    pub(crate) fn run(mut self) -> CoreOf<E, S> {
+        // One reading of the clock serves a duty cycle and the idling before it.
+        let mut at = self.clock.now();
+        let mut cycles = Cycles::new(ThreadOf::Core);
+        let mut waits = self.own_cycles.then(CpuWaits::of_this_thread).unwrap_or_default();
+        let mut share_at = Nanos(0);
+        loop {
+            let work = self.core.step(Now { at, time: self.wall.timestamp(at) });
+            if self.ended.load(Ordering::Acquire) {
+                return self.core;
+            }
+            self.hurry.look(self.shared.words());
+            if at >= share_at {
+                share_at = at.plus(COUNTERS_NS);
+                share(&cycles, self.core.network(), &self.shared);
+            }
+            let deadlines = self.core.deadlines();
+            let release = self.core.network().next_release();
+            let soft = [deadlines.soft, release].into_iter().flatten().min();
+            let deadlines = Deadlines { sharp: deadlines.sharp, soft };
+            let began = at;
+            at = self.clock.now();
+            cycles.took(work > 0, at.since(began).saturating_sub(waits.take_ns()));
+            let (core, network) = (&self.core, self.core.network());
+            let mail = || core.has_mail() || network.waits();
+            self.idler.idle(work, deadlines, at, network.descriptors(), mail);
+            if work == 0 {
+                at = self.clock.now();
+                waits.take_ns();
+            }
+        }
+    }
+}
+
+/// Shows the counters of the core thread and of its network.
+fn share(cycles: &Cycles, network: &impl LiveNetwork, shared: &Shared) {
+    let words = shared.words();
+    let errno = network.last_send_errno().map_or(0, i32::unsigned_abs);
+    words.send_errno.store(errno.into(), Ordering::Relaxed);
+    let network = network.counters();
+    cycles.share(words);
+    words.dropped_truncated.store(network.truncated, Ordering::Relaxed);
+    words.offload_refused.store(network.offload_refused, Ordering::Relaxed);
+    words.receive_failures.store(network.receive_failures, Ordering::Relaxed);
+    words.datagrams_sent.store(network.datagrams_sent, Ordering::Relaxed);
+    words.bytes_sent.store(network.bytes_sent, Ordering::Relaxed);
+    words.send_failures.store(network.send_failures, Ordering::Relaxed);
+    words.dropped_fault.store(network.faults.lost, Ordering::Relaxed);
+    let [untagged, unknown_key, wrong_tag, replayed] = network.refused;
+    words.refused_untagged.store(untagged, Ordering::Relaxed);
+    words.refused_unknown_key.store(unknown_key, Ordering::Relaxed);
+    words.refused_wrong_tag.store(wrong_tag, Ordering::Relaxed);
+    words.refused_replayed.store(replayed, Ordering::Relaxed);
+}
+
+/// The sync thread.
+pub(crate) struct SyncThread<E: Storage> {
+    syncer: Syncer<E::Disk, ViewOf<E>>,
+    parker: Parker,
+    gathering: Gathering,
+    shared: Shared,
+    clock: HostClock,
+    ended: Arc<AtomicBool>,
+    core_waker: Waker,
+    keeper_waker: Waker,
+    /// Where the log and the disk were when the keeper was last told: the segments that are being filled, and synced.
+    reached: [Position; 2],
+    segment_bytes: u64,
+    /// How long it gathers where somebody waits for the disk, ns.
+    group_delay_ns: u64,
+}
+
+impl<E: Storage> SyncThread<E> {
+    /// The thread, not started yet.
+    pub(crate) fn new(
+        syncer: Syncer<E::Disk, ViewOf<E>>,
+        (parker, gathering): (Parker, Gathering),
+        keeper_waker: Waker,
+        settings: &Settings,
+        common: &Common,
+    ) -> Self {
+        let (ended, shared) = (Arc::clone(&common.ended), Arc::clone(&common.shared));
+        let core_waker = common.core_waker.clone();
+        Self {
+            syncer,
+            parker,
+            gathering,
+            shared,
+            clock: HostClock,
+            ended,
+            core_waker,
+            keeper_waker,
+            reached: [Position(0); 2],
+            segment_bytes: settings.group.segment_bytes,
+            group_delay_ns: settings.sync.group_delay_ns,
+        }
+    }
+
+    /// The keeper makes a segment when the log enters one, and takes one back when the disk has it.
+    fn ring_keeper(&mut self) {
+        let words = self.shared.words();
+        let at = [&words.verified, &words.durable]
+            .map(|word| Position(word.load(Ordering::Acquire)))
+            .map(|position| position.segment_base(self.segment_bytes));
+        if self.reached != at {
+            self.reached = at;
+            self.keeper_waker.wake();
+        }
+    }
+
+    /// Runs until the node ends; hands on what the disk refused, if it did.
+    pub(crate) fn run(mut self, failures: &Sender<String>) {
+        let mut cycles = Cycles::new(ThreadOf::Sync);
+        while !self.ended.load(Ordering::Acquire) {
+            let now = self.clock.now();
+            let on = rung(self.shared.words());
+            let delay_ns = group_delay(self.shared.words(), self.group_delay_ns);
+            self.syncer.set_group_delay_ns(delay_ns);
+            background::enter_if(sync_gives_way(self.shared.words()));
+            let work = self.syncer.step(now);
+            self.ring_keeper();
+            cycles.took(work > 0, self.clock.now().since(now));
+            cycles.share(self.shared.words());
+            if work > 0 {
+                if let Some(failure) = self.syncer.failure() {
+                    // There is one: it is final.
+                    let _ = failures.try_send(format!("{}: {}", failure.action, failure.error));
+                }
+                self.core_waker.wake();
+                continue;
+            }
+            let until = self.syncer.deadline().map_or(SYNC_SLEEP_NS, |at| at.since(now));
+            let until = until.min(SYNC_SLEEP_NS);
+            let words = self.shared.words();
+            let verified = || words.verified.load(Ordering::Acquire);
+            let seen = verified();
+            if words.durable.load(Ordering::Acquire) < seen {
+                self.gathering.sleep(words, on, until);
+            } else {
+                let ended = || self.ended.load(Ordering::Acquire);
+                let mail = || verified() != seen || self.syncer.has_mail() || ended();
+                self.parker.park(core::iter::empty(), Some(until), mail);
+            }
+        }
+    }
+}
+
+/// What this node's acknowledgement says in its present role.
+fn rung(words: &SharedWords) -> Option<Rung> {
+    let durability = Durability::of_value(words.durability.load(Ordering::Relaxed));
+    let leads = words.role.load(Ordering::Relaxed) == ROLE_LEADER;
+    durability.map(|of| if leads { of.leader } else { of.follower })
+}
+
+fn unsynced_bytes(words: &SharedWords) -> u64 {
+    words.verified.load(Ordering::Acquire).saturating_sub(words.durable.load(Ordering::Acquire))
+}
+
+/// Whether the disk keeps up with the log. If not no segment is given back, and the keeper makes each of fresh memory.
+fn keeps_up(words: &SharedWords) -> bool {
+    unsynced_bytes(words) <= BACKLOG_BYTES
+}
+
+/// A few bytes are written sooner than the CPU is handed over.
+fn sync_gives_way(words: &SharedWords) -> bool {
+    rung(words) == Some(Rung::Memory) && unsynced_bytes(words) > BULK_BYTES && keeps_up(words)
+}
+
+/// How long sync gathers now: where nobody waits for the disk, it need not be in a hurry.
+pub(crate) fn group_delay(words: &SharedWords, group_delay_ns: u64) -> u64 {
+    match rung(words) {
+        Some(Rung::Memory) => group_delay_ns.max(MEMORY_GROUP_DELAY_NS),
+        _ => group_delay_ns,
+    }
+}
+
+/// The keeper thread.
+pub(crate) struct KeeperThread<E: Storage> {
+    keeper: Keeper<E::Disk, E::HotTier>,
+    clock: HostClock,
+    ended: Arc<AtomicBool>,
+    parker: Parker,
+    core_waker: Waker,
+    events: Sender<KeeperEvent>,
+    shared: Shared,
+    /// The position up to which the log comes over the catch-up lane.
+    coming: Arc<AtomicU64>,
+}
+
+/// Reports of the keeper that wait for control, at most: it says each thing once.
+const KEEPER_EVENTS_MAX: usize = 64;
+
+impl<E: Storage> KeeperThread<E> {
+    /// The thread, not started yet, and where its reports come out.
+    pub(crate) fn new(
+        keeper: Keeper<E::Disk, E::HotTier>,
+        parker: Parker,
+        coming: Arc<AtomicU64>,
+        common: &Common,
+    ) -> (Self, Receiver<KeeperEvent>) {
+        let (events, reports) = bounded(KEEPER_EVENTS_MAX);
+        let (ended, core_waker) = (Arc::clone(&common.ended), common.core_waker.clone());
+        let (shared, clock) = (Arc::clone(&common.shared), HostClock);
+        (Self { keeper, clock, ended, parker, core_waker, events, shared, coming }, reports)
+    }
+
+    /// Runs until the node ends.
+    pub(crate) fn run(mut self) {
+        let mut quiet: u32 = 0;
+        let mut cycles = Cycles::new(ThreadOf::Keeper);
+        while !self.ended.load(Ordering::Acquire) {
+            let now = self.clock.now();
+            background::enter_if(keeps_up(self.shared.words()) && !self.keeper.is_behind());
+            self.keeper.catches_up_to(Position(self.coming.load(Ordering::Relaxed)));
+            let work = self.keeper.step(now);
+            cycles.took(work > 0, self.clock.now().since(now));
+            cycles.share(self.shared.words());
+            while let Some(event) = self.keeper.poll_event() {
+                // A full channel has enough to tell already.
+                let _ = self.events.try_send(event);
+            }
+            if work > 0 {
+                quiet = 0;
+                self.core_waker.wake();
+                continue;
+            }
+            quiet = quiet.saturating_add(1);
+            let longest =
+                if quiet > KEEPER_LOOKS { KEEPER_QUIET_SLEEP_NS } else { KEEPER_SLEEP_NS };
+            let retry = self.keeper.deadline().map_or(longest, |at| at.since(now));
+            let sleep_ns = retry.clamp(KEEPER_SLEEP_NS, longest);
+            let mail = || self.keeper.has_mail() || self.ended.load(Ordering::Acquire);
+            if self.parker.park(core::iter::empty(), Some(sleep_ns), mail) == Woke::Bell {
+                quiet = 0;
+            }
+            background::has_waited(self.clock.now().since(now));
+        }
+    }
+}
+
+/// The idle strategy that a word of the configuration names.
+pub(crate) fn idle_kind(idle: crate::runtime::config::Idle) -> IdleKind {
+    use crate::runtime::config::Idle;
+    match idle {
+        Idle::Adaptive => IdleKind::Adaptive,
+        Idle::Spin => IdleKind::Spin,
+        Idle::Yield => IdleKind::Yield,
+        Idle::Backoff => IdleKind::Backoff,
+        Idle::Park => IdleKind::Park,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::io::files::HostDisk;
+    use crate::io::test_directory::TestDirectory;
+    use crate::io::wake::parking;
+    use crate::journal::keeper::KeeperSettings;
+    use crate::journal::{Disk, DurableFile, HeapHotTier};
+    use crate::limits::SEGMENT_BYTES_MIN;
+    use crate::link::link;
+
+    #[test]
+    fn segments_that_a_catch_up_fills_are_reserved_and_the_one_in_which_it_ends_is_written() {
+        let directory = TestDirectory::new("keeper-bulk");
+        let disk = HostDisk::open(directory.path()).expect("a folder");
+        if !disk.create("trial").expect("a file").reserve(1) {
+            return eprintln!("SKIPPED: this file system reserves nothing");
+        }
+        let settings =
+            KeeperSettings { piece_bytes: 4096, ..KeeperSettings::new(SEGMENT_BYTES_MIN) };
+        let (core, _, _sync, link) = link();
+        let (hot, words) = (HeapHotTier::new(SEGMENT_BYTES_MIN, 1), SharedWords::default());
+        let start = Position(0);
+        let mut keeper = Keeper::new(disk, hot, link, Arc::new(words), settings, start, start);
+        keeper.catches_up_to(Position(2 * SEGMENT_BYTES_MIN - 32));
+        let steps = [0; 3].map(|_| {
+            let made = |_: &u64| keeper.step(Nanos(0)) > 0 && core.from_keeper.try_recv().is_ok();
+            (0..1_000).find(made).expect("a segment")
+        });
+        let spared = SEGMENT_BYTES_MIN / settings.piece_bytes;
+        assert_eq!(steps, [steps[2] - spared, steps[2], steps[2]]);
+    }
+
+    #[test]
+    fn sync_gives_way_with_many_bytes_that_nobody_waits_for_as_long_as_it_keeps_up() {
+        let gives_way = |follower, unsynced: u64| {
+            let words = SharedWords::default();
+            let ladder = Durability { leader: Rung::Disk, follower };
+            words.durability.store(ladder.value(), Ordering::Relaxed);
+            words.durable.store(1 << 40, Ordering::Relaxed);
+            words.verified.store((1 << 40) + unsynced, Ordering::Relaxed);
+            sync_gives_way(&words)
+        };
+        let unsynced = [BULK_BYTES, BULK_BYTES + 1, BACKLOG_BYTES, BACKLOG_BYTES + 1];
+        assert_eq!(unsynced.map(|n| gives_way(Rung::Memory, n)), [false, true, true, false]);
+        assert_eq!(unsynced.map(|n| gives_way(Rung::Disk, n)), [false; 4]);
+    }
+
+    #[test]
+    fn a13_a_follower_that_becomes_the_leader_gathers_no_longer() {
+        let (parker, waker) = parking().expect("a descriptor");
+        let (gathering, mut hurry) = (Gathering(parker), Hurry::new(waker));
+        let words = SharedWords::default();
+        let ladder = Durability { leader: Rung::Disk, follower: Rung::Memory };
+        words.durability.store(ladder.value(), Ordering::Relaxed);
+        hurry.look(&words);
+        let mut after = |role| {
+            gathering.0.prepare();
+            words.role.store(role, Ordering::Relaxed);
+            hurry.look(&words);
+            gathering.0.sleep(core::iter::empty(), Some(0))
+        };
+        assert_eq!([after(1), after(ROLE_LEADER)], [Woke::Timeout, Woke::Bell]);
+        assert_eq!(gathering.sleep(&words, Some(Rung::Memory), 0), Woke::Mail, "it rang before");
+    }
+}

@@ -1,0 +1,143 @@
+//! The certificates of a running node: new ones for its connections, and a word about those that are refused.
+
+use core::mem::{Discriminant, discriminant};
+use std::collections::HashMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use serde_json::{Value, json};
+
+use super::certificates::{CertificateFileError, Credentials, EXPIRY_WARNING, MemberHosts, date};
+use crate::frame::members::MemberList;
+use crate::runtime::admin::peers;
+use crate::runtime::admin::peers::Peer;
+use crate::runtime::config::Settings;
+use crate::runtime::edge::leader::LocationDesk;
+use crate::runtime::node::catch_up::LaneDesk;
+use crate::runtime::node::catch_up::transport::LaneFault;
+use crate::runtime::telemetry::event_sink::EventSink;
+use crate::types::{GroupId, Nanos, NodeId};
+
+/// Shortest time between two lines about refusals of one kind, ns.
+const TELL_NS: u64 = 60 * Nanos::SECOND;
+/// Shortest time between two lines about the end of the node's own certificate, ns.
+const REMIND_NS: u64 = 24 * 3600 * Nanos::SECOND;
+
+/// What control knows of the certificates.
+#[derive(Debug)]
+pub(crate) struct CertificateDesk {
+    /// Where the node's own is kept; none: connections are plain.
+    file: Option<PathBuf>,
+    of: (GroupId, NodeId),
+    /// The members' DNS names, as the catch-up transport has them.
+    hosts: MemberHosts,
+    /// The certificate in use.
+    current: Option<Arc<Credentials>>,
+    /// The connections still use an earlier certificate.
+    renewed: bool,
+    remind_at: Nanos,
+    tell_at: HashMap<Discriminant<LaneFault>, Nanos>,
+}
+
+impl CertificateDesk {
+    /// # Errors
+    /// The file cannot be used.
+    pub(crate) fn open(settings: &Settings) -> Result<Self, CertificateFileError> {
+        let (file, of) = (settings.keys.certificate.clone(), (settings.group.id, settings.node.id));
+        Ok(Self {
+            file,
+            of,
+            hosts: Peer::hosts(&peers::configured(settings)),
+            current: Credentials::configured(settings)?.map(Arc::new),
+            renewed: false,
+            remind_at: Nanos(0),
+            tell_at: HashMap::new(),
+        })
+    }
+
+    /// Whether connections between nodes prove who is at their ends.
+    pub(crate) const fn is_used(&self) -> bool {
+        self.file.is_some()
+    }
+
+    /// Reads the file again.
+    ///
+    /// # Errors
+    /// Why other nodes would reject its certificate.
+    pub(crate) fn fresh(&self) -> Result<Option<Credentials>, String> {
+        let (Some(path), (group, node)) = (&self.file, self.of) else { return Ok(None) };
+        let read = Credentials::read_with_hosts(path, group, node, self.hosts.clone());
+        let read = read.map_err(|error| error.to_string())?;
+        problem(&read, SystemTime::now()).map_or(Ok(Some(read)), Err)
+    }
+
+    /// Has it used for connections from now on.
+    pub(crate) fn use_now(&mut self, fresh: Option<Credentials>) {
+        (self.current, self.renewed) = (fresh.map(Arc::new), true);
+        self.remind_at = Nanos(0);
+    }
+
+    /// Makes the DNS names of a new member list the ones that certificates are checked against.
+    pub(crate) fn set_members(&mut self, list: &MemberList, lane: &LaneDesk) {
+        let hosts: MemberHosts = list.hosts().map(|(node, host)| (node, host.to_owned())).collect();
+        if hosts != self.hosts {
+            lane.set_hosts(hosts.clone());
+            (self.hosts, self.remind_at) = (hosts, Nanos(0));
+        }
+    }
+
+    /// Hands new ones to the lane, and says what is wrong with its connections, and when this node's certificate is about to end.
+    pub(crate) fn look(
+        &mut self,
+        now: Nanos,
+        (lane, locations): (&LaneDesk, &LocationDesk),
+        events: &mut EventSink,
+    ) {
+        if let Some(credentials) = &self.current
+            && core::mem::take(&mut self.renewed)
+        {
+            locations.renew(credentials);
+            lane.renew(Arc::clone(credentials));
+        }
+        while let Some((who, fault)) = lane.unproven() {
+            let tell_at = self.tell_at.entry(discriminant(&fault)).or_insert(Nanos(0));
+            if now >= *tell_at {
+                *tell_at = now.plus(TELL_NS);
+                events.line(1196, &format!("no catch-up connection: {who} {fault}"));
+            }
+        }
+        if let Some(current) = &self.current
+            && now >= self.remind_at
+        {
+            self.remind_at = now.plus(REMIND_NS);
+            let (time, until) = (SystemTime::now(), current.until());
+            if let Some(problem) = problem(current, time) {
+                events.line(1196, &problem);
+            } else if let Err(why) = current.check_name(self.hosts.clone(), self.of.1) {
+                let text =
+                    format!("the certificate of this node does not fit the member list: {why}");
+                events.line(1196, &text);
+            } else if until <= time + EXPIRY_WARNING {
+                events.line(1196, &format!("the certificate of this node ends at {}", date(until)));
+            }
+        }
+    }
+
+    /// For `quorate status`: until when the node's own is good.
+    pub(crate) fn json(&self) -> Value {
+        json!(self.current.as_ref().map(|current| date(current.until())))
+    }
+}
+
+/// Why other nodes reject the node's own certificate at `now`, if they do.
+fn problem(credentials: &Credentials, now: SystemTime) -> Option<String> {
+    if credentials.until() <= now {
+        return Some(format!(
+            "the certificate of this node ended at {}",
+            date(credentials.until())
+        ));
+    }
+    let why = credentials.check(now).err()?;
+    Some(format!("other nodes reject the certificate of this node: {why}"))
+}

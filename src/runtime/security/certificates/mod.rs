@@ -1,0 +1,542 @@
+//! Certificates: how nodes authenticate each other on TCP connections, and how they are issued.
+//!
+//! A node has one file with its certificate, its private key, and the authorities that it trusts.
+//! The names in a certificate must identify one member: see [`names`].
+
+mod chain;
+#[cfg(test)]
+mod company_tests;
+mod names;
+
+use core::fmt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use rcgen::{
+    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose, date_time_ymd,
+};
+use rustls::client::{Resumption, WantsClientCert};
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::version::TLS13;
+use rustls::{CertificateError, ClientConfig, ConfigBuilder, RootCertStore, ServerConfig};
+
+pub(crate) use self::chain::date;
+use self::chain::{Chain, UNKNOWN_ISSUER, system_time};
+pub(crate) use self::names::MemberHosts;
+use self::names::{MemberNames, MemberVerifier, node_name};
+use super::key_file::{KeyFileError, read_secret, write_secret};
+use crate::runtime::admin::peers;
+use crate::runtime::admin::peers::Peer;
+use crate::runtime::config::Settings;
+use crate::types::{GroupId, NodeId};
+
+/// An authority is good for so long, days.
+const AUTHORITY_DAYS: u32 = 20 * 365;
+/// A certificate holds from so long before it was made, for hosts whose clocks are behind.
+const BEFORE: Duration = Duration::from_secs(24 * 3600);
+/// Behind a certificate in a file.
+const END: &str = "-----END CERTIFICATE-----";
+const DAY: Duration = Duration::from_secs(24 * 3600);
+/// How long before its expiry a certificate is reported.
+pub(crate) const EXPIRY_WARNING: Duration = Duration::from_secs(30 * 24 * 3600);
+
+/// Why certificates cannot be used. Never says what is in a file.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum CertificateFileError {
+    /// The file cannot be had, or others may read it.
+    File(KeyFileError),
+    /// What is in it is not what is needed.
+    Content {
+        /// Which.
+        path: PathBuf,
+        /// What is wrong.
+        what: String,
+    },
+}
+
+impl fmt::Display for CertificateFileError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::File(error) => write!(f, "certificate: {error}"),
+            Self::Content { path, what } => write!(f, "certificate {}: {what}", path.display()),
+        }
+    }
+}
+
+impl std::error::Error for CertificateFileError {}
+
+/// What a node presents on a connection, and what it requires of the other side.
+pub struct Credentials {
+    names: Arc<MemberNames>,
+    chain: Chain,
+    /// Until when the node's certificate is good.
+    until: SystemTime,
+    pub(crate) client: Arc<ClientConfig>,
+    pub(crate) server: Arc<ServerConfig>,
+    /// For edges of locations, which show no certificate: they sign the connection.
+    pub(crate) edges: Arc<ServerConfig>,
+}
+
+impl fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Credentials until {:?}", self.until)
+    }
+}
+
+impl Credentials {
+    /// Reads the file `keys.certificate` of the configured node; `None` if the key is not set. The
+    /// certificate may have the node name, or the DNS name of the member in `settings`.
+    ///
+    /// An expired or server-only certificate is read too: see [`Credentials::check`].
+    ///
+    /// # Errors
+    /// The file cannot be read, or is not this node's.
+    pub fn configured(settings: &Settings) -> Result<Option<Self>, CertificateFileError> {
+        let (group, node) = (settings.group.id, settings.node.id);
+        let hosts = Peer::hosts(&peers::configured(settings));
+        let path = settings.keys.certificate.as_ref();
+        path.map(|path| Self::read_with_hosts(path, group, node, hosts)).transpose()
+    }
+
+    /// Reads a file whose certificate has the node name, `node-N.GROUP.quorate`.
+    ///
+    /// # Errors
+    /// The file cannot be read, or is not this node's.
+    pub fn read(path: &Path, group: GroupId, node: NodeId) -> Result<Self, CertificateFileError> {
+        Self::read_with_hosts(path, group, node, Vec::new())
+    }
+
+    pub(crate) fn read_with_hosts(
+        path: &Path,
+        group: GroupId,
+        node: NodeId,
+        hosts: MemberHosts,
+    ) -> Result<Self, CertificateFileError> {
+        let text = read_secret(path).map_err(CertificateFileError::File)?;
+        Self::parse_with_names(&text, MemberNames::new(group, hosts), node)
+            .map_err(|what| CertificateFileError::Content { path: path.to_owned(), what })
+    }
+
+    /// As [`Credentials::read`], of a file's text.
+    ///
+    /// # Errors
+    /// What is wrong with it.
+    pub fn parse(text: &str, group: GroupId, node: NodeId) -> Result<Self, String> {
+        Self::parse_with_names(text, MemberNames::new(group, Vec::new()), node)
+    }
+
+    fn parse_with_names(text: &str, names: Arc<MemberNames>, node: NodeId) -> Result<Self, String> {
+        let mut authorities = parse_certificates(text)?;
+        if authorities.is_empty() {
+            return Err("there is no certificate in it".to_owned());
+        }
+        let leaf = authorities.remove(0);
+        if authorities.is_empty() {
+            return Err("no certificate of an authority follows the node's own".to_owned());
+        }
+        let roots = root_store(&authorities)?;
+        let key = PrivateKeyDer::from_pem_slice(text.as_bytes())
+            .map_err(|_| "there is no private key in it that can be used")?;
+        let chain = Chain::new(leaf, authorities);
+        chain.check_issued()?;
+        names.check(&chain.leaf, node).map_err(|mismatch| mismatch.to_string())?;
+
+        let wrong = |error| format!("its key and certificates do not go together: {error}");
+        let client = client_builder(&roots, &names)
+            .and_then(|builder| builder.with_client_auth_cert(chain.sent(), key.clone_key()));
+        let client = without_resumption(client.map_err(wrong)?);
+        let nodes = WebPkiClientVerifier::builder_with_provider(roots, Arc::new(provider()));
+        let nodes = nodes.build().map_err(|error| error.to_string())?;
+        let server = server_config(&chain, &key, nodes).map_err(wrong)?;
+        let edges = server_config(&chain, &key, WebPkiClientVerifier::no_client_auth());
+        let edges = edges.map_err(wrong)?;
+        Ok(Self { names, until: chain.expiry(), chain, client, server, edges })
+    }
+
+    /// Until when the node's certificate is good.
+    #[must_use]
+    pub fn until(&self) -> SystemTime {
+        self.until
+    }
+
+    /// Checks that other nodes accept the certificate at `now`, as a server and as a client.
+    ///
+    /// # Errors
+    /// The certificate or an intermediate is expired, not yet valid, or for one role only. The
+    /// text says which, and what to do.
+    pub fn check(&self, now: SystemTime) -> Result<(), String> {
+        self.chain.check_usable(now)
+    }
+
+    /// The name to dial a member by.
+    pub(crate) fn name(&self, node: NodeId) -> ServerName<'static> {
+        self.names.server_name(node)
+    }
+
+    /// Whether a certificate with a trusted issuer identifies `node`.
+    pub(crate) fn is_of(&self, certificate: &CertificateDer<'_>, node: NodeId) -> bool {
+        self.names.check(certificate, node).is_ok()
+    }
+
+    /// Checks that the node's own certificate identifies `node` among members with these names.
+    pub(crate) fn check_name(&self, hosts: MemberHosts, node: NodeId) -> Result<(), String> {
+        let names = MemberNames::new(self.names.group, hosts);
+        names.check(&self.chain.leaf, node).map_err(|mismatch| mismatch.to_string())
+    }
+
+    /// The DNS names that identify members.
+    pub(crate) fn hosts(&self) -> MemberHosts {
+        self.names.hosts()
+    }
+
+    /// Replaces those names, also for connections that are open.
+    pub(crate) fn set_hosts(&self, hosts: MemberHosts) {
+        self.names.set_hosts(hosts);
+    }
+}
+
+/// The one that builds with any C compiler, in seconds. It has no key exchange that withstands a quantum computer: the log's
+/// bytes go out as datagrams anyway, which nothing hides.
+#[expect(deprecated, reason = "for want of such a key exchange")]
+pub(crate) fn provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
+
+fn parse_certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, String> {
+    let all: Result<_, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
+    all.map_err(|error| format!("it is damaged: {error}"))
+}
+
+fn root_store(authorities: &[CertificateDer<'static>]) -> Result<Arc<RootCertStore>, String> {
+    let mut roots = RootCertStore::empty();
+    for authority in authorities {
+        roots.add(authority.clone()).map_err(|error| format!("an authority in it: {error}"))?;
+    }
+    Ok(Arc::new(roots))
+}
+
+/// Explains why the certificate of the other side was rejected.
+pub(crate) fn explain(error: &rustls::Error) -> String {
+    let rustls::Error::InvalidCertificate(error) = error else { return error.to_string() };
+    match error {
+        // Another authority with the same name gives a bad signature.
+        CertificateError::UnknownIssuer | CertificateError::BadSignature => {
+            UNKNOWN_ISSUER.to_owned()
+        }
+        CertificateError::ExpiredContext { not_after, .. } => {
+            format!("the certificate expired at {}", date(system_time(*not_after)))
+        }
+        CertificateError::NotValidYetContext { not_before, .. } => {
+            format!("it is not valid before {}", date(system_time(*not_before)))
+        }
+        CertificateError::InvalidPurposeContext { .. } => {
+            "it needs both extended key usages, serverAuth and clientAuth".to_owned()
+        }
+        CertificateError::Other(error) => error.to_string(),
+        error => error.to_string(),
+    }
+}
+
+/// The start of a configuration for dialling members.
+fn client_builder(
+    roots: &Arc<RootCertStore>,
+    names: &Arc<MemberNames>,
+) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, rustls::Error> {
+    let provider = Arc::new(provider());
+    let algorithms = provider.signature_verification_algorithms;
+    let verifier =
+        MemberVerifier { roots: Arc::clone(roots), names: Arc::clone(names), algorithms };
+    Ok(ClientConfig::builder_with_provider(provider)
+        .with_protocol_versions(&[&TLS13])?
+        .dangerous() // rustls's name for any custom verifier
+        .with_custom_certificate_verifier(Arc::new(verifier)))
+}
+
+/// Sessions are never resumed, so a peer that a reload no longer trusts cannot come back.
+fn without_resumption(mut client: ClientConfig) -> Arc<ClientConfig> {
+    client.resumption = Resumption::disabled();
+    Arc::new(client)
+}
+
+fn server_config(
+    chain: &Chain,
+    key: &PrivateKeyDer<'static>,
+    clients: Arc<dyn ClientCertVerifier>,
+) -> Result<Arc<ServerConfig>, rustls::Error> {
+    let mut server = ServerConfig::builder_with_provider(Arc::new(provider()))
+        .with_protocol_versions(&[&TLS13])?
+        .with_client_cert_verifier(clients)
+        .with_single_cert(chain.sent(), key.clone_key())?;
+    server.session_storage = Arc::new(NoServerSessionStorage {});
+    server.send_tls13_tickets = 0;
+    Ok(Arc::new(server))
+}
+
+/// What an edge knows of its group: its id, its authorities and its members' DNS names. It holds no secret.
+pub struct Trust {
+    names: Arc<MemberNames>,
+    pub(crate) client: Arc<ClientConfig>,
+}
+
+impl Trust {
+    /// Before the group's number, in the first line of a file.
+    const GROUP: &str = "group ";
+    /// Before a member's id and DNS name, in a later line.
+    const MEMBER: &str = "member ";
+
+    /// The text of a trust file with the authorities in a node's file, for nodes whose
+    /// certificates have node names.
+    ///
+    /// # Errors
+    /// [`CertificateFileError`].
+    pub fn text(path: &Path, group: GroupId) -> Result<String, CertificateFileError> {
+        Ok(Self::format(&trusted(path)?, group, &[]))
+    }
+
+    /// As [`Trust::text`], with the members' DNS names: those of the running node's member list,
+    /// or else those in `settings`.
+    ///
+    /// # Errors
+    /// [`CertificateFileError`].
+    pub fn text_with_members(
+        path: &Path,
+        settings: &Settings,
+    ) -> Result<String, CertificateFileError> {
+        let members = peers::of_running_node(settings);
+        let hosts = Peer::hosts(&members.unwrap_or_else(|| peers::configured(settings)));
+        Ok(Self::format(&trusted(path)?, settings.group.id, &hosts))
+    }
+
+    fn format(certificates: &str, group: GroupId, hosts: &[(NodeId, String)]) -> String {
+        // The first certificate is the node's own.
+        let end = certificates.find(END).map_or(0, |at| at + END.len() + 1);
+        let mut lines = vec![format!("{}{:016x}", Self::GROUP, group.0)];
+        lines.extend(hosts.iter().map(|(node, host)| format!("{}{node} {host}", Self::MEMBER)));
+        lines.join("\n") + "\n" + &certificates[end..]
+    }
+
+    /// Reads one.
+    ///
+    /// # Errors
+    /// What is wrong with it.
+    pub fn read(path: &Path) -> Result<Self, String> {
+        Self::parse(&std::fs::read_to_string(path).map_err(|error| error.to_string())?)
+    }
+
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        let group = text.lines().next().and_then(|line| line.strip_prefix(Self::GROUP));
+        let group = group.and_then(|group| u64::from_str_radix(group.trim(), 16).ok());
+        let group = GroupId(group.ok_or("its first line does not say of which group it is")?);
+        let mut hosts = Vec::new();
+        for (line, number) in text.lines().zip(1..) {
+            let Some(member) = line.strip_prefix(Self::MEMBER) else { continue };
+            let host = member.split_once(' ').and_then(|(node, host)| {
+                Some((NodeId(node.parse().ok()?), host.trim().to_owned()))
+            });
+            hosts.push(host.ok_or_else(|| format!("line {number} is not `member ID DNS-NAME`"))?);
+        }
+        let authorities = parse_certificates(text)?;
+        if authorities.is_empty() {
+            return Err("there is no certificate of an authority in it".to_owned());
+        }
+        let names = MemberNames::new(group, hosts);
+        let client = client_builder(&root_store(&authorities)?, &names);
+        let client = client.map_err(|error| error.to_string())?.with_no_client_auth();
+        Ok(Self { names, client: without_resumption(client) })
+    }
+
+    /// The name to dial a member by.
+    pub(crate) fn name(&self, node: NodeId) -> ServerName<'static> {
+        self.names.server_name(node)
+    }
+}
+
+impl fmt::Debug for Trust {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Trust in {:016x}", self.names.group.0)
+    }
+}
+
+/// What makes certificates of a group's nodes. No node needs it.
+pub struct Authority {
+    group: GroupId,
+    issuer: Issuer<'static, KeyPair>,
+    certificate: String,
+}
+
+impl fmt::Debug for Authority {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Authority of {:016x}", self.group.0)
+    }
+}
+
+impl Authority {
+    /// A new one.
+    ///
+    /// # Errors
+    /// The host has no random numbers.
+    pub fn new(group: GroupId) -> Result<Self, String> {
+        let key = KeyPair::generate().map_err(|error| error.to_string())?;
+        let params = authority_params(group);
+        let certificate = params.self_signed(&key).map_err(|error| error.to_string())?.pem();
+        Ok(Self { group, issuer: Issuer::new(params, key), certificate })
+    }
+
+    /// Reads one that was written with [`Authority::text`].
+    ///
+    /// # Errors
+    /// [`CertificateFileError`].
+    pub fn read(path: &Path, group: GroupId) -> Result<Self, CertificateFileError> {
+        let text = read_secret(path).map_err(CertificateFileError::File)?;
+        let wrong = |what| CertificateFileError::Content { path: path.to_owned(), what };
+        let key = KeyPair::from_pem(&text)
+            .map_err(|_| wrong("there is no private key of an authority in it".to_owned()))?;
+        let certificate = certificates(&text);
+        let issuer = Issuer::new(authority_params(group), key);
+        let authority = Self { group, issuer, certificate };
+        // One of another group bears another name, so that nobody would trust what it makes.
+        let tried = authority.certify(NodeId(0), SystemTime::now(), 1).map_err(wrong)?;
+        Credentials::parse(&tried, group, NodeId(0))
+            .map_err(|_| wrong(format!("it is no authority of group {:016x}", group.0)))?;
+        Ok(authority)
+    }
+
+    /// Its private key and certificate, for a file.
+    #[must_use]
+    pub fn text(&self) -> String {
+        format!("{}{}", self.issuer.key().serialize_pem(), self.certificate)
+    }
+
+    /// A node's file: a new key, and a certificate for it that is good for so many days from `from` on.
+    ///
+    /// # Errors
+    /// The host has no random numbers.
+    pub fn certify(&self, node: NodeId, from: SystemTime, days: u32) -> Result<String, String> {
+        let key = KeyPair::generate().map_err(|error| error.to_string())?;
+        let mut params = params(from, days);
+        params.subject_alt_names = CertificateParams::new(vec![node_name(self.group, node)])
+            .map_err(|error| error.to_string())?
+            .subject_alt_names;
+        params.distinguished_name.push(DnType::CommonName, format!("node {node}"));
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.extended_key_usages =
+            vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        params.use_authority_key_identifier_extension = true;
+        let own = params.signed_by(&key, &self.issuer).map_err(|error| error.to_string())?;
+        Ok(format!("{}{}{}", own.pem(), key.serialize_pem(), self.certificate))
+    }
+}
+
+/// Of an authority: the same for each of a group, for what it makes refers to it by name.
+fn authority_params(group: GroupId) -> CertificateParams {
+    let mut params = params(SystemTime::now(), AUTHORITY_DAYS);
+    params.distinguished_name.push(DnType::CommonName, format!("quorate {:016x}", group.0));
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
+    params
+}
+
+fn params(from: SystemTime, days: u32) -> CertificateParams {
+    let from = from.duration_since(UNIX_EPOCH).unwrap_or_default();
+    let mut params = CertificateParams::default();
+    params.distinguished_name = rcgen::DistinguishedName::new();
+    params.not_before = date_time_ymd(1970, 1, 1) + from.saturating_sub(BEFORE);
+    params.not_after = date_time_ymd(1970, 1, 1) + (from + days * DAY);
+    params
+}
+
+/// The certificates in a file of an authority or a node, without keys.
+fn certificates(text: &str) -> String {
+    const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
+    let parts = text.split(BEGIN).skip(1).filter_map(|rest| rest.split_once(END));
+    parts.fold(String::new(), |all, (body, _)| all + BEGIN + body + END + "\n")
+}
+
+/// The certificates of the authorities in a file of one: what nodes are to trust.
+///
+/// # Errors
+/// [`CertificateFileError`].
+pub fn trusted(path: &Path) -> Result<String, CertificateFileError> {
+    let text = certificates(&read_secret(path).map_err(CertificateFileError::File)?);
+    if text.is_empty() {
+        let what = "there is no certificate in it".to_owned();
+        return Err(CertificateFileError::Content { path: path.to_owned(), what });
+    }
+    Ok(text)
+}
+
+/// Writes a file of certificates that only its owner may read, or leaves the one that is there as it is.
+///
+/// # Errors
+/// [`CertificateFileError::File`].
+pub fn write_certificates(path: &Path, text: &str) -> Result<(), CertificateFileError> {
+    write_secret(path, text).map_err(CertificateFileError::File)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GROUP: GroupId = GroupId(0xabc);
+    const YEAR: u32 = 365;
+
+    fn refused(text: &str, group: GroupId, node: u16) -> String {
+        Credentials::parse(text, group, NodeId(node)).unwrap_err()
+    }
+
+    #[test]
+    fn a_certificate_is_of_one_node_of_one_group_and_ends_when_it_says() {
+        let authority = Authority::new(GROUP).unwrap();
+        let text = authority.certify(NodeId(3), SystemTime::now(), 10).unwrap();
+        let good = Credentials::parse(&text, GROUP, NodeId(3)).unwrap();
+        let left = good.until().duration_since(SystemTime::now()).unwrap();
+        assert!(left > 9 * DAY && left <= 10 * DAY, "{left:?}");
+        let other = refused(&text, GROUP, 4);
+        assert!(
+            other.contains("made out to node-3.") && other.contains("not to node-4."),
+            "{other}"
+        );
+        assert!(refused(&text, GroupId(1), 3).contains("made out to"));
+        let own = CertificateDer::from_pem_slice(text.as_bytes()).unwrap();
+        assert!(good.is_of(&own, NodeId(3)) && !good.is_of(&own, NodeId(4)));
+        // Over and done with, it is still read: the node that has it starts, and says so.
+        let old = SystemTime::now() - YEAR * DAY;
+        let text = authority.certify(NodeId(3), old, 10).unwrap();
+        assert!(Credentials::parse(&text, GROUP, NodeId(3)).unwrap().until() < SystemTime::now());
+    }
+
+    #[test]
+    fn what_is_missing_in_a_file_or_does_not_fit_is_said() {
+        let [one, other] = [(); 2].map(|()| Authority::new(GROUP).unwrap());
+        let text = one.certify(NodeId(3), SystemTime::now(), 10).unwrap();
+        let all = certificates(&text);
+        let own = all.split_inclusive("-----END CERTIFICATE-----\n").next().unwrap();
+        assert!(refused("", GROUP, 3).contains("no certificate in it"));
+        assert!(refused(own, GROUP, 3).contains("no certificate of an authority"));
+        assert!(refused(&all, GROUP, 3).contains("no private key"));
+        let foreign = format!("{own}{}{}", one.issuer.key().serialize_pem(), other.certificate);
+        assert!(refused(&foreign, GROUP, 3).contains("no authority that this node trusts"));
+        let key = format!("{all}{}", other.issuer.key().serialize_pem());
+        assert!(refused(&key, GROUP, 3).contains("do not go together"));
+    }
+
+    #[test]
+    fn an_authority_reads_as_it_was_written_and_only_for_its_group() {
+        let path = std::env::temp_dir().join(format!("quorate-authority-{}", std::process::id()));
+        write_certificates(&path, &Authority::new(GROUP).unwrap().text()).unwrap();
+        let read = Authority::read(&path, GROUP).unwrap();
+        let text = read.certify(NodeId(1), SystemTime::now(), 1).unwrap();
+        Credentials::parse(&text, GROUP, NodeId(1)).unwrap();
+        assert_eq!(trusted(&path).unwrap(), read.certificate);
+        let other = Authority::read(&path, GroupId(1)).unwrap_err().to_string();
+        assert!(other.contains("no authority of group 0000000000000001"), "{other}");
+        std::fs::remove_file(&path).unwrap();
+    }
+}

@@ -1,0 +1,271 @@
+//! Catch-up connections with TLS 1.3 around them, on which both sides show a certificate.
+
+use core::fmt;
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::os::fd::{AsFd, BorrowedFd};
+use std::sync::Arc;
+
+use rustls::{AlertDescription, ClientConnection, Connection, Error, ServerConnection};
+
+use super::certificates::{Credentials, explain};
+use crate::io::background;
+use crate::runtime::environment::lane::{LaneNet, LaneStream, TcpLane};
+use crate::types::NodeId;
+
+/// Bytes taken from a socket at once.
+const READ_BYTES: usize = 64 * 1024;
+/// Bytes that wait in a connection to go out, at most.
+const WAITING_BYTES_MAX: usize = 256 * 1024;
+/// Bytes that a TLS record begins with when a side greets, and when it refuses the other's greeting.
+const GREETING: [u8; 2] = [22, 3];
+const ALERT: [u8; 2] = [21, 3];
+
+/// Why nobody is listened to on a connection. The text goes on from who is at the other end.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum LaneFault {
+    /// Only this side has certificates.
+    WithoutTls,
+    /// Only the other one.
+    WithTls,
+    /// It left when it was greeted, which one without certificates does.
+    Silent,
+    /// What it shows is not good enough.
+    Certificate(String),
+    /// What this node shows is not good enough there.
+    Refuses(String),
+    /// It breaks the rules of TLS, or somebody on the way changes its bytes.
+    Garbled(String),
+}
+
+impl fmt::Display for LaneFault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::WithoutTls => {
+                f.write_str("speaks no TLS: keys.certificate is set here, and not there")
+            }
+            Self::WithTls => f.write_str("speaks TLS: keys.certificate is set there, and not here"),
+            Self::Silent => f.write_str(
+                "hung up when it was greeted with TLS: keys.certificate is set here; is it there?",
+            ),
+            Self::Certificate(why) => write!(f, "has a certificate that is refused: {why}"),
+            Self::Refuses(why) => write!(f, "refuses the certificate of this node: {why}"),
+            Self::Garbled(why) => write!(f, "sends what is not TLS any more: {why}"),
+        }
+    }
+}
+
+impl std::error::Error for LaneFault {}
+
+impl From<LaneFault> for io::Error {
+    fn from(fault: LaneFault) -> Self {
+        Self::new(ErrorKind::InvalidData, fault)
+    }
+}
+
+/// Whether these first bytes, which are no frame, are of TLS.
+pub(crate) fn is_tls(bytes: &[u8]) -> bool {
+    bytes.starts_with(&GREETING) || bytes.starts_with(&ALERT)
+}
+
+/// TCP with TLS around it.
+#[derive(Debug)]
+pub(crate) struct TlsLane {
+    tcp: TcpLane,
+    credentials: Arc<Credentials>,
+}
+
+impl TlsLane {
+    pub(crate) fn new(tcp: TcpLane, credentials: Credentials) -> Self {
+        Self { tcp, credentials: Arc::new(credentials) }
+    }
+
+    fn around(&self, tcp: TcpStream, tls: Connection) -> Box<dyn LaneStream> {
+        Box::new(TlsStream::new(tcp, tls, Some(Arc::clone(&self.credentials))))
+    }
+}
+
+impl LaneNet for TlsLane {
+    fn listener(&self) -> BorrowedFd<'_> {
+        self.tcp.listener()
+    }
+
+    fn accept(&mut self) -> io::Result<(Box<dyn LaneStream>, Option<IpAddr>)> {
+        let (tcp, from) = self.tcp.take()?;
+        let tls = ServerConnection::new(Arc::clone(&self.credentials.server));
+        let tls = tls.map_err(io::Error::other)?;
+        Ok((self.around(tcp, tls.into()), Some(from)))
+    }
+
+    fn connect(&mut self, node: NodeId, to: SocketAddr) -> io::Result<Box<dyn LaneStream>> {
+        let name = self.credentials.name(node);
+        let tls = ClientConnection::new(Arc::clone(&self.credentials.client), name);
+        let tls = tls.map_err(io::Error::other)?;
+        Ok(self.around(self.tcp.dial(to)?, tls.into()))
+    }
+
+    fn renew(&mut self, credentials: &Arc<Credentials>) {
+        credentials.set_hosts(self.credentials.hosts());
+        self.credentials = Arc::clone(credentials);
+    }
+
+    fn set_hosts(&mut self, hosts: &[(NodeId, String)]) {
+        self.credentials.set_hosts(hosts.to_vec());
+    }
+}
+
+/// One connection. What TLS itself has to say goes out and comes in while somebody reads.
+pub(crate) struct TlsStream {
+    tcp: TcpStream,
+    tls: Connection,
+    /// By which it is judged who the other side is; none: somebody else does that.
+    credentials: Option<Arc<Credentials>>,
+    /// Bytes of the socket that TLS has not seen yet.
+    input: Box<[u8]>,
+    waiting: core::ops::Range<usize>,
+    /// Something came from the other side.
+    heard: bool,
+}
+
+impl TlsStream {
+    pub(crate) fn new(
+        tcp: TcpStream,
+        mut tls: Connection,
+        credentials: Option<Arc<Credentials>>,
+    ) -> Self {
+        tls.set_buffer_limit(Some(WAITING_BYTES_MAX));
+        let input = vec![0; READ_BYTES].into_boxed_slice();
+        Self { tcp, tls, credentials, input, waiting: 0..0, heard: false }
+    }
+
+    /// What both ends of this connection, and nobody else, can make of its keys. None: they have not agreed on them yet.
+    pub(crate) fn exported(&self, label: &[u8], context: &[u8]) -> Option<[u8; 32]> {
+        if self.tls.is_handshaking() {
+            return None;
+        }
+        self.tls.export_keying_material([0; 32], label, Some(context)).ok()
+    }
+
+    /// Sends what TLS has ready, as far as the socket takes it.
+    fn send(&mut self) -> io::Result<()> {
+        while self.tls.wants_write() {
+            match self.tls.write_tls(&mut self.tcp) {
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+                Ok(_) => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets TLS have more bytes of the socket. False: the other side has ended.
+    fn fill(&mut self) -> io::Result<bool> {
+        if self.waiting.is_empty() {
+            let piece = background::piece(self.input.len());
+            let count = match self.tcp.read(&mut self.input[..piece]) {
+                Ok(0) => 0,
+                Err(error) if error.kind() == ErrorKind::ConnectionReset => 0,
+                read => read?,
+            };
+            if count == 0 {
+                let greeted = self.tls.is_handshaking() && !self.heard;
+                let dialled = matches!(self.tls, Connection::Client(_));
+                return if greeted && dialled { Err(LaneFault::Silent.into()) } else { Ok(false) };
+            }
+            (self.waiting, self.heard) = (0..count, true);
+        }
+        let taken = self.tls.read_tls(&mut &self.input[self.waiting.clone()])?;
+        self.waiting.start += taken;
+        if let Err(error) = self.tls.process_new_packets() {
+            // The other side is told why, if it still listens.
+            let _ = self.send();
+            return Err(self.fault(&error).into());
+        }
+        Ok(true)
+    }
+
+    fn fault(&self, error: &Error) -> LaneFault {
+        use AlertDescription as Alert;
+        match error {
+            Error::AlertReceived(
+                alert @ (Alert::BadCertificate
+                | Alert::UnsupportedCertificate
+                | Alert::CertificateRevoked
+                | Alert::CertificateExpired
+                | Alert::CertificateUnknown
+                | Alert::CertificateRequired
+                | Alert::UnknownCA
+                | Alert::AccessDenied
+                | Alert::DecryptError),
+            ) => LaneFault::Refuses(format!("{alert:?}")),
+            Error::InvalidCertificate(_) | Error::NoCertificatesPresented => {
+                LaneFault::Certificate(explain(error))
+            }
+            Error::InvalidMessage(_) if self.tls.is_handshaking() => LaneFault::WithoutTls,
+            error => LaneFault::Garbled(error.to_string()),
+        }
+    }
+}
+
+impl Read for TlsStream {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        loop {
+            match self.tls.reader().read(buffer) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(0),
+                read => return read,
+            }
+            // A socket that takes nothing may still have something to say, if only why.
+            let sent = self.send();
+            match self.fill() {
+                Ok(true) => {}
+                Ok(false) => return Ok(0),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                    return sent.and(Err(error));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+}
+
+impl Write for TlsStream {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let sent = self.send();
+        let count = self.tls.writer().write(bytes)?;
+        if count == 0 {
+            // There is no room before the socket takes more, or the other side has said who it is.
+            return sent.and(Err(ErrorKind::WouldBlock.into()));
+        }
+        match self.send() {
+            Err(error)
+                if !matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::NotConnected) =>
+            {
+                Err(error)
+            }
+            _ => Ok(count),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.send()
+    }
+}
+
+impl AsFd for TlsStream {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.tcp.as_fd()
+    }
+}
+
+impl LaneStream for TlsStream {
+    fn vouches_for(&self, node: NodeId) -> bool {
+        let shown = self.tls.peer_certificates().and_then(<[_]>::first);
+        let credentials = self.credentials.as_ref();
+        shown.zip(credentials).is_some_and(|(shown, credentials)| credentials.is_of(shown, node))
+    }
+
+    fn is_proven(&self) -> bool {
+        self.credentials.is_some() && self.tls.peer_certificates().is_some()
+    }
+}

@@ -1,0 +1,351 @@
+//! What a node shares, told to programs and to people: of a running node, or of one that is dead.
+
+use std::io::{self, Write};
+use std::thread;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use serde_json::{Map, Value, json};
+
+use super::stages::summary;
+use crate::error::EXIT_DONE;
+use crate::link::{Cell, Layout, STAGES_TABLE, Table};
+use crate::runtime::terminal::{Screen, complain, with_stdout};
+
+/// How often is looked again, where that is wanted.
+const WATCH: Duration = Duration::from_secs(1);
+/// Words that do not grow by what the node does: they have no rate.
+const STATES: [&str; 22] = [
+    "cut_epoch",
+    "generation",
+    "term",
+    "role",
+    "leader",
+    "quorum",
+    "hot_base",
+    "state_hash",
+    "hash_sequence",
+    "last_generation",
+    "last_term",
+    "leader_heard",
+    "sessions",
+    "sync_failed",
+    "durability",
+    "free_bytes",
+    "segments_blocked",
+    "clock",
+    "time",
+    "started",
+    "stages_every",
+    "cluster_time",
+];
+/// What an operator looks at first: positions and what they were called in.
+const POSITIONS: [&str; 6] =
+    ["verified", "durable", "commit", "applied", "tail_sequence", "applied_sequence"];
+
+/// All that a page of shared words tells: `words`, and each table by its name; of single entries only a summary.
+#[must_use]
+pub fn describe(layout: &Layout, values: &[u64]) -> Map<String, Value> {
+    let names = layout.names().iter().zip(values);
+    let words: Map<_, _> = names.map(|(name, &value)| (name.clone(), value.into())).collect();
+    let mut all = Map::new();
+    for table in layout.tables().iter().filter(|table| table.name != STAGES_TABLE) {
+        all.insert(table.name.clone(), rows(table, values, &words));
+    }
+    all.insert(STAGES_TABLE.into(), summary(layout, values));
+    for (name, word) in [("started", "started"), ("last_alive", "time")] {
+        let time = words.get(word).and_then(Value::as_u64).filter(|&ns| ns > 0).map(time);
+        all.insert(name.into(), time.into());
+    }
+    all.insert("words".into(), words.into());
+    all
+}
+
+/// Why there is nothing to show.
+#[derive(Debug)]
+pub struct Trouble {
+    /// In words.
+    pub text: String,
+    /// Exit code of a program that ends for it.
+    pub code: u8,
+}
+
+/// Shows what `look` finds, once, or again and again with rates until stdout has no reader: as JSON, else with what `head`
+/// says of it in front. Returns the exit code.
+pub fn show(
+    json: bool,
+    watch: bool,
+    mut look: impl FnMut() -> Result<Map<String, Value>, Trouble>,
+    head: impl Fn(&mut dyn Write, &Map<String, Value>) -> io::Result<()>,
+) -> u8 {
+    let mut now = match look() {
+        Ok(all) => all,
+        Err(trouble) => {
+            complain(&trouble.text);
+            return trouble.code;
+        }
+    };
+    let mut screen = Screen::new(watch && !json);
+    let mut grown = Map::new();
+    with_stdout(|out| {
+        loop {
+            let mut text = Vec::new();
+            if json {
+                let mut line = now.clone();
+                if watch {
+                    line.insert("per_second".into(), grown.into());
+                }
+                writeln!(text, "{}", Value::Object(line))?;
+            } else {
+                head(&mut text, &now)?;
+                print(&mut text, &now, &grown)?;
+            }
+            screen.show(out, &text)?;
+            if !watch {
+                return Ok(EXIT_DONE);
+            }
+            thread::sleep(WATCH);
+            grown = Map::new();
+            match look() {
+                Ok(all) => {
+                    grown = rates(&now, &all);
+                    now = all;
+                }
+                // It may come back: what it said last stays.
+                Err(trouble) => complain(&trouble.text),
+            }
+        }
+    })
+}
+
+fn rows(table: &Table, values: &[u64], words: &Map<String, Value>) -> Value {
+    let row = |cells: Vec<(&str, Cell)>| {
+        let mut row: Map<_, _> = cells.into_iter().map(|(name, cell)| told(name, cell)).collect();
+        match table.name.as_str() {
+            "followers" => follower(&mut row, words),
+            "events" => {
+                let code = format!("Q-{}", row["code"]);
+                row.insert("code".into(), code.into());
+                for name in ["first", "last"] {
+                    let time = row[name].as_u64().map(time);
+                    row.insert(name.into(), time.into());
+                }
+            }
+            _ => {}
+        }
+        Value::Object(row)
+    };
+    table.rows(values).map(row).collect()
+}
+
+fn told(name: &str, cell: Cell) -> (String, Value) {
+    let value = match cell {
+        Cell::Number(number) => number.into(),
+        Cell::Text(text) => text.into(),
+    };
+    (name.to_owned(), value)
+}
+
+/// How far behind it is, and how long silent.
+fn follower(row: &mut Map<String, Value>, words: &Map<String, Value>) {
+    let number = |value: Option<&Value>| value.and_then(Value::as_u64).unwrap_or(0);
+    let node = number(row.get("node")) - 1;
+    let behind = number(words.get("verified")).saturating_sub(number(row.get("verified")));
+    let heard = number(row.get("heard"));
+    let silent = number(words.get("clock")).saturating_sub(heard) / 1_000_000;
+    row.insert("node".into(), node.into());
+    row.insert("behind".into(), behind.into());
+    row.remove("heard");
+    row.insert("silent_ms".into(), if heard == 0 { Value::Null } else { silent.into() });
+}
+
+fn time(ns: u64) -> String {
+    let time = Timestamp::from_nanosecond(ns.into()).unwrap_or_default();
+    format!("{time:.3}")
+}
+
+/// What grew between two such descriptions, per second of the node's own time.
+#[must_use]
+pub fn rates(before: &Map<String, Value>, now: &Map<String, Value>) -> Map<String, Value> {
+    let word = |of: &Map<String, Value>, name: &str| of["words"][name].as_u64();
+    let passed = word(now, "time").zip(word(before, "time"));
+    let passed = passed.and_then(|(now, before)| now.checked_sub(before)).filter(|&ns| ns > 0);
+    let (Some(passed), Some(words)) = (passed, now["words"].as_object()) else { return Map::new() };
+    let mut rates = Map::new();
+    for name in words.keys().filter(|name| !STATES.contains(&name.as_str())) {
+        let grown = word(now, name).zip(word(before, name));
+        if let Some(grown) = grown.and_then(|(now, before)| now.checked_sub(before)) {
+            let rate = grown as f64 * 1e9 / passed as f64;
+            rates.insert(name.clone(), json!((rate * 10.0).round() / 10.0));
+        }
+    }
+    rates
+}
+
+/// For people: positions, followers, threads, events, and every counter that is not 0.
+///
+/// # Errors
+/// Those of `out`.
+pub fn print(
+    out: &mut dyn Write,
+    all: &Map<String, Value>,
+    rates: &Map<String, Value>,
+) -> io::Result<()> {
+    let rate = |name: &str| match rates.get(name).and_then(Value::as_f64) {
+        Some(rate) if rate > 0.0 => format!("  {rate:.1}/s"),
+        _ => String::new(),
+    };
+    let words = all["words"].as_object();
+    for name in POSITIONS {
+        writeln!(out, "{name:<24} {:>16}{}", all["words"][name], rate(name))?;
+    }
+    print_followers(out, &all["followers"])?;
+    print_threads(out, &all["threads"])?;
+    print_stages(out, &all[STAGES_TABLE])?;
+    print_events(out, &all["events"])?;
+    writeln!(out)?;
+    let others = words.into_iter().flatten().filter(|(name, value)| {
+        let known = POSITIONS.contains(&name.as_str()) || STATES.contains(&name.as_str());
+        !known && value.as_u64() != Some(0)
+    });
+    for (name, value) in others {
+        writeln!(out, "{name:<24} {value:>16}{}", rate(name))?;
+    }
+    Ok(())
+}
+
+fn list(value: &Value) -> &[Value] {
+    value.as_array().map(Vec::as_slice).unwrap_or_default()
+}
+
+fn print_followers(out: &mut dyn Write, followers: &Value) -> io::Result<()> {
+    if list(followers).is_empty() {
+        return Ok(());
+    }
+    let titles = ["follower", "received", "verified", "durable", "promised", "behind", "heard"];
+    writeln!(out)?;
+    let [node, rest @ ..] = titles;
+    write!(out, "{node:<10}")?;
+    rest.iter().try_for_each(|title| write!(out, " {title:>14}"))?;
+    writeln!(out)?;
+    for row in list(followers) {
+        write!(out, "node {:<5}", row["node"].to_string())?;
+        for name in ["received", "verified", "durable", "promised", "behind"] {
+            write!(out, " {:>14}", row[name].to_string())?;
+        }
+        match row["silent_ms"].as_u64() {
+            Some(ms) => writeln!(out, " {:>14}", format!("{ms} ms ago"))?,
+            None => writeln!(out, " {:>14}", "never")?,
+        }
+    }
+    Ok(())
+}
+
+fn print_threads(out: &mut dyn Write, threads: &Value) -> io::Result<()> {
+    let titles = ["cycles", "busy", "longest", "> 0.1 ms", "> 1 ms", "> 10 ms", "> 100 ms"];
+    write!(out, "\n{:<10}", "thread")?;
+    titles.iter().try_for_each(|title| write!(out, " {title:>14}"))?;
+    writeln!(out)?;
+    for row in list(threads) {
+        let longest = Duration::from_nanos(row["longest_ns"].as_u64().unwrap_or(0));
+        write!(out, "{:<10} ", row["name"].as_str().unwrap_or_default())?;
+        write!(out, "{:>14} {:>14} ", row["cycles"].to_string(), row["busy"].to_string())?;
+        write!(out, "{:>14}", format!("{longest:.1?}"))?;
+        for name in ["over_100us", "over_1ms", "over_10ms", "over_100ms"] {
+            write!(out, " {:>14}", row[name].to_string())?;
+        }
+        writeln!(out)?;
+    }
+    Ok(())
+}
+
+/// Of a node that has done something.
+fn print_stages(out: &mut dyn Write, stages: &Value) -> io::Result<()> {
+    let columns = ["p50_ns", "p90_ns", "p99_ns", "longest_ns"];
+    for (place, row) in list(stages).iter().enumerate() {
+        if place == 0 {
+            let titles = ["entries", "50 %", "90 %", "99 %", "longest"];
+            write!(out, "\n{:<14}", "arrival to")?;
+            titles.iter().try_for_each(|title| write!(out, " {title:>12}"))?;
+            writeln!(out)?;
+        }
+        write!(
+            out,
+            "{:<14} {:>12}",
+            row["name"].as_str().unwrap_or_default(),
+            row["count"].to_string()
+        )?;
+        for name in columns {
+            let time = Duration::from_nanos(row[name].as_u64().unwrap_or(0));
+            write!(out, " {:>12}", format!("{time:.1?}"))?;
+        }
+        writeln!(out)?;
+    }
+    Ok(())
+}
+
+fn print_events(out: &mut dyn Write, events: &Value) -> io::Result<()> {
+    writeln!(out, "\n{:<7} {:>7}  {:<25} {:<25} the first one", "event", "times", "first", "last")?;
+    for row in list(events) {
+        let text = |name: &str| row[name].as_str().unwrap_or_default();
+        let count = row["count"].to_string();
+        let (code, first, last) = (text("code"), text("first"), text("last"));
+        writeln!(out, "{code:<7} {count:>7}  {first:<25} {last:<25} {}", text("text"))?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use core::sync::atomic::Ordering;
+
+    use super::*;
+    use crate::link::SharedWords;
+
+    fn described(words: &SharedWords) -> Map<String, Value> {
+        let layout = Layout::parse(&SharedWords::layout()).unwrap();
+        describe(&layout, &words.values())
+    }
+
+    #[test]
+    fn followers_are_told_by_their_number_with_what_they_lack_and_how_long_they_are_silent() {
+        let words = SharedWords::default();
+        words.verified.store(1000, Ordering::Relaxed);
+        words.clock.store(90_000_000, Ordering::Relaxed);
+        words.followers[0].node.store(1, Ordering::Relaxed);
+        words.followers[2].node.store(3, Ordering::Relaxed);
+        words.followers[2].verified.store(900, Ordering::Relaxed);
+        words.followers[2].heard.store(50_000_000, Ordering::Relaxed);
+        let all = described(&words);
+        let told = |name: &str| [&all["followers"][0][name], &all["followers"][1][name]];
+        assert_eq!(told("node"), [0, 2]);
+        assert_eq!(told("behind"), [1000, 100]);
+        assert_eq!(told("silent_ms"), [&Value::Null, &json!(40)]);
+        let mut text = Vec::new();
+        print(&mut text, &all, &Map::new()).unwrap();
+        let text = String::from_utf8(text).unwrap();
+        assert!(text.contains("never\n") && text.contains("40 ms ago\n"), "{text}");
+    }
+
+    #[test]
+    fn rates_are_of_what_grows_by_the_nodes_own_time() {
+        let words = SharedWords::default();
+        words.time.store(5_000_000_000, Ordering::Relaxed);
+        let before = described(&words);
+        assert_eq!(rates(&before, &before), Map::new(), "no time has passed");
+        words.time.store(7_000_000_000, Ordering::Relaxed);
+        words.commands_applied.store(300, Ordering::Relaxed);
+        words.term.store(4, Ordering::Relaxed);
+        let rates = rates(&before, &described(&words));
+        assert_eq!(rates["commands_applied"], 150.0);
+        assert!(!rates.contains_key("term"));
+    }
+
+    #[test]
+    fn every_state_is_a_word() {
+        let layout = Layout::parse(&SharedWords::layout()).unwrap();
+        for name in STATES.iter().chain(&POSITIONS) {
+            assert!(layout.names().iter().any(|known| known == name), "{name}");
+        }
+    }
+}

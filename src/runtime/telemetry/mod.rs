@@ -1,0 +1,8 @@
+//! What a node reports: events, counters and latency trace points.
+
+pub mod counters;
+pub(crate) mod event_file;
+pub(crate) mod event_reader;
+pub mod event_sink;
+pub(crate) mod line_writer;
+pub mod stages;

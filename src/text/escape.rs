@@ -1,0 +1,1 @@
+//! Escapes outside text for terminals and spreadsheets.

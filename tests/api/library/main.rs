@@ -1,0 +1,33 @@
+//! The library as its users see it, in this process.
+#![cfg(feature = "io")]
+#![allow(clippy::unwrap_used)] // a test that cannot go on has failed
+
+#[path = "../../support/datagram_feed.rs"]
+mod datagram_feed;
+#[path = "../../support/lane_feed.rs"]
+mod lane_feed;
+#[path = "../../support/lane_world.rs"]
+mod lane_world;
+#[path = "../../support/programs.rs"]
+mod programs;
+#[path = "../../support/stream_world.rs"]
+mod stream_world;
+
+mod book_q1;
+mod cli_config;
+mod client_lanes;
+mod config;
+mod conformance;
+mod conformance_bites;
+mod datagram_garbage;
+mod disk_stall;
+mod engine;
+mod environment;
+mod golden_formats;
+mod lane_garbage;
+mod loopback_net;
+mod quorums;
+mod recovery_table;
+mod service_rollback;
+mod stream_properties;
+mod veth_net;

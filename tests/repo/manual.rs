@@ -1,0 +1,1 @@
+//! The links and pages of the manual.

@@ -1,0 +1,22 @@
+//! `quorate-bench` as a program.
+#![cfg(feature = "io")]
+#![allow(clippy::unwrap_used)] // a test that cannot go on has failed
+
+#[path = "../../support/log_files/program.rs"]
+#[allow(dead_code, unreachable_pub)] // it is for the tests of another program, too
+mod program;
+#[path = "../../support/programs.rs"]
+mod programs;
+
+mod capacity;
+mod failover;
+mod floor;
+mod host;
+mod journal;
+mod processes;
+mod rtt;
+mod runs;
+mod soak;
+mod stream;
+mod sweep;
+mod tag;

@@ -1,0 +1,1 @@
+//! Input files and pipes, as the programs read them.
