@@ -16,9 +16,9 @@ pub enum Mutant {
     VoteTwice,
     /// Votes of nodes that may have forgotten what they promised count like others.
     ProvisionalVotesCount,
-    /// D6: votes of nodes without state count like others.
+    /// Votes of nodes without state count like others.
     StatelessVotesCount,
-    /// D6: a node without state is a witness in an election by all votes.
+    /// A node without state is a witness in an election by all votes.
     StatelessIsWitness,
     /// Answers to an earlier life of the candidate, or about another term, count.
     CountOldVotes,
@@ -40,9 +40,9 @@ pub enum Mutant {
     CommitBeforeDisk,
     /// A follower acknowledges what its leader has, before it has it.
     AcknowledgeAhead,
-    /// D1: a follower acknowledges its old log before it knows where that parts from its leader's.
+    /// A follower acknowledges its old log before it knows where that parts from its leader's.
     AcknowledgeUnmatched,
-    /// D8: a leader that no quorum hears goes on.
+    /// A leader that no quorum hears goes on.
     NoCheckQuorum,
     /// A command that came again takes effect again.
     ApplyTwice,
@@ -50,15 +50,15 @@ pub enum Mutant {
     AnswerWithoutQuorum,
     /// A follower gives up more of its log than it must.
     CutCommitted,
-    /// D1: a follower takes its own old bytes for committed before it knows where its log parts from its leader's.
+    /// A follower takes its own old bytes for committed before it knows where its log parts from its leader's.
     CommitUnmatched,
-    /// D3: what two generations say is mixed.
+    /// What two generations say is mixed.
     MixGenerations,
-    /// D5: the clean mark of a stop is still on the disk when the next life acknowledges.
+    /// The clean mark of a stop is still on the disk when the next life acknowledges.
     KeepCleanMark,
-    /// D7: bytes that were asked for before the fence are taken after it.
+    /// Bytes that were asked for before the fence are taken after it.
     LateChunk,
-    /// D9: a status that lay in the socket says that the leader is heard now.
+    /// A status that lay in the socket says that the leader is heard now.
     EchoOnArrival,
     /// A leader serves clients before an entry of its own term is committed and applied.
     OpenEarly,
@@ -68,19 +68,19 @@ pub enum Mutant {
     MatchTwice,
     /// What was received out of order from one leader counts as received from the next.
     KeepOldRanges,
-    /// D11: cluster time is the clock of whoever leads.
+    /// Cluster time is the clock of whoever leads.
     ClockGoesBack,
-    /// D12: what is cut is kept nowhere.
+    /// What is cut is kept nowhere.
     CutUnsaved,
-    /// D12: nobody is told of a cut.
+    /// Nobody is told of a cut.
     CutUntold,
-    /// D15: a node that a majority contradicts goes on.
+    /// A node that a majority contradicts goes on.
     IgnoreStateHash,
-    /// D19: a follower gives up what it acknowledged when it enters a term, before it knows the match point.
+    /// A follower gives up what it acknowledged when it enters a term, before it knows the match point.
     ForgetAtEntering,
-    /// D20: memory is relied on before the node state says that it may be.
+    /// Memory is relied on before the node state says that it may be.
     AckMemoryUnrecorded,
-    /// D21: no election by all votes, but for the founding.
+    /// No election by all votes, but for the founding.
     NoElectionByAll,
     /// A vote that is kept for somebody is given without a fence, and without a look at the logs.
     ReservedVoteUndecided,
@@ -108,7 +108,7 @@ pub enum Mutant {
     TrimUncovered,
     /// A datagram is believed whatever its tag is.
     AnyTag,
-    /// D23: a datagram is taken though it came before, or was sent before its sender was started the last time.
+    /// A datagram is taken though it came before, or was sent before its sender was started the last time.
     TakeReplays,
     // From here on: rules that the simulator does not plant.
     /// A snapshot that came from another node is used without a look at its blocks (`journal/incoming/tests.rs`).

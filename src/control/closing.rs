@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn k14_a_leader_ends_when_all_have_everything_and_goes_on_when_they_do_not() {
+    fn a_leader_ends_when_all_have_everything_and_goes_on_when_they_do_not() {
         let mut closing = Closing::default();
         closing.asked(Nanos(5));
         assert_eq!(closing.decide(Nanos(6), at(640, true, false)), None);
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn k14_a_follower_ends_when_its_leader_is_gone_unless_the_group_has_gone_on() {
+    fn a_follower_ends_when_its_leader_is_gone_unless_the_group_has_gone_on() {
         for (tail, ends) in [(640, true), (704, false)] {
             let mut closing = Closing::default();
             closing.on_core(&last(false));
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn k14_who_leads_no_more_gives_up_what_it_was_asked() {
+    fn who_leads_no_more_gives_up_what_it_was_asked() {
         let mut closing = Closing::default();
         closing.asked(Nanos(5));
         assert_eq!(closing.decide(Nanos(6), at(640, false, true)), Some(Ending::GoesOn));

@@ -573,7 +573,7 @@ impl Election {
             self.standing = Standing::Clean;
             self.outputs.push_back(Output::ToCore(ControlToCore::Admitted));
         }
-        // D3: what it heard of other generations while it was part of none is void from here on.
+        // What it heard of other generations while it was part of none is void from here on.
         if self.is_founded() && self.highest.generation != self.promised.generation {
             self.highest = self.promised;
         }

@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn d15_the_minority_stops_and_the_majority_goes_on() {
+    fn the_minority_stops_and_the_majority_goes_on() {
         let mut odd = of_three(2);
         let mut even = of_three(0);
         for hashes in [&mut odd, &mut even] {

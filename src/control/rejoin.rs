@@ -324,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn g20_the_other_one_of_two_goes_on_only_over_the_one_that_may() {
+    fn the_other_one_of_two_goes_on_only_over_the_one_that_may() {
         let two = list(2);
         let may = two.all().map(|member| {
             let may = if member.node() == NodeId(1) { Solo::May } else { Solo::No };
@@ -339,7 +339,7 @@ mod tests {
     }
 
     #[test]
-    fn g120_what_was_cut_short_is_done_again_where_the_others_cannot_go_on_without_it() {
+    fn what_was_cut_short_is_done_again_where_the_others_cannot_go_on_without_it() {
         let clean = Standing::Clean;
         let judged = |said: &[(u16, Opinion)]| judged_astray(3, clean, said, true);
         let other = (1, opinion(clean, 2, 32));
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn k6_a_log_overwrites_the_others_only_where_nobody_goes_on_with_another() {
+    fn a_log_overwrites_the_others_only_where_nobody_goes_on_with_another() {
         let judged = |said: &[(u16, Opinion)]| {
             let said: Vec<_> = said.iter().map(|(node, said)| (NodeId(*node), *said)).collect();
             may_overwrite(&list(3), (NodeId(0), Standing::Clean), &said).err()
@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn k4_what_a_node_has_is_given_up_only_for_a_group_that_goes_on() {
+    fn what_a_node_has_is_given_up_only_for_a_group_that_goes_on() {
         let lone = (NodeId(1), opinion(Standing::Clean, 9, 640));
         assert_eq!(may_give_up(&[lone]), Err(OverrideRefusal::Leaderless));
         let led = (NodeId(2), Opinion { hears: true, ..lone.1 });

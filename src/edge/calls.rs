@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn e23_each_of_a_thousand_requests_ends_once_and_truly_and_none_is_done_twice() {
+    fn each_of_a_thousand_requests_ends_once_and_truly_and_none_is_done_twice() {
         let mut seen = [0; 3];
         for seed in 0..8 {
             let mut world = World::new(seed);
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn e23_one_slow_request_and_many_without_an_answer_hold_up_no_others() {
+    fn one_slow_request_and_many_without_an_answer_hold_up_no_others() {
         for answers in [true, false] {
             let (mut calls, mut served) = (Calls::default(), Served::new(1));
             calls.connected(1);
@@ -405,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn e23_what_is_cancelled_is_never_sent_again() {
+    fn what_is_cancelled_is_never_sent_again() {
         let mut calls = Calls::default();
         calls.connected(1);
         calls.ask("lost on its way", Nanos(9));

@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn e41_it_speaks_for_an_edge_that_it_has_not_heard_for_long_enough_and_refuses_it_later() {
+    fn it_speaks_for_an_edge_that_it_has_not_heard_for_long_enough_and_refuses_it_later() {
         let (edge, second) = (token(4, Claim::Autonomous, 2), Nanos::SECOND);
         let mut guard = Guard::new(Nanos(0), None);
         assert_eq!(guard.admit(Nanos(second), edge), Ok(Admission::New));

@@ -74,7 +74,7 @@ mod tests {
     use crate::edge::random::Random;
 
     #[test]
-    fn e31_a_full_journal_refuses_what_is_new_and_keeps_the_oldest() {
+    fn a_full_journal_refuses_what_is_new_and_keeps_the_oldest() {
         let mut journal = Journal::default();
         let taken = (0..JOURNAL_MAX + 9).filter(|number| journal.add(*number)).count();
         assert_eq!(taken, JOURNAL_MAX);
@@ -86,7 +86,7 @@ mod tests {
 
     /// A group that knows what it has done, as a log does; links that break between any two steps, and edges that start again.
     #[test]
-    fn e31_it_drains_in_order_and_each_is_done_once() {
+    fn it_drains_in_order_and_each_is_done_once() {
         for seed in 0..2000 {
             let mut random = Random(seed * 2 + 1);
             let (mut journal, mut log) = (Journal::default(), Vec::new());

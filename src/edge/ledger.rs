@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn e12_e13_only_what_a_side_does_by_itself_is_noted_and_one_that_dies_has_no_sure_end() {
+    fn only_what_a_side_does_by_itself_is_noted_and_one_that_dies_has_no_sure_end() {
         let mut edge = Ledger::new(Side::Edge, None);
         assert!(!acts(&mut edge, 1, 4, Claim::Granted));
         edge.count();
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn e14_the_group_keeps_the_newest_that_it_was_told_each_once() {
+    fn the_group_keeps_the_newest_that_it_was_told_each_once() {
         let (mut edge, mut group) =
             (Ledger::new(Side::Edge, None), Ledger::new(Side::Master, None));
         for epoch in 1..=25 {

@@ -441,7 +441,7 @@ mod tests {
 
     /// What an operator wanted is done once: it does not come back when the location has been given away since.
     #[test]
-    fn e7_a_take_over_that_has_happened_is_not_done_again_later() {
+    fn a_take_over_that_has_happened_is_not_done_again_later() {
         let rules =
             MasterRules { failover: true, neither: Side::Edge, profile: Profile::default() };
         let acts = MasterRecord { alone: true, ..MasterRecord::default() };

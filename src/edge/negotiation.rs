@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn e1_e8_e10_e12_e15_the_table() {
+    fn the_table() {
         let decide = |runs, holds, loads, open| situation(runs, holds, loads, open).decide();
         let verdict = |owner, rule| Verdict { owner, rule };
         for (loads, open) in [(false, false), (false, true), (true, false), (true, true)] {
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn e14_e16_e18_what_an_edge_says_counts_by_what_it_has_written_down() {
+    fn what_an_edge_says_counts_by_what_it_has_written_down() {
         let known = situation(true, true, false, false);
         let forgot = Hello { forgot: true, epoch: Epoch(0), ..known.edge };
         let fenced = Hello { epoch: Epoch(2), owner: Some(Side::Edge), ..known.edge };

@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn e6_the_group_waits_for_longer_than_any_lease() {
+    fn the_group_waits_for_longer_than_any_lease() {
         for seconds in [10, 3600, u16::MAX] {
             let profile = Profile::Strict(seconds);
             let lease = profile.lease_ns().expect("it ends");

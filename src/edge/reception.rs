@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn e30_whoever_is_in_charge_does_it_if_there_is_any_way_to_him() {
+    fn whoever_is_in_charge_does_it_if_there_is_any_way_to_him() {
         let sides = [Side::Edge, Side::Master];
         for bits in 0..32 {
             let bit = |at: u32| bits >> at & 1 == 1;
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn e30_a_client_at_the_wrong_side_goes_where_it_is_pointed_or_is_passed_on() {
+    fn a_client_at_the_wrong_side_goes_where_it_is_pointed_or_is_passed_on() {
         let world = World { in_charge: Some(Side::Master), linked: true, reaches: [true, true] };
         let (asked, _) = go(world, Side::Edge, false);
         assert_eq!(asked, [(Side::Edge, false), (Side::Master, false)]);

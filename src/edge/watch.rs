@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn e4_e5_three_seconds_of_silence_and_one_failed_attempt() {
+    fn three_seconds_of_silence_and_one_failed_attempt() {
         for closed in [true, false] {
             let (dialled, silent) = lost(closed, 2 * Nanos::MILLISECOND, SECOND);
             let begin = if closed { 10_000 } else { 13_000 };
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn e3_a_link_that_is_back_within_three_seconds_was_never_silent() {
+    fn a_link_that_is_back_within_three_seconds_was_never_silent() {
         let mut watch = SiteWatch::new(Nanos(0));
         watch.poll(Nanos(0));
         watch.connected(Nanos(0));

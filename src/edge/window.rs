@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn e22_midnight_leap_days_and_both_changes_of_the_clock() {
+    fn midnight_leap_days_and_both_changes_of_the_clock() {
         is_open("0 2 * * *", "UTC", 120, "2026-05-05T02:00:00Z", "2026-05-05T04:00:00Z");
         is_open("0 23 * * FRI", "UTC", 120, "2026-01-02T23:00:00Z", "2026-01-03T01:00:00Z");
         is_open("0 0 29 2 *", "UTC", 60, "2028-02-29T00:00:00Z", "2028-02-29T01:00:00Z");
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn e22_windows_that_overlap_are_one() {
+    fn windows_that_overlap_are_one() {
         let window = window("*/30 * * * *", "UTC", 40).expect("a window");
         assert!(window.is_always_open(at("2026-05-05T02:10:00Z")));
         let until = window.open_until(at("2026-05-05T02:35:00Z"));
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn e22_what_makes_no_window_is_refused_by_name() {
+    fn what_makes_no_window_is_refused_by_name() {
         for start in ["", "* * * *", "0 24 * * *", "0 2 * * 8", "TZ=UTC 0 2 * * *", "x"] {
             assert!(matches!(window(start, "UTC", 60), Err(WindowError::Pattern(_))), "{start:?}");
         }
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn e21_no_hand_over_begins_when_the_window_is_about_to_close() {
+    fn no_hand_over_begins_when_the_window_is_about_to_close() {
         let has_time = |start, length_s, second: i64| {
             let length = SignedDuration::from_secs(length_s);
             let now = Timestamp::from_second(86_400 * 20_000 + second).expect("a time");

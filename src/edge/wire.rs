@@ -548,7 +548,7 @@ mod tests {
 
     /// Each single byte, changed: what is still read says something else, and is written as it was read.
     #[test]
-    fn e29_a_frame_has_one_form_only() {
+    fn a_frame_has_one_form_only() {
         for frame in all() {
             let mut bytes = Vec::new();
             frame.append(&mut bytes);

@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn g22_of_two_one_at_most_may_go_on_alone() {
+    fn of_two_one_at_most_may_go_on_alone() {
         let two = |first, second| {
             let members = [member(3, MemberRole::Voter), member(5, MemberRole::Voter)];
             let members = [members[0].agreed(first), members[1].agreed(second)];

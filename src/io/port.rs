@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn a11_the_holder_of_a_port_is_found() {
+    fn the_holder_of_a_port_is_found() {
         let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
         let found = holder(Protocol::Udp, socket.local_addr().unwrap()).unwrap();
         assert_eq!(found.process, std::process::id());

@@ -617,7 +617,7 @@ mod tests {
     }
 
     #[test]
-    fn d5_a_clean_mark_never_clears_provisional_and_covers_no_later_acks() {
+    fn a_clean_mark_never_clears_provisional_and_covers_no_later_acks() {
         let mut state = member();
         state.allow_memory().unwrap();
         let rebooted = |n| StartInput { boot_id: BootId([n; 16]), ..input() };
@@ -675,7 +675,7 @@ mod tests {
     }
 
     #[test]
-    fn d3_a_founding_is_won_by_its_winner_alone_until_it_promises_more() {
+    fn a_founding_is_won_by_its_winner_alone_until_it_promises_more() {
         let won = Promise {
             leadership: term(1),
             vote: Some(NodeId(0)),
@@ -727,7 +727,7 @@ mod tests {
     }
 
     #[test]
-    fn k4_who_gives_its_log_up_stands_for_nobody_until_it_is_admitted_and_keeps_its_vote() {
+    fn who_gives_its_log_up_stands_for_nobody_until_it_is_admitted_and_keeps_its_vote() {
         let mut state = member();
         state.vote(term(2), NodeId(1)).unwrap();
         state.renounce().unwrap();
@@ -740,7 +740,7 @@ mod tests {
     }
 
     #[test]
-    fn k4_after_a_crash_it_is_unsure_of_all_that_it_had_until_that_is_cut() {
+    fn after_a_crash_it_is_unsure_of_all_that_it_had_until_that_is_cut() {
         let stopped = |state: &NodeState| {
             let mark = CleanMark { tail: at(256), commit: Commit(Position(64)) };
             let mut state = state.clone();

@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a10_a_member_keeps_what_it_lacks_up_to_a_limit() {
+    fn a_member_keeps_what_it_lacks_up_to_a_limit() {
         let snapshots = [Position(9 * SEGMENT), Position(10 * SEGMENT)];
         let late = [
             (NodeId(1), Some(Position(10 * SEGMENT))),
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn d22_snapshots_above_the_end_of_the_log_cover_nothing() {
+    fn snapshots_above_the_end_of_the_log_cover_nothing() {
         let snapshots = [5, 6].map(|number| Position(number * SEGMENT + 10));
         let leave = |end| leaving(&Retention { end: Position(end), ..retention(&snapshots, &[]) });
         assert_eq!(leave(8 * SEGMENT), 4);
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn d18_a_dead_voter_does_not_fill_the_disks() {
+    fn a_dead_voter_does_not_fill_the_disks() {
         for end in (10..1000_u64).map(|number| number * SEGMENT) {
             let snapshots = [Position(end - SEGMENT), Position(end)];
             let dead = [(NodeId(2), Some(Position(0)))];

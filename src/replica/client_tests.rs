@@ -67,7 +67,7 @@ fn a_client_that_closes_hears_so_in_round_trips_and_not_in_time_outs() {
 }
 
 #[test]
-fn a12_a_hello_that_comes_before_the_term_is_open_is_answered_when_it_is() {
+fn a_hello_that_comes_before_the_term_is_open_is_answered_when_it_is() {
     let mut world = World::new(3, Faults::default(), 3);
     world.lead(1);
     // Alone, the new leader cannot commit the entry that opens its term.
@@ -83,7 +83,7 @@ fn a12_a_hello_that_comes_before_the_term_is_open_is_answered_when_it_is() {
 }
 
 #[test]
-fn a12_a_session_that_only_says_it_lives_outlives_a_change_of_leader() {
+fn a_session_that_only_says_it_lives_outlives_a_change_of_leader() {
     let mut world = World::new(3, Faults::default(), 4);
     world.lead(1);
     let network = network(&world);
@@ -110,7 +110,7 @@ fn a12_a_session_that_only_says_it_lives_outlives_a_change_of_leader() {
 }
 
 #[test]
-fn a12_commands_share_the_sync_of_the_entry_that_opens_the_term() {
+fn commands_share_the_sync_of_the_entry_that_opens_the_term() {
     let mut world = World::new(3, Faults::default(), 5);
     world.lead(1);
     let mut user = User::new(&world);
@@ -248,7 +248,7 @@ impl Raw {
 }
 
 #[test]
-fn d10_a_leader_logs_no_command_before_the_one_before_it() {
+fn a_leader_logs_no_command_before_the_one_before_it() {
     let mut world = World::new(3, Faults::default(), 15);
     world.lead(1);
     assert!(world.run(1000, |world| world.all_applied() && world.nodes[0].core.commit.0.0 > 0));
@@ -446,7 +446,7 @@ fn a_client_stays_with_a_live_leader_that_commits_slowly() {
 }
 
 #[test]
-fn g3_a_follower_that_hears_its_leader_no_more_says_no_quorum_and_names_nobody() {
+fn a_follower_that_hears_its_leader_no_more_says_no_quorum_and_names_nobody() {
     let mut world = World::new(3, Faults::default(), 3);
     world.lead(1);
     assert!(world.run(20_000, |world| world.all_applied()));
@@ -492,7 +492,7 @@ fn captured(world: &mut World, user: &mut User) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn d23_what_a_client_has_said_is_worth_nothing_when_it_comes_again() {
+fn what_a_client_has_said_is_worth_nothing_when_it_comes_again() {
     for keyed in [true, false] {
         let mut world = World::new(3, Faults::default(), 6);
         world.wire.borrow_mut().keyed = keyed;
@@ -520,7 +520,7 @@ fn d23_what_a_client_has_said_is_worth_nothing_when_it_comes_again() {
 
 /// A datagram of a lane that comes again and again does not keep the session of a client that is gone.
 #[test]
-fn d23_a_captured_datagram_keeps_no_session_alive() {
+fn a_captured_datagram_keeps_no_session_alive() {
     let mut world = World::new(1, Faults::default(), 7);
     world.wire.borrow_mut().keyed = true;
     world.lead(1);

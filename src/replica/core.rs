@@ -240,7 +240,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     fn work(&mut self, now: Now) -> usize {
-        // D9: first of all, so that nothing is accepted by a leader that slept through the end of its leadership.
+        // First of all, so that nothing is accepted by a leader that slept through the end of its leadership.
         self.check_quorum(now);
         let mut work = self.receive(now);
         work += self.serve_locals(now);
@@ -362,7 +362,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     fn on_sync(&mut self, message: SyncToCore, now: Now) {
         match message {
             SyncToCore::Durable { epoch, durable } => {
-                // D4: a report about bytes that were cut since makes nothing durable.
+                // A report about bytes that were cut since makes nothing durable.
                 if epoch == self.cut_epoch {
                     self.durable = self.durable.max(durable);
                     assert!(self.durable.0 <= self.log.tail().position, "durable beyond the log");
@@ -662,7 +662,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// Gives segments back that are durable and applied beyond their end (D16).
+    /// Gives segments back that are durable and applied beyond their end.
     fn retire_segments(&mut self) {
         let below = self.durable.0.min(self.applied.0);
         while let Some((base, memory)) = self.log.retire(below) {

@@ -1,4 +1,4 @@
-//! The core's half of the cut protocol (DESIGN §5): stop, let sync save and record the suffix, lower the log, go on.
+//! The core's half of the cut protocol: stop, let sync save and record the suffix, lower the log, go on.
 
 use core::sync::atomic::Ordering::Release;
 

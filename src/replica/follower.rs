@@ -335,7 +335,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.tell(CoreToControl::Entered { leadership, leads: false, tail: Tail(tail) });
     }
 
-    /// D16: what is needed left the leader's memory. The catch-up lane has it.
+    /// What is needed left the leader's memory. The catch-up lane has it.
     fn fall_behind(&mut self, lowest: Position, now: Now) {
         let Work::Follower(following) = &mut self.work else { return };
         following.entering.give_up();

@@ -97,7 +97,7 @@ fn turn(world: &mut World, users: &mut [User], steps: usize, commands: u64) -> b
 }
 
 #[test]
-fn g126_a_client_that_reaches_one_follower_alone_is_served_through_it() {
+fn a_client_that_reaches_one_follower_alone_is_served_through_it() {
     let mut world = World::new(3, Faults::default(), 1);
     world.lead(1);
     part(&world, 0, &[0, 1]);
@@ -122,7 +122,7 @@ fn g126_a_client_that_reaches_one_follower_alone_is_served_through_it() {
 }
 
 #[test]
-fn g126_who_reaches_the_leader_is_shown_there_and_who_does_not_want_it_is_not_passed_on() {
+fn who_reaches_the_leader_is_shown_there_and_who_does_not_want_it_is_not_passed_on() {
     let mut world = World::new(3, Faults::default(), 2);
     world.lead(1);
     let mut direct = User::new(&world, 0);
@@ -135,7 +135,7 @@ fn g126_who_reaches_the_leader_is_shown_there_and_who_does_not_want_it_is_not_pa
 }
 
 #[test]
-fn a12_g1_a_client_behind_a_follower_outlives_leaders_and_whoever_passes_it_on() {
+fn a_client_behind_a_follower_outlives_leaders_and_whoever_passes_it_on() {
     for seed in 0..4 {
         let faults = Faults { loss: 3, duplicate: 3, reorder_ns: 100_000 };
         let mut world = World::new(3, faults, seed);
@@ -185,7 +185,7 @@ fn a12_g1_a_client_behind_a_follower_outlives_leaders_and_whoever_passes_it_on()
 }
 
 #[test]
-fn d3_what_a_leader_says_whose_term_is_over_is_not_passed_on() {
+fn what_a_leader_says_whose_term_is_over_is_not_passed_on() {
     let mut world = World::new(3, Faults::default(), 5);
     world.lead(1);
     part(&world, 0, &[0, 1]);
@@ -272,7 +272,7 @@ fn a_node_passes_on_so_many_clients_and_shows_the_others_to_the_leader() {
 }
 
 #[test]
-fn g76_who_begins_at_a_follower_is_answered_at_once_also_while_the_leader_is_silent() {
+fn who_begins_at_a_follower_is_answered_at_once_also_while_the_leader_is_silent() {
     let mut world = World::new(3, Faults::default(), 6);
     world.lead(1);
     world.run(1000, |world| world.all_applied());

@@ -70,7 +70,7 @@ pub(super) struct Leading {
     commit_due: Option<Nanos>,
 }
 
-/// The way back of a node that may have forgotten what it promised (DESIGN §6).
+/// The way back of a node that may have forgotten what it promised.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rejoin {
     incarnation: Incarnation,

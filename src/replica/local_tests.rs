@@ -68,7 +68,7 @@ fn committed(world: &World) -> Position {
 }
 
 #[test]
-fn g136_any_node_answers_from_its_own_state_and_says_how_far_that_is() {
+fn any_node_answers_from_its_own_state_and_says_how_far_that_is() {
     let mut world = whole(1);
     world.append(20, 100);
     assert!(world.run(5000, |world| world.all_applied()));
@@ -90,7 +90,7 @@ fn g136_any_node_answers_from_its_own_state_and_says_how_far_that_is() {
 }
 
 #[test]
-fn g136_a_fresh_answer_of_a_follower_holds_all_that_was_committed_before_it_was_asked_for() {
+fn a_fresh_answer_of_a_follower_holds_all_that_was_committed_before_it_was_asked_for() {
     for seed in 0..4 {
         let faults = Faults { loss: 10, duplicate: 5, reorder_ns: 300_000 };
         let mut world = World::new(3, faults, seed);
@@ -112,7 +112,7 @@ fn g136_a_fresh_answer_of_a_follower_holds_all_that_was_committed_before_it_was_
 }
 
 #[test]
-fn g136_a_bound_is_kept_by_what_was_found_out_before_it_was_asked() {
+fn a_bound_is_kept_by_what_was_found_out_before_it_was_asked() {
     let mut world = whole(3);
     let mut reader = reader(&world);
     assert_eq!(ask(&mut world, &mut reader, 1, fresh(0)).0, ReadOutcome::Answered);
@@ -133,7 +133,7 @@ fn g136_a_bound_is_kept_by_what_was_found_out_before_it_was_asked() {
 }
 
 #[test]
-fn g136_a_node_that_has_heard_no_leader_claims_nothing() {
+fn a_node_that_has_heard_no_leader_claims_nothing() {
     let mut world = whole(4);
     world.nodes[2].order(ControlToCore::Fence(leadership(2)));
     world.run(5, |_| false);
@@ -154,7 +154,7 @@ fn g136_a_node_that_has_heard_no_leader_claims_nothing() {
 }
 
 #[test]
-fn g136_r1_a_leader_that_no_quorum_hears_vouches_for_nothing_neither_to_clients_nor_to_followers() {
+fn a_leader_that_no_quorum_hears_vouches_for_nothing_neither_to_clients_nor_to_followers() {
     let plant = |planted: bool| {
         let mut world = World::new(5, Faults::default(), 5);
         if planted {
@@ -174,7 +174,7 @@ fn g136_r1_a_leader_that_no_quorum_hears_vouches_for_nothing_neither_to_clients_
 }
 
 #[test]
-fn g136_what_lay_in_a_socket_is_old_though_it_was_heard_now() {
+fn what_lay_in_a_socket_is_old_though_it_was_heard_now() {
     let late = |mutants: Mutants| {
         let mut world = World::new(3, Faults::default(), 6);
         world.nodes[2].core.settings.mutants = mutants;
@@ -210,7 +210,7 @@ fn g136_what_lay_in_a_socket_is_old_though_it_was_heard_now() {
 }
 
 #[test]
-fn g136_a_client_reads_what_it_wrote_at_any_node_or_is_told_that_it_is_not_there_yet() {
+fn a_client_reads_what_it_wrote_at_any_node_or_is_told_that_it_is_not_there_yet() {
     let mut world = whole(7);
     let members = (0..3).map(address).collect();
     let settings = ClientSettings::new(GROUP, members, 7);
@@ -253,7 +253,7 @@ fn g136_a_client_reads_what_it_wrote_at_any_node_or_is_told_that_it_is_not_there
 }
 
 #[test]
-fn g136_a_state_is_as_fresh_as_what_is_applied_to_it() {
+fn a_state_is_as_fresh_as_what_is_applied_to_it() {
     let held_up = |mutants: Mutants| {
         let mut world = whole(8);
         world.nodes[2].core.settings.mutants = mutants;
@@ -283,7 +283,7 @@ fn g136_a_state_is_as_fresh_as_what_is_applied_to_it() {
 }
 
 #[test]
-fn g136_what_was_certain_before_a_change_of_leader_still_is() {
+fn what_was_certain_before_a_change_of_leader_still_is() {
     let mut world = whole(9);
     let mut reader = reader(&world);
     assert_eq!(ask(&mut world, &mut reader, 2, fresh(0)).0, ReadOutcome::Answered);
@@ -308,7 +308,7 @@ fn g136_what_was_certain_before_a_change_of_leader_still_is() {
 }
 
 #[test]
-fn g136_a_leader_whose_term_is_not_open_yet_vouches_for_what_it_has_committed_beyond_it() {
+fn a_leader_whose_term_is_not_open_yet_vouches_for_what_it_has_committed_beyond_it() {
     let mut world = whole(11);
     world.append(20, 100);
     assert!(world.run(5000, |world| world.all_applied()));
@@ -344,7 +344,7 @@ fn is_of(flying: &Flying, kind: DatagramKind) -> bool {
 }
 
 #[test]
-fn g136_an_answer_of_a_leader_whose_log_was_longer_than_the_next_ones_is_asked_for_anew() {
+fn an_answer_of_a_leader_whose_log_was_longer_than_the_next_ones_is_asked_for_anew() {
     let mut world = whole(12);
     let mut reader = reader(&world);
     // Node 0 opens term 2 above entries that nobody else has or gets.
@@ -382,7 +382,7 @@ fn g136_an_answer_of_a_leader_whose_log_was_longer_than_the_next_ones_is_asked_f
 }
 
 #[test]
-fn g136_a_process_that_stood_still_between_its_clock_and_its_socket_states_an_age_that_counts_it() {
+fn a_process_that_stood_still_between_its_clock_and_its_socket_states_an_age_that_counts_it() {
     let mut world = whole(13);
     let mut reader = reader(&world);
     assert_eq!(ask(&mut world, &mut reader, 1, fresh(0)).0, ReadOutcome::Answered);
@@ -411,7 +411,7 @@ fn g136_a_process_that_stood_still_between_its_clock_and_its_socket_states_an_ag
 }
 
 #[test]
-fn g136_what_was_answered_of_one_history_is_void_in_the_next_though_the_state_gets_as_far() {
+fn what_was_answered_of_one_history_is_void_in_the_next_though_the_state_gets_as_far() {
     let mut world = whole(14);
     let mut reader = reader(&world);
     // Node 2 gets no entries until it was told what is committed.

@@ -70,7 +70,7 @@ fn a_follower_that_forgot_asks_for_nothing_below_and_cuts_nothing() {
     assert_eq!(matching::judge_reply(whole, reply), Verdict::AskBelow(leadership(1)));
 }
 
-/// D16: the source is itself behind, and gets what the asker has between two questions.
+/// The source is itself behind, and gets what the asker has between two questions.
 #[test]
 fn logs_do_not_part_where_the_source_has_the_next_leadership_too() {
     let world = forgetful();

@@ -2,7 +2,7 @@
 //!
 //! Only the core moves the tail. It finds out where the logs part as a follower does, cuts what lies above in the one cut
 //! protocol, never below what it knows as committed, and then takes whole frames that chain. A fence ends it: what comes
-//! later is dropped (D7).
+//! later is dropped.
 //!
 //! A leader sync is done without a role. A follower that catches up stays one: it hears its leader, says so, and counts for
 //! nothing until it has found its place in the leader's stream again.

@@ -99,7 +99,7 @@ pub(super) fn behind() -> World {
 }
 
 #[test]
-fn r3_a_node_that_is_behind_takes_over_what_a_more_recent_one_has() {
+fn a_node_that_is_behind_takes_over_what_a_more_recent_one_has() {
     let mut world = behind();
     assert!(world.take_over(1, 2));
     assert_eq!(world.tail(1), world.tail(2));
@@ -121,7 +121,7 @@ fn what_a_deposed_leader_has_alone_is_cut_before_it_takes_a_log_over() {
 }
 
 #[test]
-fn r3_what_was_acknowledged_since_the_canvass_is_not_cut_for_a_log_that_lacks_it() {
+fn what_was_acknowledged_since_the_canvass_is_not_cut_for_a_log_that_lacks_it() {
     let mut world = World::new(3, Faults { loss: 0, duplicate: 0, reorder_ns: 0 }, 1);
     assert_eq!(world.elect(1, &[0, 1, 2]), 0);
     assert!(world.run(20_000, |w| w.tail(1) == w.tail(0) && w.tail(2) == w.tail(0)));
@@ -140,7 +140,7 @@ fn r3_what_was_acknowledged_since_the_canvass_is_not_cut_for_a_log_that_lacks_it
 }
 
 #[test]
-fn d7_a_chunk_that_comes_after_the_fence_is_refused() {
+fn a_chunk_that_comes_after_the_fence_is_refused() {
     let mut world = behind();
     let (last, tail) = (leadership(1), world.tail(1));
     world.nodes[1].order(ControlToCore::TakeOver {

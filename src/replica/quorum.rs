@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn r2_quorum_of_4_is_3_and_of_6_is_4() {
+    fn quorum_of_4_is_3_and_of_6_is_4() {
         assert_eq!([1, 2, 3, 4, 5, 6, 7].map(majority), [1, 2, 2, 3, 3, 4, 4]);
         assert_eq!(committed(100, 0, &[voter(100), voter(0), voter(0)]), None);
         assert_eq!(committed(100, 0, &[voter(100), voter(90), voter(0)]), Some(90));
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn d20_where_the_policy_says_disk_a_promise_from_memory_does_not_count() {
+    fn where_the_policy_says_disk_a_promise_from_memory_does_not_count() {
         let on_disk = |durable| Progress { durable: Position(durable), ..voter(100) };
         let followers = Rung::Disk;
         let side = LeaderSide { promised: Position(100), term_opened: Position(0), followers };

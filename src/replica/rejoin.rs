@@ -93,20 +93,20 @@ mod tests {
     }
 
     #[test]
-    fn k4_behind_is_no_question() {
+    fn behind_is_no_question() {
         let told = judge(meeting(NEW, 128), answerable(128, 112), Mutants::NONE);
         assert_eq!(told, Verdict::Follow);
     }
 
     /// Also g86_.
     #[test]
-    fn k5_above_its_own_bound_it_cuts() {
+    fn above_its_own_bound_it_cuts() {
         let told = judge(meeting(NEW, 96), answerable(96, 0), Mutants::NONE);
         assert_eq!(told, Verdict::Cut);
     }
 
     #[test]
-    fn d2_below_it_it_refuses_and_names_its_bound() {
+    fn below_it_it_refuses_and_names_its_bound() {
         let told = judge(meeting(NEW, 64), answerable(96, 0), Mutants::NONE);
         assert_eq!(told, Verdict::Refuse(Position(96)));
         let told = judge(meeting(NEW, 96), answerable(64, 112), Mutants::NONE);
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn d3_an_older_generation_is_not_followed() {
+    fn an_older_generation_is_not_followed() {
         let older = Meeting { own: NEW, theirs: OLD, ..meeting(NEW, 128) };
         assert_eq!(judge(older, answerable(0, 0), Mutants::NONE), Verdict::Older);
     }

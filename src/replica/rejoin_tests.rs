@@ -47,7 +47,7 @@ fn alone() -> World {
 }
 
 #[test]
-fn d2_what_is_known_as_committed_is_not_cut_for_a_newer_generation() {
+fn what_is_known_as_committed_is_not_cut_for_a_newer_generation() {
     let mut world = behind();
     let (tail, common) = (world.tail(0), world.tail(1));
     let committed = world.nodes[0].core.commit.0;
@@ -61,7 +61,7 @@ fn d2_what_is_known_as_committed_is_not_cut_for_a_newer_generation() {
 }
 
 #[test]
-fn k4_what_was_never_committed_is_cut_for_a_newer_generation() {
+fn what_was_never_committed_is_cut_for_a_newer_generation() {
     let mut world = alone();
     world.open_generation();
     assert!(world.run(20_000, |world| world.tail(0) == world.tail(1)));
@@ -69,7 +69,7 @@ fn k4_what_was_never_committed_is_cut_for_a_newer_generation() {
 }
 
 #[test]
-fn d2_a_node_that_does_not_know_what_was_committed_gives_nothing_up() {
+fn a_node_that_does_not_know_what_was_committed_gives_nothing_up() {
     let mut world = alone();
     let tail = world.tail(0);
     // As if it had been killed, and started again.
@@ -93,7 +93,7 @@ fn parts_below_memory(chain: impl Fn(Chain) -> Chain) -> World {
 }
 
 #[test]
-fn d2_logs_that_part_below_memory_are_kept_too() {
+fn logs_that_part_below_memory_are_kept_too() {
     let world = parts_below_memory(|chain| chain);
     let (at, bound) = (world.tail(1), world.nodes[0].core.commit.0);
     let (position, sequence) = (at.position, at.sequence);

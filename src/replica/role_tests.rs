@@ -113,7 +113,7 @@ fn the_lead_goes_round_and_every_log_stays_the_same() {
 
 /// Also g88_: it runs on.
 #[test]
-fn d12_a_deposed_leader_cuts_what_only_it_has_lists_it_and_follows() {
+fn a_deposed_leader_cuts_what_only_it_has_lists_it_and_follows() {
     let mut world = World::new(3, Faults::default(), 20);
     assert_eq!(world.elect(1, &[0, 1, 2]), 0);
     assert!(world.run(5000, |world| world.agree(&[0, 1, 2])));
@@ -137,7 +137,7 @@ fn d12_a_deposed_leader_cuts_what_only_it_has_lists_it_and_follows() {
 }
 
 #[test]
-fn d1_old_bytes_over_the_same_positions_count_for_nothing() {
+fn old_bytes_over_the_same_positions_count_for_nothing() {
     let mut world = World::new(5, Faults::default(), 21);
     assert_eq!(world.elect(1, &[0, 1, 2, 3, 4]), 0);
     let all = [0, 1, 2, 3, 4];
@@ -195,7 +195,7 @@ fn acknowledged_in(term: u32, mutants: Mutants) -> (Position, Position, Position
 }
 
 #[test]
-fn a1_what_a_member_said_in_an_older_term_commits_nothing() {
+fn what_a_member_said_in_an_older_term_commits_nothing() {
     let (before, commit, end) = acknowledged_in(1, Mutants::NONE);
     assert!(before < end);
     assert_eq!(commit, before);
@@ -205,7 +205,7 @@ fn a1_what_a_member_said_in_an_older_term_commits_nothing() {
 }
 
 #[test]
-fn a1_off_what_was_said_in_an_older_term_commits() {
+fn without_its_rule_what_was_said_in_an_older_term_commits() {
     let (_, commit, end) = acknowledged_in(1, Mutants::NONE.with(Mutant::CountOldAcks));
     assert_eq!(commit, end);
 }
@@ -229,7 +229,7 @@ fn a_leader_that_is_on_no_list_is_found_by_what_only_leaders_send() {
 }
 
 #[test]
-fn d19_an_entry_on_three_of_five_outlives_two_leaders() {
+fn an_entry_on_three_of_five_outlives_two_leaders() {
     let mut world = World::new(5, Faults::default(), 22);
     assert_eq!(world.elect(1, &[0, 1, 2, 3, 4]), 0);
     assert!(world.run(5000, |world| world.agree(&[0, 1, 2, 3, 4])));
@@ -249,7 +249,7 @@ fn d19_an_entry_on_three_of_five_outlives_two_leaders() {
 }
 
 #[test]
-fn r16_a_gap_shorter_than_the_leader_timeout_heals_without_an_election() {
+fn a_gap_shorter_than_the_leader_timeout_heals_without_an_election() {
     let mut world = World::new(3, Faults::default(), 23);
     world.elect(1, &[0, 1, 2]);
     assert!(world.run(5000, |world| world.agree(&[0, 1, 2])));
@@ -262,7 +262,7 @@ fn r16_a_gap_shorter_than_the_leader_timeout_heals_without_an_election() {
 }
 
 #[test]
-fn r1_a_leader_without_its_quorum_is_over_for_good() {
+fn a_leader_without_its_quorum_is_over_for_good() {
     let mut world = World::new(3, Faults::default(), 24);
     world.elect(1, &[0, 1, 2]);
     assert!(world.run(5000, |world| world.agree(&[0, 1, 2])));
@@ -283,7 +283,7 @@ fn r1_a_leader_without_its_quorum_is_over_for_good() {
 
 /// Whom it was elected by was gone before it heard this leader: it led for ever in its own eyes, and no other was looked for.
 #[test]
-fn d8_a_leader_that_never_hears_its_quorum_is_over_too() {
+fn a_leader_that_never_hears_its_quorum_is_over_too() {
     let mut world = World::new(3, Faults::default(), 24);
     world.cut_off(&[1, 2]);
     world.elect(1, &[0, 1, 2]);
@@ -297,7 +297,7 @@ fn d8_a_leader_that_never_hears_its_quorum_is_over_too() {
 }
 
 #[test]
-fn d9_a_leader_that_slept_accepts_and_commits_nothing_when_it_wakes() {
+fn a_leader_that_slept_accepts_and_commits_nothing_when_it_wakes() {
     let mut world = World::new(3, Faults::default(), 25);
     world.elect(1, &[0, 1, 2]);
     assert!(world.run(5000, |world| world.agree(&[0, 1, 2])));
@@ -390,7 +390,7 @@ fn an_order_of_an_older_fence_is_void_and_older_datagrams_are_dropped() {
     world.elect(1, &[0, 1, 2]);
     assert!(world.run(5000, |world| world.agree(&[0, 1, 2])));
     let before = world.tail(1);
-    // A1: fenced, it neither takes nor acknowledges the old leader's bytes.
+    // Fenced, it neither takes nor acknowledges the old leader's bytes.
     world.nodes[1].order(ControlToCore::Fence(leadership(5)));
     world.nodes[1].order(ControlToCore::Follow { leadership: leadership(4), leader: NodeId(2) });
     world.nodes[1].order(ControlToCore::Lead(leadership(4)));

@@ -468,7 +468,7 @@ fn a_follower_with_a_tail_of_its_own_cuts_it_and_follows() {
 }
 
 #[test]
-fn d4_a_late_report_after_a_cut_makes_nothing_durable() {
+fn a_late_report_after_a_cut_makes_nothing_durable() {
     let mut world = World::new(3, Faults::default(), 6);
     world.lead(1);
     assert!(world.run(1000, |world| world.all_applied() && world.nodes[0].core.commit.0.0 > 0));
@@ -483,7 +483,7 @@ fn d4_a_late_report_after_a_cut_makes_nothing_durable() {
 }
 
 #[test]
-fn d13_stale_and_foreign_datagrams_change_nothing() {
+fn stale_and_foreign_datagrams_change_nothing() {
     let mut world = World::new(3, Faults::default(), 7);
     world.lead(2);
     assert!(world.run(1000, |world| world.all_applied() && world.nodes[0].core.commit.0.0 > 0));

@@ -125,7 +125,7 @@ fn a_timer_fires_only_if_that_scheduling_is_pending_and_due() {
 
 /// A command that is rejected has scheduled and emitted nothing; a timer that is rejected comes again.
 #[test]
-fn r12_timers_and_events_of_a_rejected_unit_leave_no_trace() {
+fn timers_and_events_of_a_rejected_unit_leave_no_trace() {
     let mut log = Log::new(Alarm::default(), SessionLimits::default());
     let who = opened(log.open(1));
     log.command(who, 1, 0, &2000u64.to_le_bytes());
@@ -192,9 +192,9 @@ impl Service for Alarm {
     }
 }
 
-/// D10: command 5 arrives before 4: it is refused, 4 is still applied once.
+/// Command 5 arrives before 4: it is refused, 4 is still applied once.
 #[test]
-fn d10_a_gap_is_refused_and_consumes_nothing() {
+fn a_gap_is_refused_and_consumes_nothing() {
     let mut log = Log::new(Echo::new(), SessionLimits::default());
     let who = opened(log.open(1));
     for n in 1..=3 {
@@ -273,7 +273,7 @@ fn a_reply_without_room_is_rolled_back_and_rejected_by_name() {
 }
 
 #[test]
-fn r12_a_failing_batch_leaves_no_trace() {
+fn a_failing_batch_leaves_no_trace() {
     let mut log = Log::new(Echo::new(), SessionLimits::default());
     let who = opened(log.open(1));
     let good = batch(&[b"one", b"", b"three"]);

@@ -193,7 +193,7 @@ impl World {
         self.phase = Phase::Over;
     }
 
-    /// No quorum is left that remembers, and those who have no state are no witnesses: a person is needed (DESIGN §6).
+    /// No quorum is left that remembers, and those who have no state are no witnesses: a person is needed.
     pub(super) fn is_hopeless(&self) -> bool {
         let standing = |node: usize| {
             let process = self.machines[node].process.as_ref();

@@ -144,7 +144,7 @@ impl SimClient {
         self.lives += 1;
     }
 
-    /// The program dies; another one goes on with its session, and asks what became of what had no answer (G124).
+    /// The program dies; another one goes on with its session, and asks what became of what had no answer.
     pub(super) fn resume(&mut self, plan: &Plan) {
         let Some(ticket) = self.library.ticket() else { return self.restart(plan) };
         self.port.borrow_mut().clear();

@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn g126_clients_that_reach_one_node_alone_are_served_through_it() {
+    fn clients_that_reach_one_node_alone_are_served_through_it() {
         let outcome = with_doors(true);
         assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
         assert!(outcome.coverage.of("forwarded") > 0 && outcome.coverage.of("one-door") > 5);

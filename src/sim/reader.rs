@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn g136_readers_are_told_the_truth_whatever_happens_to_nodes_and_network() {
+    fn readers_are_told_the_truth_whatever_happens_to_nodes_and_network() {
         let mut total = super::super::Coverage::default();
         for seed in 0..6 {
             let outcome = world(seed, 3, None);
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn g136_a_node_that_claims_more_than_it_knows_is_found_out() {
+    fn a_node_that_claims_more_than_it_knows_is_found_out() {
         for (mutant, checker) in [
             (Mutant::FreshOnHearing, "local_lag"),
             (Mutant::FreshUnapplied, "local_lag"),

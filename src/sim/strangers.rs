@@ -1,4 +1,4 @@
-//! D3: a machine that comes back with the disk of another founding of the group. It keeps what it promised there and is
+//! A machine that comes back with the disk of another founding of the group. It keeps what it promised there and is
 //! refused here, until a person gives it an empty disk.
 
 use super::faults::Strike;

@@ -232,7 +232,7 @@ impl World {
         self.schedule(at, Event::Next(Phase::Lost(Stage::Alone { until })));
     }
 
-    /// K6: the log of a node that keeps it is to hold, from where it parts on, and not what the group has done since.
+    /// The log of a node that keeps it is to hold, from where it parts on, and not what the group has done since.
     fn overwrite_with(&mut self, keeper: usize, from: Position) {
         // Those who keep a log of their own may have the same one.
         let more = |machine: &&Machine| {
@@ -359,7 +359,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn k4_k5_k6_k7_a_lost_quorum_is_replaced_by_a_person_and_no_history_is_given_up_in_silence() {
+    fn a_lost_quorum_is_replaced_by_a_person_and_no_history_is_given_up_in_silence() {
         let mut total = Coverage::default();
         let worlds: u64 = std::env::var("QUORATE_LOSSES").map_or(16, |n| n.parse().unwrap());
         for seed in 0..worlds {
@@ -379,7 +379,7 @@ mod tests {
 
     /// The world's own mistake: it ended while a log's first file was being repaired, and then left that node alone.
     #[test]
-    fn g131_seed_5000007341_a_quorum_is_lost_only_when_all_rot_is_repaired() {
+    fn seed_5000007341_a_quorum_is_lost_only_when_all_rot_is_repaired() {
         let plan = Plan { loses_quorum: true, ..Plan::draw(5_000_007_341, None) };
         let outcome = run(&plan, false);
         assert_eq!(outcome.violation, None);
@@ -390,7 +390,7 @@ mod tests {
 
     /// A node had taken a snapshot in a generation that was overwritten then. It said for ever that no log fits its own.
     #[test]
-    fn k6_seed_6000002774_a_log_that_begins_above_the_parting_is_told_to_be_given_up() {
+    fn seed_6000002774_a_log_that_begins_above_the_parting_is_told_to_be_given_up() {
         let plan = Plan { loses_quorum: true, ..Plan::draw(6_000_002_774, None) };
         assert_eq!(run(&plan, false).violation, None);
         // That world no longer has a node give up its whole log after the overwrite. This one does.
@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn k13_observers_become_the_group_when_the_site_of_all_voters_is_lost() {
+    fn observers_become_the_group_when_the_site_of_all_voters_is_lost() {
         let mut total = Coverage::default();
         for seed in 0..12 {
             let mut plan = Plan { loses_quorum: true, ..Plan::draw_short(seed, Some(5)) };

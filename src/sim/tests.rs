@@ -16,7 +16,7 @@ fn a_seed_plays_the_same_run_again() {
 /// The only node that may lead has lost its memory, and the two that have the log may not lead: it takes their log over, and
 /// stands by all votes.
 #[test]
-fn r3_seed_1011_the_log_of_nodes_that_never_lead_is_taken_over_by_the_one_that_may() {
+fn seed_1011_the_log_of_nodes_that_never_lead_is_taken_over_by_the_one_that_may() {
     let outcome = run(&Plan::draw(1011, None), false);
     assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
     assert!(outcome.coverage.of("leader-sync") > 0);
@@ -24,7 +24,7 @@ fn r3_seed_1011_the_log_of_nodes_that_never_lead_is_taken_over_by_the_one_that_m
 
 /// A file rotted on one node when all others had let go what it held: nobody gave the bytes, and it stayed damaged for ever.
 #[test]
-fn d17_seed_120_what_all_others_have_let_go_keeps_nobody_damaged() {
+fn seed_120_what_all_others_have_let_go_keeps_nobody_damaged() {
     let outcome = run(&Plan::draw(120, None), false);
     assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
 }
@@ -49,7 +49,7 @@ fn with_observers(far: (u64, u64)) -> Outcome {
 
 /// Also g100_.
 #[test]
-fn k11_two_observers_behind_80_ms_and_1_per_cent_loss_slow_nobody_and_stay_close() {
+fn two_observers_behind_80_ms_and_1_per_cent_loss_slow_nobody_and_stay_close() {
     let near = with_observers((0, 0));
     let far = with_observers((80 * Nanos::MILLISECOND, 10_000));
     for outcome in [&near, &far] {
@@ -74,7 +74,7 @@ fn k11_two_observers_behind_80_ms_and_1_per_cent_loss_slow_nobody_and_stay_close
 /// A follower took more from the files of its leader than the leader's stream had sent: what it said of itself was held for a
 /// lie, and the stream stood still.
 #[test]
-fn d16_seed_1000088_who_caught_up_beyond_what_was_streamed_is_believed() {
+fn seed_1000088_who_caught_up_beyond_what_was_streamed_is_believed() {
     let plan = Plan { retention_bytes: 0, ..Plan::draw(1_000_088, None) };
     let outcome = run(&plan, false);
     assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
@@ -83,7 +83,7 @@ fn d16_seed_1000088_who_caught_up_beyond_what_was_streamed_is_believed() {
 
 /// A piece ended inside the padding of a segment: its frame needs no body, so that the log ended above the bytes that had come.
 #[test]
-fn a7_seed_1000119_a_piece_that_ends_inside_padding_is_taken() {
+fn seed_1000119_a_piece_that_ends_inside_padding_is_taken() {
     let outcome = run(&Plan::draw(1_000_119, None), false);
     assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
 }
@@ -91,7 +91,7 @@ fn a7_seed_1000119_a_piece_that_ends_inside_padding_is_taken() {
 /// A node that was behind asked three others first that were cut off, and waited as long for each as for one that is slow: the
 /// quorum that needed it waited too.
 #[test]
-fn k2_seed_7002233_sources_that_are_gone_cost_little() {
+fn seed_7002233_sources_that_are_gone_cost_little() {
     let outcome = run(&Plan::draw(7_002_233, None), false);
     assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
     assert!(outcome.coverage.of("caught-up") > 0);
@@ -100,7 +100,7 @@ fn k2_seed_7002233_sources_that_are_gone_cost_little() {
 /// A core was told to lead, or of another durability, and of a fence in one turn: it appended the one, and then was fenced. The
 /// checker took that for growth after the fence.
 #[test]
-fn d7_seeds_212_and_77129_what_is_appended_before_a_fence_in_the_same_step_is_no_growth() {
+fn seeds_212_and_77129_what_is_appended_before_a_fence_in_the_same_step_is_no_growth() {
     for seed in [212, 77_129] {
         let outcome = run(&Plan::draw(seed, None), false);
         assert!(outcome.violation.is_none(), "{seed}: {:?}", outcome.violation);
@@ -120,7 +120,7 @@ fn seeds_208_and_234_who_has_left_need_not_hold_what_came_since() {
 /// What a wiped node had been told at the founding came once more: it took all others for blank, and stood in a generation of
 /// its own.
 #[test]
-fn d3_seed_140_opinions_of_the_founding_that_come_again_make_nobody_stand() {
+fn seed_140_opinions_of_the_founding_that_come_again_make_nobody_stand() {
     let outcome = run(&Plan::draw(140, None), false);
     assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
     assert!(outcome.coverage.of("replay") > 0);
@@ -137,7 +137,7 @@ fn seed_5000841_who_is_about_to_lose_its_power_is_not_counted_into_the_healed_qu
 
 /// The last frame that was durable rotted before a seal said that it was, and then the power failed.
 #[test]
-fn g131_seed_5000523_rot_that_looks_torn_leaves_a_node_that_says_it_may_have_forgotten() {
+fn seed_5000523_rot_that_looks_torn_leaves_a_node_that_says_it_may_have_forgotten() {
     let outcome = run(&Plan::draw(5_000_523, None), false);
     assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
     assert!(outcome.coverage.of("rot") > 0);
@@ -145,7 +145,7 @@ fn g131_seed_5000523_rot_that_looks_torn_leaves_a_node_that_says_it_may_have_for
 
 /// A node that was behind stood before padding whose term start it did not have, and counted it as committed.
 #[test]
-fn a7_seed_7001092_padding_joins_with_the_term_start_behind_it() {
+fn seed_7001092_padding_joins_with_the_term_start_behind_it() {
     let outcome = run(&Plan::draw(7_001_092, None), false);
     assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
 }
@@ -163,7 +163,7 @@ fn seed_123_one_that_took_over_a_log_for_nothing_follows_again() {
 
 /// A node was started anew, and a word of its earlier life came late: the leader held it for a follower, and never called it.
 #[test]
-fn k2_seed_1000476_a_late_word_of_an_earlier_life_does_not_keep_a_node_out() {
+fn seed_1000476_a_late_word_of_an_earlier_life_does_not_keep_a_node_out() {
     let outcome = run(&Plan::draw(1_000_476, None), false);
     assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
 }
@@ -171,14 +171,14 @@ fn k2_seed_1000476_a_late_word_of_an_earlier_life_does_not_keep_a_node_out() {
 /// A node with the higher priority heard its leader late: control saw a restarted node ahead of it, and took over that one's log
 /// when its core had long acknowledged more.
 #[test]
-fn r3_seed_20002832_what_was_acknowledged_since_the_canvass_is_not_cut() {
+fn seed_20002832_what_was_acknowledged_since_the_canvass_is_not_cut() {
     let outcome = run(&Plan::draw(20_002_832, None), false);
     assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
 }
 
 /// The log rotted below the one snapshot that a node had been given: it was thrown away for that, and no other could be taken.
 #[test]
-fn r14_seed_20000048_a_snapshot_outlasts_damage_to_the_log_below_it() {
+fn seed_20000048_a_snapshot_outlasts_damage_to_the_log_below_it() {
     let outcome = run(&Plan::draw(20_000_048, None), false);
     assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
 }
@@ -200,7 +200,7 @@ fn seed_20021687_a_leader_that_is_elected_late_lacks_only_what_newer_terms_commi
 /// A leader without a quorum turned two commands away, and logged the three behind them before its term was open: refused when
 /// they were applied, they were held for logged when they came again, and their client waited for ever.
 #[test]
-fn a12_seed_20025396_what_was_logged_too_early_is_taken_when_it_comes_again() {
+fn seed_20025396_what_was_logged_too_early_is_taken_when_it_comes_again() {
     let outcome = run(&Plan::draw(20_025_396, None), false);
     assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
 }
@@ -208,7 +208,7 @@ fn a12_seed_20025396_what_was_logged_too_early_is_taken_when_it_comes_again() {
 /// A node that had not heard of term 5 followed the leader of term 4, and cut what it had of term 3 for it. The others had
 /// committed that in term 5, without it. The checker took that for a loss.
 #[test]
-fn a1_short_seed_3036_who_follows_an_older_leader_may_cut_what_a_newer_one_committed_without_it() {
+fn short_seed_3036_who_follows_an_older_leader_may_cut_what_a_newer_one_committed_without_it() {
     let (think_ns, heartbeat_ns) = (3 * Nanos::MILLISECOND, 10 * Nanos::MILLISECOND);
     let plan = Plan { think_ns, heartbeat_ns, ..Plan::draw_short(3036, None) };
     let outcome = run(&plan, false);
@@ -218,7 +218,7 @@ fn a1_short_seed_3036_who_follows_an_older_leader_may_cut_what_a_newer_one_commi
 
 /// All followers stood where the leader's memory of earlier terms ended, and took nothing from each other for ever.
 #[test]
-fn k2_short_seeds_1000144_and_1002680_who_gets_nothing_of_the_others_asks_the_leader() {
+fn short_seeds_1000144_and_1002680_who_gets_nothing_of_the_others_asks_the_leader() {
     for seed in [1_000_144, 1_002_680] {
         let outcome = run(&Plan::draw_short(seed, None), false);
         assert!(outcome.violation.is_none(), "{seed}: {:?}", outcome.violation);
@@ -227,7 +227,7 @@ fn k2_short_seeds_1000144_and_1002680_who_gets_nothing_of_the_others_asks_the_le
 
 /// One of two was about to go on alone when its disk was full: what it opened stood in its memory, and its next start found it.
 #[test]
-fn g14_seed_908_of_two_a_generation_that_a_full_disk_held_up_is_opened_by_the_next_start() {
+fn seed_908_of_two_a_generation_that_a_full_disk_held_up_is_opened_by_the_next_start() {
     let outcome = run(&Plan::draw(908, Some(2)), false);
     assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
     assert!(outcome.coverage.of("went-on-alone") > 0);
@@ -245,7 +245,7 @@ fn short_seed_1797808450851_two_lists_that_are_not_committed_leave_a_way_on() {
 /// The leader's state had rotted, unseen, and it found out while it ended the group: the others had the last entry and ended, or
 /// all but one did. Who is left waits for them, and a person ends it.
 #[test]
-fn k14_short_seeds_1797900001759_and_1797910002280_a_leader_halts_while_it_ends_the_group() {
+fn short_seeds_1797900001759_and_1797910002280_a_leader_halts_while_it_ends_the_group() {
     for seed in [1_797_900_001_759, 1_797_910_002_280] {
         let outcome = run(&Plan::draw_short(seed, None), false);
         assert!(outcome.violation.is_none(), "{seed}: {:?}", outcome.violation);
@@ -295,7 +295,7 @@ fn short_seed_600003206_who_keeps_a_vote_for_a_hand_over_that_fails_has_not_left
 
 /// The leader heard of a newer term while it ended the group, and stood again. The others had ended by then.
 #[test]
-fn k14_short_seed_600022960_a_leader_leads_to_the_end_of_its_group() {
+fn short_seed_600022960_a_leader_leads_to_the_end_of_its_group() {
     let outcome = run(&Plan::draw_short(600_022_960, None), false);
     assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
     assert!(outcome.coverage.of("group-stopped") > 0);
@@ -311,7 +311,7 @@ fn short_seed_900065990_a_log_is_not_kept_for_a_call_that_came_late() {
 
 /// A node cut its log, acknowledged an entry behind the cut from memory, and halted. The seal of the cut rotted.
 #[test]
-fn r13_short_seed_800017854_a_cut_is_not_done_twice() {
+fn short_seed_800017854_a_cut_is_not_done_twice() {
     let outcome = run(&Plan::draw_short(800_017_854, None), false);
     assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
     assert!(outcome.coverage.of("cut") > 0);
@@ -320,7 +320,7 @@ fn r13_short_seed_800017854_a_cut_is_not_done_twice() {
 /// The most recent log was a provisional node's, which left it to the two others. The better of those went by a list without
 /// the third, so it needed the vote of the first.
 #[test]
-fn d21_short_seed_1000047887_a_provisional_node_stands_where_the_clean_ones_cannot_win() {
+fn short_seed_1000047887_a_provisional_node_stands_where_the_clean_ones_cannot_win() {
     holds(1_000_047_887);
 }
 
@@ -338,7 +338,7 @@ fn short_seed_1000183153_a_vote_counts_in_a_term_that_a_lost_disk_had_stood_in()
 
 /// The world's own mistake: it took for undisturbed the end of a group from which a node was still cut off.
 #[test]
-fn k14_short_seed_1000242739_a_node_in_a_newer_term_misses_the_end_of_its_group() {
+fn short_seed_1000242739_a_node_in_a_newer_term_misses_the_end_of_its_group() {
     holds(1_000_242_739);
 }
 
@@ -350,7 +350,7 @@ fn short_seed_1000439489_a_vote_is_worth_what_its_node_is_when_it_is_said() {
 
 /// Who went on alone started again, and called the other before it knew the agreement as committed: that one kept its log.
 #[test]
-fn g14_short_seed_1000753504_an_agreement_that_is_known_late_is_told_all_the_same() {
+fn short_seed_1000753504_an_agreement_that_is_known_late_is_told_all_the_same() {
     holds(1_000_753_504);
 }
 
@@ -368,7 +368,7 @@ fn short_seed_1000938594_a_node_stops_although_member_lists_wait() {
 
 /// The checker's own mistake: it waited for the repair of a node when all others had been removed.
 #[test]
-fn g131_seed_6000007481_the_last_member_of_a_group_is_repaired_by_nobody() {
+fn seed_6000007481_the_last_member_of_a_group_is_repaired_by_nobody() {
     let outcome = run(&Plan::draw(6_000_007_481, None), false);
     assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
     assert!(outcome.coverage.of("member-removed") > 1);

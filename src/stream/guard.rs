@@ -438,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn d23_a_datagram_of_an_earlier_life_is_refused() {
+    fn a_datagram_of_an_earlier_life_is_refused() {
         let (mut before, mut after) = (guard(BOTH, 0), guard(BOTH, 1 << 40));
         let mut receiver = guard(BOTH, 0);
         let captured: Vec<_> =

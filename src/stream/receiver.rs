@@ -485,7 +485,7 @@ mod tests {
     }
 
     #[test]
-    fn d13_only_what_is_missing_is_ever_placed() {
+    fn only_what_is_missing_is_ever_placed() {
         let mut receiver = receiver(16);
         assert_eq!(data(&mut receiver, 100, 200).1, [(100, 200)]);
         assert_eq!(data(&mut receiver, 300, 400).1, [(300, 400)]);
@@ -498,7 +498,7 @@ mod tests {
     }
 
     #[test]
-    fn d13_an_older_tail_changes_nothing() {
+    fn an_older_tail_changes_nothing() {
         let mut receiver = receiver(16);
         data(&mut receiver, 100, 400);
         receiver.on_tail(NOW, Position(300));

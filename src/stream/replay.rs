@@ -79,7 +79,7 @@ mod tests {
 
     /// D23.
     #[test]
-    fn d23_what_was_sent_before_a_restart_is_refused_after_it() {
+    fn what_was_sent_before_a_restart_is_refused_after_it() {
         let mut window = NodeWindow::default();
         for number in (1..1000).step_by(2) {
             assert!(window.take(number));

@@ -478,7 +478,7 @@ mod tests {
     }
 
     #[test]
-    fn d13_a_status_about_bytes_never_sent_changes_nothing() {
+    fn a_status_about_bytes_never_sent_changes_nothing() {
         let mut sender = sender(2);
         sender.set_tail(Position(500));
         drain(&mut sender, NOW);

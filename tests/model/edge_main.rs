@@ -49,7 +49,7 @@ fn breaks(flaw: Flaw, location: &Location, expected: &[&str]) {
 }
 
 #[test]
-fn e1_e4_e12_a_link_that_breaks_twice() {
+fn a_link_that_breaks_twice() {
     holds("with a guard", &SEED);
     holds("without one", &Location { guarded: false, ..SEED });
     holds("an edge that acts alone only in its own epoch", &profile(Profile::Sticky, SEED));
@@ -60,7 +60,7 @@ fn profile(profile: Profile, location: Location) -> Location {
 }
 
 #[test]
-fn e4_e6_e13_e20_a_strict_edge_stops_before_the_group_takes_over() {
+fn a_strict_edge_stops_before_the_group_takes_over() {
     let strict = profile(Profile::Strict(60), SEED);
     holds("strict", &strict);
     holds("strict, without a guard", &Location { guarded: false, ..strict });
@@ -71,37 +71,37 @@ fn e4_e6_e13_e20_a_strict_edge_stops_before_the_group_takes_over() {
 }
 
 #[test]
-fn e7_an_edge_that_the_master_never_replaces() {
+fn an_edge_that_the_master_never_replaces() {
     let rules = MasterRules { failover: false, neither: Side::Master, ..RULES };
     holds("no failover", &Location { rules, ..SEED });
 }
 
 #[test]
-fn e8_e9_e10_e11_windows_and_operators() {
+fn windows_and_operators() {
     let bounds = Bounds { breaks: 1, wishes: 2, ..NONE };
     holds("wishes", &Location { bounds, ..SEED });
 }
 
 #[test]
-fn e13_e20_an_edge_that_starts_again_at_any_step() {
+fn an_edge_that_starts_again_at_any_step() {
     let bounds = Bounds { breaks: 1, restarts: 2, ..NONE };
     holds("two starts", &Location { bounds, ..SEED });
 }
 
 #[test]
-fn e14_an_edge_that_has_lost_what_it_had_written_down() {
+fn an_edge_that_has_lost_what_it_had_written_down() {
     let bounds = Bounds { breaks: 1, restarts: 1, losses: 1, ..NONE };
     holds("a loss", &Location { bounds, ..SEED });
 }
 
 #[test]
-fn e20_a_leader_that_is_replaced_at_any_step() {
+fn a_leader_that_is_replaced_at_any_step() {
     let bounds = Bounds { breaks: 1, elections: 2, ..NONE };
     holds("two elections", &Location { bounds, ..SEED });
 }
 
 #[test]
-fn e41_guards_speak_for_an_edge_that_is_silent_also_when_it_only_stood_still() {
+fn guards_speak_for_an_edge_that_is_silent_also_when_it_only_stood_still() {
     let bounds = Bounds { breaks: 2, pauses: 1, ..NONE };
     holds("a pause", &Location { bounds, ..SEED });
 }

@@ -1,4 +1,4 @@
-//! M5: generations that a person opens, and nodes that meet a group whose log is not their own. What a node answers for, when it
+//! Generations that a person opens, and nodes that meet a group whose log is not their own. What a node answers for, when it
 //! refuses (`replica::rejoin`), and who votes in a new generation (`control::rejoin`), as they ship, with the commit rule.
 //!
 //! An election inside a generation is one step, without the election type: its votes are explored elsewhere. Appends,

@@ -89,40 +89,40 @@ const ANY: &[&str] =
     &["a leader lacks a committed entry", "two leaders in one term", "two committed histories"];
 
 #[test]
-fn m2_fence_before_vote() {
+fn fence_before_vote() {
     let group = Group { entries: either(2, 3), ..Group::THREE };
     holds("M2 on, terms 2, log 2 (3)", &group);
 }
 
 #[test]
-fn m2_fence_before_vote_three_terms() {
+fn fence_before_vote_three_terms() {
     holds_so_far("M2 on, terms 3, log 2", &Group { terms: 3, ..Group::THREE });
 }
 
 #[test]
-fn m2_control_looks_at_positions_at_any_time() {
+fn control_looks_at_positions_at_any_time() {
     holds_so_far("M2 on, glances, terms 2, log 2", &Group { glances: true, ..Group::THREE });
 }
 
 #[test]
-fn m2_off_a_vote_before_the_fence() {
+fn without_its_rule_a_vote_before_the_fence() {
     let group = Group { entries: 3, ..Group::THREE };
     breaks("M2 off: vote before the fence", &without(Mutant::VoteBeforeFence, group), LACKS);
 }
 
 #[test]
-fn m2_off_a_vote_on_positions_read_before_the_fence() {
+fn without_its_rule_a_vote_on_positions_read_before_the_fence() {
     let group = Group { glances: true, ..Group::THREE };
     breaks("M2 off: old positions", &without(Mutant::VoteOnOldPositions, group), LACKS);
 }
 
 #[test]
-fn m2_off_a_vote_for_an_older_log() {
+fn without_its_rule_a_vote_for_an_older_log() {
     breaks("off: recency", &without(Mutant::VoteForOlderLog, Group::THREE), LACKS);
 }
 
 #[test]
-fn m2_off_d7_old_bytes_after_the_fence() {
+fn without_its_rule_d7_old_bytes_after_the_fence() {
     let core = CoreRules { fence: false, ..CoreRules::ALL };
     breaks("M2 off: D7", &Group { core, ..Group::THREE }, LACKS);
 }
@@ -133,105 +133,105 @@ fn off_two_votes_in_one_term() {
 }
 
 #[test]
-fn r5_off_votes_of_another_term_count() {
+fn without_its_rule_votes_of_another_term_count() {
     let group = Group { terms: 3, ..Group::THREE };
     breaks("R5 off: old votes", &without(Mutant::CountOldVotes, group), TWO_LEADERS);
 }
 
 #[test]
-fn d5_votes_survive_the_end_of_a_process() {
+fn votes_survive_the_end_of_a_process() {
     let group = Group { writes: true, process_crashes: 1, entries: 1, ..Group::THREE };
     holds_so_far("votes are durable, terms 2, one crash", &group);
 }
 
 #[test]
-fn d5_off_an_answer_before_the_vote_is_durable() {
+fn without_its_rule_an_answer_before_the_vote_is_durable() {
     let group = Group { writes: true, process_crashes: 1, entries: 1, ..Group::THREE };
     let group = without(Mutant::AnswerBeforeDurable, group);
     breaks("off: durable votes", &group, TWO_LEADERS);
 }
 
 #[test]
-fn m3_memory_acknowledgements_and_machine_crashes() {
+fn memory_acknowledgements_and_machine_crashes() {
     let group = Group { syncs: true, machine_crashes: 2, ..Group::THREE };
     holds_so_far("M3 on, terms 2, log 2, two crashes", &group);
 }
 
 #[test]
-fn m3_three_terms() {
+fn three_terms() {
     let group = Group { terms: 3, syncs: true, machine_crashes: 1, ..Group::THREE };
     holds_so_far("M3 on, terms 3, log 2, one crash", &group);
 }
 
 #[test]
-fn m3_three_terms_after_an_acknowledged_entry_was_lost() {
+fn three_terms_after_an_acknowledged_entry_was_lost() {
     let group = Group { terms: 3, syncs: true, forgotten: true, ..Group::THREE };
     holds_so_far("M3 on, one has forgotten, terms 3, log 2", &group);
 }
 
 #[test]
-fn m3_five_nodes() {
+fn five_nodes() {
     let group = Group { nodes: 5, syncs: true, machine_crashes: 2, ..Group::THREE };
     holds_so_far("M3 on, five nodes, terms 2, log 2, two crashes", &group);
 }
 
 #[test]
-fn m3_five_nodes_after_an_acknowledged_entry_was_lost() {
+fn five_nodes_after_an_acknowledged_entry_was_lost() {
     let group = Group { nodes: 5, syncs: true, forgotten: true, ..Group::THREE };
     holds_so_far("M3 on, five nodes, one has forgotten, terms 2, log 2", &group);
 }
 
 #[test]
-fn m3_off_five_nodes_votes_of_those_who_may_have_forgotten_count() {
+fn without_its_rule_five_nodes_votes_of_those_who_may_have_forgotten_count() {
     let group = Group { nodes: 5, syncs: true, forgotten: true, ..Group::THREE };
     breaks("M3 off: votes, five nodes", &without(Mutant::ProvisionalVotesCount, group), LACKS);
 }
 
 #[test]
-fn m3_off_votes_of_those_who_may_have_forgotten_count() {
+fn without_its_rule_votes_of_those_who_may_have_forgotten_count() {
     let group = Group { syncs: true, forgotten: true, ..Group::THREE };
     breaks("M3 off: votes", &without(Mutant::ProvisionalVotesCount, group), LACKS);
 }
 
 #[test]
-fn m3_after_an_acknowledged_entry_was_lost() {
+fn after_an_acknowledged_entry_was_lost() {
     let group = Group { syncs: true, forgotten: true, ..Group::THREE };
     holds_so_far("M3 on, one has forgotten, terms 2, log 2", &group);
 }
 
 #[test]
-fn m3_off_readmission_waits_for_nothing() {
+fn without_its_rule_readmission_waits_for_nothing() {
     let core = CoreRules { readmission_waits: false, ..CoreRules::ALL };
     let group = Group { syncs: true, forgotten: true, core, ..Group::THREE };
     breaks("M3 off: readmission", &group, LACKS);
 }
 
 #[test]
-fn m8_a_wiped_disk() {
+fn a_wiped_disk() {
     let group = Group { syncs: true, wipes: 1, ..Group::THREE };
     holds_so_far("M8 on, terms 2, log 2, one wipe", &group);
 }
 
 #[test]
-fn d6_off_a_node_without_state_is_a_witness() {
+fn without_its_rule_a_node_without_state_is_a_witness() {
     let group = Group { wipes: 1, ..Group::THREE };
     breaks("M8 off: witness", &without(Mutant::StatelessIsWitness, group), LACKS);
 }
 
 #[test]
-fn d6_off_a_node_without_state_votes_as_if_it_had_some() {
+fn without_its_rule_a_node_without_state_votes_as_if_it_had_some() {
     let group = Group { wipes: 1, ..Group::THREE };
     breaks("M8 off: votes", &without(Mutant::StatelessVotesCount, group), LACKS);
 }
 
 #[test]
-fn m8_founding_by_every_voter() {
+fn founding_by_every_voter() {
     let group = Group { founding: true, wipes: 1, entries: 1, ..Group::THREE };
     holds_so_far("M8 founding on, terms 2, log 1, one wipe", &group);
 }
 
 #[test]
-fn m8_off_founding_by_a_majority() {
+fn without_its_rule_founding_by_a_majority() {
     let group = Group { founding: true, wipes: 1, ..Group::THREE };
     let group = without(Mutant::StatelessVotesCount, group);
     breaks("M8 off: founding by a majority", &group, ANY);
@@ -241,24 +241,24 @@ fn m8_off_founding_by_a_majority() {
 const HANDS_OVER: Group = Group { hand_overs: 1, entries: 2, ..Group::THREE };
 
 #[test]
-fn a13_votes_that_are_kept_for_a_hand_over() {
+fn votes_that_are_kept_for_a_hand_over() {
     holds_so_far("kept votes, terms 2, log 2, one hand-over", &HANDS_OVER);
 }
 
 #[test]
-fn a13_votes_that_are_kept_survive_the_end_of_a_process() {
+fn votes_that_are_kept_survive_the_end_of_a_process() {
     let group = Group { process_crashes: 1, writes: true, ..HANDS_OVER };
     holds_so_far("kept votes, terms 2, log 2, one hand-over, one crash", &group);
 }
 
 #[test]
-fn a13_off_a_kept_vote_is_given_without_a_fence() {
+fn without_its_rule_a_kept_vote_is_given_without_a_fence() {
     let group = Group { entries: 3, ..HANDS_OVER };
     breaks("off: kept votes are decided", &without(Mutant::ReservedVoteUndecided, group), LACKS);
 }
 
 #[test]
-fn a13_off_a_kept_vote_is_given_away() {
+fn without_its_rule_a_kept_vote_is_given_away() {
     let group = without(Mutant::ReservedVoteTwice, HANDS_OVER);
     breaks("off: kept votes are kept", &group, TWO_LEADERS);
 }
@@ -269,12 +269,12 @@ fn verified_without(mutants: &[Mutant]) -> Verified {
 }
 
 #[test]
-fn m1_verified_counts() {
+fn verified_counts() {
     holds("M1 on, terms 3, log 2", &Verified::THREE);
 }
 
 #[test]
-fn m1_datagrams_that_frames_straddle() {
+fn datagrams_that_frames_straddle() {
     let world = Verified { piece: 48, terms: either(2, 3), ..Verified::THREE };
     holds("M1 on, half frames, terms 2 (3), log 2", &world);
 }
@@ -286,18 +286,18 @@ fn m1_five_nodes() {
 }
 
 #[test]
-fn d1_off_an_old_log_is_acknowledged() {
+fn without_its_rule_an_old_log_is_acknowledged() {
     breaks("M1 off: D1", &verified_without(&[Mutant::AcknowledgeUnmatched]), ANY);
 }
 
 #[test]
-fn m1_off_an_old_log_is_applied() {
+fn without_its_rule_an_old_log_is_applied() {
     let world = verified_without(&[Mutant::CommitUnmatched]);
     breaks("M1 off: apply", &world, &["a node applied what is not committed"]);
 }
 
 #[test]
-fn m1_off_the_match_answer_is_used_twice() {
+fn without_its_rule_the_match_answer_is_used_twice() {
     let lost =
         ["a leader lacks a committed entry", "two committed histories", "what was applied is cut"];
     breaks("M1 off: match twice", &verified_without(&[Mutant::MatchTwice]), &lost);
@@ -305,19 +305,19 @@ fn m1_off_the_match_answer_is_used_twice() {
 
 /// A chain proves what stands before a frame, not whose log it is in: an old leader's frame chains to what the new one has.
 #[test]
-fn m1_off_old_ranges_are_kept() {
+fn without_its_rule_old_ranges_are_kept() {
     let world = verified_without(&[Mutant::KeepOldRanges]);
     breaks("M1 off: old ranges", &world, &["a node applied what is not committed"]);
 }
 
 #[test]
-fn m1_a_datagram_that_is_not_what_was_sent() {
+fn a_datagram_that_is_not_what_was_sent() {
     let world = Verified { spoiled: 1, terms: either(2, 3), ..Verified::THREE };
     holds("M1 on, a spoiled datagram, terms 2 (3), log 2", &world);
 }
 
 #[test]
-fn m1_off_the_chain_is_not_checked() {
+fn without_its_rule_the_chain_is_not_checked() {
     let world = Verified { spoiled: 1, ..verified_without(&[Mutant::SkipChain]) };
     breaks("M1 off: chain", &world, ANY);
 }
@@ -330,65 +330,65 @@ fn writes_without(name: &str, mutant: Mutant) {
 }
 
 #[test]
-fn m4_every_order_of_writes_and_crashes() {
+fn every_order_of_writes_and_crashes() {
     holds("M4 on, four crashes", &Writes::ON);
 }
 
 #[test]
-fn d5_off_the_clean_mark_stays() {
-    writes_without("M4 off: clean mark removed (D5)", Mutant::CleanMarkStays);
+fn without_its_rule_the_clean_mark_stays() {
+    writes_without("M4 off: clean mark removed", Mutant::CleanMarkStays);
 }
 
 #[test]
-fn m4_off_a_clean_mark_clears_provisional() {
+fn without_its_rule_a_clean_mark_clears_provisional() {
     writes_without("M4 off: clean mark keeps provisional", Mutant::CleanMarkClears);
 }
 
 #[test]
-fn m4_off_the_clean_mark_before_the_last_sync() {
+fn without_its_rule_the_clean_mark_before_the_last_sync() {
     writes_without("M4 off: sync before clean mark", Mutant::CleanMarkBeforeSync);
 }
 
 #[test]
-fn m4_off_memory_is_promised_before_it_is_allowed() {
+fn without_its_rule_memory_is_promised_before_it_is_allowed() {
     writes_without("M4 off: allowed before promised", Mutant::PromiseBeforeAllowed);
 }
 
 #[test]
-fn m4_off_memory_is_forbidden_before_a_sync() {
+fn without_its_rule_memory_is_forbidden_before_a_sync() {
     writes_without("M4 off: sync before forbidding", Mutant::ForbidBeforeSync);
 }
 
 #[test]
-fn m4_off_provisional_is_forgotten() {
+fn without_its_rule_provisional_is_forgotten() {
     writes_without("M4 off: provisional is durable", Mutant::ForgetProvisional);
 }
 
 #[test]
-fn m4_off_readmitted_before_it_holds_what_it_lacked() {
+fn without_its_rule_readmitted_before_it_holds_what_it_lacked() {
     writes_without("M4 off: readmission waits", Mutant::ReadmitBeforeSync);
 }
 
 const STUCK: &[&str] = &["a majority is alive and talks, and nobody leads"];
 
 #[test]
-fn m6_the_log_of_a_node_that_never_leads() {
+fn the_log_of_a_node_that_never_leads() {
     holds("M6 on, three nodes, terms 2 (3), log 2", &Sync { terms: either(2, 3), ..Sync::THREE });
 }
 
 #[test]
-fn m6_the_log_of_an_observer() {
+fn the_log_of_an_observer() {
     let world = Sync { nodes: 4, never: 3, observers: 3, terms: either(2, 3), ..Sync::THREE };
     holds_so_far("M6 on, three voters and an observer", &world);
 }
 
 #[test]
-fn m6_five_nodes_of_which_two_never_lead() {
+fn five_nodes_of_which_two_never_lead() {
     holds_so_far("M6 on, five nodes", &Sync { nodes: 5, never: 3, observers: 5, ..Sync::THREE });
 }
 
 #[test]
-fn m6_off_priority_before_recency() {
+fn without_its_rule_priority_before_recency() {
     let mutants = Mutants::NONE.with(Mutant::PriorityBeatsRecency);
     breaks("M6 off: recency first", &Sync { mutants, ..Sync::THREE }, STUCK);
     let mutants = mutants.with(Mutant::VoteForOlderLog);
@@ -396,7 +396,7 @@ fn m6_off_priority_before_recency() {
 }
 
 #[test]
-fn m6_off_no_leader_sync() {
+fn without_its_rule_no_leader_sync() {
     let mutants = Mutants::NONE.with(Mutant::NoLeaderSync);
     breaks("M6 off: leader sync", &Sync { mutants, ..Sync::THREE }, STUCK);
 }
@@ -404,7 +404,7 @@ fn m6_off_no_leader_sync() {
 /// A take-over that was begun before a leader called, and goes on after it, would cut what was acknowledged to that leader,
 /// did it not cut only for a log that is newer than its own when the answer comes. The shipped core ends it besides.
 #[test]
-fn m6_a_take_over_that_outlives_the_call_of_a_leader_cuts_nothing() {
+fn a_take_over_that_outlives_the_call_of_a_leader_cuts_nothing() {
     let world = Sync { call_ends_take_over: false, ..Sync::THREE };
     holds("M6: a call does not end a take-over", &world);
 }
@@ -428,17 +428,17 @@ fn members_without(mutant: Mutant, world: Sync) -> Sync {
 }
 
 #[test]
-fn m7_from_three_voters() {
+fn from_three_voters() {
     holds_so_far("M7 on, from three voters, terms 3, log 3", &members(3, 3, 3));
 }
 
 #[test]
-fn m7_from_four_voters() {
+fn from_four_voters() {
     holds_so_far("M7 on, from four voters, terms 3, log 3", &members(4, 3, 3));
 }
 
 #[test]
-fn m7_somebody_leads_after_a_death() {
+fn somebody_leads_after_a_death() {
     let world = Sync { deaths: true, ..members(3, 2, 3) };
     holds_so_far("M7 on, from three voters, terms 2, log 3, one death", &world);
 }
@@ -449,7 +449,7 @@ fn members_who_forget(voters: usize, terms: u32, entries: u64) -> Sync {
 }
 
 #[test]
-fn m7_a_node_may_have_forgotten_inside_a_change() {
+fn a_node_may_have_forgotten_inside_a_change() {
     let name = "M7 on, from three voters, one forgets, terms 2 (3), log 3";
     holds_so_far(name, &members_who_forget(3, either(2, 3), 3));
     let name = "M7 on, from four voters, one forgets, terms 2 (3), log 3";
@@ -468,20 +468,20 @@ const FORGOTTEN: &[Before] = &[
 ];
 
 #[test]
-fn m7_after_a_node_forgot_a_committed_change() {
+fn after_a_node_forgot_a_committed_change() {
     let world = Sync { before: FORGOTTEN, ..members(4, 2, 3) };
     holds_so_far("M7 on, a committed change was forgotten, terms 2, log 3", &world);
 }
 
 #[test]
-fn m7_off_votes_of_who_forgot_a_committed_change_count() {
+fn without_its_rule_votes_of_who_forgot_a_committed_change_count() {
     let world = Sync { before: FORGOTTEN, ..members(4, 2, 3) };
     let world = members_without(Mutant::ProvisionalVotesCount, world);
     breaks("M7 off: votes of who forgot (after 7 steps)", &world, ANY);
 }
 
 #[test]
-fn m7_off_a_change_before_an_own_entry_is_committed() {
+fn without_its_rule_a_change_before_an_own_entry_is_committed() {
     let before =
         &[Before::Changes { leader: 0, other: 1 }, Before::Elected { node: 1, heard: 0b1110 }];
     let world = Sync { before, ..members(4, 3, 3) };
@@ -490,7 +490,7 @@ fn m7_off_a_change_before_an_own_entry_is_committed() {
 }
 
 #[test]
-fn m7_off_several_changes_at_a_time() {
+fn without_its_rule_several_changes_at_a_time() {
     let before = &[
         Before::Receives { node: 1, term: 1, upto: 1 },
         Before::Receives { node: 2, term: 1, upto: 1 },
@@ -515,13 +515,13 @@ const CUT_LIST: &[Before] = &[
 ];
 
 #[test]
-fn m7_after_a_list_was_cut() {
+fn after_a_list_was_cut() {
     let world = Sync { before: CUT_LIST, ..members(4, 3, 3) };
     holds_so_far("M7 on, a list was cut, terms 3, log 3", &world);
 }
 
 #[test]
-fn m7_off_a_list_that_was_cut_goes_on_holding() {
+fn without_its_rule_a_list_that_was_cut_goes_on_holding() {
     let world = Sync { before: CUT_LIST, ..members(4, 3, 3) };
     let world = members_without(Mutant::KeepCutList, world);
     breaks("M7 off: reverted when cut (after 8 steps)", &world, ANY);
@@ -531,42 +531,42 @@ const CUT_WITHOUT: &[&str] = &["what it told clients is committed was cut withou
 const TWO_HISTORIES: &[&str] = &["two committed histories in one generation"];
 
 #[test]
-fn m5_two_overrides_and_a_restart() {
+fn two_overrides_and_a_restart() {
     holds_so_far("M5 on, two overrides, a restart, terms 2, log 2", &Histories::ON);
 }
 
 #[test]
-fn m5_one_override() {
+fn one_override() {
     let world = Histories { overrides: 1, restarts: either(0, 1), ..Histories::ON };
     holds("M5 on, one override, no restart (one), terms 2, log 2", &world);
 }
 
 #[test]
-fn d2_off_nobody_refuses() {
+fn without_its_rule_nobody_refuses() {
     let mutants = Mutants::NONE.with(Mutant::NeverRefuse);
     breaks("M5 off: refuse", &Histories { mutants, ..Histories::ON }, CUT_WITHOUT);
 }
 
 #[test]
-fn d2_off_after_a_restart_only_what_is_known_is_answered_for() {
+fn without_its_rule_after_a_restart_only_what_is_known_is_answered_for() {
     let mutants = Mutants::NONE.with(Mutant::KnownCommitOnly);
     breaks("M5 off: bound after a restart", &Histories { mutants, ..Histories::ON }, CUT_WITHOUT);
 }
 
 #[test]
-fn d3_off_generations_are_told_apart_by_their_number_alone() {
+fn without_its_rule_generations_are_told_apart_by_their_number_alone() {
     let world = Histories { random: false, entries: 3, restarts: 0, ..Histories::ON };
     breaks("M5 off: a random number for each generation", &world, TWO_HISTORIES);
 }
 
 #[test]
-fn m5_off_a_nodes_own_say_lowers_the_quorum() {
+fn without_its_rule_a_nodes_own_say_lowers_the_quorum() {
     let world = Histories { opens: false, entries: 3, ..Histories::ON };
     breaks("M5 off: an override opens a generation", &world, TWO_HISTORIES);
 }
 
 #[test]
-fn d2_off_who_is_not_named_votes_at_once() {
+fn without_its_rule_who_is_not_named_votes_at_once() {
     let world =
         Histories { observers: false, entries: 3, overrides: 1, restarts: 0, ..Histories::ON };
     breaks("M5 off: who is not named observes", &world, TWO_HISTORIES);
@@ -575,24 +575,24 @@ fn d2_off_who_is_not_named_votes_at_once() {
 const TWO: &[&str] = &["two committed histories"];
 
 #[test]
-fn m9_one_of_two_goes_on_alone() {
+fn one_of_two_goes_on_alone() {
     holds("M9 on, log 7", &Pair::ON);
 }
 
 #[test]
-fn m9_one_of_two_goes_on_alone_and_forgets_what_it_knew_of_commits() {
+fn one_of_two_goes_on_alone_and_forgets_what_it_knew_of_commits() {
     let world = Pair { restarts: 1, entries: 6, ..Pair::ON };
     holds("M9 on, one restart, log 6", &world);
 }
 
 #[test]
-fn g23_off_the_end_of_an_agreement_counts_when_it_is_committed() {
+fn without_its_rule_the_end_of_an_agreement_counts_when_it_is_committed() {
     let world = Pair { ends_at_once: false, ..Pair::ON };
     breaks("M9 off: its end counts at once", &world, TWO);
 }
 
 #[test]
-fn g23_off_who_may_go_on_alone_loses_its_vote() {
+fn without_its_rule_who_may_go_on_alone_loses_its_vote() {
     let world = Pair { keeps_the_pact: false, ..Pair::ON };
     breaks("M9 off: nobody takes its vote", &world, TWO);
 }

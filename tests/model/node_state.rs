@@ -1,4 +1,4 @@
-//! M4: the order in which one node writes its state, acknowledges, votes, stops and crashes. The rest of the group is the
+//! The order in which one node writes its state, acknowledges, votes, stops and crashes. The rest of the group is the
 //! promise that the node holds what it acknowledged whenever it votes as an ordinary voter.
 
 use quorate::frame::Predecessor;

@@ -1,4 +1,4 @@
-//! M9: two voters that may agree that node 0 goes on without node 1. When it may (`replica::alone`, `frame::members`), and the
+//! Two voters that may agree that node 0 goes on without node 1. When it may (`replica::alone`, `frame::members`), and the
 //! commit rule, as they ship.
 //!
 //! An election is one step, and so is going on alone, at any moment: that the other one is gone is only believed. What was

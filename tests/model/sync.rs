@@ -1,4 +1,4 @@
-//! M6: leader sync. Some nodes never lead; where such a node has the most recent log, the best of the others takes it over
+//! Leader sync. Some nodes never lead; where such a node has the most recent log, the best of the others takes it over
 //! before a term is raised. The election, the lane between controls, and what a core decides in a take-over, as they ship.
 //!
 //! A canvass is one step, with the vote that follows where it comes to one: among the nodes that are heard in it. One node

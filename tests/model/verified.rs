@@ -1,4 +1,4 @@
-//! M1: verified, not received, counts. What a follower is made of as it ships (its log, its receiver, the way it enters a
+//! Verified, not received, counts. What a follower is made of as it ships (its log, its receiver, the way it enters a
 //! leadership, where logs part) under leaders that come and go.
 //!
 //! Elections are one step: a candidate, and the smallest quorum that may vote for it. Datagrams, answers and statuses are

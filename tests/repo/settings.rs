@@ -1,6 +1,6 @@
-//! R15: every configuration knob has an effect, proved by a test of its own.
+//! Every configuration knob has an effect, proved by a test of its own.
 //!
-//! A test `r15_<key>` (dots as underscores, `members_priority` for `members.*.priority`) proves it, wherever in the sources
+//! A test `setting_<key>` (dots as underscores, `members_priority` for `members.*.priority`) proves it, wherever in the sources
 //! it stands; a key whose effect another test proves is listed in [`ELSEWHERE`] with that test's name.
 
 use std::collections::BTreeSet;
@@ -11,25 +11,25 @@ use quorate::runtime::config::KEYS;
 
 /// Keys whose effect a test proves that is named after something else.
 const ELSEWHERE: &[(&str, &str)] = &[
-    ("node.id", "r11_listing_oneself_among_the_members_is_fine_and_being_absent_is_not"),
-    ("group.id", "the_data_of_another_group_is_refused_p"),
-    ("group.service", "r7_numbers_are_the_logs_own_and_the_same_everywhere_p"),
-    ("group.book.orders_max", "the_limits_of_a_book_are_those_of_the_configuration_p"),
-    ("group.book.levels_max", "the_limits_of_a_book_are_those_of_the_configuration_p"),
-    ("group.book.changes_max", "the_limits_of_a_book_are_those_of_the_configuration_p"),
-    ("access.view", "g65_others_on_the_host_may_what_their_role_allows_and_no_more_p"),
-    ("access.operate", "g65_others_on_the_host_may_what_their_role_allows_and_no_more_p"),
-    ("access.unsafe", "g65_others_on_the_host_may_what_their_role_allows_and_no_more_p"),
-    ("keys.file", "a_node_without_keys_and_one_of_another_group_are_refused_by_name_p"),
-    ("keys.certificate", "g133_a_node_without_a_good_certificate_gets_nothing_until_it_has_one_p"),
-    ("edge.listen", "e29_who_proves_nothing_is_refused_p"),
-    ("edge.drivers", "e10_modules_run_where_the_charge_is_and_stop_before_they_start_elsewhere_p"),
-    ("edge.guard_key", "e12_e41_where_a_guard_stands_only_one_side_acts_p"),
-    ("threads.core.cpu", "threads_run_where_and_how_the_configuration_says_p"),
-    ("threads.control.cpu", "threads_run_where_and_how_the_configuration_says_p"),
-    ("threads.sync.cpu", "threads_run_where_and_how_the_configuration_says_p"),
-    ("threads.lock_memory", "threads_run_where_and_how_the_configuration_says_p"),
-    ("threads.scheduling", "threads_run_where_and_how_the_configuration_says_p"),
+    ("node.id", "listing_oneself_among_the_members_is_fine_and_being_absent_is_not"),
+    ("group.id", "the_data_of_another_group_is_refused"),
+    ("group.service", "numbers_are_the_logs_own_and_the_same_everywhere"),
+    ("group.book.orders_max", "the_limits_of_a_book_are_those_of_the_configuration"),
+    ("group.book.levels_max", "the_limits_of_a_book_are_those_of_the_configuration"),
+    ("group.book.changes_max", "the_limits_of_a_book_are_those_of_the_configuration"),
+    ("access.view", "others_on_the_host_may_what_their_role_allows_and_no_more"),
+    ("access.operate", "others_on_the_host_may_what_their_role_allows_and_no_more"),
+    ("access.unsafe", "others_on_the_host_may_what_their_role_allows_and_no_more"),
+    ("keys.file", "a_node_without_keys_and_one_of_another_group_are_refused_by_name"),
+    ("keys.certificate", "a_node_without_a_good_certificate_gets_nothing_until_it_has_one"),
+    ("edge.listen", "who_proves_nothing_is_refused"),
+    ("edge.drivers", "modules_run_where_the_charge_is_and_stop_before_they_start_elsewhere"),
+    ("edge.guard_key", "where_a_guard_stands_only_one_side_acts"),
+    ("threads.core.cpu", "threads_run_where_and_how_the_configuration_says"),
+    ("threads.control.cpu", "threads_run_where_and_how_the_configuration_says"),
+    ("threads.sync.cpu", "threads_run_where_and_how_the_configuration_says"),
+    ("threads.lock_memory", "threads_run_where_and_how_the_configuration_says"),
+    ("threads.scheduling", "threads_run_where_and_how_the_configuration_says"),
 ];
 
 #[test]
@@ -42,12 +42,12 @@ fn every_key_has_a_test_that_proves_its_effect() {
 
 #[test]
 fn the_judgement_finds_what_is_missing() {
-    let tests: BTreeSet<_> = ["r15_a_b".to_owned(), "r15_members_name".to_owned()].into();
+    let tests: BTreeSet<_> = ["setting_a_b".to_owned(), "setting_members_name".to_owned()].into();
     assert!(judge_with(&tests, &["a.b", "members.*.name"], &[]).is_empty());
-    assert_eq!(judge_with(&tests, &["a.c"], &[]), ["a.c: no test r15_a_c"]);
-    assert!(judge_with(&tests, &["a.c"], &[("a.c", "r15_a_b")]).is_empty());
+    assert_eq!(judge_with(&tests, &["a.c"], &[]), ["a.c: no test setting_a_c"]);
+    assert!(judge_with(&tests, &["a.c"], &[("a.c", "setting_a_b")]).is_empty());
     assert_eq!(judge_with(&tests, &["a.c"], &[("a.c", "gone")]), ["a.c: no test gone"]);
-    assert_eq!(judge_with(&tests, &["a.b"], &[("a.x", "r15_a_b")]).len(), 1, "no such key");
+    assert_eq!(judge_with(&tests, &["a.b"], &[("a.x", "setting_a_b")]).len(), 1, "no such key");
 }
 
 fn judge(tests: &BTreeSet<String>, keys: &[&str]) -> Vec<String> {
@@ -57,7 +57,7 @@ fn judge(tests: &BTreeSet<String>, keys: &[&str]) -> Vec<String> {
 fn judge_with(tests: &BTreeSet<String>, keys: &[&str], elsewhere: &[(&str, &str)]) -> Vec<String> {
     let mut wrong = Vec::new();
     for key in keys {
-        let own = format!("r15_{}", key.replace(".*", "").replace('.', "_"));
+        let own = format!("setting_{}", key.replace(".*", "").replace('.', "_"));
         let other = elsewhere.iter().find(|(name, _)| name == key).map(|(_, test)| *test);
         if !tests.contains(&own) && !other.is_some_and(|other| tests.contains(other)) {
             wrong.push(format!("{key}: no test {}", other.unwrap_or(&own)));

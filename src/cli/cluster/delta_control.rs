@@ -40,7 +40,7 @@ mod tests {
     }
 
     #[test]
-    fn e39_both_spellings_are_heard_and_take_yes_or_no() {
+    fn both_spellings_are_heard_and_take_yes_or_no() {
         assert_eq!(contradiction(|_| None, false), None);
         for name in ALWAYS {
             let why = told(name, "YES", false).expect("it may lead");

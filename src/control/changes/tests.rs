@@ -130,7 +130,7 @@ fn two() -> Changes {
 }
 
 #[test]
-fn g19_nobody_may_go_on_alone_and_g22_of_two_one_at_most_as_long_as_there_are_two() {
+fn nobody_may_go_on_alone_and_g22_of_two_one_at_most_as_long_as_there_are_two() {
     let may = |node| Wish::Solo { node: NodeId(node), after_s: Some(7) };
     assert_eq!(refused(&mut leader(), may(1)), WishRefusal::NotTwo);
     let mut changes = two();
@@ -153,7 +153,7 @@ fn g19_nobody_may_go_on_alone_and_g22_of_two_one_at_most_as_long_as_there_are_tw
 }
 
 #[test]
-fn g23_that_it_may_counts_when_it_is_committed_and_that_it_may_not_at_once() {
+fn that_it_may_counts_when_it_is_committed_and_that_it_may_not_at_once() {
     let mut changes = two();
     let order =
         ordered(&mut changes, Wish::Solo { node: NodeId(0), after_s: Some(5) }, &known(NodeId(0)));
@@ -170,7 +170,7 @@ fn g23_that_it_may_counts_when_it_is_committed_and_that_it_may_not_at_once() {
 }
 
 #[test]
-fn g14_after_a_start_the_log_says_whether_it_may_though_its_newest_list_is_not_committed() {
+fn after_a_start_the_log_says_whether_it_may_though_its_newest_list_is_not_committed() {
     let list = MemberList::of([
         member(0, MemberRole::Voter).may_go_on_after(5),
         member(1, MemberRole::Voter),

@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn g11_recency_decides_then_priority_then_the_order_of_the_list() {
+    fn recency_decides_then_priority_then_the_order_of_the_list() {
         let group = members(&[1, 2, 1]);
         let equal = [Some(opinion(3, 64)); 3];
         assert_eq!(all(&group, &equal), [stand(1), stand(0), stand(2)]);
@@ -398,12 +398,12 @@ mod tests {
     }
 
     #[test]
-    fn k8_equal_logs_the_first_line_leads() {
+    fn equal_logs_the_first_line_leads() {
         assert_eq!(all(&members(&[1; 3]), &[Some(opinion(1, 64)); 3])[0], stand(0));
     }
 
     #[test]
-    fn r3_priorities_1_1_0_elect_somebody() {
+    fn priorities_1_1_0_elect_somebody() {
         let group = members(&[1, 1, 0]);
         let told = all(&group, &[Some(opinion(1, 64)); 3]);
         assert_eq!(told, [stand(0), stand(1), Advice::Wait], "0 never leads");
@@ -433,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn d6_a_lagging_and_a_blank_node_elect_nobody() {
+    fn a_lagging_and_a_blank_node_elect_nobody() {
         let blank = Some(Opinion { standing: Standing::Stateless, ..opinion(0, 0) });
         let group = members(&[1; 3]);
         assert_eq!(all(&group, &[None, Some(opinion(1, 32)), blank]), [Advice::Wait; 3]);
@@ -445,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn d21_provisional_nodes_elect_the_most_recent_when_every_voter_answers_and_not_before() {
+    fn provisional_nodes_elect_the_most_recent_when_every_voter_answers_and_not_before() {
         let provisional =
             |tail| Some(Opinion { standing: Standing::Provisional, ..opinion(1, tail) });
         let group = members(&[1; 3]);
@@ -456,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn r3_a_provisional_node_stands_by_all_votes_where_no_clean_one_may_lead_and_pulls_their_log() {
+    fn a_provisional_node_stands_by_all_votes_where_no_clean_one_may_lead_and_pulls_their_log() {
         let group = members(&[0, 2, 0]);
         let lost = Some(Opinion { standing: Standing::Provisional, ..opinion(1, 64) });
         let ahead = opinion(1, 96);

@@ -81,7 +81,7 @@ impl Election {
         }
     }
 
-    /// D20: a role that was entered while the policy said disk may promise what is in memory only when the node state says so
+    /// A role that was entered while the policy said disk may promise what is in memory only when the node state says so
     /// durably. Until then it promises what is on its disk.
     pub(super) fn allow_memory(&mut self) {
         let wanted = self.rung() == Some(Rung::Memory)
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn d20_memory_is_promised_only_when_the_node_state_says_so_durably() {
+    fn memory_is_promised_only_when_the_node_state_says_so_durably() {
         let (mut rig, _) = strict();
         for node in 0..3 {
             let now = rig.now.plus(Nanos::MILLISECOND);

@@ -11,7 +11,7 @@ use crate::types::Incarnation;
 /// 0 lives still, stands with its empty log, has the vote of the wiped one, and starts anew. It looks like one that has won
 /// the founding: it has voted for itself, and its log is empty. Whom it makes a founder has forgotten what 0 and 2 committed.
 #[test]
-fn d3_a_founder_with_an_empty_log_that_voted_for_itself_has_not_won_the_founding() {
+fn a_founder_with_an_empty_log_that_voted_for_itself_has_not_won_the_founding() {
     let mut rig = Rig::blank(&[1, 1, 1]);
     let called = |rig: &Rig| rig.nodes[1].settings.standing == Standing::Clean;
     assert!(rig.until(8000, called).is_some());
@@ -62,7 +62,7 @@ fn d3_a_founder_with_an_empty_log_that_voted_for_itself_has_not_won_the_founding
 /// Node 2 votes at the founding, follows, and holds what is committed. Then it is wiped, and all that it was told at the founding
 /// comes once more, the word that it is a founder too. It has forgotten what it held, and must not vote as if it had not.
 #[test]
-fn d6_what_an_earlier_life_was_asked_at_the_founding_makes_no_founder_of_a_wiped_node() {
+fn what_an_earlier_life_was_asked_at_the_founding_makes_no_founder_of_a_wiped_node() {
     let mut rig = Rig::blank(&[1, 1, 1]);
     assert_eq!(rig.settle(), 0);
     let to_it = rig.sent.iter().filter(|(to, envelope)| {
@@ -88,7 +88,7 @@ fn d6_what_an_earlier_life_was_asked_at_the_founding_makes_no_founder_of_a_wiped
 
 /// Who has won says so after each start, until it promises a newer leadership.
 #[test]
-fn k3_who_won_the_founding_knows_it_after_a_start_until_it_promises_a_newer_leadership() {
+fn who_won_the_founding_knows_it_after_a_start_until_it_promises_a_newer_leadership() {
     let mut rig = Rig::blank(&[1, 1, 1]);
     assert!(rig.until(8000, |rig| !rig.leaders.is_empty()).is_some());
     rig.kill(0);
@@ -118,7 +118,7 @@ fn votes(rig: &Rig, node: usize) -> Option<NodeId> {
 
 /// Its list names one voter and one observer, as when the group was founded. Whether others vote by now it cannot know.
 #[test]
-fn d3_the_only_voter_that_lost_its_disk_founds_no_second_group_beside_an_observer_of_the_first() {
+fn the_only_voter_that_lost_its_disk_founds_no_second_group_beside_an_observer_of_the_first() {
     let of = |node| {
         let mut settings = settings(node, &[1, 1]);
         settings.members[1].voter = false;

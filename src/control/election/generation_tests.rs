@@ -81,7 +81,7 @@ fn who_has_a_leader_of_its_own_generation_or_may_get_one_stays() {
 }
 
 #[test]
-fn d3_a_generation_that_was_opened_apart_is_not_followed() {
+fn a_generation_that_was_opened_apart_is_not_followed() {
     let mut machine = Election::new(member(0, &[1, 1, 1], 3));
     machine.handle(BEGIN, Input::Tick);
     let own = leadership(3);
@@ -92,7 +92,7 @@ fn d3_a_generation_that_was_opened_apart_is_not_followed() {
 }
 
 #[test]
-fn d2_those_who_come_back_together_are_no_second_group() {
+fn those_who_come_back_together_are_no_second_group() {
     let mut rig = Rig::lived(&[1, 1, 1]);
     rig.nodes.iter_mut().for_each(|node| node.settings.start_wait_ns = 0);
     let alone = &mut rig.nodes[0].settings;
@@ -115,7 +115,7 @@ fn d2_those_who_come_back_together_are_no_second_group() {
 }
 
 #[test]
-fn g16_who_may_goes_on_alone_when_nobody_has_led_for_a_while_and_g18_nobody_else() {
+fn who_may_goes_on_alone_when_nobody_has_led_for_a_while_and_g18_nobody_else() {
     let pact = |alone, other| Pact {
         alone: NodeId(alone),
         other: NodeId(other),
@@ -141,7 +141,7 @@ fn g16_who_may_goes_on_alone_when_nobody_has_led_for_a_while_and_g18_nobody_else
 
 /// By its own list it was the only voter: it led at once in the generation of another node, beside that one.
 #[test]
-fn k6_who_went_over_to_a_newer_generation_stands_for_nobody_before_it_is_admitted_there() {
+fn who_went_over_to_a_newer_generation_stands_for_nobody_before_it_is_admitted_there() {
     let stands = |left| {
         let (standing, start_wait_ns) = (Standing::Provisional, 0);
         let settings = ElectionSettings { standing, left, start_wait_ns, ..member(0, &[1], 3) };

@@ -22,7 +22,7 @@ fn who_is_on_no_list_of_the_voter_that_it_needs_is_told_what_that_one_would_do()
 }
 
 #[test]
-fn r5_a_candidate_that_stood_still_does_not_win_by_the_ballots_of_before() {
+fn a_candidate_that_stood_still_does_not_win_by_the_ballots_of_before() {
     for (pause_ns, leaders) in [(Nanos::MILLISECOND, 1), (60 * Nanos::SECOND, 0)] {
         let mut rig = Rig::lived(&[1; 5]);
         rig.nodes[0].machine.handle(rig.now, Input::Tick);

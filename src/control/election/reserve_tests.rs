@@ -45,7 +45,7 @@ fn grants(rig: &Rig, from: u16, term: u32) -> usize {
 }
 
 #[test]
-fn a13_no_write_of_a_node_state_stands_between_the_stop_and_the_next_leader() {
+fn no_write_of_a_node_state_stands_between_the_stop_and_the_next_leader() {
     for nodes in [2, 3, 5] {
         let mut rig = led(nodes);
         let before = writes(&rig);

@@ -105,7 +105,7 @@ impl Election {
         leadership: Leadership,
         message: Message,
     ) -> Option<IntruderReason> {
-        // D3: what two generations say is never mixed. A node without state has none yet.
+        // What two generations say is never mixed. A node without state has none yet.
         let stateless = match message {
             Message::Announce(announce) => announce.standing == Standing::Stateless,
             Message::Opinion(opinion) => opinion.standing == Standing::Stateless,

@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn g117_a_better_node_takes_over_when_it_has_followed_and_ever_more_rarely_if_it_fails() {
+    fn a_better_node_takes_over_when_it_has_followed_and_ever_more_rarely_if_it_fails() {
         let mut rig = group(true);
         assert_eq!(rig.settle(), 2);
         let waits: Vec<_> = (0..4).map(|_| fail_and_return(&mut rig).expect("it does")).collect();

@@ -61,7 +61,7 @@ fn a_group_whose_nodes_have_logs_and_no_state_opens_a_generation_above_the_logs(
 }
 
 #[test]
-fn k3_blank_nodes_found_nothing_while_one_is_missing_and_do_when_it_comes() {
+fn blank_nodes_found_nothing_while_one_is_missing_and_do_when_it_comes() {
     let mut rig = Rig::blank(&[1, 1, 1]);
     rig.kill(1);
     rig.run(20_000);
@@ -81,7 +81,7 @@ fn a_single_node_leads_by_itself() {
 }
 
 #[test]
-fn g11_the_highest_priority_leads_among_equals_and_recency_beats_it() {
+fn the_highest_priority_leads_among_equals_and_recency_beats_it() {
     let mut rig = Rig::lived(&[1, 3, 2]);
     assert_eq!(rig.settle(), 1);
     let mut rig = Rig::lived(&[1, 3, 2]);
@@ -90,7 +90,7 @@ fn g11_the_highest_priority_leads_among_equals_and_recency_beats_it() {
 }
 
 #[test]
-fn a8_a_dead_leader_is_replaced_within_two_and_a_half_timeouts_without_its_answer() {
+fn a_dead_leader_is_replaced_within_two_and_a_half_timeouts_without_its_answer() {
     for nodes in 2..=7 {
         let priorities = vec![1; nodes];
         let mut rig = Rig::lived(&priorities);
@@ -114,7 +114,7 @@ fn a8_a_dead_leader_is_replaced_within_two_and_a_half_timeouts_without_its_answe
 }
 
 #[test]
-fn r2_half_of_the_voters_elect_nobody() {
+fn half_of_the_voters_elect_nobody() {
     for (nodes, alive) in [(2, 1), (4, 2), (6, 3), (3, 1), (5, 2)] {
         let mut rig = Rig::lived(&vec![1; nodes]);
         rig.settle();
@@ -131,7 +131,7 @@ fn r2_half_of_the_voters_elect_nobody() {
 }
 
 #[test]
-fn r4_an_election_that_fails_is_tried_again() {
+fn an_election_that_fails_is_tried_again() {
     let mut rig = Rig::lived(&[1, 1, 1]);
     rig.settle();
     rig.kill(0);
@@ -149,7 +149,7 @@ fn r4_an_election_that_fails_is_tried_again() {
 }
 
 #[test]
-fn r5_votes_of_another_term_or_another_life_never_count() {
+fn votes_of_another_term_or_another_life_never_count() {
     let mut rig = Rig::lived(&[1, 1, 1]);
     rig.cut = vec![(1, 0), (2, 0)];
     let own = &mut rig.nodes[0];
@@ -175,7 +175,7 @@ fn r5_votes_of_another_term_or_another_life_never_count() {
     rig.deliver(0, 2, 2, vote(instance, true));
     assert_eq!(rig.leaders, [(leadership(2), NodeId(0))]);
 
-    // A13: whoever was still writing its vote down when it was called is called again as soon as it can follow.
+    // Whoever was still writing its vote down when it was called is called again as soon as it can follow.
     rig.sent.clear();
     rig.deliver(0, 1, 1, vote(instance, true));
     assert!(rig.sent.is_empty(), "a vote of an older term");
@@ -191,7 +191,7 @@ fn r5_votes_of_another_term_or_another_life_never_count() {
 }
 
 #[test]
-fn d6_a_wiped_voter_and_a_lagging_one_elect_nobody() {
+fn a_wiped_voter_and_a_lagging_one_elect_nobody() {
     let mut rig = Rig::lived(&[1, 1, 1]);
     assert_eq!(rig.settle(), 0);
     rig.nodes[0].recency = recency(2, 256);
@@ -249,7 +249,7 @@ fn a_founding_whose_winner_ends_before_it_calls_is_completed_when_it_returns() {
 
 /// The disks are slow: who voted has moved on to a newer term by the time its candidate has won.
 #[test]
-fn k3_a_founding_whose_voters_moved_on_before_they_were_called_is_completed() {
+fn a_founding_whose_voters_moved_on_before_they_were_called_is_completed() {
     let mut rig = Rig::blank(&[1, 1, 1]);
     let granted = |rig: &Rig, by: u16, term: u32| {
         let sent = rig.sent.iter().map(|(_, envelope)| *envelope);
@@ -284,7 +284,7 @@ fn k3_a_founding_whose_voters_moved_on_before_they_were_called_is_completed() {
 }
 
 #[test]
-fn d21_after_a_power_loss_of_all_the_group_comes_back_when_every_voter_answers_not_before() {
+fn after_a_power_loss_of_all_the_group_comes_back_when_every_voter_answers_not_before() {
     let mut rig = Rig::lived(&[1, 1, 1]);
     for (index, node) in rig.nodes.iter_mut().enumerate() {
         node.settings.standing = Standing::Provisional;
@@ -325,7 +325,7 @@ fn readmission_meant_for_another_life_or_by_an_older_leader_is_void() {
 }
 
 #[test]
-fn d8_a_leader_that_can_send_but_not_hear_is_replaced() {
+fn a_leader_that_can_send_but_not_hear_is_replaced() {
     let mut rig = Rig::lived(&[1, 1, 1]);
     assert_eq!(rig.settle(), 0);
     rig.cut = vec![(1, 0), (2, 0)];
@@ -352,7 +352,7 @@ fn a_follower_that_cannot_hear_disturbs_nobody() {
 }
 
 #[test]
-fn d9_a_leader_that_slept_follows_when_it_wakes() {
+fn a_leader_that_slept_follows_when_it_wakes() {
     let mut rig = Rig::lived(&[1, 1, 1]);
     assert_eq!(rig.settle(), 0);
     rig.nodes[0].paused = true;
@@ -407,7 +407,7 @@ fn a_leader_that_a_quorum_has_left_does_not_stand_above_the_next_one() {
 }
 
 #[test]
-fn k2_a_follower_that_was_restarted_is_called_again_in_the_same_term() {
+fn a_follower_that_was_restarted_is_called_again_in_the_same_term() {
     let mut rig = Rig::lived(&[1, 1, 1]);
     assert_eq!(rig.settle(), 0);
     rig.run(1000);
@@ -422,7 +422,7 @@ fn k2_a_follower_that_was_restarted_is_called_again_in_the_same_term() {
 }
 
 #[test]
-fn k2_what_an_earlier_life_said_late_does_not_keep_a_node_that_never_stands_from_being_called() {
+fn what_an_earlier_life_said_late_does_not_keep_a_node_that_never_stands_from_being_called() {
     let mut rig = Rig::lived(&[1, 1, 0]);
     assert_eq!(rig.settle(), 0);
     let before = rig.nodes[2].settings.instance;
@@ -437,7 +437,7 @@ fn k2_what_an_earlier_life_said_late_does_not_keep_a_node_that_never_stands_from
 }
 
 #[test]
-fn d3_generations_never_mix() {
+fn generations_never_mix() {
     let mut rig = Rig::lived(&[1, 1, 1]);
     assert_eq!(rig.settle(), 0);
     let other = Leadership { generation: Generation { counter: 2, random: 9 }, term: Term(40) };
@@ -464,7 +464,7 @@ fn d3_generations_never_mix() {
 
 /// A wiped node was told once more what its earlier life was told at the founding: it took all others for blank, and stood.
 #[test]
-fn d3_opinions_that_an_earlier_life_was_given_answer_no_question_of_this_one() {
+fn opinions_that_an_earlier_life_was_given_answer_no_question_of_this_one() {
     let round = |instance| {
         let mut machine = Election::new(ElectionSettings { instance, ..settings(0, &[1; 3]) });
         machine.handle(Nanos(1), Input::Tick);
@@ -481,7 +481,7 @@ fn d3_opinions_that_an_earlier_life_was_given_answer_no_question_of_this_one() {
 /// While it had no state it heard of a newer generation than its group's. Later, long since a voter again, it stood in that
 /// one: nobody listened, and what it had promised there kept it out for good.
 #[test]
-fn d3_what_a_node_without_state_heard_of_another_generation_is_void_when_it_is_a_voter() {
+fn what_a_node_without_state_heard_of_another_generation_is_void_when_it_is_a_voter() {
     let priorities = [1, 1, 2];
     let lived = (0..2).map(|node| member(node, &priorities, 1));
     let mut rig = Rig::new(lived.chain([settings(2, &priorities)]));
@@ -516,7 +516,7 @@ fn the_log_of_a_node_that_never_leads_is_taken_over_first() {
 }
 
 #[test]
-fn k9_an_observer_never_leads_nor_votes() {
+fn an_observer_never_leads_nor_votes() {
     let mut rig = Rig::new((0..3).map(|node| {
         let mut settings = member(node, &[1, 1, 9], 1);
         settings.members[2].voter = false;
@@ -536,7 +536,7 @@ fn k9_an_observer_never_leads_nor_votes() {
 }
 
 #[test]
-fn k9_a_group_is_founded_by_its_voters_alone_and_nobody_waits_for_its_observers() {
+fn a_group_is_founded_by_its_voters_alone_and_nobody_waits_for_its_observers() {
     let mut rig = Rig::new((0..4).map(|node| {
         let mut settings = settings(node, &[1, 1, 1, 9]);
         settings.members[3].voter = false;
@@ -564,7 +564,7 @@ fn k9_a_group_is_founded_by_its_voters_alone_and_nobody_waits_for_its_observers(
 }
 
 #[test]
-fn d3_an_observer_that_was_called_once_listens_to_no_other_generation() {
+fn an_observer_that_was_called_once_listens_to_no_other_generation() {
     let mut settings = settings(3, &[1, 1, 1, 1]);
     settings.members[3].voter = false;
     settings.promised = leadership(2);

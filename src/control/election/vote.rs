@@ -125,7 +125,7 @@ impl Election {
         let Phase::Standing(candidacy) = &mut self.phase else {
             return self.call_voter(from, leadership);
         };
-        // R5: a vote counts in its own term, for the life of the process that asked for it, and its log.
+        // A vote counts in its own term, for the life of the process that asked for it, and its log.
         let for_this = leadership == candidacy.leadership
             && instance == self.settings.instance
             && least <= candidacy.recency;

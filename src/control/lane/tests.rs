@@ -182,7 +182,7 @@ fn what_is_not_there_or_lost_is_asked_for_again_from_where_it_is_missing() {
 }
 
 #[test]
-fn d16_who_is_behind_takes_what_is_committed_of_a_follower_and_goes_back_to_the_leader() {
+fn who_is_behind_takes_what_is_committed_of_a_follower_and_goes_back_to_the_leader() {
     let mut lane = new();
     let now = Nanos(MS);
     behind(&mut lane, now, 3 * PIECE);
@@ -207,7 +207,7 @@ fn d16_who_is_behind_takes_what_is_committed_of_a_follower_and_goes_back_to_the_
 
 /// All followers stood where the leader's memory of earlier terms ended, and took nothing from each other for ever.
 #[test]
-fn k2_who_gets_nothing_of_followers_that_have_no_more_asks_the_leader() {
+fn who_gets_nothing_of_followers_that_have_no_more_asks_the_leader() {
     let mut lane = new();
     let now = Nanos(MS);
     let mut sources = Vec::new();
@@ -222,7 +222,7 @@ fn k2_who_gets_nothing_of_followers_that_have_no_more_asks_the_leader() {
 }
 
 #[test]
-fn a4_a_source_that_has_no_more_or_is_silent_or_does_not_fit_is_left_for_the_next() {
+fn a_source_that_has_no_more_or_is_silent_or_does_not_fit_is_left_for_the_next() {
     let mut lane = new();
     let mut now = Nanos(MS);
     behind(&mut lane, now, 3 * PIECE);
@@ -432,7 +432,7 @@ fn no_snapshot_takes_the_place_of_a_log_of_another_generation() {
 }
 
 #[test]
-fn d7_a_newer_fence_ends_the_snapshot_of_a_leader_sync() {
+fn a_newer_fence_ends_the_snapshot_of_a_leader_sync() {
     let (mut lane, number) = syncing_from_a_short_log();
     fetched(&mut lane, Nanos(0), number, NOTHING);
     lane.handle(Nanos(MS), LaneInput::Fenced(leadership(3)));
@@ -441,7 +441,7 @@ fn d7_a_newer_fence_ends_the_snapshot_of_a_leader_sync() {
 }
 
 #[test]
-fn d7_a_newer_fence_voids_a_catch_up_and_not_a_leader_sync() {
+fn a_newer_fence_voids_a_catch_up_and_not_a_leader_sync() {
     let mut lane = new();
     let now = Nanos(MS);
     behind(&mut lane, now, 3 * PIECE);
@@ -495,7 +495,7 @@ fn a_source_answers_for_what_is_committed_and_its_leader_for_all() {
 }
 
 #[test]
-fn g104_what_was_asked_before_a_break_and_answered_after_it_has_nothing_asked_a_third_time() {
+fn what_was_asked_before_a_break_and_answered_after_it_has_nothing_asked_a_third_time() {
     let (mut lane, number) = syncing(100 * PIECE, 0);
     stands(&mut lane, Nanos(0), number, 0);
     lane.handle(Nanos(0), LaneInput::Broken(SOURCE));
@@ -512,7 +512,7 @@ fn g104_what_was_asked_before_a_break_and_answered_after_it_has_nothing_asked_a_
 }
 
 #[test]
-fn g104_a_piece_of_a_snapshot_that_is_lost_or_comes_twice_costs_what_was_asked_ahead_once() {
+fn a_piece_of_a_snapshot_that_is_lost_or_comes_twice_costs_what_was_asked_ahead_once() {
     const PIECES: u64 = 200;
     for times in [0, 2] {
         let (mut lane, number) = syncing_from_a_short_log();

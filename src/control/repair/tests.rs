@@ -200,7 +200,7 @@ fn nobody_else_in_the_group_is_said_at_once() {
 }
 
 #[test]
-fn d17_a_file_that_leaves_is_repaired_no_more_and_the_next_one_has_its_turn() {
+fn a_file_that_leaves_is_repaired_no_more_and_the_next_one_has_its_turn() {
     let mut repairs = machine();
     let next = Position(2 * SEGMENT);
     repairs.handle(Nanos(1), RepairReport::Damaged(BASE));

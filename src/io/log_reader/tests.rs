@@ -434,7 +434,7 @@ fn damage_is_told_with_its_position_and_rule() {
 /// The core appends, commits some of it, cuts the rest away and writes other bytes there; a reader in the meantime sees
 /// every committed entry as it was committed, and nothing else.
 #[test]
-fn d14_an_outside_reader_never_sees_an_uncommitted_byte() {
+fn an_outside_reader_never_sees_an_uncommitted_byte() {
     let mut node = Node::start("d14");
     let path = node.data.path().to_path_buf();
     let decided = Mutex::new(vec![Chain(0)]);

@@ -61,7 +61,7 @@ fn names(disk: &MemoryDisk, prefix: &str) -> Vec<String> {
 }
 
 #[test]
-fn d17_a_snapshot_of_another_node_covers_what_nobody_has_and_the_log_goes_on_above() {
+fn a_snapshot_of_another_node_covers_what_nobody_has_and_the_log_goes_on_above() {
     let (theirs, at) = source();
     let mut rig = grown();
     let tail = rig.tail();

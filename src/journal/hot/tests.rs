@@ -291,7 +291,7 @@ fn cuts_elsewhere_are_refused() {
 }
 
 #[test]
-fn d16_a_segment_is_retired_only_when_durable_and_two_windows_stay() {
+fn a_segment_is_retired_only_when_durable_and_two_windows_stay() {
     let mut log = log(4);
     start_term(&mut log, 1);
     while log.tail().position < Position(SEGMENT + SEGMENT / 2 - 2000) {

@@ -69,7 +69,7 @@ fn start_at(rig: &mut Rig, place: Predecessor) -> bool {
 }
 
 #[test]
-fn r6_a_snapshot_and_its_log_take_the_place_of_what_a_node_had() {
+fn a_snapshot_and_its_log_take_the_place_of_what_a_node_had() {
     let (theirs, places) = source();
     for (at_most, place) in [(u64::MAX, places[1]), (2 * SEGMENT, places[0])] {
         let mut rig = started();
@@ -154,7 +154,7 @@ fn what_broke_off_goes_on_where_it_was() {
 }
 
 #[test]
-fn r14_damage_anywhere_is_refused_and_an_older_one_is_taken() {
+fn damage_anywhere_is_refused_and_an_older_one_is_taken() {
     let (theirs, places) = source();
     let snapshot = snapshot_name(places[1].position);
     let segment = segment_name(Position(3 * SEGMENT));
@@ -179,7 +179,7 @@ fn r14_damage_anywhere_is_refused_and_an_older_one_is_taken() {
 }
 
 #[test]
-fn r14_what_rots_after_it_was_decided_is_kept_aside_and_taken_again() {
+fn what_rots_after_it_was_decided_is_kept_aside_and_taken_again() {
     let (theirs, places) = source();
     let place = places[1];
     let segment = format!("incoming/{}", segment_name(Position(3 * SEGMENT)));

@@ -141,7 +141,7 @@ fn the_sync_thread_is_told_before_the_core() {
 }
 
 #[test]
-fn d16_a_segment_that_was_given_back_is_unmapped_and_unlinked() {
+fn a_segment_that_was_given_back_is_unmapped_and_unlinked() {
     let mut fixture = Fixture::new(|settings| {
         settings.segments_ahead = 1;
         settings.hot_segments_max = 2;

@@ -52,7 +52,7 @@ fn repair(leaves_before: usize) -> (Vec<RepairReport>, Option<Vec<u8>>, bool) {
 }
 
 #[test]
-fn d17_a_file_that_leaves_while_it_is_repaired_is_not_put_back() {
+fn a_file_that_leaves_while_it_is_repaired_is_not_put_back() {
     for leaves_before in 0..5 {
         let (said, file, _) = repair(leaves_before);
         assert!(file.is_none(), "before turn {leaves_before} it left, and is back: {said:?}");

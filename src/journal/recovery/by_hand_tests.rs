@@ -174,7 +174,7 @@ fn give_up(rig: &mut Rig) -> Result<InOrder, RecoveryError> {
 }
 
 #[test]
-fn k4_a_node_that_gives_up_everything_keeps_its_promises_and_nothing_else() {
+fn a_node_that_gives_up_everything_keeps_its_promises_and_nothing_else() {
     for trimmed in [false, true] {
         let (mut rig, tail) = gives_up(trimmed);
         let leadership = Leadership { term: crate::types::Term(7), ..Leadership::default() };
@@ -202,7 +202,7 @@ fn k4_a_node_that_gives_up_everything_keeps_its_promises_and_nothing_else() {
 }
 
 #[test]
-fn k4_giving_up_that_is_stopped_anywhere_can_be_done_again_and_never_leaves_a_voter_with_less() {
+fn giving_up_that_is_stopped_anywhere_can_be_done_again_and_never_leaves_a_voter_with_less() {
     for trimmed in [false, true] {
         let mut stopped = 0;
         for changes in 0.. {

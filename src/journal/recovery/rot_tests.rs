@@ -56,7 +56,7 @@ struct Came {
 }
 
 #[test]
-fn r13_rot_in_every_kind_of_file_is_harmless_or_refused_by_name() {
+fn rot_in_every_kind_of_file_is_harmless_or_refused_by_name() {
     let mut came: BTreeMap<&str, Came> = BTreeMap::new();
     let names = full().disk.list().unwrap();
     for name in names {

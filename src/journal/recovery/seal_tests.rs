@@ -25,7 +25,7 @@ fn cut_and_grown() -> Rig {
 
 /// Seed 9002036 of the simulator, when its rot crossed sectors: the record of a cut was taken for one that was not finished.
 #[test]
-fn r13_what_was_durable_after_a_cut_is_not_cut_when_both_seals_rot() {
+fn what_was_durable_after_a_cut_is_not_cut_when_both_seals_rot() {
     let mut rig = cut_and_grown();
     rig.power_loss(1);
     rot_seals(&rig, 0);
@@ -46,7 +46,7 @@ fn r13_what_was_durable_after_a_cut_is_not_cut_when_both_seals_rot() {
 
 /// Short seed 800017854 of the simulator: the cut was done again, and took what had been acknowledged from memory since.
 #[test]
-fn r13_one_seal_that_rots_behind_a_cut_does_not_have_it_done_again() {
+fn one_seal_that_rots_behind_a_cut_does_not_have_it_done_again() {
     let mut rig = written(5000);
     let at = *rig.ends.range(..Position(3000)).next_back().unwrap().1;
     rig.ask_cut(at);

@@ -143,7 +143,7 @@ fn a_hot_frame_that_was_overwritten_ends_the_log_and_the_promise() {
 /// A2 (#1900): an unclean stop never hangs the replay: the tail is cut with a report. A3 (#1812): also when the torn frame
 /// crosses a page.
 #[test]
-fn a2_a3_a_torn_last_frame_across_a_page_is_cut_kept_and_reported() {
+fn a_torn_last_frame_across_a_page_is_cut_kept_and_reported() {
     // Only what of the frame's second page reached the disk varies.
     for torn in [0_usize, 1, 500, 512, 900, 1000] {
         let mut rig = Rig::started();
@@ -215,9 +215,9 @@ fn a_bad_frame_between_certain_and_claimed_is_cut_and_makes_provisional() {
     assert!(report.provisional && report.decision == Decision::CleanEnd, "{report}");
 }
 
-/// R13: a damaged log entry never makes recovery skip to the next file.
+/// A damaged log entry never makes recovery skip to the next file.
 #[test]
-fn r13_damage_is_never_cut_nor_skipped() {
+fn damage_is_never_cut_nor_skipped() {
     let mut rig = written(3 * SEGMENT + 2000);
     let ends: Vec<_> = rig.ends.values().copied().collect();
     let tail = rig.tail();

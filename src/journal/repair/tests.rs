@@ -63,7 +63,7 @@ fn drive(
 
 /// Rot in every part of a file: afterwards it is the one that it was, but for what no checksum covers.
 #[test]
-fn g131_whatever_rots_in_a_file_is_had_back_from_a_peer() {
+fn whatever_rots_in_a_file_is_had_back_from_a_peer() {
     type Injury = fn(&MemoryDisk);
     let injuries: &[(&str, Injury)] = &[
         ("header", |disk| disk.rot(&name(SEGMENT), 20, |b| b[0] ^= 1)),
@@ -113,7 +113,7 @@ fn g131_whatever_rots_in_a_file_is_had_back_from_a_peer() {
 }
 
 #[test]
-fn d17_a_file_before_which_all_is_removed_is_repaired_by_its_own_header() {
+fn a_file_before_which_all_is_removed_is_repaired_by_its_own_header() {
     let rig = written(2 * SEGMENT + 2000);
     let log = good_log(&rig);
     rig.disk.remove(&name(0)).unwrap();
@@ -176,7 +176,7 @@ fn mended_while_written(injury: impl Fn(&MemoryDisk), stops_after: u64) -> bool 
 }
 
 #[test]
-fn g131_the_file_that_is_being_written_gets_what_it_lacks() {
+fn the_file_that_is_being_written_gets_what_it_lacks() {
     let injuries: [fn(&MemoryDisk); 4] = [
         |disk| disk.rot(&name(SEGMENT), 20, |b| b[0] ^= 1),
         |disk| disk.rot(&name(SEGMENT), 4100, |b| b[0] ^= 1),
@@ -191,7 +191,7 @@ fn g131_the_file_that_is_being_written_gets_what_it_lacks() {
 }
 
 #[test]
-fn g131_what_a_repair_wrote_and_could_not_sync_is_found_damaged_again() {
+fn what_a_repair_wrote_and_could_not_sync_is_found_damaged_again() {
     let mut rig = Rig::started();
     rig.fill_to(SEGMENT + 20_000);
     rig.sync_all();
@@ -222,7 +222,7 @@ fn g131_what_a_repair_wrote_and_could_not_sync_is_found_damaged_again() {
 
 /// Files of which each hides what the one before it must end with.
 #[test]
-fn g131_damaged_files_that_adjoin_are_repaired_as_one() {
+fn damaged_files_that_adjoin_are_repaired_as_one() {
     let end = 4 * SEGMENT + 2000;
     let limit = Position(end);
     for (rotten, from_scratch) in [(1..3, false), (1..4, true), (0..4, true)] {

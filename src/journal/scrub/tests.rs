@@ -77,7 +77,7 @@ fn bytes_that_may_still_be_cut_or_written_are_let_be() {
 /// Every kind of injury to every part of a segment file: found, named with its file, offset and rule, and told once.
 #[test]
 #[allow(clippy::too_many_lines)] // a table
-fn g131_rot_is_found_wherever_it_is_and_named() {
+fn rot_is_found_wherever_it_is_and_named() {
     type Injury = fn(&mut Rig);
     type Expected = fn(&Flaw) -> bool;
     let cases: &[(&str, Injury, Expected)] = &[

@@ -70,7 +70,7 @@ fn bytes_are_gathered_as_long_as_they_may_be() {
 }
 
 #[test]
-fn g72_many_commands_share_one_sync_and_each_is_as_durable_as_with_one_of_its_own() {
+fn many_commands_share_one_sync_and_each_is_as_durable_as_with_one_of_its_own() {
     for commands in [1, 100] {
         for seed in 0..8 {
             let mut rig = Rig::started();
@@ -157,7 +157,7 @@ fn a_failed_sync_is_final_and_the_file_is_replaced_by_recovery() {
 }
 
 #[test]
-fn d4_a_cut_while_old_bytes_are_in_flight_makes_nothing_durable() {
+fn a_cut_while_old_bytes_are_in_flight_makes_nothing_durable() {
     let mut rig = Rig::started();
     rig.append(b"stays");
     rig.sync_all();
@@ -184,7 +184,7 @@ fn d4_a_cut_while_old_bytes_are_in_flight_makes_nothing_durable() {
 }
 
 #[test]
-fn d4_words_of_another_epoch_are_not_acted_on() {
+fn words_of_another_epoch_are_not_acted_on() {
     let mut rig = Rig::started();
     rig.sync_all();
     rig.append(b"written in an epoch of which the message has not come yet");

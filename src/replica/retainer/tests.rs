@@ -59,7 +59,7 @@ fn first(rig: &Rig) -> u64 {
 }
 
 #[test]
-fn a10_segments_leave_when_two_snapshots_cover_them_and_the_node_starts_again() {
+fn segments_leave_when_two_snapshots_cover_them_and_the_node_starts_again() {
     let mut rig = long(6);
     let mut keeper = retainer(&mut rig, None);
     run(&mut keeper, &[]);
@@ -149,7 +149,7 @@ fn a_hole_in_the_log_is_damage_whatever_covers_it() {
 }
 
 #[test]
-fn r14_a_damaged_snapshot_keeps_what_the_older_one_stands_on() {
+fn a_damaged_snapshot_keeps_what_the_older_one_stands_on() {
     let mut rig = long(6);
     snapshot(&rig, 2 * SEGMENT + 2000);
     let damaged = snapshot(&rig, 5 * SEGMENT + 2000);

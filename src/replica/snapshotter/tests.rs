@@ -146,7 +146,7 @@ fn refused(replayed: &super::super::Replayed) -> Vec<Position> {
 }
 
 #[test]
-fn r6_a_snapshot_carries_its_position_and_a_start_from_it_reports_it() {
+fn a_snapshot_carries_its_position_and_a_start_from_it_reports_it() {
     let mut world = World::new();
     let at = world.snapshot();
     assert_eq!(at, world.rig.tail().position);
@@ -183,7 +183,7 @@ fn a_command_that_comes_again_after_a_restore_has_its_stored_reply() {
 }
 
 #[test]
-fn r14_a_damaged_snapshot_falls_back_to_the_older_one_and_the_log() {
+fn a_damaged_snapshot_falls_back_to_the_older_one_and_the_log() {
     let mut world = World::new();
     let older = world.snapshot();
     world.fill_to(2 * SEGMENT);
@@ -226,7 +226,7 @@ fn r14_a_damaged_snapshot_falls_back_to_the_older_one_and_the_log() {
 }
 
 #[test]
-fn r14_a_snapshot_outlasts_damage_to_the_log_below_it() {
+fn a_snapshot_outlasts_damage_to_the_log_below_it() {
     let mut world = World::new();
     world.fill_to(SEGMENT + SEGMENT / 2);
     let at = world.snapshot();
@@ -283,7 +283,7 @@ fn a_snapshot_of_another_log_is_not_believed() {
 }
 
 #[test]
-fn d22_a_snapshot_of_a_log_that_was_given_up_is_none_of_the_next_one() {
+fn a_snapshot_of_a_log_that_was_given_up_is_none_of_the_next_one() {
     let mut world = World::new();
     let kept = world.rig.tail();
     world.fill_to(SEGMENT / 2);

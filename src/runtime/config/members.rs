@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn e39_k10_a_bad_line_is_refused_with_its_number() {
+    fn a_bad_line_is_refused_with_its_number() {
         let cases = [
             ("a,1\nb,2\n\nc\n", "failover.csv:4: `c`: 1 fields where `host,port` are two"),
             ("a,1\nb,2,3\n", "failover.csv:2: `b,2,3`: the third field can only be `observer`"),

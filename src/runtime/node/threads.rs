@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn a13_a_follower_that_becomes_the_leader_gathers_no_longer() {
+    fn a_follower_that_becomes_the_leader_gathers_no_longer() {
         let (parker, waker) = parking().expect("a descriptor");
         let (gathering, mut hurry) = (Gathering(parker), Hurry::new(waker));
         let words = SharedWords::default();

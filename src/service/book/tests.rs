@@ -395,7 +395,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
     #[test]
-    fn r12_random_commands_with_failing_batches_equal_the_naive_book(
+    fn random_commands_with_failing_batches_equal_the_naive_book(
         units in prop::collection::vec(unit(), 1..60),
     ) {
         let (mut book, mut naive) = (Book::new(TINY), Naive { trading: 1, ..Naive::default() });

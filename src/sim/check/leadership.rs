@@ -199,7 +199,7 @@ impl Leaderships {
             let text = format!("node {node} promised {to}, its core is fenced at {}", known.fence);
             return Err(Violation::new("fence", text));
         }
-        // D3: who is part of one founding has no part in another.
+        // Who is part of one founding has no part in another.
         let other = to.generation != known.promised.generation;
         if known.member && other && !self.opened.contains(&to.generation) {
             let text = format!("node {node}, which promised {}, promises {to}", known.promised);

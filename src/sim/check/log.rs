@@ -189,7 +189,7 @@ impl Logs {
         if end.position == observed.tail.position {
             return Ok(());
         }
-        // D7: what was asked for before a fence is not taken after it. One step may append (a leader's change of the
+        // What was asked for before a fence is not taken after it. One step may append (a leader's change of the
         // durability, say) and fence behind that: what the fence reports has it then.
         let fenced_before = observed.fence == known.fence_seen;
         let pulls = known.pull_fence.is_some_and(|at| at >= observed.fence);
@@ -340,7 +340,7 @@ impl Logs {
         }
     }
 
-    /// D7: what a core's answer to a fence says of its log holds, until it has a role or takes over a log again.
+    /// What a core's answer to a fence says of its log holds, until it has a role or takes over a log again.
     pub(super) fn fenced(
         &self,
         node: usize,
@@ -366,7 +366,7 @@ impl Logs {
         self.nodes[node].cuts.told.push((from, to));
     }
 
-    /// D12: every cut was told, and what was cut is in a file of its own.
+    /// Every cut was told, and what was cut is in a file of its own.
     pub(super) fn cuts_are_kept(&mut self, node: usize, disk: &MemoryDisk) -> Checked {
         let cuts = &mut self.nodes[node].cuts;
         while let Some(epoch) = cuts.done.get(cuts.looked_at) {

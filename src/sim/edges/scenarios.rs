@@ -95,14 +95,14 @@ const GROUP: (Option<Claim>, Option<Claim>) = (None, Some(Claim::Granted));
 const TAKEN: (Option<Claim>, Option<Claim>) = (None, Some(Claim::Failover));
 
 #[test]
-fn e1_a_new_edge_gets_its_location_and_starts_its_modules_once() {
+fn a_new_edge_gets_its_location_and_starts_its_modules_once() {
     let stage = Stage::new();
     assert_eq!(stage.0.sites[0].edge.as_ref().expect("it runs").modules.order, 1);
     assert_eq!(stage.edge().expect("it acts").epoch.0, 2, "one assignment behind the creation");
 }
 
 #[test]
-fn e3_a_short_break_changes_nothing() {
+fn a_short_break_changes_nothing() {
     let mut stage = Stage::new();
     let before = stage.edge();
     for refuses in [true, false] {
@@ -116,7 +116,7 @@ fn e3_a_short_break_changes_nothing() {
 }
 
 #[test]
-fn e4_e5_a_lost_link_leaves_the_edge_in_charge_by_itself_after_three_seconds_and_an_attempt() {
+fn a_lost_link_leaves_the_edge_in_charge_by_itself_after_three_seconds_and_an_attempt() {
     for (path, refuses) in
         [(DOWN, true), (DOWN, false), ([true, false], false), ([false, true], false)]
     {
@@ -129,7 +129,7 @@ fn e4_e5_a_lost_link_leaves_the_edge_in_charge_by_itself_after_three_seconds_and
 }
 
 #[test]
-fn e6_the_group_takes_over_when_the_time_out_is_over_and_not_before() {
+fn the_group_takes_over_when_the_time_out_is_over_and_not_before() {
     let mut stage = Stage::new();
     stage.strike(Fault::EdgeDies { site: 0, power: true });
     let took = stage.until(TAKEN, 30_000);
@@ -146,7 +146,7 @@ const NOBODY: (Option<Claim>, Option<Claim>) = (None, None);
 const STRICT: u8 = 2;
 
 #[test]
-fn e4_e6_a_strict_edge_has_stopped_before_the_group_takes_over() {
+fn a_strict_edge_has_stopped_before_the_group_takes_over() {
     for (path, refuses) in [(DOWN, true), (DOWN, false), ([true, false], false)] {
         let mut stage = Stage::with(|plan| plan.profile = STRICT);
         stage.strike(Fault::Path(0, path, refuses));
@@ -163,7 +163,7 @@ fn e4_e6_a_strict_edge_has_stopped_before_the_group_takes_over() {
 }
 
 #[test]
-fn e3_a_strict_edge_goes_on_when_the_link_is_back_before_its_lease_ends_and_after() {
+fn a_strict_edge_goes_on_when_the_link_is_back_before_its_lease_ends_and_after() {
     for cut_ms in [15_000, 25_000] {
         let mut stage = Stage::with(|plan| plan.profile = STRICT);
         let before = stage.edge();
@@ -177,7 +177,7 @@ fn e3_a_strict_edge_goes_on_when_the_link_is_back_before_its_lease_ends_and_afte
 }
 
 #[test]
-fn e13_a_strict_edge_that_starts_again_without_the_group_does_nothing() {
+fn a_strict_edge_that_starts_again_without_the_group_does_nothing() {
     let mut stage = Stage::with(|plan| plan.profile = STRICT);
     stage.strike(Fault::Path(0, DOWN, false));
     stage.strike(Fault::EdgeDies { site: 0, power: true });
@@ -188,7 +188,7 @@ fn e13_a_strict_edge_that_starts_again_without_the_group_does_nothing() {
 }
 
 #[test]
-fn e12_a_strict_edge_that_stood_still_and_acted_too_late_is_an_incident() {
+fn a_strict_edge_that_stood_still_and_acted_too_late_is_an_incident() {
     let mut stage = Stage::with(|plan| {
         (plan.profile, plan.guards) = (STRICT, 0);
     });
@@ -201,7 +201,7 @@ fn e12_a_strict_edge_that_stood_still_and_acted_too_late_is_an_incident() {
 }
 
 #[test]
-fn e4_e8_a_sticky_edge_is_in_charge_by_itself_only_if_it_had_the_location() {
+fn a_sticky_edge_is_in_charge_by_itself_only_if_it_had_the_location() {
     let mut stage = Stage::with(|plan| plan.profile = 1);
     stage.strike(Fault::Path(0, DOWN, false));
     stage.until(ALONE, 10_000);
@@ -216,7 +216,7 @@ fn e4_e8_a_sticky_edge_is_in_charge_by_itself_only_if_it_had_the_location() {
 
 /// The last row of the table, as the seed's rules have it literally.
 #[test]
-fn e1_e8_the_group_gets_what_nobody_has_where_that_is_wanted() {
+fn the_group_gets_what_nobody_has_where_that_is_wanted() {
     let plan = EdgePlan { literal: true, ..EdgePlan::calm() };
     let mut stage = Stage(EdgeWorld::new(&plan, true));
     stage.until(GROUP, 5_000);
@@ -228,7 +228,7 @@ fn e1_e8_the_group_gets_what_nobody_has_where_that_is_wanted() {
 }
 
 #[test]
-fn e24_another_profile_counts_when_both_sides_have_agreed_to_it() {
+fn another_profile_counts_when_both_sides_have_agreed_to_it() {
     let mut stage = Stage::new();
     let before = stage.edge().expect("it acts").epoch;
     stage.strike(Fault::Profile(0, STRICT, 10_000));
@@ -248,7 +248,7 @@ fn e24_another_profile_counts_when_both_sides_have_agreed_to_it() {
 
 /// The edge has written an offer down, and its answer is lost. That it is ahead of the log then says nothing of who acted when.
 #[test]
-fn e20_e24_an_agreement_that_never_arrived_is_no_incident() {
+fn an_agreement_that_never_arrived_is_no_incident() {
     let mut stage = Stage::with(|plan| plan.guards = 0);
     let before = stage.edge().expect("it acts").epoch;
     stage.strike(Fault::Path(0, [true, false], false));
@@ -264,7 +264,7 @@ fn e20_e24_an_agreement_that_never_arrived_is_no_incident() {
 
 /// Seeds 38098 and 54602 of the campaign: the offer is in the log, and the edge, which never sees it, goes by its old lease.
 #[test]
-fn e24_a_looser_profile_that_an_edge_has_not_heard_of_does_not_shorten_its_lease() {
+fn a_looser_profile_that_an_edge_has_not_heard_of_does_not_shorten_its_lease() {
     for looser in [0, 1] {
         let mut stage = Stage::with(|plan| plan.profile = STRICT);
         stage.strike(Fault::Path(0, DOWN, false));
@@ -278,7 +278,7 @@ fn e24_a_looser_profile_that_an_edge_has_not_heard_of_does_not_shorten_its_lease
 }
 
 #[test]
-fn e7_without_failover_only_a_person_takes_over() {
+fn without_failover_only_a_person_takes_over() {
     let mut stage = Stage::with(|plan| plan.failover = false);
     stage.strike(Fault::EdgeDies { site: 0, power: true });
     stage.wait(3_600_000);
@@ -288,7 +288,7 @@ fn e7_without_failover_only_a_person_takes_over() {
 }
 
 #[test]
-fn e8_e9_an_edge_that_is_back_waits_for_the_window() {
+fn an_edge_that_is_back_waits_for_the_window() {
     let mut stage = Stage::taken();
     stage.strike(Fault::EdgeStarts(0));
     stage.until(GROUP, 5_000);
@@ -300,7 +300,7 @@ fn e8_e9_an_edge_that_is_back_waits_for_the_window() {
 }
 
 #[test]
-fn e10_an_edge_that_is_back_in_the_window_gets_it_and_the_group_stops_first() {
+fn an_edge_that_is_back_in_the_window_gets_it_and_the_group_stops_first() {
     let mut stage = Stage::taken();
     stage.strike(Fault::Window(0, true));
     stage.strike(Fault::EdgeStarts(0));
@@ -313,7 +313,7 @@ fn e10_an_edge_that_is_back_in_the_window_gets_it_and_the_group_stops_first() {
 }
 
 #[test]
-fn e11_without_a_window_only_a_person_gives_it_back() {
+fn without_a_window_only_a_person_gives_it_back() {
     let mut stage = Stage::taken();
     stage.strike(Fault::EdgeStarts(0));
     stage.wait(24 * 3_600_000);
@@ -323,7 +323,7 @@ fn e11_without_a_window_only_a_person_gives_it_back() {
 }
 
 #[test]
-fn e12_a_long_partition_ends_with_the_edge_in_charge_and_an_incident() {
+fn a_long_partition_ends_with_the_edge_in_charge_and_an_incident() {
     for (guards, reached) in [(1, true), (1, false), (0, true)] {
         let mut stage = Stage::with(|plan| plan.guards = guards);
         stage.strike(Fault::Reach(0, reached));
@@ -345,7 +345,7 @@ fn e12_a_long_partition_ends_with_the_edge_in_charge_and_an_incident() {
 }
 
 #[test]
-fn e13_an_edge_that_starts_again_during_the_partition_has_a_higher_token() {
+fn an_edge_that_starts_again_during_the_partition_has_a_higher_token() {
     let mut stage = Stage::new();
     stage.strike(Fault::Path(0, DOWN, false));
     stage.until(ALONE, 10_000);
@@ -359,7 +359,7 @@ fn e13_an_edge_that_starts_again_during_the_partition_has_a_higher_token() {
 }
 
 #[test]
-fn e14_an_edge_without_its_disk_takes_nothing_until_it_is_given_it() {
+fn an_edge_without_its_disk_takes_nothing_until_it_is_given_it() {
     let mut stage = Stage::new();
     stage.strike(Fault::DiskLost(0));
     stage.strike(Fault::Path(0, DOWN, false));
@@ -371,7 +371,7 @@ fn e14_an_edge_without_its_disk_takes_nothing_until_it_is_given_it() {
 }
 
 #[test]
-fn e15_another_leader_goes_on_with_what_the_group_had() {
+fn another_leader_goes_on_with_what_the_group_had() {
     for dies in [false, true] {
         let mut stage = Stage::taken();
         let before = stage.group().expect("it acts");
@@ -386,7 +386,7 @@ fn e15_another_leader_goes_on_with_what_the_group_had() {
 }
 
 #[test]
-fn e2_e15_a_group_that_starts_waits_for_its_edges_and_gives_way_to_one_that_comes() {
+fn a_group_that_starts_waits_for_its_edges_and_gives_way_to_one_that_comes() {
     for (comes, pinned) in [(true, false), (true, true), (false, false)] {
         let mut stage = Stage::taken();
         stage.strike(Fault::Pin(0, pinned));
@@ -405,7 +405,7 @@ fn e2_e15_a_group_that_starts_waits_for_its_edges_and_gives_way_to_one_that_come
 }
 
 #[test]
-fn e16_a_log_from_an_old_backup_learns_from_the_edge_or_from_its_guards() {
+fn a_log_from_an_old_backup_learns_from_the_edge_or_from_its_guards() {
     let mut stage = Stage::new();
     for side in [Side::Master, Side::Edge] {
         stage.strike(Fault::Want(0, Wish::Give(side)));
@@ -425,7 +425,7 @@ fn e16_a_log_from_an_old_backup_learns_from_the_edge_or_from_its_guards() {
 }
 
 #[test]
-fn e17_of_two_edges_with_one_name_the_older_one_ends() {
+fn of_two_edges_with_one_name_the_older_one_ends() {
     let mut stage = Stage::new();
     let old = stage.0.sites[0].edge.take().expect("it runs");
     let old_life = old.life;
@@ -438,7 +438,7 @@ fn e17_of_two_edges_with_one_name_the_older_one_ends() {
 }
 
 #[test]
-fn e18_what_a_silent_edge_does_can_be_declared_void() {
+fn what_a_silent_edge_does_can_be_declared_void() {
     let mut stage = Stage::new();
     stage.strike(Fault::Path(0, DOWN, false));
     stage.until(ALONE, 10_000);
@@ -453,7 +453,7 @@ fn e18_what_a_silent_edge_does_can_be_declared_void() {
 /// The wall clock of the edge's host is a day fast at one start and a day slow at the next, or the other way round. Only the
 /// order of its starts goes by it.
 #[test]
-fn e19_wall_clocks_that_are_wrong_and_step_change_nothing() {
+fn wall_clocks_that_are_wrong_and_step_change_nothing() {
     const DAY: u64 = 86_400;
     for clocks in [[DAY, 3 * DAY], [3 * DAY, DAY]] {
         let mut stage = Stage::new();
@@ -482,7 +482,7 @@ fn e19_wall_clocks_that_are_wrong_and_step_change_nothing() {
 }
 
 #[test]
-fn e13_a_later_start_is_higher_whatever_the_clock_says() {
+fn a_later_start_is_higher_whatever_the_clock_says() {
     let far = u64::from(u32::MAX - 5) << 32;
     assert!(next_life(far, 0, u64::MAX) > far);
     assert!(next_life(0, 1_700_000_000, 0) >= 1_700_000_000 << 32);
@@ -490,7 +490,7 @@ fn e13_a_later_start_is_higher_whatever_the_clock_says() {
 
 /// The edge, then the leader, dies at each moment of a hand-over, one after the other.
 #[test]
-fn e20_a_hand_over_is_cut_off_at_each_of_its_steps() {
+fn a_hand_over_is_cut_off_at_each_of_its_steps() {
     for after_ms in (0..1_000).step_by(7) {
         for fault in [
             Fault::EdgeDies { site: 0, power: true },
@@ -515,7 +515,7 @@ fn e20_a_hand_over_is_cut_off_at_each_of_its_steps() {
 }
 
 #[test]
-fn e21_a_hand_over_that_the_window_began_goes_on_when_it_closes() {
+fn a_hand_over_that_the_window_began_goes_on_when_it_closes() {
     let mut stage = Stage::taken();
     stage.strike(Fault::EdgeStarts(0));
     stage.until(GROUP, 5_000);
@@ -526,7 +526,7 @@ fn e21_a_hand_over_that_the_window_began_goes_on_when_it_closes() {
 }
 
 #[test]
-fn e41_guards_speak_for_an_edge_that_acted_alone_and_died() {
+fn guards_speak_for_an_edge_that_acted_alone_and_died() {
     let mut stage = Stage::new();
     stage.strike(Fault::Path(0, DOWN, false));
     stage.until(ALONE, 10_000);
@@ -551,14 +551,14 @@ fn told(seed: u64) -> String {
 
 /// An edge that stood still agrees to an old offer after the group has taken over again, and greets while its modules start.
 #[test]
-fn e20_seed_183828638404_a_late_agreement_without_a_lease_is_an_incident() {
+fn seed_183828638404_a_late_agreement_without_a_lease_is_an_incident() {
     let seed = 183_828_638_404;
     assert_eq!(run_edges(&EdgePlan::draw(seed), false).violation, None, "{}", told(seed));
 }
 
 /// The campaign of ten times ten thousand is `quorate simulate --edges`.
 #[test]
-fn e40_some_hundred_worlds_and_the_same_seed_is_the_same_world() {
+fn some_hundred_worlds_and_the_same_seed_is_the_same_world() {
     for seed in 0..400 {
         let outcome = run_edges(&EdgePlan::draw(seed), false);
         assert_eq!(outcome.violation, None, "seed {seed}: {}", told(seed));

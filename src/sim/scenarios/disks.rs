@@ -20,7 +20,7 @@ fn with_short_segments() -> Script {
 const STALL_PARTS: u64 = 4;
 
 #[test]
-fn g127_a_leader_whose_disk_gets_full_hands_over_to_one_with_room() {
+fn a_leader_whose_disk_gets_full_hands_over_to_one_with_room() {
     let played = Script::of(3).at(1000, Fault::DiskFull, 0, 1500).play();
     let leads = played.leads();
     assert!(leads.len() == 2 && leads[1].0 < 1700, "{leads:?}");
@@ -29,7 +29,7 @@ fn g127_a_leader_whose_disk_gets_full_hands_over_to_one_with_room() {
 }
 
 #[test]
-fn g127_a_follower_whose_disk_is_full_stays_one_and_comes_back_by_itself() {
+fn a_follower_whose_disk_is_full_stays_one_and_comes_back_by_itself() {
     let played = with_short_segments().at(1000, Fault::DiskFull, 1, 1500).play();
     assert_eq!(played.leads().len(), 1);
     assert!(played.answered(1000, 2500) > 100);
@@ -84,7 +84,7 @@ fn where_every_disk_stands_still_nobody_gives_anything_up() {
 
 /// Each vote came when its candidate had given up, term after term, and nobody led ever again.
 #[test]
-fn r4_a_group_whose_votes_take_longer_than_an_election_finds_a_leader_all_the_same() {
+fn a_group_whose_votes_take_longer_than_an_election_finds_a_leader_all_the_same() {
     for (nodes, write_ms) in [(3, 120), (3, 400), (5, 120), (5, 400)] {
         let mut script = Script::of(nodes).at(15_000, Fault::Crash, 0, 15_000);
         (script.plan.slow_state_ns, script.plan.chaos_ns) = (write_ms * MS, 30 * Nanos::SECOND);

@@ -19,7 +19,7 @@ fn alone_with_its_clients() -> Script {
 }
 
 #[test]
-fn r1_a_leader_that_loses_its_quorum_acknowledges_nothing_from_then_on_and_another_leads() {
+fn a_leader_that_loses_its_quorum_acknowledges_nothing_from_then_on_and_another_leads() {
     let played = alone_with_its_clients().play();
     assert!(played.answered(900, 1000) > 10, "they were at work");
     // What was committed before is told within the two ways to a client.
@@ -31,14 +31,14 @@ fn r1_a_leader_that_loses_its_quorum_acknowledges_nothing_from_then_on_and_anoth
 }
 
 #[test]
-fn r1_off_a_leader_that_goes_on_alone_is_noticed() {
+fn without_its_rule_a_leader_that_goes_on_alone_is_noticed() {
     let noticed = |rule| alone_with_its_clients().without(rule).noticed();
     assert_eq!(noticed(Mutant::CommitAlone), Some("committed_on_a_quorum"));
     assert_eq!(noticed(Mutant::NoCheckQuorum), Some("check_quorum"));
 }
 
 #[test]
-fn r3_priorities_1_1_0_elect_somebody_whoever_dies() {
+fn priorities_1_1_0_elect_somebody_whoever_dies() {
     for priorities in [[1, 1, 0], [1, 0, 1], [0, 1, 1]] {
         for dies in 0..3 {
             let script = Script::of(3).priorities(&priorities);
@@ -90,13 +90,13 @@ fn old_votes(rule: Option<Mutant>) -> Result<Played, Violation> {
 }
 
 #[test]
-fn r5_votes_of_an_older_election_never_count_in_a_newer_one() {
+fn votes_of_an_older_election_never_count_in_a_newer_one() {
     let played = old_votes(None).unwrap();
     assert_eq!(played.leads().len(), 5, "{:?}", played.leads());
 }
 
 #[test]
-fn r5_off_votes_of_an_older_election_elect_somebody_wrongly() {
+fn without_its_rule_votes_of_an_older_election_elect_somebody_wrongly() {
     let broken = old_votes(Some(Mutant::CountOldVotes)).map(drop).unwrap_err();
     assert_eq!(broken.checker, "elected");
 }

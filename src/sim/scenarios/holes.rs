@@ -36,18 +36,18 @@ fn said_in_an_older_term(rule: Option<Mutant>) -> Result<Played, Violation> {
 }
 
 #[test]
-fn a1_positions_of_members_in_an_older_term_do_not_count_towards_commit() {
+fn positions_of_members_in_an_older_term_do_not_count_towards_commit() {
     assert!(said_in_an_older_term(None).unwrap().answered(2100, 4000) > 50);
 }
 
 #[test]
-fn a1_off_positions_of_an_older_term_commit_what_no_quorum_has() {
+fn without_its_rule_positions_of_an_older_term_commit_what_no_quorum_has() {
     let broken = said_in_an_older_term(Some(Mutant::CountOldAcks)).map(drop).unwrap_err();
     assert_eq!(broken.checker, "committed_on_a_quorum");
 }
 
 #[test]
-fn a8_the_winner_of_an_election_does_not_wait_for_the_dead_member() {
+fn the_winner_of_an_election_does_not_wait_for_the_dead_member() {
     for nodes in [3, 5] {
         // As many die as may.
         let dead = nodes / 2;
@@ -73,7 +73,7 @@ fn leaders_gone() -> Script {
 }
 
 #[test]
-fn a12_a_client_whose_leader_is_gone_reconnects_and_its_unanswered_commands_are_applied_once() {
+fn a_client_whose_leader_is_gone_reconnects_and_its_unanswered_commands_are_applied_once() {
     let played = leaders_gone().play();
     assert_eq!(played.leads().len(), 5);
     let coverage = &played.outcome.coverage;
@@ -89,7 +89,7 @@ fn a12_a_client_whose_leader_is_gone_reconnects_and_its_unanswered_commands_are_
 }
 
 #[test]
-fn a12_off_what_comes_again_and_takes_effect_again_is_noticed() {
+fn without_its_rule_what_comes_again_and_takes_effect_again_is_noticed() {
     assert_eq!(leaders_gone().without(Mutant::ApplyTwice).noticed(), Some("applied_twice"));
 }
 
@@ -114,7 +114,7 @@ fn eager() -> Script {
 }
 
 #[test]
-fn a13_a_planned_hand_over_is_at_least_50_times_shorter_than_a_crash() {
+fn a_planned_hand_over_is_at_least_50_times_shorter_than_a_crash() {
     let (planned, crashes) = ([600, 800, 1000], [1400, 1800, 2200]);
     let script = planned.iter().fold(eager(), |script, &at| script.at(at, Fault::HandOver, 1, 0));
     let script = crashes.iter().fold(script, |script, &at| script.at(at, Fault::Crash, 0, 200));

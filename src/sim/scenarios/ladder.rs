@@ -11,7 +11,7 @@ fn change(script: Script, ms: u64, bits: u64) -> Script {
 }
 
 #[test]
-fn g71_every_rung_of_the_ladder_can_be_reached_from_every_other_while_it_is_used() {
+fn every_rung_of_the_ladder_can_be_reached_from_every_other_while_it_is_used() {
     for from in 0..4 {
         let rung = |bit: u64| if from >> bit & 1 == 0 { Rung::Memory } else { Rung::Disk };
         let mut script = Script::of(3);

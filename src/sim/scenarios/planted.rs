@@ -29,17 +29,17 @@ fn decides_from(first: u64, story: Story, mutant: Mutant, checker: &str) {
 }
 
 #[test]
-fn a1_what_was_said_to_a_leader_of_an_older_term_commits_nothing_in_its_new_one() {
+fn what_was_said_to_a_leader_of_an_older_term_commits_nothing_in_its_new_one() {
     decides_from(50, Story::Returning, Mutant::CountOldAcks, "committed_on_a_quorum");
 }
 
 #[test]
-fn d3_who_comes_from_another_founding_has_no_part_in_this_one() {
+fn who_comes_from_another_founding_has_no_part_in_this_one() {
     decides(Story::Foundling, Mutant::MixGenerations, "one_generation");
 }
 
 #[test]
-fn d7_bytes_that_wait_for_a_core_behind_its_fence_are_dropped() {
+fn bytes_that_wait_for_a_core_behind_its_fence_are_dropped() {
     decides(Story::Heir, Mutant::LateChunk, "fence");
 }
 
@@ -49,6 +49,6 @@ fn bytes_that_one_leader_sent_out_of_order_are_not_those_of_the_next() {
 }
 
 #[test]
-fn r1_a_leader_that_was_replaced_answers_no_question_from_what_it_has() {
+fn a_leader_that_was_replaced_answers_no_question_from_what_it_has() {
     decides_from(3, Story::Usurped, Mutant::AnswerWithoutQuorum, "linearizable");
 }

@@ -1,4 +1,4 @@
-//! G137: the power fails after each single change of a disk, of one machine and of all, in a short history, on every rung of the
+//! The power fails after each single change of a disk, of one machine and of all, in a short history, on every rung of the
 //! ladder. The history is the same up to there, so every boundary between two writes, syncs and names is met.
 
 use super::super::check::Violation;
@@ -90,7 +90,7 @@ const LADDER: [Durability; 4] = [
 ];
 
 #[test]
-fn g137_one_machine_loses_its_power_after_each_change_of_its_disk() {
+fn one_machine_loses_its_power_after_each_change_of_its_disk() {
     for durability in LADDER {
         fail_at_each(durability, false);
     }
@@ -98,7 +98,7 @@ fn g137_one_machine_loses_its_power_after_each_change_of_its_disk() {
 
 /// On the lowest rung of both what no disk had reached may be gone then: there is no promise to hold.
 #[test]
-fn g137_all_machines_lose_their_power_after_each_change_of_a_disk() {
+fn all_machines_lose_their_power_after_each_change_of_a_disk() {
     for durability in &LADDER[..3] {
         fail_at_each(*durability, true);
     }

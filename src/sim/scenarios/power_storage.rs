@@ -179,26 +179,26 @@ fn fail_at_each(about: About) {
 }
 
 #[test]
-fn g137_the_power_fails_while_a_snapshot_is_taken() {
+fn the_power_fails_while_a_snapshot_is_taken() {
     fail_at_each(About::Snapshots);
 }
 
 #[test]
-fn g137_the_power_fails_while_segments_leave() {
+fn the_power_fails_while_segments_leave() {
     fail_at_each(About::Leaving);
 }
 
 #[test]
-fn g137_the_power_fails_while_a_snapshot_of_another_node_is_taken_over() {
+fn the_power_fails_while_a_snapshot_of_another_node_is_taken_over() {
     fail_at_each(About::Incoming);
 }
 
 #[test]
-fn g137_the_power_fails_while_a_log_is_cut() {
+fn the_power_fails_while_a_log_is_cut() {
     fail_at_each(About::Cut);
 }
 
 #[test]
-fn g137_the_power_fails_while_a_damaged_file_is_repaired() {
+fn the_power_fails_while_a_damaged_file_is_repaired() {
     fail_at_each(About::Repair);
 }

@@ -8,7 +8,7 @@ fn without(of: usize, nodes: core::ops::Range<usize>) -> super::Played {
 }
 
 #[test]
-fn g3_without_a_quorum_clients_are_told_so_and_g4_with_one_they_go_on() {
+fn without_a_quorum_clients_are_told_so_and_g4_with_one_they_go_on() {
     let played = without(3, 1..3);
     assert!(played.outcome.coverage.of("quorum-lost") > 0);
     assert_eq!(played.answered(1200, 3000), 0);
@@ -16,7 +16,7 @@ fn g3_without_a_quorum_clients_are_told_so_and_g4_with_one_they_go_on() {
 }
 
 #[test]
-fn g9_commands_under_way_while_the_majority_stops_three_times() {
+fn commands_under_way_while_the_majority_stops_three_times() {
     let mut script = Script::of(3);
     script.plan.in_flight = 16;
     script.plan.think_ns /= 5;
@@ -28,7 +28,7 @@ fn g9_commands_under_way_while_the_majority_stops_three_times() {
 }
 
 #[test]
-fn g15_two_nodes_without_an_override_never_lead_alone() {
+fn two_nodes_without_an_override_never_lead_alone() {
     let played = without(2, 1..2);
     assert_eq!(played.answered(1200, 3000), 0, "g17: nothing hangs for ever either");
     let played = without(2, 0..1);
@@ -37,26 +37,26 @@ fn g15_two_nodes_without_an_override_never_lead_alone() {
 }
 
 #[test]
-fn g81_three_of_five_are_down_with_the_leader_and_come_back() {
+fn three_of_five_are_down_with_the_leader_and_come_back() {
     let played = without(5, 0..3);
     assert_eq!(played.answered(1001, 3000), 0);
     assert_eq!(played.leads().len(), 2);
 }
 
 #[test]
-fn g82_three_of_five_are_down_without_the_leader_and_come_back() {
+fn three_of_five_are_down_without_the_leader_and_come_back() {
     let played = without(5, 1..4);
     assert_eq!(played.answered(1200, 3000), 0);
 }
 
 #[test]
-fn r2_of_four_three_decide_and_two_do_not() {
+fn of_four_three_decide_and_two_do_not() {
     assert!(without(4, 1..2).answered(1200, 3000) > 50);
     assert_eq!(without(4, 1..3).answered(1200, 3000), 0);
 }
 
 #[test]
-fn r2_of_six_four_decide_and_three_do_not() {
+fn of_six_four_decide_and_three_do_not() {
     assert!(without(6, 1..3).answered(1200, 3000) > 50);
     assert_eq!(without(6, 1..4).answered(1200, 3000), 0);
 }
@@ -68,7 +68,7 @@ fn longer_log() -> Script {
 }
 
 #[test]
-fn g93_a_shorter_log_of_a_newer_term_beats_a_longer_one_that_nobody_acknowledged() {
+fn a_shorter_log_of_a_newer_term_beats_a_longer_one_that_nobody_acknowledged() {
     let played = longer_log().play();
     let nodes: Vec<_> = played.leads().iter().map(|(_, node)| *node).collect();
     assert_eq!(nodes, [0, 1, 2]);
@@ -77,7 +77,7 @@ fn g93_a_shorter_log_of_a_newer_term_beats_a_longer_one_that_nobody_acknowledged
 }
 
 #[test]
-fn g94_one_acknowledged_command_survives_a_leader_that_has_more() {
+fn one_acknowledged_command_survives_a_leader_that_has_more() {
     // The old leader goes on for a moment with commands that only it has; what was acknowledged before is with the others.
     let played = Script::of(3).part(1000, 0b001, 1500).play();
     assert_eq!(played.leads().len(), 2);
@@ -85,14 +85,14 @@ fn g94_one_acknowledged_command_survives_a_leader_that_has_more() {
 }
 
 #[test]
-fn g98_a_leader_in_the_smaller_part_hands_over_to_nobody() {
+fn a_leader_in_the_smaller_part_hands_over_to_nobody() {
     let script = Script::of(3).part(1000, 0b001, 1000);
     let played = script.at(1050, Fault::HandOver, 1, 0).play();
     assert!(!played.lines("TransferFailed").is_empty());
 }
 
 #[test]
-fn g101_followers_and_leader_give_each_other_up_in_time() {
+fn followers_and_leader_give_each_other_up_in_time() {
     let played = Script::of(3).at(1000, Fault::Isolate, 0, 1500).play();
     let lost = played.lines("Quorum { present: false }")[0].0;
     assert!((1100..1250).contains(&lost), "g114: {lost}");
@@ -101,14 +101,14 @@ fn g101_followers_and_leader_give_each_other_up_in_time() {
 }
 
 #[test]
-fn d6_a_blank_and_a_lagging_node_elect_nobody() {
+fn a_blank_and_a_lagging_node_elect_nobody() {
     let script = Script::of(3).way(1000, Fault::Lag, (0, 2), 300).at(1100, Fault::Wipe, 1, 5);
     let played = script.at(1102, Fault::Crash, 0, 1500).play();
     assert!(played.leads().iter().all(|(at, _)| *at < 1100 || *at >= 2602), "{:?}", played.leads());
 }
 
 #[test]
-fn d21_after_a_power_loss_of_the_site_all_must_answer_and_then_it_comes_back_by_itself() {
+fn after_a_power_loss_of_the_site_all_must_answer_and_then_it_comes_back_by_itself() {
     let mut script = Script::of(3);
     // Aimed at nobody who leads: all at once.
     for (node, down) in [(0, 100), (1, 100), (2, 1800)] {
@@ -120,7 +120,7 @@ fn d21_after_a_power_loss_of_the_site_all_must_answer_and_then_it_comes_back_by_
 }
 
 #[test]
-fn d15_a_follower_that_diverges_stops_and_the_others_go_on() {
+fn a_follower_that_diverges_stops_and_the_others_go_on() {
     let played = Script::of(3).at(1000, Fault::Diverge, 1, 0).play();
     assert!(played.outcome.coverage.of("halted") > 0);
     assert_eq!(played.leads().len(), 1);
@@ -128,14 +128,14 @@ fn d15_a_follower_that_diverges_stops_and_the_others_go_on() {
 }
 
 #[test]
-fn d15_a_leader_that_diverges_stops_and_another_leads() {
+fn a_leader_that_diverges_stops_and_another_leads() {
     let played = Script::of(3).at(1000, Fault::Diverge, 0, 0).play();
     assert!(played.outcome.coverage.of("halted") > 0);
     assert_eq!(played.leads().len(), 2);
 }
 
 #[test]
-fn d5_a_clean_stop_vouches_for_nothing_that_was_acknowledged_after_it() {
+fn a_clean_stop_vouches_for_nothing_that_was_acknowledged_after_it() {
     let script = Script::of(3).at(1000, Fault::Restart, 1, 0).at(1800, Fault::PowerLoss, 1, 20);
     let played = script.play();
     assert!(played.outcome.coverage.of("stopped in order") > 0);
@@ -143,7 +143,7 @@ fn d5_a_clean_stop_vouches_for_nothing_that_was_acknowledged_after_it() {
 }
 
 #[test]
-fn d20_memory_counts_only_where_the_node_state_says_that_it_may() {
+fn memory_counts_only_where_the_node_state_says_that_it_may() {
     // Each node loses its memory soon after it began to follow: it knows that it may have forgotten something.
     let mut script = Script::of(3).at(1000, Fault::Crash, 0, 10);
     for node in 1..3 {

@@ -17,7 +17,7 @@ pub(super) fn trimming(nodes: usize) -> Script {
 }
 
 #[test]
-fn r6_a_node_that_was_away_for_longer_than_the_log_reaches_comes_back_with_a_snapshot() {
+fn a_node_that_was_away_for_longer_than_the_log_reaches_comes_back_with_a_snapshot() {
     let played = trimming(3).at(300, Fault::Isolate, 1, 3_000).play();
     let coverage = &played.outcome.coverage;
     for state in ["snapshot-taken", "segment-left", "snapshot-installed"] {
@@ -26,7 +26,7 @@ fn r6_a_node_that_was_away_for_longer_than_the_log_reaches_comes_back_with_a_sna
 }
 
 #[test]
-fn a10_segments_that_leave_uncovered_are_noticed() {
+fn segments_that_leave_uncovered_are_noticed() {
     let mut script = trimming(3).at(300, Fault::Isolate, 1, 3_000);
     for at in (600..3_000).step_by(200) {
         script = script.at(at, Fault::Crash, 0, 50);

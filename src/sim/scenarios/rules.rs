@@ -48,7 +48,7 @@ pub(super) fn busy(mut script: Script) -> Script {
 }
 
 #[test]
-fn g5_the_order_of_each_clients_commands_is_kept_when_leaders_die() {
+fn the_order_of_each_clients_commands_is_kept_when_leaders_die() {
     let script = busy(Script::of(3)).at(1000, Fault::Crash, 0, 500);
     let played = script.at(2000, Fault::Crash, 0, 500).play();
     assert_eq!(played.leads().len(), 3);
@@ -56,7 +56,7 @@ fn g5_the_order_of_each_clients_commands_is_kept_when_leaders_die() {
 }
 
 #[test]
-fn g6_the_lead_of_two_goes_there_and_back_three_times() {
+fn the_lead_of_two_goes_there_and_back_three_times() {
     let script = (0..6)
         .fold(Script::of(2), |script, turn| script.at(800 + 400 * turn, Fault::HandOver, 1, 0));
     let leads = script.play().leads();
@@ -65,7 +65,7 @@ fn g6_the_lead_of_two_goes_there_and_back_three_times() {
 }
 
 #[test]
-fn g8_the_lead_is_handed_over_under_load_and_no_client_loses_anything() {
+fn the_lead_is_handed_over_under_load_and_no_client_loses_anything() {
     let script = (0..4).fold(busy(Script::of(3)), |script, turn| {
         script.at(1000 + 500 * turn, Fault::HandOver, 1, 0)
     });
@@ -79,7 +79,7 @@ fn g8_the_lead_is_handed_over_under_load_and_no_client_loses_anything() {
 }
 
 #[test]
-fn g13_the_order_is_kept_across_two_transfers_with_commands_under_way() {
+fn the_order_is_kept_across_two_transfers_with_commands_under_way() {
     let script = busy(Script::of(3)).at(1000, Fault::HandOver, 1, 0);
     let played = script.at(1300, Fault::HandOver, 2, 0).play();
     assert_eq!(played.leads().len(), 3);
@@ -87,7 +87,7 @@ fn g13_the_order_is_kept_across_two_transfers_with_commands_under_way() {
 }
 
 #[test]
-fn g14_the_only_voter_of_two_starts_again_alone_and_leads() {
+fn the_only_voter_of_two_starts_again_alone_and_leads() {
     let script = voter_and_observer().at(900, Fault::Crash, 1, 2500);
     let played = script.at(1200, Fault::Crash, 0, 300).play();
     assert!(played.answered(1700, 3300) > 50);
@@ -95,7 +95,7 @@ fn g14_the_only_voter_of_two_starts_again_alone_and_leads() {
 }
 
 #[test]
-fn g16_the_only_voter_of_two_does_not_notice_that_the_other_is_gone() {
+fn the_only_voter_of_two_does_not_notice_that_the_other_is_gone() {
     let played = voter_and_observer().at(1000, Fault::Crash, 1, 2000).play();
     assert_eq!(played.leads().len(), 1);
     assert_eq!(played.outcome.coverage.of("quorum-lost"), 0);
@@ -103,7 +103,7 @@ fn g16_the_only_voter_of_two_does_not_notice_that_the_other_is_gone() {
 }
 
 #[test]
-fn g17_what_a_leader_of_two_takes_in_alone_is_neither_acknowledged_nor_left_hanging() {
+fn what_a_leader_of_two_takes_in_alone_is_neither_acknowledged_nor_left_hanging() {
     let played = Script::of(2).at(1000, Fault::Crash, 1, 1500).play();
     assert_eq!(played.answered(1160, 2500), 0);
     let lost = played.lines("Quorum { present: false }")[0].0;
@@ -112,7 +112,7 @@ fn g17_what_a_leader_of_two_takes_in_alone_is_neither_acknowledged_nor_left_hang
 }
 
 #[test]
-fn g18_the_second_of_two_does_not_promote_itself() {
+fn the_second_of_two_does_not_promote_itself() {
     for script in [Script::of(2), voter_and_observer()] {
         let played = script.at(1000, Fault::Crash, 0, 2000).play();
         assert_eq!(played.answered(1010, 3000), 0);
@@ -122,7 +122,7 @@ fn g18_the_second_of_two_does_not_promote_itself() {
 }
 
 #[test]
-fn g84_the_only_node_that_may_lead_fails_and_leads_again_when_it_is_back() {
+fn the_only_node_that_may_lead_fails_and_leads_again_when_it_is_back() {
     let script = Script::of(3).priorities(&[1, 0, 0]);
     let played = script.at(1000, Fault::Crash, 0, 1200).play();
     assert_eq!(played.answered(1010, 2200), 0);
@@ -132,7 +132,7 @@ fn g84_the_only_node_that_may_lead_fails_and_leads_again_when_it_is_back() {
 }
 
 #[test]
-fn g97_a_hand_over_that_another_overlaps_or_whose_target_dies_harms_nothing_and_is_done_again() {
+fn a_hand_over_that_another_overlaps_or_whose_target_dies_harms_nothing_and_is_done_again() {
     let mut script = busy(Script::of(3));
     // Long enough for a target to die in the middle.
     script.plan.sync_ns = 10 * super::MS;
@@ -151,7 +151,7 @@ fn g97_a_hand_over_that_another_overlaps_or_whose_target_dies_harms_nothing_and_
 }
 
 #[test]
-fn g114_a_leader_that_nobody_hears_steps_down_in_a_leader_timeout() {
+fn a_leader_that_nobody_hears_steps_down_in_a_leader_timeout() {
     let played = Script::of(3).at(1000, Fault::Isolate, 0, 1500).play();
     let lost = played.lines("Quorum { present: false }")[0].0;
     assert!((1100..1250).contains(&lost), "{lost}");
@@ -169,7 +169,7 @@ fn parted_with_a_client() -> Script {
 }
 
 #[test]
-fn g115_a_leader_cut_off_with_a_client_that_reads_answers_it_nothing_while_another_leads() {
+fn a_leader_cut_off_with_a_client_that_reads_answers_it_nothing_while_another_leads() {
     let played = parted_with_a_client().play();
     assert!(played.heard_by(0, 500, 1000) > 20, "it reads");
     let next = played.leads()[1].0;
@@ -184,7 +184,7 @@ fn g115_a_leader_cut_off_with_a_client_that_reads_answers_it_nothing_while_anoth
 }
 
 #[test]
-fn g117_the_highest_priority_waits_until_it_is_as_recent_as_the_others() {
+fn the_highest_priority_waits_until_it_is_as_recent_as_the_others() {
     for lags in [true, false] {
         // The third leads first, by its priority; then the first, by its own.
         let script = Script::of(3).priorities(&[2, 1, 3]).at(1000, Fault::Crash, 0, 300);
@@ -196,7 +196,7 @@ fn g117_the_highest_priority_waits_until_it_is_as_recent_as_the_others() {
 }
 
 #[test]
-fn g118_the_newest_log_is_on_a_node_that_never_leads_and_the_lead_ends_where_it_is_wanted() {
+fn the_newest_log_is_on_a_node_that_never_leads_and_the_lead_ends_where_it_is_wanted() {
     // Node 1 leads, node 2 never does, node 0 lags: nobody leads as a caretaker, the log is taken over instead.
     let script = Script::of(3).priorities(&[1, 2, 0]);
     let script = script.way(1000, Fault::Lag, (0, 2), 400).at(1100, Fault::Isolate, 0, 1200);
@@ -207,7 +207,7 @@ fn g118_the_newest_log_is_on_a_node_that_never_leads_and_the_lead_ends_where_it_
 }
 
 #[test]
-fn g124_what_clients_that_died_had_under_way_is_asked_later_and_answered_as_it_was_decided() {
+fn what_clients_that_died_had_under_way_is_asked_later_and_answered_as_it_was_decided() {
     let mut script = busy(Script::of(3)).at(1000, Fault::Crash, 0, 500);
     // Client after client dies, before and after the next one leads, and goes on with its session.
     for turn in 0..12 {

@@ -42,7 +42,7 @@ fn old_tail_counts(rule: Option<Mutant>) -> Result<Played, Violation> {
 }
 
 #[test]
-fn d1_old_bytes_over_the_same_positions_commit_nothing_and_are_cut() {
+fn old_bytes_over_the_same_positions_commit_nothing_and_are_cut() {
     let played = old_tail_counts(None).unwrap();
     assert_eq!(played.answered(1402, 1530), 0);
     assert!(played.answered(1800, 3000) > 50);
@@ -51,7 +51,7 @@ fn d1_old_bytes_over_the_same_positions_commit_nothing_and_are_cut() {
 }
 
 #[test]
-fn d1_off_an_old_tail_that_is_reported_commits() {
+fn without_its_rule_an_old_tail_that_is_reported_commits() {
     let broken = old_tail_counts(Some(Mutant::AcknowledgeUnmatched)).map(drop).unwrap_err();
     assert_eq!(broken.checker, "committed_on_a_quorum");
 }
@@ -74,12 +74,12 @@ fn old_bytes_are_applied(rule: Option<Mutant>) -> Result<Played, Violation> {
 }
 
 #[test]
-fn d1_old_bytes_are_not_applied_when_the_commit_position_is_heard() {
+fn old_bytes_are_not_applied_when_the_commit_position_is_heard() {
     assert!(old_bytes_are_applied(None).unwrap().answered(1800, 3000) > 50);
 }
 
 #[test]
-fn d1_off_old_bytes_that_are_applied_are_noticed() {
+fn without_its_rule_old_bytes_that_are_applied_are_noticed() {
     let broken = old_bytes_are_applied(Some(Mutant::CommitUnmatched)).map(drop).unwrap_err();
     assert_eq!(broken.checker, "committed_changed");
 }
@@ -120,7 +120,7 @@ fn another_history(seeds: (u64, u64), rule: Option<Mutant>) -> Result<Played, Vi
 }
 
 #[test]
-fn d3_two_generations_never_mix_datagrams_votes_or_acknowledgements_even_at_equal_terms() {
+fn two_generations_never_mix_datagrams_votes_or_acknowledgements_even_at_equal_terms() {
     let played = another_history((1, 2), None).unwrap();
     assert_eq!(played.leads().len(), 2, "one died: {:?}", played.leads());
     assert!(played.answered(1500, 2500) > 50);
@@ -128,7 +128,7 @@ fn d3_two_generations_never_mix_datagrams_votes_or_acknowledgements_even_at_equa
 }
 
 #[test]
-fn d3_off_two_generations_that_mix_are_noticed() {
+fn without_its_rule_two_generations_that_mix_are_noticed() {
     let broken = |seeds| another_history(seeds, Some(Mutant::MixGenerations)).map(drop).err();
     let by = [(1, 2), (2, 1)].into_iter().find_map(broken).map(|broken| broken.checker);
     assert!(by.is_some());
@@ -161,7 +161,7 @@ fn late_chunk(rule: Option<Mutant>) -> Result<(Stage, u64), Violation> {
 }
 
 #[test]
-fn d7_a_catch_up_chunk_that_comes_after_the_fence_is_refused() {
+fn a_catch_up_chunk_that_comes_after_the_fence_is_refused() {
     let (stage, grown) = late_chunk(None).unwrap();
     assert_eq!(grown, 0, "what was with the core is dropped");
     let played = stage.end().unwrap();
@@ -170,7 +170,7 @@ fn d7_a_catch_up_chunk_that_comes_after_the_fence_is_refused() {
 }
 
 #[test]
-fn d7_off_a_chunk_that_is_taken_after_the_fence_is_noticed() {
+fn without_its_rule_a_chunk_that_is_taken_after_the_fence_is_noticed() {
     let broken = late_chunk(Some(Mutant::LateChunk)).map(drop).unwrap_err();
     assert_eq!(broken.checker, "fence");
 }
@@ -207,15 +207,14 @@ fn asleep(rule: Option<Mutant>) -> Result<Played, Violation> {
 }
 
 #[test]
-fn d9_a_leader_that_slept_accepts_nothing_in_its_term_and_what_it_commits_is_in_the_next_ones_log()
-{
+fn a_leader_that_slept_accepts_nothing_in_its_term_and_what_it_commits_is_in_the_next_ones_log() {
     let played = asleep(None).unwrap();
     assert_eq!(played.leads().len(), 2);
     assert!(played.answered(1300, 3000) > 100);
 }
 
 #[test]
-fn d9_off_a_leader_that_goes_on_when_it_wakes_is_noticed() {
+fn without_its_rule_a_leader_that_goes_on_when_it_wakes_is_noticed() {
     let broken = asleep(Some(Mutant::NoCheckQuorum)).map(drop).unwrap_err();
     assert_eq!(broken.checker, "check_quorum");
 }
@@ -227,7 +226,7 @@ fn ex_leader_starts_again() -> Script {
 }
 
 #[test]
-fn d12_an_ex_leader_with_an_uncommitted_tail_restarts_cuts_lists_and_follows_by_itself() {
+fn an_ex_leader_with_an_uncommitted_tail_restarts_cuts_lists_and_follows_by_itself() {
     let played = ex_leader_starts_again().play();
     let cut = played.lines("node 0: Event(Cut {");
     assert_eq!(cut.len(), 1, "{cut:?}");
@@ -238,7 +237,7 @@ fn d12_an_ex_leader_with_an_uncommitted_tail_restarts_cuts_lists_and_follows_by_
 }
 
 #[test]
-fn d12_off_a_tail_that_is_cut_unsaved_or_untold_is_noticed() {
+fn without_its_rule_a_tail_that_is_cut_unsaved_or_untold_is_noticed() {
     for rule in [Mutant::CutUnsaved, Mutant::CutUntold] {
         assert_eq!(ex_leader_starts_again().without(rule).noticed(), Some("cut_kept"), "{rule:?}");
     }

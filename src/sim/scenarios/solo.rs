@@ -9,7 +9,7 @@ fn pair() -> Script {
 }
 
 #[test]
-fn g14_the_one_that_may_starts_again_alone_and_leads() {
+fn the_one_that_may_starts_again_alone_and_leads() {
     let script = pair().on(1000, Fault::Crash, (1, 1), 2800);
     let played = script.on(1000, Fault::Crash, (0, 0), 300).play();
     assert_eq!(played.outcome.coverage.of("went-on-alone"), 1);
@@ -18,7 +18,7 @@ fn g14_the_one_that_may_starts_again_alone_and_leads() {
 }
 
 #[test]
-fn g16_the_one_that_may_goes_on_when_the_other_is_gone_and_both_decide_when_it_is_back() {
+fn the_one_that_may_goes_on_when_the_other_is_gone_and_both_decide_when_it_is_back() {
     let mut script = pair();
     (script.plan.chaos_ns, script.plan.commands) = (8 * super::Nanos::SECOND, 900);
     let script = script.on(1000, Fault::Crash, (1, 1), 3000).on(6500, Fault::Crash, (1, 1), 700);
@@ -31,14 +31,14 @@ fn g16_the_one_that_may_goes_on_when_the_other_is_gone_and_both_decide_when_it_i
 }
 
 #[test]
-fn g18_the_other_one_never_goes_on_alone() {
+fn the_other_one_never_goes_on_alone() {
     let played = pair().on(1000, Fault::Crash, (0, 0), 2500).play();
     assert_eq!(played.answered(1010, 3500), 0);
     assert_eq!(played.outcome.coverage.of("went-on-alone"), 0);
 }
 
 #[test]
-fn g23_parted_with_clients_on_both_sides_one_of_two_leads_at_most() {
+fn parted_with_clients_on_both_sides_one_of_two_leads_at_most() {
     let played = pair().part_off(1000, 0b10, false, 2500).play();
     assert_eq!(played.outcome.coverage.of("went-on-alone"), 1);
     let leads = played.leads();
@@ -48,7 +48,7 @@ fn g23_parted_with_clients_on_both_sides_one_of_two_leads_at_most() {
 }
 
 #[test]
-fn g91_what_the_other_one_had_alone_when_it_died_is_cut_and_told_and_nobody_is_asked() {
+fn what_the_other_one_had_alone_when_it_died_is_cut_and_told_and_nobody_is_asked() {
     let mut script = pair().priorities(&[1, 2]);
     (script.plan.think_ns, script.plan.commands) = (2 * super::MS, 2000);
     // Node 1 leads, and what it takes last stays with it.

@@ -9,7 +9,7 @@ fn one_is_late() -> Script {
 }
 
 #[test]
-fn e38_k3_started_together_the_group_is_whole_before_it_takes_changes() {
+fn started_together_the_group_is_whole_before_it_takes_changes() {
     let played = one_is_late().play();
     assert!(played.leads()[0].0 >= 1555, "{:?}", played.leads());
     assert_eq!(played.answered(0, 1555), 0);
@@ -23,7 +23,7 @@ fn all_come_back() -> Script {
 }
 
 #[test]
-fn k3_started_again_together_it_waits_for_the_last_too_but_not_for_ever() {
+fn started_again_together_it_waits_for_the_last_too_but_not_for_ever() {
     let leads = all_come_back().play().leads();
     assert!(leads.len() == 2 && (1600..2000).contains(&leads[1].0), "{leads:?}");
     // That is what the time that a start waits is for.
@@ -38,7 +38,7 @@ fn k3_started_again_together_it_waits_for_the_last_too_but_not_for_ever() {
 }
 
 #[test]
-fn k3_off_a_part_of_a_group_that_founds_it_is_noticed() {
+fn without_its_rule_a_part_of_a_group_that_founds_it_is_noticed() {
     let noticed = one_is_late().without(Mutant::StatelessVotesCount).noticed();
     assert_eq!(noticed, Some("elected"));
 }
@@ -59,7 +59,7 @@ fn equal_logs(priorities: &[u8]) -> Vec<(u64, usize)> {
 }
 
 #[test]
-fn e36_k8_of_equal_logs_the_first_line_of_the_list_leads() {
+fn of_equal_logs_the_first_line_of_the_list_leads() {
     for nodes in [2, 3, 5] {
         let leads: Vec<_> = equal_logs(&vec![1; nodes]).into_iter().map(|(_, node)| node).collect();
         assert_eq!(leads, [0, nodes - 1, 0], "{nodes} nodes");
@@ -81,7 +81,7 @@ fn by_the_third(played: &Played) -> usize {
 }
 
 #[test]
-fn k9_an_observer_never_leads_not_alone_not_after_a_restart_not_by_vote_and_has_everything() {
+fn an_observer_never_leads_not_alone_not_after_a_restart_not_by_vote_and_has_everything() {
     // One voter is gone, then both, then all; what an observer says makes no majority.
     let script = || {
         |observes| {
@@ -103,7 +103,7 @@ fn k9_an_observer_never_leads_not_alone_not_after_a_restart_not_by_vote_and_has_
 }
 
 #[test]
-fn k9_an_observer_with_the_newest_log_does_not_lead_either() {
+fn an_observer_with_the_newest_log_does_not_lead_either() {
     // What the leader took in last only the observer has; then the leader is gone.
     for observes in [true, false] {
         let script = with_a_third(observes).on(1000, Fault::Lag, (0, 1), 900);

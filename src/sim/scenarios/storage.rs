@@ -53,7 +53,7 @@ fn steady(nodes: usize) -> Script {
 }
 
 #[test]
-fn d18_a_dead_voter_does_not_fill_the_disks() {
+fn a_dead_voter_does_not_fill_the_disks() {
     let mut script = steady(3).at(300, Fault::Crash, 1, 5_500);
     script.plan.chaos_ns = 6 * Nanos::SECOND;
     let Plan { segment_bytes, retention_bytes, chaos_ns, .. } = script.plan;
@@ -69,7 +69,7 @@ fn d18_a_dead_voter_does_not_fill_the_disks() {
 }
 
 #[test]
-fn d17_a_node_alone_takes_snapshots_and_its_log_is_shortened() {
+fn a_node_alone_takes_snapshots_and_its_log_is_shortened() {
     let one_of_two_that_votes = {
         let mut script = trimming(2).at(300, Fault::Crash, 1, 3_000);
         script.plan.observers = vec![false, true];
@@ -92,7 +92,7 @@ fn d17_a_node_alone_takes_snapshots_and_its_log_is_shortened() {
 }
 
 #[test]
-fn r9_transfers_that_break_are_noticed_and_go_on_and_nobody_waits_for_ever() {
+fn transfers_that_break_are_noticed_and_go_on_and_nobody_waits_for_ever() {
     // The log is gone where it is needed; ways lose much, and the sources die one after the other while they send.
     let mut script = trimming(3).at(300, Fault::Isolate, 1, 2_000);
     (script.plan.loss, script.plan.chaos_ns) = (100_000, 5 * Nanos::SECOND);
@@ -115,7 +115,7 @@ fn short_memory(nodes: usize) -> Script {
 }
 
 #[test]
-fn k2_a_node_that_was_behind_is_brought_up_and_follows() {
+fn a_node_that_was_behind_is_brought_up_and_follows() {
     let played = short_memory(3).at(300, Fault::Isolate, 1, 2_500).play();
     assert_eq!(played.leads().len(), 1);
     assert!(played.outcome.coverage.of("caught-up") > 0);
@@ -123,7 +123,7 @@ fn k2_a_node_that_was_behind_is_brought_up_and_follows() {
 }
 
 #[test]
-fn a4_a_follower_that_is_stuck_stops_nobody_and_is_back_at_once() {
+fn a_follower_that_is_stuck_stops_nobody_and_is_back_at_once() {
     let played = short_memory(3).at(1_000, Fault::Pause, 1, 1_500).play();
     assert_eq!(played.leads().len(), 1);
     let (before, meanwhile) = (played.answered(500, 1_000), played.answered(1_500, 2_000));
@@ -136,7 +136,7 @@ fn a4_a_follower_that_is_stuck_stops_nobody_and_is_back_at_once() {
 }
 
 #[test]
-fn a9_a_snapshot_stops_nothing() {
+fn a_snapshot_stops_nothing() {
     let play = |retention_bytes| {
         let mut script = trimming(3);
         script.plan.retention_bytes = retention_bytes;
@@ -151,7 +151,7 @@ fn a9_a_snapshot_stops_nothing() {
 }
 
 #[test]
-fn r8_events_of_leaders_that_die_come_out_of_the_next_ones_in_order() {
+fn events_of_leaders_that_die_come_out_of_the_next_ones_in_order() {
     let mut script = Script::of(3);
     script.plan.seed = 2; // one with timers and events
     assert!(script.plan.effects());
@@ -163,7 +163,7 @@ fn r8_events_of_leaders_that_die_come_out_of_the_next_ones_in_order() {
 }
 
 #[test]
-fn r14_a_snapshot_that_rots_falls_back_to_the_older_one() {
+fn a_snapshot_that_rots_falls_back_to_the_older_one() {
     let script = trimming(3).at(2_000, Fault::Crash, 1, 300);
     let mut rotten = None;
     let world = watch(&script, |world| {
@@ -182,7 +182,7 @@ fn r14_a_snapshot_that_rots_falls_back_to_the_older_one() {
 }
 
 #[test]
-fn r6_a_blank_node_gets_a_snapshot_of_nodes_that_have_started_since_their_logs_began() {
+fn a_blank_node_gets_a_snapshot_of_nodes_that_have_started_since_their_logs_began() {
     let mut script = steady(3);
     for (turn, node) in [1, 2, 0].into_iter().enumerate() {
         script = script.at(1_300 + 300 * turn as u64, Fault::Crash, node, 50);
@@ -208,7 +208,7 @@ fn led_by(played: &Played) -> Vec<usize> {
 }
 
 #[test]
-fn r3_who_may_lead_takes_a_snapshot_of_one_who_may_not_where_its_log_has_left() {
+fn who_may_lead_takes_a_snapshot_of_one_who_may_not_where_its_log_has_left() {
     let played = left_behind().play();
     let coverage = &played.outcome.coverage;
     assert!(coverage.of("segment-left") > 0 && coverage.of("snapshot-installed") > 0);

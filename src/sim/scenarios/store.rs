@@ -7,7 +7,7 @@ use crate::sim::{Plan, run};
 use crate::types::Nanos;
 
 #[test]
-fn g75_a_follower_that_clients_reach_alone_takes_nothing_in_by_itself() {
+fn a_follower_that_clients_reach_alone_takes_nothing_in_by_itself() {
     // One follower and all clients are parted from the others.
     let played = Script::of(3).part_off(1_000, 0b010, true, 1_000).play();
     assert_eq!(played.leads().len(), 1);
@@ -17,7 +17,7 @@ fn g75_a_follower_that_clients_reach_alone_takes_nothing_in_by_itself() {
 }
 
 #[test]
-fn g77_what_a_leader_had_alone_is_gone_from_its_state_when_it_leads_again() {
+fn what_a_leader_had_alone_is_gone_from_its_state_when_it_leads_again() {
     // With a client, it goes on with commands that nobody else gets; then the lead comes back to it.
     let script = busy(Script::of(3)).part_off(1_000, 0b001, true, 600);
     let played = script.at(2_500, Fault::Crash, 0, 300).play();
@@ -38,7 +38,7 @@ fn nobody_led(played: &Played) {
 }
 
 #[test]
-fn g122_who_acknowledged_from_memory_and_lost_it_does_not_vote() {
+fn who_acknowledged_from_memory_and_lost_it_does_not_vote() {
     let played = after(Fault::PowerLoss);
     assert!(!played.lines("provisional: true").is_empty());
     nobody_led(&played);
@@ -48,12 +48,12 @@ fn g122_who_acknowledged_from_memory_and_lost_it_does_not_vote() {
 }
 
 #[test]
-fn g123_who_lost_its_disk_does_not_vote() {
+fn who_lost_its_disk_does_not_vote() {
     nobody_led(&after(Fault::Wipe));
 }
 
 #[test]
-fn g105_a_node_gets_the_whole_state_whatever_happens_meanwhile() {
+fn a_node_gets_the_whole_state_whatever_happens_meanwhile() {
     let away = || super::retention::trimming(3).at(300, Fault::Isolate, 1, 2_000);
     let cases = [
         ("alone", away()),
@@ -74,7 +74,7 @@ fn g105_a_node_gets_the_whole_state_whatever_happens_meanwhile() {
 }
 
 #[test]
-fn g138_random_faults_break_no_promise() {
+fn random_faults_break_no_promise() {
     // A few of many: `quorate simulate` plays as many as there is time for.
     for seed in 9_000..9_002 {
         let outcome = run(&Plan::draw(seed, None), false);

@@ -29,7 +29,7 @@ fn assert_back(played: &Played) {
 }
 
 #[test]
-fn k2_a_node_that_was_away_for_more_terms_than_are_remembered_catches_up() {
+fn a_node_that_was_away_for_more_terms_than_are_remembered_catches_up() {
     let played = away(true, KNOWN).play();
     assert_back(&played);
     let told = |known| !away(true, known).play().lines("Older {").is_empty();
@@ -37,14 +37,14 @@ fn k2_a_node_that_was_away_for_more_terms_than_are_remembered_catches_up() {
 }
 
 #[test]
-fn k2_all_that_it_lacks_is_in_memory_and_the_terms_are_not() {
+fn all_that_it_lacks_is_in_memory_and_the_terms_are_not() {
     assert_back(&away(false, KNOWN).play());
     let played = away(false, 100).play();
     assert!(played.lines("node 2: CaughtUp").is_empty(), "the stream has it all");
 }
 
 #[test]
-fn d12_what_an_ex_leader_has_alone_is_cut_where_the_files_say_that_the_logs_part() {
+fn what_an_ex_leader_has_alone_is_cut_where_the_files_say_that_the_logs_part() {
     // It was cut off with the clients, stops, and the others have had many leaderships when it comes back.
     let mut script = Script::of(3);
     (script.plan.terms_max, script.plan.think_ns) = (KNOWN, 3 * MS);

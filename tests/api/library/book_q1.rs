@@ -1,4 +1,4 @@
-//! Q1: real order messages give the exchange's own book, on three nodes with the same state after every event.
+//! Real order messages give the exchange's own book, on three nodes with the same state after every event.
 //!
 //! The data are not part of the repository: `QUORATE_DATA`, or `../shared/data`.
 
@@ -91,7 +91,7 @@ fn exchange(row: &[SeedLevel], side: Side, levels: usize) -> Vec<(u64, u64)> {
 }
 
 #[test]
-fn q1_the_book_is_the_exchanges_and_three_nodes_agree_after_every_event() {
+fn the_book_is_the_exchanges_and_three_nodes_agree_after_every_event() {
     let (Some(messages), Some(rows)) =
         (data("AAPL_2012-06-21_message_10.csv"), data("AAPL_2012-06-21_orderbook_10.csv"))
     else {

@@ -139,7 +139,7 @@ fn init_overwrites_nothing_and_writes_all_or_none() {
 }
 
 #[test]
-fn k10_init_reads_a_member_list_and_refuses_a_bad_line_with_its_number() {
+fn init_reads_a_member_list_and_refuses_a_bad_line_with_its_number() {
     let folder = Folder::new();
     folder.write("failover.csv", "# ours\n10.0.0.1,7000\n10.0.0.2,7000\n10.0.0.3,7000\n");
     let args = ["init", "--members", "failover.csv", "--dir", ".", "--transport", "multicast"];
@@ -159,7 +159,7 @@ fn k10_init_reads_a_member_list_and_refuses_a_bad_line_with_its_number() {
 }
 
 #[test]
-fn r15_members_observer_is_written_by_init_from_a_number_or_a_list() {
+fn setting_members_observer_is_written_by_init_from_a_number_or_a_list() {
     let folder = Folder::new();
     let made = quorate(&folder, &["init", "--nodes", "4", "--observers", "2", "--dir", "g"]);
     assert_eq!(code(&made), 0, "{}", err(&made));

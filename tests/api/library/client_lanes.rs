@@ -110,7 +110,7 @@ fn commands_and_replies_from_nothing_to_one_mebibyte() {
 }
 
 #[test]
-fn a12_a_client_whose_leader_is_gone_reconnects_and_its_commands_apply_once() {
+fn a_client_whose_leader_is_gone_reconnects_and_its_commands_apply_once() {
     let link = Link { loss_per_mille: 30, jitter_ns: 100_000, ..Link::clean() };
     let mut world = World::new(3, &few(), link, 5);
     let user = world.add_user(|_| {});
@@ -155,7 +155,7 @@ fn a12_a_client_whose_leader_is_gone_reconnects_and_its_commands_apply_once() {
 }
 
 #[test]
-fn r16_a_silent_network_heals_without_losing_or_doubling_anything() {
+fn a_silent_network_heals_without_losing_or_doubling_anything() {
     let mut world = World::new(3, &few(), Link::clean(), 6);
     let user = world.add_user(|_| {});
     open(&mut world);
@@ -169,7 +169,7 @@ fn r16_a_silent_network_heals_without_losing_or_doubling_anything() {
 }
 
 #[test]
-fn d10_what_is_turned_away_is_sent_again_and_nothing_overtakes_it() {
+fn what_is_turned_away_is_sent_again_and_nothing_overtakes_it() {
     let mut world = World::new(1, &few(), Link::clean(), 8);
     let user = world.add_user(|_| {});
     open(&mut world);
@@ -193,7 +193,7 @@ fn replies_are_kept_no_longer_than_the_client_needs_them() {
 }
 
 #[test]
-fn d13_what_was_captured_on_an_older_lane_changes_nothing_on_the_next() {
+fn what_was_captured_on_an_older_lane_changes_nothing_on_the_next() {
     let mut world = World::new(1, &few(), Link::clean(), 8);
     world.recording = Some(Vec::new());
     let user = world.add_user(|_| {});

@@ -72,7 +72,7 @@ fn a_small_file_and_the_defaults_make_settings() {
 }
 
 #[test]
-fn r11_listing_oneself_among_the_members_is_fine_and_being_absent_is_not() {
+fn listing_oneself_among_the_members_is_fine_and_being_absent_is_not() {
     for id in 0..3 {
         let settings = good().set("node.id", &id.to_string()).check().unwrap();
         assert_eq!(settings.own().id, NodeId(id));

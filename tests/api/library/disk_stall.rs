@@ -190,7 +190,7 @@ fn wait_told(node: &Node, code: u16) -> Event {
 }
 
 #[test]
-fn r15_disk_stall_ms() {
+fn setting_disk_stall_ms() {
     let group = Group::start("stall", 3, &[("disk.stall_ms", "300")]);
     let ask = |node: &Node| node.execute(b"a command", PATIENCE).unwrap().sequence;
     let mut last = ask(&group.nodes[0]);
@@ -225,7 +225,7 @@ fn r15_disk_stall_ms() {
 }
 
 #[test]
-fn g73_a_sync_that_fails_is_final_and_the_client_that_waits_is_told_at_once() {
+fn a_sync_that_fails_is_final_and_the_client_that_waits_is_told_at_once() {
     let mut group = Group::start("fails", 3, &[]);
     let first = group.nodes[0].execute(b"a command", PATIENCE).unwrap().sequence;
     let leader = group.leader().unwrap();
@@ -252,7 +252,7 @@ fn g73_a_sync_that_fails_is_final_and_the_client_that_waits_is_told_at_once() {
 }
 
 #[test]
-fn r15_disk_low_bytes() {
+fn setting_disk_low_bytes() {
     let set = [("disk.low_bytes", "9 MiB"), ("disk.full_bytes", "1 MiB")];
     let group = Group::start("low", 1, &set);
     let disk = group.disks[0].memory.memory_disk();
@@ -268,7 +268,7 @@ fn r15_disk_low_bytes() {
 }
 
 #[test]
-fn r15_disk_full_bytes() {
+fn setting_disk_full_bytes() {
     let set = [("disk.low_bytes", "2 MiB"), ("disk.full_bytes", "1 MiB")];
     let group = Group::start("full", 1, &set);
     group.nodes[0].execute(b"a command", PATIENCE).unwrap();

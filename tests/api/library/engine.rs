@@ -282,7 +282,7 @@ fn sessions_and_roles_reach_the_service() {
 }
 
 #[test]
-fn g112_who_listens_hears_every_event_in_order_and_as_it_is_written() {
+fn who_listens_hears_every_event_in_order_and_as_it_is_written() {
     let folder = Folder::new("events");
     let engine = folder.open();
     let events = engine.events();

@@ -333,7 +333,7 @@ fn nobody_there_is_counted_and_never_an_error() {
 }
 
 #[test]
-fn a11_a_taken_port_says_which_one_who_wanted_it_and_who_has_it() {
+fn a_taken_port_says_which_one_who_wanted_it_and_who_has_it() {
     let members = addresses(2);
     let taken = UdpSocket::bind(members[1].1).unwrap();
     let settings = UdpSettings::node(NodeId(1), members).unwrap();
@@ -347,7 +347,7 @@ fn a11_a_taken_port_says_which_one_who_wanted_it_and_who_has_it() {
 }
 
 #[test]
-fn a11_a_taken_group_port_says_so_too() {
+fn a_taken_group_port_says_so_too() {
     let group = group_address("239.255.77.6");
     let _taken = UdpSocket::bind(("0.0.0.0", group.port())).unwrap();
     let mut settings = UdpSettings::node(NodeId(0), addresses(1)).unwrap();

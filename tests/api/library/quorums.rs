@@ -35,7 +35,7 @@ fn elects(voters: usize) -> usize {
 }
 
 #[test]
-fn g135_what_commits_and_what_elects_share_a_node_also_while_the_list_changes_by_one() {
+fn what_commits_and_what_elects_share_a_node_also_while_the_list_changes_by_one() {
     for voters in 1..=NODES_MAX {
         assert!(majority(voters) + elects(voters) > voters);
         // A node more or less: of both lists together there are so many.

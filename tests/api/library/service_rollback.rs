@@ -1,4 +1,4 @@
-//! R12: rolling back leaves no trace in every mode, inside a batch too; for every built-in service, by itself and under the
+//! Rolling back leaves no trace in every mode, inside a batch too; for every built-in service, by itself and under the
 //! engine's own state.
 
 use proptest::prelude::*;
@@ -43,7 +43,7 @@ fn mixed_flow(seed: u64, count: usize) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn r12_the_built_in_services_conform() {
+fn the_built_in_services_conform() {
     let commands = mixed_flow(11, 600);
     for kind in ServiceKind::ALL {
         let passed = conformance::service::check(|| BuiltIn::new(kind, BOOK), &commands)
@@ -112,7 +112,7 @@ fn batch_of(commands: &[Vec<u8>]) -> Vec<u8> {
 
 /// A batch that fails at its k-th command, for every k, and one whose lengths lie: each is as if it had never been.
 #[test]
-fn r12_a_batch_that_fails_at_any_place_leaves_no_trace() {
+fn a_batch_that_fails_at_any_place_leaves_no_trace() {
     let commands = mixed_flow(5, 60);
     let good: Vec<Vec<u8>> = {
         let mut generator = Generator::new(5);
@@ -146,7 +146,7 @@ fn r12_a_batch_that_fails_at_any_place_leaves_no_trace() {
 
 /// The engine rolls back too: a command that the service applied, and whose reply cannot be kept.
 #[test]
-fn r12_a_command_without_room_for_its_reply_leaves_no_trace() {
+fn a_command_without_room_for_its_reply_leaves_no_trace() {
     for kind in ServiceKind::ALL {
         let mut node = Node::new(kind, 4 * 64);
         let mut generator = Generator::new(2);
@@ -174,7 +174,7 @@ proptest! {
 
     /// Whatever the stream and wherever it is cut into batches: a snapshot gives the same state, which goes on alike.
     #[test]
-    fn r12_streams_cut_anywhere_survive_a_snapshot(
+    fn streams_cut_anywhere_survive_a_snapshot(
         seed: u64, cuts in prop::collection::vec(1usize..9, 10..40), at in 0usize..10,
     ) {
         let commands = mixed_flow(seed, cuts.iter().sum());

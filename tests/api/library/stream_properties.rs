@@ -99,7 +99,7 @@ fn a5_64_gaps_are_repaired_within_two_round_trips_on_multicast_too() {
 }
 
 #[test]
-fn a6_a_lost_repair_costs_one_round_trip() {
+fn a_lost_repair_costs_one_round_trip() {
     let (mut world, start) =
         warm(sender(1), ReceiverSettings::default(), 1 << 20, Link::clean(ROUND_TRIP_NS));
     let mut repairs_lost = 0;
@@ -176,7 +176,7 @@ fn on_multicast_few_ask_for_what_all_miss() {
 }
 
 #[test]
-fn r16_a_network_gap_longer_than_every_resend_interval_heals_by_itself() {
+fn a_network_gap_longer_than_every_resend_interval_heals_by_itself() {
     // When it begins, something is missing that is then asked for in vain; or nothing is, and nobody knows what comes.
     for missing in [true, false] {
         let (mut world, start) =

@@ -9,7 +9,7 @@ use crate::lab::{commit, in_lab, wait_for_text};
 use crate::programs::installed;
 
 #[test]
-fn r15_node_bind() {
+fn setting_node_bind() {
     if !installed("nft") {
         return;
     }

@@ -28,7 +28,7 @@ fn send_without_waiting(caller: &mut Caller, commands: u64) {
 }
 
 #[test]
-fn e33_k2_a_follower_killed_under_load_returns_catches_up_and_keeps_its_memory_p() {
+fn a_follower_killed_under_load_returns_catches_up_and_keeps_its_memory() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     caller.load(500, 64);
@@ -59,7 +59,7 @@ fn leader(group: &mut Group) -> usize {
 }
 
 #[test]
-fn a12_the_leader_is_killed_again_and_again_and_every_command_is_applied_once_p() {
+fn the_leader_is_killed_again_and_again_and_every_command_is_applied_once() {
     let mut group = Group::start(3, "echo", &[SMALL, BRISK].concat());
     let mut caller = group.client("load");
     caller.load(300, 64);
@@ -86,7 +86,7 @@ fn a12_the_leader_is_killed_again_and_again_and_every_command_is_applied_once_p(
 }
 
 #[test]
-fn g10_the_lead_is_handed_over_under_load_and_wrong_targets_are_refused_by_name_p() {
+fn the_lead_is_handed_over_under_load_and_wrong_targets_are_refused_by_name() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM, &["members.2.priority=0"]].concat());
     let mut caller = group.client("load");
     caller.load(200, 64);
@@ -118,7 +118,7 @@ fn g10_the_lead_is_handed_over_under_load_and_wrong_targets_are_refused_by_name_
 }
 
 #[test]
-fn d9_g130_a_leader_that_slept_follows_when_it_wakes_and_nothing_is_lost_p() {
+fn a_leader_that_slept_follows_when_it_wakes_and_nothing_is_lost() {
     let mut group = Group::start(3, "echo", &[SMALL, STEADY].concat());
     let mut caller = group.client("load");
     caller.load(200, 64);
@@ -138,7 +138,7 @@ fn d9_g130_a_leader_that_slept_follows_when_it_wakes_and_nothing_is_lost_p() {
 }
 
 #[test]
-fn g128_followers_that_stand_still_or_run_now_and_then_slow_nobody_p() {
+fn followers_that_stand_still_or_run_now_and_then_slow_nobody() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     group.load(&mut caller, 100, 64);
@@ -163,7 +163,7 @@ fn g128_followers_that_stand_still_or_run_now_and_then_slow_nobody_p() {
 }
 
 #[test]
-fn a2_all_nodes_are_killed_and_nothing_acknowledged_is_lost_p() {
+fn all_nodes_are_killed_and_nothing_acknowledged_is_lost() {
     let mut group = Group::start(3, "echo", SMALL);
     let mut caller = group.client("load");
     for _ in 0..2 {
@@ -194,7 +194,7 @@ fn provisional(group: &Group, node: usize) -> bool {
 }
 
 #[test]
-fn a_follower_that_lost_its_memory_is_a_voter_again_by_itself_p() {
+fn a_follower_that_lost_its_memory_is_a_voter_again_by_itself() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     caller.load(200, 64);
@@ -216,7 +216,7 @@ fn a_follower_that_lost_its_memory_is_a_voter_again_by_itself_p() {
 }
 
 #[test]
-fn d21_after_a_power_loss_of_the_site_the_group_comes_back_when_all_are_there_p() {
+fn after_a_power_loss_of_the_site_the_group_comes_back_when_all_are_there() {
     let mut group = Group::start(3, "echo", SMALL);
     let mut caller = group.client("load");
     caller.load(300, 64);
@@ -251,7 +251,7 @@ fn d21_after_a_power_loss_of_the_site_the_group_comes_back_when_all_are_there_p(
 }
 
 #[test]
-fn a_group_stopped_in_order_goes_on_where_it_was_p() {
+fn a_group_stopped_in_order_goes_on_where_it_was() {
     let mut group = Group::start(3, "echo", SMALL);
     let mut caller = group.client("load");
     caller.load(300, 100);
@@ -281,7 +281,7 @@ fn a_group_stopped_in_order_goes_on_where_it_was_p() {
 }
 
 #[test]
-fn a_group_with_faults_outlives_the_restart_of_a_follower_p() {
+fn a_group_with_faults_outlives_the_restart_of_a_follower() {
     let faults = ["faults.loss=0.02", "faults.duplicate=0.02", "faults.reorder_ms=3"];
     let mut group = Group::start(3, "echo", &[SMALL, &faults].concat());
     let mut caller = group.client("load");
@@ -297,7 +297,7 @@ fn a_group_with_faults_outlives_the_restart_of_a_follower_p() {
 }
 
 #[test]
-fn r1_without_a_quorum_the_client_is_told_and_with_one_it_goes_on_p() {
+fn without_a_quorum_the_client_is_told_and_with_one_it_goes_on() {
     let mut group = Group::start(3, "echo", &[SMALL, STEADY].concat());
     let mut caller = group.client("load");
     caller.load(100, 64);
@@ -332,7 +332,7 @@ fn r1_without_a_quorum_the_client_is_told_and_with_one_it_goes_on_p() {
 }
 
 #[test]
-fn r16_a_gap_shorter_than_the_leader_timeout_causes_no_election_p() {
+fn a_gap_shorter_than_the_leader_timeout_causes_no_election() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     caller.load(100, 64);
@@ -351,7 +351,7 @@ fn r16_a_gap_shorter_than_the_leader_timeout_causes_no_election_p() {
 }
 
 #[test]
-fn r7_numbers_are_the_logs_own_and_the_same_everywhere_p() {
+fn numbers_are_the_logs_own_and_the_same_everywhere() {
     let mut group = Group::start(3, "sequencer", &[SMALL, CALM].concat());
     let mut callers = ["one", "two", "three"].map(|name| group.client(name));
     let mut seen = Vec::new();
@@ -394,7 +394,7 @@ fn r7_numbers_are_the_logs_own_and_the_same_everywhere_p() {
 }
 
 #[test]
-fn r11_each_node_lists_itself_and_one_node_alone_is_a_group_p() {
+fn each_node_lists_itself_and_one_node_alone_is_a_group() {
     let mut three = Group::start(3, "echo", SMALL);
     let present = three.wait_until("all know each other", |statuses| {
         statuses.iter().all(|status| status["present"] == serde_json::json!([0, 1, 2]))
@@ -414,7 +414,7 @@ fn r11_each_node_lists_itself_and_one_node_alone_is_a_group_p() {
 }
 
 #[test]
-fn d16_hot_segments_are_retired_once_durable_and_pile_up_nowhere_p() {
+fn hot_segments_are_retired_once_durable_and_pile_up_nowhere() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     let mut most = [0; 3];

@@ -98,7 +98,7 @@ fn agree(group: &mut Group) -> Vec<Value> {
 }
 
 #[test]
-fn g110_a_backup_under_load_while_segments_leave_brings_a_lost_node_back_p() {
+fn a_backup_under_load_while_segments_leave_brings_a_lost_node_back() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM, QUICK].concat());
     let mut caller = group.client("load");
     grow(&mut group, &mut caller, 8);
@@ -232,7 +232,7 @@ fn identity(group: &Group) -> String {
 }
 
 #[test]
-fn g108_a_backup_becomes_a_group_of_its_own_with_the_state_and_the_replies_it_had_p() {
+fn a_backup_becomes_a_group_of_its_own_with_the_state_and_the_replies_it_had() {
     let settings = [SMALL, CALM].concat();
     let mut old = Group::start(3, "book", &settings);
     // Led more than once: the new group's terms are above those of the log.
@@ -281,7 +281,7 @@ fn g108_a_backup_becomes_a_group_of_its_own_with_the_state_and_the_replies_it_ha
 }
 
 #[test]
-fn g110_what_was_decided_before_the_backup_is_answered_by_the_new_group_as_it_was_p() {
+fn what_was_decided_before_the_backup_is_answered_by_the_new_group_as_it_was() {
     let settings = [SMALL, CALM, &["timing.session_timeout_min_ms=60000"]].concat();
     let mut old = Group::start(3, "echo", &settings);
     let mut caller = old.client("load");
@@ -333,7 +333,7 @@ fn g110_what_was_decided_before_the_backup_is_answered_by_the_new_group_as_it_wa
 }
 
 #[test]
-fn g108_blank_nodes_of_a_restored_group_take_its_log_also_when_they_are_cut_short_p() {
+fn blank_nodes_of_a_restored_group_take_its_log_also_when_they_are_cut_short() {
     // Nothing of the log leaves, and there is no snapshot: all of it is taken, at a mebibyte a second.
     let whole = [
         "snapshot.interval_bytes=0",
@@ -380,7 +380,7 @@ fn g108_blank_nodes_of_a_restored_group_take_its_log_also_when_they_are_cut_shor
 }
 
 #[test]
-fn g109_what_a_node_alone_has_decided_goes_on_as_a_group_of_three_p() {
+fn what_a_node_alone_has_decided_goes_on_as_a_group_of_three() {
     let settings = [SMALL, CALM].concat();
     let mut alone = Group::start(1, "echo", &settings);
     let mut caller = alone.client("load");
@@ -415,7 +415,7 @@ fn partial(to: &Path) -> PathBuf {
 }
 
 #[test]
-fn g110_a_backup_that_is_killed_leaves_nothing_that_looks_like_one_p() {
+fn a_backup_that_is_killed_leaves_nothing_that_looks_like_one() {
     let mut group = Group::start(1, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     grow(&mut group, &mut caller, 6);
@@ -445,7 +445,7 @@ fn g110_a_backup_that_is_killed_leaves_nothing_that_looks_like_one_p() {
 }
 
 #[test]
-fn g110_a_damaged_backup_is_refused_by_name_and_nothing_is_written_p() {
+fn a_damaged_backup_is_refused_by_name_and_nothing_is_written() {
     let mut group = Group::start(1, "echo", &[SMALL, CALM].concat());
     let nothing = Group::found(1, "echo", SMALL);
     let refused =

@@ -48,7 +48,7 @@ fn assert_said(output: &Output, code: i32, words: &[&str]) {
 }
 
 #[test]
-fn an_unknown_key_is_named_with_file_and_line_p() {
+fn an_unknown_key_is_named_with_file_and_line() {
     let group = Group::found(3, "echo", SMALL);
     let file = &group.nodes[0].file;
     let text = fs::read_to_string(file).unwrap();
@@ -68,7 +68,7 @@ fn an_unknown_key_is_named_with_file_and_line_p() {
 
 /// Also g39_.
 #[test]
-fn a11_a_taken_port_is_named_with_who_wanted_it_p() {
+fn a_taken_port_is_named_with_who_wanted_it() {
     let group = Group::found(3, "echo", SMALL);
     let own = &group.nodes[1].settings.members[1];
     let data = UdpSocket::bind(own.data).unwrap();
@@ -82,7 +82,7 @@ fn a11_a_taken_port_is_named_with_who_wanted_it_p() {
 }
 
 #[test]
-fn an_interface_that_is_not_here_is_named_p() {
+fn an_interface_that_is_not_here_is_named() {
     let group = Group::found(3, "echo", SMALL);
     let set = ["transport.kind=multicast", "transport.interface=203.0.113.7"];
     let output = refused(&group.nodes[0].file, &set);
@@ -91,7 +91,7 @@ fn an_interface_that_is_not_here_is_named_p() {
 
 /// This is g40_.
 #[test]
-fn a_data_folder_that_cannot_be_made_is_named_p() {
+fn a_data_folder_that_cannot_be_made_is_named() {
     let group = Group::found(3, "echo", SMALL);
     let below = group.path().join("a-file");
     fs::write(&below, "").unwrap();
@@ -101,7 +101,7 @@ fn a_data_folder_that_cannot_be_made_is_named_p() {
 }
 
 #[test]
-fn a_foreign_file_in_the_data_folder_is_named_and_left_alone_p() {
+fn a_foreign_file_in_the_data_folder_is_named_and_left_alone() {
     let mut group = Group::start(1, "echo", SMALL);
     let mut caller = group.client("before");
     caller.load(20, 64);
@@ -120,7 +120,7 @@ fn a_foreign_file_in_the_data_folder_is_named_and_left_alone_p() {
 
 /// This is g41_.
 #[test]
-fn two_nodes_on_one_data_folder_is_one_too_many_p() {
+fn two_nodes_on_one_data_folder_is_one_too_many() {
     let mut group = Group::start(1, "echo", SMALL);
     let folder = group.data(0).to_str().unwrap().to_owned();
     let output = refused(&group.nodes[0].file, &[]);
@@ -132,7 +132,7 @@ fn two_nodes_on_one_data_folder_is_one_too_many_p() {
 }
 
 #[test]
-fn the_data_of_another_group_is_refused_p() {
+fn the_data_of_another_group_is_refused() {
     let mut group = Group::start(1, "echo", SMALL);
     let mut caller = group.client("first");
     caller.load(20, 64);
@@ -161,7 +161,7 @@ fn segments(group: &Group, node: usize) -> Vec<PathBuf> {
 
 /// Also g47_: whoever cannot have its state back leads nobody.
 #[test]
-fn r13_damage_in_the_middle_is_refused_with_its_range_and_never_cut_p() {
+fn damage_in_the_middle_is_refused_with_its_range_and_never_cut() {
     let mut group = Group::start(3, "echo", SMALL);
     let mut caller = group.client("load");
     group.load(&mut caller, 200, 2000);
@@ -198,7 +198,7 @@ fn r13_damage_in_the_middle_is_refused_with_its_range_and_never_cut_p() {
 }
 
 #[test]
-fn a3_a_torn_last_frame_across_pages_is_cut_with_a_report_p() {
+fn a_torn_last_frame_across_pages_is_cut_with_a_report() {
     let mut group = Group::start(3, "echo", SMALL);
     let mut caller = group.client("load");
     caller.load(100, 500);
@@ -232,7 +232,7 @@ fn a3_a_torn_last_frame_across_pages_is_cut_with_a_report_p() {
 }
 
 #[test]
-fn d13_garbage_and_foreign_datagrams_are_counted_and_change_nothing_p() {
+fn garbage_and_foreign_datagrams_are_counted_and_change_nothing() {
     let unkeyed = |init: &mut Command, _: &Folder| {
         init.args(["--nodes", "3", "--no-keys"]);
         Vec::new()
@@ -355,7 +355,7 @@ impl Drop for Mount {
 }
 
 #[test]
-fn a_full_disk_is_told_and_the_group_goes_on_when_there_is_space_p() {
+fn a_full_disk_is_told_and_the_group_goes_on_when_there_is_space() {
     if !crate::programs::installed("mount") {
         return;
     }
@@ -399,7 +399,7 @@ fn a_full_disk_is_told_and_the_group_goes_on_when_there_is_space_p() {
 }
 
 #[test]
-fn the_program_says_what_a_folder_without_a_log_is_p() {
+fn the_program_says_what_a_folder_without_a_log_is() {
     let folder = Folder::new();
     let mut out = fs::File::create(folder.path().join("x.toml")).unwrap();
     out.write_all(b"[group\n").unwrap();

@@ -51,7 +51,7 @@ fn catch_up(group: &Group, caller: &mut Caller, node: usize, leader: usize) {
 }
 
 #[test]
-fn g83_the_log_of_a_node_that_never_leads_is_taken_over_before_anybody_leads_p() {
+fn the_log_of_a_node_that_never_leads_is_taken_over_before_anybody_leads() {
     for commands in [20, 600] {
         // A few of them are in memory, many are in files alone.
         let set = [SMALL, CALM, &["members.2.priority=0"]].concat();
@@ -80,7 +80,7 @@ fn g83_the_log_of_a_node_that_never_leads_is_taken_over_before_anybody_leads_p()
 }
 
 #[test]
-fn g104_a_follower_that_fell_behind_catches_up_while_traffic_goes_on_p() {
+fn a_follower_that_fell_behind_catches_up_while_traffic_goes_on() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     group.load(&mut caller, 20, 64);
@@ -116,7 +116,7 @@ fn g104_a_follower_that_fell_behind_catches_up_while_traffic_goes_on_p() {
 }
 
 #[test]
-fn a7_many_terms_are_taken_in_one_transfer_and_a_blank_node_joins_an_old_group_p() {
+fn many_terms_are_taken_in_one_transfer_and_a_blank_node_joins_an_old_group() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     group.load(&mut caller, 20, 64);
@@ -151,7 +151,7 @@ fn leaderships() -> u64 {
 }
 
 #[test]
-fn k2_a_node_that_was_away_for_many_leaderships_comes_back_p() {
+fn a_node_that_was_away_for_many_leaderships_comes_back() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     group.load(&mut caller, 20, 64);
@@ -255,7 +255,7 @@ fn carry(mut from: TcpStream, mut to: TcpStream, mut cut: impl FnMut(usize) -> b
 }
 
 #[test]
-fn g104_a_transfer_that_is_broken_off_three_times_takes_little_twice_p() {
+fn a_transfer_that_is_broken_off_three_times_takes_little_twice() {
     // Each break may cost all that was asked for ahead: three of those are less than a tenth of this.
     const RANGE: u64 = 40 * LANE_AHEAD_BYTES;
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
@@ -281,7 +281,7 @@ fn g104_a_transfer_that_is_broken_off_three_times_takes_little_twice_p() {
 }
 
 #[test]
-fn a4_when_the_source_dies_another_one_is_asked_p() {
+fn when_the_source_dies_another_one_is_asked() {
     let slow = ["catch_up.bytes_per_second=1048576"];
     let mut group = Group::start(5, "echo", &[SMALL, CALM, &slow].concat());
     let mut caller = group.client("load");
@@ -313,7 +313,7 @@ fn a4_when_the_source_dies_another_one_is_asked_p() {
 }
 
 #[test]
-fn strangers_garbage_and_half_open_connections_are_refused_and_counted_p() {
+fn strangers_garbage_and_half_open_connections_are_refused_and_counted() {
     // With certificates nothing that a stranger says comes so far.
     let plain = |init: &mut Command, _: &Folder| {
         init.args(["--nodes", "2", "--no-keys"]);
@@ -369,7 +369,7 @@ fn strangers_garbage_and_half_open_connections_are_refused_and_counted_p() {
 }
 
 #[test]
-fn r15_members_catch_up() {
+fn setting_members_catch_up() {
     let mut group = Group::found(2, "echo", &[SMALL, CALM].concat());
     let own = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = own.local_addr().unwrap();
@@ -388,7 +388,7 @@ fn r15_members_catch_up() {
 }
 
 #[test]
-fn r15_catch_up_bytes_per_second() {
+fn catch_up_bytes_per_second() {
     const RANGE: u64 = 600 * 3000;
     let mut passed = Vec::new();
     for rate in [1 << 20, 1 << 30] {

@@ -67,7 +67,7 @@ fn assert_refused(group: &Group, reason: &str, words: &str) {
 }
 
 #[test]
-fn g133_a_node_without_a_good_certificate_gets_nothing_until_it_has_one_p() {
+fn a_node_without_a_good_certificate_gets_nothing_until_it_has_one() {
     let (mut group, mut caller) = start();
     let path = certificate(&group, 2);
     let (good, config) =
@@ -117,7 +117,7 @@ fn g133_a_node_without_a_good_certificate_gets_nothing_until_it_has_one_p() {
 }
 
 #[test]
-fn a_node_that_is_not_the_one_of_its_certificate_or_has_none_to_show_does_not_start_p() {
+fn a_node_that_is_not_the_one_of_its_certificate_or_has_none_to_show_does_not_start() {
     let (mut group, _caller) = start();
     group.stop(2);
     let (path, other) = (certificate(&group, 2), certificate(&group, 1));
@@ -139,7 +139,7 @@ fn a_node_that_is_not_the_one_of_its_certificate_or_has_none_to_show_does_not_st
 }
 
 #[test]
-fn a_stranger_who_speaks_no_tls_or_says_nothing_is_hung_up_on_p() {
+fn a_stranger_who_speaks_no_tls_or_says_nothing_is_hung_up_on() {
     let (mut group, mut caller) = start();
     let to = group.nodes[0].settings.own().catch_up;
     let mut plain = TcpStream::connect(to).unwrap();
@@ -160,7 +160,7 @@ fn a_stranger_who_speaks_no_tls_or_says_nothing_is_hung_up_on_p() {
 
 /// No node stops, and at each step those that have it behind them and those that do not know each other.
 #[test]
-fn g133_authorities_and_certificates_change_while_the_group_runs_p() {
+fn authorities_and_certificates_change_while_the_group_runs() {
     let (mut group, mut caller) = start();
     let [old, new] = ["authority.pem", "new.pem"].map(|name| authority(&group, name));
     run(&group, 0, &["cert", "authority", "--to", &new]);
@@ -201,7 +201,7 @@ fn g133_authorities_and_certificates_change_while_the_group_runs_p() {
 
 /// Its certificate is good, and it is another node's.
 #[test]
-fn g133_a_node_that_answers_for_another_one_is_refused_by_name_p() {
+fn a_node_that_answers_for_another_one_is_refused_by_name() {
     let (mut group, mut caller) = start();
     leave_behind(&mut group, &mut caller);
     let at = |node: usize| group.nodes[node].settings.own().catch_up;
@@ -225,7 +225,7 @@ fn g133_a_node_that_answers_for_another_one_is_refused_by_name_p() {
 }
 
 #[test]
-fn a_node_with_a_certificate_that_dials_one_without_is_told_so_on_both_sides_p() {
+fn a_node_with_a_certificate_that_dials_one_without_is_told_so_on_both_sides() {
     let (mut group, caller) = start();
     drop(caller);
     group.stop_all();

@@ -77,7 +77,7 @@ fn last(file: &Path) -> String {
 }
 
 #[test]
-fn e30_a_client_finds_whoever_is_in_charge_and_hears_by_what_right_p() {
+fn a_client_finds_whoever_is_in_charge_and_hears_by_what_right() {
     let (mut site, at) = site();
     let (wired, direct) = (site.nodes(true), site.nodes(false));
     let secret = site.secret.clone();
@@ -157,7 +157,7 @@ fn e30_a_client_finds_whoever_is_in_charge_and_hears_by_what_right_p() {
 }
 
 #[test]
-fn e29_one_client_is_revoked_alone_and_the_next_leader_knows_where_the_edge_is_p() {
+fn one_client_is_revoked_alone_and_the_next_leader_knows_where_the_edge_is() {
     let (mut site, at) = site();
     let lead = site.leader();
     site.done(lead, &["edit", "london", "--failover", "false"]);
@@ -211,7 +211,7 @@ fn e29_one_client_is_revoked_alone_and_the_next_leader_knows_where_the_edge_is_p
 }
 
 #[test]
-fn e31_what_is_changed_where_nobody_hears_it_reaches_the_group_in_order_and_once_p() {
+fn what_is_changed_where_nobody_hears_it_reaches_the_group_in_order_and_once() {
     let (mut site, at) = site();
     let lead = site.leader();
     for id in ["sign", "lamp"] {

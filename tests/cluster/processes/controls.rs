@@ -26,7 +26,7 @@ fn wait_for(group: &mut Group, control: &str, value: &str) -> Vec<Value> {
 
 /// Also g69_: who does not lead refuses an order, and says who does.
 #[test]
-fn g62_a_control_is_set_by_name_told_by_all_nodes_and_outlives_a_restart_p() {
+fn a_control_is_set_by_name_told_by_all_nodes_and_outlives_a_restart() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     assert_eq!(leader(&mut group), 0);
     let all = out(&group.run(1, "set", &[]));
@@ -78,7 +78,7 @@ fn g62_a_control_is_set_by_name_told_by_all_nodes_and_outlives_a_restart_p() {
 
 /// Also g69_.
 #[test]
-fn an_order_is_given_to_any_node_and_judged_where_it_is_given_p() {
+fn an_order_is_given_to_any_node_and_judged_where_it_is_given() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let lead = leader(&mut group);
     let other = (lead + 1) % 3;
@@ -119,7 +119,7 @@ const CONTROLS: [(&str, &str, &str, &str); 3] = [
 
 /// On a leader, a follower, without a quorum, twice, with a bad value, and across a restart.
 #[test]
-fn g66_g68_every_control_holds_where_it_is_given_and_nowhere_else_p() {
+fn every_control_holds_where_it_is_given_and_nowhere_else() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let lead = leader(&mut group);
     let other = (lead + 1) % 3;
@@ -181,7 +181,7 @@ fn names(control: &str) -> bool {
 }
 
 #[test]
-fn g68_without_a_quorum_an_order_says_that_it_is_not_in_force_p() {
+fn without_a_quorum_an_order_says_that_it_is_not_in_force() {
     let mut group = Group::start(3, "echo", &[SMALL, STEADY].concat());
     let lead = leader(&mut group);
     let others: Vec<_> = (0..3).filter(|node| *node != lead).collect();
@@ -203,7 +203,7 @@ fn g68_without_a_quorum_an_order_says_that_it_is_not_in_force_p() {
 }
 
 #[test]
-fn g117_a_node_of_higher_priority_takes_over_when_that_is_set_p() {
+fn a_node_of_higher_priority_takes_over_when_that_is_set() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM, &["members.2.priority=3"]].concat());
     assert_eq!(leader(&mut group), 2);
     assert!(group.run(2, "transfer", &["--to", "1"]).status.success());
@@ -232,7 +232,7 @@ fn run_as(group: &Group, user: u32, users_group: u32, args: &[&str]) -> Output {
 }
 
 #[test]
-fn g65_others_on_the_host_may_what_their_role_allows_and_no_more_p() {
+fn others_on_the_host_may_what_their_role_allows_and_no_more() {
     if Peer::own().user != 0 {
         println!("SKIPPED: only root can be somebody else");
         return;
@@ -281,7 +281,7 @@ fn g65_others_on_the_host_may_what_their_role_allows_and_no_more_p() {
 }
 
 #[test]
-fn g59_events_are_followed_as_they_come_p() {
+fn events_are_followed_as_they_come() {
     let mut group = Group::start(2, "echo", SMALL);
     leader(&mut group);
     let mut command = quorate();
@@ -299,7 +299,7 @@ fn g59_events_are_followed_as_they_come_p() {
 }
 
 #[test]
-fn k14_a_group_stops_at_one_position_or_not_at_all_p() {
+fn a_group_stops_at_one_position_or_not_at_all() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let lead = leader(&mut group);
     let other = (lead + 1) % 3;
@@ -345,7 +345,7 @@ fn k14_a_group_stops_at_one_position_or_not_at_all_p() {
 
 /// Also g132_: the numbers are exact.
 #[test]
-fn g61_what_was_cut_is_counted_and_the_log_tool_counts_the_same_p() {
+fn what_was_cut_is_counted_and_the_log_tool_counts_the_same() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let old = leader(&mut group);
     let others: Vec<_> = (0..3).filter(|node| *node != old).collect();

@@ -14,7 +14,7 @@ fn counters(group: &Group, node: usize) -> Value {
 }
 
 #[test]
-fn counters_tell_what_followers_threads_and_events_did_and_outlive_the_node_p() {
+fn counters_tell_what_followers_threads_and_events_did_and_outlive_the_node() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("one");
     group.load(&mut caller, 200, 100);
@@ -68,7 +68,7 @@ fn counters_tell_what_followers_threads_and_events_did_and_outlive_the_node_p() 
 }
 
 #[test]
-fn a_watched_node_tells_rates_a_line_each_p() {
+fn a_watched_node_tells_rates_a_line_each() {
     let mut group = Group::start(1, "echo", SMALL);
     let mut status = quorate();
     status.args(["status", "--watch", "--json", "--config"]).arg(&group.nodes[0].file);

@@ -84,7 +84,7 @@ fn good(args: &[&str]) -> Value {
 }
 
 #[test]
-fn demo_of_the_book_agrees_p() {
+fn demo_of_the_book_agrees() {
     let report = good(&["--commands", "2000"]);
     assert_eq!((&report["commands"], &report["nodes"]), (&2000.into(), &3.into()));
     assert_eq!((&report["service"], &report["durability"]), (&"book".into(), &"disk".into()));
@@ -93,13 +93,13 @@ fn demo_of_the_book_agrees_p() {
 }
 
 #[test]
-fn demo_by_unicast_agrees_p() {
+fn demo_by_unicast_agrees() {
     let report = good(&["--commands", "2000", "--transport", "unicast"]);
     assert_eq!(report["transport"], "unicast");
 }
 
 #[test]
-fn demo_by_multicast_agrees_where_the_host_has_it_p() {
+fn demo_by_multicast_agrees_where_the_host_has_it() {
     let report = good(&["--commands", "2000", "--transport", "auto"]);
     if report["transport"] == "unicast" {
         println!("SKIPPED: this host delivers no multicast on loopback");
@@ -110,7 +110,7 @@ fn demo_by_multicast_agrees_where_the_host_has_it_p() {
 }
 
 #[test]
-fn demo_with_loss_duplicates_and_reordering_agrees_p() {
+fn demo_with_loss_duplicates_and_reordering_agrees() {
     let faults = ["--loss", "0.05", "--duplicate", "0.02", "--reorder-ms", "20"];
     let report = good(&[&["--commands", "600", "--seed", "7"][..], &faults].concat());
     assert!(report["repairs"].as_u64() > Some(0), "{report}");
@@ -118,26 +118,26 @@ fn demo_with_loss_duplicates_and_reordering_agrees_p() {
 }
 
 #[test]
-fn demo_of_the_other_services_agrees_p() {
+fn demo_of_the_other_services_agrees() {
     good(&["--commands", "2000", "--service", "echo", "--payload", "1000"]);
     good(&["--commands", "2000", "--service", "sequencer", "--durability", "memory"]);
 }
 
 #[test]
-fn demo_of_one_and_of_five_nodes_agrees_p() {
+fn demo_of_one_and_of_five_nodes_agrees() {
     assert_eq!(good(&["--commands", "2000", "--nodes", "1"])["nodes"], 1);
     assert_eq!(good(&["--commands", "1000", "--nodes", "5"])["nodes"], 5);
 }
 
 #[test]
-fn demo_at_a_rate_keeps_it_p() {
+fn demo_at_a_rate_keeps_it() {
     let report = good(&["--commands", "400", "--rate", "400"]);
     let rate = report["per_second"].as_u64().unwrap();
     assert!((100..=480).contains(&rate), "{report}");
 }
 
 #[test]
-fn demo_of_the_exchanges_messages_agrees_p() {
+fn demo_of_the_exchanges_messages_agrees() {
     let Some(messages) = market_data("AAPL_2012-06-21_message_10.csv") else {
         println!("SKIPPED: no market data (set QUORATE_DATA)");
         return;
@@ -160,20 +160,20 @@ fn killing(kills: usize, args: &[&str]) {
 }
 
 #[test]
-fn a12_demo_that_kills_its_leaders_loses_and_doubles_nothing_p() {
+fn demo_that_kills_its_leaders_loses_and_doubles_nothing() {
     killing(3, &["--commands", "1500"]);
     killing(2, &["--durability", "memory", "--service", "sequencer", "--rate", "400"]);
 }
 
 #[test]
-fn a12_demo_that_kills_its_leaders_at_full_speed_and_on_a_bad_network_agrees_p() {
+fn demo_that_kills_its_leaders_at_full_speed_and_on_a_bad_network_agrees() {
     killing(2, &["--rate", "0", "--service", "echo"]);
     let faults = ["--loss", "0.02", "--duplicate", "0.02", "--reorder-ms", "5"];
     killing(2, &[&["--rate", "200"][..], &faults].concat());
 }
 
 #[test]
-fn q2_the_exchanges_messages_outlive_killed_leaders_p() {
+fn the_exchanges_messages_outlive_killed_leaders() {
     let Some(messages) = market_data("AAPL_2012-06-21_message_10.csv") else {
         println!("SKIPPED: no market data (set QUORATE_DATA)");
         return;
@@ -185,7 +185,7 @@ fn q2_the_exchanges_messages_outlive_killed_leaders_p() {
 }
 
 #[test]
-fn demo_names_what_is_wrong_with_its_input_p() {
+fn demo_names_what_is_wrong_with_its_input() {
     let folder = Folder::new();
     let missing = demo(&["--input", "/no/such/orders.csv"]);
     assert_eq!(missing.status.code(), Some(2));
@@ -214,7 +214,7 @@ fn demo_names_what_is_wrong_with_its_input_p() {
 }
 
 #[test]
-fn demo_keeps_its_folder_when_asked_p() {
+fn demo_keeps_its_folder_when_asked() {
     let kept = Folder::new();
     let keep = kept.path().join("kept");
     good(&["--commands", "50", "--keep", keep.to_str().unwrap()]);
@@ -243,7 +243,7 @@ fn at_work(demo: &Demo) {
 }
 
 #[test]
-fn demo_leaves_nothing_behind_when_interrupted_p() {
+fn demo_leaves_nothing_behind_when_interrupted() {
     for (signal, more) in [("INT", &[][..]), ("TERM", &[]), ("INT", &["--kill-leader"])] {
         let demo = Demo::start(&[&["--commands", "1000000000"], more].concat());
         at_work(&demo);
@@ -256,7 +256,7 @@ fn demo_leaves_nothing_behind_when_interrupted_p() {
 }
 
 #[test]
-fn demo_that_is_killed_takes_its_nodes_along_p() {
+fn demo_that_is_killed_takes_its_nodes_along() {
     let mut demo = Demo::start(&["--commands", "1000000000"]);
     at_work(&demo);
     demo.process.kill().unwrap();
@@ -273,7 +273,7 @@ fn demo_that_is_killed_takes_its_nodes_along_p() {
 }
 
 #[test]
-fn the_link_of_an_edge_is_cut_and_the_edge_dies_p() {
+fn the_link_of_an_edge_is_cut_and_the_edge_dies() {
     let report = report(&demo(&["--edge", "--json"]));
     assert_eq!(report["good"], true, "{report:#}");
     let promises = report["promises"].as_array().unwrap();

@@ -106,8 +106,8 @@ fn wait_told(group: &Group, node: usize, text: &str) {
 }
 
 #[test]
-fn g127_a_leader_on_a_full_disk_hands_over_follows_and_is_whole_again_p() {
-    if !has_mounts("g127_a_leader_on_a_full_disk_hands_over_follows_and_is_whole_again_p") {
+fn a_leader_on_a_full_disk_hands_over_follows_and_is_whole_again() {
+    if !has_mounts("a_leader_on_a_full_disk_hands_over_follows_and_is_whole_again") {
         return;
     }
     let mut group = on_small_disks(3);
@@ -135,8 +135,8 @@ fn g127_a_leader_on_a_full_disk_hands_over_follows_and_is_whole_again_p() {
 }
 
 #[test]
-fn g80_a_group_without_any_room_refuses_by_name_and_takes_up_again_by_itself_p() {
-    if !has_mounts("g80_a_group_without_any_room_refuses_by_name_and_takes_up_again_by_itself_p") {
+fn a_group_without_any_room_refuses_by_name_and_takes_up_again_by_itself() {
+    if !has_mounts("a_group_without_any_room_refuses_by_name_and_takes_up_again_by_itself") {
         return;
     }
     let mut group = on_small_disks(3);

@@ -35,7 +35,7 @@ fn ended_spans(site: &Site, node: usize) -> [Value; 2] {
 }
 
 #[test]
-fn e4_e5_a_link_that_is_down_or_carries_one_way_only_is_a_lost_one_p() {
+fn a_link_that_is_down_or_carries_one_way_only_is_a_lost_one() {
     let mut site = Site::new("24h");
     site.start_edge();
     site.until("the edge has it", edge_has);
@@ -54,7 +54,7 @@ fn e4_e5_a_link_that_is_down_or_carries_one_way_only_is_a_lost_one_p() {
 }
 
 #[test]
-fn e8_a_window_that_went_while_the_edge_was_away_gives_it_nothing_p() {
+fn a_window_that_went_while_the_edge_was_away_gives_it_nothing() {
     let mut site = Site::new("24h");
     let lead = site.leader();
     site.done(lead, &["edit", "london", "--window-start", "0 * * * *", "--window-length", "1h"]);
@@ -70,7 +70,7 @@ fn e8_a_window_that_went_while_the_edge_was_away_gives_it_nothing_p() {
 }
 
 #[test]
-fn e2_e15_an_edge_that_connects_while_its_group_starts_gets_the_location_p() {
+fn an_edge_that_connects_while_its_group_starts_gets_the_location() {
     let mut site = Site::new("24h");
     let lead = site.leader();
     site.done(lead, &["edit", "london", "--profile", "sticky"]);
@@ -84,7 +84,7 @@ fn e2_e15_an_edge_that_connects_while_its_group_starts_gets_the_location_p() {
 }
 
 #[test]
-fn e29_a_secret_is_replaced_without_a_refusal_and_the_old_one_is_void_then_p() {
+fn a_secret_is_replaced_without_a_refusal_and_the_old_one_is_void_then() {
     let mut site = Site::new("24h");
     let [old, next, third] = ["old", "next", "third"].map(|name| site.group.path().join(name));
     fs::copy(&site.secret, &old).unwrap();
@@ -117,7 +117,7 @@ fn e29_a_secret_is_replaced_without_a_refusal_and_the_old_one_is_void_then_p() {
 }
 
 #[test]
-fn e29_an_edge_believes_no_node_whose_certificate_is_over_or_of_another_authority_p() {
+fn an_edge_believes_no_node_whose_certificate_is_over_or_of_another_authority() {
     let mut site = Site::new("24h");
     let id = site.group.nodes[0].settings.group.id;
     let own = Authority::read(&site.group.nodes[0].file.with_file_name("authority.pem"), id);
@@ -141,7 +141,7 @@ fn e29_an_edge_believes_no_node_whose_certificate_is_over_or_of_another_authorit
 }
 
 #[test]
-fn e1_e4_e6_e8_e12_a_link_is_cut_and_an_edge_dies_p() {
+fn a_link_is_cut_and_an_edge_dies() {
     let mut site = Site::new("10s");
     site.start_edge();
     let first = site.until("the edge has it", edge_has);
@@ -189,7 +189,7 @@ fn e1_e4_e6_e8_e12_a_link_is_cut_and_an_edge_dies_p() {
 }
 
 #[test]
-fn e4_e6_a_strict_edge_stops_before_the_group_takes_over_p() {
+fn a_strict_edge_stops_before_the_group_takes_over() {
     let mut site = Site::new("10s");
     site.start_edge();
     let first = site.until("the edge has it", edge_has);
@@ -238,7 +238,7 @@ fn entries(path: &Path) -> Vec<(Position, FrameHeader, Vec<u8>)> {
 }
 
 #[test]
-fn e33_the_groups_log_reaches_its_edge_and_goes_on_after_cuts_and_deaths_p() {
+fn the_groups_log_reaches_its_edge_and_goes_on_after_cuts_and_deaths() {
     let mut site = Site::by_wires("24h");
     site.start_edge();
     site.until("the edge has it", edge_has);
@@ -286,7 +286,7 @@ fn e33_the_groups_log_reaches_its_edge_and_goes_on_after_cuts_and_deaths_p() {
 }
 
 #[test]
-fn e29_who_proves_nothing_is_refused_p() {
+fn who_proves_nothing_is_refused() {
     let mut site = Site::new("24h");
     let other = site.group.path().join("paris.secret");
     let lead = site.leader();

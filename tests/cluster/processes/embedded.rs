@@ -74,7 +74,7 @@ fn options(site: &Site, told: &Told, stop: &Arc<AtomicBool>) -> EdgeOptions {
 }
 
 #[test]
-fn a_location_is_handed_over_whose_module_is_within_the_program_p() {
+fn a_location_is_handed_over_whose_module_is_within_the_program() {
     let mut site = Site::by_wires("1h");
     let lead = site.leader();
     site.done(lead, &["system", "create", "room", "--location", "london"]);
@@ -114,7 +114,7 @@ fn a_location_is_handed_over_whose_module_is_within_the_program_p() {
 }
 
 #[test]
-fn modules_within_programs_call_each_other_at_an_edge_and_at_the_group_p() {
+fn modules_within_programs_call_each_other_at_an_edge_and_at_the_group() {
     let mut site = Site::by_wires("1h");
     let lead = site.leader();
     site.done(lead, &["create", "paris"]);

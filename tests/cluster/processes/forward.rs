@@ -39,7 +39,7 @@ fn at(group: &Group, caller: &Caller) -> Option<usize> {
 }
 
 #[test]
-fn g126_a12_a_client_that_reaches_a_follower_alone_outlives_leader_and_follower_p() {
+fn a_client_that_reaches_a_follower_alone_outlives_leader_and_follower() {
     among_hosts(3, |hosts| {
         let mut group = start(hosts);
         let first = leader(&mut group);

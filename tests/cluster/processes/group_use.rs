@@ -27,7 +27,7 @@ fn lines(path: &std::path::Path) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn q1_the_exchanges_own_book_through_three_processes_p() {
+fn the_exchanges_own_book_through_three_processes() {
     let (Some(messages), Some(rows)) = (
         market_data("AAPL_2012-06-21_message_10.csv"),
         market_data("AAPL_2012-06-21_orderbook_10.csv"),
@@ -88,7 +88,7 @@ fn q1_the_exchanges_own_book_through_three_processes_p() {
 }
 
 #[test]
-fn d14_a_reader_beside_a_node_under_load_sees_committed_entries_only_and_no_error_p() {
+fn a_reader_beside_a_node_under_load_sees_committed_entries_only_and_no_error() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     caller.load(20, 100);
@@ -146,7 +146,7 @@ fn read_along(directory: &std::path::Path, stop: &AtomicBool) -> Sequence {
 }
 
 #[test]
-fn echo_by_hand_send_tail_and_status_p() {
+fn echo_by_hand_send_tail_and_status() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let input = group.path().join("lines");
     fs::write(&input, "one\ntwo\n\nthree\n").unwrap();
@@ -199,7 +199,7 @@ fn echo_by_hand_send_tail_and_status_p() {
 }
 
 #[test]
-fn book_by_hand_and_a_bad_line_is_named_p() {
+fn book_by_hand_and_a_bad_line_is_named() {
     let group = Group::start(3, "book", SMALL);
     let input = group.path().join("orders");
     let orders = "new buy 100 @ 585.33 id 7\nnew sell 40 @ 585.33 id 8\ncancel 10 id 7\n";
@@ -223,7 +223,7 @@ fn book_by_hand_and_a_bad_line_is_named_p() {
 
 /// Also g37_ and g38_: nobody of those it is told to ask is there.
 #[test]
-fn send_without_a_group_says_so_p() {
+fn send_without_a_group_says_so() {
     let group = Group::found(3, "echo", SMALL);
     let sent = group.run(0, "send", &["--timeout", "1", "--input", "/dev/null"]);
     assert_eq!(sent.status.code(), Some(3));
@@ -243,7 +243,7 @@ fn cpu_ns(group: &Group, node: usize) -> u64 {
 }
 
 #[test]
-fn a_group_at_rest_takes_under_two_per_cent_of_a_core_each_p() {
+fn a_group_at_rest_takes_under_two_per_cent_of_a_core_each() {
     let mut group = Group::start(3, "echo", &[]);
     let mut caller = group.client("before");
     caller.load(20, 64);

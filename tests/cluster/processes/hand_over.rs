@@ -34,7 +34,7 @@ fn finish(mut group: Group, mut caller: Caller) {
 }
 
 #[test]
-fn g59_that_the_quorum_is_lost_and_regained_is_an_event_each_time_p() {
+fn that_the_quorum_is_lost_and_regained_is_an_event_each_time() {
     let mut group = Group::start(3, "echo", &[SMALL, STEADY].concat());
     let mut caller = group.client("load");
     caller.load(20, 64);
@@ -63,8 +63,7 @@ fn g59_that_the_quorum_is_lost_and_regained_is_an_event_each_time_p() {
 }
 
 #[test]
-fn g97_a_target_that_dies_or_is_late_and_orders_that_overlap_cost_nothing_and_the_lead_goes_later_p()
- {
+fn a_target_that_dies_or_is_late_and_orders_that_overlap_cost_nothing_and_the_lead_goes_later() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     caller.load(50, 64);
@@ -103,7 +102,7 @@ fn g97_a_target_that_dies_or_is_late_and_orders_that_overlap_cost_nothing_and_th
 }
 
 #[test]
-fn g14_g16_of_two_the_only_voter_goes_on_without_the_other_and_starts_again_alone_p() {
+fn of_two_the_only_voter_goes_on_without_the_other_and_starts_again_alone() {
     let mut group = Group::start(2, "echo", &[SMALL, BRISK, &["members.1.observer=true"]].concat());
     let mut caller = group.client("load");
     caller.load(50, 64);

@@ -65,7 +65,7 @@ fn assert_secret(group: &Group) {
 }
 
 #[test]
-fn a_node_with_a_wrong_key_is_refused_by_name_and_joins_with_the_right_one_p() {
+fn a_node_with_a_wrong_key_is_refused_by_name_and_joins_with_the_right_one() {
     let mut group = start(3);
     let wrong = other_keys(&group.path().join("other.key"));
     group.kill(2);
@@ -83,7 +83,7 @@ fn a_node_with_a_wrong_key_is_refused_by_name_and_joins_with_the_right_one_p() {
 }
 
 #[test]
-fn a_node_without_keys_and_one_of_another_group_are_refused_by_name_p() {
+fn a_node_without_keys_and_one_of_another_group_are_refused_by_name() {
     let mut group = start(3);
     group.kill(2);
     let text = fs::read_to_string(&group.nodes[2].file).unwrap();
@@ -151,9 +151,9 @@ fn wait_together(group: &mut Group) {
     });
 }
 
-/// D23: what a node has sent to others before it was started again, and what they never got, is worth nothing after it.
+/// What a node has sent to others before it was started again, and what they never got, is worth nothing after it.
 #[test]
-fn d23_what_was_captured_before_a_restart_is_refused_after_it_p() {
+fn what_was_captured_before_a_restart_is_refused_after_it() {
     let mut group = start_unicast();
     let captured = capture(&mut group);
     group.kill(0);
@@ -190,7 +190,7 @@ fn call(caller: &mut Caller, commands: u64) -> Vec<Duration> {
 /// Everything at once that is not for this group, or no longer: what another group says, what was captured before a restart,
 /// and the same with a wrong tag. All of it is refused and named, and changes nothing.
 #[test]
-fn two_groups_that_hear_each_other_and_their_own_past_go_on_p() {
+fn two_groups_that_hear_each_other_and_their_own_past_go_on() {
     let [mut ours, mut other] = [start_unicast(), start_unicast()];
     let mut noise = capture(&mut ours);
     let mut forged = noise.clone();
@@ -244,7 +244,7 @@ fn two_groups_that_hear_each_other_and_their_own_past_go_on_p() {
 
 /// It has the node's name, its keys and all that it had written down, and numbers its datagrams from later on.
 #[test]
-fn a_copy_of_a_node_at_another_address_does_not_silence_it_p() {
+fn a_copy_of_a_node_at_another_address_does_not_silence_it() {
     let mut group = start(3);
     group.stop(2);
     let own = group.nodes[2].settings.own().clone();
@@ -295,7 +295,7 @@ fn overhear(between: &UdpSocket, node: SocketAddr, over: &AtomicBool) -> Vec<Vec
 }
 
 #[test]
-fn d23_what_a_client_was_heard_to_say_is_worth_nothing_when_it_comes_again_p() {
+fn what_a_client_was_heard_to_say_is_worth_nothing_when_it_comes_again() {
     let mut group = start(3);
     let leads = |one: &Value| one["role"] == "leader";
     let statuses = group.wait_until("somebody leads", |all| all.iter().any(leads));
@@ -343,7 +343,7 @@ fn reload(group: &Group, caller: &mut Caller) {
 }
 
 #[test]
-fn keys_change_under_load_and_no_datagram_is_refused_p() {
+fn keys_change_under_load_and_no_datagram_is_refused() {
     let mut group = start(3);
     let mut caller = group.client("load");
     caller.load(20, 64);
@@ -380,7 +380,7 @@ fn keys_change_under_load_and_no_datagram_is_refused_p() {
 }
 
 #[test]
-fn a_client_with_a_wrong_key_gets_no_answer_and_disturbs_nobody_p() {
+fn a_client_with_a_wrong_key_gets_no_answer_and_disturbs_nobody() {
     let mut group = start(3);
     let mut caller = group.client("load");
     let wrong = other_keys(&group.path().join("other.key"));

@@ -1,4 +1,4 @@
-//! G71, G122: a group of real processes whose nodes are killed at random, over and over, on every rung of the durability
+//! A group of real processes whose nodes are killed at random, over and over, on every rung of the durability
 //! ladder, to which the running group is brought from the one before. What was acknowledged is in every log, once.
 //!
 //! `QUORATE_KILL_ROUNDS=200` makes it a long one; by default it is a handful, so that the test stays fast. The seed is
@@ -40,7 +40,7 @@ struct Tally {
 }
 
 #[test]
-fn g71_no_kill_on_any_rung_of_the_ladder_loses_what_was_acknowledged_p() {
+fn no_kill_on_any_rung_of_the_ladder_loses_what_was_acknowledged() {
     let rounds = number("QUORATE_KILL_ROUNDS").unwrap_or(ROUNDS_DEFAULT);
     let clock = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_nanos() as u64;
     let seed = number("QUORATE_KILL_SEED").unwrap_or(clock);

@@ -25,7 +25,7 @@ fn told(group: &Group, code: &str) -> Vec<usize> {
 
 /// Also g48_ and g64_: that it was made is told, and nobody answers for it while it is stopped.
 #[test]
-fn g24_a_node_is_stopped_deleted_and_made_again_from_nothing_p() {
+fn a_node_is_stopped_deleted_and_made_again_from_nothing() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let node = (whole(&mut group, 3) + 1) % 3;
     let mut caller = group.client("load");
@@ -53,7 +53,7 @@ fn g24_a_node_is_stopped_deleted_and_made_again_from_nothing_p() {
 
 /// Also g56_, g63_ and g70_: that it is back is told, and each node says who is there and who leads.
 #[test]
-fn g55_that_a_member_left_is_told_by_the_others_once_p() {
+fn that_a_member_left_is_told_by_the_others_once() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let leader = whole(&mut group, 3);
     let node = (leader + 1) % 3;
@@ -73,7 +73,7 @@ fn g55_that_a_member_left_is_told_by_the_others_once_p() {
 
 /// Also g60_: who takes a role says so.
 #[test]
-fn g57_a_hand_over_is_told_when_it_is_asked_for_and_when_it_is_over_p() {
+fn a_hand_over_is_told_when_it_is_asked_for_and_when_it_is_over() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let old = whole(&mut group, 3);
     let new = (old + 1) % 3;
@@ -99,7 +99,7 @@ fn g57_a_hand_over_is_told_when_it_is_asked_for_and_when_it_is_over_p() {
 
 /// Also g12_: it never serves.
 #[test]
-fn g58_a_node_that_does_not_belong_is_told_refused_and_harms_nobody_p() {
+fn a_node_that_does_not_belong_is_told_refused_and_harms_nobody() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let leader = whole(&mut group, 3);
     let node = (leader + 1) % 3;

@@ -39,7 +39,7 @@ fn leader(statuses: &[Value]) -> usize {
 }
 
 #[test]
-fn g136_followers_and_an_observer_answer_and_claim_nothing_while_they_hear_no_leader_p() {
+fn followers_and_an_observer_answer_and_claim_nothing_while_they_hear_no_leader() {
     let mut group = Group::start(4, "echo", &[SMALL, OBSERVED].concat());
     let mut caller = group.client("load");
     caller.load(50, 64);
@@ -96,7 +96,7 @@ fn g136_followers_and_an_observer_answer_and_claim_nothing_while_they_hear_no_le
 }
 
 #[test]
-fn g136_a_follower_that_stood_still_is_not_fresh_by_what_lay_in_its_socket_p() {
+fn a_follower_that_stood_still_is_not_fresh_by_what_lay_in_its_socket() {
     let mut group = Group::start(3, "echo", SMALL);
     let mut caller = group.client("load");
     caller.load(20, 64);
@@ -124,7 +124,7 @@ fn g136_a_follower_that_stood_still_is_not_fresh_by_what_lay_in_its_socket_p() {
 }
 
 #[test]
-fn g136_r1_whoever_is_cut_off_claims_nothing_leader_or_follower_p() {
+fn whoever_is_cut_off_claims_nothing_leader_or_follower() {
     among_hosts(3, |hosts| {
         let founded = Group::found_with(3, "echo", &[SMALL, STEADY].concat(), |init, folder| {
             let list = folder.write("members.csv", hosts.members());
@@ -165,7 +165,7 @@ fn g136_r1_whoever_is_cut_off_claims_nothing_leader_or_follower_p() {
 }
 
 #[test]
-fn g136_the_program_asks_one_node_and_ends_with_1_where_that_refuses_p() {
+fn the_program_asks_one_node_and_ends_with_1_where_that_refuses() {
     let mut group = Group::start(3, "echo", &[SMALL, STEADY].concat());
     let mut caller = group.client("load");
     caller.load(5, 64);

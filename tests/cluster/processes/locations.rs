@@ -33,7 +33,7 @@ fn list(group: &Group, node: usize) -> Value {
 }
 
 #[test]
-fn locations_outlive_leaders_restarts_and_snapshots_p() {
+fn locations_outlive_leaders_restarts_and_snapshots() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let lead = leader(&mut group);
     let secret = group.path().join("london.secret");
@@ -109,7 +109,7 @@ fn locations_outlive_leaders_restarts_and_snapshots_p() {
 }
 
 #[test]
-fn what_makes_no_location_and_what_somebody_else_changed_is_refused_p() {
+fn what_makes_no_location_and_what_somebody_else_changed_is_refused() {
     let mut group = Group::start(2, "echo", &[SMALL, CALM].concat());
     let lead = leader(&mut group);
     for (args, why) in [
@@ -161,7 +161,7 @@ fn what_makes_no_location_and_what_somebody_else_changed_is_refused_p() {
 
 /// Nobody waits for a time-out here: an operator wants it at once.
 #[test]
-fn e7_e15_what_a_group_has_taken_moves_with_its_lead_p() {
+fn what_a_group_has_taken_moves_with_its_lead() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let lead = leader(&mut group);
     let made = done(&group, lead, &["create", "london", "--failover", "false"]);

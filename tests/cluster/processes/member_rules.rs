@@ -46,7 +46,7 @@ fn list(group: &mut Group, what: &str, holds: impl Fn(&[Value]) -> bool) -> Vec<
 
 /// Also g29_, g34_, g49_, g53_ and g54_: every node knows of a member that joins or leaves, and tells it once.
 #[test]
-fn g33_the_list_is_changed_where_the_leader_is_and_reaches_each_node_once_p() {
+fn the_list_is_changed_where_the_leader_is_and_reaches_each_node_once() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let lead = leader(&mut group);
     let (other, address) = ((lead + 1) % 3, group.free_address());
@@ -69,7 +69,7 @@ fn g33_the_list_is_changed_where_the_leader_is_and_reaches_each_node_once_p() {
 
 /// Also g31_, g32_ and g45_: an address that is taken, and the name of one that has left, are not given to another.
 #[test]
-fn g43_a_change_that_makes_no_sense_is_refused_by_name_and_changes_nothing_p() {
+fn a_change_that_makes_no_sense_is_refused_by_name_and_changes_nothing() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let lead = leader(&mut group);
     let other = (lead + 1) % 3;
@@ -98,7 +98,7 @@ fn g43_a_change_that_makes_no_sense_is_refused_by_name_and_changes_nothing_p() {
 }
 
 #[test]
-fn g44_nobody_leaves_while_no_quorum_can_say_so_p() {
+fn nobody_leaves_while_no_quorum_can_say_so() {
     let mut group = Group::start(3, "echo", &[SMALL, STEADY].concat());
     let lead = leader(&mut group);
     let others: Vec<_> = (0..3).filter(|node| *node != lead).collect();
@@ -117,7 +117,7 @@ fn g44_nobody_leaves_while_no_quorum_can_say_so_p() {
 
 /// Also g50_: a node's new priority holds at once, is told, and outlives all of them.
 #[test]
-fn g26_the_priority_of_a_node_is_changed_while_the_group_runs_p() {
+fn the_priority_of_a_node_is_changed_while_the_group_runs() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let lead = leader(&mut group);
     let best = (lead + 1) % 3;
@@ -143,7 +143,7 @@ fn g26_the_priority_of_a_node_is_changed_while_the_group_runs_p() {
 
 /// Also g107_: who is started at the old address is not heard there, and harms nobody.
 #[test]
-fn g42_a_node_moves_to_another_address_and_is_not_heard_at_the_old_one_p() {
+fn a_node_moves_to_another_address_and_is_not_heard_at_the_old_one() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let lead = leader(&mut group);
     let node = (lead + 1) % 3;
@@ -179,7 +179,7 @@ fn g42_a_node_moves_to_another_address_and_is_not_heard_at_the_old_one_p() {
 
 /// Also g46_: what the group goes by does not depend on who leads.
 #[test]
-fn g30_durability_is_checked_holds_at_once_and_for_the_next_leader_and_after_a_restart_p() {
+fn durability_is_checked_holds_at_once_and_for_the_next_leader_and_after_a_restart() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let lead = leader(&mut group);
     for (value, why) in [("tape", "memory or disk"), ("disk/paper", "memory or disk")] {
@@ -213,7 +213,7 @@ fn g30_durability_is_checked_holds_at_once_and_for_the_next_leader_and_after_a_r
 
 /// Of four voters two are no quorum; of three they are.
 #[test]
-fn g67_another_number_of_voters_counts_at_once_p() {
+fn another_number_of_voters_counts_at_once() {
     let mut group = Group::start(4, "echo", &[SMALL, CALM].concat());
     let lead = leader(&mut group);
     let [first, second, _] = [1, 2, 3].map(|behind| (lead + behind) % 4);

@@ -133,7 +133,7 @@ fn wait_gone(site: &Site, whose: &str) {
 }
 
 #[test]
-fn e10_modules_run_where_the_charge_is_and_stop_before_they_start_elsewhere_p() {
+fn modules_run_where_the_charge_is_and_stop_before_they_start_elsewhere() {
     let mut site = site("10s", |_, _| None);
     site.start_edge();
     let both = |side: &str| [format!("{side} lamp up"), format!("{side} rules up")];
@@ -246,12 +246,12 @@ fn kill_within_hand_overs(kills_leader: bool) {
 }
 
 #[test]
-fn e20_an_edge_that_is_killed_within_a_hand_over_leaves_one_side_in_charge_p() {
+fn an_edge_that_is_killed_within_a_hand_over_leaves_one_side_in_charge() {
     kill_within_hand_overs(false);
 }
 
 #[test]
-fn e20_a_leader_that_is_killed_within_a_hand_over_leaves_one_side_in_charge_p() {
+fn a_leader_that_is_killed_within_a_hand_over_leaves_one_side_in_charge() {
     kill_within_hand_overs(true);
 }
 
@@ -304,7 +304,7 @@ fn guard_keys(folder: &Path) -> [PathBuf; 2] {
 /// Both sides live and cannot talk. The devices are the edge's alone, for their guard has seen it; when it dies the guard speaks
 /// for it.
 #[test]
-fn e12_e41_where_a_guard_stands_only_one_side_acts_p() {
+fn where_a_guard_stands_only_one_side_acts() {
     let mut post = None;
     let mut site = site("10s", |folder, free| {
         let keys = guard_keys(folder);
@@ -339,7 +339,7 @@ fn e12_e41_where_a_guard_stands_only_one_side_acts_p() {
 }
 
 #[test]
-fn a_guard_is_asked_on_the_command_line_p() {
+fn a_guard_is_asked_on_the_command_line() {
     let folder = Folder::new();
     let [_, key] = guard_keys(folder.path());
     let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
@@ -366,7 +366,7 @@ fn a_guard_is_asked_on_the_command_line_p() {
 /// What the edge knows of its modules it knows without the group, and what was changed meanwhile holds when the link is back. A
 /// group that starts again leaves alone what the edge drives.
 #[test]
-fn e2_e13_e24_an_edge_starts_by_what_it_was_told_last_and_hears_what_has_changed_p() {
+fn an_edge_starts_by_what_it_was_told_last_and_hears_what_has_changed() {
     let mut site = site("1h", |_, _| None);
     site.start_edge();
     wait_for(&site, "the edge runs both", |acts| acts.len() == 2);
@@ -437,7 +437,7 @@ fn ends(site: &Site, leader: usize, orders: &[u64]) -> BTreeMap<String, usize> {
 }
 
 #[test]
-fn e23_a_thousand_tasks_are_done_once_though_the_link_is_cut_and_the_edge_dies_p() {
+fn a_thousand_tasks_are_done_once_though_the_link_is_cut_and_the_edge_dies() {
     let mut site = site("1h", |_, _| None);
     let lead = site.leader();
     let worker = ["module", "create", "worker", "--system", "room", "--driver", "worker"];
@@ -485,7 +485,7 @@ fn e23_a_thousand_tasks_are_done_once_though_the_link_is_cut_and_the_edge_dies_p
 }
 
 #[test]
-fn e23_a_task_that_is_cancelled_ends_as_it_truly_did_p() {
+fn a_task_that_is_cancelled_ends_as_it_truly_did() {
     let mut site = site("1h", |_, _| None);
     let lead = site.leader();
     site.done(lead, &["module", "create", "worker", "--system", "room", "--driver", "worker"]);

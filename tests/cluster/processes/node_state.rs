@@ -40,7 +40,7 @@ fn refusal(group: &Group, node: usize) -> String {
 }
 
 #[test]
-fn one_damaged_copy_of_the_node_state_is_made_good_from_the_other_p() {
+fn one_damaged_copy_of_the_node_state_is_made_good_from_the_other() {
     let (mut group, caller) = lived();
     for copy in 0..2 {
         let path = state(&group, 2);
@@ -58,7 +58,7 @@ fn one_damaged_copy_of_the_node_state_is_made_good_from_the_other_p() {
 }
 
 #[test]
-fn a_node_state_that_is_damaged_foreign_or_of_another_node_is_refused_by_name_p() {
+fn a_node_state_that_is_damaged_foreign_or_of_another_node_is_refused_by_name() {
     let (mut group, caller) = lived();
     let path = state(&group, 2);
     let good = fs::read(&path).unwrap();
@@ -88,7 +88,7 @@ fn a_node_state_that_is_damaged_foreign_or_of_another_node_is_refused_by_name_p(
 }
 
 #[test]
-fn a_node_state_of_another_group_is_refused_by_name_p() {
+fn a_node_state_of_another_group_is_refused_by_name() {
     let (group, _) = lived();
     let mut other = Group::found(3, "echo", SMALL);
     other.start_node(2);
@@ -102,7 +102,7 @@ fn a_node_state_of_another_group_is_refused_by_name_p() {
 }
 
 #[test]
-fn d6_a_node_whose_state_is_gone_beside_its_log_helps_to_elect_nobody_p() {
+fn a_node_whose_state_is_gone_beside_its_log_helps_to_elect_nobody() {
     let (mut group, mut caller) = lived();
     group.start_node(0);
     group.start_node_with(1, BRISK);

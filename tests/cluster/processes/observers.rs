@@ -10,7 +10,7 @@ use crate::group::{Group, SMALL, err, out};
 const OBSERVED: &[&str] = &["members.3.observer=true", "members.3.priority=9"];
 
 #[test]
-fn e37_k9_an_observer_receives_everything_and_never_leads_not_alone_nor_after_a_restart_p() {
+fn an_observer_receives_everything_and_never_leads_not_alone_nor_after_a_restart() {
     // Shorter than the time for which the observer is watched alone below.
     let timeout = &["timing.leader_timeout_ms=400"][..];
     let mut group = Group::found(4, "echo", &[SMALL, OBSERVED, timeout].concat());
@@ -68,7 +68,7 @@ fn e37_k9_an_observer_receives_everything_and_never_leads_not_alone_nor_after_a_
 }
 
 #[test]
-fn k12_an_observer_becomes_a_voter_by_its_setting_and_votes_only_when_it_holds_everything_p() {
+fn an_observer_becomes_a_voter_by_its_setting_and_votes_only_when_it_holds_everything() {
     let mut group = Group::start(4, "echo", &[SMALL, OBSERVED].concat());
     let mut caller = group.client("load");
     caller.load(50, 64);

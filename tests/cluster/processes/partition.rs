@@ -78,7 +78,7 @@ fn outage(caller: &mut Caller) -> Duration {
 }
 
 #[test]
-fn g91_r1_d12_a_leader_cut_off_acknowledges_nothing_and_its_tail_is_kept_and_told_p() {
+fn a_leader_cut_off_acknowledges_nothing_and_its_tail_is_kept_and_told() {
     among_hosts(3, |hosts| {
         let mut group = start(hosts, 3);
         let mut caller = group.client("load");
@@ -107,7 +107,7 @@ fn g91_r1_d12_a_leader_cut_off_acknowledges_nothing_and_its_tail_is_kept_and_tol
 }
 
 #[test]
-fn d8_g129_a_leader_that_can_send_but_not_hear_or_hear_but_not_send_is_replaced_p() {
+fn a_leader_that_can_send_but_not_hear_or_hear_but_not_send_is_replaced() {
     among_hosts(3, |hosts| {
         let mut group = start(hosts, 3);
         let mut caller = group.client("load");
@@ -133,7 +133,7 @@ fn d8_g129_a_leader_that_can_send_but_not_hear_or_hear_but_not_send_is_replaced_
 }
 
 #[test]
-fn g129_a_follower_that_the_leader_alone_cannot_reach_disturbs_nobody_p() {
+fn a_follower_that_the_leader_alone_cannot_reach_disturbs_nobody() {
     among_hosts(3, |hosts| {
         let mut group = start_with(hosts, 3, &[SMALL, STEADY].concat());
         let mut caller = group.client("load");
@@ -161,7 +161,7 @@ fn g129_a_follower_that_the_leader_alone_cannot_reach_disturbs_nobody_p() {
 }
 
 #[test]
-fn g92_the_larger_side_of_five_goes_on_also_when_its_leader_dies_p() {
+fn the_larger_side_of_five_goes_on_also_when_its_leader_dies() {
     among_hosts(5, |hosts| {
         let mut group = start(hosts, 5);
         let mut caller = group.client("load");

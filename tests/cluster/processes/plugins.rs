@@ -234,7 +234,7 @@ impl Capture {
 }
 
 #[test]
-fn everything_that_a_live_group_says_is_dissected_and_its_entries_are_those_of_the_log_p() {
+fn everything_that_a_live_group_says_is_dissected_and_its_entries_are_those_of_the_log() {
     if !installed("tshark") {
         return;
     }

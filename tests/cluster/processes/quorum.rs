@@ -52,7 +52,7 @@ fn assert_refused(group: &Group, node: usize) {
 }
 
 #[test]
-fn g3_without_a_quorum_writes_stop_and_new_sessions_are_refused_on_every_node_p() {
+fn without_a_quorum_writes_stop_and_new_sessions_are_refused_on_every_node() {
     let mut group = Group::start(3, "echo", &[SMALL, STEADY].concat());
     let mut caller = group.client("load");
     caller.load(100, 64);
@@ -103,7 +103,7 @@ fn g3_without_a_quorum_writes_stop_and_new_sessions_are_refused_on_every_node_p(
 }
 
 #[test]
-fn g4_commands_under_way_when_the_quorum_goes_are_each_decided_once_when_it_is_back_p() {
+fn commands_under_way_when_the_quorum_goes_are_each_decided_once_when_it_is_back() {
     let mut group = Group::start(3, "echo", &[SMALL, STEADY].concat());
     let mut patient = group.client("patient");
     let mut absent = group.client("absent");
@@ -178,7 +178,7 @@ fn work(mut caller: Caller, answered: &AtomicUsize, stop: &AtomicBool) -> Caller
 }
 
 #[test]
-fn g9_twenty_clients_at_work_while_the_majority_stops_three_times_all_recover_p() {
+fn twenty_clients_at_work_while_the_majority_stops_three_times_all_recover() {
     // Large segments: whoever comes back finds in memory what it missed.
     let mut group = Group::start(3, "echo", STEADY);
     let stop = Arc::new(AtomicBool::new(false));
@@ -236,7 +236,7 @@ fn g9_twenty_clients_at_work_while_the_majority_stops_three_times_all_recover_p(
 }
 
 #[test]
-fn g66_a_quorum_that_is_lost_without_any_traffic_is_told_and_so_is_its_return_p() {
+fn a_quorum_that_is_lost_without_any_traffic_is_told_and_so_is_its_return() {
     let mut group = Group::start(3, "echo", &[SMALL, STEADY].concat());
     group.settle();
     let tail = group.word(0, "verified");
@@ -258,7 +258,7 @@ fn g66_a_quorum_that_is_lost_without_any_traffic_is_told_and_so_is_its_return_p(
 }
 
 #[test]
-fn g103_a_node_that_starts_without_a_leader_waits_says_so_and_joins_when_there_is_one_p() {
+fn a_node_that_starts_without_a_leader_waits_says_so_and_joins_when_there_is_one() {
     let mut group = Group::start(3, "echo", &[SMALL, BRISK].concat());
     let mut caller = group.client("load");
     caller.load(50, 64);
@@ -278,7 +278,7 @@ fn g103_a_node_that_starts_without_a_leader_waits_says_so_and_joins_when_there_i
 }
 
 #[test]
-fn k3_nodes_that_are_started_together_are_whole_before_they_take_changes_p() {
+fn nodes_that_are_started_together_are_whole_before_they_take_changes() {
     let mut group = Group::found(3, "echo", &[SMALL, BRISK].concat());
     group.start_node(0);
     group.start_node(1);

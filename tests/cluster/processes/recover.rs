@@ -95,7 +95,7 @@ fn promote_the_others(group: &mut Group, survivor: usize) {
 
 /// Also g51_: what is in force is told again and again.
 #[test]
-fn g120_k4_d2_a_group_that_lost_its_quorum_goes_on_with_one_node_and_is_whole_again_p() {
+fn a_group_that_lost_its_quorum_goes_on_with_one_node_and_is_whole_again() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     group.load(&mut caller, 100, 64);
@@ -162,7 +162,7 @@ fn g120_k4_d2_a_group_that_lost_its_quorum_goes_on_with_one_node_and_is_whole_ag
 }
 
 #[test]
-fn e38_k4_what_a_former_leader_had_alone_is_cut_counted_and_kept_by_itself_p() {
+fn what_a_former_leader_had_alone_is_cut_counted_and_kept_by_itself() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     group.load(&mut caller, 100, 64);
@@ -204,7 +204,7 @@ fn e38_k4_what_a_former_leader_had_alone_is_cut_counted_and_kept_by_itself_p() {
 }
 
 #[test]
-fn e38_k5_the_others_knew_of_commits_and_their_history_is_chosen_in_the_end_p() {
+fn the_others_knew_of_commits_and_their_history_is_chosen_in_the_end() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     group.load(&mut caller, 50, 64);
@@ -237,7 +237,7 @@ fn e38_k5_the_others_knew_of_commits_and_their_history_is_chosen_in_the_end_p() 
 }
 
 #[test]
-fn e34_k6_a_late_node_overwrites_the_others_who_give_up_what_they_had_p() {
+fn a_late_node_overwrites_the_others_who_give_up_what_they_had() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     group.load(&mut caller, 50, 64);
@@ -291,7 +291,7 @@ fn e34_k6_a_late_node_overwrites_the_others_who_give_up_what_they_had_p() {
 }
 
 #[test]
-fn k13_the_site_of_all_voters_is_lost_and_two_observers_become_the_group_p() {
+fn the_site_of_all_voters_is_lost_and_two_observers_become_the_group() {
     let observers = ["members.1.observer=true", "members.2.observer=true"];
     let mut group = Group::start(3, "echo", &[SMALL, CALM, &observers].concat());
     let mut caller = group.client("load");

@@ -110,7 +110,7 @@ fn git(folder: &Path, args: &[&str]) -> String {
 }
 
 #[test]
-fn e25_new_files_and_new_commits_reach_the_modules_of_an_edge_p() {
+fn new_files_and_new_commits_reach_the_modules_of_an_edge() {
     let mut site = site();
     let lead = site.leader();
     let folder = site.group.path().to_owned();
@@ -222,7 +222,7 @@ impl Drop for Listener {
 }
 
 #[test]
-fn e26_e27_e28_systems_stop_forget_and_are_listened_to_wherever_they_run_p() {
+fn systems_stop_forget_and_are_listened_to_wherever_they_run() {
     let mut site = site();
     let lead = site.leader();
     let listeners = [lead, (lead + 1) % 3].map(|node| Listener::of(&site, node));
@@ -286,7 +286,7 @@ fn call(system: &str, name: &str, method: &str) -> String {
 }
 
 #[test]
-fn modules_call_each_other_at_the_edge_and_across_the_link_p() {
+fn modules_call_each_other_at_the_edge_and_across_the_link() {
     let mut site = site();
     let lead = site.leader();
     site.done(lead, &["create", "center"]);
@@ -316,7 +316,7 @@ fn modules_call_each_other_at_the_edge_and_across_the_link_p() {
 }
 
 #[test]
-fn a_module_reaches_its_own_location_while_the_link_is_down_p() {
+fn a_module_reaches_its_own_location_while_the_link_is_down() {
     let mut site = site();
     let lead = site.leader();
     let socket = site.group.nodes[lead].settings.node.admin_socket.clone();

@@ -76,7 +76,7 @@ fn ask_later(group: &Group, round: usize, session: &Path) -> BTreeSet<u64> {
 }
 
 #[test]
-fn g124_what_was_unknown_when_a_client_gave_up_is_asked_later_and_was_applied_once_p() {
+fn what_was_unknown_when_a_client_gave_up_is_asked_later_and_was_applied_once() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let session = group.path().join("session");
     let mut places = BTreeSet::new();

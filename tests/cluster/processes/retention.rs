@@ -60,7 +60,7 @@ fn grow(group: &mut Group, caller: &mut Caller, segments: u64) {
 }
 
 #[test]
-fn a10_the_disk_holds_no_more_than_the_limit_and_a_restart_is_what_it_was_p() {
+fn the_disk_holds_no_more_than_the_limit_and_a_restart_is_what_it_was() {
     let mut group = Group::start(3, "echo", &settings(&[]));
     let mut caller = group.client("one");
     let first_reply = caller.call(&numbered(1, 100));
@@ -108,7 +108,7 @@ fn quorate_log(args: &[&str]) -> std::process::Output {
 }
 
 #[test]
-fn r15_retention_size_bytes() {
+fn setting_retention_size_bytes() {
     // 0: the size is no reason.
     let set = [SMALL, CALM, &QUICK[..2], &["retention.size_bytes=0"]].concat();
     let mut group = Group::start(1, "echo", &set);
@@ -131,7 +131,7 @@ fn r15_retention_size_bytes() {
 }
 
 #[test]
-fn r15_retention_age_s() {
+fn setting_retention_age_s() {
     let set = [SMALL, CALM, &QUICK[..2], &["retention.size_bytes=0"]].concat();
     let mut group = Group::start(1, "echo", &set);
     let mut caller = group.client("one");
@@ -153,7 +153,7 @@ fn r15_retention_age_s() {
 }
 
 #[test]
-fn r15_retention_member_bytes() {
+fn setting_retention_member_bytes() {
     let mut group = Group::start(3, "echo", &settings(&["retention.member_bytes=2097152"]));
     let mut caller = group.client("one");
     grow(&mut group, &mut caller, 2);
@@ -170,7 +170,7 @@ fn r15_retention_member_bytes() {
 }
 
 #[test]
-fn r15_retention_archive_dir() {
+fn setting_retention_archive_dir() {
     let mut group = Group::found(1, "echo", &settings(&[]));
     let archive = group.path().join("archive");
     // A file is in the way of the folder.
@@ -227,7 +227,7 @@ fn agree(group: &mut Group) {
 }
 
 #[test]
-fn r6_a_node_that_was_away_longer_than_the_log_reaches_comes_back_with_a_snapshot_p() {
+fn a_node_that_was_away_longer_than_the_log_reaches_comes_back_with_a_snapshot() {
     let set = settings(&["retention.member_bytes=524288"]);
     let mut group = Group::start(3, "echo", &set);
     let mut caller = group.client("one");
@@ -251,7 +251,7 @@ fn r6_a_node_that_was_away_longer_than_the_log_reaches_comes_back_with_a_snapsho
 }
 
 #[test]
-fn a_blank_node_joins_with_nothing_but_its_configuration_though_the_logs_beginning_is_gone_p() {
+fn a_blank_node_joins_with_nothing_but_its_configuration_though_the_logs_beginning_is_gone() {
     let set = settings(&["retention.member_bytes=524288"]);
     let mut group = Group::start(3, "echo", &set);
     let mut caller = group.client("one");
@@ -269,7 +269,7 @@ fn a_blank_node_joins_with_nothing_but_its_configuration_though_the_logs_beginni
 }
 
 #[test]
-fn r14_a_damaged_snapshot_is_not_taken_from_another_node_p() {
+fn a_damaged_snapshot_is_not_taken_from_another_node() {
     let set = settings(&["retention.member_bytes=524288"]);
     let mut group = Group::start(3, "echo", &set);
     let mut caller = group.client("one");
@@ -368,7 +368,7 @@ fn commands_in_the_log(group: &Group, node: usize, session: SessionId) -> Vec<Cl
 
 /// Neither the entries nor what came of them is in the log of this node: only in the snapshot that it took.
 #[test]
-fn r6_after_a_restore_a_command_that_comes_again_has_its_stored_reply_p() {
+fn after_a_restore_a_command_that_comes_again_has_its_stored_reply() {
     let set = settings(&["retention.member_bytes=524288"]);
     for blank in [false, true] {
         let mut group = Group::start(3, "echo", &set);
@@ -458,7 +458,7 @@ fn covered(mut group: Group, caller: &Caller) {
 }
 
 #[test]
-fn d17_a_damaged_file_that_all_others_have_let_go_is_covered_while_the_node_runs_p() {
+fn a_damaged_file_that_all_others_have_let_go_is_covered_while_the_node_runs() {
     let (group, caller) = hoarded();
     flip(&group, 2);
     wait(&group, "it is covered", || group.events_with(2, "Q-1176") == 1);
@@ -466,7 +466,7 @@ fn d17_a_damaged_file_that_all_others_have_let_go_is_covered_while_the_node_runs
 }
 
 #[test]
-fn d17_a_node_that_starts_with_a_damaged_file_that_all_others_have_let_go_is_covered_first_p() {
+fn a_node_that_starts_with_a_damaged_file_that_all_others_have_let_go_is_covered_first() {
     let (mut group, caller) = hoarded();
     group.stop(2);
     flip(&group, 2);

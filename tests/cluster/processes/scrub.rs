@@ -79,7 +79,7 @@ fn finish(mut group: Group, first: &Caller) {
 }
 
 #[test]
-fn g131_a_flipped_byte_is_found_and_had_back_while_the_node_runs_p() {
+fn a_flipped_byte_is_found_and_had_back_while_the_node_runs() {
     let (group, caller) = grown(3, &eager());
     let sealed = [("follower", 60_000), ("leader", PAGE + 8), ("follower", 20)];
     let sealed = sealed.map(|(who, part)| (who, part, false));
@@ -110,7 +110,7 @@ fn g131_a_flipped_byte_is_found_and_had_back_while_the_node_runs_p() {
 }
 
 #[test]
-fn g131_a_segment_file_that_is_gone_is_had_back_whole_p() {
+fn a_segment_file_that_is_gone_is_had_back_whole() {
     let (group, caller) = grown(3, &eager());
     let node = role(&group, "follower");
     let file = segment(&group, node, 1);
@@ -123,7 +123,7 @@ fn g131_a_segment_file_that_is_gone_is_had_back_whole_p() {
 
 /// Nothing is scrubbed here: it is the node that catches up for which the file cannot be read, and that is said and mended.
 #[test]
-fn g131_what_cannot_be_read_for_a_node_that_catches_up_is_named_and_repaired_p() {
+fn what_cannot_be_read_for_a_node_that_catches_up_is_named_and_repaired() {
     let set = [SMALL, &["scrub.interval_s=0"]].concat();
     let (mut group, caller) = grown(3, &set);
     let leader = role(&group, "leader");
@@ -143,7 +143,7 @@ fn g131_what_cannot_be_read_for_a_node_that_catches_up_is_named_and_repaired_p()
 
 /// Nobody else is there: it is named, with what is missing, and the node goes on with what it has.
 #[test]
-fn d17_a_group_of_one_names_what_it_cannot_have_back_p() {
+fn a_group_of_one_names_what_it_cannot_have_back() {
     let (group, caller) = grown(1, &eager());
     flip(&segment(&group, 0, 1), 60_000);
     wait_for(&group, 0, "named", || group.events_with(0, "Q-1172") >= 1);
@@ -155,7 +155,7 @@ fn d17_a_group_of_one_names_what_it_cannot_have_back_p() {
 }
 
 #[test]
-fn r14_a_snapshot_that_rots_is_kept_aside_and_another_one_is_taken_p() {
+fn a_snapshot_that_rots_is_kept_aside_and_another_one_is_taken() {
     let (group, caller) = grown(3, &eager());
     assert!(group.run(1, "snapshot", &["--json"]).status.success());
     let folder = group.data(1).join("snapshots");
@@ -171,7 +171,7 @@ fn r14_a_snapshot_that_rots_is_kept_aside_and_another_one_is_taken_p() {
 /// Damage in the middle of the log, and in the file in which it ends, of a node that does not run: it asks the others before it
 /// starts, and neither cuts nor forgets anything.
 #[test]
-fn r13_a_node_that_starts_with_damage_is_repaired_by_the_others_first_p() {
+fn a_node_that_starts_with_damage_is_repaired_by_the_others_first() {
     let (mut group, caller) = grown(3, &eager());
     let node = role(&group, "follower");
     for with_memory in [true, false] {
@@ -196,7 +196,7 @@ fn r13_a_node_that_starts_with_damage_is_repaired_by_the_others_first_p() {
 
 /// The scrub would wait for a day, if the start had read everything.
 #[test]
-fn r13_rot_in_what_a_start_passes_over_is_found_right_behind_it_p() {
+fn rot_in_what_a_start_passes_over_is_found_right_behind_it() {
     let (mut group, mut caller) = grown(3, SMALL);
     group.load(&mut caller, 800, 1500);
     group.settle();
@@ -215,7 +215,7 @@ fn r13_rot_in_what_a_start_passes_over_is_found_right_behind_it_p() {
 
 /// A missing file, and one of which only the first half is there.
 #[test]
-fn r13_a_node_that_starts_without_one_of_its_files_gets_it_back_first_p() {
+fn a_node_that_starts_without_one_of_its_files_gets_it_back_first() {
     let (mut group, caller) = grown(3, &eager());
     let node = role(&group, "follower");
     group.kill(node);
@@ -231,7 +231,7 @@ fn r13_a_node_that_starts_without_one_of_its_files_gets_it_back_first_p() {
 
 /// Two files that adjoin: neither says what the other must begin or end with. While the node runs, and before it starts.
 #[test]
-fn g131_files_that_adjoin_are_had_back_together_p() {
+fn files_that_adjoin_are_had_back_together() {
     let (mut group, caller) = grown(3, &eager());
     let node = role(&group, "follower");
     let files = [1, 2].map(|number| segment(&group, node, number));
@@ -255,7 +255,7 @@ fn g131_files_that_adjoin_are_had_back_together_p() {
 }
 
 #[test]
-fn r13_a_node_that_nobody_can_help_refuses_by_name_and_changes_nothing_p() {
+fn a_node_that_nobody_can_help_refuses_by_name_and_changes_nothing() {
     let (mut group, _caller) = grown(1, &eager());
     group.stop(0);
     let file = segment(&group, 0, 0); // far below what memory may still hold, from which a start repairs
@@ -274,7 +274,7 @@ fn r13_a_node_that_nobody_can_help_refuses_by_name_and_changes_nothing_p() {
 }
 
 #[test]
-fn r15_scrub_interval_s() {
+fn setting_scrub_interval_s() {
     // 0: nothing is read by itself.
     let set = [SMALL, &["scrub.interval_s=0"]].concat();
     let (mut group, _) = grown(1, &set);
@@ -293,7 +293,7 @@ fn r15_scrub_interval_s() {
 }
 
 #[test]
-fn r15_scrub_bytes_per_second() {
+fn setting_scrub_bytes_per_second() {
     let set = [SMALL, &["scrub.interval_s=1", "scrub.bytes_per_second=128KiB"]].concat();
     let (mut group, _) = grown(1, &set);
     let log = group.status(0).unwrap()["positions"]["commit"].as_u64().unwrap();

@@ -1,4 +1,4 @@
-//! R15: settings whose effect takes a whole node to be seen, in the same process or in one of its own; and what becomes of a
+//! Settings whose effect takes a whole node to be seen, in the same process or in one of its own; and what becomes of a
 //! node that was configured differently from the others.
 
 use std::fs;
@@ -97,7 +97,7 @@ fn segments(directory: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
-fn r15_group_name() {
+fn setting_group_name() {
     for name in ["alpha", "beta"] {
         let one = One::start(&[("group.name", name)]);
         assert_eq!(one.status()["group_name"], name);
@@ -108,7 +108,7 @@ fn r15_group_name() {
 }
 
 #[test]
-fn r15_members_name() {
+fn setting_members_name() {
     assert_eq!(One::start(&[]).status()["name"], "node-0");
     assert_eq!(One::start(&[("members.0.name", "north")]).status()["name"], "north");
 }
@@ -124,17 +124,17 @@ fn takes(key: &str) -> bool {
 }
 
 #[test]
-fn r15_members_data() {
+fn setting_members_data() {
     assert!(takes("members.0.data"));
 }
 
 #[test]
-fn r15_members_control() {
+fn setting_members_control() {
     assert!(takes("members.0.control"));
 }
 
 #[test]
-fn r15_node_data_dir() {
+fn setting_node_data_dir() {
     let elsewhere = Folder::new();
     let chosen = elsewhere.path().join("chosen");
     let one = One::start(&[("node.data_dir", chosen.to_str().unwrap())]);
@@ -143,7 +143,7 @@ fn r15_node_data_dir() {
 }
 
 #[test]
-fn r15_node_hot_dir() {
+fn setting_node_hot_dir() {
     let elsewhere = Folder::new();
     let chosen = elsewhere.path().join("chosen");
     let one = One::start(&[("node.hot_dir", chosen.to_str().unwrap())]);
@@ -152,7 +152,7 @@ fn r15_node_hot_dir() {
 }
 
 #[test]
-fn r15_node_admin_socket() {
+fn setting_node_admin_socket() {
     let elsewhere = Folder::new();
     let chosen = elsewhere.path().join("a.sock");
     let one = One::start(&[("node.admin_socket", chosen.to_str().unwrap())]);
@@ -163,7 +163,7 @@ fn r15_node_admin_socket() {
 }
 
 #[test]
-fn r15_node_stages_every() {
+fn setting_node_stages_every() {
     for (every, chosen) in [("0", 0), ("3", 4), ("1", 1)] {
         let one = One::start(&[("node.stages_every", every)]);
         (0..12).for_each(|_| drop(one.execute(10).unwrap()));
@@ -178,7 +178,7 @@ fn r15_node_stages_every() {
 }
 
 #[test]
-fn r15_group_segment_bytes() {
+fn setting_group_segment_bytes() {
     for bytes in [131_072_u64, 262_144] {
         let one = One::start(&[("group.segment_bytes", &bytes.to_string())]);
         one.execute(10).unwrap();
@@ -189,7 +189,7 @@ fn r15_group_segment_bytes() {
 }
 
 #[test]
-fn r15_group_command_bytes_max() {
+fn setting_group_command_bytes_max() {
     for bytes_max in [100, 2000] {
         let one = One::start(&[("group.command_bytes_max", &bytes_max.to_string())]);
         assert_eq!(one.execute(bytes_max).unwrap().len(), bytes_max);
@@ -212,7 +212,7 @@ fn welcomed(sessions_max: &str) -> usize {
 }
 
 #[test]
-fn r15_group_sessions_max() {
+fn setting_group_sessions_max() {
     assert_eq!(welcomed("1"), 1);
     assert_eq!(welcomed("2"), 2);
 }
@@ -226,7 +226,7 @@ fn in_flight(in_flight_max: &str) -> usize {
 }
 
 #[test]
-fn r15_group_session_in_flight_max() {
+fn setting_group_session_in_flight_max() {
     assert_eq!(in_flight("3"), 3);
     assert_eq!(in_flight("40"), 40);
 }
@@ -248,13 +248,13 @@ fn session_timeout_ms(set: &[Pair<'_>]) -> u64 {
 }
 
 #[test]
-fn r15_timing_session_timeout_min_ms() {
+fn setting_timing_session_timeout_min_ms() {
     assert_eq!(session_timeout_ms(&[]), 10_000);
     assert_eq!(session_timeout_ms(&[("timing.session_timeout_min_ms", "25000")]), 25_000);
 }
 
 #[test]
-fn r15_timing_session_timeout_max_ms() {
+fn setting_timing_session_timeout_max_ms() {
     assert_eq!(session_timeout_ms(&[("timing.session_timeout_max_ms", "4000")]), 4000);
 }
 
@@ -304,7 +304,7 @@ impl Log {
 const REPLY: usize = 600 * 1024;
 
 #[test]
-fn r15_group_session_reply_bytes() {
+fn setting_group_session_reply_bytes() {
     for (room, second) in [("1 MiB", false), ("2 MiB", true)] {
         let mut log = Log::of(&[("group.session_reply_bytes", room)]);
         assert_eq!(log.echo(1, &[REPLY, REPLY]), [true, second], "{room}");
@@ -312,7 +312,7 @@ fn r15_group_session_reply_bytes() {
 }
 
 #[test]
-fn r15_group_reply_bytes_total() {
+fn setting_group_reply_bytes_total() {
     for (room, second) in [("1 MiB", false), ("2 MiB", true)] {
         let set = [("group.reply_bytes_total", room), ("group.session_reply_bytes", "1 MiB")];
         let mut log = Log::of(&set);
@@ -334,7 +334,7 @@ fn idle_cycles(idle: &str) -> u64 {
 }
 
 #[test]
-fn r15_threads_idle() {
+fn setting_threads_idle() {
     // However little of a CPU the others leave to who burns it, sometime it shows.
     let deadline = Instant::now() + PATIENCE;
     loop {
@@ -362,7 +362,7 @@ fn core_counts_its_waits() -> bool {
 }
 
 #[test]
-fn r15_threads_own_cycles() {
+fn setting_threads_own_cycles() {
     let plain = One::start(&[]);
     plain.execute(10).unwrap();
     assert!(!core_counts_its_waits());
@@ -425,7 +425,7 @@ fn book(set: &[&str], lines: &[&str]) -> Vec<Outcome> {
 }
 
 #[test]
-fn the_limits_of_a_book_are_those_of_the_configuration_p() {
+fn the_limits_of_a_book_are_those_of_the_configuration() {
     let rest = ["new buy 10 @ 5.00 id 1", "new buy 10 @ 5.01 id 2", "new sell 20 @ 5.00 id 3"];
     let rejected = |why: Rejection| Outcome::Rejected { code: why.0 };
     let all = [Outcome::Applied; 3];
@@ -472,7 +472,7 @@ fn of_process(process: u64, line: &str) -> String {
 }
 
 #[test]
-fn threads_run_where_and_how_the_configuration_says_p() {
+fn threads_run_where_and_how_the_configuration_says() {
     let cpus = allowed_cpus();
     let (first, last) = (cpus[0], cpus[cpus.len() - 1]);
     if first == last {
@@ -529,7 +529,7 @@ fn wait_refused(group: &Group, node: usize, key: &str) {
 }
 
 #[test]
-fn a_node_with_other_constants_is_refused_by_name_and_does_no_harm_p() {
+fn a_node_with_other_constants_is_refused_by_name_and_does_no_harm() {
     let mut group = Group::start(3, "echo", SMALL);
     let mut caller = group.client("load");
     caller.load(100, 64);
@@ -575,7 +575,7 @@ fn a_node_with_other_constants_is_refused_by_name_and_does_no_harm_p() {
 
 /// Also g35_.
 #[test]
-fn a_stranger_among_blank_nodes_keeps_the_group_from_being_founded_p() {
+fn a_stranger_among_blank_nodes_keeps_the_group_from_being_founded() {
     let mut group = Group::found(3, "echo", &[SMALL, BRISK].concat());
     group.start_node(0);
     group.start_node(1);

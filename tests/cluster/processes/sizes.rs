@@ -19,7 +19,7 @@ const DESCRIPTORS: u64 = 1200;
 const CHILD: &str = "QUORATE_TEST_OF_SESSIONS";
 
 #[test]
-fn commands_of_every_size_come_back_byte_for_byte_p() {
+fn commands_of_every_size_come_back_byte_for_byte() {
     let mut group = Group::start(3, "echo", CALM);
     let mut caller = group.client("sizes");
     let mut sizes = vec![0, 1, 31, 32, 33, 1000];
@@ -55,7 +55,7 @@ fn commands_of_every_size_come_back_byte_for_byte_p() {
 }
 
 #[test]
-fn g79_a_command_that_has_become_too_long_is_refused_by_name_and_never_logged_p() {
+fn a_command_that_has_become_too_long_is_refused_by_name_and_never_logged() {
     let mut group = Group::start(3, "echo", &["group.command_bytes_max=65536"]);
     let mut caller = group.client("sizes");
     caller.call(b"short");
@@ -77,7 +77,7 @@ fn g79_a_command_that_has_become_too_long_is_refused_by_name_and_never_logged_p(
 
 /// The limit on open files is often just above a thousand: then this test runs again in a process that has more.
 #[test]
-fn a_thousand_sessions_at_once_p() {
+fn a_thousand_sessions_at_once() {
     let limits = std::fs::read_to_string("/proc/self/limits").unwrap();
     let files = limits.lines().find(|line| line.starts_with("Max open files")).unwrap();
     let limits = files.split_whitespace().filter_map(|word| word.parse::<u64>().ok());
@@ -92,7 +92,7 @@ fn a_thousand_sessions_at_once_p() {
     let mut again = Command::new("sh");
     again.args(["-c", &format!("ulimit -n {DESCRIPTORS} && exec \"$0\" \"$@\"")]);
     again.arg(std::env::current_exe().unwrap());
-    again.args(["--exact", "sizes::a_thousand_sessions_at_once_p", "--nocapture"]).env(CHILD, "1");
+    again.args(["--exact", "sizes::a_thousand_sessions_at_once", "--nocapture"]).env(CHILD, "1");
     let output = again.stdin(Stdio::null()).output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{text}\n{}", String::from_utf8_lossy(&output.stderr));

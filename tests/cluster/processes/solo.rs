@@ -51,7 +51,7 @@ fn both_vote(group: &mut Group) {
 
 /// Also g14_, g16_, g18_, g20_ and g52_.
 #[test]
-fn g16_g20_one_of_two_goes_on_as_agreed_and_the_other_one_only_when_a_person_says_so_p() {
+fn one_of_two_goes_on_as_agreed_and_the_other_one_only_when_a_person_says_so() {
     let mut group = start();
     let told = out(&group.run(0, "members", &[]));
     assert!(!told.contains("may go on alone"), "g19: nobody may by itself: {told}");
@@ -107,7 +107,7 @@ fn g16_g20_one_of_two_goes_on_as_agreed_and_the_other_one_only_when_a_person_say
 
 /// Also g15_ and g17_.
 #[test]
-fn g21_one_of_two_without_an_agreement_waits_and_a_person_lets_it_go_on_p() {
+fn one_of_two_without_an_agreement_waits_and_a_person_lets_it_go_on() {
     let mut group = start();
     let mut caller = group.client("load");
     group.load(&mut caller, 50, 64);

@@ -22,7 +22,7 @@ fn times(line: &Value, reached: &[&str], not: &[&str]) -> Vec<u64> {
 }
 
 #[test]
-fn a_command_is_traced_from_stage_to_stage_on_every_node_p() {
+fn a_command_is_traced_from_stage_to_stage_on_every_node() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM, &["node.stages_every=4"]].concat());
     let mut caller = group.client("one");
     group.load(&mut caller, 20, 100);

@@ -95,7 +95,7 @@ fn a_timer_fires_once_after_its_time_and_one_that_was_cancelled_does_not() {
 }
 
 #[test]
-fn g74_events_that_were_not_taken_and_a_timer_survive_a_restart() {
+fn events_that_were_not_taken_and_a_timer_survive_a_restart() {
     let folder = Folder::new("restart");
     let engine = folder.open();
     for text in ["one", "two", "three"] {
@@ -215,7 +215,7 @@ fn send(client: &mut HostClient, command: &[u8]) {
 
 /// R8 (events of a leader that dies are delivered by the next one, in order), and the same of timers.
 #[test]
-fn r8_a_timer_and_events_survive_a_killed_leader_p() {
+fn a_timer_and_events_survive_a_killed_leader() {
     let folder = Folder::new("killed");
     let bind = || UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let sockets: Vec<_> = (0..3).map(|_| (bind(), bind())).collect();

@@ -50,7 +50,7 @@ fn reversion(bytes: &mut [u8], version: &[u8], at: usize, block: usize, crc_at: 
 }
 
 #[test]
-fn g78_a_node_refuses_each_file_of_another_version_by_name_and_changes_nothing_p() {
+fn a_node_refuses_each_file_of_another_version_by_name_and_changes_nothing() {
     let mut group = Group::start(1, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("one");
     group.load(&mut caller, 200, 1000);
@@ -110,7 +110,7 @@ fn g78_a_node_refuses_each_file_of_another_version_by_name_and_changes_nothing_p
 }
 
 #[test]
-fn g111_a_backup_of_another_version_is_refused_by_the_tool_and_by_restore_p() {
+fn a_backup_of_another_version_is_refused_by_the_tool_and_by_restore() {
     let mut group = Group::start(1, "echo", SMALL);
     let mut caller = group.client("one");
     group.load(&mut caller, 10, 100);
@@ -137,7 +137,7 @@ fn g111_a_backup_of_another_version_is_refused_by_the_tool_and_by_restore_p() {
 }
 
 #[test]
-fn g111_frames_and_images_of_another_version_are_refused_by_name() {
+fn frames_and_images_of_another_version_are_refused_by_name() {
     let mut header = FrameHeader::new(32, Kind::Command, Term(1), Sequence(1), Timestamp(5));
     for version in [0, FRAME_VERSION + 1] {
         header.version = version.into();
@@ -159,7 +159,7 @@ fn g111_frames_and_images_of_another_version_are_refused_by_name() {
 }
 
 #[test]
-fn g111_shared_words_of_another_version_are_refused_by_name() {
+fn shared_words_of_another_version_are_refused_by_name() {
     let group = crate::group::Folder::new();
     drop(MappedWords::create(group.path()).unwrap());
     let page = fs::read(group.path().join(SHARED_WORDS_FILE)).unwrap();
@@ -177,7 +177,7 @@ fn g111_shared_words_of_another_version_are_refused_by_name() {
 
 /// Also g95_.
 #[test]
-fn g111_datagrams_and_connections_of_another_version_are_refused_by_their_number() {
+fn datagrams_and_connections_of_another_version_are_refused_by_their_number() {
     for version in [DATAGRAM_VERSION - 1, DATAGRAM_VERSION + 1] {
         let mut datagram = DatagramHeader::new_zeroed();
         datagram.magic = u16::from_le_bytes(*b"Qr").into();

@@ -38,7 +38,7 @@ fn go_on_alone(group: &mut Group, node: usize) {
 }
 
 #[test]
-fn g27_orders_wait_for_a_quorum_and_hold_once_a_person_has_brought_one_back_p() {
+fn orders_wait_for_a_quorum_and_hold_once_a_person_has_brought_one_back() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     group.load(&mut caller, 50, 64);
@@ -72,7 +72,7 @@ fn g27_orders_wait_for_a_quorum_and_hold_once_a_person_has_brought_one_back_p() 
 }
 
 #[test]
-fn e35_k7_a_diverged_node_with_the_lower_sequence_is_not_overwritten_silently_p() {
+fn a_diverged_node_with_the_lower_sequence_is_not_overwritten_silently() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     group.load(&mut caller, 50, 64);
@@ -123,7 +123,7 @@ fn recover_cut_short(group: &Group, node: usize) {
 }
 
 #[test]
-fn g120_a_recovery_that_was_cut_short_is_done_again_or_says_what_else_helps_p() {
+fn a_recovery_that_was_cut_short_is_done_again_or_says_what_else_helps() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     group.load(&mut caller, 50, 64);
@@ -158,7 +158,7 @@ fn g120_a_recovery_that_was_cut_short_is_done_again_or_says_what_else_helps_p() 
 /// Nobody else has the log: what is damaged is found by name, and a person decides what is given up. Nothing has to be started
 /// in a mode of its own for that.
 #[test]
-fn g36_an_operator_repairs_a_node_that_does_not_start_p() {
+fn an_operator_repairs_a_node_that_does_not_start() {
     let mut group = Group::start(1, "echo", SMALL);
     let mut caller = group.client("load");
     caller.load(100, 64);

@@ -57,10 +57,10 @@ fn finish(mut group: Group, mut callers: Vec<Caller>) {
 }
 
 #[test]
-fn g1_the_leader_is_lost_and_a_client_that_knows_one_other_node_goes_on_with_the_next_p() {
+fn the_leader_is_lost_and_a_client_that_knows_one_other_node_goes_on_with_the_next() {
     let mut group = Group::start(3, "echo", &[SMALL, STEADY].concat());
     assert_eq!(leader(&mut group), 0);
-    // A12: it finds the leader through a node that is none, and again when that leader is gone.
+    // It finds the leader through a node that is none, and again when that leader is gone.
     let mut caller = through(&group, 2, "one address");
     let session = caller.session();
     caller.load(100, 64);
@@ -80,7 +80,7 @@ fn g1_the_leader_is_lost_and_a_client_that_knows_one_other_node_goes_on_with_the
 }
 
 #[test]
-fn g126_a_client_finds_the_leader_through_every_node_p() {
+fn a_client_finds_the_leader_through_every_node() {
     let mut group = Group::start(3, "echo", SMALL);
     let lead = leader(&mut group);
     let callers = (0..3).map(|node| {
@@ -97,7 +97,7 @@ fn g126_a_client_finds_the_leader_through_every_node_p() {
 }
 
 #[test]
-fn g2_a_follower_is_lost_and_the_client_does_not_notice_p() {
+fn a_follower_is_lost_and_the_client_does_not_notice() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     for dead in [1, 2] {
@@ -114,7 +114,7 @@ fn g2_a_follower_is_lost_and_the_client_does_not_notice_p() {
 }
 
 #[test]
-fn r10_one_node_that_stands_still_again_and_again_stalls_nobody_p() {
+fn one_node_that_stands_still_again_and_again_stalls_nobody() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     caller.load(50, 64);
@@ -132,7 +132,7 @@ fn r10_one_node_that_stands_still_again_and_again_stalls_nobody_p() {
 
 /// Also k1_: all nodes have the same numbers for the same commands.
 #[test]
-fn g5_the_order_of_a_clients_commands_is_kept_when_the_leader_is_lost_p() {
+fn the_order_of_a_clients_commands_is_kept_when_the_leader_is_lost() {
     let mut group = Group::start(3, "sequencer", &[SMALL, STEADY].concat());
     let mut callers = vec![group.client("one"), group.client("two")];
     for round in 0..2 {
@@ -217,7 +217,7 @@ fn hand_over(group: &mut Group, from: usize, to: usize, how: &[&str]) {
 }
 
 #[test]
-fn g6_the_lead_goes_back_and_forth_three_times_p() {
+fn the_lead_goes_back_and_forth_three_times() {
     let mut group = Group::start(2, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     let session = caller.session();
@@ -235,7 +235,7 @@ fn g6_the_lead_goes_back_and_forth_three_times_p() {
 }
 
 #[test]
-fn g7_the_lead_goes_to_a_chosen_node_three_times_p() {
+fn the_lead_goes_to_a_chosen_node_three_times() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     for (from, to) in [(0, 2), (2, 1), (1, 0)] {
@@ -249,7 +249,7 @@ fn g7_the_lead_goes_to_a_chosen_node_three_times_p() {
 }
 
 #[test]
-fn g8_the_lead_is_handed_over_under_load_with_no_client_error_p() {
+fn the_lead_is_handed_over_under_load_with_no_client_error() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let loads = ["one", "two", "three"].map(|name| Load::start(&group, name));
     for (from, to) in [(0, 1), (1, 2), (2, 0), (0, 2), (2, 1), (1, 0)] {
@@ -262,7 +262,7 @@ fn g8_the_lead_is_handed_over_under_load_with_no_client_error_p() {
         load.goes_on();
     }
     let callers: Vec<_> = loads.into_iter().map(Load::end).collect();
-    // G125: their sessions went along.
+    // Their sessions went along.
     for caller in &callers {
         assert_eq!(caller.host.client.session(), Some(caller.session()));
         assert_in_order(caller);
@@ -271,7 +271,7 @@ fn g8_the_lead_is_handed_over_under_load_with_no_client_error_p() {
 }
 
 #[test]
-fn g125_sessions_and_unanswered_commands_survive_a_transfer_p() {
+fn sessions_and_unanswered_commands_survive_a_transfer() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let mut callers: Vec<_> = (0..8).map(|n| group.client(&format!("client-{n}"))).collect();
     let sessions: Vec<_> = callers.iter().map(Caller::session).collect();
@@ -299,7 +299,7 @@ fn g125_sessions_and_unanswered_commands_survive_a_transfer_p() {
 
 /// Also g28_.
 #[test]
-fn g10_wrong_targets_of_a_transfer_are_refused_by_name_and_nothing_changes_p() {
+fn wrong_targets_of_a_transfer_are_refused_by_name_and_nothing_changes() {
     let set = ["members.2.priority=0", "members.4.observer=true"];
     let mut group = Group::start(5, "echo", &[SMALL, CALM, &set].concat());
     let mut caller = group.client("load");

@@ -32,7 +32,7 @@ fn join(group: &mut Group) -> usize {
 }
 
 #[test]
-fn a_group_of_three_grows_to_five_under_load_and_survives_two_losses_p() {
+fn a_group_of_three_grows_to_five_under_load_and_survives_two_losses() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     group.load(&mut caller, 500, 64);
@@ -69,7 +69,7 @@ fn a_group_of_three_grows_to_five_under_load_and_survives_two_losses_p() {
 
 /// Nobody has to wait for a time-out, whoever is asked.
 #[test]
-fn g43_the_leader_itself_is_removed_and_hands_the_lead_over_first_p() {
+fn the_leader_itself_is_removed_and_hands_the_lead_over_first() {
     let mut group = Group::start(4, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     group.load(&mut caller, 50, 64);
@@ -92,7 +92,7 @@ fn g43_the_leader_itself_is_removed_and_hands_the_lead_over_first_p() {
 
 /// Also g49_: its log may never say so, as nobody sends it anything any more.
 #[test]
-fn a_node_that_is_removed_while_it_runs_is_told_so_p() {
+fn a_node_that_is_removed_while_it_runs_is_told_so() {
     for transport in ["transport.kind=unicast", "transport.kind=auto"] {
         let mut group = Group::start(3, "echo", &[SMALL, CALM, &[transport]].concat());
         let removed = (leader(&mut group) + 1) % 3;
@@ -109,7 +109,7 @@ fn a_node_that_is_removed_while_it_runs_is_told_so_p() {
 }
 
 #[test]
-fn g106_a_dead_node_is_replaced_and_does_no_harm_when_it_comes_back_p() {
+fn a_dead_node_is_replaced_and_does_no_harm_when_it_comes_back() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     group.load(&mut caller, 100, 64);

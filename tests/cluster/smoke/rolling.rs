@@ -42,7 +42,7 @@ fn whole(statuses: &[Value]) -> bool {
 }
 
 #[test]
-fn a13_a_loaded_group_is_restarted_node_by_node_with_no_client_error_p() {
+fn a_loaded_group_is_restarted_node_by_node_with_no_client_error() {
     let mut group = Group::start(3, "echo", CALM);
     let callers = [group.client("one"), group.client("two")];
     let sessions = callers.each_ref().map(Caller::session);

@@ -37,7 +37,7 @@ fn wait_for(group: &Group, node: usize, good: impl Fn(&[PathBuf]) -> bool) -> Ve
 }
 
 #[test]
-fn r6_a_node_that_starts_from_a_snapshot_has_the_same_state_and_says_so_p() {
+fn a_node_that_starts_from_a_snapshot_has_the_same_state_and_says_so() {
     let mut group = Group::start(3, "echo", &[SMALL, &["group.state_hash_interval=16"]].concat());
     let mut caller = group.client("one");
     caller.load(200, 300);
@@ -64,7 +64,7 @@ fn r6_a_node_that_starts_from_a_snapshot_has_the_same_state_and_says_so_p() {
 }
 
 #[test]
-fn r14_a_damaged_snapshot_is_kept_aside_and_the_node_starts_from_the_older_one_p() {
+fn a_damaged_snapshot_is_kept_aside_and_the_node_starts_from_the_older_one() {
     let mut group = Group::start(1, "book", SMALL);
     let mut caller = group.client("one");
     load_orders(&mut caller, 50);
@@ -100,7 +100,7 @@ fn load_orders(caller: &mut Caller, count: u64) {
 }
 
 #[test]
-fn r15_snapshot_interval_bytes() {
+fn setting_snapshot_interval_bytes() {
     let set = [SMALL, &["snapshot.interval_bytes=65536"]].concat();
     let mut group = Group::start(1, "echo", &set);
     let mut caller = group.client("one");
@@ -120,7 +120,7 @@ fn r15_snapshot_interval_bytes() {
 }
 
 #[test]
-fn r15_snapshot_kept() {
+fn setting_snapshot_kept() {
     let set = [SMALL, &["snapshot.kept=3"]].concat();
     let mut group = Group::start(1, "echo", &set);
     let mut caller = group.client("one");
@@ -139,7 +139,7 @@ fn r15_snapshot_kept() {
 }
 
 #[test]
-fn r15_snapshot_bytes_per_second() {
+fn setting_snapshot_bytes_per_second() {
     let took = |rate: &str| {
         let rate = format!("snapshot.bytes_per_second={rate}");
         let set = [SMALL, &[rate.as_str()]].concat();

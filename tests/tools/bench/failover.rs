@@ -32,7 +32,7 @@ fn bench(folder: &Folder, arguments: &[&str]) -> Output {
 }
 
 #[test]
-fn a12_every_trouble_is_got_over_and_its_outage_told() {
+fn every_trouble_is_got_over_and_its_outage_told() {
     let folder = Folder::new("report");
     let output = bench(&folder, &["--rounds", "1", "--rate", "300", "--json"]);
     let talk = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -55,7 +55,7 @@ fn a12_every_trouble_is_got_over_and_its_outage_told() {
 }
 
 #[test]
-fn d8_r1_a_leader_that_is_cut_off_is_got_over_and_its_outage_told() {
+fn a_leader_that_is_cut_off_is_got_over_and_its_outage_told() {
     if !crate::programs::installed("ip") {
         return;
     }

@@ -180,7 +180,7 @@ fn an_orderly_stop_tells_how_far_the_log_is_committed() {
 }
 
 #[test]
-fn d14_beside_a_live_node_only_what_it_shares_as_committed_is_shown() {
+fn beside_a_live_node_only_what_it_shares_as_committed_is_shown() {
     let (folder, made) = (Folder::new(), Log::with_commands(20));
     made.write(&folder.0, made.tail.position);
     let tier = folder.0.join("tier");

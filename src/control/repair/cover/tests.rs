@@ -78,7 +78,7 @@ fn gives_up(repairs: &mut Repairs, why: &NotRepaired) {
 }
 
 #[test]
-fn d17_what_all_have_let_go_is_covered_by_an_own_snapshot_or_by_one_that_a_node_gives() {
+fn what_all_have_let_go_is_covered_by_an_own_snapshot_or_by_one_that_a_node_gives() {
     let mut repairs = asking();
     all_gone(&mut repairs);
     let said = outputs(&mut repairs);

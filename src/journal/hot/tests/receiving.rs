@@ -166,7 +166,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
     #[test]
-    fn d13_any_order_loss_duplication_and_corruption_gives_the_senders_bytes(
+    fn any_order_loss_duplication_and_corruption_gives_the_senders_bytes(
         lengths in prop::collection::vec(
             prop_oneof![6 => 0_usize..300, 2 => 300_usize..3000, 1 => 20_000_usize..40_000], 1..120),
         sizes in prop::collection::vec(1_usize..1400, 1..20),

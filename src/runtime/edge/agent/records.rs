@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn e31_a_change_holds_at_once_outlives_a_restart_and_ends_as_the_group_says() {
+    fn a_change_holds_at_once_outlives_a_restart_and_ends_as_the_group_says() {
         let folder = TestDirectory::new("edge-changes");
         let module = ModuleRecord {
             system: Text::new("room").expect("short"),

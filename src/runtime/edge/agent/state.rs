@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn e14_what_is_written_down_is_read_and_damage_is_nothing() {
+    fn what_is_written_down_is_read_and_damage_is_nothing() {
         let records = [None, Some(Side::Edge), Some(Side::Master)].into_iter().flat_map(|owner| {
             let of = |alone, profile| SiteRecord { epoch: Epoch(9), owner, alone, profile };
             [of(false, Profile::Seed), of(true, Profile::Sticky), of(false, Profile::Strict(60))]

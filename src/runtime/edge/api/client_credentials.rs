@@ -245,7 +245,7 @@ mod tests {
     use crate::types::GroupId;
 
     #[test]
-    fn e30_a_client_is_vouched_for_and_keeps_where_it_was_pointed_last() {
+    fn a_client_is_vouched_for_and_keeps_where_it_was_pointed_last() {
         let folder = TestDirectory::new("client-file");
         let at = |name: &str| folder.path().join(name);
         let key = draw_location_secret(&at("secret")).expect("a new file");

@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn e12_e41_a_guard_refuses_what_is_lower_also_after_a_restart_and_whoever_has_no_key() {
+    fn a_guard_refuses_what_is_lower_also_after_a_restart_and_whoever_has_no_key() {
         let folder = TestDirectory::new("guard");
         let state = folder.path().join("guard.state");
         let group = draw_guard_key().expect("random numbers");

@@ -433,7 +433,7 @@ mod tests {
 
     /// As many locations as fit have as many tasks open as each may have.
     #[test]
-    fn e23_a_leader_keeps_so_many_tasks_and_takes_others_when_those_are_forgotten() {
+    fn a_leader_keeps_so_many_tasks_and_takes_others_when_those_are_forgotten() {
         let mut desk = Desk(LocationDesk::of(Locations::default()), 0);
         let full = TASKS_MAX / CALLS_MAX;
         for number in 0..=full {

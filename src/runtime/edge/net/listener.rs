@@ -555,7 +555,7 @@ mod tests {
     use crate::runtime::edge::net::secret::LocationSecret;
 
     #[test]
-    fn e29_a_client_is_let_in_whom_the_location_vouches_for_until_its_time_is_over() {
+    fn a_client_is_let_in_whom_the_location_vouches_for_until_its_time_is_over() {
         let [location, other, own] = [1, 2, 3].map(|seed| LocationSecret::new([seed; 32]).unwrap());
         let id = |text| RecordId::new(text).unwrap();
         let hail = |until_s, by: &LocationSecret, challenge: &[u8; 32]| {

@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn e28_two_listen_to_one_module_each_at_its_own_pace() {
+    fn two_listen_to_one_module_each_at_its_own_pace() {
         let mut said = Said::default();
         let (mut quick, mut slow) = (String::new(), String::new());
         said.push(b"it begins\n");

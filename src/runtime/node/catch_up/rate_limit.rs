@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn k2_those_who_catch_up_come_closer_at_the_rate_however_fast_the_log_grows() {
+    fn those_who_catch_up_come_closer_at_the_rate_however_fast_the_log_grows() {
         const RATE: u64 = 16 << 20;
         for (takers, growth) in [(1, 1 << 20), (1, 200 << 20), (3, 50 << 20)] {
             let mut pace = Pace::new(RATE);

@@ -53,7 +53,7 @@ fn sent_ahead(window: &str) -> u64 {
 }
 
 #[test]
-fn r15_group_window_bytes() {
+fn setting_group_window_bytes() {
     for window in [6144_u64, 16_384] {
         let ahead = sent_ahead(&window.to_string());
         assert!(ahead <= window && ahead > window - 2048, "{ahead} of {window}");
@@ -71,13 +71,13 @@ fn commits(set: &[Pair<'_>], stalled: &[usize]) -> bool {
 }
 
 #[test]
-fn r15_group_durability_leader() {
+fn setting_group_durability_leader() {
     assert!(commits(&[("group.durability.leader", "memory")], &[0]));
     assert!(!commits(&[("group.durability.leader", "disk")], &[0]));
 }
 
 #[test]
-fn r15_group_durability_follower() {
+fn setting_group_durability_follower() {
     assert!(commits(&[("group.durability.follower", "memory")], &[1, 2]));
     assert!(!commits(&[("group.durability.follower", "disk")], &[1, 2]));
     assert!(commits(&[("group.durability.follower", "disk")], &[1]), "one of them is enough");
@@ -102,7 +102,7 @@ fn hashes(interval: &str) -> usize {
 }
 
 #[test]
-fn r15_group_state_hash_interval() {
+fn setting_group_state_hash_interval() {
     assert_eq!(hashes("4"), 16);
     assert_eq!(hashes("32"), 2);
 }
@@ -119,7 +119,7 @@ fn idle_datagrams(heartbeat_ms: &str) -> u64 {
 }
 
 #[test]
-fn r15_timing_heartbeat_ms() {
+fn setting_timing_heartbeat_ms() {
     let (often, seldom) = (idle_datagrams("5"), idle_datagrams("50"));
     // To each of two, and what they answer.
     assert!((250..=600).contains(&often) && (40..=90).contains(&seldom), "{often} {seldom}");
@@ -141,7 +141,7 @@ fn believes_ns(timeout_ms: &str) -> u64 {
 const RESTING_NS: u64 = 35 * Nanos::MILLISECOND;
 
 #[test]
-fn r15_timing_leader_timeout_ms() {
+fn setting_timing_leader_timeout_ms() {
     for timeout in [50, 450] {
         let ns = believes_ns(&timeout.to_string());
         let timeout_ns = timeout * Nanos::MILLISECOND;
@@ -150,7 +150,7 @@ fn r15_timing_leader_timeout_ms() {
 }
 
 #[test]
-fn r15_transport_client_pool_bytes() {
+fn setting_transport_client_pool_bytes() {
     // What becomes of traffic that the pool has no room for: tests/api/library/client_lanes.rs.
     for (text, bytes) in [("8 MiB", 8 << 20), ("32 MiB", 32 << 20)] {
         let world = unled(&[("transport.client_pool_bytes", text)]);

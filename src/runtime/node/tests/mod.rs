@@ -1,4 +1,4 @@
-//! R15: what a setting does, from the configuration to the part that it changes. What takes a whole node stands in
+//! What a setting does, from the configuration to the part that it changes. What takes a whole node stands in
 //! `tests/cluster/processes/settings.rs`.
 
 mod cores;
@@ -77,7 +77,7 @@ fn leader(set: &[Pair<'_>]) -> NodeId {
 }
 
 #[test]
-fn r15_members_priority() {
+fn setting_members_priority() {
     assert_eq!(leader(&[]), NodeId(0), "of equals the first");
     assert_eq!(leader(&[("members.0.priority", "0")]), NodeId(1), "0 never leads");
     assert_eq!(leader(&[("members.2.priority", "3"), ("members.1.priority", "2")]), NodeId(2));
@@ -88,7 +88,7 @@ fn r15_members_priority() {
 }
 
 #[test]
-fn r15_members_observer() {
+fn setting_members_observer() {
     assert_eq!(leader(&[("members.0.observer", "true")]), NodeId(1), "an observer never leads");
     let most = [("members.2.observer", "true"), ("members.2.priority", "9")];
     assert_eq!(leader(&most), NodeId(0), "whatever its priority");
@@ -108,7 +108,7 @@ fn r15_members_observer() {
 }
 
 #[test]
-fn r15_members_id() {
+fn setting_members_id() {
     let members = addresses(3);
     let of =
         |set: &[Pair<'_>]| layers(0, &members, set).check().map_err(|errors| errors.to_string());
@@ -136,7 +136,7 @@ fn batches(set: &[Pair<'_>]) -> Vec<u64> {
 }
 
 #[test]
-fn r15_sync_batch_bytes_max() {
+fn setting_sync_batch_bytes_max() {
     let whole = batches(&[]);
     assert_eq!(whole.len(), 1);
     let parts = batches(&[("sync.batch_bytes_max", "4096")]);
@@ -160,7 +160,7 @@ fn delays(rung: &str, delay_us: &str) -> [u64; 2] {
 }
 
 #[test]
-fn r15_sync_group_delay_us() {
+fn setting_sync_group_delay_us() {
     assert_eq!(delays("disk", "0"), [0, 0], "who waits for the disk is not kept waiting");
     for delay in [0, 3000, 20_000] {
         // What the sync thread does with them: nothing is written before the first byte is that old.

@@ -74,7 +74,7 @@ fn sent(set: &[Pair<'_>], bytes: usize) -> u64 {
 }
 
 #[test]
-fn r15_transport_kind() {
+fn setting_transport_kind() {
     let group = multicast_group("239.255.78.1");
     let with = |kind| sent(&[("transport.kind", kind), ("transport.group", &group)], 100);
     assert_eq!((with("unicast"), with("multicast")), (2, 1));
@@ -84,7 +84,7 @@ fn r15_transport_kind() {
 }
 
 #[test]
-fn r15_transport_group() {
+fn setting_transport_group() {
     let members = addresses(3);
     let [one, two] = ["239.255.78.2", "239.255.78.3"].map(multicast_group);
     let with = |node, group: &str| {
@@ -98,7 +98,7 @@ fn r15_transport_group() {
 }
 
 #[test]
-fn r15_transport_source_specific() {
+fn setting_transport_source_specific() {
     for (source_specific, expected) in [("false", vec![5]), ("true", vec![])] {
         let group = multicast_group("232.78.1.1");
         let members: Vec<SocketAddr> = ["127.0.0.1", "127.0.0.2", "127.0.0.3"]
@@ -122,7 +122,7 @@ fn r15_transport_source_specific() {
 }
 
 #[test]
-fn r15_transport_interface() {
+fn setting_transport_interface() {
     let members = addresses(1);
     let group = multicast_group("239.255.78.4");
     let with = |interface| {
@@ -140,7 +140,7 @@ fn r15_transport_interface() {
 }
 
 #[test]
-fn r15_transport_ttl() {
+fn setting_transport_ttl() {
     for ttl in [0, 1, 9] {
         let members = addresses(1);
         let group = multicast_group("239.255.78.5");
@@ -156,7 +156,7 @@ fn r15_transport_ttl() {
 }
 
 #[test]
-fn r15_transport_datagram_bytes() {
+fn setting_transport_datagram_bytes() {
     for bytes in [256, 1408, 8000] {
         let each = bytes - DATAGRAM_HEADER_BYTES;
         let datagrams = sent(&[("transport.datagram_bytes", &bytes.to_string())], 10_000);
@@ -165,7 +165,7 @@ fn r15_transport_datagram_bytes() {
 }
 
 #[test]
-fn r15_transport_socket_buffer_bytes() {
+fn setting_transport_socket_buffer_bytes() {
     for bytes in [8192, 65_536] {
         let [network] = opened::<1>(&[("transport.socket_buffer_bytes", &bytes.to_string())]);
         let data = network.descriptors().next().expect("the data socket");
@@ -177,7 +177,7 @@ fn r15_transport_socket_buffer_bytes() {
 }
 
 #[test]
-fn r15_transport_gso() {
+fn setting_transport_gso() {
     let calls = |gso| {
         let mut networks = opened::<2>(&[("transport.gso", gso)]);
         send(&mut networks[0], 0, 0, 40 * 1344);
@@ -196,7 +196,7 @@ fn r15_transport_gso() {
 }
 
 #[test]
-fn r15_threads_busy_poll_us() {
+fn setting_threads_busy_poll_us() {
     let [none] = opened::<1>(&[]);
     let busy_poll =
         |network: &UdpNetwork| network.option(libc::SOL_SOCKET, libc::SO_BUSY_POLL).ok();
@@ -226,7 +226,7 @@ fn through(set: &[Pair<'_>]) -> Vec<u64> {
 }
 
 #[test]
-fn r15_faults_loss() {
+fn setting_faults_loss() {
     assert_eq!(through(&[]), (0..100).collect::<Vec<_>>());
     assert_eq!(through(&[("faults.loss", "1")]), [0_u64; 0]);
     let half = through(&[("faults.loss", "0.5")]).len();
@@ -234,13 +234,13 @@ fn r15_faults_loss() {
 }
 
 #[test]
-fn r15_faults_duplicate() {
+fn setting_faults_duplicate() {
     let twice = through(&[("faults.duplicate", "1")]);
     assert_eq!(twice.len(), 200);
 }
 
 #[test]
-fn r15_faults_corrupt() {
+fn setting_faults_corrupt() {
     let arrived = |share| {
         let mut networks = opened::<2>(&[("faults.corrupt", share)]);
         send(&mut networks[0], 0, 0, 10);
@@ -254,7 +254,7 @@ fn r15_faults_corrupt() {
 }
 
 #[test]
-fn r15_faults_delay_ms() {
+fn setting_faults_delay_ms() {
     for delay in [0, 40] {
         let mut networks = opened::<2>(&[("faults.delay_ms", &delay.to_string())]);
         let start = Instant::now();
@@ -271,7 +271,7 @@ fn r15_faults_delay_ms() {
 }
 
 #[test]
-fn r15_faults_reorder_ms() {
+fn setting_faults_reorder_ms() {
     let mixed = through(&[("faults.reorder_ms", "20")]);
     assert!(!mixed.is_sorted(), "{mixed:?}");
     let mut sorted = mixed;
@@ -280,7 +280,7 @@ fn r15_faults_reorder_ms() {
 }
 
 #[test]
-fn r15_faults_seed() {
+fn setting_faults_seed() {
     let lost = |seed| through(&[("faults.loss", "0.5"), ("faults.seed", seed)]);
     let first = lost("5");
     assert_eq!(first, lost("5"));

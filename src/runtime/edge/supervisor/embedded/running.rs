@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn e23_a_task_that_is_cancelled_while_it_waits_is_not_done_and_ends_once() {
+    fn a_task_that_is_cancelled_while_it_waits_is_not_done_and_ends_once() {
         let ((news, told), (to, wanted)) = (bounded(8), bounded(8));
         let owner = Owner::new(news, Arc::new(parking().expect("a descriptor").1));
         for number in [1, 2] {
