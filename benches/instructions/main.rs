@@ -19,12 +19,12 @@ use std::process::{Command, ExitCode};
 
 use operations::{OPERATIONS, Operation};
 
-/// An operation may take so much more than the page says, percent. The other way it may go: the page then wants a new figure.
+/// How far a count may exceed the documented one, in percent. A lower count passes.
 const TOLERANCE_PERCENT: f64 = 3.0;
-/// Smaller changes are not worth a line.
+/// Smaller changes are not printed.
 const TOLD_PERCENT: f64 = 1.0;
 /// The page with the figures.
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/PERFORMANCE.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/performance.md");
 /// Begins the line of the page that names the compiler.
 const COUNTED_WITH: &str = "Counted with ";
 const USAGE: &str = "usage: cargo count [--check | --plant PERCENT | --run OPERATION TIMES]";
@@ -62,7 +62,7 @@ fn main() -> ExitCode {
 /// What callgrind runs: one operation, so many times.
 fn run(name: &str, times: &str) -> Result<(), String> {
     let operation = OPERATIONS.iter().find(|operation| operation.name == name);
-    let operation = operation.ok_or_else(|| format!("there is no operation {name:?}"))?;
+    let operation = operation.ok_or_else(|| format!("unknown operation {name:?}"))?;
     (operation.run)(times.parse().map_err(|error| format!("{times:?}: {error}"))?);
     Ok(())
 }
@@ -73,7 +73,7 @@ fn compare(planted: u64, good: &dyn Fn(f64) -> bool) -> Result<bool, String> {
     let page = std::fs::read_to_string(PAGE).map_err(|error| format!("{PAGE}: {error}"))?;
     let known = Known::parse(&page)?;
     let compiler = compiler();
-    println!("{COUNTED_WITH}{compiler}.\n\n| operation | instructions | |\n|---|---:|---|");
+    println!("{COUNTED_WITH}{compiler}.\n\n| Operation | Instructions | Work |\n|---|---:|---|");
     let (mut all_good, mut changes) = (true, Vec::new());
     for operation in OPERATIONS {
         let count = operation.count(planted)?;
@@ -90,16 +90,16 @@ fn compare(planted: u64, good: &dyn Fn(f64) -> bool) -> Result<bool, String> {
     }
     if let Some(name) = known.counts.keys().find(|name| OPERATIONS.iter().all(|o| o.name != *name))
     {
-        return Err(format!("{PAGE} has a row `{name}`, which is no operation"));
+        return Err(format!("{PAGE} has a row `{name}`, but there is no such operation"));
     }
     println!("\n{}", changes.join("\n"));
     if known.compiler != compiler {
-        println!("NOT COMPARED: the page's figures are of {}", known.compiler);
+        println!("NOT COMPARED: the documented counts are for {}", known.compiler);
     } else if !all_good && planted > 0 {
-        println!("*** {planted} % more were not noticed");
+        println!("*** the planted {planted} % increase was not detected");
     } else if !all_good {
         println!(
-            "*** more than {TOLERANCE_PERCENT} % slower. If that is worth it, say why, and put these rows into {PAGE}"
+            "*** more than {TOLERANCE_PERCENT} % slower. If that is intended, copy these rows into {PAGE} and explain it in the commit"
         );
     }
     Ok(all_good)
@@ -124,7 +124,7 @@ impl Known {
             let name = cells.next()?.trim_matches('`').to_owned();
             Some((name, cells.next()?.parse().ok().filter(|&count: &f64| count > 0.0)?))
         };
-        let counts = rows.map(|line| row(line).ok_or_else(|| format!("{PAGE}: a row like {line}")));
+        let counts = rows.map(|line| row(line).ok_or_else(|| format!("{PAGE}: cannot parse the row {line}")));
         let counts = counts.collect::<Result<_, _>>()?;
         Ok(Self { compiler: compiler.trim_end_matches('.').to_owned(), counts })
     }

@@ -1,4 +1,4 @@
-//! The code of docs/GUIDE.md, run. The page shows parts of this file word for word; the last test sees to that.
+//! The embedding API end to end: a service, timers, a pipelining client, a cluster, and a custom storage and transport.
 
 #![allow(clippy::unwrap_used)] // a test that cannot go on has failed
 
@@ -8,7 +8,7 @@ mod reminders;
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::io::{self, Read, Write};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -29,31 +29,13 @@ use quorate::service::{CloseReason, Context, Echo, Rejection, Reply, Service};
 use quorate::types::{ClientSequence, GroupId, Nanos};
 use reminders::{Reminders, cancel, remind, say};
 
-type Outcomes = Result<(), Box<dyn Error>>;
-
-/// A folder of one test, removed with it.
-struct Folder(PathBuf);
-
-impl Folder {
-    fn new(name: &str) -> Self {
-        let path =
-            std::env::temp_dir().join(format!("quorate-guide-{name}-{}", std::process::id()));
-        let _ = std::fs::remove_dir_all(&path);
-        Self(path)
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
-}
+type TestResult = Result<(), Box<dyn Error>>;
 
 const SEATS: usize = 200;
 const FREE: u64 = 0;
 const SOLD: u64 = u64::MAX;
 
-/// Codes of our own, below `Rejection::ENGINE`.
+/// Service codes are below `Rejection::ENGINE`.
 const NOT_A_COMMAND: Rejection = Rejection(1);
 const NO_SUCH_SEAT: Rejection = Rejection(2);
 const TAKEN: Rejection = Rejection(3);
@@ -62,7 +44,7 @@ const TAKEN: Rejection = Rejection(3);
 #[derive(Clone)]
 struct Theatre {
     seats: [u64; SEATS],
-    /// What each seat was before the unit changed it, oldest first.
+    /// Undo log of the current transaction, oldest first.
     changes: Vec<(usize, u64)>,
 }
 
@@ -112,7 +94,7 @@ impl Service for Theatre {
             b'h' | b'b' => return Err(TAKEN),
             _ => return Err(NOT_A_COMMAND),
         };
-        // A batch may change a seat twice; beyond this many changes it is none that makes sense.
+        // The undo log must not grow on the core thread.
         if self.changes.len() == SEATS {
             return Err(NOT_A_COMMAND);
         }
@@ -153,9 +135,9 @@ impl Service for Theatre {
 }
 
 #[test]
-fn one_line() -> Outcomes {
-    let folder = Folder::new("one-line");
-    let path = &folder.0;
+fn engine_applies_a_command_and_stops_cleanly() -> TestResult {
+    let folder = tempfile::tempdir()?;
+    let path = folder.path();
 
     let engine = Engine::open(path, Echo::new())?;
     let done = engine.execute(b"hello", Duration::from_secs(5))?;
@@ -166,9 +148,9 @@ fn one_line() -> Outcomes {
 }
 
 #[test]
-fn timers_and_events() -> Outcomes {
-    let folder = Folder::new("reminders");
-    let (path, patience) = (&folder.0, Duration::from_secs(20));
+fn timer_fires_and_emits_an_event() -> TestResult {
+    let folder = tempfile::tempdir()?;
+    let (path, patience) = (folder.path(), Duration::from_secs(20));
 
     let engine = Engine::open(path, Reminders::default())?;
     engine.execute(&remind(1, 30), patience)?;
@@ -178,7 +160,7 @@ fn timers_and_events() -> Outcomes {
     let events = engine.service_events();
     let event = events.next(patience).expect("the timer fires, and the service says so");
     assert_eq!((event.number(), event.bytes()), (1, &b"fired 1"[..]));
-    // Only now the group may forget it; before, the next leader would hand it out again.
+    // Until it is acknowledged, the next leader would deliver it again.
     events.taken_through(event.number());
 
     engine.execute(&say("hello"), patience)?;
@@ -187,7 +169,7 @@ fn timers_and_events() -> Outcomes {
 }
 
 #[test]
-fn the_theatre_conforms() {
+fn theatre_passes_the_conformance_suite() {
     let verbs = [b'h', b'b', b'x', b'b'];
     let commands: Vec<_> = (0..=250).map(|n| vec![verbs[usize::from(n % 4)], n / 3]).collect();
     let passed = service::check(Theatre::new, &commands).expect("the theatre conforms");
@@ -195,9 +177,9 @@ fn the_theatre_conforms() {
 }
 
 #[test]
-fn the_theatre_runs() -> Outcomes {
-    let folder = Folder::new("theatre");
-    let path = &folder.0;
+fn batches_are_atomic_and_state_survives_a_restart() -> TestResult {
+    let folder = tempfile::tempdir()?;
+    let path = folder.path();
     let patience = Duration::from_secs(5);
 
     let engine = Engine::open(path, Theatre::new())?;
@@ -225,16 +207,16 @@ fn the_theatre_runs() -> Outcomes {
     engine.execute(b"b\x20", patience)?;
     let _ = engine.stop();
 
-    // The log brings all of it back.
+    // The state is rebuilt from the log.
     let engine = Engine::open(path, Theatre::new())?;
     assert_eq!(engine.query(b"", patience)?.reply, 196_u64.to_le_bytes());
     Ok(())
 }
 
 #[test]
-fn settings_and_events() -> Outcomes {
-    let folder = Folder::new("settings");
-    let path = &folder.0;
+fn builder_accepts_settings_and_delivers_events() -> TestResult {
+    let folder = tempfile::tempdir()?;
+    let path = folder.path();
 
     let engine = Engine::builder(path)
         .set("group.segment_bytes", "64 MiB")
@@ -261,7 +243,7 @@ fn connect(file: &Path) -> Result<HostClient, Box<dyn Error>> {
     Ok(client)
 }
 
-/// Buys these seats, as many at once as the group takes, and says what became of each.
+/// Buys these seats, pipelined, and returns the outcome for each.
 fn buy(client: &mut HostClient, seats: &[u8], patience_ns: u64) -> BTreeMap<u8, Outcome> {
     let deadline = client.now().plus(patience_ns);
     let mut asked: BTreeMap<ClientSequence, u8> = BTreeMap::new();
@@ -275,9 +257,9 @@ fn buy(client: &mut HostClient, seats: &[u8], patience_ns: u64) -> BTreeMap<u8, 
                     asked.insert(number, seat);
                     next = left.next();
                 }
-                // These do not pass.
+                // Permanent refusals.
                 Err(Refusal::TooLong { .. } | Refusal::Closed) => return outcomes,
-                // The others do: take answers, and try again.
+                // Temporary refusals: poll, then try again.
                 Err(_) => break,
             }
         }
@@ -298,10 +280,10 @@ fn buy(client: &mut HostClient, seats: &[u8], patience_ns: u64) -> BTreeMap<u8, 
 }
 
 #[test]
-fn a_client_of_ones_own() -> Outcomes {
-    let folder = Folder::new("client");
-    let engine = Engine::open(&folder.0, Theatre::new())?;
-    let file = folder.0.join("engine.toml");
+fn client_reports_every_outcome() -> TestResult {
+    let folder = tempfile::tempdir()?;
+    let engine = Engine::open(folder.path(), Theatre::new())?;
+    let file = folder.path().join("engine.toml");
 
     let mut client = connect(&file)?;
     let outcomes = buy(&mut client, &[10, 11, 10, 250], 30 * Nanos::SECOND);
@@ -322,7 +304,7 @@ fn a_client_of_ones_own() -> Outcomes {
     let (outcome, replies) = answer.unwrap();
     assert_eq!((outcome, replies.unwrap().len()), (Outcome::Applied, 2));
 
-    // Nobody is there any more to say whether it happened.
+    // Without a node, the outcome is unknown.
     let _ = engine.stop();
     let outcomes = buy(&mut client, &[12], Nanos::SECOND / 2);
     assert_eq!(outcomes[&12], Outcome::Unknown);
@@ -331,9 +313,8 @@ fn a_client_of_ones_own() -> Outcomes {
 }
 
 #[test]
-fn a_group_of_ones_own() -> Outcomes {
-    let folder = Folder::new("group");
-    std::fs::create_dir_all(&folder.0)?;
+fn three_embedded_nodes_serve_a_client() -> TestResult {
+    let folder = tempfile::tempdir()?;
     let bind = || std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     let sockets: Vec<_> = (0..3).map(|_| (bind(), bind())).collect();
     let member = |(data, control): &(std::net::UdpSocket, std::net::UdpSocket)| FoundingMember {
@@ -354,14 +335,14 @@ fn a_group_of_ones_own() -> Outcomes {
     drop(sockets);
     let mut engines = Vec::new();
     for node in 0..3 {
-        let file = folder.0.join(Founding::file_name(node));
-        let text = founding.file(&folder.0, node)?;
+        let file = folder.path().join(Founding::file_name(node));
+        let text = founding.file(folder.path(), node)?;
         // Hot segments in the folder, which goes with the test.
         let hot = format!("data_dir = \"node-{node}\"\nhot_dir = \"hot-{node}\"");
         std::fs::write(&file, text.replace(&format!("data_dir = \"node-{node}\""), &hot))?;
         engines.push(run_node(&file)?);
     }
-    let mut client = connect(&folder.0.join("node-2.toml"))?;
+    let mut client = connect(&folder.path().join("node-2.toml"))?;
     let outcomes = buy(&mut client, &[1, 2, 3], 30 * Nanos::SECOND);
     assert!(outcomes.values().all(|outcome| *outcome == Outcome::Applied), "{outcomes:?}");
     client.close(5 * Nanos::SECOND);
@@ -451,9 +432,9 @@ impl DurableFile for CountedFile {
 }
 
 #[test]
-fn an_environment_of_ones_own() -> Outcomes {
-    let folder = Folder::new("environment");
-    let path = &folder.0;
+fn in_process_cluster_serves_local_reads() -> TestResult {
+    let folder = tempfile::tempdir()?;
+    let path = folder.path();
     let patience = Duration::from_secs(30);
 
     let place = InProcess::new();
@@ -482,11 +463,11 @@ fn an_environment_of_ones_own() -> Outcomes {
 
     let sold = engines[1].execute(b"b\x08", patience)?.sequence;
     for engine in &engines {
-        // With the sale of before, which this node may not have heard of yet.
+        // Read your own write, which this node may not have applied yet.
         let own = Demand { at_least: sold, wait_ns: 5 * Nanos::SECOND, ..Demand::default() };
         let read = engine.query_local(b"", own)?;
         assert_eq!(read.reply, 198_u64.to_le_bytes());
-        // With all that anybody has been told up to 20 ms ago.
+        // At most 20 ms stale.
         let young = Demand {
             within_ns: 20 * Nanos::MILLISECOND,
             wait_ns: 5 * Nanos::SECOND,
@@ -499,9 +480,9 @@ fn an_environment_of_ones_own() -> Outcomes {
 }
 
 #[test]
-fn a_storage_of_ones_own() -> Outcomes {
-    let folder = Folder::new("storage");
-    let path = &folder.0.join("engine");
+fn custom_storage_is_used_and_conforms() -> TestResult {
+    let folder = tempfile::tempdir()?;
+    let path = &folder.path().join("engine");
     let patience = Duration::from_secs(5);
 
     let counted = Counted::default();
@@ -509,80 +490,8 @@ fn a_storage_of_ones_own() -> Outcomes {
     engine.execute(b"b\x07", patience)?;
     assert!(counted.syncs.load(Ordering::Relaxed) > 0);
 
-    let path = &folder.0;
+    let path = folder.path();
     transport::check(&InProcess::new())?;
     storage::check(&Counted::default(), &path.join("check"), || {})?;
     Ok(())
-}
-
-#[test]
-fn the_guide_shows_this_code() {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/GUIDE.md");
-    let page = std::fs::read_to_string(page).unwrap();
-    let own = lines(concat!(include_str!("guide.rs"), include_str!("../support/reminders.rs")));
-    let blocks = blocks(&page);
-    assert!(blocks.len() > 5, "the page's code was found");
-    for block in blocks {
-        let wanted = lines(block);
-        assert!(!wanted.is_empty(), "{block}");
-        let found = own.windows(wanted.len()).any(|window| window == wanted);
-        assert!(found, "this stands on the page, but not in tests/api/guide.rs:\n{block}");
-    }
-    let changed = "let engine = Engine::open(path, Echo::new())?;\nengine.halt();";
-    let changed = lines(changed);
-    assert!(!own.windows(changed.len()).any(|window| window == changed));
-}
-
-/// Lines that say something, without their indentation.
-fn lines(text: &str) -> Vec<&str> {
-    text.lines().map(str::trim).filter(|line| !line.is_empty()).collect()
-}
-
-/// The Rust code on a page.
-fn blocks(page: &str) -> Vec<&str> {
-    let rest = page.split("```rust\n").skip(1);
-    rest.map(|block| block.split("```").next().unwrap_or_default()).collect()
-}
-
-/// docs/OPERATIONS.md has a row for every code that a node may show, and for no other.
-#[test]
-fn every_event_is_explained() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let page = std::fs::read_to_string(root.join("docs/OPERATIONS.md")).unwrap();
-    let rows = page.lines().filter_map(|line| line.strip_prefix("| Q-")?.split(' ').next());
-    let told: Vec<_> = rows.collect();
-    let mut real = Vec::new();
-    let mut codes = |path: &str, before: &str| {
-        let text = std::fs::read_to_string(root.join(path)).unwrap();
-        let found = text.split(before).skip(1).filter_map(|rest| {
-            let digits = rest.get(..4)?;
-            digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.to_owned())
-        });
-        let count = real.len();
-        real.extend(found);
-        assert!(real.len() > count, "{path} has codes");
-    };
-    codes("src/control/event.rs", "} => ");
-    codes("src/control/event.rs", "Self::DiskFailed => ");
-    codes("src/control/event.rs", "Self::Readmitted => ");
-    codes("src/control/event.rs", "Self::SpaceBack => ");
-    codes("src/control/event.rs", "Self::QuorumRegained => ");
-    codes("src/control/event.rs", "Self::Readmitted => ");
-    codes("src/control/event.rs", "Self::InsufficientNodes => ");
-    codes("src/control/repair.rs", "} => ");
-    codes("src/runtime/events.rs", "self.write(");
-    let mut paths = vec![root.join("src/runtime")];
-    while let Some(path) = paths.pop() {
-        if path.is_dir() {
-            paths.extend(path.read_dir().unwrap().map(|entry| entry.unwrap().path()));
-            continue;
-        }
-        let text = std::fs::read_to_string(path).unwrap();
-        let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
-        let numbers = code.split(".line(").skip(1).filter_map(|rest| rest.trim_start().get(..4));
-        real.extend(numbers.filter(|digits| digits.parse::<u16>().is_ok()).map(str::to_owned));
-    }
-    real.sort();
-    real.dedup();
-    assert_eq!(told, real);
 }

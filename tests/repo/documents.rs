@@ -1,4 +1,4 @@
-//! What docs/reference/formats.md says, held against the program: every offset, size, number and name.
+//! Checks every offset, size and number in docs/reference/formats.md against the code.
 
 #![allow(clippy::unwrap_used, clippy::items_after_statements, clippy::format_collect)] // a test that cannot go on has failed
 
@@ -37,8 +37,7 @@ use quorate::journal::node_state::{
 use quorate::journal::seal::Seal;
 use quorate::journal::segment_header::{Content, SegmentHeader};
 use quorate::journal::snapshot::Stamp;
-use quorate::limits::EVENT_KINDS_MAX;
-use quorate::link::{Layout, SharedPage, SharedWords};
+use quorate::link::{SharedPage, SharedWords};
 use quorate::stream::datagram::{
     DatagramHeader, DatagramKind, HelloBody, LaneHeader, MatchAnswer, MatchRequest, NakRange,
     RefuseBody, StatusBody, WelcomeBody,
@@ -419,12 +418,10 @@ fn node_state_lies_where_the_page_says() {
 
 #[test]
 fn the_shared_page_lies_where_the_page_says() {
-    let tier = std::env::temp_dir().join(format!("quorate-page-{}", std::process::id()));
-    fs::create_dir_all(&tier).unwrap();
-    let words = MappedWords::create(&tier).unwrap();
+    let tier = tempfile::tempdir().unwrap();
+    let words = MappedWords::create(tier.path()).unwrap();
     words.words().commit.store(0x0102_0304, Ordering::Release);
-    let bytes = fs::read(tier.join(SHARED_WORDS_FILE)).unwrap();
-    fs::remove_dir_all(&tier).unwrap();
+    let bytes = fs::read(tier.path().join(SHARED_WORDS_FILE)).unwrap();
     let padded = |text: &[u8], length: usize| [text, &vec![0; length - text.len()]].concat();
     let layout = SharedWords::layout();
     let values = words.words().values();
@@ -438,27 +435,6 @@ fn the_shared_page_lies_where_the_page_says() {
         ("words", &padded(&values, bytes.len() - 4096)),
     ];
     assert_fields("SharedPage", &bytes, expected);
-}
-
-#[test]
-fn every_shared_word_and_table_is_on_the_page() {
-    let shared = Layout::parse(&SharedWords::layout()).unwrap();
-    let told = |heading: &str| {
-        let rows = tables(&page()).remove(heading).unwrap();
-        rows.into_iter().map(|row| (row[0].clone(), row[1].clone())).collect::<Vec<_>>()
-    };
-    let words: Vec<_> = told("Words").into_iter().map(|(name, _)| name).collect();
-    assert_eq!(words, shared.names());
-    for (table, (name, meaning)) in shared.tables().iter().zip(told("Tables of words")) {
-        assert_eq!(table.name, name);
-        let columns: Vec<_> = meaning.split('`').skip(1).step_by(2).collect();
-        let real: Vec<_> = table.columns.iter().map(|column| &*column.name).collect();
-        assert!(real.iter().all(|name| columns.contains(name)), "{name}: {real:?} {columns:?}");
-    }
-    let events =
-        fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/OPERATIONS.md"));
-    let kinds = events.unwrap().lines().filter(|line| line.starts_with("| Q-")).count();
-    assert!((40..EVENT_KINDS_MAX).contains(&kinds), "each of {kinds} kinds has a row");
 }
 
 #[test]

@@ -1,1 +1,127 @@
-//! The links and pages of the manual.
+//! Every link in the manual resolves, including its anchor, and every page can be reached from the README.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::{Component, Path, PathBuf};
+
+use crate::source::{files, root};
+
+/// Markdown text by path from the package root.
+type Pages = BTreeMap<PathBuf, String>;
+
+#[test]
+fn links_and_anchors_resolve() {
+    let broken = broken_links(&manual(), |path| root().join(path).exists());
+    assert!(broken.is_empty(), "broken links:\n{}", broken.join("\n"));
+}
+
+#[test]
+fn every_page_is_reachable_from_the_readme() {
+    let pages = manual();
+    let orphans = orphans(&pages);
+    assert!(orphans.is_empty(), "no link leads to {orphans:?}");
+}
+
+#[test]
+fn missing_files_missing_anchors_and_orphans_are_found() {
+    let readme = "# Top\n[a](docs/a.md#the-foo_bar-key) [b](docs/a.md#gone) `[c](code)` [d](https://e)\n\
+                  [f](#top) [`g`](missing.md)\n```\n[h](fenced)\n```\n";
+    let a = "## The `foo_bar` key!\n```sh\n# gone\n```\n## Top\n## Top\n[up](../README.md) [second](#top-1)\n";
+    let pages = [("README.md", readme), ("docs/a.md", a), ("docs/b.md", "[a](a.md)")];
+    let pages: Pages = pages.map(|(path, text)| (path.into(), text.into())).into();
+    assert_eq!(
+        broken_links(&pages, |_| false),
+        ["README.md:2: docs/a.md#gone", "README.md:3: missing.md"]
+    );
+    assert_eq!(orphans(&pages), [Path::new("docs/b.md")]);
+}
+
+fn manual() -> Pages {
+    let mut paths = files("docs", "md");
+    let top = fs::read_dir(root()).unwrap().map(|entry| entry.unwrap().path());
+    paths.extend(top.filter(|path| path.extension().is_some_and(|extension| extension == "md")));
+    let read = |path: PathBuf| {
+        (path.strip_prefix(root()).unwrap().to_owned(), fs::read_to_string(&path).unwrap())
+    };
+    paths.into_iter().map(read).collect()
+}
+
+/// Links that lead nowhere, as `page:line: link`. `exists` decides for targets that are not pages.
+fn broken_links(pages: &Pages, exists: impl Fn(&Path) -> bool) -> Vec<String> {
+    let mut broken = Vec::new();
+    for (page, text) in pages {
+        for (line, link) in links(text) {
+            let (path, anchor) = resolve(page, &link);
+            let resolves = match pages.get(&path) {
+                Some(target) => anchor.is_none_or(|anchor| anchors(target).contains(anchor)),
+                None => exists(&path),
+            };
+            if !resolves {
+                broken.push(format!("{}:{line}: {link}", page.display()));
+            }
+        }
+    }
+    broken
+}
+
+fn orphans(pages: &Pages) -> Vec<&Path> {
+    let mut unseen: BTreeSet<_> = pages.keys().map(PathBuf::as_path).collect();
+    let mut queue = vec![PathBuf::from("README.md")];
+    while let Some(page) = queue.pop() {
+        if unseen.remove(page.as_path()) {
+            queue.extend(links(&pages[&page]).iter().map(|(_, link)| resolve(&page, link).0));
+        }
+    }
+    unseen.into_iter().collect()
+}
+
+/// The file and the anchor that a link on `page` names.
+fn resolve<'a>(page: &Path, link: &'a str) -> (PathBuf, Option<&'a str>) {
+    let (file, anchor) = link.split_once('#').map_or((link, None), |(file, at)| (file, Some(at)));
+    let mut path = page.to_owned();
+    if !file.is_empty() {
+        path.pop();
+    }
+    for part in Path::new(file).components().filter(|part| *part != Component::CurDir) {
+        if part != Component::ParentDir || !path.pop() {
+            path.push(part);
+        }
+    }
+    (path, anchor)
+}
+
+/// The lines outside fenced code blocks, numbered from 1.
+fn prose(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    let mut fenced = false;
+    (1..).zip(text.lines()).filter(move |(_, line)| {
+        fenced ^= line.trim_start().starts_with("```");
+        !fenced
+    })
+}
+
+/// The targets of relative links, with their line numbers.
+fn links(text: &str) -> Vec<(usize, String)> {
+    let mut found = Vec::new();
+    for (number, line) in prose(text) {
+        let without_code: String = line.split('`').step_by(2).collect();
+        let targets = without_code.split("](").skip(1).filter_map(|rest| rest.split(')').next());
+        let relative = targets.filter(|target| !target.contains("://"));
+        found.extend(relative.map(|target| (number, target.to_owned())));
+    }
+    found
+}
+
+/// The anchors that GitHub derives from the headings.
+fn anchors(text: &str) -> BTreeSet<String> {
+    let mut found = BTreeSet::new();
+    for (_, heading) in prose(text).filter(|(_, line)| line.starts_with('#')) {
+        let mut slug = heading.trim_start_matches('#').trim().to_lowercase().replace(' ', "-");
+        slug.retain(|c| c.is_alphanumeric() || matches!(c, '-' | '_'));
+        let (mut anchor, mut repeats) = (slug.clone(), 0);
+        while !found.insert(anchor) {
+            repeats += 1;
+            anchor = format!("{slug}-{repeats}");
+        }
+    }
+    found
+}

@@ -1,4 +1,4 @@
-//! A service that reminds: for tests of timers and events.
+//! A service for tests of timers and service events.
 
 use std::io::{self, Read, Write};
 
@@ -7,27 +7,27 @@ use quorate::service::image::{read_words, write_words};
 use quorate::service::{Context, Rejection, Reply, Service};
 use quorate::types::{Nanos, Timestamp};
 
-/// What is neither of its commands.
+/// The command is not recognized.
 pub(crate) const NOT_A_COMMAND: Rejection = Rejection(1);
 
-/// Counts what has fired, and tells the outside of each.
+/// Counts fired timers and emits an event for each.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Reminders {
     fired: u64,
     before: u64,
 }
 
-/// Remind of `id` after so many milliseconds.
+/// The command that schedules timer `id`.
 pub(crate) fn remind(id: u64, after_ms: u64) -> Vec<u8> {
     [&b"r"[..], &id.to_le_bytes(), &after_ms.to_le_bytes()].concat()
 }
 
-/// Do not remind of `id`.
+/// The command that cancels timer `id`.
 pub(crate) fn cancel(id: u64) -> Vec<u8> {
     [&b"c"[..], &id.to_le_bytes()].concat()
 }
 
-/// Tell the outside.
+/// The command that emits `text` as an event.
 pub(crate) fn say(text: &str) -> Vec<u8> {
     [b"s", text.as_bytes()].concat()
 }

@@ -1,0 +1,154 @@
+//! Follows the tutorials as a reader would: in an empty directory, with a shell and Cargo.
+//!
+//! A `sh` block is run. A `rust` block is written to the file named last in the text before it. The lines of a `text` block
+//! must appear, in order, in the output. The first run compiles the library again, with only the `io` feature.
+#![allow(clippy::unwrap_used)] // a test that cannot go on has failed
+
+use std::fmt::Write;
+use std::fs::{self, File};
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::Command;
+use std::{env, iter};
+
+const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+/// Seconds that a script may take, including the build on a busy host.
+const DEADLINE: &str = "1200";
+
+#[test]
+fn cluster_tutorial_works() {
+    Script::default().follow(&page("docs/tutorial/run-a-cluster.md")).run();
+}
+
+#[test]
+fn service_tutorials_work() {
+    Script::default()
+        .follow(&page("docs/tutorial/write-a-service.md"))
+        .follow(&page("docs/tutorial/replicate-a-service.md"))
+        .run();
+}
+
+#[test]
+fn readme_example_keeps_its_state() {
+    let example = section(&page("README.md"), "Embed it");
+    let mut script = Script::package("readme").follow(&example);
+    script.shell("cargo run --quiet\ncargo run --quiet\n");
+    script.expected.extend(["commands so far: 1".into(), "commands so far: 2".into()]);
+    script.run();
+}
+
+#[test]
+fn custom_environment_example_runs() {
+    let example = page("docs/how-to/custom-storage-or-transport.md");
+    let mut script = Script::package("environment").follow(&example);
+    script.shell("cargo run --quiet\n");
+    script.run();
+}
+
+#[test]
+#[should_panic(expected = "the output lacks \"one\"")]
+fn output_that_differs_from_the_page_fails() {
+    Script::default().follow("```sh\necho one; echo two\n```\n```text\ntwo\none\n```\n").run();
+}
+
+#[test]
+#[should_panic(expected = "the script failed")]
+fn failing_command_fails() {
+    Script::default().follow("```sh\nfalse\ntrue\n```\n").run();
+}
+
+fn page(path: &str) -> String {
+    fs::read_to_string(Path::new(ROOT).join(path)).unwrap()
+}
+
+fn section(page: &str, heading: &str) -> String {
+    page.split("\n## ").find(|section| section.starts_with(heading)).unwrap().to_owned()
+}
+
+#[derive(Default)]
+struct Script {
+    commands: String,
+    expected: Vec<String>,
+}
+
+impl Script {
+    /// Starts in a new package that depends on Quorate as the installation page describes.
+    fn package(name: &str) -> Self {
+        let mut script = Self::default();
+        script.shell(&format!("cargo new {name}\ncd {name}\n"));
+        script.follow(&section(&page("docs/install.md"), "Library"))
+    }
+
+    fn follow(mut self, markdown: &str) -> Self {
+        let parts: Vec<_> = markdown.split("```").collect();
+        assert!(parts.len() > 2, "the page has no code blocks");
+        for pair in parts.chunks_exact(2) {
+            match pair[1].split_once('\n').unwrap() {
+                ("sh", commands) => self.shell(commands),
+                ("text", output) => self.expected.extend(output.lines().map(str::to_owned)),
+                ("rust", code) => {
+                    let file = pair[0].rsplit('`').nth(1).unwrap();
+                    let folder = Path::new(file).parent().unwrap().display();
+                    writeln!(self.commands, "mkdir -p {folder}\ncat > {file} <<'EOF'\n{code}EOF")
+                        .unwrap();
+                }
+                (language, _) => panic!("cannot follow a {language:?} block"),
+            }
+        }
+        self
+    }
+
+    fn shell(&mut self, commands: &str) {
+        // The project's lock file selects crates that are already downloaded.
+        let offline = commands.replace("cargo add", "cp \"$CHECKOUT/Cargo.lock\" .\ncargo add");
+        self.commands.push_str(&offline);
+    }
+
+    fn run(&self) {
+        let folder = tempfile::tempdir().unwrap();
+        let log = tempfile::NamedTempFile::new().unwrap();
+        let output = File::options().append(true).open(&log).unwrap();
+        let programs = Path::new(env!("CARGO_BIN_EXE_quorate")).parent().unwrap().to_owned();
+        let path = env::var_os("PATH").unwrap();
+        let path = env::join_paths(iter::once(programs).chain(env::split_paths(&path))).unwrap();
+        let mut shell = Command::new("timeout")
+            .args([DEADLINE, "bash", "-e", "-o", "pipefail", "-c", &self.commands])
+            .current_dir(&folder)
+            .env("PATH", path)
+            .env("CHECKOUT", ROOT)
+            .env("CARGO_NET_OFFLINE", "true")
+            .env("CARGO_PROFILE_DEV_DEBUG", "false")
+            .env("CARGO_TARGET_DIR", Path::new(env!("CARGO_TARGET_TMPDIR")).join("tutorials"))
+            // A busy host must not cause elections.
+            .env("QUORATE_TIMING_LEADER_TIMEOUT_MS", "2000")
+            .env("QUORATE_TIMING_SESSION_TIMEOUT_MIN_MS", "4000")
+            .stdout(output.try_clone().unwrap())
+            .stderr(output)
+            .process_group(0)
+            .spawn()
+            .unwrap();
+        let status = shell.wait().unwrap();
+        if !status.success() {
+            // The script's background nodes are still in its process group.
+            let group = format!("-{}", shell.id());
+            Command::new("kill").args(["-KILL", "--", &group]).output().unwrap();
+            remove_hot_tiers(folder.path());
+        }
+        let output = fs::read_to_string(&log).unwrap();
+        assert!(status.success(), "the script failed with {status}:\n{output}");
+        let mut lines = output.lines();
+        for expected in &self.expected {
+            assert!(lines.any(|line| line == expected), "the output lacks {expected:?}:\n{output}");
+        }
+    }
+}
+
+/// Frees the shared memory of the nodes whose data directories are below `folder`.
+fn remove_hot_tiers(folder: &Path) {
+    if let Ok(paths) = fs::read_to_string(folder.join("hot.path")) {
+        let _ = fs::remove_dir_all(paths.lines().next().unwrap_or_default());
+    }
+    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+        remove_hot_tiers(&entry.path());
+    }
+}
