@@ -1,12 +1,10 @@
-//! Instructions of the hottest operations, beside what `docs/PERFORMANCE.md` says of them.
+//! Counts the instructions of the hottest operations and compares them with `docs/reference/performance.md`.
 //!
-//! `cargo count` prints them; `cargo count --check` ends with 1 when one takes more than 3 % more than is written there, and
-//! `cargo count --plant 10` when it would not notice 10 %. Instructions do not depend on who else uses the machine, so a change
-//! shows that no clock on a shared machine could tell. They do depend on the compiler: with another one than that of the page
-//! nothing is compared.
+//! `cargo count` prints the counts. `--check` exits with 1 if one exceeds its documented value by more than 3 %, and `--plant 10`
+//! exits with 1 if a 10 % increase would go unnoticed. Counts depend on the compiler, so with another one nothing is compared.
 //!
-//! Each operation runs in a process of its own under callgrind, which counts what happens inside [`counted`]. Nothing in it
-//! depends on time, threads or randomness, so the same program gives the same number each time.
+//! Each operation runs in its own process under callgrind, which counts only inside [`counted`]. The operations use no clock,
+//! threads or randomness, so the counts are repeatable.
 
 mod group;
 mod memory;
