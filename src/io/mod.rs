@@ -1,4 +1,6 @@
-//! The host: mapping, files, sockets, clock, CPUs. The only module with system calls.
+//! Operating-system access: mapped memory, files, sockets, clocks and CPUs. The only module with `unsafe` code.
+//!
+//! Applications use [`LogReader`] to read a node's log from another thread or process.
 
 pub mod archive;
 pub mod background;
@@ -25,6 +27,8 @@ pub mod peer;
 pub mod port;
 pub(crate) mod probe_socket;
 pub mod process;
+#[doc(hidden)]
+pub mod random;
 mod ring;
 pub mod screen;
 pub(crate) mod send_sockets;
