@@ -1,8 +1,6 @@
-//! `quorate simulate`: plays seeded worlds until one of them breaks a promise.
+//! `quorate simulate`: runs seeded simulations until one violates an invariant.
 
 use std::cell::Cell;
-use std::collections::hash_map::RandomState;
-use std::hash::BuildHasher;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;
@@ -10,82 +8,85 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
+use quorate::io::random::random_u64;
 use quorate::mutants::Mutant;
 use quorate::sim::{
-    Coverage, EDGE_FAULTS, EDGE_STATES, EdgeFlaw, EdgePlan, Fault, Outcome, Plan, STATES, Story,
-    TAKE_LONG, run, run_edges,
+    Coverage, EDGE_FAULTS, EDGE_STATES, EdgeFlaw, EdgePlan, Fault, HOST_STATES, Outcome, Plan,
+    STATES, Story, TAKE_LONG, run, run_edges,
 };
 use serde_json::json;
 
-/// Play simulated worlds: whole groups through faults, with every promise checked after every step.
+/// Run the deterministic simulator: inject faults into simulated clusters and check invariants after every step.
 ///
-/// Exit codes: 0 every promise was kept and everything was hit, 1 a promise was broken or something was never hit.
+/// Exit codes: 0 if every invariant held and every coverage point was reached, 1 otherwise.
 #[derive(clap::Args)]
-#[allow(clippy::struct_excessive_bools)] // each is a flag of its own
+#[allow(clippy::struct_excessive_bools)] // independent flags
 pub(super) struct Args {
-    /// How many seeds.
+    /// Run this many consecutive seeds.
     #[arg(long, default_value_t = 1000)]
     seeds: u64,
-    /// The first of them; drawn and printed if it is not given.
+    /// Start at this seed [default: random, and printed].
     #[arg(long)]
     from: Option<u64>,
-    /// Short worlds: a second or so each, in which elections and faults stand close together.
+    /// Simulate about one second per seed, with short timeouts and frequent faults.
     #[arg(long)]
     short: bool,
-    /// Worlds of locations: edges, their links, guards and devices, and a group that is in charge of them by turns.
+    /// Simulate edge locations (links, fencing guards, devices, ownership changes) instead of replication.
     #[arg(long, conflicts_with_all = ["short", "story", "nodes", "faults"])]
     edges: bool,
-    /// Worlds that tell this story, by name, over and over: faults that belong together.
+    /// Repeat this named sequence of related faults in every run.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["short", "nodes"], value_parser = story)]
     story: Option<Story>,
-    /// Nodes of each group; drawn if it is not given.
+    /// Simulate clusters of this many nodes [default: chosen by the seed].
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=7))]
     nodes: Option<u16>,
-    /// After its end each world loses its quorum for good: a person has one node go on alone, and the others come back.
+    /// End each run with a permanent quorum loss, a forced recovery on one node, and the return of the others.
     #[arg(long, conflicts_with_all = ["edges", "mutant"])]
     lose_quorum: bool,
-    /// Play each world on a network where some members get no multicast and some paths have a small MTU.
+    /// Use a network on which some members get no multicast and some paths have a small MTU.
     #[arg(long, conflicts_with = "edges")]
     odd_network: bool,
-    /// Only these kinds of faults, by name.
+    /// Also remove, empty, truncate and corrupt segment files, with and without a leader, and step a wall clock by a year.
+    #[arg(long, conflicts_with = "edges")]
+    host_faults: bool,
+    /// Inject only these kinds of faults (comma-separated names).
     #[arg(long, value_delimiter = ',', value_parser = fault)]
     faults: Vec<Fault>,
-    /// Take this rule out of the shipped code, and see that a checker notices: exit code 1 when one did. `list` names them, and
-    /// the story that is told for a rule that hardly any other world puts to the test.
+    /// Plant this bug and exit with code 1 when a checker detects it. `list` prints each bug with its checkers and story.
     #[arg(long, value_name = "NAME")]
     mutant: Option<String>,
-    /// Worlds that are played at once.
+    /// Run this many seeds in parallel.
     #[arg(long, default_value_t = 2)]
     jobs: usize,
-    /// Print what happens in the first seed, line by line.
+    /// Run only the first seed and print its trace.
     #[arg(long)]
     trace: bool,
-    /// Do not ask that everything is hit: for a few seeds.
+    /// Do not fail when a coverage point is never reached. Use this with few seeds.
     #[arg(long)]
     any_coverage: bool,
-    /// One object on the last line.
+    /// Print the result as one JSON object on the last line.
     #[arg(long)]
     json: bool,
 }
 
 fn fault(name: &str) -> Result<Fault, String> {
     let names = || Fault::KINDS.iter().map(|fault| fault.name()).collect::<Vec<_>>().join(", ");
-    Fault::named(name).ok_or_else(|| format!("one of {}", names()))
+    Fault::named(name).ok_or_else(|| format!("expected one of {}", names()))
 }
 
 fn story(name: &str) -> Result<Story, String> {
     let all = || Story::ALL.iter().chain(Story::APART);
     let names = || all().map(|story| story.name()).collect::<Vec<_>>().join(", ");
-    Story::named(name).ok_or_else(|| format!("one of {}", names()))
+    Story::named(name).ok_or_else(|| format!("expected one of {}", names()))
 }
 
-/// One world to play.
-enum Game {
+/// One simulation to run.
+enum Simulation {
     Group(Box<Plan>),
     Edges(EdgePlan),
 }
 
-impl Game {
+impl Simulation {
     const fn seed(&self) -> u64 {
         match self {
             Self::Group(plan) => plan.seed,
@@ -100,8 +101,7 @@ impl Game {
         }
     }
 
-    /// With every rule in place.
-    fn sound(self) -> Self {
+    fn without_planted_bug(self) -> Self {
         match self {
             Self::Group(plan) => Self::Group(Box::new(Plan { mutant: None, ..*plan })),
             Self::Edges(plan) => Self::Edges(EdgePlan { flaw: None, ..plan }),
@@ -110,15 +110,15 @@ impl Game {
 }
 
 impl Args {
-    fn game(&self, seed: u64) -> Game {
+    fn simulation(&self, seed: u64) -> Simulation {
         if self.edges {
             let flaw = self.mutant.as_deref().and_then(EdgeFlaw::named);
-            return Game::Edges(EdgePlan { flaw, ..EdgePlan::draw(seed) });
+            return Simulation::Edges(EdgePlan { flaw, ..EdgePlan::draw(seed) });
         }
-        Game::Group(Box::new(self.plan(seed)))
+        Simulation::Group(Box::new(self.plan(seed)))
     }
 
-    /// Names of what can be taken out, and who must notice.
+    /// The planted bugs, each with the checkers that may detect it.
     fn planted(&self) -> Vec<(&'static str, &'static [&'static str])> {
         if self.edges {
             return EdgeFlaw::ALL.iter().map(|(_, name, checkers)| (*name, *checkers)).collect();
@@ -140,10 +140,13 @@ impl Args {
         if !self.faults.is_empty() {
             plan.only(&self.faults);
         }
+        if self.host_faults {
+            plan = plan.with_host_faults();
+        }
         if self.odd_network { plan.on_odd_network() } else { plan }
     }
 
-    /// The flags that make another run of a seed the same.
+    /// The flags that reproduce a run.
     fn flags(&self) -> String {
         let short = match (self.short, self.edges) {
             (true, _) => " --short",
@@ -157,11 +160,12 @@ impl Args {
         let story = self.story.map(|story| format!(" --story {}", story.name()));
         let lose = if self.lose_quorum { " --lose-quorum" } else { "" };
         let odd = if self.odd_network { " --odd-network" } else { "" };
-        short.to_owned() + &story.unwrap_or_default() + &nodes + &faults + lose + odd
+        let host = if self.host_faults { " --host-faults" } else { "" };
+        short.to_owned() + &story.unwrap_or_default() + &nodes + &faults + lose + odd + host
     }
 }
 
-/// What a campaign has come to.
+/// Totals over the seeds that passed.
 #[derive(Default)]
 struct Totals {
     seeds: u64,
@@ -171,16 +175,16 @@ struct Totals {
     coverage: Coverage,
 }
 
-/// A seed that broke a promise.
-struct Broken {
+/// A seed that violated an invariant.
+struct Failure {
     seed: u64,
     checker: String,
     text: String,
 }
 
-enum Played {
-    Well { simulated: Duration, events: u64, commands: u64, coverage: Coverage },
-    Broken(Broken),
+enum Verdict {
+    Passed { simulated: Duration, events: u64, commands: u64, coverage: Coverage },
+    Failure(Failure),
 }
 
 pub(super) fn run_campaign(args: &Args) -> u8 {
@@ -197,35 +201,35 @@ pub(super) fn run_campaign(args: &Args) -> u8 {
         Some(wanted) => {
             if let Some((name, checkers)) = args.planted().iter().find(|(name, _)| *name == wanted)
             {
-                return hunt(args, name, checkers);
+                return find_planted_bug(args, name, checkers);
             }
-            eprintln!("--mutant {wanted}: no such rule; `--mutant list` names them");
+            eprintln!("--mutant {wanted}: unknown planted bug; `--mutant list` prints the names");
             return EXIT_USAGE;
         }
     }
-    let from = args.from.unwrap_or_else(|| RandomState::new().hash_one(0) >> 24);
+    let from = args.from.unwrap_or_else(|| random_u64() >> 24);
     if args.trace {
-        return trace(&args.game(from));
+        return trace(&args.simulation(from));
     }
-    eprintln!("seeds {from} to {}", from + args.seeds.saturating_sub(1));
+    eprintln!("seeds {from} to {}", from.saturating_add(args.seeds.saturating_sub(1)));
     let started = Instant::now();
-    let (totals, broken) = campaign(args, from);
+    let (totals, failure) = campaign(args, from);
     let missed = totals.missed(args);
     let complete = args.any_coverage || missed.is_empty();
     report(args, &totals, started.elapsed());
-    if let Some(broken) = &broken {
-        println!("seed {}: {}", broken.seed, broken.text);
+    if let Some(failure) = &failure {
+        println!("seed {}: {}", failure.seed, failure.text);
         println!(
             "repeat: quorate simulate --seeds 1 --from {}{} --trace",
-            broken.seed,
+            failure.seed,
             args.flags()
         );
     }
-    if !complete && broken.is_none() {
+    if !complete && failure.is_none() {
         println!("never hit: {}", missed.join(", "));
     }
     if args.json {
-        let seed = broken.as_ref().map(|broken| broken.seed);
+        let seed = failure.as_ref().map(|failure| failure.seed);
         println!(
             "{}",
             json!({
@@ -236,85 +240,86 @@ pub(super) fn run_campaign(args: &Args) -> u8 {
             })
         );
     }
-    if broken.is_none() && complete { EXIT_DONE } else { EXIT_FINDINGS }
+    if failure.is_none() && complete { EXIT_DONE } else { EXIT_FINDINGS }
 }
 
-/// Plays worlds with a planted bug until its checker notices.
-fn hunt(args: &Args, name: &str, checkers: &[&str]) -> u8 {
+/// Runs seeds with a planted bug until a checker detects it.
+fn find_planted_bug(args: &Args, name: &str, checkers: &[&str]) -> u8 {
     let from = args.from.unwrap_or(0);
-    let (totals, broken) = campaign(args, from);
-    let Some(broken) = broken else {
+    let (totals, failure) = campaign(args, from);
+    let Some(failure) = failure else {
         println!("{name}: not noticed in {} seeds", totals.seeds);
         return EXIT_DONE;
     };
-    let Broken { seed, checker, text } = &broken;
+    let Failure { seed, checker, text } = &failure;
     println!("{name}: seed {seed}, {text}");
     if !checkers.contains(&checker.as_str()) {
         println!("{name}: {checker} noticed it, not {}", checkers.join(" or "));
         return EXIT_FAILURE;
     }
-    // The same world with the rule in place keeps every promise.
-    if let Played::Broken(broken) = play(&args.game(*seed).sound()) {
-        println!("{name}: seed {seed} breaks without it too: {}", broken.text);
+    // The same seed must pass without the bug.
+    if let Verdict::Failure(failure) = run_seed(&args.simulation(*seed).without_planted_bug()) {
+        println!("{name}: seed {seed} also fails without the planted bug: {}", failure.text);
         return EXIT_FAILURE;
     }
     println!("{name}: noticed by {checker} after {} seeds", seed - from + 1);
     EXIT_FINDINGS
 }
 
-fn campaign(args: &Args, from: u64) -> (Totals, Option<Broken>) {
+fn campaign(args: &Args, from: u64) -> (Totals, Option<Failure>) {
     let next = AtomicU64::new(from);
     let end = from.saturating_add(args.seeds);
     let mut totals = Totals::default();
-    let mut broken: Option<Broken> = None;
-    quiet_panics(args.flags());
+    let mut failure: Option<Failure> = None;
+    report_panics_with_seed(args.flags());
     thread::scope(|scope| {
-        let (sender, played) = mpsc::channel();
+        let (sender, verdict) = mpsc::channel();
         for _ in 0..args.jobs.max(1) {
             let (sender, next) = (sender.clone(), &next);
             scope.spawn(move || {
                 loop {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= end || sender.send(play(&args.game(seed))).is_err() {
+                    if seed >= end || sender.send(run_seed(&args.simulation(seed))).is_err() {
                         return;
                     }
                 }
             });
         }
         drop(sender);
-        let mut said = Instant::now();
-        for played in played {
-            match played {
-                Played::Well { simulated, events, commands, coverage } => {
+        let mut reported_at = Instant::now();
+        for verdict in verdict {
+            match verdict {
+                Verdict::Passed { simulated, events, commands, coverage } => {
                     totals.seeds += 1;
                     totals.simulated += simulated;
                     totals.events += events;
                     totals.commands += commands;
                     totals.coverage.add(&coverage);
                 }
-                Played::Broken(found) => {
-                    // No more seeds are begun; of those under way the lowest that fails is told.
+                Verdict::Failure(found) => {
+                    // Start no more seeds, and report the lowest failing one.
                     next.store(end, Ordering::Relaxed);
-                    broken = broken.take().filter(|other| other.seed < found.seed).or(Some(found));
+                    failure =
+                        failure.take().filter(|other| other.seed < found.seed).or(Some(found));
                 }
             }
-            if said.elapsed() > Duration::from_secs(10) {
-                said = Instant::now();
+            if reported_at.elapsed() > Duration::from_secs(10) {
+                reported_at = Instant::now();
                 eprintln!("{} seeds, {:.1} simulated hours", totals.seeds, totals.hours());
             }
         }
     });
-    (totals, broken)
+    (totals, failure)
 }
 
 thread_local! {
-    static PLAYING: Cell<Option<u64>> = const { Cell::new(None) };
+    static RUNNING_SEED: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-/// A broken assertion of the shipped code is a finding like any other: it names its seed, also where panics abort.
-fn quiet_panics(flags: String) {
+/// Makes a failed assertion print its seed, also in builds where panics abort.
+fn report_panics_with_seed(flags: String) {
     std::panic::set_hook(Box::new(move |panic| {
-        if let Some(seed) = PLAYING.get() {
+        if let Some(seed) = RUNNING_SEED.get() {
             eprintln!("seed {seed}: {panic}");
             eprintln!("repeat: quorate simulate --seeds 1 --from {seed}{flags} --trace");
         } else {
@@ -323,22 +328,22 @@ fn quiet_panics(flags: String) {
     }));
 }
 
-fn play(game: &Game) -> Played {
-    let seed = game.seed();
-    PLAYING.set(Some(seed));
-    let outcome = catch_unwind(AssertUnwindSafe(|| game.run(false)));
-    PLAYING.set(None);
+fn run_seed(simulation: &Simulation) -> Verdict {
+    let seed = simulation.seed();
+    RUNNING_SEED.set(Some(seed));
+    let outcome = catch_unwind(AssertUnwindSafe(|| simulation.run(false)));
+    RUNNING_SEED.set(None);
     let Ok(outcome) = outcome else {
         let (checker, text) = ("assertion".to_owned(), "an assertion failed".to_owned());
-        return Played::Broken(Broken { seed, checker, text });
+        return Verdict::Failure(Failure { seed, checker, text });
     };
     if let Some((at, violation)) = outcome.violation {
         let at = Duration::from_nanos(at.0);
         let text = format!("{} after {at:.6?}: {}", violation.checker, violation.text);
         let checker = violation.checker.to_owned();
-        return Played::Broken(Broken { seed, checker, text });
+        return Verdict::Failure(Failure { seed, checker, text });
     }
-    Played::Well {
+    Verdict::Passed {
         simulated: Duration::from_nanos(outcome.simulated.0),
         events: outcome.events,
         commands: outcome.commands,
@@ -346,12 +351,12 @@ fn play(game: &Game) -> Played {
     }
 }
 
-fn trace(game: &Game) -> u8 {
-    match game {
-        Game::Group(plan) => println!("{plan:#?}"),
-        Game::Edges(plan) => println!("{plan:#?}"),
+fn trace(simulation: &Simulation) -> u8 {
+    match simulation {
+        Simulation::Group(plan) => println!("{plan:#?}"),
+        Simulation::Edges(plan) => println!("{plan:#?}"),
     }
-    let outcome = game.run(true);
+    let outcome = simulation.run(true);
     for line in &outcome.lines {
         println!("{line}");
     }
@@ -364,7 +369,7 @@ impl Totals {
         self.simulated.as_secs_f64() / 3600.0
     }
 
-    /// What was never hit, and should have been.
+    /// The coverage points that were not reached.
     fn missed(&self, args: &Args) -> Vec<&'static str> {
         let wanted = wanted(args).into_iter();
         let wanted = wanted.filter(|what| !args.short || !TAKE_LONG.contains(what));
@@ -372,10 +377,13 @@ impl Totals {
     }
 }
 
-/// What such worlds are to hit.
+/// The coverage points of this kind of campaign.
 fn wanted(args: &Args) -> Vec<&'static str> {
     if args.edges {
         return [EDGE_FAULTS, EDGE_STATES].concat();
+    }
+    if args.host_faults {
+        return HOST_STATES.to_vec();
     }
     let faults = Fault::KINDS.iter().map(|fault| fault.name());
     faults.chain(STATES.iter().copied()).collect()
@@ -394,6 +402,6 @@ fn report(args: &Args, totals: &Totals, took: Duration) {
         return;
     }
     for what in wanted(args).into_iter().filter(|what| totals.coverage.of(what) > 0) {
-        println!("  {what:<20} {:>10}", totals.coverage.of(what));
+        println!("  {what:<24} {:>10}", totals.coverage.of(what));
     }
 }

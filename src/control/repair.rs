@@ -6,6 +6,8 @@
 //! nothing between generations.
 
 mod cover;
+#[cfg(any(test, feature = "io", feature = "sim"))]
+pub(crate) mod startup;
 #[cfg(test)]
 mod tests;
 
@@ -510,47 +512,36 @@ impl fmt::Display for RepairEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Repaired { base, bytes, nodes, kept_at } => {
-                write!(f, "the segment at {base} is repaired with {bytes} bytes of ")?;
-                if nodes.is_empty() {
-                    write!(f, "no other node")?;
-                }
-                for (number, node) in nodes.iter().enumerate() {
-                    write!(f, "{}node {node}", if number == 0 { "" } else { ", " })?;
+                write!(f, "the segment at {base} is repaired")?;
+                if !nodes.is_empty() {
+                    let nodes: Vec<_> = nodes.iter().map(|node| format!("node {node}")).collect();
+                    write!(f, " with {bytes} bytes from {}", nodes.join(", "))?;
                 }
                 match kept_at {
                     Some(name) => write!(f, "; the damaged file is kept in {name}"),
-                    None => write!(f, "; its file was not there"),
+                    None => write!(f, "; its file was missing"),
                 }
             }
             Self::NotRepaired { base, why, again_ms } => {
-                write!(
-                    f,
-                    "the segment at {base} is not repaired: {why}; tried again in {again_ms} ms"
-                )
+                write!(f, "cannot repair the segment at {base}: {why}; retrying in {again_ms} ms")
             }
-            Self::Waits { base } => {
-                write!(
-                    f,
-                    "the segment at {base} is being written: it is repaired as soon as what is damaged is certain"
-                )
-            }
+            Self::Waits { base } => write!(
+                f,
+                "the segment at {base} is still being written; it will be repaired once the damaged \
+                 range is synced and committed"
+            ),
             Self::Covered { base, by, node, segments } => {
+                let owner = node.map_or("this node".to_owned(), |node| format!("node {node}"));
                 write!(
                     f,
-                    "all others have let go what the segment at {base} lacks: the snapshot at {by} covers it, "
-                )?;
-                match node {
-                    Some(node) => write!(f, "taken from node {node}")?,
-                    None => write!(f, "one of this node's own")?,
-                }
-                write!(
-                    f,
-                    "; the log goes on above it, and {segments} segments are kept in quarantine/"
+                    "no peer retains the damaged segment at {base}; the snapshot at {by} from {owner} \
+                     supersedes it, and {segments} segments were moved to quarantine/"
                 )
             }
             Self::Unfit { base, node } => write!(
                 f,
-                "what node {node} sent for the segment at {base} does not fit this log: its own may be damaged"
+                "the data that node {node} sent for the segment at {base} does not match this log; \
+                 the log of node {node} may be damaged too"
             ),
         }
     }
@@ -559,9 +550,9 @@ impl fmt::Display for RepairEvent {
 impl fmt::Display for NotRepaired {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Nobody { from } => write!(f, "no other node gives what stands at {from}"),
+            Self::Nobody { from } => write!(f, "no peer supplied the entries at position {from}"),
             Self::NoSnapshot => {
-                write!(f, "all others have let it go, and none gives a snapshot that covers it")
+                write!(f, "no peer retains it, and no snapshot that covers it is available")
             }
             Self::Here(why) => f.write_str(why),
         }

@@ -92,9 +92,10 @@ impl<D: Disk + Clone> Mender<D> {
         }
     }
 
-    /// Whether retention has let the file go meanwhile. It works on this thread, too: nothing comes between this and a swap.
+    /// Whether retention has deleted the file meanwhile. Retention runs on this thread, so it cannot
+    /// come between this check and a swap. Before the node starts, a missing first file is damage.
     fn let_go(&mut self, base: Position) -> bool {
-        let left = self.scrub.has_left(base);
+        let left = self.certain.is_none() && self.scrub.has_left(base);
         if left {
             self.leave();
             self.scrub.forget(&segment_name(base));

@@ -40,6 +40,11 @@ pub use memory::{
 };
 pub use terms::{TermSpan, TermStartAt};
 
+/// Formats each item on an indented line of its own.
+fn indented(items: &[impl core::fmt::Display]) -> String {
+    items.iter().map(|item| format!("\n  {item}")).collect::<Vec<_>>().concat()
+}
+
 /// A name in `quarantine/` for a file of the data directory, whose files have `names`: one that nothing has yet.
 fn quarantine_name(names: &[String], bare: &str) -> String {
     let mut kept = format!("quarantine/{bare}");

@@ -18,7 +18,7 @@ mod by_hand;
 mod by_hand_tests;
 mod damage;
 mod give_up;
-#[cfg(any(test, feature = "io"))]
+#[cfg(any(test, feature = "io", feature = "sim"))]
 mod members;
 #[cfg(test)]
 mod members_tests;
@@ -43,7 +43,7 @@ use std::io;
 pub use by_hand::{CutError, InOrder, Taken, bring_in_order, cut_by_hand, foresee, foresee_cut};
 pub use damage::DamagedRange;
 pub use give_up::give_up_all;
-#[cfg(any(test, feature = "io"))]
+#[cfg(any(test, feature = "io", feature = "sim"))]
 pub(crate) use members::readable_members;
 pub use report::{CutReport, RecoveryReport};
 pub(crate) use rollback::Rollback;
@@ -152,22 +152,30 @@ impl<M, V> Recovered<M, V> {
 }
 
 /// Why a node does not start.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RecoveryError {
     /// A file that is not ours lies in the data directory.
+    #[error("{}: {}", name.escape_debug(), foreign_file_advice(name))]
     ForeignFile {
         /// Its name.
         name: String,
     },
     /// A segment file is not one of this log.
+    #[error("{name}: {error}")]
     Header {
         /// Its name.
         name: String,
         /// Why.
+        #[source]
         error: HeaderError,
     },
     /// The beginning of the log is not there, and no snapshot covers it.
+    #[error(
+        "{name}: the log before position {lowest} is missing, and no snapshot covers it; restore \
+         the missing segments or a snapshot, or empty the data directory to copy everything from \
+         the group"
+    )]
     NoStart {
         /// The oldest segment file that is there.
         name: String,
@@ -175,6 +183,12 @@ pub enum RecoveryError {
         lowest: Position,
     },
     /// Bytes that were durable are damaged: never cut, never denied.
+    #[error(
+        "durable log entries are damaged, and were left unchanged:{}\nStart the node while a peer \
+         that has these entries is running, or empty the data directory to copy everything from \
+         the group",
+        super::indented(ranges)
+    )]
     Damage {
         /// The damaged ranges, in order (the first ones, if there are very many).
         ranges: Vec<DamagedRange>,
@@ -182,14 +196,25 @@ pub enum RecoveryError {
         certain: Predecessor,
     },
     /// The node state cannot be used.
-    NodeState(NodeStateError),
+    #[error("{0}")]
+    NodeState(#[source] NodeStateError),
     /// The host failed.
+    #[error("{action}: {error}")]
     Io {
         /// What was being done, and to what.
         action: String,
         /// What the host said.
+        #[source]
         error: io::Error,
     },
+}
+
+fn foreign_file_advice(name: &str) -> &'static str {
+    if name == RESTORE_MARK {
+        "a restore into this directory was interrupted; run `quorate restore` again"
+    } else {
+        "not a file of this node; move it out of the data directory, or choose another directory"
+    }
 }
 
 /// Brings the log of this node back. `disk` must be locked against other processes.
@@ -326,32 +351,3 @@ impl Stop {
         Self { finding, frame: None }
     }
 }
-
-impl fmt::Display for RecoveryError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::ForeignFile { name } if name == RESTORE_MARK => write!(
-                f,
-                "{name}: a backup was being restored here, and that was cut short; run `quorate restore` again"
-            ),
-            Self::ForeignFile { name } => write!(
-                f,
-                "{name}: not a file of this node; move it out of the data directory, or choose another directory"
-            ),
-            Self::Header { name, error } => write!(f, "{name}: {error}"),
-            Self::NoStart { name, lowest } => write!(
-                f,
-                "{name}: the log before position {lowest} is not here, and no snapshot covers it: bring the missing segments \
-                 or a snapshot back, or empty the data directory to take everything from the group"
-            ),
-            Self::Damage { ranges, .. } => {
-                write!(f, "the log is damaged where it was durable, and is left as it is:")?;
-                ranges.iter().try_for_each(|range| write!(f, "\n  {range}"))
-            }
-            Self::NodeState(error) => error.fmt(f),
-            Self::Io { action, error } => write!(f, "{action}: {error}"),
-        }
-    }
-}
-
-impl core::error::Error for RecoveryError {}

@@ -37,11 +37,15 @@ impl World {
     pub(super) fn lane_arrives(&mut self, from: usize, to: usize, letter: LaneLetter) {
         const WAITING_MAX: usize = 64;
         let machine = &mut self.machines[to];
-        if machine.process.is_none() || machine.lane_letters.len() >= WAITING_MAX {
+        if machine.is_down() || machine.lane_letters.len() >= WAITING_MAX {
             return;
         }
         machine.lane_letters.push_back((from, letter));
-        self.wake_soon(to, super::machine::Part::Control);
+        if machine.repairing.is_some() {
+            self.wake_repair(to);
+        } else {
+            self.wake_soon(to, super::machine::Part::Control);
+        }
     }
 
     /// Gives the lane of a node what has come for it; who asks for bytes is answered from the disk.
@@ -54,7 +58,8 @@ impl World {
                     self.tell_lane(node, LaneInput::Asked { asker: peer, question });
                 }
                 LaneLetter::Request(LaneRequest::Range(range)) => {
-                    let answer = self.serve(node, &range);
+                    let source = Source::of(self.process(node).shared.words());
+                    let answer = self.serve(node, source, &range);
                     self.send_lane(node, peer, &LaneLetter::Answer(answer));
                 }
                 LaneLetter::Request(LaneRequest::Snapshot(request)) => {
@@ -156,8 +161,7 @@ impl World {
     }
 
     /// Bytes that a node may send to one that asks for them. A disk that cannot be read answers with none.
-    fn serve(&mut self, node: usize, range: &RangeRequest) -> LaneAnswer {
-        let source = Source::of(self.process(node).shared.words());
+    pub(super) fn serve(&self, node: usize, source: Source, range: &RangeRequest) -> LaneAnswer {
         let (to, end) = source.serves(range);
         let machine = &self.machines[node];
         let files = LogFiles::new(&machine.disk, machine.segment_bytes);

@@ -13,6 +13,7 @@ use super::ledger::Ledger;
 use super::members::changes;
 use super::plan::Plan;
 use super::retention::Worker;
+use super::startup_repair::Repairing;
 use super::wire::{Endpoint, SharedPort, SimNetwork};
 use crate::control::changes::Changes;
 use crate::control::clock::ClockGuard;
@@ -211,6 +212,10 @@ pub(super) struct Machine {
     pub(super) clock: Clock,
     pub(super) port: SharedPort,
     pub(super) process: Option<Process>,
+    /// The process, while it repairs its log before it starts.
+    pub(super) repairing: Option<Repairing>,
+    /// The last process was provisional, or the power has failed since.
+    forgot: bool,
     /// Lives of its process so far: wake-ups of an earlier one are void.
     pub(super) life: u64,
     /// Datagrams that wait at the control thread's socket.
@@ -242,6 +247,8 @@ impl Machine {
             clock,
             port: Rc::default(),
             process: None,
+            repairing: None,
+            forgot: false,
             life: 0,
             letters: VecDeque::new(),
             lane_letters: VecDeque::new(),
@@ -262,7 +269,8 @@ impl Machine {
 
     /// The process dies.
     pub(super) fn crash_process(&mut self) {
-        self.process = None;
+        self.forgot = self.may_have_forgotten();
+        (self.process, self.repairing) = (None, None);
         self.disk.crash_process();
         self.port.borrow_mut().clear();
         self.letters.clear();
@@ -274,6 +282,16 @@ impl Machine {
         self.life += 1;
     }
 
+    /// Whether no process runs, not even one that repairs its log.
+    pub(super) fn is_down(&self) -> bool {
+        self.process.is_none() && self.repairing.is_none()
+    }
+
+    /// Whether the node is provisional, or may be when it starts.
+    pub(super) fn may_have_forgotten(&self) -> bool {
+        self.process.as_ref().map_or(self.forgot, |process| process.core.observe().provisional)
+    }
+
     /// Whether its disk refuses every change: it is about to lose power.
     pub(super) fn is_failing(&self) -> bool {
         self.disk.has_stopped() || self.disk.is_full()
@@ -283,6 +301,7 @@ impl Machine {
     pub(super) fn power_off(&mut self, seed: u64) {
         self.crash_process();
         self.disk.crash(seed);
+        self.forgot = true;
         self.boots += 1;
         self.tier = HeapHotTier::new(self.segment_bytes, self.boots);
     }
@@ -385,8 +404,8 @@ impl Machine {
         (state, start)
     }
 
-    /// Who reads its files again, and again.
-    fn mender(&self, plan: &Plan, shared: &Shared, now: Nanos) -> Mender<MemoryDisk> {
+    /// The worker that scrubs and repairs its files.
+    pub(super) fn mender(&self, plan: &Plan, shared: &Shared, now: Nanos) -> Mender<MemoryDisk> {
         let (group, segment_bytes) = (GROUP, plan.segment_bytes);
         let interval_ns = if plan.rots() { SCRUB_NS.0 } else { SCRUB_NS.1 };
         let settings = ScrubSettings { group, segment_bytes, interval_ns };

@@ -132,20 +132,23 @@ impl World {
                 RepairOutput::Ask(to, request) => {
                     self.send_lane(node, to, &super::lane::LaneLetter::Request(request));
                 }
-                RepairOutput::Event(event) => {
-                    let repaired = matches!(event, RepairEvent::Repaired { .. });
-                    let covered = matches!(event, RepairEvent::Covered { .. });
-                    let unfit = matches!(event, RepairEvent::Unfit { .. });
-                    self.coverage.hit("file-repaired", u64::from(repaired));
-                    self.coverage.hit("repaired-by-snapshot", u64::from(covered));
-                    self.coverage.hit("repair-refused", u64::from(unfit));
-                    self.trace.line(self.now, || format!("node {node}: {event}"));
-                }
+                RepairOutput::Event(event) => self.note_repair(node, &event),
             }
         }
         let Some(process) = &mut self.machines[node].process else { return };
         if let Some(worker) = process.worker.as_mut().filter(|_| process.mender.take_brought()) {
             worker.brought();
         }
+    }
+
+    /// Counts and traces an event of a repair.
+    pub(super) fn note_repair(&mut self, node: usize, event: &RepairEvent) {
+        match event {
+            RepairEvent::Repaired { .. } => self.coverage.hit("file-repaired", 1),
+            RepairEvent::Covered { .. } => self.coverage.hit("repaired-by-snapshot", 1),
+            RepairEvent::Unfit { .. } => self.coverage.hit("repair-refused", 1),
+            RepairEvent::NotRepaired { .. } | RepairEvent::Waits { .. } => {}
+        }
+        self.trace.line(self.now, || format!("node {node}: {event}"));
     }
 }

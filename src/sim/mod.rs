@@ -19,6 +19,7 @@ mod coverage;
 mod doors;
 mod edges;
 mod faults;
+mod host_faults;
 mod keyed;
 mod lane;
 mod ledger;
@@ -38,6 +39,7 @@ mod retention;
 #[cfg(feature = "sim")]
 mod scenarios;
 mod solo;
+mod startup_repair;
 mod steps;
 mod stories;
 mod strangers;
@@ -53,6 +55,8 @@ pub use check::Violation;
 pub use coverage::{Coverage, STATES, TAKE_LONG};
 pub use edges::{EDGE_FAULTS, EDGE_STATES, EdgeFlaw, EdgePlan, run_edges};
 pub use faults::Fault;
+#[doc(hidden)]
+pub use host_faults::HOST_STATES;
 pub use odd_network::OddNetwork;
 pub use plan::Plan;
 pub use stories::Story;

@@ -62,6 +62,7 @@ impl World {
         self.draw_strike();
         self.draw_hand_over();
         self.draw_rot();
+        self.draw_host_fault();
         for (at, strike) in faults::draw_ladder(&self.plan) {
             self.memory_may_count = true;
             self.schedule(Nanos(at), Event::Strike(strike));
@@ -195,7 +196,11 @@ impl World {
         if matches!(strike.fault, Fault::Blackout | Fault::PowerLoss) && !founded {
             return false;
         }
+        // A damaged node may have held the only durable copy of what the others have in memory.
+        let damaged = self.plan.host_faults && self.blank != 0;
         match strike.fault {
+            Fault::Blackout if damaged => false,
+            Fault::PowerLoss if damaged && self.blank != 1 << strike.node => false,
             // What is acknowledged may be in memory alone: that of a minority may go.
             Fault::Blackout => !memory_counts,
             Fault::PowerLoss if self.plan.observers[strike.node] => true,
@@ -400,7 +405,9 @@ impl World {
     }
 
     pub(super) fn look_again(&mut self, until: Nanos, phase: Phase) -> Result<(), Violation> {
-        if self.now >= until {
+        // A start-up repair that cannot succeed takes longer than a phase, and then needs time to rejoin.
+        let repairing = self.machines.iter().any(|machine| machine.repairing.is_some());
+        if !repairing && self.now >= until.max(self.repair_seen_at.plus(AGREE_NS)) {
             return Err(Violation::liveness(format!("{phase:?}: {}", self.describe())));
         }
         self.schedule(self.now.plus(LOOK_NS), Event::Next(phase));
@@ -408,6 +415,7 @@ impl World {
     }
 
     fn calm(&mut self) {
+        self.correct_clock();
         self.paths.heal();
         for node in 0..self.plan.nodes {
             self.machines[node].disk.set_space(None);

@@ -103,6 +103,8 @@ pub struct Plan {
     pub loses_quorum: bool,
     /// See [`Plan::on_odd_network`]. Drawn for no seed.
     pub odd_network: Option<OddNetwork>,
+    /// Segment files are lost or damaged, and a wall clock steps by a year. Drawn for no seed.
+    pub host_faults: bool,
 }
 
 /// In a million.
@@ -204,6 +206,7 @@ impl Plan {
             stops: seed % STOPS_EVERY == 1,
             loses_quorum: false,
             odd_network: None,
+            host_faults: false,
         };
         plan.calm_down(&mut random);
         plan.draw_priorities(&mut random);

@@ -74,6 +74,7 @@ impl World {
         Violation::keyed(machine.port.borrow_mut().witness.wrong())?;
         self.checks.core_stepped(self.now, node, &process.core, &observed, &process.shared)?;
         self.checks.effects(node, self.now, process, &mut self.coverage)?;
+        self.check_cluster_time(node)?;
         match observed.doing {
             Doing::Leads { quorum, .. } => {
                 self.coverage.hit("leader", 1);
@@ -579,7 +580,7 @@ impl World {
     pub(super) fn start(&mut self, node: usize) -> Result<(), Violation> {
         let is_down = self.lost.as_ref().is_some_and(|lost| lost.is_down(node))
             || self.group_end.as_ref().is_some_and(|end| end.has_ended(node));
-        if self.machines[node].process.is_some() || is_down {
+        if !self.machines[node].is_down() || is_down {
             return Ok(());
         }
         let seed = self.random.next_u64();
@@ -603,7 +604,10 @@ impl World {
                 self.checks.started(node, &started)?;
                 self.group_end.as_ref().map_or(Ok(()), |end| end.starts(node, &started))?;
                 self.rotten[node] = None; // it has read everything, and found it good
-                if !started.stateless {
+                self.coverage.hit("lost-segment-noticed", started.rolled_back.into());
+                // What a damaged node has lost counts against the fault budget until it is readmitted.
+                let lacks_entries = self.plan.host_faults && started.rotted && provisional;
+                if !started.stateless && !lacks_entries {
                     self.blank &= !(1 << node);
                 }
                 for part in Part::ALL {
@@ -618,19 +622,28 @@ impl World {
                 self.schedule(at, Event::Start(node));
                 Ok(())
             }
-            Err(RecoveryError::Damage { .. } | RecoveryError::Header { .. })
+            Err(error @ (RecoveryError::Damage { .. } | RecoveryError::Header { .. }))
                 if self.is_blank(node) =>
             {
-                // It has said so and left everything as it was. A person gives the machine another disk.
-                self.trace.line(self.now, || format!("node {node}: damaged"));
-                self.coverage.hit("damage-named", 1);
-                self.wipe(node);
-                let at = self.now.plus(self.random.below(SUPERVISOR_NS));
-                self.schedule(at, Event::Start(node));
+                self.start_refused(node, &error);
+                Ok(())
+            }
+            // The first segments were lost, and no seal shows how far the log went.
+            Err(RecoveryError::NoStart { .. }) if self.plan.host_faults && self.is_blank(node) => {
+                self.replace_damaged_disk(node);
                 Ok(())
             }
             Err(error) => Err(Violation::recovery(format!("node {node} does not start: {error}"))),
         }
+    }
+
+    /// The node has refused to start, and the operator gives it an empty disk.
+    pub(super) fn replace_damaged_disk(&mut self, node: usize) {
+        self.trace.line(self.now, || format!("node {node}: damaged"));
+        self.coverage.hit("damage-named", 1);
+        self.wipe(node);
+        let at = self.now.plus(self.random.below(SUPERVISOR_NS));
+        self.schedule(at, Event::Start(node));
     }
 
     /// Runs a client.

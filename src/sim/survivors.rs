@@ -204,12 +204,12 @@ impl World {
             }
         }
         self.coverage.hit("quorum-lost-for-good", 1);
-        self.checks.rest();
         self.go_on_with(survivor, know_more);
     }
 
     /// Nobody else runs, and a person has this node go on alone.
     fn go_on_with(&mut self, survivor: usize, know_more: u32) {
+        self.checks.rest(survivor);
         // Its configuration has to say first that it may vote.
         let observed = core::mem::take(&mut self.plan.observers[survivor]);
         self.coverage.hit("observer-survives", observed.into());

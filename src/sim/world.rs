@@ -90,6 +90,10 @@ pub(super) enum Event {
     Nap(Strike),
     /// Bytes of a node that runs change on its disk, and the next time is drawn.
     Rot,
+    /// A host fault strikes, and the next one is drawn.
+    HostFault,
+    /// A node that repairs its log before it starts has a turn.
+    Repair(usize),
     /// A story begins.
     Story,
     /// The one that is told when the faults end.
@@ -116,6 +120,11 @@ pub(super) struct World {
     pub(super) fault_random: Prng,
     pub(super) hand_over_random: Prng,
     pub(super) rot_random: Prng,
+    pub(super) host_random: Prng,
+    /// How far the one bad wall clock is off, ns.
+    pub(super) clock_error_ns: i64,
+    /// When a start-up repair last had a turn.
+    pub(super) repair_seen_at: Nanos,
     /// By node: since when, on its own clock, bytes of its files are not what they were.
     pub(super) rotten: Vec<Option<Nanos>>,
     /// By node: what rotted last was of a header page.
@@ -232,6 +241,9 @@ impl World {
             fault_random: Prng::new(plan.seed ^ 0x4641_554C),
             hand_over_random: Prng::new(plan.seed ^ 0x4F56_4552),
             rot_random: Prng::new(plan.seed ^ 0x524F_5421),
+            host_random: Prng::new(plan.seed ^ 0x484F_5354),
+            clock_error_ns: 0,
+            repair_seen_at: Nanos(0),
             rotten: vec![None; plan.nodes],
             page_rotted: vec![false; plan.nodes],
             memory_may_count: false,
@@ -332,6 +344,11 @@ impl World {
                 self.draw_rot();
                 self.rot_running();
             }
+            Event::HostFault => {
+                self.draw_host_fault();
+                self.strike_host();
+            }
+            Event::Repair(node) => return self.step_repair(node),
             Event::Story => self.tell_story(),
             Event::LastStory => self.tell_last_story(),
             Event::Relent(strike) => self.relent(&strike),

@@ -34,6 +34,15 @@ pub struct DamagedRange {
     pub frame: Option<FrameError>,
 }
 
+impl DamagedRange {
+    /// The positions to fetch from a peer. `None` if no peer's bytes can repair this damage.
+    #[cfg(any(test, feature = "io", feature = "sim"))]
+    pub(crate) fn to_fetch(&self) -> Option<core::ops::Range<Position>> {
+        let local = matches!(self.finding, Finding::SealsLost | Finding::NotTheSealedLog);
+        (!local).then_some(self.from..self.to)
+    }
+}
+
 impl fmt::Display for DamagedRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { file, offset, from, to, finding, .. } = self;

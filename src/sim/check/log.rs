@@ -163,6 +163,11 @@ impl Logs {
         let log = core.log();
         let known = &mut self.nodes[node];
         known.cuts.done.push(known.cut_epoch);
+        // A lost segment can take a term start and leave the padding before it, which holds no entry.
+        let lone_padding = known.ends.last_chunk().and_then(|[before, last]| {
+            let lone = before.sequence == last.sequence && before.term < last.term;
+            (lone && self.plan.host_faults).then_some(*last)
+        });
         while let Some(&end) = known.ends.last()
             && end.position >= log.hot_base()
             && log.predecessor_at(end.position) != Some(end)
@@ -171,7 +176,8 @@ impl Logs {
             let index = known.ends.len();
             let committed_in = self.committed_in.iter().find(|(_, count)| index < *count);
             let bound = committed_in.is_some_and(|(of, _)| *of <= fence);
-            if self.committed.get(index) == Some(&end) && (bound || index < known.committed) {
+            let committed = self.committed.get(index) == Some(&end) && lone_padding != Some(end);
+            if committed && (bound || index < known.committed) {
                 let text = format!("node {node} cut the committed entry before {}", end.position);
                 return Err(Violation::new("committed_cut", text));
             }
@@ -322,7 +328,7 @@ impl Logs {
         known.fence_sent = known.fence_sent.max(to);
     }
 
-    /// D7, within one step: what the core says of its log at a fence is all that it has after it.
+    /// Within one step: what the core says of its log at a fence is all that it has after it.
     pub(super) fn ended_at_fence(
         &mut self,
         node: usize,
@@ -468,9 +474,9 @@ impl Logs {
             let text = format!("node {node} came back with {tail:?}, which it never had");
             return Err(Violation::new("durable_lost", text));
         };
-        // Seed 5000523: what no seal says yet, and rots before the power fails, looks torn. It is cut, and the node says that it
-        // may have forgotten something. The same holds for a segment that was lost with its seals.
-        let noticed = started.torn || started.rolled_back;
+        // Damage to entries that no seal makes certain looks like a torn write, and the node starts
+        // as provisional. A truncated or lost segment may leave no bytes to cut.
+        let noticed = started.torn || started.rolled_back || self.plan.host_faults;
         let admits_loss = started.rotted && noticed && started.provisional;
         if started.rolled_back && !started.rotted && !started.stateless {
             let text = format!("node {node} reports a lost segment, but no file was damaged");

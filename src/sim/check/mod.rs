@@ -117,6 +117,8 @@ pub(super) struct Checks {
     effects: Effects,
     /// Nothing is checked any more.
     rests: bool,
+    /// The node whose log holds after a forced recovery. That log is still checked for repeats.
+    survivor: Option<usize>,
 }
 
 type Checked = Result<(), Violation>;
@@ -136,6 +138,7 @@ impl Checks {
             locals: Locals::default(),
             effects: Effects::default(),
             rests: false,
+            survivor: None,
         }
     }
 
@@ -148,6 +151,9 @@ impl Checks {
         observed: &Observation,
         shared: &Shared,
     ) -> Checked {
+        if self.survivor == Some(node) {
+            return self.commands.follow(core, observed.applied.0);
+        }
         if self.rests {
             return Ok(());
         }
@@ -251,9 +257,9 @@ impl Checks {
         self.history.configured(voters(plan));
     }
 
-    /// A quorum is lost for good: what was promised holds no more.
-    pub(super) fn rest(&mut self) {
-        self.rests = true;
+    /// A quorum is lost for good: earlier guarantees are void, and the log of `survivor` holds.
+    pub(super) fn rest(&mut self, survivor: usize) {
+        (self.rests, self.survivor, self.commands) = (true, Some(survivor), Commands::default());
     }
 
     /// Whether `node` knows entries as committed that `other` does not have.

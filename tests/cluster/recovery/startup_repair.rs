@@ -20,6 +20,30 @@ fn damage_is_repaired_after_a_power_loss_before_any_election() {
 }
 
 #[test]
+fn nodes_that_all_start_damaged_repair_each_other() {
+    let (mut group, caller) = grown(2, &[]);
+    for node in 0..2 {
+        group.stop(node);
+        reboot(&group, node);
+        flip(&segments(&group, node)[node], PAGE + 900);
+    }
+    (0..2).for_each(|node| group.start_node(node));
+    (0..2).for_each(|node| group.wait_for_event(node, "Q-1171"));
+    assert_nothing_lost(group, &[&caller]);
+}
+
+#[test]
+fn removed_first_segment_is_repaired() {
+    let (mut group, caller) = grown(2, &[]);
+    group.stop(1);
+    reboot(&group, 1);
+    fs::remove_file(&segments(&group, 1)[0]).unwrap();
+    group.start_node(1);
+    group.wait_for_event(1, "Q-1171");
+    assert_nothing_lost(group, &[&caller]);
+}
+
+#[test]
 fn damage_is_repaired_from_members_that_the_configuration_does_not_list() {
     let (mut group, caller) = grown(3, &[]);
     lead(&mut group, 0);

@@ -37,7 +37,7 @@ use crate::link::{Purpose, Shared, Wake};
 use crate::runtime::environment::lane::LaneNet;
 pub(crate) use crate::runtime::environment::lane::dial;
 use crate::runtime::security::certificates::Credentials;
-pub(crate) use crate::runtime::security::tls::{LaneFault, TlsStream, is_tls};
+pub(crate) use crate::runtime::security::tls::{LaneFault, TlsStream};
 use crate::types::{Generation, GroupId, Nanos, NodeId, Position};
 
 const LISTENER: Token = Token(0);

@@ -1,55 +1,51 @@
-//! A log that is damaged where it was durable, before the node starts: what is missing is had from the others, who run.
+//! Repairs a damaged log from peers before the node starts.
 //!
-//! The same machines as while a node runs (`control::repair`, `journal::mender`), driven by a loop that may wait: nothing else
-//! of this node exists yet. What all others have let go is covered by a snapshot, as while a node runs. When nobody can help in
-//! time the node does not start, and names the damage.
+//! [`StartupRepair`] makes the decisions. This module gives it a repair worker and the catch-up
+//! transport, which also serves peers that are repairing their own logs.
 
-use core::mem::{Discriminant, discriminant};
-use std::collections::BTreeMap;
-use std::io::ErrorKind;
+use core::mem::discriminant;
+use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
 use std::time::Duration;
 
-use crate::control::lane::wire::{LaneEnd, LaneMessage, LaneNodes, decode, encode};
-use crate::control::lane::{LaneInput, LaneRequest};
-use crate::control::repair::{RepairOutput, Repairs};
+use crate::control::lane::LaneRequest;
+use crate::control::repair::RepairOutput;
+use crate::control::repair::startup::{Progress, StartupRepair, peers};
 use crate::frame::Predecessor;
 use crate::frame::members::MemberList;
 use crate::io::clock::HostClock;
 use crate::journal::Disk;
 use crate::journal::mender::Mender;
 use crate::journal::recovery::{DamagedRange, readable_members};
-use crate::journal::recovery_table::Finding;
-use crate::link::{RepairReport, SharedWords};
+use crate::link::{NoWake, Shared, SharedWords};
 use crate::runtime::config::Settings;
-use crate::runtime::environment::{Environment, LaneNet, LaneStream};
+use crate::runtime::environment::Environment;
 use crate::runtime::names::address_book::reachable;
-use crate::runtime::node::catch_up::transport::{LaneFault, is_tls};
+use crate::runtime::node::catch_up::transport::{
+    Carrier, CarrierLink, CarrierOrder, CarrierSettings,
+};
 use crate::runtime::node::open::recovery;
-use crate::runtime::node::settings::{mender, repairs_machine};
+use crate::runtime::node::settings::{carrier_settings, mender, repairs_machine};
 use crate::runtime::node::{NodeError, NodeOptions, host};
 use crate::runtime::telemetry::event_sink::EventSink;
-use crate::types::{Generation, Nanos, NodeId, Position};
+use crate::types::{Generation, NodeId};
 
-/// So long the others are asked before the node gives up, ns: they may be starting, too.
-const PATIENCE_NS: u64 = 30 * Nanos::SECOND;
-/// Pause when there is nothing to do.
-const NAP: Duration = Duration::from_millis(1);
-/// Bytes read from a connection at once.
-const READ_BYTES: usize = 64 * 1024;
+/// Sleep when there is nothing to do.
+const IDLE_SLEEP: Duration = Duration::from_millis(1);
 
-/// What is wrong, and what is known of the log all the same.
+/// The damage that recovery found.
 pub(crate) struct Damaged<'a> {
     pub(crate) ranges: &'a [DamagedRange],
-    /// End of what is certain.
+    /// The log was synced up to here.
     pub(crate) certain: Predecessor,
-    /// That this node promised: nobody of another one is listened to.
+    /// This node's generation. Peers of another generation are refused.
     pub(crate) generation: Generation,
 }
 
-/// Has the damaged files repaired; returns whether all of them are.
+/// Repairs the damaged segments. Returns whether all of them are repaired.
 pub(crate) fn mend<E: Environment>(
     environment: &E,
     settings: &Settings,
@@ -57,227 +53,115 @@ pub(crate) fn mend<E: Environment>(
     disk: &E::Disk,
     damaged: &Damaged<'_>,
 ) -> Result<bool, NodeError> {
-    let bytes = |range: &DamagedRange| {
-        !matches!(range.finding, Finding::SealsLost | Finding::NotTheSealedLog)
+    let &Damaged { ranges, certain, generation } = damaged;
+    let Some(to_fetch) = ranges.iter().map(DamagedRange::to_fetch).collect::<Option<Vec<_>>>()
+    else {
+        return Ok(false);
     };
-    if !damaged.ranges.iter().all(bytes) {
-        return Ok(false); // what is missing is no bytes that another node could give
-    }
-    let Some(net) = environment.catch_up(settings)? else { return Ok(false) };
+    let Some(mut net) = environment.catch_up(settings)? else { return Ok(false) };
     let mut events = EventSink::open(&settings.node.data_dir, settings.node.id, options.quiet)
         .map_err(host("opening the file of events"))?;
-    for range in damaged.ranges {
+    for range in ranges {
         events.line(1170, &format!("damage: {range}"));
     }
     let logged =
-        readable_members(disk, &recovery(settings), damaged.certain.position).map_err(|error| {
+        readable_members(disk, &recovery(settings), certain.position).map_err(|error| {
             NodeError::Recovery { directory: settings.node.data_dir.clone(), error }
         })?;
-    let sources = repair_sources(settings, &logged);
-    let mut machine = repairs_machine(settings);
-    machine.set_nodes(settings.node.id, sources.iter().map(|(node, _)| *node));
-    let mut mending = Mending {
-        mender: mender(settings, disk.clone(), Arc::new(SharedWords::default())),
-        machine,
-        lane: Dialler::new(settings, net, sources, damaged.generation),
-        events,
-        open: Vec::new(),
+    let logged = reachable(settings, &logged).0;
+    let unlisted = settings.hosts().filter(|(node, _)| logged.find(*node).is_none());
+    let hosts = logged.hosts().chain(unlisted).map(|(node, host)| (node, host.to_owned()));
+    net.set_hosts(&hosts.collect::<Vec<_>>());
+    let addresses = peer_addresses(settings, &logged);
+    let mut repairs = repairs_machine(settings);
+    repairs.set_nodes(settings.node.id, addresses.iter().map(|(node, _)| *node));
+    let machine =
+        StartupRepair::new(HostClock.now(), repairs, to_fetch.into_iter(), certain.position);
+    let mut worker = mender(settings, disk.clone(), Arc::new(SharedWords::default()));
+    worker.not_running(certain);
+
+    // The transport reads what it may serve from the shared counters.
+    let (served, source): (Shared, _) = (Arc::new(SharedWords::default()), machine.source());
+    served.words().generation.store(generation.to_u64(), Ordering::Release);
+    served.words().commit.store(source.committed.0.0, Ordering::Release);
+    served.words().durable.store(source.durable.0, Ordering::Release);
+    let config = CarrierSettings { addresses, ..carrier_settings(settings) };
+    let ended = Arc::<AtomicBool>::default();
+    let (transport, link) =
+        Carrier::new(config, disk.clone(), net, served, Arc::clone(&ended), Arc::new(NoWake))
+            .map_err(host("opening the catch-up transport"))?;
+    let builder = thread::Builder::new().name("quorate-repair".to_owned());
+    let thread =
+        builder.spawn(move || transport.run()).map_err(host("starting the repair thread"))?;
+
+    let repaired = drive(machine, worker, &link, &mut events, &options.stop);
+    ended.store(true, Ordering::Release);
+    let _ = link.waker.wake(); // it also wakes by itself
+    // The node binds the same port next.
+    thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+    Ok(repaired)
+}
+
+/// The catch-up address of each peer: from the log, or else from the configuration.
+fn peer_addresses(settings: &Settings, logged: &MemberList) -> Vec<(NodeId, SocketAddr)> {
+    let configured = &settings.resolved().members;
+    let address = |node: NodeId| match logged.find(node) {
+        Some(member) => Some(member.catch_up.into()),
+        None => configured.iter().find(|member| member.id == node).map(|member| member.catch_up),
     };
-    mending.mender.not_running(damaged.certain);
-    let clock = HostClock;
-    mending.begin(clock.now(), damaged, settings.group.segment_bytes);
-    let until = clock.now().plus(PATIENCE_NS);
-    while !mending.open.is_empty() {
-        let now = clock.now();
-        if now >= until || options.stop.load(Ordering::Acquire) {
-            return Ok(false);
+    let peers = peers(logged, configured.iter().map(|member| member.id));
+    peers.into_iter().filter_map(|node| Some((node, address(node)?))).collect()
+}
+
+/// Runs the repair until it ends or the node is told to stop. Returns whether it succeeded.
+fn drive<D: Disk + Clone>(
+    mut machine: StartupRepair,
+    mut worker: Mender<D>,
+    link: &CarrierLink,
+    events: &mut EventSink,
+    stop: &AtomicBool,
+) -> bool {
+    // Peers are asked again and again. Each kind of certificate problem is reported once per peer.
+    let mut reported = HashSet::new();
+    while !stop.load(Ordering::Acquire) {
+        let now = HostClock.now();
+        let mut busy = worker.step(now) > 0;
+        while let Some(report) = worker.poll_report() {
+            machine.handle(now, report);
         }
-        if !mending.turn(now) {
-            std::thread::sleep(NAP);
+        for input in link.news.try_iter() {
+            machine.lane(now, &input);
         }
-    }
-    Ok(true)
-}
-
-/// The nodes to ask, with their catch-up addresses: the members in the log, and configured nodes
-/// that the log does not mention. The readable part of the log may predate their joining.
-fn repair_sources(settings: &Settings, logged: &MemberList) -> Vec<(NodeId, SocketAddr)> {
-    let (settings, logged) = (&settings.resolved(), &reachable(settings, logged).0);
-    let members = logged.members().map(|member| (member.node(), member.catch_up.into()));
-    let others = settings.members.iter().filter(|member| logged.find(member.id).is_none());
-    members.chain(others.map(|member| (member.id, member.catch_up))).collect()
-}
-
-struct Mending<D: Disk> {
-    mender: Mender<D>,
-    machine: Repairs,
-    lane: Dialler,
-    events: EventSink,
-    /// Segments that are not repaired yet.
-    open: Vec<Position>,
-}
-
-impl<D: Disk + Clone> Mending<D> {
-    /// Nothing runs: every file may be touched. A range may reach over many.
-    fn begin(&mut self, now: Nanos, damaged: &Damaged<'_>, segment_bytes: u64) {
-        self.machine.not_running(damaged.certain.position);
-        for range in damaged.ranges {
-            let mut base = range.from.segment_base(segment_bytes);
-            while base < range.to.max(range.from.plus(1)) {
-                if !self.open.contains(&base) {
-                    self.open.push(base);
-                    self.machine.handle(now, RepairReport::Damaged(base));
-                }
-                base = base.plus(segment_bytes);
+        for (who, fault) in link.unproven.try_iter() {
+            if reported.insert((who.clone(), discriminant(&fault))) {
+                events.line(1196, &format!("no catch-up connection: {who} {fault}"));
             }
         }
-    }
-
-    /// Returns whether there was anything to do.
-    fn turn(&mut self, now: Nanos) -> bool {
-        let mut worked = self.mender.step(now) > 0;
-        for (node, fault) in self.lane.faults.drain(..) {
-            self.events.line(1196, &format!("no catch-up connection: node {node} {fault}"));
-        }
-        while let Some(report) = self.mender.poll_report() {
-            worked = true;
-            match &report {
-                RepairReport::Swapped { base, .. } => self.open.retain(|open| open != base),
-                RepairReport::Covered { through, .. } => self.open.retain(|open| open > through),
-                _ => {}
-            }
-            self.machine.handle(now, report);
-        }
-        while let Some(news) = self.lane.poll() {
-            worked = true;
-            self.machine.lane(now, &news);
-        }
-        self.machine.tick(now);
-        while let Some(output) = self.machine.poll() {
-            worked = true;
+        let progress = machine.tick(now);
+        while let Some(output) = machine.poll() {
+            busy = true;
             match output {
-                RepairOutput::Order(order) => self.mender.obey(order),
-                RepairOutput::Ask(to, request) => self.lane.ask(to, request),
-                RepairOutput::Event(event) => self.events.line(event.code(), &event.to_string()),
+                RepairOutput::Order(order) => worker.obey(order),
+                RepairOutput::Ask(to, request) => ask(link, to, request),
+                RepairOutput::Event(event) => events.line(event.code(), &event.to_string()),
             }
         }
-        worked
+        match progress {
+            Progress::Repairing if busy => {}
+            Progress::Repairing => thread::sleep(IDLE_SLEEP),
+            Progress::Repaired => return true,
+            Progress::GaveUp => return false,
+        }
     }
+    false
 }
 
-/// Connections to the others, for one that has no threads yet.
-struct Dialler {
-    net: Box<dyn LaneNet>,
-    nodes: LaneNodes,
-    addresses: Vec<(NodeId, SocketAddr)>,
-    connections: BTreeMap<NodeId, Line>,
-    broken: Vec<NodeId>,
-    /// Who was refused for want of a good certificate, and why: to be told.
-    faults: Vec<(NodeId, LaneFault)>,
-    /// What was found of that: the others are asked again and again, and each reason is told once for each.
-    known_faults: Vec<(NodeId, Discriminant<LaneFault>)>,
-}
-
-struct Line {
-    stream: Box<dyn LaneStream>,
-    output: Vec<u8>,
-    input: Vec<u8>,
-}
-
-impl Dialler {
-    fn new(
-        settings: &Settings,
-        net: Box<dyn LaneNet>,
-        addresses: Vec<(NodeId, SocketAddr)>,
-        generation: Generation,
-    ) -> Self {
-        let nodes = LaneNodes { group: settings.group.id, own: settings.node.id, generation };
-        Self {
-            net,
-            nodes,
-            addresses,
-            connections: BTreeMap::new(),
-            broken: Vec::new(),
-            faults: Vec::new(),
-            known_faults: Vec::new(),
-        }
-    }
-
-    fn ask(&mut self, to: NodeId, request: LaneRequest) {
-        if !self.connections.contains_key(&to) {
-            let address = self.addresses.iter().find(|(node, _)| *node == to);
-            let stream = address.and_then(|(_, address)| self.net.connect(to, *address).ok());
-            let Some(stream) = stream else { return self.broken.push(to) };
-            let line = Line { stream, output: Vec::new(), input: Vec::new() };
-            self.connections.insert(to, line);
-        }
-        if let Some(line) = self.connections.get_mut(&to) {
-            encode(&mut line.output, &LaneMessage::Request(request), to, &self.nodes);
-        }
-    }
-
-    /// The next answer, or the news that there is none.
-    fn poll(&mut self) -> Option<LaneInput> {
-        if let Some(node) = self.broken.pop() {
-            return Some(LaneInput::Broken(node));
-        }
-        let mut broken = None;
-        for (&node, line) in &mut self.connections {
-            match line.turn(&self.nodes) {
-                Ok(None) => {}
-                Ok(Some(answer)) => return Some(answer),
-                Err(fault) => {
-                    if let Some(fault) = fault {
-                        let kind = (node, discriminant(&fault));
-                        if !self.known_faults.contains(&kind) {
-                            self.known_faults.push(kind);
-                            self.faults.push((node, fault));
-                        }
-                    }
-                    broken = Some(node);
-                    break;
-                }
-            }
-        }
-        let node = broken?;
-        self.connections.remove(&node);
-        Some(LaneInput::Broken(node))
-    }
-}
-
-impl Line {
-    /// Sends and takes what there is. An error ends the connection.
-    fn turn(&mut self, nodes: &LaneNodes) -> Result<Option<LaneInput>, Option<LaneFault>> {
-        let waits = |kind| {
-            matches!(kind, ErrorKind::WouldBlock | ErrorKind::NotConnected | ErrorKind::Interrupted)
-        };
-        if !self.output.is_empty() {
-            match self.stream.write(&self.output) {
-                Ok(sent) => drop(self.output.drain(..sent)),
-                Err(error) if waits(error.kind()) => return Ok(None),
-                Err(error) => return Err(error.downcast().ok()),
-            }
-        }
-        let filled = self.input.len();
-        self.input.resize(filled + READ_BYTES, 0);
-        let read = self.stream.read(&mut self.input[filled..]);
-        self.input.truncate(filled + *read.as_ref().unwrap_or(&0));
-        let speaks_tls = || is_tls(&self.input).then_some(LaneFault::WithTls);
-        match read {
-            Ok(0) => return Err(speaks_tls()),
-            Err(error) if !waits(error.kind()) => return Err(error.downcast().ok()),
-            _ => {}
-        }
-        let frame = decode(&self.input, LaneEnd::Asker, nodes).map_err(|_| speaks_tls())?;
-        let Some(frame) = frame else {
-            return Ok(None);
-        };
-        self.input.drain(..frame.bytes);
-        match frame.message {
-            LaneMessage::Answer(answer) => {
-                Ok(Some(LaneInput::Answered { from: frame.from, answer }))
-            }
-            _ => Err(None),
-        }
-    }
+fn ask(link: &CarrierLink, to: NodeId, request: LaneRequest) {
+    let order = match request {
+        LaneRequest::Snapshot(request) => CarrierOrder::AskForRepair(to, request),
+        request => CarrierOrder::Ask(to, request),
+    };
+    // A request that is lost here times out and is repeated.
+    let _ = link.orders.try_send(order);
+    let _ = link.waker.wake();
 }
