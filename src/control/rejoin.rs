@@ -6,8 +6,6 @@
 //!
 //! No node's own say ever lowers a quorum: it is a new generation with its own voters that goes on.
 
-use core::fmt;
-
 use super::changes::members;
 use super::election::{Member, can_elect};
 use super::message::{Opinion, Standing};
@@ -15,30 +13,56 @@ use crate::frame::members::{ListedMember, MemberList, MemberRole, Solo};
 use crate::types::{Generation, NodeId, Position, Tail};
 
 /// Why no generation is opened.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OverrideRefusal {
     /// Nobody is named.
+    #[error("no node is named")]
     Nobody,
     /// Not on the list.
+    #[error("node {0} is not a member")]
     Unknown(NodeId),
     /// Who opens it must be named.
+    #[error("node {0} starts the new generation and must be one of its voters")]
     NotNamed(NodeId),
     /// It observes by its configuration, whatever a list says.
+    #[error(
+        "node {0} is an observer; if it is the only node left, remove `observer` from its configuration first"
+    )]
     Observer(NodeId),
     /// It has never been part of the group.
+    #[error("node {0} has never been part of the group: it has no data to recover from")]
     Stateless(NodeId),
     /// It is the only voter already.
+    #[error("node {0} is already the only voter; start it, and it becomes leader")]
     Alone(NodeId),
     /// This node hears a leader.
+    #[error(
+        "node {0} is in contact with a leader, so no recovery is needed; start this node, and it rejoins"
+    )]
     Led(NodeId),
     /// This node hears a leader, whom the one that is asked cannot follow: it has promised a generation that was never opened.
+    #[error(
+        "node {0} is in contact with a leader, but this node cannot rejoin because an earlier \
+         recovery was interrupted here; empty its data directory and start it to copy everything \
+         from the group"
+    )]
     Astray(NodeId),
     /// This node is there, and gives no answer.
+    #[error(
+        "node {0} is reachable but sends no valid answer; check that both nodes have the same \
+         keys and the same version of Quorate"
+    )]
     Mute(NodeId),
     /// Those who are there, this node among them, can elect a leader.
+    #[error(
+        "this node and the reachable voters form a quorum; start this node, and they elect a leader"
+    )]
     Electable,
     /// This node has the more recent log.
+    #[error(
+        "node {node} has a more recent log, up to position {tail}; run the recovery there to lose less"
+    )]
     Behind {
         /// Which.
         node: NodeId,
@@ -46,14 +70,30 @@ pub enum OverrideRefusal {
         tail: Tail,
     },
     /// This node hears a leader, whose group would go on beside another history.
+    #[error(
+        "node {0} is in contact with a leader, so two groups would run side by side; stop that \
+         group first (quorate stop --group)"
+    )]
     Leads(NodeId),
     /// Those who are there can elect a leader without this node: the same.
+    #[error("the other reachable voters can elect a leader without this node; stop them first")]
     Others,
     /// This node may go on without the one that is asked, and has all that was committed.
+    #[error(
+        "node {0} is the designated primary and has all committed entries; start it, or pass \
+         --overwrite if it is permanently lost"
+    )]
     Agreed(NodeId),
     /// Nobody leads: what a node has may be all that is left.
+    #[error(
+        "no reachable node is in contact with a leader; this node's log may be the only copy, so nothing is discarded"
+    )]
     Leaderless,
     /// Nothing says that its log contradicts the group's.
+    #[error(
+        "no divergence from the group's log is recorded; start this node, and it reports Q-1182 \
+         if its log has diverged"
+    )]
     NoParting,
 }
 
@@ -186,72 +226,6 @@ pub fn is_needed(
 pub fn next_generation(before: Generation, random: u32) -> Generation {
     Generation { counter: before.counter + 1, random }
 }
-
-impl fmt::Display for OverrideRefusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Nobody => write!(f, "nobody is named"),
-            Self::Unknown(node) => write!(f, "node {node} is not on the list"),
-            Self::NotNamed(node) => write!(f, "node {node} opens it and must be named"),
-            Self::Observer(node) => write!(
-                f,
-                "node {node} is an observer: take `observer` out of its configuration first, if it is all that is left"
-            ),
-            Self::Stateless(node) => {
-                write!(
-                    f,
-                    "node {node} has never been part of the group: it has nothing to go on with"
-                )
-            }
-            Self::Alone(node) => {
-                write!(f, "node {node} is the only voter already: start it, and it leads")
-            }
-            Self::Led(node) => write!(
-                f,
-                "node {node} hears a leader: the group goes on without this; start this node, and it follows"
-            ),
-            Self::Astray(node) => write!(
-                f,
-                "node {node} hears a leader: the group goes on without this node, which cannot follow, as a generation was to be opened here \
-                 and is not; empty its data directory and start it, and it takes everything from the group"
-            ),
-            Self::Mute(node) => write!(
-                f,
-                "node {node} is there, but gives no answer: do the two have the same keys, and the same version of the program?"
-            ),
-            Self::Electable => write!(
-                f,
-                "enough voters are there, with this node: start it, and they elect a leader"
-            ),
-            Self::Behind { node, tail } => write!(
-                f,
-                "node {node} has the more recent log, up to {tail}: do it there, and less is lost"
-            ),
-            Self::Leads(node) => write!(
-                f,
-                "node {node} hears a leader: its group would go on beside this one; stop it first (quorate stop --group)"
-            ),
-            Self::Others => write!(
-                f,
-                "enough voters are there to elect a leader without this node: stop them first"
-            ),
-            Self::Agreed(node) => write!(
-                f,
-                "node {node} may go on alone, and has all that was committed: start it; if it is lost for good: --overwrite"
-            ),
-            Self::Leaderless => write!(
-                f,
-                "nobody who answers hears a leader: what this node has may be all that is left, and is kept"
-            ),
-            Self::NoParting => write!(
-                f,
-                "nothing says that the log of this node contradicts the group's: start it, and it says so (Q-1182) if that is so"
-            ),
-        }
-    }
-}
-
-impl core::error::Error for OverrideRefusal {}
 
 #[cfg(test)]
 mod tests {

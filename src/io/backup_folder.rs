@@ -1,6 +1,5 @@
 //! Where a backup is written: a directory under another name, which gets its own when all of it is durable.
 
-use core::fmt;
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -25,47 +24,29 @@ pub struct BackupFolder {
 }
 
 /// Why no backup can be written there.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum BackupFolderError {
     /// There is something.
+    #[error("{}: not empty; choose a new or empty directory for the backup", path.display())]
     NotEmpty {
         /// The directory, or the file.
         path: PathBuf,
     },
     /// Another process writes a backup there.
+    #[error("{}: another process is writing a backup there", path.display())]
     InUse {
         /// The directory that it writes.
         path: PathBuf,
     },
     /// The host refused.
+    #[error("{}: {error}", path.display())]
     Host {
         /// What was being worked on.
         path: PathBuf,
         /// The host's error.
+        #[source]
         error: io::Error,
     },
-}
-
-impl fmt::Display for BackupFolderError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotEmpty { path } => write!(
-                f,
-                "{}: there is something already; a backup goes into a directory that is new, or empty",
-                path.display()
-            ),
-            Self::InUse { path } => {
-                write!(f, "{}: another process writes a backup there", path.display())
-            }
-            Self::Host { path, error } => write!(f, "{}: {error}", path.display()),
-        }
-    }
-}
-
-impl std::error::Error for BackupFolderError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        if let Self::Host { error, .. } = self { Some(error) } else { None }
-    }
 }
 
 impl BackupFolder {

@@ -22,7 +22,7 @@ impl BesideDisk {
 }
 
 fn refused<T>() -> io::Result<T> {
-    Err(io::Error::new(ErrorKind::PermissionDenied, "this directory is only read"))
+    Err(io::Error::new(ErrorKind::PermissionDenied, "this directory is opened read-only"))
 }
 
 impl Disk for BesideDisk {

@@ -78,7 +78,7 @@ pub fn pin_thread(cpu: usize) -> Result<(), Refused> {
     }
     let error = io::Error::last_os_error();
     let allowed = allowed_cpus();
-    Err(Refused { what: what(), why: format!("{error}; it may use {allowed:?}") })
+    Err(Refused { what: what(), why: format!("{error}; this process may use CPUs {allowed:?}") })
 }
 
 /// Keeps all memory of the process in RAM, now and later.

@@ -1,6 +1,5 @@
 //! The data directory of a node: files written and synced explicitly, one owner at a time.
 
-use core::fmt;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::AsRawFd;
@@ -41,9 +40,12 @@ impl Drop for Held {
 }
 
 /// Why a data directory cannot be used.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum DiskError {
     /// Another process has it.
+    #[error(
+        "{}: the data directory is in use by {}; stop that node first", directory.display(), holder.map_or("another process".to_owned(), |id| format!("process {id}"))
+    )]
     InUse {
         /// The directory.
         directory: PathBuf,
@@ -51,32 +53,14 @@ pub enum DiskError {
         holder: Option<u32>,
     },
     /// The host refused.
+    #[error("{}: {error}", path.display())]
     Host {
         /// What was being worked on.
         path: PathBuf,
         /// The host's error.
+        #[source]
         error: io::Error,
     },
-}
-
-impl fmt::Display for DiskError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::InUse { directory, holder: Some(holder) } => {
-                write!(f, "{}: process {holder} runs a node with it", directory.display())
-            }
-            Self::InUse { directory, holder: None } => {
-                write!(f, "{}: another process runs a node with it", directory.display())
-            }
-            Self::Host { path, error } => write!(f, "{}: {error}", path.display()),
-        }
-    }
-}
-
-impl std::error::Error for DiskError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        if let Self::Host { error, .. } = self { Some(error) } else { None }
-    }
 }
 
 impl HostDisk {

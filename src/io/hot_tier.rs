@@ -11,7 +11,6 @@
 #![allow(unsafe_code)] // one call: free space of a file system
 
 use core::fmt;
-use core::hash::BuildHasher;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -101,7 +100,7 @@ impl fmt::Display for HotTierWarning {
             ),
             Self::Kept { directory } => write!(
                 f,
-                "hot segments are kept in {}, on a disk, where those of the last run are",
+                "hot segments are kept in {}, on a disk, because the previous run kept them there",
                 directory.display()
             ),
         }
@@ -109,53 +108,35 @@ impl fmt::Display for HotTierWarning {
 }
 
 /// Why there is no tier.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum HotTierError {
     /// Another node runs with it.
+    #[error("{}: the hot tier is in use by another node", directory.display())]
     InUse {
         /// Which directory.
         directory: PathBuf,
     },
     /// It belongs to another user.
+    #[error("{}: belongs to another user, or is not a directory; remove it, or change node.hot_dir", directory.display())]
     Foreign {
         /// Which directory.
         directory: PathBuf,
     },
     /// Its identity file holds something else.
+    #[error("{}: the file must contain 16 hex digits", file.display())]
     Identity {
         /// Which file.
         file: PathBuf,
     },
     /// The host refused.
+    #[error("{}: {error}", path.display())]
     Host {
         /// What was being worked on.
         path: PathBuf,
         /// The host's error.
+        #[source]
         error: io::Error,
     },
-}
-
-impl fmt::Display for HotTierError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::InUse { directory } => {
-                write!(f, "{}: another node runs with these hot segments", directory.display())
-            }
-            Self::Foreign { directory } => {
-                write!(f, "{}: belongs to another user, or is no directory", directory.display())
-            }
-            Self::Identity { file } => {
-                write!(f, "{}: 16 hex digits were expected in it", file.display())
-            }
-            Self::Host { path, error } => write!(f, "{}: {error}", path.display()),
-        }
-    }
-}
-
-impl std::error::Error for HotTierError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        if let Self::Host { error, .. } = self { Some(error) } else { None }
-    }
 }
 
 /// The hot tier of a node on this host. Locked against other nodes as long as it lives.
@@ -189,7 +170,7 @@ impl HostHotTier {
         let canonical = data.canonicalize().map_err(host(data))?;
         let owner = Owner::of_node(&canonical);
         let Place { directory, warning, claim } = choose(settings, &canonical)?;
-        let (lock, id, new) = identify(&directory, owner, draw())?;
+        let (lock, id, new) = identify(&directory, owner, super::random::random_u64())?;
         let path_file = canonical.join(HOT_PATH_FILE);
         write_path(&path_file, &directory, &canonical, owner).map_err(host(&path_file))?;
         let tier = Self {
@@ -381,11 +362,6 @@ fn identify(directory: &Path, owner: Owner, id: u64) -> Result<(File, u64, bool)
     }
 }
 
-/// A number that no other tier has: from the host's random source, by way of the standard library's hash keys.
-fn draw() -> u64 {
-    std::hash::RandomState::new().hash_one((std::process::id(), std::time::SystemTime::now()))
-}
-
 /// The tier of a data directory, as the node that ran there last has written it down.
 ///
 /// # Errors
@@ -399,7 +375,10 @@ pub fn told_tier(data_directory: &Path) -> io::Result<PathBuf> {
         (Some(tier), Some(of)) if of == data.as_os_str().as_encoded_bytes() => {
             Ok(PathBuf::from(std::ffi::OsStr::from_bytes(tier)))
         }
-        _ => Err(io::Error::new(io::ErrorKind::InvalidData, "hot.path is of another directory")),
+        _ => Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            "hot.path belongs to another data directory",
+        )),
     }
 }
 

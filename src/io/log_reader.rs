@@ -1,15 +1,9 @@
-//! Reading a node's log from outside: for `quorate-log`, `quorate tail` and whoever follows the log in another process.
-//!
-//! Nothing is locked, written or mapped but the page of shared words, read-only: a live node does not notice. On a live
-//! log the reader stops at the commit position that the node shares; where there is no such page (the machine was started
-//! anew, or this is a copy), at the last commit position that the files themselves record. [`ReadOptions::uncommitted`]
-//! reads on: as far as a node that runs has verified its log, and a dead one's to the end, like a single file.
+//! Reads a node's log from another thread or process. Start with [`LogReader`].
 
 mod files;
 mod place;
 mod repeats;
 
-use core::fmt;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -33,67 +27,73 @@ use crate::types::{Commit, GroupId, Position, Sequence, Timestamp};
 pub use place::{Reads, Target};
 pub use repeats::Repeats;
 
-/// What to read.
+/// Options for [`LogReader::open`]. The default reads committed entries from both tiers.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct ReadOptions {
-    /// Read on above the commit position: what is there may still be cut.
+    /// Also read past the commit position. A new leader may still truncate those entries.
     pub uncommitted: bool,
-    /// Which files.
+    /// Which copies of the segments to read.
     pub tiers: Tiers,
 }
 
-/// Which files of a node are read.
+/// Which copies of a node's segments a reader uses.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub enum Tiers {
-    /// The hot ones where there are any, else the durable ones.
+    /// The in-memory (hot) segments where they exist, otherwise the files on disk.
     #[default]
     Both,
-    /// The durable ones alone, at most up to what is durable.
+    /// Only the files on disk, up to the position that is synced.
     Durable,
 }
 
-/// Which tier a file is in.
+/// Where a segment file is stored.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Tier {
-    /// A file of the data directory, or one given by its own path.
+    /// In the data directory, or opened by its own path.
     Durable,
-    /// One of the hot tier.
+    /// In the hot tier (`node.hot_dir`).
     Hot,
 }
 
-/// A segment file that was found.
+/// A segment file, as listed by [`LogReader::segments`].
 #[derive(Clone, Debug)]
 pub struct SegmentFile {
-    /// The file.
+    /// Path of the file.
     pub path: PathBuf,
-    /// Where it is.
+    /// The tier that holds the file.
     pub tier: Tier,
-    /// Where its payload starts, by its name; for a single file, by its header.
+    /// Log position of its first frame: from the file name, or for a single file from its header.
     pub base: Position,
-    /// Bytes of the file.
+    /// File size in bytes, including the header page.
     pub bytes: u64,
-    /// Its header page. A hot one that was never entered is blank.
+    /// The decoded header. [`HeaderError::Blank`] for a segment that is allocated but unused.
     pub header: Result<SegmentHeader, HeaderError>,
-    /// The newest seal in its header page.
+    /// The newest seal (sync marker) in the header page.
     pub seal: Option<Seal>,
 }
 
-/// Why there is nothing to read.
-#[derive(Debug)]
+/// Why a log cannot be opened or refreshed.
+#[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The directory holds no segment, or none with a whole header page.
+    /// The directory has no segment with a valid header.
+    #[error("{}: no log segments found", path.display())]
     NoSegments {
         /// Which directory.
         path: PathBuf,
     },
-    /// Not a file of a log, or one whose header page is damaged.
+    /// The file is not a log segment, or its header is damaged.
+    #[error("{}: {error}", path.display())]
     Header {
         /// Which file.
         path: PathBuf,
         /// What is wrong with its header page.
+        #[source]
         error: HeaderError,
     },
-    /// Files of two groups in one directory.
+    /// The directory has segments of two groups.
+    #[error(
+        "{}: belongs to group {:016x}, but the earlier segments belong to group {:016x}", path.display(), found.0, expected.0
+    )]
     Groups {
         /// The first file of the second group.
         path: PathBuf,
@@ -102,43 +102,38 @@ pub enum OpenError {
         /// Group of those before it.
         expected: GroupId,
     },
-    /// The host refused.
+    /// A file or directory cannot be read.
+    #[error("{}: {error}", path.display())]
     Host {
         /// What was being read.
         path: PathBuf,
         /// The host's error.
+        #[source]
         error: io::Error,
     },
 }
 
-impl fmt::Display for OpenError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NoSegments { path } => write!(f, "{}: no log is here", path.display()),
-            Self::Header { path, error } => write!(f, "{}: {error}", path.display()),
-            Self::Groups { path, found, expected } => write!(
-                f,
-                "{}: of group {:016x}, the files before it are of {:016x}",
-                path.display(),
-                found.0,
-                expected.0
-            ),
-            Self::Host { path, error } => write!(f, "{}: {error}", path.display()),
-        }
-    }
-}
-
-impl std::error::Error for OpenError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Self::Header { error, .. } => Some(error),
-            Self::Host { error, .. } => Some(error),
-            Self::NoSegments { .. } | Self::Groups { .. } => None,
-        }
-    }
-}
-
-/// A log, as seen from outside.
+/// Reads the entries of a running or stopped node, and verifies their checksums.
+///
+/// The reader takes no locks and writes nothing, so the node is not affected. By default it stops
+/// at the commit position: the one that a running node publishes, or else the last one recorded in
+/// the files. After a crash the recorded position can lag behind what was committed.
+///
+/// Logs written by version 0.1.0 can hold a command twice: see [`LogReader::repeats`].
+///
+/// ```no_run
+/// use quorate::io::{LogReader, ReadOptions};
+///
+/// let mut reader = LogReader::open("group/node-0".as_ref(), ReadOptions::default())?;
+/// loop {
+///     while let Some(entry) = reader.next_frame()? {
+///         println!("{}: {} bytes", entry.header.sequence(), entry.payload.len());
+///     }
+///     std::thread::sleep(std::time::Duration::from_millis(10));
+///     reader.keep_up()?;
+/// }
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Debug)]
 pub struct LogReader {
     path: PathBuf,
@@ -158,11 +153,11 @@ pub struct LogReader {
 }
 
 impl LogReader {
-    /// Opens a data directory, a directory of copied segments, or one segment or quarantine file; reading starts at the
-    /// oldest entry.
+    /// Opens a data directory, a directory of copied segments, or a single segment or quarantine
+    /// file. Reading starts at the oldest entry. A single file is read to its end.
     ///
     /// # Errors
-    /// [`OpenError`].
+    /// The path is unreadable, or does not hold the log of exactly one group.
     pub fn open(path: &Path, options: ReadOptions) -> Result<Self, OpenError> {
         let single = fs::metadata(path).map_err(host(path))?.is_file();
         let tier = if single { None } else { told_tier(path).ok().filter(|tier| tier.is_dir()) };
@@ -212,43 +207,44 @@ impl LogReader {
         reader
     }
 
-    /// Whose log it is.
+    /// The group that wrote this log.
     #[must_use]
     pub fn group(&self) -> GroupId {
         self.group
     }
 
-    /// Bytes of a segment's payload.
+    /// The segment size in bytes, without the header page.
     #[must_use]
     pub fn segment_bytes(&self) -> u64 {
         self.walker.source().segment_bytes
     }
 
-    /// The files, as of the last [`LogReader::refresh`]: by base, of one base the durable one first.
+    /// The segment files as of the last [`refresh`](Self::refresh), ordered by base position. A
+    /// segment in both tiers is listed twice, the file on disk first.
     #[must_use]
     pub fn segments(&self) -> &[SegmentFile] {
         &self.segments
     }
 
-    /// Where the hot segments are, if the node's are known and this is its own directory.
+    /// The node's hot-tier directory. `None` if it is gone, or the data directory is a copy.
     #[must_use]
     pub fn tier(&self) -> Option<&Path> {
         self.tier.as_deref()
     }
 
-    /// What the node shares. It may have stopped since.
+    /// The counters that the node publishes. They outlive the node: check [`is_live`](Self::is_live).
     #[must_use]
     pub fn shared(&self) -> Option<&SharedReader> {
         self.shared.as_ref()
     }
 
-    /// The newest seal: what the node has promised to hold.
+    /// The newest seal, which records how far the log was synced.
     #[must_use]
     pub fn seal(&self) -> Option<Seal> {
         self.segments.iter().filter_map(|segment| segment.seal).max_by_key(Seal::order)
     }
 
-    /// The commit position as far as it can be known from outside: shared by the node, else as the files record it.
+    /// The commit position that the node publishes, or else the last one recorded in the files.
     #[must_use]
     pub fn commit(&self) -> Option<Commit> {
         let shared = self.shared.as_ref().map(SharedReader::commit);
@@ -260,27 +256,27 @@ impl LogReader {
         self.seal().map(|seal| seal.known_commit).max(self.marked)
     }
 
-    /// Whether a node runs on this log now.
+    /// Whether a node is running on this data directory.
     #[must_use]
     pub fn is_live(&self) -> bool {
         self.shared.as_ref().is_some_and(SharedReader::node_runs)
     }
 
-    /// Whether the limit is the commit position.
+    /// Whether the [limit](Self::limit) is the commit position.
     #[must_use]
     pub fn stops_at_commit(&self) -> bool {
         !self.options.uncommitted && matches!(self.walker.source().place, Place::Directories(_))
     }
 
-    /// What a node that runs adds from now on is not read, until [`LogReader::keep_up`] is called: who is slower than the node
-    /// would never come to an end.
+    /// Freezes the limit until the next [`keep_up`](Self::keep_up), so that a reader that is slower
+    /// than a running node still reaches an end.
     pub fn end_here(&mut self) {
         if self.is_live() {
             self.end = self.limit();
         }
     }
 
-    /// Reading stops here for now.
+    /// The position at which reading currently stops. `u64::MAX` means the end of the files.
     #[must_use]
     pub fn limit(&self) -> Position {
         self.limit_of_log().min(self.end)
@@ -305,7 +301,8 @@ impl LogReader {
         if self.options.tiers == Tiers::Durable { limit.min(durable) } else { limit }
     }
 
-    /// From where on a node that runs may have cut what was read. None: all of that was committed, or no node runs.
+    /// The position from which a running node may still truncate entries that were already read.
+    /// `None` if they were all committed, or no node is running.
     #[must_use]
     pub fn unsettled(&self) -> Option<Position> {
         let is_above = self.options.uncommitted && self.settled < self.before().position;
@@ -318,18 +315,18 @@ impl LogReader {
         sealed.max(self.marked.map(Commit::position)).unwrap_or(Position(0))
     }
 
-    /// What stands before the next entry: where reading is.
+    /// The read position, with the sequence number, term and checksum of the entry before it.
     #[must_use]
     pub fn before(&self) -> Predecessor {
         self.walker.before()
     }
 
-    /// The next frame (padding included) below the limit. None: there is none yet; call [`LogReader::refresh`] before asking
-    /// again, now and then.
+    /// Returns the next frame, padding included, or `None` at the [limit](Self::limit). To follow a
+    /// running node, call [`keep_up`](Self::keep_up) after `None` and try again.
     ///
     /// # Errors
-    /// [`Trouble`]. Without a limit that is also how the log ends: see [`Trouble::may_be_end`]. Segments that left before they
-    /// were read are [`Cause::Gone`].
+    /// The frame is damaged or unreadable, or retention has deleted it ([`Cause::Gone`]). Without a
+    /// limit the end of the log is an error too: see [`Trouble::may_be_end`].
     #[inline(always)]
     pub fn next_frame(&mut self) -> Result<Option<Found<'_>>, Trouble> {
         // The words that a node shares are looked at once for many frames: each look takes them away from the core that writes.
@@ -359,32 +356,34 @@ impl LogReader {
         self.shared.as_ref().map_or(Position(0), SharedReader::readable)
     }
 
-    /// Whether the segment of `position` has left since it was listed: the log begins above it now.
+    /// Whether retention has deleted the segment that held `position`.
     #[must_use]
     pub fn has_left(&self, position: Position) -> bool {
         self.walker.source().gone(position).is_some()
     }
 
-    /// See [`Walker::held_frames`].
+    /// Iterates over the frames that are already buffered, which is faster than
+    /// [`next_frame`](Self::next_frame). Call that afterwards to refill the buffer.
     #[inline(always)]
     pub fn held_frames(&mut self) -> HeldFrames<'_> {
         self.walker.held_frames()
     }
 
-    /// Goes on behind a frame for which the caller answers: how tools read on behind damage.
+    /// Continues after the entry `before`, which is not verified. Use it to read past damage.
     pub fn restart(&mut self, before: Predecessor) {
         self.walker.restart(before);
     }
 
-    /// The bytes that stand at `position` and behind it in one segment, judged by nobody. Returns how many there are.
+    /// Copies unverified log bytes from `position` on, and returns their number. The range must
+    /// lie within one segment.
     ///
     /// # Errors
-    /// The host's.
+    /// The file cannot be read.
     pub fn bytes_at(&self, position: Position, bytes: &mut [u8]) -> io::Result<usize> {
         self.walker.source().read(position, bytes)
     }
 
-    /// The file in which `position` stands, and where in it. None: there is none.
+    /// The file that holds `position`, and the offset in that file.
     #[must_use]
     pub fn place_of(&self, position: Position) -> Option<(PathBuf, u64)> {
         let files = self.walker.source();
@@ -406,10 +405,10 @@ impl LogReader {
         }
     }
 
-    /// Looks again for segments, for the hot tier and for the page of a node that was started since.
+    /// Lists the segments again, and reconnects to a node that has restarted.
     ///
     /// # Errors
-    /// [`OpenError`]; reading goes on as before.
+    /// As for [`open`](Self::open). The reader stays usable.
     pub fn refresh(&mut self) -> Result<(), OpenError> {
         if matches!(self.walker.source().place, Place::File(..)) {
             return Ok(());
@@ -425,11 +424,11 @@ impl LogReader {
         Ok(())
     }
 
-    /// As [`LogReader::refresh`], unless a node runs and has entered no segment since: for whoever follows a log. Seals may
-    /// be old then.
+    /// Undoes [`end_here`](Self::end_here), and refreshes only if the node has stopped or entered a
+    /// new segment. It is cheap enough to call in a polling loop, but [`seal`](Self::seal) may be stale.
     ///
     /// # Errors
-    /// [`OpenError`]; reading goes on as before.
+    /// As for [`open`](Self::open). The reader stays usable.
     pub fn keep_up(&mut self) -> Result<(), OpenError> {
         self.end = Position(u64::MAX);
         let last = Position(self.limit().0.saturating_sub(1)).segment_base(self.segment_bytes());
@@ -440,44 +439,47 @@ impl LogReader {
         self.refresh()
     }
 
-    /// Goes to the entry `sequence`, or to the first above it that there is. False: the limit came first.
+    /// Moves to the first entry with at least this sequence number.
+    /// Returns false if the [limit](Self::limit) comes first.
     ///
     /// # Errors
-    /// [`Trouble`] on the way.
+    /// A frame on the way is damaged, deleted or unreadable.
     pub fn seek_sequence(&mut self, sequence: Sequence) -> Result<bool, Trouble> {
         let starts = self.starts();
         let number = segment_of_sequence(&starts, sequence).unwrap_or(0);
         self.seek_from(&starts, number, |_, header| header.sequence() >= sequence)
     }
 
-    /// Goes to the frame at `position`, or to the first above it. False: the limit came first.
+    /// Moves to the first frame that starts at or after `position`.
+    /// Returns false if the [limit](Self::limit) comes first.
     ///
     /// # Errors
-    /// [`Trouble`] on the way.
+    /// A frame on the way is damaged, deleted or unreadable.
     pub fn seek_position(&mut self, position: Position) -> Result<bool, Trouble> {
         let starts = self.starts();
         let number = starts.partition_point(|start| start.position <= position).saturating_sub(1);
         self.seek_from(&starts, number, |at, _| at >= position)
     }
 
-    /// Goes to the first entry at or after `time`. False: the limit came first.
+    /// Moves to the first entry at or after `time`.
+    /// Returns false if the [limit](Self::limit) comes first.
     ///
     /// # Errors
-    /// [`Trouble`] on the way.
+    /// A frame on the way is damaged, deleted or unreadable.
     pub fn seek_time(&mut self, time: Timestamp) -> Result<bool, Trouble> {
         let starts = self.starts();
         let number = self.number_before(&starts, time).saturating_sub(1);
         self.seek_from(&starts, number, |_, header| header.timestamp() >= time)
     }
 
-    /// Time of the frame that starts a segment. None: it cannot be read.
+    /// The timestamp of a segment's first frame, if it is readable.
     #[must_use]
     pub fn time_at(&self, start: Position) -> Option<Timestamp> {
         self.walker.source().time_at(start)
     }
 
-    /// What stands before the last segment whose first frame is older than `time`: an entry of that time, or the first one
-    /// after it, is not looked for further down. None: no segment begins so early.
+    /// The start of the last segment that begins before `time`, from which a search for `time` can
+    /// start. `None` if no segment begins that early.
     #[must_use]
     pub fn segment_before(&self, time: Timestamp) -> Option<Predecessor> {
         let starts = self.starts();

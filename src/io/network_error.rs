@@ -29,10 +29,13 @@ impl fmt::Display for SocketOwner {
 }
 
 /// Why a network cannot be opened.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum NetworkError {
     /// Another socket has the port.
+    #[error(
+        "port {} is in use by {}: cannot bind {owner} to {address}", address.port(), holder.as_ref().map_or("another process".to_owned(), Holder::to_string)
+    )]
     PortTaken {
         /// Who wanted it.
         owner: SocketOwner,
@@ -42,6 +45,9 @@ pub enum NetworkError {
         holder: Option<Holder>,
     },
     /// This host does not have that address.
+    #[error(
+        "cannot bind {owner} to {address}: this host does not have that address (behind NAT, set node.bind)"
+    )]
     AddressNotHere {
         /// Who wanted it.
         owner: SocketOwner,
@@ -49,6 +55,7 @@ pub enum NetworkError {
         address: SocketAddr,
     },
     /// The host refuses to bind for another reason.
+    #[error("cannot bind {owner} to {address}: {}", host_text(*code))]
     BindRefused {
         /// Who wanted it.
         owner: SocketOwner,
@@ -58,21 +65,25 @@ pub enum NetworkError {
         code: i32,
     },
     /// The node is not in its own member list.
+    #[error("node {node} is not in its own member list")]
     NotMember {
         /// The node.
         node: NodeId,
     },
     /// More members than a group may have.
+    #[error("{members} members; at most {} are possible", crate::limits::NODES_MAX)]
     MembersMax {
         /// As given.
         members: usize,
     },
     /// A node is twice in the member list.
+    #[error("node {node} is twice in the member list")]
     MemberTwice {
         /// The node.
         node: NodeId,
     },
     /// Two members have one data address.
+    #[error("nodes {node} and {other} have the same data address {address}")]
     AddressTwice {
         /// The first.
         node: NodeId,
@@ -82,6 +93,9 @@ pub enum NetworkError {
         address: SocketAddr,
     },
     /// A data address to which nothing can be sent.
+    #[error(
+        "the data address {address} of node {node} is invalid: it must be the address of one host, with a port"
+    )]
     MemberAddress {
         /// The node.
         node: NodeId,
@@ -89,6 +103,7 @@ pub enum NetworkError {
         address: SocketAddr,
     },
     /// One socket speaks IPv4 or IPv6, not both.
+    #[error("{address} cannot be reached from {bind}: one is IPv4, the other IPv6")]
     FamilyMixed {
         /// What is bound.
         bind: SocketAddr,
@@ -96,18 +111,22 @@ pub enum NetworkError {
         address: SocketAddr,
     },
     /// Not a multicast address.
+    #[error("{group} is not a multicast group: use an address in 224.0.0.0/4 or ff00::/8")]
     GroupNotMulticast {
         /// As given.
         group: SocketAddr,
     },
     /// The group's port is the data port: the two sockets would be in each other's way.
+    #[error("multicast group {group} must use a different port than the data socket")]
     GroupPort {
         /// As given.
         group: SocketAddr,
     },
     /// Clients do not use multicast.
+    #[error("clients cannot use multicast; only nodes can")]
     ClientMulticast,
     /// No such interface.
+    #[error("there is no interface {asked}; this host has: {}", known.join("; "))]
     InterfaceUnknown {
         /// As given.
         asked: String,
@@ -115,16 +134,21 @@ pub enum NetworkError {
         known: Vec<String>,
     },
     /// No interface is given, and the address that is bound does not tell it.
+    #[error(
+        "multicast needs an interface: none is configured, and the address {own} does not identify one"
+    )]
     InterfaceUnclear {
         /// The address that is bound.
         own: IpAddr,
     },
     /// The interface is switched off.
+    #[error("interface {interface} is down")]
     InterfaceDown {
         /// Its name.
         interface: String,
     },
     /// The interface has no address of the group's family.
+    #[error("interface {interface} has no IPv{} address for multicast group {group}", if group.is_ipv4() { 4 } else { 6 })]
     InterfaceFamily {
         /// Its name.
         interface: String,
@@ -132,17 +156,19 @@ pub enum NetworkError {
         group: SocketAddr,
     },
     /// The host refuses to join the group.
+    #[error("cannot join multicast group {group} on interface {interface}{}", join_failure(*r#source, *code))]
     JoinRefused {
         /// The group.
         group: SocketAddr,
         /// For this sender only.
-        source: Option<IpAddr>,
+        r#source: Option<IpAddr>,
         /// On this interface.
         interface: String,
         /// The host's error number.
         code: i32,
     },
     /// A setting out of its range.
+    #[error("{setting} is {value}; it must be {lowest} to {highest}")]
     Setting {
         /// Its name.
         setting: &'static str,
@@ -154,11 +180,13 @@ pub enum NetworkError {
         highest: u64,
     },
     /// A share of faults that is not within 0 to 1.
+    #[error("faults.{setting} is a probability: it must be 0 to 1")]
     FaultShare {
         /// Its name.
         setting: &'static str,
     },
     /// Another system call failed.
+    #[error("cannot {what}: {}", host_text(*code))]
     Host {
         /// What it was to do.
         what: &'static str,
@@ -167,87 +195,11 @@ pub enum NetworkError {
     },
 }
 
-impl fmt::Display for NetworkError {
-    #[allow(clippy::too_many_lines)] // one sentence per variant
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::PortTaken { owner, address, holder } => {
-                write!(f, "port {} is taken: {owner} wants {address}", address.port())?;
-                match holder {
-                    Some(holder) => write!(f, ", and {holder} has it"),
-                    None => f.write_str(", and another process has it"),
-                }
-            }
-            Self::AddressNotHere { owner, address } => {
-                write!(f, "{owner} wants {address}, but this host does not have that address")?;
-                f.write_str(" (behind NAT, set node.bind)")
-            }
-            Self::BindRefused { owner, address, code } => {
-                write!(f, "{owner} wants {address}: {}", host_text(*code))
-            }
-            Self::NotMember { node } => write!(f, "node {node} is not in its own member list"),
-            Self::MembersMax { members } => {
-                write!(f, "{members} members; at most {} are possible", crate::limits::NODES_MAX)
-            }
-            Self::MemberTwice { node } => write!(f, "node {node} is twice in the member list"),
-            Self::AddressTwice { node, other, address } => {
-                write!(f, "nodes {node} and {other} have the same data address {address}")
-            }
-            Self::MemberAddress { node, address } => write!(
-                f,
-                "nothing can be sent to {address}, the data address of node {node}: it must be the address of one host, with a port"
-            ),
-            Self::FamilyMixed { bind, address } => {
-                write!(f, "{address} cannot be reached from {bind}: one is IPv4, the other IPv6")
-            }
-            Self::ClientMulticast => {
-                f.write_str("a client is asked to use multicast: only nodes do")
-            }
-            Self::Setting { setting, value, lowest, highest } => {
-                write!(f, "{setting} is {value}; it must be {lowest} to {highest}")
-            }
-            Self::FaultShare { setting } => {
-                write!(f, "faults.{setting} is a share: it must be 0 to 1")
-            }
-            Self::Host { what, code } => write!(f, "cannot {what}: {}", host_text(*code)),
-            Self::GroupNotMulticast { group } => write!(
-                f,
-                "{group} is not a multicast group: these are 224.0.0.0 to 239.255.255.255, and ff00::/8"
-            ),
-            Self::GroupPort { group } => {
-                write!(f, "multicast group {group} must have another port than the data socket")
-            }
-            Self::InterfaceUnknown { asked, known } => {
-                write!(f, "there is no interface {asked}; there are: {}", known.join("; "))
-            }
-            Self::InterfaceUnclear { own } => {
-                write!(
-                    f,
-                    "multicast needs an interface: none is given, and {own} does not tell which"
-                )
-            }
-            Self::InterfaceDown { interface } => write!(f, "interface {interface} is switched off"),
-            Self::InterfaceFamily { interface, group } => write!(
-                f,
-                "interface {interface} has no IPv{} address for multicast group {group}",
-                if group.is_ipv4() { 4 } else { 6 }
-            ),
-            Self::JoinRefused { group, source, interface, code } => {
-                write!(f, "cannot join multicast group {group} on interface {interface}")?;
-                if let Some(source) = source {
-                    write!(f, " for sender {source}")?;
-                }
-                write!(f, ": {}", host_text(*code))?;
-                if *code == libc::ENOBUFS {
-                    f.write_str(" (net.ipv4.igmp_max_msf and igmp_max_memberships limit it)")?;
-                }
-                Ok(())
-            }
-        }
-    }
+fn join_failure(sender: Option<IpAddr>, code: i32) -> String {
+    let sender = sender.map(|sender| format!(" for sender {sender}")).unwrap_or_default();
+    let limits = " (net.ipv4.igmp_max_msf and igmp_max_memberships limit it)";
+    format!("{sender}: {}{}", host_text(code), if code == libc::ENOBUFS { limits } else { "" })
 }
-
-impl core::error::Error for NetworkError {}
 
 /// The host's own words for its error number.
 fn host_text(code: i32) -> io::Error {

@@ -14,7 +14,6 @@
 //! one, and take none. A process id would not tell: it is used again, and means nothing in another namespace.
 #![allow(unsafe_code)] // memory shared with other processes; each block says why it is sound
 
-use core::fmt;
 use core::sync::atomic::{AtomicU64, Ordering};
 use std::fs::{self, File};
 use std::io;
@@ -105,41 +104,26 @@ impl SharedPage for MappedWords {
 }
 
 /// Why a page cannot be read.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum SharedPageError {
     /// Not such a page.
+    #[error("not a Quorate counters file")]
     Foreign,
     /// Such a page, of another version of the format.
+    #[error("counters file format {}, this program reads {VERSION}", found.escape_debug())]
     Version {
         /// As found.
         found: String,
     },
     /// Words of this name are missing: it was written by another version.
+    #[error("the counter `{name}` is missing: the file was written by another version of Quorate")]
     Word {
         /// The first one missing.
         name: &'static str,
     },
     /// The host refused.
-    Host(io::Error),
-}
-
-impl fmt::Display for SharedPageError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Foreign => write!(f, "not a page of shared words that this program reads"),
-            Self::Version { found } => {
-                write!(f, "shared words of format {found}, this program reads {VERSION}")
-            }
-            Self::Word { name } => write!(f, "no word `{name}`: written by another version"),
-            Self::Host(error) => error.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for SharedPageError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        if let Self::Host(error) = self { Some(error) } else { None }
-    }
+    #[error("{0}")]
+    Host(#[source] io::Error),
 }
 
 /// The page as tools see it: read-only, words found by name.

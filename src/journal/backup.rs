@@ -48,26 +48,40 @@ const LOCK_NAME: &str = "lock";
 const PIECE_BYTES: usize = 256 * 1024;
 
 /// Why there is no backup, or nothing was restored.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BackupError {
     /// Nothing is committed and on the disk.
+    #[error("nothing to back up: no committed entry is on disk yet")]
     Nothing,
     /// Files left faster than they were copied, again and again.
+    #[error(
+        "retention deleted segments faster than they were copied ({attempts} attempts); raise the \
+         copy rate, or retain more of the log"
+    )]
     Left {
         /// How often it was tried.
         attempts: u32,
     },
     /// The log begins here, and no good snapshot covers what is before.
+    #[error(
+        "the log begins at position {first}, and no valid snapshot covers the entries before it"
+    )]
     NoStart {
         /// Where.
         first: Position,
     },
     /// What is to be copied is damaged.
+    #[error("damaged:{}", super::indented(.0))]
     Damaged(Vec<Flaw>),
     /// It is no whole backup.
-    Manifest(ManifestError),
+    #[error("{0}")]
+    Manifest(#[source] ManifestError),
     /// It is of another group than the configuration's.
+    #[error(
+        "the backup is from group {:016x}, but the configuration is for group {:016x}; pass \
+         --as-new-group to restore into a different group", found.0, expected.0
+    )]
     Group {
         /// The backup's.
         found: GroupId,
@@ -75,11 +89,13 @@ pub enum BackupError {
         expected: GroupId,
     },
     /// A new group with the identity of the old one.
+    #[error("the backup is already from group {:016x}; a new group needs a different group.id", group.0)]
     SameGroup {
         /// The identity.
         group: GroupId,
     },
     /// Its segments have another size than the configuration's.
+    #[error("the backup has segments of {found} bytes, but group.segment_bytes is {expected}")]
     SegmentBytes {
         /// The backup's.
         found: u64,
@@ -87,58 +103,21 @@ pub enum BackupError {
         expected: u64,
     },
     /// There is something where the log is to be put.
+    #[error("the data directory contains {name}; restore into an empty directory")]
     NotEmpty {
         /// A file of it.
         name: String,
     },
     /// The host failed.
+    #[error("{action}: {error}")]
     Io {
         /// What was being done, and to what.
         action: String,
         /// What the host said.
+        #[source]
         error: io::Error,
     },
 }
-
-impl fmt::Display for BackupError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Nothing => write!(f, "nothing is committed and on the disk yet"),
-            Self::Left { attempts } => write!(
-                f,
-                "the log left faster than it was copied, {attempts} times: allow more bytes per second, or keep more of the log"
-            ),
-            Self::NoStart { first } => {
-                write!(f, "the log begins at {first}, and no good snapshot covers what is before")
-            }
-            Self::Damaged(flaws) => {
-                write!(f, "damaged:")?;
-                flaws.iter().try_for_each(|flaw| write!(f, "\n  {flaw}"))
-            }
-            Self::Manifest(error) => error.fmt(f),
-            Self::Group { found, expected } => write!(
-                f,
-                "the backup is of group {:016x}, the configuration of {:016x}: a change into another group must be asked for",
-                found.0, expected.0
-            ),
-            Self::SameGroup { group } => write!(
-                f,
-                "the backup is of group {:016x} itself: a new group has an identity of its own",
-                group.0
-            ),
-            Self::SegmentBytes { found, expected } => write!(
-                f,
-                "segments of {found} bytes in the backup, of {expected} in the configuration (group.segment_bytes)"
-            ),
-            Self::NotEmpty { name } => {
-                write!(f, "{name} is in the data directory: a log is restored into an empty one")
-            }
-            Self::Io { action, error } => write!(f, "{action}: {error}"),
-        }
-    }
-}
-
-impl core::error::Error for BackupError {}
 
 /// Names an I/O error after what was being done.
 fn failed(action: &str, name: impl fmt::Display) -> impl FnOnce(io::Error) -> BackupError {

@@ -77,7 +77,7 @@ pub(super) fn execute<D: Disk, V: SegmentView>(
         Err(NodeStateError::Refused(refused)) => panic!("cuts come one after the other: {refused}"),
         Err(error) => {
             let error = io::Error::other(error.to_string());
-            let action = "recording the cut".to_owned();
+            let action = "recording the truncation".to_owned();
             return Err(CutFailure::Final(SyncFailure { action, error }));
         }
     }
@@ -112,7 +112,7 @@ fn save<D: Disk, V: SegmentView>(
         Ok(_) => Ok(()),
         Err(error) if error.kind() == io::ErrorKind::StorageFull => Err(CutFailure::Wait),
         Err(error) => {
-            let action = "saving the cut bytes".to_owned();
+            let action = "saving the truncated entries".to_owned();
             Err(CutFailure::Final(SyncFailure { action, error }))
         }
     }

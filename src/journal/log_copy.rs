@@ -57,7 +57,7 @@ impl fmt::Display for CopyError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Trouble(trouble) => trouble.fmt(f),
-            Self::Header => f.write_str("no log begins so"),
+            Self::Header => f.write_str("the segment header is invalid"),
             Self::Host(error) => error.fmt(f),
         }
     }

@@ -1,7 +1,7 @@
 //! What a node must never forget: its term, its vote, its life as a voter, and what it was allowed to promise.
 //!
 //! The state changes only through the functions here, each of which refuses what its write-order rule forbids. The rules
-//! (DESIGN §6, explored exhaustively in `tests/model/main.rs`):
+//! (model-checked in `tests/model/main.rs`):
 //!
 //! 1. A new boot id or incarnation, `provisional`, and the removal of the clean mark are **one** write, durable before the
 //!    first acknowledgement or vote after a start.
@@ -121,16 +121,20 @@ pub struct StartDecision {
 }
 
 /// Why a change of the state was refused.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Refused {
     /// The state of this start is not written yet: the clean mark of the last stop still stands.
+    #[error("this start is not recorded yet")]
     NotStarted,
     /// The node may have forgotten what it promised.
+    #[error("this node is provisional: it may have lost acknowledged entries")]
     Provisional,
     /// The node is not provisional: there is nothing to re-admit it to.
+    #[error("this node is not provisional")]
     NotProvisional,
     /// Not everything needed is on the disk.
+    #[error("the log is durable up to position {durable}, but must be up to {needed}")]
     NotDurable {
         /// What is.
         durable: Durable,
@@ -138,6 +142,7 @@ pub enum Refused {
         needed: Position,
     },
     /// The log's end is below where it must be.
+    #[error("the log ends at position {tail}, but must reach {needed}")]
     Behind {
         /// Own end.
         tail: Tail,
@@ -145,16 +150,19 @@ pub enum Refused {
         needed: Position,
     },
     /// It has promised a newer leadership.
+    #[error("this node has already entered leadership {promised}")]
     OlderLeadership {
         /// What it promised.
         promised: Leadership,
     },
     /// It has voted for another in this leadership.
+    #[error("this node has already voted for node {node} in this term")]
     VotedFor {
         /// For whom.
         node: NodeId,
     },
     /// Cuts are numbered upwards.
+    #[error("truncation {newest} is already recorded")]
     CutEpoch {
         /// The number of the newest.
         newest: CutEpoch,
@@ -475,27 +483,6 @@ impl fmt::Display for BootId {
         self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
     }
 }
-
-impl fmt::Display for Refused {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotStarted => write!(f, "the state of this start is not written yet"),
-            Self::Provisional => write!(f, "this node may have forgotten what it promised"),
-            Self::NotProvisional => write!(f, "this node is not provisional"),
-            Self::NotDurable { durable, needed } => {
-                write!(f, "durable to {durable}, needed to {needed}")
-            }
-            Self::Behind { tail, needed } => {
-                write!(f, "the log ends at {tail}, needed to {needed}")
-            }
-            Self::OlderLeadership { promised } => write!(f, "leadership {promised} is promised"),
-            Self::VotedFor { node } => write!(f, "voted for node {node} in this leadership"),
-            Self::CutEpoch { newest } => write!(f, "cut number {newest} is recorded already"),
-        }
-    }
-}
-
-impl core::error::Error for Refused {}
 
 #[cfg(test)]
 mod tests {

@@ -63,7 +63,7 @@ impl Opening<'_> {
                 let base = log.end_of_room();
                 let made = make_segment(hot, base, log.segment_bytes());
                 let memory = made.map_err(|error| {
-                    let action = "making a hot segment".to_owned();
+                    let action = "creating a hot segment".to_owned();
                     RecoveryError::Io { action, error }
                 })?;
                 assert!(log.add_segment(base, memory).is_ok(), "it is the next one");

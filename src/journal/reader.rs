@@ -93,14 +93,14 @@ impl<M: SegmentMemory> LogBytes for HotBytes<'_, M> {
     }
 }
 
-/// A frame that chains to all before it.
+/// A log entry (frame) whose checksum has been verified against all entries before it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Found<'a> {
-    /// Where it stands.
+    /// Byte position of the frame in the log.
     pub position: Position,
-    /// Its header.
+    /// Kind, term, sequence number and timestamp.
     pub header: FrameHeader,
-    /// What it carries; nothing for padding.
+    /// The payload. Empty for padding.
     pub payload: &'a [u8],
 }
 
@@ -115,8 +115,8 @@ impl<'a> Found<'a> {
         Self { position, header: *header, payload }
     }
 
-    /// The leadership that it opens, if it is a term start. Its generation is `before`'s when the payload is too short to
-    /// name one.
+    /// The leadership that this entry starts, if it is a term start. `before` is used as the
+    /// generation if the payload is too short to hold one.
     #[must_use]
     pub fn leadership(&self, before: Generation) -> Option<Leadership> {
         (self.header.kind() == Some(Kind::TermStart)).then(|| {
@@ -127,28 +127,28 @@ impl<'a> Found<'a> {
     }
 }
 
-/// Where and why a walk went no further.
+/// The position at which reading a log failed, and the cause.
 #[derive(Debug)]
 pub struct Trouble {
-    /// Start of the frame that should stand there.
+    /// Position of the frame that could not be read.
     pub position: Position,
-    /// What is wrong.
+    /// Why it could not be read.
     pub cause: Cause,
 }
 
-/// See [`Trouble`].
+/// Why a frame could not be read.
 #[derive(Debug)]
 pub enum Cause {
-    /// A rule of the format is broken. `Unpublished` and `Short` are also what the end of a log looks like.
+    /// The frame is invalid. `Unpublished` and `Short` also occur at the normal end of a log.
     Frame(FrameError),
-    /// What stands there has left: the log begins at this position.
+    /// Retention has deleted the frame. The log now begins at this position.
     Gone(Position),
-    /// The host could not read.
+    /// A read failed.
     Host(io::Error),
 }
 
 impl Trouble {
-    /// What a log that simply ends looks like: nothing is published here, or no bytes are.
+    /// Whether this may be the normal end of the log: no frame, or only part of one, is written here.
     #[must_use]
     pub fn may_be_end(&self) -> bool {
         matches!(self.cause, Cause::Frame(FrameError::Unpublished | FrameError::Short { .. }))
@@ -163,7 +163,7 @@ impl fmt::Display for Trouble {
             Cause::Gone(first) => {
                 write!(
                     f,
-                    "the log begins at {first}, and no snapshot that can be used covers what is before"
+                    "the log begins at {first}, and no usable snapshot covers the earlier entries"
                 )
             }
             Cause::Host(error) => error.fmt(f),

@@ -18,7 +18,6 @@
 #[cfg(test)]
 mod tests;
 
-use core::fmt;
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 
@@ -72,17 +71,23 @@ pub enum RepairStep {
 }
 
 /// Why a file cannot be repaired.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RepairError {
     /// What stands before the file is not known: the one before it is damaged, and is repaired first.
+    #[error("the previous segment is damaged too, and must be repaired first")]
     NearSide,
     /// What must come out is not known: the one behind it is damaged at its start.
+    #[error(
+        "the start of the next segment is damaged too, and the two cannot be repaired together"
+    )]
     FarSide,
     /// Everything in the file follows, and what comes out is not what the next one says.
+    #[error("its entries are valid, but the next segment's header does not continue them")]
     Contradiction,
     /// The host failed.
-    Host(io::Error),
+    #[error("{0}")]
+    Host(#[source] io::Error),
 }
 
 /// What was done.
@@ -673,23 +678,3 @@ impl<D: Disk> Patched<'_, D> {
         filled
     }
 }
-
-impl fmt::Display for RepairError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NearSide => {
-                write!(f, "what stands before it is not known: the file before it is damaged, too")
-            }
-            Self::FarSide => {
-                write!(
-                    f,
-                    "what comes after it is not known: the next file begins damaged, too, and cannot be repaired with it"
-                )
-            }
-            Self::Contradiction => write!(f, "all of it follows, and the next file says otherwise"),
-            Self::Host(error) => error.fmt(f),
-        }
-    }
-}
-
-impl core::error::Error for RepairError {}

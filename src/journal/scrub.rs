@@ -498,13 +498,13 @@ impl fmt::Display for Flaw {
 impl fmt::Display for Wrong {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Missing => write!(f, "the file is not there"),
-            Self::Unreadable(kind) => write!(f, "the disk gives an error: {kind}"),
+            Self::Missing => write!(f, "the file is missing"),
+            Self::Unreadable(kind) => write!(f, "read error: {kind}"),
             Self::Header(error) => error.fmt(f),
             Self::Joint => {
-                write!(f, "the header page names another predecessor than the file before")
+                write!(f, "the header page does not continue the previous segment")
             }
-            Self::Seal => write!(f, "a seal that is not what it was"),
+            Self::Seal => write!(f, "a seal (sync marker) in the header page is corrupt"),
             Self::Frame(error) => error.fmt(f),
             Self::Snapshot(error) => f.write_str(error),
         }

@@ -20,12 +20,10 @@
 //! Little-endian. Fields and seals lie in sectors of their own, so that tearing one leaves the others. The same page starts a
 //! durable segment, a hot segment and a file of saved bytes in `quarantine/`, so every tool reads all three.
 
-use core::fmt;
-
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::hot::{HeaderPage, SegmentStart};
+use super::hot::HeaderPage;
 use crate::frame::Predecessor;
 use crate::frame::crc::crc32c;
 use crate::limits::{
@@ -42,7 +40,7 @@ pub const SEGMENT_VERSION: u16 = 1;
 pub const SEAL_OFFSETS: [usize; 2] = [1024, 1024 + SEAL_BYTES];
 
 /// The page as the hot log writes and reads it.
-pub const HEADER_PAGE: HeaderPage = HeaderPage { enter, before };
+pub const HEADER_PAGE: HeaderPage = HeaderPage::standard();
 
 /// What the payload of a file with a header page is.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -72,27 +70,32 @@ pub struct SegmentHeader {
 }
 
 /// Why a header page is not one that this log can have.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum HeaderError {
     /// All zero: prepared, and never used.
+    #[error("the header page was never written")]
     Blank,
     /// Fewer bytes than a header page.
+    #[error("the file has only {found} bytes, less than a header page")]
     Short {
         /// Bytes found.
         found: usize,
     },
     /// Not a file of ours.
+    #[error("not a Quorate log: it starts with \"{}\"", magic.escape_ascii())]
     Foreign {
         /// Its first eight bytes.
         magic: [u8; 8],
     },
     /// Ours, but another version of the format.
+    #[error("segment format {found}, this program reads {SEGMENT_VERSION}")]
     Version {
         /// As found.
         found: u16,
     },
     /// The checksum does not match: torn, or damaged.
+    #[error("header checksum {found:#010x}, computed {computed:#010x}")]
     Checksum {
         /// As found.
         found: u32,
@@ -100,6 +103,7 @@ pub enum HeaderError {
         computed: u32,
     },
     /// The checksum matches and a field is impossible.
+    #[error("header field {field} cannot be {value}")]
     Field {
         /// Name of the field.
         field: &'static str,
@@ -107,6 +111,7 @@ pub enum HeaderError {
         value: u64,
     },
     /// Of another group.
+    #[error("belongs to group {:016x}, expected group {:016x}", found.0, expected.0)]
     Group {
         /// As found.
         found: GroupId,
@@ -114,6 +119,7 @@ pub enum HeaderError {
         expected: GroupId,
     },
     /// Of a log with segments of another size.
+    #[error("has a segment size of {found} bytes, but group.segment_bytes is {expected}")]
     SegmentBytes {
         /// As found.
         found: u64,
@@ -121,6 +127,7 @@ pub enum HeaderError {
         expected: u64,
     },
     /// The file has been renamed, or written over another: its base is not the one in its name.
+    #[error("the header says base {:016x}, but the file name says {:016x}", found.0, expected.0)]
     Base {
         /// As found.
         found: Position,
@@ -232,52 +239,6 @@ pub(super) fn restore_magic_and_version(page: &mut [u8]) -> bool {
     let Ok((fields, _)) = Fields::mut_from_prefix(page) else { return false };
     fields.restored().map(|restored| *fields = restored).is_some()
 }
-
-fn enter(page: &mut [u8], start: &SegmentStart) {
-    let header = SegmentHeader {
-        content: Content::Segment,
-        group: start.group,
-        generation: start.generation,
-        segment_bytes: start.segment_bytes,
-        before: start.before,
-        cut_epoch: CutEpoch(0),
-    };
-    header.encode_into(page);
-}
-
-fn before(page: &[u8]) -> Option<Predecessor> {
-    SegmentHeader::decode(page).ok().map(|header| header.before)
-}
-
-impl fmt::Display for HeaderError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Blank => write!(f, "a header page that was never written"),
-            Self::Short { found } => write!(f, "{found} bytes where a header page should be"),
-            Self::Foreign { magic } => {
-                write!(f, "not a Quorate log: it starts with \"{}\"", magic.escape_ascii())
-            }
-            Self::Version { found } => {
-                write!(f, "segment format {found}, this program reads {SEGMENT_VERSION}")
-            }
-            Self::Checksum { found, computed } => {
-                write!(f, "header checksum {found:#010x}, computed {computed:#010x}")
-            }
-            Self::Field { field, value } => write!(f, "header field {field} cannot be {value}"),
-            Self::Group { found, expected } => {
-                write!(f, "of group {:016x}, this node's is {:016x}", found.0, expected.0)
-            }
-            Self::SegmentBytes { found, expected } => {
-                write!(f, "segments of {found} bytes, this group's have {expected}")
-            }
-            Self::Base { found, expected } => {
-                write!(f, "base {:016x} in a file named {:016x}", found.0, expected.0)
-            }
-        }
-    }
-}
-
-impl core::error::Error for HeaderError {}
 
 /// Bytes of the fields in front of the page.
 const FIELDS_BYTES: usize = 128;

@@ -18,7 +18,6 @@
 #[cfg(test)]
 mod tests;
 
-use core::fmt;
 use std::io::{self, ErrorKind, Read, Write};
 
 use zerocopy::little_endian::{U32, U64};
@@ -78,20 +77,23 @@ pub struct Stamp {
 }
 
 /// Why a file is not a snapshot that this node can use.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SnapshotError {
     /// Not a file of ours.
+    #[error("not a Quorate snapshot: it starts with \"{}\"", magic.escape_ascii())]
     Foreign {
         /// Its first eight bytes.
         magic: [u8; 8],
     },
     /// Ours, but another version of the format.
+    #[error("snapshot format {found}, this program reads {SNAPSHOT_VERSION}")]
     Version {
         /// As found.
         found: u32,
     },
     /// The stamp's checksum does not match: torn, or damaged.
+    #[error("snapshot header checksum {found:#010x}, computed {computed:#010x}")]
     Checksum {
         /// As found.
         found: u32,
@@ -99,6 +101,7 @@ pub enum SnapshotError {
         computed: u32,
     },
     /// The checksum matches and a field is impossible.
+    #[error("snapshot header field {field} cannot be {value}")]
     Field {
         /// Which.
         field: &'static str,
@@ -106,6 +109,7 @@ pub enum SnapshotError {
         value: u64,
     },
     /// Of another group.
+    #[error("belongs to group {:016x}, expected group {:016x}", found.0, expected.0)]
     Group {
         /// As found.
         found: GroupId,
@@ -113,6 +117,7 @@ pub enum SnapshotError {
         expected: GroupId,
     },
     /// Its position is not the one in its name: it has been renamed.
+    #[error("the header says position {:016x}, but the file name says {:016x}", found.0, expected.0)]
     Position {
         /// As found.
         found: Position,
@@ -120,6 +125,10 @@ pub enum SnapshotError {
         expected: Position,
     },
     /// It is not a state of this log: the log's chain is another one there.
+    #[error(
+        "not a snapshot of this log: it ends with entry {} (chain {:08x}) at position {}, where \
+         the log has {}", stamped.sequence, stamped.chain.0, stamped.position, describe_entry(*log)
+    )]
     OtherLog {
         /// In the stamp.
         stamped: Predecessor,
@@ -127,62 +136,23 @@ pub enum SnapshotError {
         log: Option<Predecessor>,
     },
     /// The log does not say whether it is a state of this log: what stands below it there has left, or is damaged.
+    #[error("cannot verify the snapshot: the log is unreadable up to position {}", stamped.position)]
     Unconfirmed {
         /// In the stamp.
         stamped: Predecessor,
     },
     /// Bytes of it are missing or damaged, or are no state of this service.
-    State(io::Error),
+    #[error("{0}")]
+    State(#[source] io::Error),
     /// The host could not read.
-    Host(io::Error),
+    #[error("{0}")]
+    Host(#[source] io::Error),
 }
 
-impl fmt::Display for SnapshotError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Foreign { magic } => {
-                write!(f, "not a Quorate snapshot: it starts with \"{}\"", magic.escape_ascii())
-            }
-            Self::Version { found } => {
-                write!(f, "snapshot format {found}, this program reads {SNAPSHOT_VERSION}")
-            }
-            Self::Checksum { found, computed } => {
-                write!(f, "stamp checksum {found:#010x}, computed {computed:#010x}")
-            }
-            Self::Field { field, value } => write!(f, "stamp field {field} cannot be {value}"),
-            Self::Group { found, expected } => {
-                write!(f, "of group {:016x}, this node's is {:016x}", found.0, expected.0)
-            }
-            Self::Position { found, expected } => {
-                write!(f, "position {:016x} in a file named {:016x}", found.0, expected.0)
-            }
-            Self::OtherLog { stamped, log: Some(log) } => write!(
-                f,
-                "not of this log: entry {} with chain {:08x} at {}, in the log entry {} with chain {:08x}",
-                stamped.sequence, stamped.chain.0, stamped.position, log.sequence, log.chain.0
-            ),
-            Self::OtherLog { stamped, log: None } => {
-                write!(f, "not of this log, where no entry ends at {}", stamped.position)
-            }
-            Self::Unconfirmed { stamped } => {
-                write!(
-                    f,
-                    "the log cannot be read up to {}: nothing says whose state it is",
-                    stamped.position
-                )
-            }
-            Self::State(error) | Self::Host(error) => error.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for SnapshotError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Self::State(error) | Self::Host(error) => Some(error),
-            _ => None,
-        }
-    }
+fn describe_entry(entry: Option<Predecessor>) -> String {
+    entry.map_or("no entry boundary".to_owned(), |entry| {
+        format!("entry {} (chain {:08x})", entry.sequence, entry.chain.0)
+    })
 }
 
 /// Name of the snapshot at `position`: 16 hex digits and `.qsnap`, in its folder.
@@ -457,12 +427,12 @@ impl<F: DurableFile> SnapshotReader<F> {
     pub fn finish(self) -> io::Result<()> {
         let unread = self.left + (self.block.len() - self.given) as u64;
         if unread > 0 {
-            return Err(invalid(format!("{unread} bytes behind the end of the state")));
+            return Err(invalid(format!("{unread} bytes remain after the end of the state")));
         }
         if self.chain != self.stamp.blocks_crc {
             let (found, computed) = (self.stamp.blocks_crc, self.chain);
             return Err(invalid(format!(
-                "blocks end with {computed:#010x}, stamped {found:#010x}"
+                "the blocks have checksum {computed:#010x}, but the header says {found:#010x}"
             )));
         }
         Ok(())

@@ -4,7 +4,6 @@
 //! it belongs to and who speaks to whom, so that a connection has no state of its own, and nothing has to be agreed upon at
 //! its start. How long a body may be is known from its kind before it is read.
 
-use core::fmt;
 use std::sync::Arc;
 
 use zerocopy::little_endian::{U16, U32, U64};
@@ -252,42 +251,31 @@ pub struct LaneNodes {
 }
 
 /// Why a frame is not listened to. Its connection ends.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LaneError {
     /// Not ours, of a kind that nobody sends this way, or with fields that mean nothing.
+    #[error("not a catch-up message")]
     Garbage,
     /// Longer than its kind may be.
+    #[error("the message is too long")]
     Oversize,
     /// Its bytes are not those that were sent.
+    #[error("the message has a wrong checksum")]
     Checksum,
     /// Another version.
+    #[error("protocol version {0}, this program speaks {LANE_VERSION}")]
     Version(u8),
     /// Another group.
+    #[error("the message is for group {:016x}", .0.0)]
     Group(GroupId),
     /// Another generation.
+    #[error("the message is from generation {0}")]
     Generation(Generation),
     /// Not for this node.
+    #[error("the message is for node {0}")]
     Misdirected(NodeId),
 }
-
-impl fmt::Display for LaneError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Garbage => write!(f, "not a frame of this protocol"),
-            Self::Oversize => write!(f, "a frame that is too long"),
-            Self::Checksum => write!(f, "a frame whose checksum is wrong"),
-            Self::Version(version) => {
-                write!(f, "protocol version {version}, this program speaks {LANE_VERSION}")
-            }
-            Self::Group(group) => write!(f, "group {:016x}", group.0),
-            Self::Generation(generation) => write!(f, "generation {generation}"),
-            Self::Misdirected(node) => write!(f, "for node {node}"),
-        }
-    }
-}
-
-impl core::error::Error for LaneError {}
 
 /// A whole frame that was found at the start of some bytes.
 #[derive(Clone, PartialEq, Eq, Debug)]

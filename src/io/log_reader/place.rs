@@ -17,16 +17,16 @@ use crate::types::{Position, Sequence, Term, Timestamp};
 /// Segments at the end of a log whose header pages are read: one of them has the newest seal.
 const LAST_SEGMENTS: usize = 4;
 
-/// What is looked for.
+/// An entry to seek to, for [`LogReader::open_for`] and [`LogReader::go_to`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Target {
-    /// The entry of this number, or the first above it.
+    /// The first entry with at least this sequence number.
     Sequence(Sequence),
     /// The frame that holds this position.
     Position(Position),
     /// The first entry at or after this time.
     Time(Timestamp),
-    /// The first entry of this term, or of the first above it.
+    /// The first entry with at least this term.
     Term(Term),
 }
 
@@ -52,12 +52,12 @@ impl Target {
     }
 }
 
-/// What was read of a log.
+/// The I/O that a reader has done.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Reads {
-    /// Calls.
+    /// Number of read calls.
     pub calls: u64,
-    /// Bytes that they asked for.
+    /// Total bytes requested.
     pub bytes: u64,
 }
 
@@ -69,11 +69,12 @@ impl Reads {
 }
 
 impl LogReader {
-    /// As [`LogReader::open`], for whoever looks for one thing: of a directory only the header pages that lead there are read,
-    /// and of the segments only these are known until [`LogReader::refresh`]. Where one of them cannot be read, all are.
+    /// Like [`open`](Self::open), but reads only the headers needed to find `target`, which is
+    /// faster on a long log. Call [`go_to`](Self::go_to) next. [`segments`](Self::segments) is
+    /// incomplete until [`refresh`](Self::refresh).
     ///
     /// # Errors
-    /// [`OpenError`].
+    /// As for [`open`](Self::open).
     pub fn open_for(path: &Path, options: ReadOptions, target: Target) -> Result<Self, OpenError> {
         if path.is_file() {
             return Self::open(path, options);
@@ -141,10 +142,11 @@ impl LogReader {
         Ok(Some(Self::over(path, options, segments, tier, header, files)))
     }
 
-    /// Goes to what is looked for. False: the limit came first.
+    /// Moves to `target` by binary search.
+    /// Returns false if the [limit](Self::limit) comes first.
     ///
     /// # Errors
-    /// [`Trouble`] on the way.
+    /// A frame on the way is damaged, deleted or unreadable.
     pub fn go_to(&mut self, target: Target) -> Result<bool, Trouble> {
         let starts = self.starts();
         let files = self.walker.source();
@@ -163,7 +165,7 @@ impl LogReader {
         self.walker.seek(limit, |at, header| !target.is_above(at, header))
     }
 
-    /// What was read until now.
+    /// The I/O that this reader has done so far.
     #[must_use]
     pub fn reads(&self) -> Reads {
         self.walker.source().reads.get()

@@ -75,9 +75,11 @@ fn compare<D: Disk>(disk: &D, file: &FileSum, pace: &mut Pace<'_>) -> Option<Fla
     let FileSum { name, bytes, crc } = file;
     let found = disk.open(name).and_then(|file| sum(&file, pace));
     let what = match found {
-        Ok((length, _)) if length != *bytes => format!("{length} bytes, written were {bytes}"),
+        Ok((length, _)) if length != *bytes => {
+            format!("{length} bytes, but the manifest says {bytes}")
+        }
         Ok((_, found)) if found != *crc => {
-            format!("checksum {found:08x}, written was {crc:08x}")
+            format!("checksum {found:08x}, but the manifest says {crc:08x}")
         }
         Ok(_) => return None,
         Err(error) => error.to_string(),
@@ -100,7 +102,7 @@ fn log<D: Disk>(
         match segment(disk, manifest, base, limit, ends) {
             Ok((header, end)) => {
                 if led_to.is_some_and(|end| end != header.before) {
-                    flaws.push(Flaw::new(&name, "it does not follow from what is before it"));
+                    flaws.push(Flaw::new(&name, "it does not continue the previous segment"));
                 }
                 led_to = Some(end);
             }
@@ -111,7 +113,7 @@ fn log<D: Disk>(
         }
     }
     if led_to.is_some_and(|end| end != manifest.end) {
-        flaws.push(Flaw::new(MANIFEST_NAME, "the log ends with another entry"));
+        flaws.push(Flaw::new(MANIFEST_NAME, "the last entry differs from the one in the manifest"));
     }
     flaws
 }

@@ -55,47 +55,31 @@ pub struct Manifest {
 }
 
 /// Why a directory holds no whole backup.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ManifestError {
     /// No manifest: a backup that was cut short has none either.
+    #[error("{MANIFEST_NAME} is missing: this is not a backup, or the backup was interrupted")]
     Absent,
     /// Not written by Quorate.
+    #[error("{MANIFEST_NAME}: not written by Quorate")]
     Foreign,
     /// Another version of the format.
+    #[error("{MANIFEST_NAME}: backup format {}, this program reads {MANIFEST_VERSION}", found.escape_debug())]
     Version {
         /// As found.
         found: String,
     },
     /// A line is missing or cannot be, or the checksum is another one.
+    #[error("{MANIFEST_NAME} is damaged: {what}")]
     Damaged {
         /// What is wrong.
         what: String,
     },
     /// The host could not read it.
-    Host(io::Error),
+    #[error("{MANIFEST_NAME}: {0}")]
+    Host(#[source] io::Error),
 }
-
-impl fmt::Display for ManifestError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Absent => {
-                write!(f, "{MANIFEST_NAME} is not there: no backup, or one that was cut short")
-            }
-            Self::Foreign => write!(f, "{MANIFEST_NAME}: not written by Quorate"),
-            Self::Version { found } => {
-                write!(
-                    f,
-                    "{MANIFEST_NAME}: backup format {found}, this program reads {MANIFEST_VERSION}"
-                )
-            }
-            Self::Damaged { what } => write!(f, "{MANIFEST_NAME} is damaged: {what}"),
-            Self::Host(error) => write!(f, "{MANIFEST_NAME}: {error}"),
-        }
-    }
-}
-
-impl core::error::Error for ManifestError {}
 
 impl Manifest {
     /// Positions of its snapshots, oldest first.
@@ -159,7 +143,7 @@ impl Manifest {
         let found = last.strip_prefix(LAST_WORD).map(str::trim_end);
         let computed = format!("{:08x}", crc32c(0, covered.as_bytes()));
         if found != Some(computed.as_str()) {
-            return Err(damaged("its checksum is another one"));
+            return Err(damaged("its checksum does not match"));
         }
         Lines { lines: covered.lines().skip(1) }.manifest()
     }
@@ -212,7 +196,8 @@ impl<'a, I: Iterator<Item = &'a str>> Lines<'a, I> {
     fn value(&mut self, name: &'static str) -> Result<&'a str, ManifestError> {
         let line = self.lines.next().unwrap_or_default();
         let value = line.strip_prefix(name).and_then(|rest| rest.strip_prefix(' '));
-        value.ok_or_else(|| ManifestError::Damaged { what: format!("no line `{name}`") })
+        value
+            .ok_or_else(|| ManifestError::Damaged { what: format!("the line `{name}` is missing") })
     }
 
     fn number<T: FromStr>(&mut self, name: &'static str) -> Result<T, ManifestError> {
@@ -239,7 +224,7 @@ impl<'a, I: Iterator<Item = &'a str>> Lines<'a, I> {
 }
 
 fn cannot_be(name: &str, value: &str) -> ManifestError {
-    ManifestError::Damaged { what: format!("{name} cannot be `{value}`") }
+    ManifestError::Damaged { what: format!("{name} cannot be `{}`", value.escape_debug()) }
 }
 
 impl Manifest {

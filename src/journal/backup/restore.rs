@@ -129,7 +129,7 @@ impl<S: Disk, T: Disk> Work<'_, '_, S, T> {
                 .and_then(|()| target.sync())
                 .and_then(|()| sum(&target, &mut |_| Ok(())));
             if summed.map_err(failed("copying", name))? != (*bytes, *crc) {
-                let flaw = Flaw::new(name, "it was read otherwise than when it was checked");
+                let flaw = Flaw::new(name, "the file changed after it was verified");
                 return Err(BackupError::Damaged(vec![flaw]));
             }
         }
@@ -230,7 +230,8 @@ impl<S: Disk, T: Disk> Work<'_, '_, S, T> {
         let flaw = |what: &dyn core::fmt::Display| {
             BackupError::Damaged(vec![Flaw::new(&snapshot_name(position), what)])
         };
-        let before = before.ok_or_else(|| flaw(&"no entry of the log ends there"))?;
+        let before =
+            before.ok_or_else(|| flaw(&"no log entry ends at the position of this snapshot"))?;
         let mut reader = SnapshotReader::open(self.from, self.manifest.group, position)
             .map_err(|error| flaw(&error))?;
         let stamp = Stamp { group: self.group, before, ..reader.stamp().clone() };

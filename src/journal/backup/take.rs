@@ -259,7 +259,7 @@ impl<S: Disk, T: Disk> Attempt<'_, '_, S, T> {
             None => base > Position(0) || header.before == Predecessor::genesis(group),
         };
         if !follows {
-            return Err(flaw("it does not follow from what is before it".to_owned()));
+            return Err(flaw("it does not continue the previous segment".to_owned()));
         }
         let mut target = self.to.create(&name).map_err(failed("creating", &name))?;
         // The node's seals speak of the node's disk.

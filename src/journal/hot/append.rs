@@ -1,7 +1,5 @@
 //! The leader's half: frames written in place.
 
-use core::fmt;
-
 use super::{Claim, HotLog};
 use crate::frame::{FrameHeader, Kind, Predecessor, crc, span};
 use crate::journal::memory::SegmentMemory;
@@ -23,9 +21,10 @@ pub struct Appended {
 }
 
 /// Why no space was given.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ClaimError {
     /// The payload would make a frame longer than any may be.
+    #[error("a payload of {payload_bytes} bytes, at most {limit} fit in a frame")]
     TooLong {
         /// Bytes asked for.
         payload_bytes: usize,
@@ -33,24 +32,12 @@ pub enum ClaimError {
         limit: usize,
     },
     /// The next segment is not ready: try again.
+    #[error("no segment is ready after position {position}")]
     NoRoom {
         /// Where the log stops.
         position: Position,
     },
 }
-
-impl fmt::Display for ClaimError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::TooLong { payload_bytes, limit } => {
-                write!(f, "a payload of {payload_bytes} bytes, at most {limit} fit in a frame")
-            }
-            Self::NoRoom { position } => write!(f, "no segment is ready above {position}"),
-        }
-    }
-}
-
-impl core::error::Error for ClaimError {}
 
 impl<M: SegmentMemory> HotLog<M> {
     /// Largest payload of a frame, in bytes: of any frame, and in segments this small.

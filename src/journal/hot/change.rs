@@ -12,7 +12,8 @@ use crate::limits::{FRAME_HEADER_BYTES, HOT_SEGMENTS_MAX, HOT_WINDOWS_MIN};
 use crate::types::Position;
 
 /// A segment that was not taken, and why.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("cannot add the segment: {reason}")]
 pub struct AddError<M> {
     /// Given back.
     pub memory: M,
@@ -35,7 +36,7 @@ pub enum AddRefusal {
     },
     /// As many are held as may be.
     Full,
-    /// It lies below the tail, and its header page does not say what stands before it.
+    /// It lies below the tail, and its header page is missing or invalid.
     Header,
     /// It lies below the tail, and its frames do not lead there.
     Content {
@@ -51,8 +52,8 @@ impl fmt::Display for AddRefusal {
             Self::Size { payload_bytes } => {
                 write!(f, "a payload of {payload_bytes} bytes is not the group's segment size")
             }
-            Self::Full => write!(f, "{HOT_SEGMENTS_MAX} segments are held already"),
-            Self::Header => write!(f, "its header page does not say what stands before it"),
+            Self::Full => write!(f, "{HOT_SEGMENTS_MAX} segments are already in memory"),
+            Self::Header => write!(f, "its header page is missing or invalid"),
             Self::Content { position } => {
                 write!(f, "its frames do not lead to the end of the log: stopped at {position}")
             }
@@ -60,48 +61,30 @@ impl fmt::Display for AddRefusal {
     }
 }
 
-impl<M: fmt::Debug> core::error::Error for AddError<M> {}
-
-impl<M> fmt::Display for AddError<M> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "segment not taken: {}", self.reason)
-    }
-}
-
 /// Why a log was not cut.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum CutError {
     /// Below what is held in memory.
+    #[error("cannot truncate below position {lowest}, the lowest in memory")]
     BelowHot {
         /// Lowest position held.
         lowest: Position,
     },
     /// Above the end of the log.
+    #[error("cannot truncate above position {tail}, the end of the log")]
     AboveTail {
         /// End of the log.
         tail: Position,
     },
     /// The frame before that position is not the one named, or no frame starts there.
+    #[error(
+        "cannot truncate: {}", own.map_or("no frame starts there".to_owned(), |own| format!("a different frame, of term {}, ends there", own.term))
+    )]
     OtherLog {
         /// What stands before it here, if a frame starts there.
         own: Option<Predecessor>,
     },
 }
-
-impl fmt::Display for CutError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::BelowHot { lowest } => write!(f, "cut below {lowest}, the lowest in memory"),
-            Self::AboveTail { tail } => write!(f, "cut above {tail}, the end of the log"),
-            Self::OtherLog { own: Some(own) } => {
-                write!(f, "cut after another frame than the one of term {} here", own.term)
-            }
-            Self::OtherLog { own: None } => write!(f, "cut where no frame starts"),
-        }
-    }
-}
-
-impl core::error::Error for CutError {}
 
 impl<M: SegmentMemory> HotLog<M> {
     /// Takes the next segment upward. The first one may start anywhere at or below the tail's segment.

@@ -1,7 +1,5 @@
 //! The follower's half: bytes placed as they come, frames verified in order.
 
-use core::fmt;
-
 use zerocopy::FromBytes;
 
 use super::HotLog;
@@ -40,11 +38,13 @@ pub struct BadFrame {
 }
 
 /// The rule that a received frame broke.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Refusal {
     /// One of the format's.
-    Frame(FrameError),
+    #[error("{0}")]
+    Frame(#[source] FrameError),
     /// Its term is newer than that of the leadership it came from.
+    #[error("the frame has term {found}, but its sender leads term {highest}")]
     TermAhead {
         /// As found.
         found: Term,
@@ -52,22 +52,9 @@ pub enum Refusal {
         highest: Term,
     },
     /// It ends above the sender's log: the caller found out.
+    #[error("the frame ends after the sender's log")]
     BeyondSender,
 }
-
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Frame(error) => error.fmt(f),
-            Self::TermAhead { found, highest } => {
-                write!(f, "term {found} in the log of a leadership of term {highest}")
-            }
-            Self::BeyondSender => write!(f, "ends above the sender's log"),
-        }
-    }
-}
-
-impl core::error::Error for Refusal {}
 
 impl<M: SegmentMemory> HotLog<M> {
     /// Copies received bytes to their place above the tail. Only for ranges that were missing, and below

@@ -9,7 +9,6 @@
 //!
 //! Control and the sync thread share one store. Both may block; the core never comes here.
 
-use core::fmt;
 use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -50,21 +49,32 @@ const WON_FOUNDING: u32 = 32;
 const LEFT: u32 = 64;
 
 /// Why the node state cannot be read or written.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum NodeStateError {
     /// The host failed. After a failed write or sync the store refuses everything.
-    Io(io::Error),
+    #[error("{NODE_STATE_NAME}: {0}")]
+    Io(#[source] io::Error),
     /// The file is there and neither copy is valid: it was damaged, and what the node promised is unknown.
+    #[error(
+        "{NODE_STATE_NAME}: both copies are damaged, so this node's term and vote are unknown; \
+         move the data directory aside and let the node rejoin as new"
+    )]
     Damaged,
     /// The file starts like nothing of ours.
+    #[error("{NODE_STATE_NAME}: not written by Quorate")]
     Foreign,
     /// Another version of the format.
+    #[error("{NODE_STATE_NAME}: format {found}, this program reads {VERSION_BEFORE} and {VERSION}")]
     Version {
         /// As found.
         found: u16,
     },
     /// The state of another group.
+    #[error(
+        "{NODE_STATE_NAME}: belongs to group {:016x}, but group.id is {:016x}; check \
+         node.data_dir", found.0, expected.0
+    )]
     Group {
         /// As found.
         found: GroupId,
@@ -72,6 +82,9 @@ pub enum NodeStateError {
         expected: GroupId,
     },
     /// The state of another node.
+    #[error(
+        "{NODE_STATE_NAME}: belongs to node {found}, but node.id is {expected}; check node.data_dir"
+    )]
     Node {
         /// As found.
         found: NodeId,
@@ -79,11 +92,14 @@ pub enum NodeStateError {
         expected: NodeId,
     },
     /// An earlier write or sync failed.
+    #[error("{NODE_STATE_NAME}: an earlier write or sync failed")]
     Poisoned,
     /// There is no state yet: the node has not been started.
+    #[error("{NODE_STATE_NAME}: this node has not been started yet")]
     Absent,
     /// The change itself is refused.
-    Refused(Refused),
+    #[error("{NODE_STATE_NAME}: {0}")]
+    Refused(#[source] Refused),
 }
 
 /// The one way to read and change the node state.
@@ -420,36 +436,3 @@ impl Block {
         }
     }
 }
-
-impl fmt::Display for NodeStateError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Io(error) => write!(f, "{NODE_STATE_NAME}: {error}"),
-            Self::Damaged => write!(
-                f,
-                "{NODE_STATE_NAME}: both copies are damaged, so what this node promised is unknown; move the data \
-                 directory aside and let the node rejoin as new"
-            ),
-            Self::Foreign => write!(f, "{NODE_STATE_NAME}: not written by Quorate"),
-            Self::Version { found } => {
-                write!(
-                    f,
-                    "{NODE_STATE_NAME}: format {found}, this program reads {VERSION_BEFORE} and {VERSION}"
-                )
-            }
-            Self::Group { found, expected } => write!(
-                f,
-                "{NODE_STATE_NAME}: of group {:016x}, this node's is {:016x}",
-                found.0, expected.0
-            ),
-            Self::Node { found, expected } => {
-                write!(f, "{NODE_STATE_NAME}: of node {found}, this is node {expected}")
-            }
-            Self::Poisoned => write!(f, "{NODE_STATE_NAME}: an earlier write or sync failed"),
-            Self::Absent => write!(f, "{NODE_STATE_NAME}: this node has not been started yet"),
-            Self::Refused(refused) => write!(f, "{NODE_STATE_NAME}: {refused}"),
-        }
-    }
-}
-
-impl core::error::Error for NodeStateError {}

@@ -7,7 +7,6 @@
 //! Whoever cuts by hand takes away what the node may have promised. In the same write as the cut the node takes a new
 //! incarnation and is provisional: it neither votes nor counts until it has been re-admitted.
 
-use core::fmt;
 use std::collections::BTreeMap;
 
 use super::scan::{self, Scan};
@@ -50,41 +49,29 @@ pub struct Taken {
 }
 
 /// Why a log was not cut by hand. It is as it was.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum CutError {
     /// No entry that can be proven ends there.
+    #[error("no valid entry ends at position {position}")]
     NoEntry {
         /// Where the log was to end.
         position: Position,
     },
     /// The log's beginning has left, and no good snapshot stands between it and the cut: the node could not start.
+    #[error(
+        "the log begins at position {first}, and no valid snapshot that covers the earlier entries would remain"
+    )]
     NoSnapshot {
         /// Where the log begins.
         first: Position,
     },
     /// There is no node state: nobody can be told that it may have forgotten.
+    #[error("the directory has no node state: no node has run in it")]
     NoState,
     /// As a start is refused.
-    Recovery(RecoveryError),
+    #[error("{0}")]
+    Recovery(#[source] RecoveryError),
 }
-
-impl fmt::Display for CutError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NoEntry { position } => {
-                write!(f, "no entry that can be proven ends at position {position}")
-            }
-            Self::NoSnapshot { first } => write!(
-                f,
-                "the log begins at {first}, and no good snapshot would be left that covers what was before"
-            ),
-            Self::NoState => write!(f, "no node has run here: there is no node state"),
-            Self::Recovery(error) => error.fmt(f),
-        }
-    }
-}
-
-impl core::error::Error for CutError {}
 
 impl From<RecoveryError> for CutError {
     fn from(error: RecoveryError) -> Self {
@@ -157,7 +144,7 @@ pub fn cut_by_hand<D: Disk, H: HotTier>(
     let Plan { state, header, suffix, mut taken } =
         Plan::new(disk, hot, settings, Some(&previous), boot, at)?;
     let kept = quarantine(disk, &header, taken.end, |from, bytes| suffix.read(from, bytes));
-    taken.kept_at = kept.map_err(io_error("saving", "the cut bytes"))?;
+    taken.kept_at = kept.map_err(io_error("saving", "the truncated entries"))?;
     drop(suffix);
     store.record_start(disk, &state).map_err(RecoveryError::NodeState)?;
     Ok((taken, bring_in_order(disk, hot, settings, store, boot)?))

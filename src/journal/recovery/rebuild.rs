@@ -78,7 +78,7 @@ fn open<H: HotTier>(
         .create(base)
         .and_then(|()| hot.populate(base, 0, file_bytes(settings.segment_bytes)))
         .and_then(|()| hot.open(base));
-    let (memory, view) = made.map_err(io_error("making hot segment", base))?;
+    let (memory, view) = made.map_err(io_error("creating hot segment", base))?;
     Ok((memory, view, false))
 }
 

@@ -1,5 +1,5 @@
 //! One bit changes in one file, of every kind that a data directory has: the node starts with all of its log, or it refuses and
-//! names the file. What is lost in one place only is had back from others; who says so is named in `docs/DURABILITY.md`.
+//! names the file. What is lost in one place only is had back from others; who says so is named in `docs/internals/recovery.md`.
 
 use core::sync::atomic::Ordering;
 use std::collections::BTreeMap;

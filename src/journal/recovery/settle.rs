@@ -130,7 +130,8 @@ impl<D: Disk, M: SegmentMemory, V> Settling<'_, D, M, V> {
             let length = if from_hot { self.read_hot(from, bytes) } else { self.read(from, bytes) };
             Ok(length)
         });
-        let kept_at = kept.map_err(io_error("saving", "the cut bytes"))?.unwrap_or_default();
+        let kept_at =
+            kept.map_err(io_error("saving", "the truncated entries"))?.unwrap_or_default();
         Ok(Some(self.cut_report(end, kept_at)))
     }
 

@@ -140,7 +140,7 @@ fn a_hot_frame_that_was_overwritten_ends_the_log_and_the_promise() {
     assert_eq!(SegmentHeader::decode(&kept).unwrap().before, good);
 }
 
-/// A2 (#1900): an unclean stop never hangs the replay: the tail is cut with a report. A3 (#1812): also when the torn frame
+/// An unclean stop never hangs the replay: the tail is cut with a report. Also when the torn frame
 /// crosses a page.
 #[test]
 fn a_torn_last_frame_across_a_page_is_cut_kept_and_reported() {

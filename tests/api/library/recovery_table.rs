@@ -1,4 +1,4 @@
-//! The recovery table: total, by the rules that it must obey, as `docs/DURABILITY.md` prints it, and acted on: for every cell
+//! The recovery table: total, by the rules that it must obey, as `docs/internals/recovery.md` prints it, and acted on: for every cell
 //! that a disk and a hot tier can show, a data directory is made that shows it, and recovery does what the cell says.
 
 use std::collections::BTreeSet;
@@ -57,7 +57,7 @@ fn every_finding_in_every_zone_has_a_decision_that_obeys_the_rules() {
 
 #[test]
 fn the_documentation_prints_this_table() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/DURABILITY.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/internals/recovery.md");
     let page = std::fs::read_to_string(path).unwrap();
     let rows: Vec<Vec<&str>> = page
         .lines()

@@ -1,9 +1,9 @@
-//! A person lets a node give up what its group has not: what it has alone, or its whole log.
+//! Discards the divergent suffix, or the whole log, of a stopped node.
 //!
-//! The node does not run meanwhile. What it promised stays promised (its votes, its term); what it acknowledged it may have
-//! forgotten from then on, so that it neither votes nor counts before a leader has admitted it again.
+//! The node keeps its term and vote. It becomes provisional, because it may discard entries that
+//! it acknowledged.
 
-use super::force_new_cluster::{Held, SurvivorError, hear};
+use super::force_new_cluster::{StoppedNode, SurvivorError, ask_peers};
 use crate::control::event::Event;
 use crate::control::rejoin::{OverrideRefusal, may_give_up};
 use crate::frame::Predecessor;
@@ -20,52 +20,54 @@ use crate::runtime::telemetry::event_sink::EventSink;
 use crate::service::Service;
 use crate::types::{NodeId, Position};
 
-/// What there is to know before a person decides.
+/// The facts that an operator confirms before a discard.
 #[derive(Clone, Debug)]
 pub struct Surplus {
-    /// What stays: everything behind it goes.
+    /// The last entry that stays.
     pub at: Predecessor,
-    /// All of the log goes, whatever the group has of it.
+    /// Whether the whole log is discarded.
     pub all: bool,
-    /// What goes.
+    /// A summary of the discarded entries.
     pub loss: Loss,
-    /// Who says that the group goes on.
+    /// A member that is in contact with a leader.
     pub by: NodeId,
-    /// Of that, what this node had promised to keep, bytes.
+    /// Discarded bytes that this node had acknowledged.
     promised_bytes: u64,
     /// End of the log.
     tail: Predecessor,
 }
 
-/// Looks at what a node that does not run would give up, and asks the others whether they go on. `service` is in its first state.
+/// Finds what a stopped node would discard, and checks that the group has a leader. `service` must
+/// be in its initial state.
 ///
 /// # Errors
-/// [`SurvivorError`]: nobody goes on, or nothing says that the logs part.
+/// [`SurvivorError::Refused`] if no member has a leader, or no divergence is recorded.
 pub fn look<S: Service>(
     settings: &Settings,
     service: S,
     all: bool,
 ) -> Result<Surplus, SurvivorError> {
     let name = service.name().to_owned();
-    let held = Held::open(settings, service)?;
-    let recovered = &held.opened.recovered;
+    let stopped = StoppedNode::open(settings, service)?;
+    let recovered = &stopped.opened.recovered;
     let promised = election_settings(settings, &recovered.state, recovered.stateless).promised;
     let (tail, commit) = (recovered.tail, recovered.known_commit);
-    let parting = Parting::noted(&held.opened.disk).map_err(host("reading where the logs part"))?;
-    let list = held.list;
-    held.close()?;
+    let parting = Parting::noted(&stopped.opened.disk)
+        .map_err(host("reading the recorded divergence point"))?;
+    let list = stopped.list;
+    stopped.close()?;
     let (from, bound) = match parting {
         _ if all => (None, parting.map_or(commit.0, |parting| parting.bound)),
         Some(Parting { position, bound, .. }) => (Some(position), bound),
         None => return Err(OverrideRefusal::NoParting.into()),
     };
-    let by = may_give_up(&hear(settings, &name, &list, promised)?)?;
+    let by = may_give_up(&ask_peers(settings, &name, &list, promised)?)?;
     let (at, loss) = count(settings, from, bound)?;
     let promised_bytes = bound.min(tail.position).0.saturating_sub(at.position.0);
     Ok(Surplus { at, all, loss, by, promised_bytes, tail })
 }
 
-/// Counts what stands behind `from`, or all; below `bound` it had been promised. An entry ends there.
+/// Counts the entries after `from`, or all. Those below `bound` were acknowledged.
 fn count(
     settings: &Settings,
     from: Option<Position>,
@@ -76,7 +78,7 @@ fn count(
     let reader = LogReader::open(&settings.node.data_dir, options);
     let mut reader = reader.map_err(|error| unreadable(error.into()))?;
     if let Some(from) = from {
-        reader.seek_position(from).map_err(|trouble| unreadable(trouble.to_string().into()))?;
+        reader.seek_position(from).map_err(|trouble| unreadable(trouble.into()))?;
         if reader.before().position != from {
             return Err(OverrideRefusal::NoParting.into()); // the log is another one by now
         }
@@ -87,22 +89,22 @@ fn count(
             Ok(Some(found)) => loss.count(found.position, &found.header, found.payload, bound),
             Ok(None) => return Ok((at, loss)),
             Err(trouble) if trouble.may_be_end() => return Ok((at, loss)),
-            Err(trouble) => return Err(unreadable(trouble.to_string().into())),
+            Err(trouble) => return Err(unreadable(trouble.into())),
         }
     }
 }
 
-/// Why the log is not cut, and what can be done.
+/// The error, with advice where there is any.
 fn advised(error: &CutError) -> String {
     let advice = if matches!(error, CutError::NoSnapshot { .. }) {
-        "; `quorate recover --discard --all` gives up the whole log, and the group sends its own"
+        "; `quorate recover --discard --all` discards the whole log, and the node then copies the log of the group"
     } else {
         ""
     };
     format!("{error}{advice}")
 }
 
-/// Does it, as `by` wants it who has seen what goes.
+/// Discards the entries that [`look`] found. `by` names the operator.
 ///
 /// # Errors
 /// [`SurvivorError`].
@@ -112,17 +114,17 @@ pub fn give_up<S: Service>(
     surplus: &Surplus,
     by: &str,
 ) -> Result<(), SurvivorError> {
-    let held = Held::open(settings, service)?;
-    let found = held.opened.recovered.tail;
+    let stopped = StoppedNode::open(settings, service)?;
+    let found = stopped.opened.recovered.tail;
     if found != surplus.tail {
-        held.close()?;
+        stopped.close()?;
         return Err(SurvivorError::Changed { tail: found.position });
     }
     // The cut may be anywhere.
     let recovery = RecoverySettings { read_back_bytes: u64::MAX, ..recovery(settings) };
     let boot = boot()?;
     // The hot segments are not needed any more.
-    let Held { opened: Opened { disk, mut hot, store, lock: _lock, .. }, .. } = held;
+    let StoppedNode { opened: Opened { disk, mut hot, store, lock: _lock, .. }, .. } = stopped;
     let (disk, hot, store) = (&disk, &mut hot, &store);
     store.update(NodeState::renounce).map_err(NodeError::NodeState)?;
     let kept_at = if surplus.all {
@@ -133,13 +135,13 @@ pub fn give_up<S: Service>(
         let cut = cut_by_hand(disk, hot, &recovery, store, boot, surplus.at);
         cut.map_err(|error| SurvivorError::Log(advised(&error).into()))?.0.kept_at
     };
-    Parting::forget(disk).map_err(host("removing an old note"))?;
+    Parting::forget(disk).map_err(host("removing the recorded divergence point"))?;
     let (data_dir, node) = (&settings.node.data_dir, settings.node.id);
     let events = EventSink::open(data_dir, node, true);
     let mut events = events.map_err(host("opening the file of events"))?;
-    let what = if surplus.all { "its whole log" } else { "what it had alone" };
+    let what = if surplus.all { "the whole log" } else { "the divergent entries" };
     let behind = surplus.at.sequence;
-    events.line(1184, &format!("{by} had this node give up {what}, behind entry {behind}"));
+    events.line(1184, &format!("{by} discarded {what} of this node, after entry {behind}"));
     if surplus.promised_bytes > 0 {
         events.event(&Event::PossiblyCommitted { bytes: surplus.promised_bytes });
     }

@@ -1,12 +1,9 @@
-//! The last survivor of a group goes on alone: a person opens a generation in which it is the only voter.
+//! Forced recovery after quorum loss: a stopped node starts a new generation as its only voter.
 //!
-//! The node does not run meanwhile. What is written is a start, an orderly stop, and between them two entries at the end of its
-//! log: the beginning of a term in the new generation, and the member list that holds from there on. Its next start finds a log
-//! in which it alone votes, and leads. The generation is promised before it is in the log: whatever a crash leaves is a node
-//! that nobody elects, on which the same can be done again.
+//! Two entries are appended to its log: the start of a term in the new generation, and the new
+//! member list. The generation is recorded in the node state first. A crash in between leaves a
+//! node that cannot be elected, and the recovery can be run again.
 
-use core::fmt;
-use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -20,6 +17,7 @@ use crate::control::rejoin::{
 use crate::frame::Predecessor;
 use crate::frame::members::{ListedMember, MemberList};
 use crate::io::clock::{Anchor, HostClock};
+use crate::io::random::random_u64;
 use crate::journal::hot::HotLog;
 use crate::journal::node_state::{CleanMark, NODE_STATE_NAME};
 use crate::journal::opening::Opening;
@@ -42,59 +40,52 @@ use crate::service::Service;
 use crate::session::State;
 use crate::types::{Commit, Generation, Leadership, NodeId, Position, Tail, Term, Timestamp};
 
-/// How long the others are asked whether they are there.
-const HEAR: Duration = Duration::from_secs(2);
-/// Who has not answered is asked again after this.
+/// How long to wait for answers from the other members.
+const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+/// Interval between requests to a member that has not answered.
 const ASK_AGAIN: Duration = Duration::from_millis(100);
-/// How often it is looked whether somebody has.
-const LOOK: Duration = Duration::from_millis(2);
+/// Interval between checks for answers.
+const POLL: Duration = Duration::from_millis(2);
 
-/// What there is to know before a person decides.
+/// The facts that an operator confirms before a forced recovery.
 #[derive(Clone, Debug)]
 pub struct Survey {
     /// Generation of the log.
     pub generation: Generation,
-    /// Its end: all that is left of what the group decided.
+    /// The end of the log. Later entries of the group are lost.
     pub tail: Predecessor,
-    /// How recent it is, as elections see it.
+    /// The last leadership and position, by which elections compare logs.
     pub recency: Recency,
     /// When its last entry was written.
     pub written: Timestamp,
-    /// What of it is known as committed.
+    /// The commit position that this node knows.
     pub commit: Commit,
-    /// Everybody in the group, and what they said when they were asked.
+    /// Each member, with its answer if it gave one.
     pub members: Vec<(ListedMember, Option<Opinion>)>,
 }
 
-/// Why a node does not go on alone. The same can be done again.
-#[derive(Debug)]
+/// Why a forced recovery or a discard failed. It is safe to try again.
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SurvivorError {
-    /// There is no need, or another one should.
-    Refused(OverrideRefusal),
-    /// It cannot even be started.
-    Node(Box<NodeError>),
-    /// Its log is not the one that was looked at.
+    /// The operation is unnecessary or unsafe on this node.
+    #[error("{0}")]
+    Refused(#[source] OverrideRefusal),
+    /// The node's data directory or sockets cannot be opened.
+    #[error("{0}")]
+    Node(#[source] Box<NodeError>),
+    /// The log has changed since it was inspected.
+    #[error(
+        "the log has changed since it was inspected, and now ends at position {tail}; run the command again"
+    )]
     Changed {
         /// Where it ends now.
         tail: Position,
     },
-    /// Its log cannot be read, or cut.
-    Log(Box<dyn std::error::Error + Send + Sync>),
+    /// The log cannot be read or truncated.
+    #[error("{0}")]
+    Log(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
-
-impl fmt::Display for SurvivorError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Refused(refusal) => refusal.fmt(f),
-            Self::Node(error) => error.fmt(f),
-            Self::Changed { tail } => write!(f, "the log ends at {tail} now: look again"),
-            Self::Log(error) => error.fmt(f),
-        }
-    }
-}
-
-impl core::error::Error for SurvivorError {}
 
 impl From<NodeError> for SurvivorError {
     fn from(error: NodeError) -> Self {
@@ -108,29 +99,29 @@ impl From<OverrideRefusal> for SurvivorError {
     }
 }
 
-/// Looks at the log of a node that does not run, and asks the others whether they are there. `service` is in its first state.
-/// With `overwrite` this log is to be the group's even where another one is more recent.
+/// Inspects a stopped node's log and polls the other members. `service` must be in its initial
+/// state. With `overwrite`, this log is accepted even if another member has a more recent one.
 ///
 /// # Errors
-/// [`SurvivorError`]: who could go on without it, for example.
+/// [`SurvivorError::Refused`] if, for example, the group still has a quorum.
 pub fn survey<S: Service>(
     settings: &Settings,
     service: S,
     overwrite: bool,
 ) -> Result<Survey, SurvivorError> {
     let name = service.name().to_owned();
-    let held = Held::open_voter(settings, service)?;
-    let recovered = &held.opened.recovered;
+    let stopped = StoppedNode::open_voter(settings, service)?;
+    let recovered = &stopped.opened.recovered;
     let own = election_settings(settings, &recovered.state, recovered.stateless);
     let recency = Recency { last: recovered.last, tail: Tail(recovered.tail.position) };
     let astray = recovered.state.is_astray(recovered.last);
     let (hears, seen_leader, disk) = (false, false, DiskState::Good);
     let standing = as_survivor(own.standing, recovered.tail.position);
     let opinion = Opinion { round: 0, hears, seen_leader, standing, recency, disk };
-    let said = hear(settings, &name, &held.list, own.promised);
-    let (generation, tail, written) = (recovered.last.generation, recovered.tail, held.written);
-    let (commit, list) = (recovered.known_commit, held.list);
-    held.close()?;
+    let said = ask_peers(settings, &name, &stopped.list, own.promised);
+    let (generation, tail, written) = (recovered.last.generation, recovered.tail, stopped.written);
+    let (commit, list) = (recovered.known_commit, stopped.list);
+    stopped.close()?;
     let said = said?;
     alone(&list, own.node)?;
     if overwrite {
@@ -143,7 +134,7 @@ pub fn survey<S: Service>(
     Ok(Survey { generation, tail, recency, written, commit, members })
 }
 
-/// Opens a generation in which this node votes alone, as `by` wants it who has seen the survey; returns which.
+/// Starts a generation with this node as the only voter, and returns it. `by` names the operator.
 ///
 /// # Errors
 /// [`SurvivorError`].
@@ -154,68 +145,68 @@ pub fn go_on_alone<S: Service>(
     by: &str,
 ) -> Result<Generation, SurvivorError> {
     let version = service.version();
-    let held = Held::open_voter(settings, service)?;
-    let recovered = &held.opened.recovered;
+    let stopped = StoppedNode::open_voter(settings, service)?;
+    let recovered = &stopped.opened.recovered;
     if recovered.tail != survey.tail {
         let tail = recovered.tail.position;
-        held.close()?;
+        stopped.close()?;
         return Err(SurvivorError::Changed { tail });
     }
-    let leadership = next_leadership(recovered.state.leadership, recovered.last, by);
-    let list = alone(&held.list, settings.node.id)?;
-    held.append(settings, leadership, version, &list)?;
+    let leadership = next_leadership(recovered.state.leadership, recovered.last);
+    let list = alone(&stopped.list, settings.node.id)?;
+    stopped.append(settings, leadership, version, &list)?;
     let generation = leadership.generation;
     let mut events = EventSink::open(&settings.node.data_dir, settings.node.id, true)
         .map_err(host("opening the file of events"))?;
     let text = format!(
-        "{by} opened generation {generation} here, in which this node votes alone: it goes on behind entry {}",
+        "{by} forced a new cluster: this node is the only voter of generation {generation}, which continues after entry {}",
         survey.tail.sequence
     );
     events.line(1180, &text);
     Ok(generation)
 }
 
-/// Opens a generation in which this node votes alone, because the other one of two has been gone and had agreed to that: what
-/// stands in the log decides. Without it nothing happens, and the node is one of two as before. Returns whether it goes on alone.
+/// Starts a generation with this node as the only voter, if its log shows it as the designated
+/// primary of two. Returns whether it did.
 ///
 /// # Errors
 /// [`SurvivorError`].
 pub fn go_on_as_agreed<S: Service>(settings: &Settings, service: S) -> Result<bool, SurvivorError> {
     let version = service.version();
-    let held = Held::open_voter(settings, service)?;
-    let recovered = &held.opened.recovered;
+    let stopped = StoppedNode::open_voter(settings, service)?;
+    let recovered = &stopped.opened.recovered;
     let (node_state, last) = (&recovered.state, recovered.last);
     let able = node_state.founded && !node_state.provisional;
     let events = EventSink::open(&settings.node.data_dir, settings.node.id, true);
     let mut events = events.map_err(host("opening the file of events"))?;
-    let Some(alone) = held.agreed.filter(|_| able) else {
-        let text = "this node does not go on alone: by its log that may not be agreed any more";
+    let Some(alone) = stopped.agreed.filter(|_| able) else {
+        let text = "this node does not continue alone: its log no longer shows it as the designated primary, or it is provisional";
         events.line(1186, text);
-        held.close()?;
+        stopped.close()?;
         return Ok(false);
     };
-    let leadership = next_leadership(node_state.leadership, last, "solo");
+    let leadership = next_leadership(node_state.leadership, last);
     let behind = recovered.tail.sequence;
-    held.append(settings, leadership, version, &alone)?;
+    stopped.append(settings, leadership, version, &alone)?;
     let generation = leadership.generation;
     let text = format!(
-        "the other one of two has been gone: this node goes on alone behind entry {behind}, as agreed, in generation {generation}"
+        "the other voter is unreachable: this node, the designated primary, continues alone after entry {behind} in generation {generation}"
     );
     events.line(1185, &text);
     Ok(true)
 }
 
-/// The first one of a generation after all that this node has promised or written.
-fn next_leadership(promised: Leadership, written: Leadership, by: &str) -> Leadership {
-    let random = RandomState::new().hash_one(by) as u32;
+/// The first leadership of a generation that is newer than any this node has seen.
+fn next_leadership(promised: Leadership, written: Leadership) -> Leadership {
+    let random = random_u64() as u32;
     Leadership {
         generation: next_generation(promised.generation.max(written.generation), random),
         term: Term(promised.term.max(written.term).0 + 1),
     }
 }
 
-/// A node that was started, as far as its log, and nothing more.
-pub(in crate::runtime::node) struct Held {
+/// A node whose log is recovered and whose threads do not run.
+pub(in crate::runtime::node) struct StoppedNode {
     pub(in crate::runtime::node) opened: Opened<Host>,
     log: HotLog<MemoryOf<Host>>,
     /// The member list that holds.
@@ -226,7 +217,7 @@ pub(in crate::runtime::node) struct Held {
     written: Timestamp,
 }
 
-impl Held {
+impl StoppedNode {
     /// Of a node that may vote, by its configuration.
     fn open_voter<S: Service>(settings: &Settings, service: S) -> Result<Self, SurvivorError> {
         if settings.own().observer {
@@ -268,8 +259,8 @@ impl Held {
     pub(in crate::runtime::node) fn close(self) -> Result<(), NodeError> {
         let recovered = &self.opened.recovered;
         let mark = CleanMark { tail: recovered.tail, commit: recovered.known_commit };
-        let stopped = self.opened.store.update(|state| state.stop(mark, recovered.durable));
-        stopped.map(drop).map_err(NodeError::NodeState)
+        let marked = self.opened.store.update(|state| state.stop(mark, recovered.durable));
+        marked.map(drop).map_err(NodeError::NodeState)
     }
 
     /// Opens a generation behind this log, and stops the node.
@@ -291,9 +282,9 @@ impl Held {
     }
 }
 
-/// What the others say who are there. It binds nobody. Whoever is there and gives no answer, as it has other keys or speaks
-/// another version, is not taken for dead.
-pub(in crate::runtime::node) fn hear(
+/// Polls the other members with a pre-vote. A member that sends only invalid answers, because its
+/// keys or version differ, is an error: it must not be taken for dead.
+pub(in crate::runtime::node) fn ask_peers(
     settings: &Settings,
     service: &str,
     list: &MemberList,
@@ -308,14 +299,14 @@ pub(in crate::runtime::node) fn hear(
     let (mut keys, _) = KeyDesk::open(settings, &Arc::default())?;
     let (own, group) = (settings.node.id, settings.group.id);
     let constants = group_constants(settings, service).listed_by_log();
-    let round = RandomState::new().hash_one(own.0);
+    let round = random_u64();
     let canvass = Envelope { from: own, leadership: promised, message: Message::Canvass { round } };
     let question = canvass.encode(group, &constants);
     let others: Vec<_> = list.members().filter(|member| member.node() != own).collect();
     let (mut heard, mut there): (Vec<(NodeId, Opinion)>, Vec<NodeId>) = Default::default();
     let (begin, mut ask_at) = (Instant::now(), Instant::now());
     let mut buffer = [0; 2048];
-    while heard.len() < others.len() && begin.elapsed() < HEAR {
+    while heard.len() < others.len() && begin.elapsed() < ASK_TIMEOUT {
         let silent = |member: &&&ListedMember| heard.iter().all(|(node, _)| *node != member.node());
         if Instant::now() >= ask_at {
             ask_at = Instant::now() + ASK_AGAIN;
@@ -342,7 +333,7 @@ pub(in crate::runtime::node) fn hear(
                 heard.push((said.from, opinion));
             }
         }
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL);
     }
     match there.into_iter().find(|node| heard.iter().all(|(from, _)| from != node)) {
         Some(node) => Err(OverrideRefusal::Mute(node).into()),
