@@ -1,9 +1,10 @@
-//! Quorate: a replicated state machine engine for low-latency, trading-style deployments.
+//! Quorate is a replicated state machine engine for low-latency trading systems.
 //!
-//! A group of nodes keeps one ordered log. Commands of clients get one place in it, are copied to the other nodes by UDP
-//! multicast or unicast with NAK repair, and take effect on every node once a quorum holds them.
+//! A group (cluster) of nodes keeps one ordered log. The leader appends each client command and
+//! replicates it by UDP multicast or unicast. Once a majority has stored the command, every node
+//! applies it to its copy of your [`Service`].
 //!
-//! The shortest way in is a group of one node inside the program, [`Engine`]; the guide (`docs/GUIDE.md`) goes on from there.
+//! The quickest start is a single-node [`Engine`] inside your program:
 //!
 #![cfg_attr(feature = "io", doc = "```")]
 #![cfg_attr(not(feature = "io"), doc = "```ignore")]
@@ -11,63 +12,85 @@
 //! use quorate::service::Sequencer;
 //! use std::time::Duration;
 //!
-//! let path = std::env::temp_dir().join(format!("quorate-lib-{}", std::process::id()));
-//! let engine = Engine::open(&path, Sequencer::new())?;
+//! let directory = tempfile::tempdir()?;
+//! let engine = Engine::open(directory.path(), Sequencer::new())?;
 //! let first = engine.execute(b"first", Duration::from_secs(10))?;
 //! let second = engine.execute(b"second", Duration::from_secs(10))?;
 //! assert!(first.sequence < second.sequence);
-//! # drop(engine);
-//! # std::fs::remove_dir_all(&path)?;
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! # Map
+//! The manual in the repository's `docs` directory has tutorials, concepts and operating guides.
 //!
-//! | module | what |
-//! |---|---|
-//! | [`limits`], [`types`], [`error`] | bounds, quantities, exit codes |
-//! | [`frame`] | the one layout of a log entry |
-//! | [`journal`] | segments, writer, reader, recovery, durability |
-//! | [`stream`] | the reliable byte-range machine |
-//! | [`session`] | exactly-once table and replies |
-//! | [`service`] | what users write, and the built-in services |
-//! | [`link`] | messages between the threads of a node |
-//! | [`replica`] | leader and follower of one term |
-//! | [`control`] | who leads; no I/O |
-//! | [`edge`] | who is in charge of a remote location; no I/O |
-//! | [`client`] | the client library |
-//! | [`conformance`] | suites for implementations of one's own |
-//! | `io`, `runtime` | the host and the threads (feature `io`) |
+//! # Cargo features
 //!
-//! Everything but `io` and `runtime` is free of I/O, clocks, threads and randomness: `cargo build --no-default-features`
-//! builds exactly that.
+//! | feature | default | adds |
+//! |---|---|---|
+//! | `io` | yes | The engine, the UDP clients and the log reader. Embedding needs only this. |
+//! | `cli` | yes | The programs `quorate`, `quorate-log` and `quorate-bench`. |
+//! | `tracing` | no | Sends every event of a node to the `tracing` crate. |
+//! | `sim` | no | The deterministic simulator and `quorate simulate`. |
+//!
+//! Without features the crate contains only code that does no I/O.
 
 #[cfg(not(target_pointer_width = "64"))]
-compile_error!("quorate runs on 64-bit hosts: positions are 64-bit and segments are mapped");
+compile_error!("quorate needs a 64-bit host: it memory-maps segments and uses 64-bit positions");
 
 pub mod client;
 pub mod conformance;
-pub mod control;
-pub mod edge;
-pub mod error;
-pub mod frame;
-#[cfg(feature = "io")]
-pub mod io;
-pub mod journal;
-pub mod limits;
-pub mod link;
-pub mod mutants;
-pub mod replica;
-#[cfg(feature = "io")]
-pub mod runtime;
 pub mod service;
-pub mod session;
-#[cfg(any(test, feature = "sim"))]
-pub mod sim;
-pub mod stream;
-#[doc(hidden)]
-pub mod text;
 pub mod types;
 
 #[cfg(feature = "io")]
-pub use runtime::Engine;
+mod api;
+
+// Internals. They stay public because released programs and the tools import them.
+#[doc(hidden)]
+pub mod control;
+#[doc(hidden)]
+pub mod edge;
+#[doc(hidden)]
+pub mod error;
+#[doc(hidden)]
+pub mod frame;
+#[cfg(feature = "io")]
+#[doc(hidden)]
+pub mod io;
+#[doc(hidden)]
+pub mod journal;
+#[doc(hidden)]
+pub mod limits;
+#[doc(hidden)]
+pub mod link;
+#[doc(hidden)]
+pub mod mutants;
+#[doc(hidden)]
+pub mod replica;
+#[cfg(feature = "io")]
+#[doc(hidden)]
+pub mod runtime;
+#[doc(hidden)]
+pub mod session;
+#[cfg(any(test, feature = "sim"))]
+#[doc(hidden)]
+pub mod sim;
+#[doc(hidden)]
+pub mod stream;
+#[doc(hidden)]
+pub mod text;
+
+#[cfg(feature = "io")]
+pub use api::{config, environment, events, locations, log};
+#[doc(no_inline)]
+pub use client::Outcome;
+#[cfg(feature = "io")]
+#[doc(no_inline)]
+pub use client::{ConnectOptions, HostClient};
+#[cfg(feature = "io")]
+pub use runtime::{
+    Ended, Engine, EngineBuilder, EngineError, EngineStatus, ExecuteError, Executed, NodeError,
+};
+#[doc(no_inline)]
+pub use service::{CloseReason, Context, Fingerprint, Rejection, Reply, Role, Service};
+#[doc(no_inline)]
+pub use types::{Nanos, Sequence, SessionId, Timestamp};

@@ -1,4 +1,4 @@
-//! The quantities of DESIGN §2 as types, so that no two of them are ever mixed up.
+//! Identifiers, log positions and times, each with its own type.
 
 use core::fmt;
 
@@ -22,42 +22,45 @@ macro_rules! number {
     };
 }
 
-number!(/// One leadership. Term 0 is before the first.
+number!(/// A Raft term. The first leader has term 1.
     Term(u32));
-number!(/// Entry number, +1 per entry; padding repeats it. 0 is before the first entry.
+number!(/// An entry's number, like a Raft log index. The first entry is 1; padding repeats the number.
     Sequence(u64));
-number!(/// Byte offset in the log since its birth.
+number!(/// A byte offset from the start of the log, including what retention has deleted.
     Position(u64));
-number!(/// Index of a node in the group's founding list; never reused for another machine.
+number!(/// A member's id in its group. It is never reused for another machine.
     NodeId(u16));
-number!(/// A node's life as a voter: raised whenever it may have forgotten what it acknowledged.
+number!(/// Increases whenever a node may have lost entries that it acknowledged.
+    #[doc(hidden)]
     Incarnation(u32));
-number!(/// A group's identity, drawn at founding.
+number!(/// The random id that a group gets when it is created.
     GroupId(u64));
-number!(/// A client's session: the sequence of the entry that opened it.
+number!(/// A client session's id: the sequence number of the entry that opened it.
     SessionId(u64));
 number!(/// A client's own numbering of its commands, from 1.
     ClientSequence(u64));
 number!(/// Running checksum of the log: the CRC-32C of the last frame, which started from the one before.
+    #[doc(hidden)]
     Chain(u32));
 number!(/// Counts cuts of a log, so that reports about bytes that are gone are recognised.
+    #[doc(hidden)]
     CutEpoch(u32));
-number!(/// Monotonic time in nanoseconds. Decisions use only this.
+number!(/// A time on a monotonic clock, in nanoseconds.
     Nanos(u64));
-number!(/// Cluster time in nanoseconds since the Unix epoch. Recorded, never decided upon.
+number!(/// Cluster time in nanoseconds since the Unix epoch, as the leader recorded it in an entry.
     Timestamp(u64));
 
-/// A history of the group: a counter and a random draw, so that two sides that mint one apart never collide.
+/// Identifies one history of a group. A forced recovery starts a new generation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct Generation {
-    /// +1 for each unsafe act (compared first).
+    /// Increases by one with each forced recovery. It is compared first.
     pub counter: u32,
-    /// Drawn at minting.
+    /// Random, so that two independent recoveries get different generations.
     pub random: u32,
 }
 
 impl Generation {
-    /// The one number that stands for it on disk and on the wire.
+    /// Returns the encoding used on disk and on the wire.
     #[must_use]
     pub const fn to_u64(self) -> u64 {
         ((self.counter as u64) << 32) | self.random as u64
@@ -76,12 +79,12 @@ impl fmt::Display for Generation {
     }
 }
 
-/// A leadership: terms are compared only within a generation.
+/// A generation and a term, which together identify one leader. Terms are comparable only within a generation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct Leadership {
-    /// History in which the term was won.
+    /// The generation in which the election took place.
     pub generation: Generation,
-    /// Term.
+    /// The term within that generation.
     pub term: Term,
 }
 
@@ -92,7 +95,7 @@ impl fmt::Display for Leadership {
 }
 
 impl Position {
-    /// `self + bytes`; overflow is impossible before 16 EiB of log and is an invariant.
+    /// Returns the position `bytes` later. A log cannot overflow it before 16 EiB.
     #[inline]
     #[must_use]
     pub const fn plus(self, bytes: u64) -> Self {
@@ -120,7 +123,7 @@ impl Nanos {
     /// One second.
     pub const SECOND: u64 = 1_000_000_000;
 
-    /// Later by `nanoseconds`, saturating: a deadline that far away never comes.
+    /// Returns the time `nanoseconds` later, saturating at the maximum.
     #[inline]
     #[must_use]
     pub const fn plus(self, nanoseconds: u64) -> Self {
@@ -146,6 +149,7 @@ impl Sequence {
 macro_rules! position_kind {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
+        #[doc(hidden)]
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
         #[repr(transparent)]
         pub struct $name(pub Position);

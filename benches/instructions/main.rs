@@ -122,7 +122,8 @@ impl Known {
             let name = cells.next()?.trim_matches('`').to_owned();
             Some((name, cells.next()?.parse().ok().filter(|&count: &f64| count > 0.0)?))
         };
-        let counts = rows.map(|line| row(line).ok_or_else(|| format!("{PAGE}: cannot parse the row {line}")));
+        let counts = rows
+            .map(|line| row(line).ok_or_else(|| format!("{PAGE}: cannot parse the row {line}")));
         let counts = counts.collect::<Result<_, _>>()?;
         Ok(Self { compiler: compiler.trim_end_matches('.').to_owned(), counts })
     }

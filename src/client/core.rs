@@ -1,4 +1,4 @@
-//! The client as the program sees it.
+//! The public interface of the polled client.
 
 use core::net::SocketAddr;
 
@@ -14,7 +14,7 @@ use crate::types::{ClientSequence, Nanos, SessionId};
 /// Batches of datagrams taken in one poll.
 const BATCHES_MAX: usize = 8;
 
-/// A client of a group.
+/// A polled client session over the network `N`. See the [module documentation](crate::client).
 #[derive(Debug)]
 pub struct Client<N> {
     network: N,
@@ -22,41 +22,43 @@ pub struct Client<N> {
 }
 
 impl<N: Network> Client<N> {
-    /// A client that begins to look for the leader at its first [`Client::poll`].
+    /// Creates a client. It starts looking for the leader at the first [`Client::poll`].
     ///
     /// # Errors
-    /// The rule that the settings break.
+    /// If the settings are invalid.
     pub fn new(settings: ClientSettings, network: N) -> Result<Self, ClientSettingsError> {
         settings.check()?;
         Ok(Self { network, session: Session::new(settings) })
     }
-    /// Where it is.
+    /// Returns the state of the connection.
     #[must_use]
     pub fn state(&self) -> ClientState {
         self.session.state()
     }
-    /// Its session, once it has one.
+    /// Returns the session id, once the group has opened the session.
     #[must_use]
     pub fn session(&self) -> Option<SessionId> {
         (self.session.id.0 > 0).then_some(self.session.id)
     }
-    /// What another client needs to go on with its session: what this one has no answer to when the ticket is taken, that one
-    /// sends again. To be kept from other people. None before there is a session, and when it is known to have ended.
+    /// Returns a ticket with which another client can resume this session and resend the commands
+    /// that are unanswered now. Keep it secret. Returns `None` before the session opens and after
+    /// it is known to have ended.
     #[must_use]
     pub fn ticket(&self) -> Option<SessionTicket> {
         self.session.ticket()
     }
-    /// The node that it exchanges datagrams with, while it has a lane: the leader, or one that passes them on.
+    /// Returns the address of the connected node: the leader, or a follower that forwards to it.
     #[must_use]
     pub fn node(&self) -> Option<SocketAddr> {
         self.session.is_open().then(|| self.session.end.peer())
     }
-    /// Since when the nodes that it reaches say that there is no quorum, in the time that it is polled with.
+    /// Returns since when the reachable nodes have reported no quorum, on the clock passed to
+    /// [`Client::poll`].
     #[must_use]
     pub fn no_quorum_since(&self) -> Option<Nanos> {
         self.session.no_quorum
     }
-    /// Since when the leader has turned this client away for want of room. What was sent before waits.
+    /// Returns since when the leader has refused commands for lack of space.
     #[must_use]
     pub fn no_space_since(&self) -> Option<Nanos> {
         self.session.no_space
@@ -81,42 +83,44 @@ impl<N: Network> Client<N> {
     pub fn network_mut(&mut self) -> &mut N {
         &mut self.network
     }
-    /// Requests without an answer.
+    /// Returns the number of requests in flight.
     #[must_use]
     pub fn unanswered(&self) -> usize {
         self.session.outbox.unanswered()
     }
-    /// What happened so far.
+    /// Returns the client's counters.
     #[must_use]
     pub fn counters(&self) -> &ClientCounters {
         &self.session.counters
     }
-    /// The network, to look at.
+    /// Returns the network.
     #[must_use]
     pub fn network(&self) -> &N {
         &self.network
     }
 
-    /// Takes room for a command of `bytes` bytes, to be written in place and then given its number by [`Claim::commit`].
+    /// Reserves `bytes` bytes in the send buffer, so that a command can be written without a copy.
+    /// Send it with [`Claim::commit`].
     ///
     /// # Errors
-    /// [`Refusal`]: nothing was taken.
+    /// A [`Refusal`]; nothing was reserved.
     pub fn try_claim(&mut self, bytes: usize) -> Result<Claim<'_>, Refusal> {
         self.session.claim(bytes, RequestKind::Command)
     }
-    /// Sends a command.
+    /// Queues a command and returns its client sequence number. The next [`Client::poll`] or
+    /// [`Client::flush`] transmits it.
     ///
     /// # Errors
-    /// [`Refusal`]: nothing was sent.
+    /// A [`Refusal`]; nothing was queued.
     pub fn send(&mut self, command: &[u8]) -> Result<ClientSequence, Refusal> {
         let mut claim = self.try_claim(command.len())?;
         claim.copy_from_slice(command);
         Ok(claim.commit())
     }
-    /// Sends several commands that take effect together or not at all, under one number.
+    /// Queues several commands under one sequence number. They are applied atomically.
     ///
     /// # Errors
-    /// [`Refusal`]: nothing was sent.
+    /// A [`Refusal`]; nothing was queued.
     pub fn send_batch(&mut self, commands: &[&[u8]]) -> Result<ClientSequence, Refusal> {
         let bytes = commands.iter().map(|command| size_of::<u32>() + command.len()).sum();
         let mut claim = self.session.claim(bytes, RequestKind::Batch)?;
@@ -132,18 +136,20 @@ impl<N: Network> Client<N> {
         }
         Ok(claim.commit())
     }
-    /// Asks a question that changes nothing. Its answer stands in no order with those to commands.
+    /// Queues a read-only query. Its answer is not ordered with the answers to commands.
     ///
     /// # Errors
-    /// [`Refusal`]: nothing was sent.
+    /// A [`Refusal`]; nothing was queued.
     pub fn query(&mut self, question: &[u8]) -> Result<Request, Refusal> {
         let mut claim = self.session.claim(question.len(), RequestKind::Query)?;
         claim.copy_from_slice(question);
         Ok(claim.put())
     }
 
-    /// Receives, hands answers to `handler` (those to commands in the order of their numbers), and sends what is due.
-    /// Returns how many datagrams it received and lanes it served: 0 means idle.
+    /// Receives datagrams, passes each answer to `handler`, and transmits what is due. Commands are
+    /// answered in the order sent. Never blocks.
+    ///
+    /// `now` is a monotonic time. Returns the amount of work done; 0 means idle.
     pub fn poll(&mut self, now: Nanos, mut handler: impl FnMut(Answer<'_>)) -> usize {
         let mut work = 0;
         for _ in 0..BATCHES_MAX {
@@ -163,30 +169,32 @@ impl<N: Network> Client<N> {
         }
         work + self.session.tick(now, &mut self.network, &mut handler)
     }
-    /// Sends what is due, without receiving.
+    /// Transmits what is due without receiving.
     pub fn flush(&mut self, now: Nanos) {
         self.session.transmit(now, &mut self.network);
     }
-    /// When [`Client::poll`] has something to do, if nothing arrives before. 0: now.
+    /// Returns the time of the next retransmission or keep-alive. Poll by then, or when a datagram
+    /// arrives. 0 means now.
     #[must_use]
     pub fn deadline(&self) -> Nanos {
         self.session.deadline()
     }
 
-    /// Takes no more requests; ends the session once everything is answered. Go on polling until
+    /// Stops accepting requests, and closes the session once all are answered. Keep polling until
     /// [`ClientState::Closed`].
     pub fn close(&mut self, now: Nanos) {
         self.session.closing.get_or_insert(now);
     }
-    /// Waits no longer: everything unanswered ends as [`Outcome::Unknown`](super::Outcome::Unknown), and the
-    /// client is closed. The session itself
-    /// ends by its time-out; until then [`Client::ticket`] lets another client ask what became of them.
+    /// Ends every unanswered request as [`Outcome::Unknown`](super::Outcome::Unknown) and closes
+    /// the client. The group keeps the session until it expires; until then another client can
+    /// resume it with [`Client::ticket`].
     pub fn give_up(&mut self, mut handler: impl FnMut(Answer<'_>)) {
         self.session.end_with(CloseCause::GaveUp, &mut handler);
     }
 }
 
-/// Room for a request, to be written in place. Dropped without [`Claim::commit`], it leaves nothing behind.
+/// Reserved space for one command; it dereferences to the bytes. Dropping it without
+/// [`Claim::commit`] sends nothing.
 #[derive(Debug)]
 pub struct Claim<'a> {
     session: &'a mut Session,
@@ -198,7 +206,8 @@ impl<'a> Claim<'a> {
     pub(super) fn new(session: &'a mut Session, place: Place, kind: RequestKind) -> Self {
         Self { session, place, kind }
     }
-    /// It is written: it gets its number, and goes out with the next [`Client::poll`] or [`Client::flush`].
+    /// Assigns the command its sequence number. The next [`Client::poll`] or [`Client::flush`]
+    /// transmits it.
     #[allow(clippy::must_use_candidate)] // the number is needed only by those who keep track
     pub fn commit(self) -> ClientSequence {
         match self.put() {

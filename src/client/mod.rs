@@ -1,19 +1,16 @@
-//! The client library: a session with the group, by polling. No thread, no clock, no runtime of its own.
+//! Clients that send commands and queries to a group.
 //!
-//! ```text
-//!            send / try_claim / query                poll
-//!  program --------------------------> outbox --> lane --> node
-//!  program <-------------------------- handler <- lane <-- node
-//!              one answer per request
-//! ```
+//! Start with `HostClient`, which owns a UDP socket and a clock. It wraps [`Client`], a state
+//! machine with no thread, clock or async runtime of its own, which you poll.
 //!
-//! Every command taken by [`Client::send`] takes effect once, whatever becomes of nodes and datagrams: it is kept until
-//! its answer is here, and sent again, under the same number, to whoever leads next. Each request ends in one
-//! [`Answer`]; only when the session is lost, or the program gives up waiting, is that [`Outcome::Unknown`]. A program that
-//! kept its commands can ask later, as long as the group keeps the session: a client with the [`SessionTicket`] of the
-//! earlier one sends them again, under the same numbers, and each ends as it was decided.
+//! A command that [`Client::send`] accepts takes effect exactly once, through packet loss and
+//! failover: the client keeps it until the reply arrives, and resends it under the same number to
+//! each new leader. Each request ends in one [`Answer`]. Its outcome is [`Outcome::Unknown`] only
+//! if the session is lost or the program gives up. While the group keeps the session, a new client
+//! with the old one's [`SessionTicket`] can resend those commands and learn their results.
 //!
-//! A [`Reader`] is the other way to ask: one node by itself, without a session, from a state that may be old and says how old.
+//! `HostReader` queries one node without a session. The answer may be stale, and reports by how
+//! much.
 
 mod connect;
 mod core;
@@ -26,145 +23,137 @@ mod ticket;
 
 pub use self::core::{Claim, Client};
 pub use obstacle::Obstacle;
-pub use reader::{
-    Demand, Lag, READS_MAX, ReadOutcome, ReadRefusal, Reader, ReaderCounters, Reading,
-};
+#[doc(hidden)]
+pub use reader::ReaderCounters;
+pub use reader::{Demand, Lag, READS_MAX, ReadOutcome, ReadRefusal, Reader, Reading};
+#[doc(hidden)]
 pub use settings::{
     CLIENT_NAME_BYTES_MAX, ClientSettings, ClientSettingsError, FORWARD_AFTER_NS_DEFAULT,
     SESSION_TIMEOUT_NS_DEFAULT,
 };
-
 pub use ticket::{BadTicket, SessionTicket};
 
-use std::fmt;
-
+#[cfg(feature = "io")]
+pub use crate::runtime::{
+    ConnectError, ConnectOptions, HostClient, HostReader, Read, ReadError, idle::IdleKind,
+};
 use crate::types::{ClientSequence, Sequence};
 
-/// What was asked.
+/// Identifies a request within a session.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Request {
-    /// A command, or a batch of them.
+    /// A command or a batch, by its client sequence number.
     Command(ClientSequence),
-    /// A query, numbered apart from the commands.
+    /// A query. Queries are numbered separately from commands.
     Query(u64),
 }
 
-/// What became of a request.
+/// The result of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Outcome {
-    /// Done.
+    /// The command was applied, or the query was answered.
     Applied,
-    /// Refused by the service or the engine, without a trace.
+    /// The service or the engine rejected the request. The state did not change.
     Rejected {
-        /// Why: the service's own code, or one of the engine's (from 0xFF00 up).
+        /// A code chosen by the service, or an engine code (0xFF00 and above).
         code: u16,
     },
-    /// Decided earlier, but the reply is no longer kept.
+    /// The command was processed earlier, but the group no longer stores its reply.
     Forgotten,
-    /// Longer than the group takes now: it took no effect. The session ends, because its numbers no longer fit.
+    /// The command exceeds the group's current size limit and was not applied. The session closes,
+    /// because its sequence numbers now have a gap.
     TooLong,
-    /// It took effect or not: the session is gone, or nobody waits any longer.
+    /// The command may or may not have been applied: the session was lost, or the program gave up.
     Unknown,
 }
 
-/// The end of a request.
+/// The response to a request, as passed to the handler of [`Client::poll`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Answer<'a> {
-    /// Of which request.
+    /// The request that this answers.
     pub request: Request,
-    /// What became of it.
+    /// The result.
     pub outcome: Outcome,
-    /// The entry of the log that decided it, 0 if none.
+    /// The sequence number of the command's log entry; 0 if there is none.
     pub sequence: Sequence,
-    /// The service's reply.
+    /// The service's reply, valid until the handler returns.
     pub reply: &'a [u8],
 }
 
-/// Why a request is not taken. Nothing was sent and no number was used.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+/// Why the client did not accept a request. Nothing was sent and no sequence number was used.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
 pub enum Refusal {
-    /// No node has welcomed this client (again) yet.
+    /// The client is looking for the leader. Poll, then try again.
+    #[error("the client is not connected to a leader")]
     NotConnected,
-    /// As much as may be waits for answers.
+    /// Too many requests or bytes are in flight. Poll, then try again.
+    #[error("too many requests are in flight")]
     BackPressured,
-    /// The node that was found hears no quorum, or no leader with one: [`Client::no_quorum_since`] tells since when.
+    /// The group has no quorum. See [`Client::no_quorum_since`].
+    #[error("there is no quorum (NO_QUORUM)")]
     NoQuorum,
-    /// The leader has no room for more of the log, and turns away what was sent before: [`Client::no_space_since`] tells since
-    /// when. What was sent is sent again until there is room.
+    /// The leader has no space for its log. The client keeps resending earlier commands. See
+    /// [`Client::no_space_since`].
+    #[error("the leader has no space for its log (NO_SPACE)")]
     NoSpace,
-    /// It is longer than the group takes.
+    /// The request exceeds the group's size limit.
+    #[error("the request has {bytes} bytes; the limit is {bytes_max}")]
     TooLong {
-        /// As given, in bytes.
+        /// The request's size in bytes.
         bytes: usize,
-        /// What is allowed, in bytes.
+        /// The limit in bytes.
         bytes_max: usize,
     },
-    /// The session has ended.
+    /// The session is closed.
+    #[error("the session has ended")]
     Closed,
 }
 
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotConnected => write!(f, "no node has welcomed this client"),
-            Self::BackPressured => write!(f, "too much waits for answers"),
-            Self::NoQuorum => write!(f, "there is no quorum (NO_QUORUM)"),
-            Self::NoSpace => write!(f, "the leader has no room on its disk (NO_SPACE)"),
-            Self::TooLong { bytes, bytes_max } => {
-                write!(f, "{bytes} bytes, at most {bytes_max} are taken")
-            }
-            Self::Closed => write!(f, "the session has ended"),
-        }
-    }
-}
-
-impl std::error::Error for Refusal {}
-
-/// Where the client is.
+/// The state of a client's connection.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum ClientState {
-    /// It looks for the leader.
+    /// Looking for the leader.
     Connecting,
-    /// It has a lane.
+    /// Connected, and accepting requests.
     Open,
-    /// Those it reaches say that there is no quorum; it goes on asking.
+    /// The reachable nodes report no quorum. The client keeps trying.
     NoQuorum,
-    /// The leader has no room for more of the log; it goes on asking.
+    /// The leader has no space for its log. The client keeps trying.
     NoSpace,
-    /// It has asked to close and waits for what is unanswered.
+    /// Waiting for the last replies after [`Client::close`].
     Closing,
-    /// Nothing more happens.
+    /// The session has ended. This state is final.
     Closed(CloseCause),
 }
 
-/// Why a session ended.
+/// Why a client's session ended.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum CloseCause {
-    /// The program asked.
+    /// The program called [`Client::close`].
     Asked,
-    /// The group no longer knows the session: it was silent for too long.
+    /// The group no longer knows the session, usually because it expired.
     SessionLost,
-    /// A command was too long for the group.
+    /// A command exceeded the group's size limit.
     TooLong,
-    /// The program gave up waiting.
+    /// The program called [`Client::give_up`].
     GaveUp,
 }
 
-/// What happened so far.
+/// Counters since the client was created.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 pub struct ClientCounters {
-    /// Hellos sent.
+    /// Connection requests sent.
     pub hellos: u64,
-    /// Lanes begun.
+    /// Channels opened to a node.
     pub lanes: u64,
     /// Redirects followed.
     pub redirects: u64,
-    /// Lanes begun through a node that passes on what leader and client say to each other.
+    /// Channels opened through a follower that forwards to the leader.
     pub forwarded: u64,
-    /// Answers given to the program.
+    /// Answers passed to the handler.
     pub answers: u64,
-    /// Answers that came again.
+    /// Duplicate answers dropped.
     pub duplicates: u64,
-    /// Datagrams that were not for this client, or not understood.
+    /// Datagrams dropped as malformed or meant for another client.
     pub dropped: u64,
 }

@@ -78,7 +78,7 @@ impl fmt::Display for Obstacle {
                 write_nodes(f, ", and is waiting for ", absent)
             }
             Self::NoQuorum { absent } => {
-                f.write_str("the nodes that answer hear no quorum (NO_QUORUM)")?;
+                f.write_str("the reachable nodes have no quorum (NO_QUORUM)")?;
                 write_nodes(f, "; not reachable: ", absent)
             }
             Self::NoSpace => f.write_str("the leader has no space for its log (NO_SPACE)"),

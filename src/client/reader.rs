@@ -1,8 +1,8 @@
-//! A reader: asks nodes by themselves, whoever leads, and is told with each answer how old it may be. It has no session,
-//! leaves nothing in the log, and needs no leader for what may be old.
+//! Queries to single nodes, without a session. Each answer reports how stale it may be.
 //!
-//! A question is one datagram, sent again until the answer is here; asking twice changes nothing. Like the
-//! [`Client`](super::Client) it is polled, and has no clock and no thread.
+//! A query is one datagram, resent until the answer arrives. It writes nothing to the log, and
+//! needs no leader if a stale answer is acceptable. Like the [`Client`](super::Client), the reader
+//! is polled.
 
 use core::fmt;
 use core::net::SocketAddr;
@@ -15,7 +15,7 @@ use crate::stream::local::{ANY_AGE_NS, LocalAnswerBody, LocalOutcome, LocalQuery
 use crate::stream::network::{Destination, Network};
 use crate::types::{GroupId, Leadership, Nanos, NodeId, Position, Sequence, Term};
 
-/// Questions without an answer at once.
+/// The maximum number of queries that one reader has in flight.
 pub const READS_MAX: usize = 8;
 /// A question is sent again after this, doubling, ns.
 const AGAIN_MIN_NS: u64 = 20 * Nanos::MILLISECOND;
@@ -26,15 +26,17 @@ const SILENCE_NS: u64 = 500 * Nanos::MILLISECOND;
 /// Separate parts of a reply that are kept track of; what would be one more is dropped, and comes with the next answer.
 const PARTS_MAX: usize = 64;
 
-/// What is asked of an answer.
+/// The consistency that a query to a single node requires.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Demand {
-    /// It holds all that anybody was told up to so long before the question reached the node, ns. 0: all of it.
-    /// `u64::MAX`, the default: what the node has.
+    /// The maximum staleness in nanoseconds: the answer reflects every command that was
+    /// acknowledged at least this long before the query reached the node. 0 gives a linearizable
+    /// read. The default, `u64::MAX`, accepts any state.
     pub within_ns: u64,
-    /// It holds this entry of the log: that of a command of one's own, for example. 0, the default: any.
+    /// The answer must reflect this log entry, for example to read your own write. The default, 0,
+    /// accepts any state.
     pub at_least: Sequence,
-    /// How long the node may wait until it can say so, ns. 0: it says at once what it can.
+    /// How long the node may wait to meet the other two requirements, in nanoseconds.
     pub wait_ns: u64,
 }
 
@@ -44,52 +46,53 @@ impl Default for Demand {
     }
 }
 
-/// How far the state of an answer is, and how old it may be.
+/// The progress and staleness of the state that answered a query.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Lag {
-    /// Which node says so.
+    /// The node that answered.
     pub node: Option<NodeId>,
-    /// The leadership that it obeys.
+    /// The generation and term that the node follows.
     pub leadership: Leadership,
-    /// Term of the last entry that the answer holds.
+    /// The term of the last applied entry.
     pub term: Term,
-    /// Where that entry ends.
+    /// The end position of the last applied entry.
     pub applied: Position,
-    /// Its number.
+    /// The sequence number of the last applied entry.
     pub sequence: Sequence,
-    /// Commit position that the node has heard of.
+    /// The commit position that the node knows.
     pub commit: Position,
-    /// The answer holds all that anybody was told up to so long before it was given, ns: a leader whom a quorum heard said
-    /// so. None: the node cannot tell.
+    /// An upper bound of the staleness in nanoseconds, confirmed by a leader with a quorum. `None`
+    /// if the node has no such bound.
     pub lag_ns: Option<u64>,
-    /// How long before it took something of its leader in, ns; 0 on the leader. That says that they reach each other, and
-    /// nothing of the age of what came.
+    /// Nanoseconds since the node last heard from the leader; 0 on the leader. This shows
+    /// connectivity, not freshness.
     pub heard_ns: Option<u64>,
-    /// When it was given, on the node's monotonic clock.
+    /// When the node answered, on its own monotonic clock.
     pub given_at: Nanos,
 }
 
-/// What became of a question.
+/// The result of a query to a single node.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum ReadOutcome {
-    /// It was answered as was asked.
+    /// The query was answered with the required consistency.
     Answered,
-    /// The service or the engine refused it.
+    /// The service or the engine rejected the query.
     Rejected {
-        /// Why: the service's own code, or one of the engine's (from 0xFF00 up).
+        /// A code chosen by the service, or an engine code (0xFF00 and above).
         code: u16,
     },
-    /// The node cannot make sure that its state is as fresh as was asked: it hears no leader that a quorum hears.
+    /// The node cannot confirm [`Demand::within_ns`], because it has no contact with a leader that
+    /// has a quorum.
     TooStale,
-    /// The node does not hold the entry that was asked for.
+    /// The node has not applied [`Demand::at_least`].
     Behind,
-    /// The node is stopping, or has stopped for good.
+    /// The node is stopping or has halted.
     Stopping,
-    /// Too many questions wait there.
+    /// Too many queries are waiting at the node.
     BackPressured,
-    /// Longer than the node takes.
+    /// The query exceeds the node's size limit.
     TooLong,
-    /// The node said nothing.
+    /// The node did not answer.
     Silent,
 }
 
@@ -99,56 +102,47 @@ impl fmt::Display for ReadOutcome {
             Self::Answered => write!(f, "answered"),
             Self::Rejected { code } => write!(f, "rejected with code {code}"),
             Self::TooStale => {
-                write!(f, "the node cannot tell that its state is as fresh as that (TOO_STALE)")
+                write!(f, "the node cannot confirm that its state is fresh enough (TOO_STALE)")
             }
-            Self::Behind => write!(f, "the node does not hold that entry (BEHIND)"),
+            Self::Behind => write!(f, "the node has not applied the requested entry (BEHIND)"),
             Self::Stopping => write!(f, "the node has stopped (STOPPING)"),
-            Self::BackPressured => write!(f, "too many questions wait there (BACK_PRESSURE)"),
-            Self::TooLong => write!(f, "longer than the node takes (TOO_LONG)"),
-            Self::Silent => write!(f, "the node says nothing"),
+            Self::BackPressured => {
+                write!(f, "too many queries are waiting at the node (BACK_PRESSURE)")
+            }
+            Self::TooLong => write!(f, "the query exceeds the node's size limit (TOO_LONG)"),
+            Self::Silent => write!(f, "the node did not answer"),
         }
     }
 }
 
-/// The end of a question.
+/// The response to a query, as passed to the handler of [`Reader::poll`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Reading<'a> {
-    /// Which question: the number that [`Reader::ask`] gave it.
+    /// The number that [`Reader::ask`] returned.
     pub number: u64,
-    /// What became of it.
+    /// The result.
     pub outcome: ReadOutcome,
-    /// Where the node is; also with a refusal. None where the node said nothing.
+    /// The node's progress, also with a refusal. `None` if the node did not answer.
     pub lag: Option<Lag>,
     /// The service's reply.
     pub reply: &'a [u8],
 }
 
-/// Why a question is not taken. Nothing was sent.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+/// Why the reader did not accept a query. Nothing was sent.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
 pub enum ReadRefusal {
-    /// [`READS_MAX`] wait for answers.
+    /// [`READS_MAX`] queries are in flight.
+    #[error("{READS_MAX} queries are already in flight")]
     BackPressured,
-    /// It does not fit in one datagram, or is longer than a node takes.
+    /// The query exceeds one datagram or the node's size limit.
+    #[error("the query has {bytes} bytes; the limit is {bytes_max}")]
     TooLong {
-        /// As given, in bytes.
+        /// The query's size in bytes.
         bytes: usize,
-        /// What is allowed, in bytes.
+        /// The limit in bytes.
         bytes_max: usize,
     },
 }
-
-impl fmt::Display for ReadRefusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::BackPressured => write!(f, "{READS_MAX} questions wait for answers"),
-            Self::TooLong { bytes, bytes_max } => {
-                write!(f, "a question of {bytes} bytes, at most {bytes_max} are taken")
-            }
-        }
-    }
-}
-
-impl core::error::Error for ReadRefusal {}
 
 /// What happened so far.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
@@ -159,7 +153,7 @@ pub struct ReaderCounters {
     pub dropped: u64,
 }
 
-/// Asks nodes by themselves. Never allocates after construction.
+/// A polled client that queries single nodes without a session. It allocates only when created.
 #[derive(Debug)]
 pub struct Reader<N> {
     network: N,
@@ -186,7 +180,7 @@ struct Asked {
 }
 
 impl<N: Network> Reader<N> {
-    /// A reader of this group. `seed` must differ between any two readers at one address.
+    /// Creates a reader. `seed` must differ between readers that use the same address.
     #[must_use]
     pub fn new(group: GroupId, seed: u64, network: N) -> Self {
         Self {
@@ -203,10 +197,11 @@ impl<N: Network> Reader<N> {
     pub fn network_mut(&mut self) -> &mut N {
         &mut self.network
     }
-    /// Asks the node at `node`. Returns the number of the question; its end comes out of [`Reader::poll`].
+    /// Queues a query to the node at address `node`, and returns its number. [`Reader::poll`]
+    /// delivers the result.
     ///
     /// # Errors
-    /// [`ReadRefusal`]: nothing was sent.
+    /// A [`ReadRefusal`]; nothing was queued.
     pub fn ask(
         &mut self,
         now: Nanos,
@@ -228,7 +223,8 @@ impl<N: Network> Reader<N> {
         self.send_due(now);
         Ok(number)
     }
-    /// Receives, hands ends of questions to `handler`, and sends what is due. Returns how much was done: 0 means idle.
+    /// Receives datagrams, passes each result to `handler`, and transmits what is due. Returns the
+    /// amount of work done; 0 means idle.
     pub fn poll(&mut self, now: Nanos, mut handler: impl FnMut(Reading<'_>)) -> usize {
         let mut work = 0;
         loop {
@@ -250,24 +246,24 @@ impl<N: Network> Reader<N> {
         }
         work + self.send_due(now)
     }
-    /// When [`Reader::poll`] has something to do, if nothing arrives before.
+    /// Returns the time of the next retransmission. Poll by then, or when a datagram arrives.
     #[must_use]
     pub fn deadline(&self) -> Nanos {
         let due =
             |asked: &Asked| asked.again_at.min(Nanos(asked.until.0.saturating_add(SILENCE_NS)));
         self.asked.iter().map(due).min().unwrap_or(Nanos(u64::MAX))
     }
-    /// Questions without an answer.
+    /// Returns the number of queries in flight.
     #[must_use]
     pub fn unanswered(&self) -> usize {
         self.asked.len()
     }
-    /// What happened so far.
+    /// Returns the reader's counters.
     #[must_use]
     pub fn counters(&self) -> &ReaderCounters {
         &self.counters
     }
-    /// The network, to look at.
+    /// Returns the network.
     #[must_use]
     pub fn network(&self) -> &N {
         &self.network

@@ -1,6 +1,5 @@
 //! What a client is built with, checked once.
 
-use core::fmt;
 use core::net::SocketAddr;
 
 use super::ticket::SessionTicket;
@@ -98,62 +97,40 @@ impl ClientSettings {
 }
 
 /// The rule that settings break.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClientSettingsError {
     /// No member is named.
+    #[error("the member list is empty; give at least one address")]
     NoMembers,
     /// The name is longer than [`CLIENT_NAME_BYTES_MAX`].
+    #[error("the client's name has {bytes} bytes; the limit is {CLIENT_NAME_BYTES_MAX}")]
     NameTooLong {
         /// Its length, in bytes.
         bytes: usize,
     },
     /// The buffer holds fewer than two of the largest messages.
+    #[error("a buffer of {bytes} bytes is too small; the minimum is {}", 2 * LANE_MESSAGE_BYTES_MAX)]
     BufferTooSmall {
         /// As given, in bytes.
         bytes: usize,
     },
     /// None, or more than [`SESSION_IN_FLIGHT_MAX`], may be unanswered.
+    #[error("in_flight_max is {in_flight}; it must be from 1 to {SESSION_IN_FLIGHT_MAX}")]
     InFlight {
         /// As given.
         in_flight: usize,
     },
     /// The client would be silent for more than half of the session's time-out.
+    #[error("a keep-alive interval of {keep_alive_ns} ns is more than half of the session timeout")]
     KeepAlive {
         /// As given, in nanoseconds.
         keep_alive_ns: u64,
     },
     /// The heartbeat or the window is 0.
+    #[error("the heartbeat interval and the window must not be 0")]
     Zero,
 }
-
-impl fmt::Display for ClientSettingsError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NoMembers => write!(f, "no member of the group is named: name at least one"),
-            Self::NameTooLong { bytes } => write!(
-                f,
-                "the client's name has {bytes} bytes: at most {CLIENT_NAME_BYTES_MAX} are allowed"
-            ),
-            Self::BufferTooSmall { bytes } => write!(
-                f,
-                "a buffer of {bytes} bytes is too small: at least {} are needed",
-                2 * LANE_MESSAGE_BYTES_MAX
-            ),
-            Self::InFlight { in_flight } => write!(
-                f,
-                "{in_flight} unanswered requests: from 1 to {SESSION_IN_FLIGHT_MAX} are allowed"
-            ),
-            Self::KeepAlive { keep_alive_ns } => write!(
-                f,
-                "a keep-alive of {keep_alive_ns} ns is more than half of the session's time-out"
-            ),
-            Self::Zero => write!(f, "neither the heartbeat nor the window may be 0"),
-        }
-    }
-}
-
-impl core::error::Error for ClientSettingsError {}
 
 #[cfg(test)]
 mod tests {

@@ -1,4 +1,4 @@
-//! What proves that a session is one's own, and where it stands: enough for another client to go on with it.
+//! Tickets for resuming a session.
 
 use core::fmt;
 use core::str::FromStr;
@@ -8,10 +8,11 @@ use crate::types::{ClientSequence, SessionId};
 /// Lanes of one life of a session, at most: the next life begins so much later.
 const LANES_PER_LIFE: u64 = 1 << 32;
 
-/// Of one session. As text it is one word: `session-nonce-epoch-next`, each in hexadecimal digits.
+/// The credentials and progress of a session, with which another client can resume it.
 ///
-/// Whoever has it can act in the name of the session, so it is to be kept from other people. Two clients that use it at once take
-/// the lane from each other: the later one keeps it.
+/// Its text form is `session-nonce-epoch-next`, each part in hexadecimal. Anyone who has the ticket
+/// can act as the session, so keep it secret. If two clients use one ticket, the later one takes
+/// over the connection.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct SessionTicket {
     /// The session.
@@ -25,12 +26,13 @@ pub struct SessionTicket {
 }
 
 impl SessionTicket {
-    /// The session.
+    /// Returns the session id.
     #[must_use]
     pub fn session(&self) -> SessionId {
         self.session
     }
-    /// The number of the command that is to be sent first: the first one without an answer, or else the next one.
+    /// Returns the number of the first command to send: the oldest unanswered one, or else the next
+    /// new one.
     #[must_use]
     pub fn next(&self) -> ClientSequence {
         self.next
@@ -76,17 +78,10 @@ impl FromStr for SessionTicket {
     }
 }
 
-/// A text that is no ticket of a session.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+/// The text is not a valid [`SessionTicket`].
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
+#[error("not a session ticket: expected four hexadecimal numbers joined by dashes")]
 pub struct BadTicket;
-
-impl fmt::Display for BadTicket {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "this is no ticket of a session")
-    }
-}
-
-impl core::error::Error for BadTicket {}
 
 #[cfg(test)]
 mod tests {

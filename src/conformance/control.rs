@@ -2,7 +2,6 @@
 //!
 //! Loss, repetition and disorder are allowed: what does not arrive is sent again, as control threads do.
 
-use core::fmt;
 use core::net::SocketAddr;
 
 use crate::runtime::environment::ControlNetwork;
@@ -17,10 +16,11 @@ pub struct Passed {
 }
 
 /// What a network broke.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Failure {
     /// A message did not arrive, though it was sent many times.
+    #[error("a datagram of {length} bytes from control endpoint {from} did not arrive at {to}")]
     Lost {
         /// By whom it was sent, in the order of the ends.
         from: usize,
@@ -30,37 +30,21 @@ pub enum Failure {
         length: usize,
     },
     /// A message arrived that nobody has sent there so, or whose address is not its sender's.
+    #[error("control endpoint {at} received a corrupted or misdelivered datagram")]
     Altered {
         /// Where.
         at: usize,
     },
     /// There are always more messages, though nobody sends any.
+    #[error("control endpoint {at} never stops receiving datagrams")]
     Endless {
         /// Where.
         at: usize,
     },
     /// Everything that nobody took was kept: memory has no bound.
+    #[error("the receive queue of a control endpoint has no bound")]
     Unbounded,
 }
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Lost { from, to, length } => {
-                write!(f, "{length} bytes from control {from} never arrived at control {to}")
-            }
-            Self::Altered { at } => {
-                write!(f, "control {at} got a message that nobody has sent there so")
-            }
-            Self::Endless { at } => write!(f, "there is no end to what arrives at control {at}"),
-            Self::Unbounded => {
-                write!(f, "messages to a control thread that takes none are all kept")
-            }
-        }
-    }
-}
-
-impl core::error::Error for Failure {}
 
 /// Lengths of messages, bytes; those of this version have 64.
 const LENGTHS: [usize; 4] = [1, 64, 65, 512];

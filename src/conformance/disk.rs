@@ -14,7 +14,6 @@
 //! assert!(passed.steps > 50);
 //! ```
 
-use core::fmt;
 use std::io::{self, ErrorKind};
 
 use crate::journal::{Disk, DurableFile};
@@ -29,10 +28,11 @@ pub struct Passed {
 }
 
 /// What a disk broke.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Failure {
     /// Something that must succeed was refused.
+    #[error("{step}: failed: {error}")]
     Refused {
         /// What was tried.
         step: &'static str,
@@ -40,6 +40,7 @@ pub enum Failure {
         error: String,
     },
     /// Something that must be refused succeeded, or was refused with an error of another kind.
+    #[error("{step}: expected the error {expected}, found {}", .found.map_or("success".to_owned(), |kind| kind.to_string()))]
     NotRefused {
         /// What was tried.
         step: &'static str,
@@ -49,6 +50,7 @@ pub enum Failure {
         found: Option<ErrorKind>,
     },
     /// A file has another length.
+    #[error("{step}: expected {expected} bytes, found {found}")]
     Length {
         /// What was tried.
         step: &'static str,
@@ -58,6 +60,7 @@ pub enum Failure {
         found: u64,
     },
     /// Other bytes, or another number of them, were read.
+    #[error("{step}: wrong or missing bytes from offset {at}")]
     Bytes {
         /// What was tried.
         step: &'static str,
@@ -65,6 +68,7 @@ pub enum Failure {
         at: u64,
     },
     /// The names are others, or not sorted.
+    #[error("{step}: expected the files {expected:?}, found {found:?}")]
     Names {
         /// What was tried.
         step: &'static str,
@@ -74,29 +78,6 @@ pub enum Failure {
         found: Vec<String>,
     },
 }
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Refused { step, error } => write!(f, "{step}: refused: {error}"),
-            Self::NotRefused { step, expected, found: None } => {
-                write!(f, "{step}: must be refused ({expected})")
-            }
-            Self::NotRefused { step, expected, found: Some(found) } => {
-                write!(f, "{step}: must be refused with {expected}, not {found}")
-            }
-            Self::Length { step, expected, found } => {
-                write!(f, "{step}: {expected} bytes are due, not {found}")
-            }
-            Self::Bytes { step, at } => write!(f, "{step}: wrong or missing bytes from {at} on"),
-            Self::Names { step, expected, found } => {
-                write!(f, "{step}: the names must be {expected:?}, not {found:?}")
-            }
-        }
-    }
-}
-
-impl core::error::Error for Failure {}
 
 /// All names of this suite begin with it.
 const PREFIX: &str = "conformance-";
@@ -255,23 +236,23 @@ impl<D: Disk> Suite<D> {
         self.holds("reading what was written over", &file, &image)?;
         let more = pattern(2, 3000);
         let written = file.write_at(&more, 5001);
-        self.ok("writing behind the end", written)?;
+        self.ok("writing past the end", written)?;
         image.resize(5001, 0);
         image.extend(&more);
-        self.holds("reading a gap that nobody wrote", &file, &image)?;
+        self.holds("reading an unwritten gap", &file, &image)?;
         let written = file.write_at(&[], 3);
         self.ok("writing nothing", written)?;
         self.holds("reading after nothing was written", &file, &image)?;
         let last = &image[8000..];
-        self.reads("reading over the end", &file, 8000, last, 4096)?;
-        self.reads("reading behind the end", &file, 20_000, &[], 10)?;
+        self.reads("reading across the end", &file, 8000, last, 4096)?;
+        self.reads("reading past the end", &file, 20_000, &[], 10)?;
         self.reads("reading a piece", &file, 501, &image[501..511], 10)?;
-        let other = self.open("opening a file that somebody has open", A)?;
+        let other = self.open("opening a file that is already open", A)?;
         self.holds("reading by another handle before a sync", &other, &image)?;
         let large = pattern(3, LARGE);
         let written = file.write_at(&large, 0);
-        self.ok("writing much at once", written)?;
-        self.holds("reading much by another handle", &other, &large)?;
+        self.ok("writing a large block", written)?;
+        self.holds("reading a large block by another handle", &other, &large)?;
         drop((file, other));
         let file = self.open("opening again", A)?;
         self.holds("reading after all handles were closed", &file, &large)
@@ -282,7 +263,7 @@ impl<D: Disk> Suite<D> {
         let cut = file.set_length(100);
         self.ok("cutting", cut)?;
         let mut image = pattern(3, 100);
-        self.holds("reading what was cut", &file, &image)?;
+        self.holds("reading a truncated file", &file, &image)?;
         let extended = file.set_length(300);
         self.ok("extending", extended)?;
         image.resize(300, 0);
@@ -297,16 +278,16 @@ impl<D: Disk> Suite<D> {
         let mut image = pattern(3, 100);
         image.resize(300, 0);
         let again = self.disk.create(A);
-        self.refused("creating a file that is there", ErrorKind::AlreadyExists, again)?;
+        self.refused("creating an existing file", ErrorKind::AlreadyExists, again)?;
         let file = self.open("opening", A)?;
         self.holds("reading after a refused creation", &file, &image)?;
         drop(file);
         let missing = self.disk.open(B);
-        self.refused("opening what is not there", ErrorKind::NotFound, missing)?;
+        self.refused("opening a missing file", ErrorKind::NotFound, missing)?;
         let missing = self.disk.remove(B);
-        self.refused("removing what is not there", ErrorKind::NotFound, missing)?;
+        self.refused("removing a missing file", ErrorKind::NotFound, missing)?;
         let missing = self.disk.rename(B, A);
-        self.refused("renaming what is not there", ErrorKind::NotFound, missing)?;
+        self.refused("renaming a missing file", ErrorKind::NotFound, missing)?;
         self.names("after refusals", &[A])?;
         let file = self.open("opening", A)?;
         self.holds("reading the target of a refused renaming", &file, &image)

@@ -10,7 +10,6 @@
 //! assert!(passed.expect("the tier conforms").steps > 30);
 //! ```
 
-use core::fmt;
 use std::io::{self, ErrorKind};
 
 use crate::frame::span;
@@ -28,10 +27,11 @@ pub struct Passed {
 }
 
 /// What a tier broke.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Failure {
     /// Something that must succeed was refused.
+    #[error("{step}: failed: {error}")]
     Refused {
         /// What was tried.
         step: &'static str,
@@ -39,6 +39,7 @@ pub enum Failure {
         error: String,
     },
     /// Something that must be refused succeeded, or was refused with an error of another kind.
+    #[error("{step}: {}", .found.map_or("expected an error".to_owned(), |kind| format!("wrong error: {kind}")))]
     NotRefused {
         /// What was tried.
         step: &'static str,
@@ -46,6 +47,7 @@ pub enum Failure {
         found: Option<ErrorKind>,
     },
     /// The segments are others, or not sorted.
+    #[error("{step}: expected the segments {expected:?}, found {found:?}")]
     Segments {
         /// What was tried.
         step: &'static str,
@@ -55,6 +57,7 @@ pub enum Failure {
         found: Vec<Position>,
     },
     /// A header page or a payload of another length.
+    #[error("{step}: expected {expected} bytes, found {found}")]
     Size {
         /// What was tried.
         step: &'static str,
@@ -64,6 +67,7 @@ pub enum Failure {
         found: u64,
     },
     /// Other bytes were read.
+    #[error("{step}: wrong bytes from offset {at}")]
     Bytes {
         /// What was tried.
         step: &'static str,
@@ -71,11 +75,13 @@ pub enum Failure {
         at: u64,
     },
     /// The payload is not in one piece, or has moved.
+    #[error("{step}: the payload moved in memory")]
     Moved {
         /// What was tried.
         step: &'static str,
     },
     /// Another publish word was loaded than was stored.
+    #[error("{step}: expected the publish word {expected}, found {found}")]
     Word {
         /// What was tried.
         step: &'static str,
@@ -85,34 +91,9 @@ pub enum Failure {
         found: u32,
     },
     /// A tier that was opened again has another identity, though its segments are there.
+    #[error("the hot tier's identity changed when it was reopened")]
     Identity,
 }
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Refused { step, error } => write!(f, "{step}: refused: {error}"),
-            Self::NotRefused { step, found: None } => write!(f, "{step}: must be refused"),
-            Self::NotRefused { step, found: Some(found) } => {
-                write!(f, "{step}: refused with the wrong error: {found}")
-            }
-            Self::Segments { step, expected, found } => {
-                write!(f, "{step}: the segments must be {expected:?}, not {found:?}")
-            }
-            Self::Size { step, expected, found } => {
-                write!(f, "{step}: {expected} bytes are due, not {found}")
-            }
-            Self::Bytes { step, at } => write!(f, "{step}: wrong bytes from {at} on"),
-            Self::Moved { step } => write!(f, "{step}: the payload is not where it was"),
-            Self::Word { step, expected, found } => {
-                write!(f, "{step}: the publish word must be {expected}, not {found}")
-            }
-            Self::Identity => write!(f, "opened again, the tier has another identity"),
-        }
-    }
-}
-
-impl core::error::Error for Failure {}
 
 /// Lengths of the frames that are published.
 const LENGTHS: [u32; 5] = [32, 33, 64, 1000, 4097];
@@ -214,19 +195,19 @@ impl<H: HotTier> Suite<H> {
     fn files(&mut self, first: Position, second: Position) -> Result<(), Failure> {
         self.segments("at the start", &[])?;
         let missing = self.tier.open(first);
-        self.refused("opening what is not there", Some(ErrorKind::NotFound), missing)?;
+        self.refused("opening a missing segment", Some(ErrorKind::NotFound), missing)?;
         let missing = self.tier.remove(first);
-        self.refused("removing what is not there", Some(ErrorKind::NotFound), missing)?;
+        self.refused("removing a missing segment", Some(ErrorKind::NotFound), missing)?;
         let missing = self.tier.populate(first, 0, 1);
-        self.refused("populating what is not there", Some(ErrorKind::NotFound), missing)?;
+        self.refused("populating a missing segment", Some(ErrorKind::NotFound), missing)?;
         self.make(second)?;
         self.make(first)?;
         self.segments("two segments, the later one made first", &[first, second])?;
         let again = self.tier.create(first);
-        self.refused("creating what is there", Some(ErrorKind::AlreadyExists), again)?;
+        self.refused("creating an existing segment", Some(ErrorKind::AlreadyExists), again)?;
         let all = SEGMENT_HEADER_BYTES as u64 + self.segment_bytes;
         let beyond = self.tier.populate(first, all - 1, 2);
-        self.refused("populating behind the end", None, beyond)
+        self.refused("populating past the end", None, beyond)
     }
 
     /// Opens a segment that was populated and not written.

@@ -1,21 +1,16 @@
-//! Whether an implementation of one's own keeps what the engine relies on: suites for one's own tests.
+//! Test suites for your own service, transport or storage.
 //!
-//! | suite | of |
-//! |---|---|
-//! | [`service`] | a [`Service`](crate::service::Service) |
-//! | [`network`] | a [`Network`](crate::stream::network::Network) |
-//! | [`disk`] | a [`Disk`](crate::journal::Disk) |
-//! | [`hot_tier`] | a [`HotTier`](crate::journal::HotTier) |
-//! | `transport`, `storage` | the halves of an environment, all that they are made of included (feature `io`) |
-//! | `control` | a network of control threads (feature `io`) |
-//!
-//! Each is a function `check` that returns the first rule that is broken, or what was tried, so that a test can see that it
-//! was something. The project's own implementations are held to the same suites.
+//! Each module has a function `check`. It returns the first violation, or a summary of what it
+//! tested. The built-in implementations pass the same suites.
 
 #[cfg(feature = "io")]
+#[doc(hidden)]
 pub mod control;
+#[doc(hidden)]
 pub mod disk;
+#[doc(hidden)]
 pub mod hot_tier;
+#[doc(hidden)]
 pub mod network;
 pub mod service;
 #[cfg(feature = "io")]

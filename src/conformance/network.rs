@@ -3,7 +3,6 @@
 //! Loss, repetition and disorder are allowed: what does not arrive is sent again, as the stream machine does. What is not
 //! allowed is another byte, another sender, another receiver, and waiting.
 
-use core::fmt;
 use core::net::{Ipv4Addr, SocketAddr};
 use std::collections::BTreeMap;
 
@@ -42,10 +41,11 @@ pub struct Passed {
 pub type End = usize;
 
 /// What a network broke.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Failure {
     /// The room for a body is not what is left of the largest datagram behind header and prefix, or too small or large.
+    #[error("a body size of {found} bytes is impossible after a prefix of {prefix} bytes")]
     Body {
         /// Bytes of the prefix.
         prefix: usize,
@@ -53,6 +53,9 @@ pub enum Failure {
         found: usize,
     },
     /// A message did not arrive, though it was sent many times.
+    #[error(
+        "a datagram of {length} bytes from endpoint {from} to {destination:?} did not arrive at endpoint {to}"
+    )]
     Lost {
         /// By whom it was sent.
         from: End,
@@ -64,11 +67,13 @@ pub enum Failure {
         length: usize,
     },
     /// A datagram arrived that nobody has sent so: its bytes, its length or its header are others.
+    #[error("endpoint {at} received a corrupted datagram")]
     Altered {
         /// Where.
         at: End,
     },
     /// A datagram arrived at somebody to whom it was not sent.
+    #[error("a datagram from endpoint {from} to {destination:?} arrived at endpoint {at}")]
     Misdelivered {
         /// By whom it was sent.
         from: End,
@@ -78,6 +83,7 @@ pub enum Failure {
         destination: Destination,
     },
     /// A datagram's address is not the one of its sender.
+    #[error("a datagram from endpoint {from} has the source address {found}")]
     Source {
         /// By whom it was sent.
         from: End,
@@ -85,61 +91,36 @@ pub enum Failure {
         found: SocketAddr,
     },
     /// The counter of a datagram is not above those before it.
+    #[error("the datagram counters of endpoint {from} do not increase")]
     Counter {
         /// By whom it was sent.
         from: End,
     },
     /// `FLAG_PADS` is missing on the last datagram of a message, or stands on another.
+    #[error("endpoint {from} set FLAG_PADS on a datagram other than the last")]
     Pads {
         /// By whom it was sent.
         from: End,
     },
     /// A datagram of the batch is not the same when it is looked at twice.
+    #[error("the receive batch of endpoint {at} changed while it was read")]
     Batch {
         /// Where.
         at: End,
     },
     /// There are always more datagrams, though nobody sends any; or one poll gave very many.
+    #[error("endpoint {at} never stops receiving datagrams")]
     Endless {
         /// Where.
         at: End,
     },
     /// Everything that nobody took was kept: memory has no bound.
+    #[error("the receive queue has no bound: it kept all {bytes} unread bytes")]
     Unbounded {
         /// Bytes of it.
         bytes: usize,
     },
 }
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Body { prefix, found } => {
-                write!(f, "behind a prefix of {prefix} bytes there cannot be room for {found}")
-            }
-            Self::Lost { from, to, destination, length } => write!(
-                f,
-                "{length} bytes from end {from} to {destination:?} never arrived at end {to}"
-            ),
-            Self::Altered { at } => write!(f, "end {at} got a datagram that nobody has sent so"),
-            Self::Misdelivered { from, at, destination } => {
-                write!(f, "what end {from} sent to {destination:?} arrived at end {at}")
-            }
-            Self::Source { from, found } => {
-                write!(f, "a datagram of end {from} says that it came from {found}")
-            }
-            Self::Counter { from } => write!(f, "counters of end {from} do not rise"),
-            Self::Pads { from } => write!(f, "FLAG_PADS of end {from} is not on the last one only"),
-            Self::Batch { at } => write!(f, "the batch of end {at} changes while it is read"),
-            Self::Endless { at } => write!(f, "there is no end to what arrives at end {at}"),
-            Self::Unbounded { bytes } => {
-                write!(f, "all of {bytes} bytes were kept, though nobody took them")
-            }
-        }
-    }
-}
-
-impl core::error::Error for Failure {}
 
 /// Group of the datagrams of this suite.
 const GROUP: GroupId = GroupId(0xC0F0_12AC);

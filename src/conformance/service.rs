@@ -1,5 +1,5 @@
-//! Checks of what the engine relies on, for services of one's own: give [`check`] a way to make the service and commands
-//! that reach its corners, rejected ones too.
+//! Tests a [`Service`]. Pass [`check`] a constructor and commands that cover the service's
+//! behaviour, including some that it rejects.
 //!
 //! ```
 //! use quorate::conformance::service;
@@ -10,7 +10,6 @@
 //! ```
 
 use core::cell::RefCell;
-use core::fmt;
 
 use crate::service::timers::{DUE_MAX, TIMER_RETRY_NS, Timer};
 use crate::service::{CloseReason, Context, Effects, Rejection, Reply, Service};
@@ -23,111 +22,85 @@ const BATCH: usize = 7;
 /// Bytes for a reply.
 const REPLY_BYTES: usize = 1 << 20;
 
-/// What was checked: so that a caller can see that its commands did something.
+/// A summary of a successful check. Assert on it to confirm that your commands had an effect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Passed {
-    /// Commands.
+    /// Commands tested.
     pub commands: usize,
-    /// Of these, applied.
+    /// Commands that the service applied.
     pub applied: usize,
-    /// Of these, rejected.
+    /// Commands that the service rejected.
     pub rejected: usize,
     /// Batches that were rolled back.
     pub batches: usize,
-    /// Bytes of the last snapshot.
+    /// The size of the last snapshot in bytes.
     pub snapshot_bytes: usize,
 }
 
-/// What a service broke.
-#[derive(Clone, PartialEq, Eq, Debug)]
+/// A requirement that the service violated. Indexes refer to the commands passed to [`check`].
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Failure {
-    /// Two instances that were given the same differ: in their answer, or in their state hash afterwards.
+    /// Two instances with the same input produced different replies or state hashes.
+    #[error("two instances differ after command {command}: the service is not deterministic")]
     Differs {
-        /// Index of the command; as many as there are: the closing of the sessions.
+        /// The command's index; the number of commands means the closing of the sessions.
         command: usize,
     },
-    /// A command that was rolled back left a trace in the state hash or in the snapshot, or answered otherwise when it was
-    /// given again.
+    /// A rolled-back command changed the state hash or the snapshot, or got a different reply when
+    /// applied again.
+    #[error("rolling back command {command} does not restore the state")]
     Trace {
         /// Index of the command.
         command: usize,
     },
-    /// A batch that was rolled back left a trace.
+    /// A rolled-back batch changed the state.
+    #[error("rolling back a batch of {count} from command {first} does not restore the state")]
     BatchTrace {
         /// Index of its first command.
         first: usize,
         /// How many commands it had.
         count: usize,
     },
-    /// The snapshot changed, and the state hash did not.
+    /// A command changed the snapshot but not the state hash.
+    #[error("command {command} changes the snapshot, but not the state hash")]
     BlindHash {
         /// Index of the command.
         command: usize,
     },
-    /// A question changed the state, or two instances in the same state answered differently.
+    /// A query changed the state, or two instances in the same state answered it differently.
+    #[error("command {command}, used as a query, changes the state or gets different answers")]
     Query {
-        /// Index of the command that was used as a question.
+        /// The index of the command that was used as the query.
         command: usize,
     },
-    /// A snapshot could not be written, or not be read back.
+    /// A snapshot could not be written or read back.
+    #[error("the snapshot after {commands} commands failed: {error}")]
     Snapshot {
-        /// Commands before it.
+        /// The number of commands applied before the snapshot.
         commands: usize,
         /// The error.
         error: String,
     },
-    /// What was restored from a snapshot has another state hash, writes another snapshot, or goes on differently.
+    /// A restored instance has a different state hash, snapshot or later behaviour.
+    #[error("an instance restored from a snapshot differs after command {command}")]
     Restored {
-        /// Commands before it was found.
+        /// The number of commands applied when the difference showed.
         command: usize,
     },
-    /// A snapshot that was cut short was taken for a whole one.
+    /// A truncated snapshot was restored without an error.
+    #[error("a snapshot truncated to {length} bytes was restored without an error")]
     CutSnapshot {
-        /// Bytes of it that were left.
+        /// The length of the truncated snapshot in bytes.
         length: usize,
     },
 }
 
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Differs { command } => {
-                write!(f, "two instances differ after command {command}: it is not deterministic")
-            }
-            Self::Trace { command } => write!(f, "rolling back command {command} leaves a trace"),
-            Self::BatchTrace { first, count } => {
-                write!(f, "rolling back a batch of {count} from command {first} leaves a trace")
-            }
-            Self::BlindHash { command } => {
-                write!(f, "command {command} changes the snapshot, but not the state hash")
-            }
-            Self::Query { command } => {
-                write!(
-                    f,
-                    "command {command} as a question changes the state, or its answers differ"
-                )
-            }
-            Self::Snapshot { commands, error } => {
-                write!(f, "no snapshot after {commands} commands: {error}")
-            }
-            Self::Restored { command } => {
-                write!(f, "restored from a snapshot, it differs after command {command}")
-            }
-            Self::CutSnapshot { length } => {
-                write!(f, "a snapshot cut to {length} bytes is taken for a whole one")
-            }
-        }
-    }
-}
-
-impl core::error::Error for Failure {}
-
-/// Checks that a service is deterministic, that rolling back leaves no trace, also inside a batch, that its hash sees what
-/// its snapshot holds, and that a snapshot brings all of it back.
+/// Checks that a service is deterministic, that rollback is complete (also in a batch), that the
+/// state hash covers the state, and that a snapshot restores it.
 ///
-/// Equal states must write equal snapshots: sort what has no order. The service needs no more than the [`Service`] trait;
-/// `factory` makes it in its first state.
+/// `factory` creates the service in its initial state. Equal states must write identical snapshots,
+/// so sort unordered data.
 ///
 /// # Errors
 /// The first [`Failure`].

@@ -1,6 +1,5 @@
-//! Checks of a [`Storage`]: its disk, its hot tier, one owner at a time, and words to be shared.
+//! Tests a [`Storage`]: its disk, its hot tier, exclusive ownership and the counter page.
 
-use core::fmt;
 use core::sync::atomic::Ordering;
 use std::io;
 use std::path::Path;
@@ -15,60 +14,51 @@ use crate::runtime::config::{
 use crate::runtime::environment::Storage;
 use crate::types::GroupId;
 
-/// What was tried.
+/// A summary of a successful check.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Passed {
-    /// Of the disk.
+    /// What was tested on the disk.
     pub disk: disk::Passed,
-    /// Of the hot tier.
+    /// What was tested on the hot tier.
     pub hot_tier: hot_tier::Passed,
 }
 
-/// What a storage broke.
-#[derive(Debug)]
+/// A requirement that the storage violated.
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Failure {
-    /// The folder of the check.
-    Folder(DiskError),
-    /// The settings of the check.
-    Settings(ConfigErrors),
-    /// It could not be opened.
-    Open(NodeError),
-    /// Its disk.
-    Disk(disk::Failure),
-    /// Its hot tier.
-    HotTier(hot_tier::Failure),
-    /// The disk of one node was given to another one too.
+    /// The test directory could not be used.
+    #[error("{0}")]
+    Folder(#[source] DiskError),
+    /// The test configuration is invalid.
+    #[error("{0}")]
+    Settings(#[source] ConfigErrors),
+    /// The storage could not be opened.
+    #[error("{0}")]
+    Open(#[source] NodeError),
+    /// The disk failed a check.
+    #[error("disk: {0}")]
+    Disk(#[source] disk::Failure),
+    /// The hot tier failed a check.
+    #[error("hot tier: {0}")]
+    HotTier(#[source] hot_tier::Failure),
+    /// Two nodes could open the same disk.
+    #[error("two nodes could open the same disk")]
     Shared,
-    /// The shared page could not be made, does not start at zero, or forgets.
+    /// The counter page could not be created, was not zeroed, or lost a write.
+    #[error("the counter page is missing, is not zeroed, or lost a write")]
     Words,
 }
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Folder(error) => error.fmt(f),
-            Self::Settings(errors) => errors.fmt(f),
-            Self::Open(error) => error.fmt(f),
-            Self::Disk(failure) => write!(f, "disk: {failure}"),
-            Self::HotTier(failure) => write!(f, "hot tier: {failure}"),
-            Self::Shared => write!(f, "two nodes were given the same disk"),
-            Self::Words => write!(f, "the shared words are not there, not zero, or forgotten"),
-        }
-    }
-}
-
-impl core::error::Error for Failure {}
 
 /// Payload of the check's segments, bytes.
 const SEGMENT_BYTES: u64 = 1 << 20;
 /// What the disk of one node must not show another one.
 const MARK: &str = "conformance-mark";
 
-/// Checks a storage that holds nothing, as that of a node in `folder`. The folder is made, and left to be removed.
+/// Checks an empty storage as that of a node in `folder`. The directory is created and not removed.
 ///
-/// `restart` is called between closing the storage and opening it again: it simulates a power loss where the storage can have
-/// one, and otherwise does nothing.
+/// `restart` is called between closing and reopening the storage. It should simulate a power loss
+/// if the storage can, and otherwise do nothing.
 ///
 /// # Errors
 /// The first [`Failure`].

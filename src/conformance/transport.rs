@@ -1,6 +1,5 @@
-//! Checks of a [`Transport`]: its networks, who may be where, sleeping beside it, and the datagrams of control threads.
+//! Tests a [`Transport`]: delivery, exclusive addresses, wake-ups and control datagrams.
 
-use core::fmt;
 use core::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
@@ -16,64 +15,55 @@ use crate::stream::datagram::{DatagramHeader, DatagramKind};
 use crate::stream::network::{Destination, Network};
 use crate::types::{GroupId, Leadership, Nanos};
 
-/// What was tried.
+/// A summary of a successful check.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Passed {
-    /// Of the networks of cores and clients.
+    /// What was tested on the data networks.
     pub network: network::Passed,
-    /// A thread can sleep beside them: one that has to be polled does not show what arrives.
+    /// Whether a datagram wakes a sleeping thread. If false, the transport must be polled.
     pub wakes: bool,
-    /// Of the networks of control threads.
+    /// What was tested on the control networks.
     pub control: control::Passed,
 }
 
-/// What a transport broke.
-#[derive(Debug)]
+/// A requirement that the transport violated.
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Failure {
-    /// The settings of the check.
-    Settings(ConfigErrors),
-    /// The host gave no wake-up.
-    Host(std::io::Error),
-    /// Addresses for a group could not be had, or were the same.
+    /// The test configuration is invalid.
+    #[error("{0}")]
+    Settings(#[source] ConfigErrors),
+    /// The operating system could not create a wake-up descriptor.
+    #[error("{0}")]
+    Host(#[source] std::io::Error),
+    /// The transport did not provide distinct addresses for a group.
+    #[error("the transport did not provide distinct addresses for a group")]
     Addresses,
     /// A node's networks could not be opened.
-    Open(NodeError),
+    #[error("{0}")]
+    Open(#[source] NodeError),
     /// A client's network could not be opened.
-    Client(ConnectError),
-    /// Two were given the same address.
+    #[error("{0}")]
+    Client(#[source] ConnectError),
+    /// Two endpoints could bind the same address.
+    #[error("two endpoints could bind the same {0}")]
     Taken(&'static str),
-    /// Its networks.
-    Network(network::Failure),
-    /// A sleeper was woken by some datagrams and not by others, before it slept or while it did.
+    /// The data network failed a check.
+    #[error("{0}")]
+    Network(#[source] network::Failure),
+    /// Some datagrams woke a sleeping thread and others did not.
+    #[error("a datagram did not wake a sleeping thread: {sleep}")]
     Missed {
-        /// The sleep that did not end.
+        /// The case in which the thread was not woken.
         sleep: &'static str,
     },
-    /// There is always something that ends a sleep.
+    /// A sleep ended at once although nothing had arrived.
+    #[error("a sleep ended at once although nothing had arrived")]
     Sleepless,
-    /// Its networks of control threads.
-    Control(control::Failure),
+    /// The control network failed a check.
+    #[error("{0}")]
+    Control(#[source] control::Failure),
 }
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Settings(errors) => errors.fmt(f),
-            Self::Host(error) => error.fmt(f),
-            Self::Addresses => write!(f, "no addresses for a group"),
-            Self::Open(error) => error.fmt(f),
-            Self::Client(error) => error.fmt(f),
-            Self::Taken(what) => write!(f, "two were given the same {what}"),
-            Self::Network(failure) => failure.fmt(f),
-            Self::Missed { sleep } => write!(f, "a datagram did not end a sleep: {sleep}"),
-            Self::Sleepless => write!(f, "a sleep ends at once though nothing has arrived"),
-            Self::Control(failure) => failure.fmt(f),
-        }
-    }
-}
-
-impl core::error::Error for Failure {}
 
 /// Nodes of the group that [`check`] makes.
 const NODES: usize = 3;
@@ -85,7 +75,7 @@ const DRAWS_MAX: usize = 20;
 /// Times that a sleeper takes what is there until nothing is.
 const ROUNDS_MAX: usize = 100;
 
-/// Checks a transport with a group of three at the addresses that it gives.
+/// Checks a transport with a group of three at addresses that the transport chooses.
 ///
 /// # Errors
 /// The first [`Failure`].
@@ -119,8 +109,8 @@ pub fn check<T: Transport>(transport: &T) -> Result<Passed, Failure> {
     check_group(transport, &settings.map_err(Failure::Settings)?)
 }
 
-/// Checks a transport with a group of these settings, one for each node and three at least. Nothing else may use its
-/// addresses meanwhile; files that the settings name are not touched.
+/// Checks a transport with the given configurations, one per node and at least three. Nothing else
+/// may use their addresses meanwhile. The files that they name are not touched.
 ///
 /// # Errors
 /// The first [`Failure`].

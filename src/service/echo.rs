@@ -1,4 +1,4 @@
-//! The service that answers each command with the command: for measuring, and for testing everything around it.
+//! The `echo` service, for benchmarks and tests.
 
 use std::io::{self, Read, Write};
 
@@ -9,7 +9,8 @@ use super::{Context, Rejection, Reply, Service};
 const MAGIC: [u8; 4] = *b"QECH";
 const VERSION: u32 = 1;
 
-/// Echoes. Its state is how many commands and bytes it has seen, and a running hash of them in their order.
+/// A service that replies to each command with the command itself. Its state is a count of commands
+/// and bytes, and a hash of the commands in order.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Echo {
     seen: Seen,
@@ -28,12 +29,12 @@ pub struct Seen {
 }
 
 impl Echo {
-    /// One that has seen nothing.
+    /// Creates the service in its initial state.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
-    /// What it has seen.
+    /// Returns the number of commands and bytes applied, and their hash.
     #[must_use]
     pub fn seen(&self) -> Seen {
         self.seen

@@ -1,4 +1,4 @@
-//! What a service is given with an entry, and what it can ask of the engine in return: timers, and events.
+//! The context of a log entry, and the timers and events that a service creates through it.
 
 use core::cell::RefCell;
 use std::io::{self, Read, Write};
@@ -55,22 +55,23 @@ impl Effects {
     }
 }
 
-/// The circumstances of a command.
+/// What a service knows about the entry being applied, and its access to timers and events.
 #[derive(Clone, Copy, Debug)]
 pub struct Context<'a> {
-    /// Its place in the log: also an id that nobody else has, but for the other commands of the same batch.
+    /// The entry's sequence number. It is unique, except that the commands of a batch share one.
     pub sequence: Sequence,
-    /// Cluster time.
+    /// The cluster time that the leader recorded in the entry. It never goes back.
     pub time: Timestamp,
-    /// Who sent it; 0 when a timer fires.
+    /// The session that sent the command; 0 for a timer.
     pub session: SessionId,
-    /// The client's number for it; 0 when a timer fires.
+    /// The client's own number for the command; 0 for a timer.
     pub client_sequence: ClientSequence,
     effects: Option<&'a RefCell<Effects>>,
 }
 
 impl<'a> Context<'a> {
-    /// Of a service that is called by itself, without an engine: there is room for no timer and no event.
+    /// Creates a context for calling a service without an engine, as in a unit test. Scheduling a
+    /// timer or emitting an event fails.
     #[must_use]
     pub fn alone(
         sequence: Sequence,
@@ -80,36 +81,39 @@ impl<'a> Context<'a> {
     ) -> Self {
         Self { sequence, time, session, client_sequence, effects: None }
     }
-    /// With timers and events.
+    /// Attaches the engine's timers and event queue.
+    #[doc(hidden)]
     #[must_use]
     pub fn with(self, effects: &'a RefCell<Effects>) -> Self {
         Self { effects: Some(effects), ..self }
     }
-    /// Has [`Service::timer`](super::Service::timer) called with `id` at cluster time `due` or soon after; a timer of this id
-    /// that is pending moves there. One that is due already fires as soon as it can. Outlives the leader, and the process.
+    /// Schedules a call of [`Service::timer`](super::Service::timer) with `id` at cluster time
+    /// `due` or soon after. A pending timer with the same id is rescheduled. Timers survive
+    /// failovers and restarts.
     ///
     /// # Errors
-    /// [`Rejection::TIMERS_FULL`], [`Rejection::UNIT_TIMERS_FULL`].
+    /// [`Rejection::TIMERS_FULL`] or [`Rejection::UNIT_TIMERS_FULL`].
     pub fn schedule(&self, id: u64, due: Timestamp) -> Result<(), Rejection> {
         let effects = self.effects.ok_or(Rejection::TIMERS_FULL)?;
         effects.borrow_mut().timers.schedule(id, due)
     }
-    /// Cancels the timer of this id: it will not fire. Whether it was pending.
+    /// Cancels the timer `id`, and returns whether it was pending.
     ///
     /// # Errors
     /// [`Rejection::UNIT_TIMERS_FULL`].
     pub fn cancel(&self, id: u64) -> Result<bool, Rejection> {
         self.effects.map_or(Ok(false), |effects| effects.borrow_mut().timers.cancel(id))
     }
-    /// When the timer of this id is due, if it is pending.
+    /// Returns when the timer `id` is due, if it is pending.
     #[must_use]
     pub fn scheduled(&self, id: u64) -> Option<Timestamp> {
         self.effects?.borrow().timers.pending(id).map(|timer| timer.due)
     }
-    /// Tells the outside: at least once, in the order of the numbers that this returns, from whoever leads.
+    /// Queues an event for the program that embeds the leader, and returns the event's number.
+    /// Events are delivered in order and at least once.
     ///
     /// # Errors
-    /// [`Rejection::EVENTS_FULL`] when as many wait as may, [`Rejection::EVENT_TOO_LONG`].
+    /// [`Rejection::EVENTS_FULL`] or [`Rejection::EVENT_TOO_LONG`].
     pub fn emit(&self, event: &[u8]) -> Result<u64, Rejection> {
         let effects = self.effects.ok_or(Rejection::EVENTS_FULL)?;
         effects.borrow_mut().outbox.emit(event)

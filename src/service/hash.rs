@@ -1,9 +1,4 @@
-//! Fingerprints of replicated state: 64 bits, the same on every node and in every build.
-//!
-//! A service keeps its fingerprint *running*: it adds the digest of what appears and subtracts the digest of what goes, in
-//! wrapping arithmetic, so that the order of what is unordered does not matter and nothing is ever hashed twice. The
-//! functions find divergence by accident or by defect. They are not cryptographic: whoever chooses the input can make two
-//! states collide.
+//! 64-bit hashes of replicated state that are the same on every node and in every build.
 
 /// Digits of the golden ratio and of the square root of two, made odd: no structure of their own.
 const FOLD_A: u64 = 0x9E37_79B9_7F4A_7C15;
@@ -16,7 +11,12 @@ pub const fn mix(left: u64, right: u64) -> u64 {
     (product as u64) ^ ((product >> 64) as u64)
 }
 
-/// A fingerprint in the making.
+/// Computes a 64-bit hash that is the same on every node and in every build.
+///
+/// To maintain [`Service::state_hash`](super::Service::state_hash) incrementally, add the hash of
+/// each item that is inserted and subtract that of each item that is removed, with wrapping
+/// arithmetic. The hash detects accidents and bugs. It is not cryptographic: chosen input can make
+/// two states collide.
 ///
 /// ```
 /// use quorate::service::hash::Fingerprint;
@@ -27,22 +27,23 @@ pub const fn mix(left: u64, right: u64) -> u64 {
 pub struct Fingerprint(u64);
 
 impl Fingerprint {
-    /// A start that differs by `domain`, so that equal words of unlike things differ.
+    /// Starts a hash. Use a different `domain` for each kind of item, so that equal fields of
+    /// different kinds hash differently.
     #[must_use]
     pub const fn new(domain: u64) -> Self {
         Self(mix(domain, 0))
     }
-    /// Takes in a word.
+    /// Adds a 64-bit value.
     #[must_use]
     pub const fn word(self, word: u64) -> Self {
         Self(mix(self.0 ^ word, FOLD_A.rotate_left(32)))
     }
-    /// Takes in two words at the price of one.
+    /// Adds two values at the cost of one.
     #[must_use]
     pub const fn pair(self, first: u64, second: u64) -> Self {
         Self(mix(self.0 ^ first, second))
     }
-    /// Takes in bytes, and how many they are.
+    /// Adds a byte string and its length.
     #[must_use]
     pub fn bytes(self, bytes: &[u8]) -> Self {
         let mut state = self.word(bytes.len() as u64);
@@ -59,7 +60,7 @@ impl Fingerprint {
         }
         state
     }
-    /// The digest.
+    /// Returns the hash.
     #[must_use]
     pub const fn finish(self) -> u64 {
         mix(self.0, self.0.rotate_left(29))

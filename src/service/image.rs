@@ -1,12 +1,15 @@
-//! Reading and writing of snapshots: little-endian numbers, and what is said about bytes that are no snapshot.
+//! Helpers for snapshots made of little-endian numbers.
 
 use std::io::{self, ErrorKind, Read, Write};
 
 /// Why bytes are not a snapshot of this kind of state.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ImageError {
     /// They start with another mark.
+    #[error(
+        "the snapshot starts with {found:#010x}, expected {expected:#010x}; it may belong to another service"
+    )]
     Magic {
         /// As found.
         found: u32,
@@ -14,6 +17,7 @@ pub enum ImageError {
         expected: u32,
     },
     /// A version of the format that this program does not read.
+    #[error("the snapshot has format version {found}; this program reads {expected}")]
     Version {
         /// As found.
         found: u32,
@@ -21,6 +25,7 @@ pub enum ImageError {
         expected: u32,
     },
     /// A bound that is a constant of the group is another one here.
+    #[error("the snapshot was written with {name} {found}, but this node has {expected}")]
     Limit {
         /// Which.
         name: &'static str,
@@ -30,6 +35,7 @@ pub enum ImageError {
         expected: u64,
     },
     /// A field has a value that no state has.
+    #[error("impossible {name} {found} in the snapshot")]
     Field {
         /// Which.
         name: &'static str,
@@ -37,6 +43,9 @@ pub enum ImageError {
         found: u64,
     },
     /// The state read does not have the fingerprint that was written with it.
+    #[error(
+        "the snapshot records state hash {found:#018x}, but its contents hash to {computed:#018x}"
+    )]
     Hash {
         /// As written.
         found: u64,
@@ -45,46 +54,24 @@ pub enum ImageError {
     },
 }
 
-impl core::fmt::Display for ImageError {
-    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        match self {
-            Self::Magic { found, expected } => {
-                write!(f, "not this state: starts with {found:#010x}, not {expected:#010x}")
-            }
-            Self::Version { found, expected } => {
-                write!(f, "snapshot version {found}, this program reads {expected}")
-            }
-            Self::Limit { name, found, expected } => {
-                write!(f, "snapshot of a group with {name} {found}, here it is {expected}")
-            }
-            Self::Field { name, found } => write!(f, "impossible {name} {found} in the snapshot"),
-            Self::Hash { found, computed } => {
-                write!(f, "state hash {found:#018x} written, {computed:#018x} read")
-            }
-        }
-    }
-}
-
-impl core::error::Error for ImageError {}
-
 impl From<ImageError> for io::Error {
     fn from(error: ImageError) -> Self {
         Self::new(ErrorKind::InvalidData, error)
     }
 }
 
-/// Writes 64-bit numbers.
+/// Writes numbers to a snapshot as little-endian `u64`s.
 ///
 /// # Errors
-/// The writer's.
+/// The writer's errors.
 pub fn write_words(writer: &mut dyn Write, words: &[u64]) -> io::Result<()> {
     words.iter().try_for_each(|word| writer.write_all(&word.to_le_bytes()))
 }
 
-/// Reads `N` 64-bit numbers.
+/// Reads `N` numbers that [`write_words`] wrote.
 ///
 /// # Errors
-/// The reader's.
+/// The reader's errors, including `UnexpectedEof`.
 pub fn read_words<const N: usize>(reader: &mut dyn Read) -> io::Result<[u64; N]> {
     let mut words = [0; N];
     for word in &mut words {

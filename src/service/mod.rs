@@ -1,121 +1,155 @@
-//! What users write: a deterministic state machine that the group runs in identical copies.
+//! The [`Service`] trait: your deterministic state machine, which every node runs.
 //!
-//! [`echo`] and [`sequencer`] are the small built-in services, [`book`] is the reference;
-//! [`conformance`](crate::conformance::service) checks a service of one's own.
+//! [`Echo`], [`Sequencer`] and [`Book`] are built in. Test your own service with
+//! [`conformance::service`](crate::conformance::service).
 
 // `side` and `size` are the words of the trade.
 #[allow(clippy::similar_names)]
+#[doc(hidden)]
 pub mod book;
+#[doc(hidden)]
 pub mod built_in;
+#[doc(hidden)]
 pub mod describe;
+#[doc(hidden)]
 pub mod echo;
+#[doc(hidden)]
 pub mod effects;
 #[allow(clippy::similar_names)]
+#[doc(hidden)]
 pub mod generator;
+#[doc(hidden)]
 pub mod hash;
+#[doc(hidden)]
 pub mod image;
+#[doc(hidden)]
 pub mod index;
+#[doc(hidden)]
 pub mod line;
 #[allow(clippy::similar_names)]
+#[doc(hidden)]
 pub mod lobster;
+#[doc(hidden)]
 pub mod outbox;
+#[doc(hidden)]
 pub mod sequencer;
+#[doc(hidden)]
 pub mod timers;
 
-pub use book::Book;
+pub use book::{Book, BookLimits};
+#[doc(hidden)]
 pub use built_in::{BuiltIn, ServiceKind};
 pub use echo::Echo;
-pub use effects::{Context, Effects};
+pub use effects::Context;
+#[doc(hidden)]
+pub use effects::Effects;
+pub use hash::Fingerprint;
+pub use image::{read_words, write_words};
 pub use sequencer::Sequencer;
+pub use timers::TIMER_RETRY_NS;
 
-/// A deterministic state machine. Runs on the core thread of every node, after commit, in log order.
+pub use crate::frame::payload::batch_items;
+
+/// A deterministic state machine. Every node applies committed commands to its own copy, in log
+/// order, on the core thread.
 ///
-/// Nothing in it may depend on anything but its own state and what it is given: no clock, no randomness, no addresses, no
-/// iteration order of hashed collections. After [`Service::restore`] or construction it should not allocate.
+/// The results may depend only on the service's state and the arguments. Do not use clocks,
+/// randomness, memory addresses, I/O or the iteration order of a `HashMap`. For low latency,
+/// allocate only in the constructor and in [`Service::restore`].
+///
+/// The engine wraps each command, batch and timer in a transaction: it calls
+/// [`begin`](Self::begin), and then [`keep`](Self::keep) or [`roll_back`](Self::roll_back).
 pub trait Service: Send {
-    /// Its name in tools: what decodes its commands.
+    /// Returns the name by which tools choose a decoder for the commands.
     fn name(&self) -> &'static str;
-    /// Version of its rules. All nodes apply one entry with the same version.
+    /// Returns the version of the service's rules. It must be the same on every node. A snapshot
+    /// that was written under another version is refused.
     fn version(&self) -> u32 {
         1
     }
-    /// Starts a unit that takes effect as a whole: one command, or all commands of a batch.
+    /// Starts a transaction: one command, one batch or one timer.
     fn begin(&mut self);
-    /// The unit since [`Service::begin`] stands.
+    /// Commits the transaction that [`Service::begin`] started.
     fn keep(&mut self);
-    /// Undoes everything since [`Service::begin`], without a trace.
+    /// Undoes every change since [`Service::begin`], including changes to the state hash.
     fn roll_back(&mut self);
-    /// Applies one command; writes its reply.
+    /// Applies one command and writes its reply.
     ///
     /// # Errors
-    /// A rejection: the engine rolls the unit back and tells the client.
+    /// Return a [`Rejection`] to make the engine roll the transaction back and send the code to the
+    /// client.
     fn apply(
         &mut self,
         context: &Context<'_>,
         command: &[u8],
         reply: &mut Reply<'_>,
     ) -> Result<(), Rejection>;
-    /// Answers a question without changing anything.
+    /// Answers a read-only query.
     ///
     /// # Errors
-    /// A rejection.
+    /// Return a [`Rejection`] to send its code to the client.
     fn query(&self, request: &[u8], reply: &mut Reply<'_>) -> Result<(), Rejection>;
-    /// A client's session was opened.
+    /// Called on every node when a client session opens.
     fn session_opened(&mut self, _context: &Context<'_>) {}
-    /// A client's session was closed: cancel what should not outlive it. It is one step of the core, during which this
-    /// node does nothing else: bound what one session can own.
+    /// Called on every node when a client session closes, for example to cancel its orders. The
+    /// core thread does nothing else meanwhile, so limit how much one session can own.
     fn session_closed(&mut self, _context: &Context<'_>, _why: CloseReason) {}
-    /// A timer fires that [`Context::schedule`] scheduled: on every node, at one place in the log, once, in a unit of its own.
+    /// Called when a timer set with [`Context::schedule`] fires: once, at the same log entry on
+    /// every node, in its own transaction.
     ///
     /// # Errors
-    /// A rejection: the engine rolls the unit back, and the timer fires again a little later
-    /// ([`TIMER_RETRY_NS`](timers::TIMER_RETRY_NS)). Nobody else is told.
+    /// A [`Rejection`] rolls the transaction back. The timer fires again after [`TIMER_RETRY_NS`];
+    /// no client is notified.
     fn timer(&mut self, _context: &Context<'_>, _id: u64) -> Result<(), Rejection> {
         Ok(())
     }
-    /// This node now leads, or no longer does. Local: must not change replicated state.
+    /// Called when this node becomes the leader or a follower. The call is local to the node, so it
+    /// must not change replicated state.
     fn role_changed(&mut self, _role: Role) {}
-    /// Writes the whole state, so that [`Service::restore`] brings it back.
+    /// Writes the whole state in a form that [`Service::restore`] reads.
     ///
     /// # Errors
-    /// The writer's.
+    /// Return the writer's errors.
     fn snapshot(&self, writer: &mut dyn std::io::Write) -> std::io::Result<()>;
-    /// Replaces the state by one that [`Service::snapshot`] wrote.
+    /// Replaces the state with one that [`Service::snapshot`] wrote.
     ///
     /// # Errors
-    /// The reader's, or `InvalidData` for what is not such a state.
+    /// Return the reader's errors, and `InvalidData` if the bytes are not a valid snapshot.
     fn restore(&mut self, reader: &mut dyn std::io::Read) -> std::io::Result<()>;
-    /// A fingerprint of the state, equal on all nodes at one sequence. Called every few hundred entries: keep it running.
+    /// Returns a hash of the state, which nodes compare to detect divergence.
+    ///
+    /// It is called every few hundred entries, so maintain it incrementally; see [`Fingerprint`].
     fn state_hash(&self) -> u64;
 }
 
-/// What a node is in the current term.
+/// A node's role in the current term.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Role {
-    /// Appends.
+    /// Accepts commands and appends them to the log.
     Leader,
-    /// Copies.
+    /// Replicates the leader's log.
     Follower,
 }
 
-/// Why a session ended.
+/// Why a client session closed.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(u8)]
 pub enum CloseReason {
-    /// The client asked.
+    /// The client closed it.
     Asked = 1,
-    /// It fell silent.
+    /// The client was silent for the session timeout.
     Silent = 2,
-    /// An operator.
+    /// An operator closed it.
     Operator = 3,
-    /// It broke the protocol.
+    /// The client violated the protocol.
     Protocol = 4,
-    /// Its client was told of commands that the group has given up since: what it sends next cannot follow them.
+    /// A forced recovery discarded commands that had been acknowledged to this client, so its
+    /// sequence numbers cannot continue.
     GivenUp = 5,
 }
 
 impl CloseReason {
-    /// The reason with this number.
+    /// Returns the reason that is stored as `number`, if there is one.
     #[must_use]
     pub const fn from_u8(number: u8) -> Option<Self> {
         Some(match number {
@@ -129,51 +163,52 @@ impl CloseReason {
     }
 }
 
-/// A command that is refused by the service. The code is the service's own; codes from [`Rejection::ENGINE`] up are the engine's.
+/// The error code of a rejected command or query. Services choose codes below
+/// [`Rejection::ENGINE`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Rejection(pub u16);
 
 impl Rejection {
-    /// Codes from here up belong to the engine.
+    /// The first code that is reserved for the engine.
     pub const ENGINE: u16 = 0xFF00;
-    /// A batch whose lengths do not add up.
+    /// The lengths inside a batch do not add up to its size.
     pub const MALFORMED_BATCH: Self = Self(0xFF01);
-    /// The reply does not fit.
+    /// The reply exceeds the size limit.
     pub const REPLY_TOO_LONG: Self = Self(0xFF02);
-    /// The group has no room to keep the reply.
+    /// The space for stored replies (`group.reply_bytes_total`) is full.
     pub const REPLY_SPACE: Self = Self(0xFF03);
 
-    /// As many timers are pending as may be.
+    /// The maximum number of timers is pending.
     pub const TIMERS_FULL: Self = Self(0xFF04);
-    /// The unit changes more timers than can be undone.
+    /// The transaction changed more timers than the engine can roll back.
     pub const UNIT_TIMERS_FULL: Self = Self(0xFF05);
-    /// As many events wait for delivery as may: nobody takes them.
+    /// The queue of unacknowledged service events is full.
     pub const EVENTS_FULL: Self = Self(0xFF06);
-    /// The event is too long.
+    /// The service event exceeds the size limit.
     pub const EVENT_TOO_LONG: Self = Self(0xFF07);
     /// The node refuses local queries because its log has diverged from the group's.
     pub const DIVERGED: Self = Self(0xFF08);
 
-    /// What a code of the engine means, in words.
+    /// Describes an engine code. Returns `None` for other codes.
     #[must_use]
     pub const fn engine_text(self) -> Option<&'static str> {
         match self {
             Self::MALFORMED_BATCH => Some("the lengths in the batch do not add up"),
-            Self::REPLY_TOO_LONG => Some("the reply does not fit"),
+            Self::REPLY_TOO_LONG => Some("the reply exceeds the size limit"),
             Self::DIVERGED => {
                 Some("this node's log has diverged from the group's; ask another node")
             }
-            Self::REPLY_SPACE => Some("the group has no room to keep the reply"),
-            Self::TIMERS_FULL => Some("as many timers are pending as may be"),
-            Self::UNIT_TIMERS_FULL => Some("changes more timers at once than can be undone"),
-            Self::EVENTS_FULL => Some("as many events wait for delivery as may"),
+            Self::REPLY_SPACE => Some("the space for stored replies is full"),
+            Self::TIMERS_FULL => Some("too many timers are pending"),
+            Self::UNIT_TIMERS_FULL => Some("the transaction changes too many timers"),
+            Self::EVENTS_FULL => Some("the queue of service events is full"),
             Self::EVENT_TOO_LONG => Some("the event is too long"),
             _ => None,
         }
     }
 }
 
-/// Where a service writes its reply: a buffer of fixed size, filled from the front.
+/// The fixed-size buffer into which a service writes its reply.
 #[derive(Debug)]
 pub struct Reply<'a> {
     buffer: &'a mut [u8],
@@ -181,15 +216,15 @@ pub struct Reply<'a> {
 }
 
 impl<'a> Reply<'a> {
-    /// An empty reply over `buffer`.
+    /// Creates an empty reply in `buffer`, for calling a service in tests.
     #[must_use]
     pub fn new(buffer: &'a mut [u8]) -> Self {
         Self { buffer, length: 0 }
     }
-    /// Takes the next `length` bytes, to be written in place.
+    /// Appends `length` bytes and returns them to be filled in place.
     ///
     /// # Errors
-    /// [`Rejection::REPLY_TOO_LONG`] when they do not fit.
+    /// [`Rejection::REPLY_TOO_LONG`] if they do not fit.
     pub fn claim(&mut self, length: usize) -> Result<&mut [u8], Rejection> {
         let end = self.length.checked_add(length).filter(|&end| end <= self.buffer.len());
         let end = end.ok_or(Rejection::REPLY_TOO_LONG)?;
@@ -199,15 +234,15 @@ impl<'a> Reply<'a> {
     /// Appends `bytes`.
     ///
     /// # Errors
-    /// [`Rejection::REPLY_TOO_LONG`] when they do not fit.
+    /// [`Rejection::REPLY_TOO_LONG`] if they do not fit.
     pub fn write(&mut self, bytes: &[u8]) -> Result<(), Rejection> {
         self.claim(bytes.len())?.copy_from_slice(bytes);
         Ok(())
     }
-    /// Has `write` write a reply of its own behind what is here, its length in front of it (`u32`, little-endian).
+    /// Appends what `write` writes, preceded by its length as a little-endian `u32`.
     ///
     /// # Errors
-    /// That of `write`, or [`Rejection::REPLY_TOO_LONG`] when not even the length fits.
+    /// The error of `write`, or [`Rejection::REPLY_TOO_LONG`] if the length does not fit.
     pub fn nested(
         &mut self,
         write: impl FnOnce(&mut Reply<'_>) -> Result<(), Rejection>,
@@ -222,12 +257,12 @@ impl<'a> Reply<'a> {
         self.length += length;
         Ok(())
     }
-    /// What was written.
+    /// Returns the bytes written so far.
     #[must_use]
     pub fn written(&self) -> &[u8] {
         &self.buffer[..self.length]
     }
-    /// Forgets what was written behind the first `length` bytes.
+    /// Shortens the reply to at most `length` bytes.
     pub fn truncate(&mut self, length: usize) {
         self.length = self.length.min(length);
     }

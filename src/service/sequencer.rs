@@ -1,5 +1,4 @@
-//! The service that only orders: commands are opaque, and what they mean is the business of the processes that tail the
-//! committed log.
+//! The `sequencer` service, which only orders opaque commands.
 
 use std::io::{self, Read, Write};
 
@@ -10,8 +9,8 @@ use super::{Context, Rejection, Reply, Service};
 const MAGIC: [u8; 4] = *b"QSEQ";
 const VERSION: u32 = 1;
 
-/// Orders. The reply to a command is its sequence, a little-endian `u64`. Its state is how many it has ordered, and which
-/// was the last.
+/// A service that only orders commands. Other processes tail the committed log and interpret them.
+/// The reply is the command's sequence number as a little-endian `u64`.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Sequencer {
     ordered: u64,
@@ -20,12 +19,12 @@ pub struct Sequencer {
 }
 
 impl Sequencer {
-    /// One that has ordered nothing.
+    /// Creates the service in its initial state.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
-    /// Commands ordered so far.
+    /// Returns the number of commands applied.
     #[must_use]
     pub fn ordered(&self) -> u64 {
         self.ordered

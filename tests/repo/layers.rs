@@ -1,4 +1,4 @@
-//! Which module may import which (docs/ARCHITECTURE.md), where `unsafe` may stand, and that decisions touch no host.
+//! Which module may import which (docs/internals/modules.md), where `unsafe` may stand, and that decisions touch no host.
 //!
 //! The tests read the sources. Each rule is also tried on a snippet that breaks it, so that none of them passes for want of
 //! looking.
@@ -11,6 +11,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("types", &["limits"]),
     ("error", &[]),
     ("mutants", &[]),
+    ("text", &[]),
     ("frame", &["limits", "types", "error"]),
     ("link", &["limits", "types", "error", "frame"]),
     ("journal", &["limits", "types", "error", "mutants", "frame", "link"]),
@@ -49,7 +50,7 @@ const LAYERS: &[(&str, &[&str])] = &[
 ];
 
 /// Modules that are the host's side of the fence.
-const HOST: &[&str] = &["io", "runtime"];
+const HOST: &[&str] = &["io", "runtime", "text"];
 
 /// What only the host's side may name: paths as they stand in code.
 const HOST_ONLY: &[&str] = &[
@@ -70,6 +71,7 @@ const HOST_ONLY: &[&str] = &[
     "thread::spawn",
     "thread::sleep",
     "RandomState",
+    "getrandom::",
     "println!",
     "eprintln!",
     "libc::",
@@ -116,7 +118,8 @@ fn programs_use_the_public_api() {
 
 #[test]
 fn the_architecture_page_says_the_same() {
-    let page = std::fs::read_to_string(crate::source::root().join("docs/ARCHITECTURE.md")).unwrap();
+    let page =
+        std::fs::read_to_string(crate::source::root().join("docs/internals/modules.md")).unwrap();
     let rows =
         page.lines().skip_while(|line| *line != "## Modules").filter(|l| l.starts_with("| `"));
     let mut told = Vec::new();
@@ -170,7 +173,7 @@ fn each_rule_finds_what_breaks_it() {
 fn module(source: &Source) -> Option<&str> {
     let path = source.path.strip_prefix("src/")?;
     let module = path.split(['/', '.']).next()?;
-    (!["lib", "main", "cli"].contains(&module)).then_some(module)
+    (!["lib", "main", "cli", "api"].contains(&module)).then_some(module)
 }
 
 fn is_module(path: &str) -> bool {
@@ -186,7 +189,15 @@ fn wrong_imports(source: &Source) -> Vec<String> {
     };
     let mut found = Vec::new();
     for (line, imported) in paths(source, "crate").into_iter().chain(parents(source)) {
-        if imported != own && !allowed.contains(&&*imported) {
+        // Any module may escape text, and `client` re-exports its UDP front ends for users.
+        let exempt = imported == "text"
+            || source.path == "src/client/mod.rs"
+                && source
+                    .text
+                    .lines()
+                    .nth(line - 1)
+                    .is_some_and(|text| text.starts_with("pub use"));
+        if imported != own && !allowed.contains(&&*imported) && !exempt {
             found.push(format!("{}:{line}: {own} may not import {imported}", source.path));
         }
     }

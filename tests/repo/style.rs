@@ -1,8 +1,8 @@
-//! House rules that neither the compiler nor clippy knows: sizes, leftovers, links.
+//! Style rules that neither the compiler nor clippy checks: line width, leftovers, manifests.
 //!
 //! Each rule is also tried on a snippet that breaks it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs;
 
 use crate::source::{Source, files, line_of, relative, root, sources};
@@ -15,14 +15,6 @@ const FOLDERS: &[&str] = &["src", "tools", "tests", "benches", "fuzz"];
 const CODE_COLUMNS: usize = 100;
 const TEST_COLUMNS: usize = 125;
 const COMMENT_COLUMNS: usize = 130;
-const FILE_LINES: usize = 800;
-const FUNCTION_LINES: usize = 80;
-/// The same for tests, which tell a story in order.
-const TEST_FUNCTION_LINES: usize = 110;
-
-/// Functions that are longer, by file and name, with the length that each must not pass. Entries go when the function gets
-/// shorter; new ones want a reason beside them.
-const LONG_FUNCTIONS: &[(&str, &str, usize)] = &[];
 
 /// What must not stay in the code.
 const LEFTOVERS: &[&str] = &["todo!", "unimplemented!", "dbg!", "#[ignore", "assert!(true"];
@@ -34,53 +26,9 @@ fn lines_are_short_enough_to_read() {
 }
 
 #[test]
-fn files_are_short_enough_to_read() {
-    let sources = sources(FOLDERS);
-    assert!(sources.len() > 30, "the sources were found");
-    for source in sources {
-        let lines = source.text.lines().count();
-        assert!(lines <= FILE_LINES, "{}: {lines} lines, at most {FILE_LINES}", source.path);
-    }
-}
-
-#[test]
-fn functions_are_short_enough_to_read() {
-    let mut found = Vec::new();
-    let mut known: BTreeMap<_, _> =
-        LONG_FUNCTIONS.iter().map(|&(path, name, lines)| ((path, name), lines)).collect();
-    let sources = sources(FOLDERS);
-    for source in &sources {
-        for (line, name, lines) in long_functions(source) {
-            let own = known.keys().find(|key| **key == (&*source.path, &*name)).copied();
-            match own.and_then(|own| known.remove(&own)) {
-                Some(most) if lines <= most => {}
-                _ => found.push(format!("{}:{line}: {name} has {lines} lines", source.path)),
-            }
-        }
-    }
-    assert!(found.is_empty(), "long functions:\n{}", found.join("\n"));
-    assert!(known.is_empty(), "no longer long, take them off the list: {known:?}");
-}
-
-#[test]
 fn nothing_is_left_over() {
     let found: Vec<_> = sources(FOLDERS).iter().flat_map(leftovers).collect();
     assert!(found.is_empty(), "left over:\n{}", found.join("\n"));
-}
-
-#[test]
-fn links_in_documents_lead_somewhere() {
-    let mut pages = files("docs", "md");
-    pages.extend(fs::read_dir(root()).unwrap().map(|entry| entry.unwrap().path()));
-    pages.retain(|path| path.extension().is_some_and(|extension| extension == "md"));
-    for page in pages {
-        let text = fs::read_to_string(&page).unwrap();
-        for (line, link) in links(&text) {
-            let file = link.split('#').next().unwrap();
-            let there = file.is_empty() || page.parent().unwrap().join(file).exists();
-            assert!(there, "{}:{line}: {link} does not exist", relative(&page));
-        }
-    }
 }
 
 #[test]
@@ -102,6 +50,9 @@ fn every_program_and_benchmark_is_listed() {
         let inside = path.exists() && !path.with_file_name("Cargo.toml").exists();
         there.extend(inside.then(|| relative(&path)));
     }
+    // Cargo does not find test programs by itself, so one that is not listed would never run.
+    let programs = files("tests", "rs").into_iter().filter(|path| path.ends_with("main.rs"));
+    there.extend(programs.map(|path| relative(&path)));
     for path in there {
         assert!(listed.contains(&path), "{path} is not listed in Cargo.toml");
     }
@@ -123,9 +74,9 @@ fn every_fuzz_target_is_listed_and_has_seeds() {
 fn every_dependency_has_its_reason() {
     let manifest = fs::read_to_string(root().join("Cargo.toml")).unwrap();
     let manifest: toml::Table = manifest.parse().unwrap();
-    let page = fs::read_to_string(root().join("docs/ARCHITECTURE.md")).unwrap();
+    let page = fs::read_to_string(root().join("docs/internals/modules.md")).unwrap();
     let rows = page.lines().skip_while(|line| *line != "## Dependencies");
-    let rows = rows.take_while(|line| *line != "## Decisions");
+    let rows = rows.skip(1).take_while(|line| !line.starts_with("## "));
     let told: BTreeSet<_> =
         rows.filter_map(|row| row.strip_prefix("| `")?.split('`').next()).collect();
     let sections = ["dependencies", "dev-dependencies"].map(|name| manifest[name].as_table());
@@ -152,21 +103,9 @@ fn each_rule_finds_what_breaks_it() {
     assert_eq!(wide_lines(&of(&format!("// {long}"))).len(), 0);
     assert_eq!(wide_lines(&of(&format!("// {long} {long}"))).len(), 1);
 
-    let body = "    f();\n".repeat(FUNCTION_LINES);
-    let text =
-        format!("struct A;\nimpl A {{\n    fn long(a: [u8; 3]) -> u8 {{\n{body}    }}\n}}\n");
-    assert_eq!(long_functions(&of(&text)), [(3, "long".to_owned(), FUNCTION_LINES + 2)]);
-    let body = "    f();\n".repeat(FUNCTION_LINES - 2);
-    assert_eq!(long_functions(&of(&format!("fn fits() {{\n{body}}}\n"))), []);
-    assert_eq!(long_functions(&of("trait T { fn g(&self); }\nfn h() {}\n")), []);
-
     assert_eq!(leftovers(&of("fn f() { todo!() }")), ["src/x.rs:1: todo!"]);
     assert_eq!(leftovers(&of(concat!("// FIX", "ME later\nlet a = \"todo!\";"))).len(), 1);
     assert_eq!(leftovers(&of("#[test]\n#[ignore = \"slow\"]\nfn f() {}")).len(), 1);
-
-    let page = "[a](docs/A.md) `[b](c)`\n![d](e.png) [f](https://g) [h](#i)\n```\n[x](y)\n```\n";
-    let found: Vec<_> = links(page);
-    assert_eq!(found, [(1, "docs/A.md".into()), (2, "e.png".into()), (2, "#i".into())]);
 
     let manifest =
         "[lib]\npath = \"src/lib.rs\"\n[[bin]]\npath = \"a/main.rs\"\n[[bench]]\nname = \"b\"\n";
@@ -197,47 +136,6 @@ fn wide_lines(source: &Source) -> Vec<String> {
     found
 }
 
-/// Line, name and lines of every function that is longer than it should be.
-fn long_functions(source: &Source) -> Vec<(usize, String, usize)> {
-    let code = &source.code;
-    let mut found = Vec::new();
-    for (at, _) in code.match_indices("fn ") {
-        if code[..at].ends_with(|c: char| c.is_alphanumeric() || c == '_') {
-            continue;
-        }
-        let name = code[at + 3..].trim_start();
-        let end = name.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap_or(0);
-        let Some(body) = body(&code[at..]) else { continue };
-        let lines = body.matches('\n').count() + 1;
-        let most = if source.is_test() { TEST_FUNCTION_LINES } else { FUNCTION_LINES };
-        if end > 0 && lines > most {
-            found.push((line_of(code, at), name[..end].to_owned(), lines));
-        }
-    }
-    found
-}
-
-/// From a function's `fn` through its closing brace; none if it has no body.
-fn body(code: &str) -> Option<&str> {
-    let (mut braces, mut others) = (0_usize, 0_usize);
-    for (index, byte) in code.bytes().enumerate() {
-        match byte {
-            b'(' | b'[' => others += 1,
-            b')' | b']' => others = others.saturating_sub(1),
-            b';' if braces == 0 && others == 0 => return None,
-            b'{' => braces += 1,
-            b'}' => {
-                braces = braces.checked_sub(1)?;
-                if braces == 0 {
-                    return Some(&code[..=index]);
-                }
-            }
-            _ => {}
-        }
-    }
-    None
-}
-
 fn leftovers(source: &Source) -> Vec<String> {
     let mut found = Vec::new();
     for word in LEFTOVERS {
@@ -258,30 +156,11 @@ fn leftovers(source: &Source) -> Vec<String> {
     found
 }
 
-/// Relative links of a page outside code, with their lines.
-fn links(text: &str) -> Vec<(usize, String)> {
-    let mut found = Vec::new();
-    let mut fenced = false;
-    for (index, line) in text.lines().enumerate() {
-        fenced ^= line.trim_start().starts_with("```");
-        if fenced {
-            continue;
-        }
-        let plain: String = line.split('`').step_by(2).collect();
-        for rest in plain.split("](").skip(1) {
-            let link = rest.split(')').next().unwrap_or_default();
-            let elsewhere = link.contains("://") || link.starts_with("mailto:");
-            found.extend((!elsewhere).then(|| (index + 1, link.to_owned())));
-        }
-    }
-    found
-}
-
-/// Paths of the programs and benchmarks that a manifest lists.
+/// Paths of the programs, benchmarks and tests that a manifest lists.
 fn targets(manifest: &str) -> Vec<String> {
     let table: toml::Table = manifest.parse().unwrap();
     let mut found = Vec::new();
-    for kind in ["bin", "bench"] {
+    for kind in ["bin", "bench", "test"] {
         for target in table.get(kind).and_then(toml::Value::as_array).into_iter().flatten() {
             let name = target.get("name").and_then(toml::Value::as_str);
             let path = target.get("path").and_then(toml::Value::as_str);

@@ -7,7 +7,7 @@ use std::fs::{self, File};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
-use std::sync::atomic::{AtomicU16, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use quorate::client::{Answer, ClientState, Outcome, Refusal, Request};
@@ -55,33 +55,24 @@ pub(crate) const STEADY: &[&str] =
 pub(crate) const BRISK: &[&str] =
     &["timing.leader_timeout_ms=150", "timing.session_timeout_min_ms=1000"];
 
-/// A folder of one test, gone with it.
-pub(crate) struct Folder(PathBuf);
+/// A temporary directory.
+pub(crate) struct Folder(tempfile::TempDir);
 
 impl Folder {
     pub(crate) fn new() -> Self {
         Self::below(&std::env::temp_dir())
     }
     pub(crate) fn below(parent: &Path) -> Self {
-        static NUMBER: AtomicU32 = AtomicU32::new(0);
-        let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-        let path = parent.join(format!("quorate-group-{}-{number}", std::process::id()));
-        fs::create_dir_all(&path).unwrap();
-        Self(path)
+        fs::create_dir_all(parent).unwrap();
+        Self(tempfile::Builder::new().prefix("quorate-group-").tempdir_in(parent).unwrap())
     }
     pub(crate) fn path(&self) -> &Path {
-        &self.0
+        self.0.path()
     }
     pub(crate) fn write(&self, name: &str, text: impl AsRef<[u8]>) -> PathBuf {
-        let path = self.0.join(name);
+        let path = self.path().join(name);
         fs::write(&path, text).unwrap();
         path
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
     }
 }
 

@@ -1,9 +1,6 @@
-//! A reader on a host: the polling [`Reader`] with a socket, a clock, and something to do while it waits.
+//! The polled [`Reader`] with a socket, a clock and an idle strategy.
 
-use core::fmt;
 use core::net::SocketAddr;
-use std::collections::hash_map::RandomState;
-use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
@@ -18,10 +15,10 @@ use crate::runtime::names::MemberAddresses;
 use crate::runtime::node::idle::{Deadlines, Idler};
 use crate::types::{Nanos, NodeId};
 
-/// A reader with a network of its own and a clock.
+/// Queries single nodes over UDP without a session. Each answer reports how stale it may be.
 #[derive(Debug)]
 pub struct HostReader<N = UdpNetwork> {
-    /// The reader itself: `ask` with addresses, many at once.
+    /// The underlying reader, for keeping several queries in flight.
     pub reader: Reader<N>,
     members: Vec<(NodeId, SocketAddr)>,
     /// The members, if some have DNS names.
@@ -30,67 +27,58 @@ pub struct HostReader<N = UdpNetwork> {
     clock: HostClock,
 }
 
-/// An answer of one node.
+/// One node's answer to a query.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Read {
-    /// How far the state is that it is of, and how old it may be.
+    /// The progress and staleness of the state that answered.
     pub lag: Lag,
     /// The service's reply.
     pub reply: Vec<u8>,
 }
 
-/// Why there is none.
-#[derive(Debug)]
+/// Why a query to a single node returned no answer.
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReadError {
-    /// There is no reader.
-    Connect(ConnectError),
-    /// No such node is on the list.
+    /// The reader could not be created.
+    #[error("{0}")]
+    Connect(#[source] ConnectError),
+    /// The node is not in the member list.
+    #[error("node {node} is not on the member list")]
     UnknownNode {
-        /// As given.
+        /// The requested node.
         node: NodeId,
     },
-    /// The reader did not take it: nothing was sent.
-    Refused(ReadRefusal),
-    /// The node refused it, or said nothing; and where it is, if it said that.
+    /// The reader refused the query. Nothing was sent.
+    #[error("{0}")]
+    Refused(#[source] ReadRefusal),
+    /// The node refused the query or did not answer. Includes its progress, if it reported any.
+    #[error("{0}")]
     Unanswered(ReadOutcome, Option<Lag>),
 }
 
-impl fmt::Display for ReadError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Connect(error) => error.fmt(f),
-            Self::UnknownNode { node } => write!(f, "node {node} is not on the member list"),
-            Self::Refused(refusal) => refusal.fmt(f),
-            Self::Unanswered(outcome, _) => outcome.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for ReadError {}
-
 impl HostReader {
-    /// A reader of the group that these options name.
+    /// Creates a reader with its own UDP socket.
     ///
     /// # Errors
-    /// [`ConnectError`].
+    /// If the key file cannot be read or the socket cannot be opened.
     pub fn new(options: &ConnectOptions) -> Result<Self, ConnectError> {
         Self::new_in(&Host, options)
     }
 }
 
 impl<N: LiveNetwork> HostReader<N> {
-    /// As [`HostReader::new`], over a transport of one's own.
+    /// Like [`HostReader::new`], with a custom transport.
     ///
     /// # Errors
-    /// [`ConnectError`].
+    /// See [`ConnectError`].
     pub fn new_in(
         transport: &impl Transport<Network = N>,
         options: &ConnectOptions,
     ) -> Result<Self, ConnectError> {
         let (parker, waker) = parking().map_err(ConnectError::Host)?;
         let network = options.network(transport, Arc::new(waker))?;
-        let seed = RandomState::new().hash_one(std::process::id());
+        let seed = crate::io::random::random_u64();
         let reader = Reader::new(options.group, seed, network);
         let idler = Idler::new(options.idle, parker, Arc::new(AtomicBool::new(true)));
         Ok(Self { reader, members: options.members.clone(), named: None, idler, clock: HostClock })
@@ -103,7 +91,7 @@ impl<N: LiveNetwork> HostReader<N> {
         self.named = Some(settings.data_addresses()).filter(MemberAddresses::has_names);
     }
 
-    /// Why a node was silent, in words, if that is known.
+    /// Describes why a node did not answer, if the cause is known.
     #[must_use]
     pub fn diagnosis(&self) -> Option<String> {
         let obstacle = key_obstacle(self.reader.network()).map(|obstacle| obstacle.to_string());
@@ -119,10 +107,10 @@ impl<N: LiveNetwork> HostReader<N> {
         }
     }
 
-    /// Asks one node, and waits for its answer.
+    /// Queries one node and blocks until it answers or the query times out.
     ///
     /// # Errors
-    /// [`ReadError`].
+    /// See [`ReadError`].
     pub fn ask(
         &mut self,
         node: NodeId,
@@ -151,7 +139,7 @@ impl<N: LiveNetwork> HostReader<N> {
         }
     }
 
-    /// Polls once, and idles if nothing happened, until something arrives or is due.
+    /// Polls once. If there was no work, waits until a datagram arrives or a retransmission is due.
     pub fn turn(&mut self, handler: impl FnMut(Reading<'_>)) -> usize {
         let work = self.reader.poll(self.clock.now(), handler);
         let now = self.clock.now();

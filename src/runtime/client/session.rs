@@ -1,9 +1,6 @@
-//! A client on a host: the polling [`Client`] with a socket, a clock, and something to do while it waits.
+//! The polled [`Client`] with a socket, a clock and an idle strategy.
 
-use core::fmt;
 use core::net::SocketAddr;
-use std::collections::hash_map::RandomState;
-use std::hash::BuildHasher;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -28,28 +25,31 @@ use crate::stream::guard::Guard;
 use crate::stream::keys::KeyKind;
 use crate::types::{GroupId, Nanos, NodeId};
 
-/// Whom to connect to, and how.
+/// The group that a client connects to, and how. Start with [`ConnectOptions::of`].
 #[derive(Clone, PartialEq, Debug)]
 pub struct ConnectOptions {
-    /// Group.
+    /// The group's id.
     pub group: GroupId,
-    /// Its nodes, and where they take datagrams.
+    /// The members' ids and data addresses. One running member is enough.
     pub members: Vec<(NodeId, SocketAddr)>,
-    /// File with the keys of the group's clients, if it has any.
+    /// The file with the client key, if the group uses keys.
     pub keys: Option<PathBuf>,
-    /// Name of the client, for people.
+    /// A name shown by tools, up to 64 bytes of UTF-8.
     pub name: String,
-    /// Commands that may be unanswered at once.
+    /// The maximum number of requests in flight.
     pub in_flight_max: usize,
-    /// See [`ClientSettings::resume`].
+    /// Resumes an earlier client's session. First resend its unanswered commands in their original
+    /// order: they get the same numbers and their original results.
     pub resume: Option<SessionTicket>,
-    /// Silence after which the group may close the session, ns; the group has bounds for it.
+    /// The silence after which the group closes the session, in nanoseconds. The group clamps it to
+    /// its own limits.
     pub session_timeout_ns: u64,
-    /// See [`ClientSettings::forward_after_ns`].
+    /// How long the leader may be unreachable before the client asks a follower to forward its
+    /// traffic, in nanoseconds. `u64::MAX` disables forwarding.
     pub forward_after_ns: u64,
-    /// Planted faults.
+    /// Packet loss and other faults to inject, for tests.
     pub faults: Option<FaultSettings>,
-    /// What it does while it waits.
+    /// Whether the client spins, yields or sleeps while it waits.
     pub idle: IdleKind,
 }
 
@@ -73,10 +73,10 @@ impl ConnectOptions {
         }
     }
 
-    /// The guard of a client's network, with the keys of its file.
+    /// Builds the datagram authenticator from the key file, for a custom transport.
     ///
     /// # Errors
-    /// [`ConnectError::Keys`].
+    /// [`ConnectError::Keys`] if the file cannot be read.
     pub fn guard(&self) -> Result<Guard, ConnectError> {
         let keys = self.keys.as_deref().map(|path| read_keys(path, &[KeyKind::Client]));
         let keys = keys.transpose().map_err(ConnectError::Keys)?;
@@ -96,65 +96,59 @@ impl ConnectOptions {
     }
 }
 
-/// Why there is no client.
-#[derive(Debug)]
+/// Why a client could not be created or could not connect.
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConnectError {
-    /// Its keys.
-    Keys(KeyFileError),
-    /// Its socket.
-    Network(NetworkError),
-    /// Its transport, where that is not the host's.
-    Environment(Box<dyn std::error::Error + Send + Sync>),
-    /// Its settings.
-    Settings(ClientSettingsError),
-    /// The host.
-    Host(io::Error),
-    /// No leader has welcomed it in time.
+    /// The key file could not be read.
+    #[error("{0}")]
+    Keys(#[source] KeyFileError),
+    /// The socket could not be opened.
+    #[error("{0}")]
+    Network(#[source] NetworkError),
+    /// A custom transport failed.
+    #[error("{0}")]
+    Environment(#[source] Box<dyn std::error::Error + Send + Sync>),
+    /// The options are invalid.
+    #[error("{0}")]
+    Settings(#[source] ClientSettingsError),
+    /// Another call to the operating system failed.
+    #[error("{0}")]
+    Host(#[source] io::Error),
+    /// No leader accepted the session in time.
+    #[error("{}", no_leader(*.state, *.waited_ns))]
     NoLeader {
-        /// What it was doing then.
+        /// The client's last state.
         state: ClientState,
-        /// How long it waited, ns.
+        /// How long the client waited, in nanoseconds.
         waited_ns: u64,
     },
 }
-
-impl fmt::Display for ConnectError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Keys(error) => error.fmt(f),
-            Self::Network(error) => error.fmt(f),
-            Self::Environment(error) => error.fmt(f),
-            Self::Settings(error) => error.fmt(f),
-            Self::Host(error) => error.fmt(f),
-            Self::NoLeader { state: ClientState::NoQuorum, waited_ns } => write!(
-                f,
-                "the nodes that answer hear no quorum (NO_QUORUM), after {} ms",
-                waited_ns / Nanos::MILLISECOND
-            ),
-            Self::NoLeader { state: ClientState::Closed(CloseCause::SessionLost), .. } => {
-                write!(f, "the group does not know the session any more")
-            }
-            Self::NoLeader { waited_ns, .. } => write!(
-                f,
-                "no leader answered in {} ms: do the nodes run?",
-                waited_ns / Nanos::MILLISECOND
-            ),
-        }
-    }
-}
-
-impl std::error::Error for ConnectError {}
 
 /// Replies that cannot be authenticated mean that the nodes have another key than this client.
 pub(crate) fn key_obstacle(network: &impl LiveNetwork) -> Option<Obstacle> {
     network.counters().refused.iter().any(|count| *count > 0).then_some(Obstacle::WrongKey)
 }
 
-/// A client with a network of its own and a clock.
+/// Describes [`ConnectError::NoLeader`].
+fn no_leader(state: ClientState, waited_ns: u64) -> String {
+    let millis = waited_ns / Nanos::MILLISECOND;
+    match state {
+        ClientState::NoQuorum => {
+            format!("the reachable nodes have no quorum (NO_QUORUM), after {millis} ms")
+        }
+        ClientState::Closed(CloseCause::SessionLost) => {
+            "the session has expired or was closed".to_owned()
+        }
+        _ => format!("no leader answered in {millis} ms; check that the nodes are running"),
+    }
+}
+
+/// A client session over UDP. Queue requests on [`client`](Self::client), and call
+/// [`turn`](Self::turn) or [`poll`](Self::poll) to transmit them and receive the answers.
 #[derive(Debug)]
 pub struct HostClient<N = UdpNetwork> {
-    /// The client itself: `send`, `query`, `close`.
+    /// The underlying client, with `send`, `query` and `close`.
     pub client: Client<N>,
     /// The members, if some have DNS names.
     named: Option<MemberAddresses>,
@@ -163,20 +157,20 @@ pub struct HostClient<N = UdpNetwork> {
 }
 
 impl HostClient {
-    /// A client that looks for the leader when it is polled.
+    /// Creates a client with its own UDP socket. Call [`connect`](Self::connect) next.
     ///
     /// # Errors
-    /// [`ConnectError`].
+    /// If the options are invalid, the key file cannot be read or the socket cannot be opened.
     pub fn new(options: ConnectOptions) -> Result<Self, ConnectError> {
         Self::new_in(&Host, options)
     }
 }
 
 impl<N: LiveNetwork> HostClient<N> {
-    /// As [`HostClient::new`], over a transport of one's own.
+    /// Like [`HostClient::new`], with a custom transport.
     ///
     /// # Errors
-    /// [`ConnectError`].
+    /// See [`ConnectError`].
     pub fn new_in(
         transport: &impl Transport<Network = N>,
         options: ConnectOptions,
@@ -184,7 +178,7 @@ impl<N: LiveNetwork> HostClient<N> {
         let (parker, waker) = parking().map_err(ConnectError::Host)?;
         let network = options.network(transport, Arc::new(waker))?;
         let members: Vec<SocketAddr> = options.members.iter().map(|(_, at)| *at).collect();
-        let seed = RandomState::new().hash_one(std::process::id());
+        let seed = crate::io::random::random_u64();
         let settings = ClientSettings {
             name: options.name,
             in_flight_max: options.in_flight_max,
@@ -233,10 +227,11 @@ impl<N: LiveNetwork> HostClient<N> {
         }
     }
 
-    /// Polls until the group has welcomed it.
+    /// Polls until the leader has opened the session.
     ///
     /// # Errors
-    /// [`ConnectError::NoLeader`] after `timeout_ns`, or when the session that it was to go on with has ended.
+    /// [`ConnectError::NoLeader`] after `timeout_ns` nanoseconds, or if the session to be resumed
+    /// has ended.
     pub fn connect(&mut self, timeout_ns: u64) -> Result<(), ConnectError> {
         let deadline = self.clock.now().plus(timeout_ns);
         while self.client.state() != ClientState::Open {
@@ -250,19 +245,19 @@ impl<N: LiveNetwork> HostClient<N> {
         Ok(())
     }
 
-    /// Now.
+    /// Returns the time on the client's monotonic clock.
     #[must_use]
     pub fn now(&self) -> Nanos {
         self.clock.now()
     }
 
-    /// Polls once, and idles if nothing happened: until something arrives or is due, or for `wait_ns` at most where that
-    /// is given by [`HostClient::turn_within`].
+    /// Polls once. If there was no work, waits until a datagram arrives or a retransmission or
+    /// keep-alive is due.
     pub fn turn(&mut self, handler: impl FnMut(Answer<'_>)) -> usize {
         self.turn_within(100 * Nanos::MILLISECOND, handler)
     }
 
-    /// As [`HostClient::turn`], for `wait_ns` at most.
+    /// Like [`HostClient::turn`], but waits at most `wait_ns` nanoseconds.
     pub fn turn_within(&mut self, wait_ns: u64, handler: impl FnMut(Answer<'_>)) -> usize {
         let work = self.poll(handler);
         let now = self.clock.now();
@@ -274,14 +269,14 @@ impl<N: LiveNetwork> HostClient<N> {
         work
     }
 
-    /// Polls once without idling.
+    /// Polls once without waiting. Returns the amount of work done; 0 means idle.
     pub fn poll(&mut self, handler: impl FnMut(Answer<'_>)) -> usize {
         let now = self.clock.now();
         self.follow_names(now);
         self.client.poll(now, handler)
     }
 
-    /// Ends the session in order, waiting for at most `timeout_ns`.
+    /// Closes the session, waiting at most `timeout_ns` nanoseconds for outstanding replies.
     pub fn close(&mut self, timeout_ns: u64) {
         let now = self.clock.now();
         self.client.close(now);

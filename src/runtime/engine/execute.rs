@@ -1,6 +1,5 @@
-//! One question at a time and its answer, for programs that need no more than that.
+//! Blocking commands and queries, one at a time, through the engine's own session.
 
-use core::fmt;
 use std::sync::PoisonError;
 use std::time::Duration;
 
@@ -15,61 +14,42 @@ const STALE_NS: u64 = 5 * Nanos::SECOND;
 /// Longest wait for the end of the engine's own session, ns.
 const CLOSE_NS: u64 = Nanos::SECOND;
 
-/// A command that was applied, or a query that was answered.
+/// The result of an applied command or an answered query.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Executed {
-    /// The entry of the log that decided it; 0 for a query.
+    /// The sequence number of the command's log entry; 0 for a query.
     pub sequence: Sequence,
     /// The service's reply.
     pub reply: Vec<u8>,
 }
 
-/// Why there is no reply.
-#[derive(Debug)]
+/// Why a command or query returned no reply.
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ExecuteError {
-    /// No session: nothing was sent.
-    Connect(ConnectError),
-    /// The client did not take it: nothing was sent.
-    Refused(Refusal),
-    /// The service or the engine rejected it, without a trace.
+    /// No session could be opened. Nothing was sent.
+    #[error("{0}")]
+    Connect(#[source] ConnectError),
+    /// The client refused the request. Nothing was sent.
+    #[error("not sent: {0}")]
+    Refused(#[source] Refusal),
+    /// The service or the engine rejected the request. The state did not change.
+    #[error("rejected with code {code} at log entry {sequence}")]
     Rejected {
-        /// The service's own code, or one of the engine's (from 0xFF00 up).
+        /// A code chosen by the service, or an engine code (0xFF00 and above).
         code: u16,
-        /// The entry of the log that decided so.
+        /// The sequence number of the rejected log entry.
         sequence: Sequence,
     },
-    /// It was decided, but its reply was no longer kept.
+    /// The command was processed earlier, but the group no longer stores its reply.
+    #[error("the command was processed earlier, but its reply is no longer stored")]
     Forgotten,
-    /// Longer than the group takes now, though not when the session began: it took no effect.
+    /// The command exceeds a size limit that was lowered during the session. It was not applied.
+    #[error("the command exceeds the group's current size limit and was not applied")]
     TooLong,
-    /// It took effect or not: no answer came in time.
+    /// No reply arrived before the timeout. The command may or may not have been applied.
+    #[error("timed out waiting for the reply; the command may have been applied")]
     Unknown,
-}
-
-impl fmt::Display for ExecuteError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Connect(error) => error.fmt(f),
-            Self::Refused(refusal) => write!(f, "not sent: {refusal}"),
-            Self::Rejected { code, sequence } => {
-                write!(f, "rejected with code {code} by entry {sequence}")
-            }
-            Self::Forgotten => write!(f, "decided earlier, the reply is no longer kept"),
-            Self::TooLong => write!(f, "longer than the group takes now"),
-            Self::Unknown => write!(f, "no answer in time: it may have been applied"),
-        }
-    }
-}
-
-impl std::error::Error for ExecuteError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Self::Connect(error) => Some(error),
-            Self::Refused(refusal) => Some(refusal),
-            _ => None,
-        }
-    }
 }
 
 /// The engine's own client.

@@ -1,4 +1,4 @@
-//! Questions to this node alone.
+//! Queries that the embedded node answers from its own state.
 
 use std::sync::PoisonError;
 
@@ -9,11 +9,15 @@ use crate::runtime::client::session::ConnectOptions;
 use crate::runtime::environment::Environment;
 
 impl<E: Environment> Engine<E> {
-    /// Asks the service of this node, whoever leads, and says how old the answer may be. One at a time, as with
-    /// [`Engine::execute`]; a [`HostReader`] of one's own asks any node, and many things at once.
+    /// Queries this node's copy of the service, whether or not the node is the leader. `demand`
+    /// bounds the staleness, and the result reports it.
+    ///
+    /// Calls are serialized. Use a [`HostReader`] to query other nodes or to keep several queries
+    /// in flight.
     ///
     /// # Errors
-    /// [`ReadError`]: of a node that hears no leader what must be fresh cannot be had.
+    /// [`ReadError::Unanswered`] if the node cannot meet `demand`, for example because it has no
+    /// contact with a leader.
     pub fn query_local(&self, question: &[u8], demand: Demand) -> Result<Read, ReadError> {
         let mut slot = self.reader.lock().unwrap_or_else(PoisonError::into_inner);
         let mut reader = if let Some(reader) = slot.take() {

@@ -1,13 +1,9 @@
-//! A node inside one's own program: `Engine::open(path, service)`.
+//! A node embedded in a program.
 //!
 //! ```text
-//! <path>/engine.toml   what the group was founded with, and where it listens now
-//! <path>/node-0/       its node: log, node state, events, lock, admin socket
+//! <path>/engine.toml   the group's configuration and current addresses
+//! <path>/node-0/       the data directory: log, node state, events, lock, admin socket
 //! ```
-//!
-//! It is the same node that `quorate node` runs, so the tools work on it: `quorate status --config <path>/engine.toml`,
-//! `quorate-log tail <path>/node-0`. Its threads run in the program's process; they start none and touch no signal handlers,
-//! stdout or stderr of the program unless asked to.
 
 mod execute;
 mod local_query;
@@ -42,19 +38,24 @@ const EVENTS_MAX: usize = 1024;
 /// How long a new client looks for the leader, ns.
 const CONNECT_NS: u64 = 10 * Nanos::SECOND;
 
-/// A running node with a service of the program's own. Dropped, it stops in order.
+/// A node that runs inside your program, with your [`Service`].
+///
+/// [`Engine::open`] runs a single-node group, and [`Engine::node_of`] one member of a larger group.
+/// It is the same node that `quorate node` runs, so the command-line tools work on it: `quorate
+/// status --config PATH/engine.toml`, `quorate-log tail PATH/node-0`. The engine starts its own
+/// threads. It installs no signal handlers and prints nothing unless asked to. Dropping it stops
+/// the node cleanly.
 ///
 /// ```
 /// use quorate::Engine;
 /// use quorate::service::Echo;
 /// use std::time::Duration;
 ///
-/// let path = std::env::temp_dir().join(format!("quorate-engine-{}", std::process::id()));
-/// let engine = Engine::open(&path, Echo::new())?;
+/// let directory = tempfile::tempdir()?;
+/// let engine = Engine::open(directory.path(), Echo::new())?;
 /// let answer = engine.execute(b"hello", Duration::from_secs(10))?;
 /// assert_eq!(answer.reply, b"hello");
 /// engine.stop();
-/// # std::fs::remove_dir_all(&path)?;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub struct Engine<E: Environment = Host> {
@@ -76,7 +77,7 @@ impl<E: Environment> fmt::Debug for Engine<E> {
     }
 }
 
-/// How an engine is opened: [`Engine::builder`], [`Engine::node_of`].
+/// Configures an [`Engine`] before it starts. See [`Engine::builder`] and [`Engine::node_of`].
 #[derive(Clone, Debug)]
 #[must_use = "a builder does nothing until it is opened"]
 pub struct EngineBuilder<E = Host> {
@@ -102,55 +103,33 @@ enum Base {
     Node(Layers),
 }
 
-/// Why an engine does not open. Nothing runs then.
-#[derive(Debug)]
+/// Why an engine failed to start. No thread is left running.
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum EngineError {
-    /// Its settings.
-    Config(ConfigErrors),
-    /// Its node.
-    Node(NodeError),
-    /// A file of its folder, or the folder.
+    /// The configuration is invalid.
+    #[error("{0}")]
+    Config(#[source] ConfigErrors),
+    /// The node failed to start.
+    #[error("{0}")]
+    Node(#[source] NodeError),
+    /// The engine's directory, or a file in it, could not be read or written.
+    #[error("{}: {error}", .path.display())]
     File {
-        /// Which.
+        /// The file or directory.
         path: PathBuf,
-        /// What the host said.
+        /// The operating system's error.
+        #[source]
         error: io::Error,
     },
-    /// There is a log, and the file that says which group it belongs to is gone.
+    /// The directory holds a log, but not the `engine.toml` that identifies its group.
+    #[error("{} is missing, but {} holds a log: put the file back, or start in an empty directory", .file.display(), .data_dir.display())]
     Orphan {
-        /// The file.
+        /// The missing file.
         file: PathBuf,
-        /// Where the log is.
+        /// The data directory that holds the log.
         data_dir: PathBuf,
     },
-}
-
-impl fmt::Display for EngineError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Config(errors) => errors.fmt(f),
-            Self::Node(error) => error.fmt(f),
-            Self::File { path, error } => write!(f, "{}: {error}", path.display()),
-            Self::Orphan { file, data_dir } => write!(
-                f,
-                "{} is missing, and {} holds the log of a group: put the file back, or start in an empty folder",
-                file.display(),
-                data_dir.display()
-            ),
-        }
-    }
-}
-
-impl std::error::Error for EngineError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Self::Config(errors) => Some(errors),
-            Self::Node(error) => Some(error),
-            Self::File { error, .. } => Some(error),
-            Self::Orphan { .. } => None,
-        }
-    }
 }
 
 impl EngineBuilder {
@@ -162,45 +141,49 @@ impl EngineBuilder {
 }
 
 impl<E> EngineBuilder<E> {
-    /// Sets a key of the configuration, as text: `.set("timing.heartbeat_ms", "5")`. It wins over every file. Keys of `group`
-    /// that are set when a group is founded are written to its file and need not be set again.
+    /// Sets a configuration key, overriding every file: `.set("timing.heartbeat_ms", "5")`.
+    ///
+    /// `group.*` keys that are set on the first start are saved in `engine.toml` and need not be
+    /// set again. An unknown key or invalid value makes [`open`](Self::open) fail.
     pub fn set(mut self, key: &str, text: &str) -> Self {
         self.start.keys.push((key.to_owned(), text.to_owned()));
         self
     }
 
-    /// Lays a TOML file of settings over those that the engine has; it need not hold all of them.
+    /// Adds a TOML file whose keys override those given so far. The file may be partial.
     pub fn config_file(mut self, path: impl AsRef<Path>) -> Self {
         self.start.files.push(path.as_ref().to_owned());
         self
     }
 
-    /// Runs these modules for the locations that the group is in charge of, while this node leads.
+    /// Runs these modules on this node, while it leads, for the locations that the group owns.
     pub fn modules(mut self, modules: OwnModules) -> Self {
         self.start.modules = Some(modules);
         self
     }
 
-    /// Also writes events to stderr, one line each. They always stand in `events.jsonl` in the node's data directory.
+    /// Also writes events to stderr, one per line. They always go to `events.jsonl` in the data
+    /// directory.
     pub fn stderr(mut self, write: bool) -> Self {
         self.start.stderr = write;
         self
     }
 
-    /// Runs on a transport and a storage of one's own. A pair of the two is an environment: `(mine, Host)` replaces the
-    /// transport alone, `(Host, mine)` the storage.
+    /// Uses a custom transport, storage, or both. `(mine, Host)` replaces only the transport, and
+    /// `(Host, mine)` only the storage.
     ///
-    /// The folder of the engine still holds what is for people and tools: its settings, events, and the admin socket.
+    /// The configuration, the event file and the admin socket stay in the engine's directory.
     pub fn environment<F: Environment>(self, environment: F) -> EngineBuilder<F> {
         EngineBuilder { environment, start: self.start }
     }
 }
 
 impl<E: Environment> EngineBuilder<E> {
-    /// Starts the node with this service, which is in its first state: the log brings the rest back.
+    /// Starts the node. Pass the service in its initial state: the engine restores it from the
+    /// latest snapshot and replays the log.
     ///
     /// # Errors
-    /// [`EngineError`].
+    /// See [`EngineError`].
     pub fn open<S: Service + Clone + 'static>(self, service: S) -> Result<Engine<E>, EngineError> {
         let Self { environment, start } = self;
         let settings = match &start.base {
@@ -244,13 +227,13 @@ impl Laid {
 }
 
 impl Engine {
-    /// Opens the group of one node in this folder; founds it if the folder is empty or absent.
+    /// Opens the single-node group in `path`, and creates it if the directory is empty or missing.
     ///
-    /// Everything has its default: an entry counts once it is on the disk, the node listens on loopback at ports that are free
-    /// now, and events go to `events.jsonl` only.
+    /// The defaults apply: an entry commits once it is synced to disk, the node listens on free
+    /// loopback ports, and events go only to `events.jsonl`.
     ///
     /// # Errors
-    /// [`EngineError`]: for example, another process has the folder.
+    /// See [`EngineError`]. For example, another process may have locked the directory.
     pub fn open<S: Service + Clone + 'static>(
         path: impl AsRef<Path>,
         service: S,
@@ -258,13 +241,15 @@ impl Engine {
         Self::builder(path).open(service)
     }
 
-    /// As [`Engine::open`], with settings.
+    /// Like [`Engine::open`], but lets you change the configuration first.
     pub fn builder(path: impl AsRef<Path>) -> EngineBuilder {
         EngineBuilder::new(Base::Folder(path.as_ref().to_owned()))
     }
 
-    /// One node of a group of several, which `quorate init` has founded:
-    /// `Engine::node_of(Layers::new().file(Path::new("group/node-0.toml")))`. All nodes of a group run the same service.
+    /// Runs one member of a group that `quorate init` created. Every member must run the same
+    /// service.
+    ///
+    /// Example: `Engine::node_of(Layers::new().file(Path::new("group/node-0.toml")))`.
     pub fn node_of(layers: Layers) -> EngineBuilder {
         EngineBuilder::new(Base::Node(layers))
     }
@@ -275,16 +260,17 @@ impl<E: Environment> Engine<E> {
         self.node.as_ref().expect("only stopping takes it, and that takes the engine")
     }
 
-    /// The settings in force.
+    /// Returns the configuration that the node started with.
     #[must_use]
     pub fn settings(&self) -> &Settings {
         &self.settings
     }
 
-    /// A client of the group, welcomed by its leader. It must be polled to keep its session: at least every few seconds.
+    /// Opens a client session with the leader, waiting up to 10 seconds. Poll the client at least
+    /// every few seconds, or its session expires.
     ///
     /// # Errors
-    /// [`ConnectError`]: of a group of several, no leader may be there, or no quorum.
+    /// [`ConnectError::NoLeader`] if the group has no leader or no quorum.
     pub fn client(&self) -> Result<HostClient<E::Network>, ConnectError> {
         self.client_within("engine", CONNECT_NS)
     }
@@ -301,23 +287,26 @@ impl<E: Environment> Engine<E> {
         Ok(client)
     }
 
-    /// Has a command applied, and waits for its reply. One at a time: threads that ask together wait for each other; a client
-    /// of their own ([`Engine::client`]) has many in flight.
+    /// Sends a command and blocks until it is committed and applied.
     ///
-    /// The session that carries it is the engine's own. It ends with the engine, or by its time-out when nothing was asked for
-    /// long.
+    /// Calls from several threads are serialized. Use [`Engine::client`] to keep many commands in
+    /// flight. The engine uses a session of its own, which closes when the engine stops or has been
+    /// idle for the session timeout.
     ///
     /// # Errors
-    /// [`ExecuteError`]: after [`ExecuteError::Unknown`] it may have taken effect, after a rejection or refusal it has not.
+    /// After [`ExecuteError::Unknown`] the command may have been applied. After a rejection or a
+    /// refusal it was not.
     pub fn execute(&self, command: &[u8], timeout: Duration) -> Result<Executed, ExecuteError> {
         self.ask(timeout, |client| client.send(command).map(crate::client::Request::Command))
     }
 
-    /// Has several commands applied together or not at all. Each one's reply is behind its length in the reply:
-    /// [`batch_items`](crate::frame::payload::batch_items) splits it.
+    /// Applies several commands atomically: all of them or none.
+    ///
+    /// The reply holds each command's reply after its length. Split it with
+    /// [`batch_items`](crate::service::batch_items).
     ///
     /// # Errors
-    /// As [`Engine::execute`]; a rejection has the code of the command that was rejected.
+    /// As for [`Engine::execute`]. A rejection carries the code of the command that was rejected.
     pub fn execute_batch(
         &self,
         commands: &[&[u8]],
@@ -326,10 +315,10 @@ impl<E: Environment> Engine<E> {
         self.ask(timeout, |client| client.send_batch(commands).map(crate::client::Request::Command))
     }
 
-    /// Asks the service something that changes nothing.
+    /// Runs a read-only query on the leader.
     ///
     /// # Errors
-    /// As [`Engine::execute`].
+    /// As for [`Engine::execute`].
     pub fn query(&self, question: &[u8], timeout: Duration) -> Result<Executed, ExecuteError> {
         self.ask(timeout, |client| client.query(question))
     }
@@ -341,33 +330,36 @@ impl<E: Environment> Engine<E> {
         self.events.clone()
     }
 
-    /// What the service tells the outside ([`Context::emit`](crate::service::Context::emit)), while this node leads: at least
-    /// once, in order. Who takes events says how far with [`Inlet::taken_through`]; what was not said to be taken comes again
-    /// from the next leader. When nobody takes them, 4,096 wait, and a command that would emit another is rejected.
+    /// Returns the receiver of the events that the service emits with
+    /// [`Context::emit`](crate::service::Context::emit).
+    ///
+    /// The leader delivers them in order and at least once. Acknowledge them with
+    /// [`Inlet::taken_through`]; the next leader delivers unacknowledged events again. When 4,096
+    /// events are unacknowledged, a command that emits another is rejected.
     #[must_use]
     pub fn service_events(&self) -> Inlet {
         self.service_events.clone()
     }
 
-    /// What the node is doing.
+    /// Returns the node's role, leader and log positions.
     #[must_use]
     pub fn status(&self) -> EngineStatus {
         EngineStatus::of(self.words())
     }
 
-    /// Every position and counter of the node.
+    /// Returns the node's live counters, which `quorate-log counters` also reads.
     #[must_use]
     pub fn words(&self) -> &SharedWords {
         self.node().words()
     }
 
-    /// Whether the node has ended by itself: halted, or stopped over its admin socket.
+    /// Returns whether the node has stopped by itself, after a fatal error or an admin command.
     #[must_use]
     pub fn is_ended(&self) -> bool {
         self.node().is_ended()
     }
 
-    /// Ends the engine's own session and stops the node; returns when its threads are gone.
+    /// Closes the engine's session, stops the node, and waits for its threads to exit.
     #[allow(clippy::must_use_candidate)] // many only want it to stop
     pub fn stop(mut self) -> Ended {
         self.end().expect("it has not been stopped before")
@@ -398,29 +390,30 @@ impl<E: Environment> Drop for Engine<E> {
     }
 }
 
-/// What a node is doing. Read piece by piece while the node works: the parts may be a moment apart.
+/// A node's role and progress. The fields are read one by one from a running node, so they are not
+/// an atomic snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct EngineStatus {
-    /// None before it has one.
+    /// The node's role; `None` during start-up and elections.
     pub role: Option<Role>,
-    /// Who leads, if that is known.
+    /// The leader, if known.
     pub leader: Option<NodeId>,
-    /// The newest leadership it knows.
+    /// The latest generation and term that the node knows.
     pub leadership: Leadership,
-    /// It leads and hears a quorum: commands are taken.
+    /// Whether this node is the leader and in contact with a quorum, so that it accepts commands.
     pub quorum: bool,
-    /// Last entry that the service was given.
+    /// The sequence number of the last applied entry.
     pub applied_sequence: Sequence,
-    /// End of the log.
+    /// The end of the local log.
     pub tail: Position,
-    /// End of what is on the disk.
+    /// The end of the log that is synced to the local disk.
     pub durable: Position,
-    /// End of what the group has decided.
+    /// The commit position.
     pub commit: Position,
-    /// End of what the service was given.
+    /// The end of the last applied entry.
     pub applied: Position,
-    /// Sessions open.
+    /// The number of open client sessions.
     pub sessions: u64,
 }
 

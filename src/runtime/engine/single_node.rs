@@ -1,8 +1,6 @@
-//! The folder of a group of one node: its file of settings, and the ports it listens at.
+//! The directory of a single-node group: its configuration file and its ports.
 
-use std::collections::hash_map::RandomState;
 use std::fs::{self, File};
-use std::hash::BuildHasher;
 use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 
@@ -19,7 +17,7 @@ use crate::runtime::environment::{Environment, Transport};
 use crate::runtime::node::NodeError;
 use crate::types::GroupId;
 
-/// Name of the file of settings in the folder of an engine.
+/// The name of the configuration file in an engine's directory.
 pub const ENGINE_FILE: &str = "engine.toml";
 /// Folder of the node in it.
 const NODE_FOLDER: &str = "node-0";
@@ -67,7 +65,7 @@ fn found(
     service: &str,
 ) -> Result<Settings, EngineError> {
     let mut founding = Founding {
-        group: GroupId(RandomState::new().hash_one(std::process::id()).max(1)),
+        group: GroupId(crate::io::random::random_u64().max(1)),
         transport: TransportKind::Unicast,
         multicast_port: 0, // of unicast there is none
         members: vec![transport.addresses(None).map_err(at(folder))?],

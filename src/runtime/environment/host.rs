@@ -1,4 +1,4 @@
-//! The ordinary environment: UDP sockets, files, and segments mapped from a memory file system.
+//! The default environment: UDP sockets, files, and memory-mapped segments.
 
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::io;
@@ -30,7 +30,8 @@ use crate::types::Nanos;
 /// Send buffer of each control socket, in bytes: more than the kernel queues for a dead host.
 const CONTROL_BUFFER_BYTES: usize = 256 * 1024;
 
-/// UDP, the data directory, and a hot tier in memory where the host has one.
+/// The default environment: UDP, files in the data directory, and recent segments in a memory file
+/// system if the host has one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Host;
 
@@ -131,7 +132,7 @@ impl LiveNetwork for UdpNetwork {
     }
 }
 
-/// The socket of a control thread.
+/// The control thread's UDP socket.
 #[derive(Debug)]
 pub struct HostControl {
     socket: UdpSocket,

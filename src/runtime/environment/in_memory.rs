@@ -1,4 +1,4 @@
-//! A log in the memory of the process: for tests, and for groups whose state may go with the process.
+//! Storage in the memory of the process.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,9 +11,10 @@ use crate::journal::{Disk, HeapHotTier};
 use crate::runtime::config::Settings;
 use crate::runtime::node::NodeError;
 
-/// A [`Storage`] of one node. Clones are handles to the same one: who keeps one can open the node again.
+/// A [`Storage`] that keeps one node's log in memory, for tests. Clones share the data, so a node
+/// can be opened again from a clone.
 ///
-/// It copies what a mapping would share, and takes locks on the core thread: for tests, not for speed.
+/// It copies data and takes locks on the core thread, so do not use it for measurements.
 #[derive(Clone, Debug, Default)]
 pub struct InMemory {
     disk: MemoryDisk,
@@ -32,22 +33,22 @@ pub struct OwnedDisk {
 struct Lock(Arc<AtomicBool>);
 
 impl InMemory {
-    /// An empty storage.
+    /// Creates an empty storage.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The disk, to be looked at, or to let its power fail.
+    /// Returns the simulated disk, to inspect it or to simulate a power loss.
     #[must_use]
     pub fn memory_disk(&self) -> &MemoryDisk {
         &self.disk
     }
 
-    /// The disk, for one owner at a time.
+    /// Takes exclusive use of the disk.
     ///
     /// # Errors
-    /// `ResourceBusy` while somebody has it.
+    /// `ResourceBusy` while it has another owner.
     pub fn own(&self) -> io::Result<OwnedDisk> {
         if self.owned.swap(true, Ordering::AcqRel) {
             return Err(io::ErrorKind::ResourceBusy.into());

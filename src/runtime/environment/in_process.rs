@@ -1,8 +1,8 @@
-//! Datagrams between the threads of one process, without sockets: for tests, and for nodes that live together.
+//! Datagrams between the threads of one process, without sockets.
 //!
-//! Each end has a fixed number of buffers. A sender takes a free one, fills it and leaves it in the receiver's queue; the
-//! receiver gives it back with its next poll. When none is free the datagram is lost, as it would be on a wire. Nothing is
-//! allocated and nobody waits for a lock while the ends stay the same; the first sends after one came or went look them up.
+//! Each endpoint has a fixed number of buffers. A sender fills a free one and queues it; the
+//! receiver frees it at its next poll. If none is free the datagram is dropped. Nothing allocates
+//! or locks, except for the first sends after an endpoint is added or removed.
 
 use core::net::{Ipv4Addr, SocketAddr};
 use std::collections::BTreeMap;
@@ -37,7 +37,8 @@ const CONTROL_BYTES_MAX: usize = 2048;
 const MEMBERS_NETWORK: u8 = 200;
 const CLIENTS_NETWORK: u8 = 201;
 
-/// A place where nodes and clients of one process meet. Clones are the same place.
+/// A [`Transport`] that connects nodes and clients in one process without sockets, mainly for
+/// tests. Clones share the same network.
 #[derive(Clone, Debug, Default)]
 pub struct InProcess {
     place: Arc<Place>,
@@ -78,29 +79,22 @@ struct End {
     counters: NetworkCounters,
 }
 
-/// What could not be opened.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// The address is already in use on an [`InProcess`] network.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{0}: the address is already in use in this process")]
 pub struct Taken(
-    /// The address that somebody has.
+    /// The address.
     pub SocketAddr,
 );
 
-impl core::fmt::Display for Taken {
-    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        write!(f, "{}: somebody in this process is there", self.0)
-    }
-}
-
-impl core::error::Error for Taken {}
-
 impl InProcess {
-    /// An empty place.
+    /// Creates a network with no endpoints.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// An address that nobody has drawn here before, for the settings of a member.
+    /// Returns an unused address, for a member's configuration.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.draw(MEMBERS_NETWORK)

@@ -1,4 +1,4 @@
-//! What catch-up connections are made of: streams of bytes that never block. TCP as it is, or with something around it.
+//! The non-blocking connections that carry catch-up traffic.
 
 use std::io::{self, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
@@ -10,14 +10,16 @@ use socket2::{Domain, Protocol, Socket, Type};
 use crate::runtime::security::certificates::Credentials;
 use crate::types::NodeId;
 
-/// One connection. Reading and writing never block: `WouldBlock` until its descriptor says that there is more.
+/// One non-blocking catch-up connection. Reads and writes return `WouldBlock` until its descriptor
+/// is ready.
 pub trait LaneStream: Read + Write + AsFd + Send {
-    /// Whether the other side may say that it is this node. True where it proves nothing, as by default.
+    /// Returns whether the peer may claim to be this node. The default, for connections without
+    /// authentication, is true.
     fn vouches_for(&self, _node: NodeId) -> bool {
         true
     }
 
-    /// Whether the other side has proven which node it is. By default it has not.
+    /// Returns whether the peer has authenticated as a node. The default is false.
     fn is_proven(&self) -> bool {
         false
     }
@@ -25,21 +27,21 @@ pub trait LaneStream: Read + Write + AsFd + Send {
 
 impl LaneStream for TcpStream {}
 
-/// How a node is dialled, and dials others.
+/// Accepts and opens the connections over which nodes transfer log segments and snapshots.
 pub trait LaneNet: Send {
-    /// Becomes readable when somebody dials.
+    /// Returns a descriptor that is readable when a connection is waiting.
     fn listener(&self) -> BorrowedFd<'_>;
-    /// The next connection that somebody dialled, and from where if that can be told. `WouldBlock`: there is none.
+    /// Accepts a connection, and returns it with the peer's address if known.
     ///
     /// # Errors
-    /// The host's.
+    /// `WouldBlock` if none is waiting, or the operating system's error.
     fn accept(&mut self) -> io::Result<(Box<dyn LaneStream>, Option<IpAddr>)>;
-    /// Begins to dial a node. That it failed may be seen only when the connection is used.
+    /// Starts connecting to a node. A failure may show only when the connection is used.
     ///
     /// # Errors
-    /// The host's.
+    /// The operating system's error.
     fn connect(&mut self, node: NodeId, to: SocketAddr) -> io::Result<Box<dyn LaneStream>>;
-    /// From now on this node shows others these certificates. By default it shows none.
+    /// Replaces the certificates that this node presents. The default does nothing.
     fn renew(&mut self, _credentials: &Arc<Credentials>) {}
     /// Sets the DNS name of each member that is listed by name. By default names are not used.
     fn set_hosts(&mut self, _hosts: &[(NodeId, String)]) {}
@@ -77,7 +79,10 @@ impl TcpLane {
 pub(crate) fn dial(to: SocketAddr, from: Option<IpAddr>) -> io::Result<TcpStream> {
     if to.ip().is_unspecified() {
         // The kernel would connect to this host.
-        return Err(io::Error::new(io::ErrorKind::AddrNotAvailable, "its name is not resolved"));
+        return Err(io::Error::new(
+            io::ErrorKind::AddrNotAvailable,
+            "the host name is not resolved",
+        ));
     }
     let socket = Socket::new(Domain::for_address(to), Type::STREAM, Some(Protocol::TCP))?;
     socket.set_nonblocking(true)?;

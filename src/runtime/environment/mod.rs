@@ -1,12 +1,4 @@
-//! What a node runs on: what carries its datagrams, and what keeps its log.
-//!
-//! The threads of a node are the same everywhere; [`Environment`] is all that they know of the place. [`Host`] is the ordinary
-//! one, with UDP, files and mapped memory, and what [`Engine::open`](super::Engine::open) and the program `quorate` use.
-//! A program brings its own with [`EngineBuilder::environment`](super::EngineBuilder::environment): shared memory, a network
-//! card without a kernel in between, a log on a device of its own. Everything is dispatched statically.
-//!
-//! One half alone is replaced with a pair: `(mine, Host)` has the transport of `mine` and the storage of the host. What an
-//! implementation must keep to is checked by [`conformance`](crate::conformance).
+//! The traits through which a node uses the network and the disk, and their implementations.
 
 mod host;
 mod in_memory;
@@ -34,60 +26,64 @@ use crate::stream::guard::Guard;
 use crate::stream::network::Network;
 use crate::types::Nanos;
 
-/// A transport and a storage. Whatever is both is an environment; so is a pair of the two.
+/// A [`Transport`] and a [`Storage`]. It is implemented for every type that is both, and for pairs
+/// `(transport, storage)`.
 pub trait Environment: Transport + Storage + 'static {}
 
 impl<E: Transport + Storage + 'static> Environment for E {}
 
-/// What carries datagrams between nodes, and between clients and nodes.
+/// Carries datagrams between nodes, and between clients and nodes.
 ///
-/// The addresses of the members are names: what they mean is the transport's business, and so are the settings of
-/// `[transport]` and `[faults]`.
+/// The transport decides what the members' addresses mean, and how to use the `[transport]` and
+/// `[faults]` settings.
 pub trait Transport {
-    /// What a core or a client sends and receives with.
+    /// The data network of a core thread or a client.
     type Network: LiveNetwork;
-    /// What a control thread sends and receives with.
+    /// The network of a control thread.
     type Control: ControlNetwork;
 
-    /// The network of this node's core, at its data address. `wake` ends a sleep of the core: see [`LiveNetwork::waits`].
+    /// Opens the core thread's network at the node's data address. `wake` wakes the core; see
+    /// [`LiveNetwork::waits`].
     ///
     /// # Errors
-    /// [`NodeError::Environment`] for errors of one's own.
+    /// Wrap your own errors in [`NodeError::Environment`].
     fn network(&self, settings: &Settings, wake: Arc<dyn Wake>)
     -> Result<Self::Network, NodeError>;
 
-    /// The network of this node's control thread, at its control address.
+    /// Opens the control thread's network at the node's control address.
     ///
     /// # Errors
-    /// As [`Transport::network`].
+    /// As for [`Transport::network`].
     fn control(&self, settings: &Settings, wake: Arc<dyn Wake>)
     -> Result<Self::Control, NodeError>;
 
-    /// The network of a client of this group, at an address that nobody else has.
+    /// Opens a client's network at an unused address.
     ///
     /// # Errors
-    /// [`ConnectError::Environment`] for errors of one's own.
+    /// Wrap your own errors in [`ConnectError::Environment`].
     fn client(
         &self,
         options: &ConnectOptions,
         wake: Arc<dyn Wake>,
     ) -> Result<Self::Network, ConnectError>;
 
-    /// What nodes take each other's files over, at this node's address for it. None, which is the default: nothing; then a node
-    /// that fell behind what its leader holds in memory stays there, and a log that only nodes have which never lead is lost
-    /// to the group until they may.
+    /// Opens the catch-up listener at the node's catch-up address.
+    ///
+    /// The default returns `None`, which disables catch-up. A node that falls behind the leader's
+    /// in-memory log then never recovers, and entries held only by nodes that may not lead are
+    /// unavailable until one of them may.
     ///
     /// # Errors
-    /// As [`Transport::network`].
+    /// As for [`Transport::network`].
     fn catch_up(&self, _settings: &Settings) -> Result<Option<Box<dyn LaneNet>>, NodeError> {
         Ok(None)
     }
 
-    /// Where the only node of a group of one is reached: where it was the `last` time, unless somebody else is there by now.
-    /// Only asked where nobody has set the addresses. The default takes UDP ports on loopback that are free now.
+    /// Chooses the addresses of a single-node group whose configuration sets none: `last`, if still
+    /// free. The default picks free UDP ports on loopback.
     ///
     /// # Errors
-    /// The host's.
+    /// The operating system's error.
     fn addresses(&self, last: Option<FoundingMember>) -> io::Result<FoundingMember> {
         let is_free = |address: SocketAddr| UdpSocket::bind(address).is_ok();
         if let Some(last) = last.filter(|last| is_free(last.data) && is_free(last.control)) {
@@ -99,30 +95,32 @@ pub trait Transport {
     }
 }
 
-/// A [`Network`] beside which a thread can sleep.
+/// A [`Network`] on which a thread can sleep.
 ///
-/// A thread that found nothing to do sleeps until a descriptor is readable, until it is woken, or until something is due. A
-/// transport that can do neither is polled: set `threads.idle` to `spin` or `yield`.
+/// An idle thread sleeps until a descriptor is readable, it is woken, or a deadline passes. If your
+/// transport has no descriptors and does not call `wake`, set `threads.idle` to `spin` or `yield`.
 pub trait LiveNetwork: Network + Send + 'static {
-    /// What becomes readable when a datagram arrives, at most [`WAITS_MAX`](crate::io::wake::WAITS_MAX) of them.
+    /// Returns the descriptors that become readable when a datagram arrives, at most [`WAITS_MAX`](crate::environment::WAITS_MAX).
     fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         core::iter::empty()
     }
-    /// Whether datagrams wait that no descriptor shows. A transport that leaves mail in memory calls `wake` after it has
-    /// left it; the thread asks this after it has said that it is about to sleep, so that one of the two always sees the
-    /// other.
+    /// Returns whether datagrams are queued that no descriptor signals.
+    ///
+    /// An in-memory transport must call `wake` after it queues a datagram. The thread calls this
+    /// method after it announces that it will sleep, so no wake-up is lost.
     fn waits(&self) -> bool {
         false
     }
-    /// When something that the network holds back itself is to be polled.
+    /// Returns when a datagram that the network itself delays is due.
     fn next_release(&self) -> Option<Nanos> {
         None
     }
-    /// Whether one datagram to the members reaches all of them: then receivers hold their NAKs back for each other.
+    /// Returns whether one datagram reaches all members. Receivers then delay their NAKs to avoid
+    /// duplicates.
     fn is_multicast(&self) -> bool {
         false
     }
-    /// What went in and out so far.
+    /// Returns the counts of datagrams sent and received.
     fn counters(&self) -> NetworkCounters {
         NetworkCounters::default()
     }
@@ -132,59 +130,62 @@ pub trait LiveNetwork: Network + Send + 'static {
     }
     /// Sends no datagram larger than this from now on, if the transport has such a limit.
     fn set_datagram_bytes(&mut self, _datagram_bytes: usize) {}
-    /// From now on this guard signs what goes out and judges what comes in. Returns whether it does; the default does neither:
-    /// it is for transports that nobody else can reach.
+    /// Installs the authenticator that signs outgoing datagrams and verifies incoming ones, and
+    /// returns whether it is used. The default ignores it, which suits only a transport that no
+    /// outsider can reach.
     fn set_guard(&mut self, _guard: Guard) -> bool {
         false
     }
-    /// What was granted only in part when it was opened: an event each.
+    /// Returns warnings from opening the network. Each becomes an event.
     fn warnings(&self) -> Vec<String> {
         Vec::new()
     }
 }
 
-/// Short datagrams between control threads. Any of them may be lost, repeated or late.
+/// Carries short datagrams between control threads. They may be lost, duplicated or delayed.
 pub trait ControlNetwork: Send + 'static {
-    /// Sends one; what cannot be sent is dropped. Never blocks.
+    /// Sends a datagram, or drops it if it cannot be sent. Must not block.
     fn send(&mut self, to: SocketAddr, datagram: &[u8]);
-    /// Receives one if there is one, with its length and whence it came. What is longer than `buffer` does not arrive, or
-    /// arrives cut at its end. Never blocks.
+    /// Receives a datagram, if one is waiting, and returns its length and source. A datagram longer
+    /// than `buffer` is dropped or truncated. Must not block.
     fn receive(&mut self, buffer: &mut [u8]) -> Option<(usize, SocketAddr)>;
-    /// What becomes readable when one arrives. Without any, the transport wakes the thread.
+    /// Returns the descriptors that become readable when a datagram arrives. With none, the
+    /// transport must call `wake`.
     fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         core::iter::empty()
     }
 }
 
-/// What keeps the log and the node state.
+/// Stores the log, the snapshots and the node state.
 pub trait Storage {
-    /// Files that survive what the storage says it survives.
+    /// The durable files.
     type Disk: Disk<File: DurableFile + Send + 'static> + Clone + Send + 'static;
-    /// Memory for the end of the log, shared by the core with the other threads.
+    /// The memory that holds the most recent segments, shared by the node's threads.
     type HotTier: HotTier<Memory: 'static, View: 'static> + Send + 'static;
 
-    /// The disk of the node in this folder, which is locked. The folder also holds what is for people and tools: events, the
-    /// admin socket, and the settings of an engine. A disk that can be had from elsewhere too must be refused while somebody
-    /// has it.
+    /// Opens the disk of the node whose data directory, `folder`, is locked. That directory still
+    /// holds the event file and the admin socket. If the disk can also be reached from elsewhere,
+    /// refuse a second owner.
     ///
     /// # Errors
-    /// [`NodeError::Environment`] for errors of one's own.
+    /// Wrap your own errors in [`NodeError::Environment`].
     fn disk(&self, folder: &HostDisk) -> Result<Self::Disk, NodeError>;
 
-    /// Its hot tier, and what is to be said about it: an event each.
+    /// Opens the hot tier, and returns it with warnings that each become an event.
     ///
     /// # Errors
-    /// As [`Storage::disk`].
+    /// As for [`Storage::disk`].
     fn hot_tier(
         &self,
         folder: &HostDisk,
         settings: &Settings,
     ) -> Result<(Self::HotTier, Vec<String>), NodeError>;
 
-    /// Where the node shows its positions and counters. By default in its own memory, where only this process sees them.
+    /// Returns the memory in which the node publishes its positions and counters. By default only
+    /// this process can read it.
     ///
     /// # Errors
-    /// The host's.
+    /// The operating system's error.
     fn words(&self, _: &Self::HotTier) -> io::Result<Shared> {
         Ok(Arc::new(SharedWords::default()))
     }

@@ -1,7 +1,7 @@
 //! The project's own transports and storages are held to the suites that others use.
 
 use std::net::UdpSocket;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use quorate::conformance::{disk, hot_tier, storage, transport};
 use quorate::io::files::HostDisk;
@@ -12,31 +12,13 @@ use quorate::runtime::config::{Founding, FoundingMember, Settings, TransportKind
 use quorate::runtime::environment::{Host, InMemory, InProcess};
 use quorate::types::GroupId;
 
-/// A folder of one test, removed with it.
-struct Folder(PathBuf);
-
-impl Folder {
-    fn new(name: &str) -> Self {
-        let path =
-            std::env::temp_dir().join(format!("quorate-conformance-{name}-{}", std::process::id()));
-        let _ = std::fs::remove_dir_all(&path);
-        Self(path)
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
-}
-
 #[test]
 fn files_conform() {
-    let folder = Folder::new("files");
-    let disk = HostDisk::open(&folder.0).unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let disk = HostDisk::open(folder.path()).unwrap();
     let reopen = |disk| {
         drop(disk);
-        Ok(HostDisk::open(&folder.0).unwrap())
+        Ok(HostDisk::open(folder.path()).unwrap())
     };
     let passed = disk::check(disk, reopen).unwrap_or_else(|failure| panic!("{failure}"));
     assert!(passed.steps > 50 && passed.reopened == 3, "{passed:?}");
@@ -59,11 +41,11 @@ fn a_disk_in_memory_conforms_through_power_losses() {
 #[test]
 fn mapped_memory_conforms() {
     const BYTES: u64 = 256 * 1024;
-    let folder = Folder::new("mapped");
-    std::fs::create_dir_all(&folder.0).unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::create_dir_all(folder.path()).unwrap();
     let open = |directory: &Path| {
         let settings = HotTierSettings {
-            data_directory: folder.0.clone(),
+            data_directory: folder.path().to_owned(),
             directory: Some(directory.to_owned()),
             segment_bytes: BYTES,
             segments_min: 1,
@@ -71,9 +53,8 @@ fn mapped_memory_conforms() {
         HostHotTier::open(&settings).unwrap().0
     };
     // On a disk, and in memory where there is a memory file system.
-    let memory = Folder(Path::new("/dev/shm").join(folder.0.file_name().unwrap()));
-    let memory = Path::new("/dev/shm").is_dir().then_some(&memory);
-    let places = [Some(folder.0.join("hot")), memory.map(|memory| memory.0.clone())];
+    let memory = tempfile::tempdir_in("/dev/shm").ok();
+    let places = [Some(&folder), memory.as_ref()].map(|parent| Some(parent?.path().join("hot")));
     for place in places.into_iter().flatten() {
         let reopen = |tier| {
             drop(tier);
@@ -94,8 +75,8 @@ fn heap_memory_conforms() {
 
 #[test]
 fn the_storages_conform() {
-    let folder = Folder::new("storages");
-    let passed = storage::check(&Host, &folder.0.join("host"), || {});
+    let folder = tempfile::tempdir().unwrap();
+    let passed = storage::check(&Host, &folder.path().join("host"), || {});
     passed.unwrap_or_else(|failure| panic!("{failure}"));
     let memory = InMemory::new();
     let mut seed = 0;
@@ -103,7 +84,7 @@ fn the_storages_conform() {
         seed += 1;
         memory.memory_disk().crash(seed);
     };
-    let passed = storage::check(&memory, &folder.0.join("memory"), power_loss);
+    let passed = storage::check(&memory, &folder.path().join("memory"), power_loss);
     passed.unwrap_or_else(|failure| panic!("{failure}"));
 }
 

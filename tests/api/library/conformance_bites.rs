@@ -669,11 +669,9 @@ impl Storage for Everybodys {
 
 #[test]
 fn a_disk_for_everybody_is_caught() {
-    let name = format!("quorate-conformance-everybody-{}", std::process::id());
-    let folder = std::env::temp_dir().join(name);
-    let caught = storage::check(&Everybodys(InMemory::new()), &folder, || {});
+    let folder = tempfile::tempdir().unwrap();
+    let caught = storage::check(&Everybodys(InMemory::new()), folder.path(), || {});
     let own: Result<OwnedDisk, _> = InMemory::new().own();
-    std::fs::remove_dir_all(&folder).unwrap();
     assert!(matches!(caught, Err(storage::Failure::Shared)), "{caught:?}");
     own.unwrap();
 }

@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, UdpSocket};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -112,27 +112,18 @@ impl Service for Sum {
 }
 
 /// A folder of one test, removed with it.
-struct Folder(PathBuf);
+struct Folder(tempfile::TempDir);
 
 impl Folder {
-    fn new(name: &str) -> Self {
-        let path =
-            std::env::temp_dir().join(format!("quorate-engine-{name}-{}", std::process::id()));
-        let _ = fs::remove_dir_all(&path);
-        Self(path)
+    fn new() -> Self {
+        Self(tempfile::tempdir().unwrap())
     }
     /// Small segments: the tests run side by side.
     fn builder(&self) -> EngineBuilder {
-        small(Engine::builder(&self.0))
+        small(Engine::builder(self.0.path()))
     }
     fn open(&self) -> Engine {
         self.builder().open(Sum::default()).unwrap()
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
     }
 }
 
@@ -179,7 +170,7 @@ fn an_engine_is_shared_by_threads() {
 
 #[test]
 fn what_was_executed_is_there_after_a_stop_and_after_a_drop() {
-    let folder = Folder::new("reopen");
+    let folder = Folder::new();
     let engine = folder.open();
     let group = engine.settings().group.id;
     let data_dir = engine.settings().node.data_dir.clone();
@@ -226,12 +217,12 @@ fn child_that_embeds_an_engine() {
 
 #[test]
 fn what_was_acknowledged_survives_the_kill_of_the_program() {
-    let folder = Folder::new("crash");
+    let folder = Folder::new();
     let mut acknowledged = 0;
     for life in 1..=2 {
         let mut child = Command::new(std::env::current_exe().unwrap())
             .args(["engine::child_that_embeds_an_engine", "--exact", "--nocapture"])
-            .env(CHILD_VARIABLE, &folder.0)
+            .env(CHILD_VARIABLE, folder.0.path())
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
@@ -251,7 +242,7 @@ fn what_was_acknowledged_survives_the_kill_of_the_program() {
         assert!(killed, "the child ended by itself, after {acknowledged}");
     }
     // As after a power loss: what was in memory is gone, what is on the disk is enough.
-    let tier = told_tier(&folder.0.join("node-0")).unwrap();
+    let tier = told_tier(&folder.0.path().join("node-0")).unwrap();
     assert!(tier.is_dir(), "hot segments outlive the process");
     fs::remove_dir_all(tier).unwrap();
     let engine = folder.open();
@@ -263,7 +254,7 @@ fn what_was_acknowledged_survives_the_kill_of_the_program() {
 
 #[test]
 fn sessions_and_roles_reach_the_service() {
-    let folder = Folder::new("sessions");
+    let folder = Folder::new();
     let service = Sum::default();
     let engine = folder.builder().open(service.clone()).unwrap();
     let mut client = engine.client().unwrap();
@@ -283,7 +274,7 @@ fn sessions_and_roles_reach_the_service() {
 
 #[test]
 fn who_listens_hears_every_event_in_order_and_as_it_is_written() {
-    let folder = Folder::new("events");
+    let folder = Folder::new();
     let engine = folder.open();
     let events = engine.events();
     let mut heard = Vec::new();
@@ -294,7 +285,7 @@ fn who_listens_hears_every_event_in_order_and_as_it_is_written() {
     });
     drop(engine);
     heard.extend(events.try_iter());
-    let text = fs::read_to_string(folder.0.join("node-0/events.jsonl")).unwrap();
+    let text = fs::read_to_string(folder.0.path().join("node-0/events.jsonl")).unwrap();
     // How the node itself started and stopped is written, and is no event of the group.
     let of_the_node = ["Q-1001", "Q-1190", "Q-1191", "Q-1192"];
     let codes = text.lines().filter_map(|line| line.split("\"code\":\"").nth(1)?.get(..6));
@@ -306,7 +297,7 @@ fn who_listens_hears_every_event_in_order_and_as_it_is_written() {
 
 #[test]
 fn how_long_the_core_was_held_up_at_most_is_told() {
-    let folder = Folder::new("held-up");
+    let folder = Folder::new();
     let engine = folder.open();
     engine.query(SLOW, PATIENCE).unwrap();
     let core = &engine.words().threads[ThreadOf::Core as usize];
@@ -319,9 +310,9 @@ fn how_long_the_core_was_held_up_at_most_is_told() {
 
 #[test]
 fn two_engines_do_not_share_a_folder() {
-    let folder = Folder::new("shared");
+    let folder = Folder::new();
     let engine = folder.open();
-    let file = folder.0.join("engine.toml");
+    let file = folder.0.path().join("engine.toml");
     let before = fs::read_to_string(&file).unwrap();
     let error = folder.builder().open(Sum::default()).unwrap_err().to_string();
     let holder = format!("process {}", std::process::id());
@@ -334,7 +325,7 @@ fn two_engines_do_not_share_a_folder() {
 
 #[test]
 fn a_batch_that_fails_leaves_no_trace_and_the_code_arrives() {
-    let folder = Folder::new("batch");
+    let folder = Folder::new();
     let engine = folder.open();
     let [one, two, zero] = [1_u64, 2, 0].map(u64::to_le_bytes);
     engine.execute_batch(&[&one, &two], PATIENCE).unwrap();
@@ -354,7 +345,7 @@ fn a_batch_that_fails_leaves_no_trace_and_the_code_arrives() {
 
 #[test]
 fn a_client_of_ones_own_has_many_in_flight() {
-    let folder = Folder::new("client");
+    let folder = Folder::new();
     let engine = folder.open();
     let mut client: HostClient = engine.client().unwrap();
     let (mut sent, mut answered) = (0_u64, 0_u64);
@@ -378,7 +369,7 @@ fn a_client_of_ones_own_has_many_in_flight() {
 
 #[test]
 fn settings_that_are_wrong_are_named_and_nothing_is_founded() {
-    let folder = Folder::new("settings");
+    let folder = Folder::new();
     let wrong = folder.builder().set("timing.heartbeat", "5").set("sync.batch_bytes_max", "much");
     let error = wrong.open(Sum::default()).unwrap_err();
     assert!(matches!(error, EngineError::Config(_)));
@@ -388,9 +379,9 @@ fn settings_that_are_wrong_are_named_and_nothing_is_founded() {
         "{error}"
     );
     assert!(error.contains("sync.batch_bytes_max"), "{error}");
-    assert!(!folder.0.join("engine.toml").exists());
+    assert!(!folder.0.path().join("engine.toml").exists());
 
-    let file = folder.0.join("own.toml");
+    let file = folder.0.path().join("own.toml");
     fs::write(&file, "[timing]\nheartbeat_ms = 5\nleader_timeout_ms = 100\n").unwrap();
     let engine = folder.builder().config_file(&file).set("timing.leader_timeout_ms", "200");
     let engine = engine.open(Sum::default()).unwrap();
@@ -399,14 +390,14 @@ fn settings_that_are_wrong_are_named_and_nothing_is_founded() {
     assert_eq!(timing.leader_timeout_ns, 200 * Nanos::MILLISECOND);
     drop(engine);
     // What holds for the life of the group was written down, the rest was not.
-    let engine = Engine::open(&folder.0, Sum::default()).unwrap();
+    let engine = Engine::open(folder.0.path(), Sum::default()).unwrap();
     assert_eq!(engine.settings().group.segment_bytes, 1 << 20);
     assert_eq!(engine.settings().timing.heartbeat_ns, 10 * Nanos::MILLISECOND);
 }
 
 #[test]
 fn a_port_that_was_taken_in_the_meantime_is_exchanged() {
-    let folder = Folder::new("ports");
+    let folder = Folder::new();
     let engine = folder.open();
     let own = engine.settings().own().clone();
     add(&engine, 3).unwrap();
@@ -415,16 +406,16 @@ fn a_port_that_was_taken_in_the_meantime_is_exchanged() {
     let engine = folder.open();
     assert_ne!(engine.settings().own().data, own.data);
     assert_eq!(total(&engine), 3);
-    let file = folder.0.join("engine.toml");
+    let file = folder.0.path().join("engine.toml");
     let told = Layers::new().file(&file).check().unwrap();
     assert_eq!(told.own(), engine.settings().own(), "tools read it there");
 }
 
 #[test]
 fn a_log_without_its_file_is_not_taken_for_a_new_group() {
-    let folder = Folder::new("orphan");
+    let folder = Folder::new();
     drop(folder.open());
-    let file = folder.0.join("engine.toml");
+    let file = folder.0.path().join("engine.toml");
     fs::remove_file(&file).unwrap();
     let error = folder.builder().open(Sum::default()).unwrap_err();
     assert!(matches!(error, EngineError::Orphan { .. }));
@@ -433,7 +424,7 @@ fn a_log_without_its_file_is_not_taken_for_a_new_group() {
 
 #[test]
 fn an_engine_that_was_stopped_from_outside_says_so() {
-    let folder = Folder::new("outside");
+    let folder = Folder::new();
     let engine = folder.open();
     add(&engine, 1).unwrap();
     let answer = ask(&engine.settings().node.admin_socket, "stop").unwrap();
@@ -448,7 +439,7 @@ fn an_engine_that_was_stopped_from_outside_says_so() {
 
 #[test]
 fn three_engines_are_a_group() {
-    let folder = Folder::new("group");
+    let folder = Folder::new();
     let bind = || UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let sockets: Vec<_> = (0..3).map(|_| (bind(), bind())).collect();
     let members = sockets.iter().map(|(data, control)| FoundingMember {
@@ -463,11 +454,11 @@ fn three_engines_are_a_group() {
         settings: Vec::new(),
     };
     drop(sockets);
-    fs::create_dir_all(&folder.0).unwrap();
+    fs::create_dir_all(folder.0.path()).unwrap();
     let open = |node: usize| {
-        let file = folder.0.join(Founding::file_name(node));
-        fs::write(&file, founding.file(&folder.0, node).unwrap()).unwrap();
-        let hot = folder.0.join(format!("hot-{node}"));
+        let file = folder.0.path().join(Founding::file_name(node));
+        fs::write(&file, founding.file(folder.0.path(), node).unwrap()).unwrap();
+        let hot = folder.0.path().join(format!("hot-{node}"));
         let builder = Engine::node_of(Layers::new().file(&file));
         let builder = small(builder).set("node.hot_dir", &hot.to_string_lossy());
         // No busy host talks these into an election.

@@ -1,6 +1,6 @@
 //! Nodes on a transport and a storage that are not the host's: no socket, no file of a log.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -15,24 +15,6 @@ use quorate::types::{GroupId, Nanos};
 
 /// Long enough for a machine that does much else.
 const PATIENCE: Duration = Duration::from_secs(60);
-
-/// A folder of one test, removed with it.
-struct Folder(PathBuf);
-
-impl Folder {
-    fn new(name: &str) -> Self {
-        let path =
-            std::env::temp_dir().join(format!("quorate-environment-{name}-{}", std::process::id()));
-        let _ = std::fs::remove_dir_all(&path);
-        Self(path)
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
-}
 
 /// Small segments: many of them are entered and retired.
 fn small<E>(builder: EngineBuilder<E>) -> EngineBuilder<E> {
@@ -59,10 +41,10 @@ fn files(folder: &Path) -> Vec<String> {
 
 #[test]
 fn one_node_keeps_its_log_where_the_program_says() {
-    let folder = Folder::new("one");
+    let folder = tempfile::tempdir().unwrap();
     let (place, memory) = (InProcess::new(), InMemory::new());
     let open = || {
-        let builder = small(Engine::builder(&folder.0));
+        let builder = small(Engine::builder(folder.path()));
         builder.environment((place.clone(), memory.clone())).open(Sequencer::new())
     };
     let engine = open().unwrap();
@@ -71,13 +53,13 @@ fn one_node_keeps_its_log_where_the_program_says() {
     assert!(first < second);
     // Another one of the same folder, and another one of the same storage.
     assert!(matches!(open(), Err(EngineError::Node(NodeError::Disk(_)))));
-    let elsewhere = Folder::new("one-elsewhere");
-    let other = Engine::builder(&elsewhere.0).environment((Host, memory.clone()));
+    let elsewhere = tempfile::tempdir().unwrap();
+    let other = Engine::builder(elsewhere.path()).environment((Host, memory.clone()));
     let refused = other.open(Sequencer::new()).unwrap_err();
     assert!(matches!(&refused, EngineError::Node(NodeError::Environment(_))), "{refused}");
 
     assert_eq!(engine.stop(), Ended::Orderly);
-    assert_eq!(files(&folder.0), ["engine.toml", "events.jsonl", "lock"]);
+    assert_eq!(files(folder.path()), ["engine.toml", "events.jsonl", "lock"]);
     assert!(memory.memory_disk().list().unwrap().contains(&"0000000000000000.qlog".to_owned()));
 
     // The log brings it back; a machine that lost its power has lost nothing either.
@@ -91,13 +73,13 @@ fn one_node_keeps_its_log_where_the_program_says() {
         assert_eq!(engine.stop(), Ended::Orderly);
     }
     // Without its settings nobody knows whose log it is.
-    std::fs::remove_file(folder.0.join("engine.toml")).unwrap();
+    std::fs::remove_file(folder.path().join("engine.toml")).unwrap();
     assert!(matches!(open(), Err(EngineError::Orphan { .. })));
 }
 
 /// A group of three with these environments, on one of them a client that sends `commands`.
 fn group<E: Environment>(
-    folder: &Folder,
+    folder: &tempfile::TempDir,
     address: impl Fn() -> FoundingMember,
     environments: [E; 3],
     commands: u64,
@@ -115,10 +97,10 @@ fn group<E: Environment>(
             ("timing.session_timeout_min_ms".into(), "6000".into()),
         ],
     };
-    let hot = |node| folder.0.join(format!("hot-{node}")).to_string_lossy().into_owned();
+    let hot = |node| folder.path().join(format!("hot-{node}")).to_string_lossy().into_owned();
     let open = |(node, environment): (usize, E)| {
-        let text = founding.file(&folder.0, node).unwrap();
-        let layers = Layers::new().text(&folder.0.join(Founding::file_name(node)), &text);
+        let text = founding.file(folder.path(), node).unwrap();
+        let layers = Layers::new().text(folder.path().join(Founding::file_name(node)), &text);
         // Of the host's storage; nobody else looks at it.
         let builder = small(Engine::node_of(layers)).set("node.hot_dir", &hot(node));
         let builder = settings.iter().fold(builder, |builder, (key, text)| builder.set(key, text));
@@ -165,7 +147,7 @@ fn agree<E: Environment>(engines: &[Engine<E>], commands: u64) {
 
 #[test]
 fn three_nodes_commit_without_a_socket_and_without_a_file() {
-    let (folder, place) = (Folder::new("three"), InProcess::new());
+    let (folder, place) = (tempfile::tempdir().unwrap(), InProcess::new());
     let memories = [(); 3].map(|()| InMemory::new());
     let environments = memories.clone().map(|memory| (place.clone(), memory));
     let address = || FoundingMember { data: place.address(), control: place.address() };
@@ -183,7 +165,7 @@ fn three_nodes_commit_without_a_socket_and_without_a_file() {
 
 #[test]
 fn one_half_is_replaced_and_sleepers_are_woken() {
-    let (folder, place) = (Folder::new("half"), InProcess::new());
+    let (folder, place) = (tempfile::tempdir().unwrap(), InProcess::new());
     let address = || FoundingMember { data: place.address(), control: place.address() };
     // Every thread sleeps whenever it has nothing to do, so every datagram has to wake one.
     let idle = [("threads.idle".to_owned(), "park".to_owned())];

@@ -41,7 +41,7 @@ fn warm(
 }
 
 #[test]
-fn a5_64_gaps_are_repaired_within_two_round_trips() {
+fn many_gaps_are_repaired_within_two_round_trips() {
     let (mut world, start) =
         warm(sender(1), ReceiverSettings::default(), 1 << 20, Link::clean(ROUND_TRIP_NS));
     world.lose = Box::new(
@@ -88,7 +88,7 @@ fn multicast_gaps(receivers: usize, apart: bool) -> (f64, u64) {
 }
 
 #[test]
-fn a5_64_gaps_are_repaired_within_two_round_trips_on_multicast_too() {
+fn many_gaps_are_repaired_within_two_round_trips_on_multicast_too() {
     for receivers in [2, 4, 6] {
         for apart in [true, false] {
             let (round_trips, naks) = multicast_gaps(receivers, apart);

@@ -388,7 +388,7 @@ fn setting_members_catch_up() {
 }
 
 #[test]
-fn catch_up_bytes_per_second() {
+fn setting_catch_up_bytes_per_second() {
     const RANGE: u64 = 600 * 3000;
     let mut passed = Vec::new();
     for rate in [1 << 20, 1 << 30] {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{Ipv4Addr, UdpSocket};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -26,23 +26,14 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const CHILD_VARIABLE: &str = "TEST_TIMERS_CHILD";
 
 /// A folder of one test, removed with it.
-struct Folder(PathBuf);
+struct Folder(tempfile::TempDir);
 
 impl Folder {
-    fn new(name: &str) -> Self {
-        let name = format!("quorate-timers-{name}-{}", std::process::id());
-        let path = std::env::temp_dir().join(name);
-        let _ = fs::remove_dir_all(&path);
-        Self(path)
+    fn new() -> Self {
+        Self(tempfile::tempdir().unwrap())
     }
     fn open(&self) -> Engine {
-        small(Engine::builder(&self.0)).open(Reminders::default()).unwrap()
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
+        small(Engine::builder(self.0.path())).open(Reminders::default()).unwrap()
     }
 }
 
@@ -74,7 +65,7 @@ fn next(inlet: &Inlet) -> (u64, String) {
 
 #[test]
 fn a_timer_fires_once_after_its_time_and_one_that_was_cancelled_does_not() {
-    let folder = Folder::new("once");
+    let folder = Folder::new();
     let engine = folder.open();
     let events = engine.service_events();
     for (id, after) in [(1, 30_000), (2, 0), (3, 20), (4, 20)] {
@@ -96,7 +87,7 @@ fn a_timer_fires_once_after_its_time_and_one_that_was_cancelled_does_not() {
 
 #[test]
 fn events_that_were_not_taken_and_a_timer_survive_a_restart() {
-    let folder = Folder::new("restart");
+    let folder = Folder::new();
     let engine = folder.open();
     for text in ["one", "two", "three"] {
         engine.execute(&say(text), PATIENCE).unwrap();
@@ -121,7 +112,7 @@ fn events_that_were_not_taken_and_a_timer_survive_a_restart() {
 
 #[test]
 fn without_anybody_to_take_events_a_command_that_emits_is_rejected_by_name() {
-    let folder = Folder::new("full");
+    let folder = Folder::new();
     let engine = folder.open();
     let batch: Vec<Vec<u8>> = (0..64).map(|number| say(&number.to_string())).collect();
     let batch: Vec<&[u8]> = batch.iter().map(Vec::as_slice).collect();
@@ -216,7 +207,7 @@ fn send(client: &mut HostClient, command: &[u8]) {
 /// R8 (events of a leader that dies are delivered by the next one, in order), and the same of timers.
 #[test]
 fn a_timer_and_events_survive_a_killed_leader() {
-    let folder = Folder::new("killed");
+    let folder = Folder::new();
     let bind = || UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let sockets: Vec<_> = (0..3).map(|_| (bind(), bind())).collect();
     let members = sockets.iter().map(|(data, control)| FoundingMember {
@@ -232,10 +223,10 @@ fn a_timer_and_events_survive_a_killed_leader() {
         settings: STEADY.iter().filter_map(|pair| pair.split_once('=')).map(owned).collect(),
     };
     drop(sockets);
-    fs::create_dir_all(&folder.0).unwrap();
+    fs::create_dir_all(folder.0.path()).unwrap();
     let files = [0, 1, 2].map(|node| {
-        let file = folder.0.join(Founding::file_name(node));
-        fs::write(&file, founding.file(&folder.0, node).unwrap()).unwrap();
+        let file = folder.0.path().join(Founding::file_name(node));
+        fs::write(&file, founding.file(folder.0.path(), node).unwrap()).unwrap();
         file
     });
     let told = Told::default();

@@ -1,0 +1,55 @@
+//! The documented topic modules. Each re-exports what a user needs from the internal modules.
+
+/// A node's configuration.
+///
+/// [`Layers`](config::Layers) merges files, environment variables and single keys, and validates
+/// them into [`Settings`](config::Settings). `quorate config reference` describes every key.
+pub mod config {
+    pub use crate::runtime::config::{
+        ConfigError, ConfigErrors, Founding, FoundingMember, Layers, Settings, TransportKind,
+        Values,
+    };
+}
+
+/// Traits for running a node on a custom transport or storage.
+///
+/// [`Host`](environment::Host) is the default. Pass your own to [`EngineBuilder::environment`], for
+/// example for a kernel-bypass network card. `(mine, Host)` replaces only the transport, and
+/// `(Host, mine)` only the storage. Calls are dispatched statically. Test an implementation with
+/// [`conformance`].
+///
+/// [`EngineBuilder::environment`]: crate::EngineBuilder::environment
+/// [`conformance`]: crate::conformance
+pub mod environment {
+    pub use crate::io::HostHotTier;
+    pub use crate::io::files::{HostDisk, HostFile};
+    pub use crate::io::wake::WAITS_MAX;
+    pub use crate::journal::{Disk, DurableFile, HotTier, SegmentMemory, SegmentView};
+    pub use crate::runtime::environment::{
+        ControlNetwork, Environment, Host, InMemory, InProcess, LaneNet, LaneStream, LiveNetwork,
+        Storage, Transport,
+    };
+    pub use crate::stream::network::{Destination, Network};
+}
+
+/// Events that a node reports, and events that a service emits.
+pub mod events {
+    pub use crate::link::{Inlet, ServiceEvent};
+}
+
+/// Edge handoff: modules that control a remote location, and clients that call them.
+pub mod locations {
+    pub use crate::edge::Token;
+    pub use crate::frame::locations::RecordId;
+    pub use crate::runtime::{
+        AskError, ClientEnd, EdgeOptions, GuardKey, LocationClient, LocationModule,
+        LocationRequest, ModuleCharge, ModuleListener, OwnModules, RequestEnd, ask_guard, run_edge,
+    };
+}
+
+/// Reading a node's log from another process, while the node runs or after it has stopped.
+pub mod log {
+    pub use crate::frame::{FrameHeader, Kind};
+    pub use crate::io::log_reader::{LogReader, OpenError, ReadOptions, Repeats, Target, Tiers};
+    pub use crate::journal::reader::{Found, Trouble};
+}
