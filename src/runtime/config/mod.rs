@@ -13,6 +13,8 @@ mod layers;
 mod members;
 mod settings;
 mod show;
+#[doc(hidden)]
+pub mod units;
 mod value;
 
 pub use self::bootstrap::{Founding, FoundingMember, certificate_name, joining_file};

@@ -1,4 +1,12 @@
-//! What the three programs say and how they end: data on stdout, talk on stderr, exit codes of [`crate::error`].
+//! Output of the three programs: data goes to stdout and messages to stderr.
+
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub mod help;
+#[cfg(feature = "cli")]
+mod reference;
+#[cfg(feature = "cli")]
+mod version;
 
 use core::fmt::Display;
 use std::io::{self, BufWriter, ErrorKind, IsTerminal, Write};
@@ -7,14 +15,19 @@ use std::time::Instant;
 
 use crate::error::{EXIT_DONE, EXIT_FAILURE};
 use crate::io::screen::rows;
+use crate::text::escape;
+
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub use self::version::commit;
 use crate::runtime::telemetry::line_writer::{FLUSH_TIMEOUT, LineWriter};
 
-/// Runs `body` with a buffered stdout and returns its exit code. A reader that goes away (`| head`) ends it quietly: what
-/// it wanted, it has.
+/// Runs `body` with a buffered stdout and returns its exit code. A closed pipe (`| head`) is not an
+/// error.
 pub fn with_stdout(body: impl FnOnce(&mut dyn Write) -> io::Result<u8>) -> u8 {
     let mut out = BufWriter::new(io::stdout().lock());
     let result = body(&mut out);
-    // Flushed here and not on drop, where an error would be lost. What was written before an error is still wanted.
+    // An explicit flush, because an error during drop would be lost.
     match result.and_then(|code| out.flush().map(|()| code)) {
         Ok(code) => code,
         Err(error) if error.kind() == ErrorKind::BrokenPipe => {
@@ -23,7 +36,7 @@ pub fn with_stdout(body: impl FnOnce(&mut dyn Write) -> io::Result<u8>) -> u8 {
             EXIT_DONE
         }
         Err(error) => {
-            complain(&format_args!("stdout: {error}"));
+            complain(&format_args!("cannot write to stdout: {error}"));
             EXIT_FAILURE
         }
     }
@@ -46,7 +59,8 @@ fn write_stderr(line: &str) -> io::Result<()> {
     io::stderr().write_all(line.as_bytes())
 }
 
-/// Prints a message on stderr, with the program's name before each line.
+/// Prints a message on stderr, with the program's name before each line. Control characters are
+/// escaped.
 ///
 /// In a process that has written events to stderr, the message follows those events, and the call waits at most two seconds.
 pub fn complain(message: &dyn Display) {
@@ -54,7 +68,7 @@ pub fn complain(message: &dyn Display) {
     let name = name.as_deref().map(std::path::Path::new).and_then(|path| path.file_stem());
     let name = name.map_or_else(|| "quorate".into(), |name| name.to_string_lossy());
     let message = message.to_string();
-    let lines = message.lines().map(|line| format!("{name}: {line}\n"));
+    let lines = message.lines().map(|line| format!("{name}: {}\n", escape::text(line)));
     if let Some(writer) = STDERR.get() {
         lines.for_each(|line| writer.push(line));
         writer.flush(Instant::now() + FLUSH_TIMEOUT);
@@ -65,27 +79,27 @@ pub fn complain(message: &dyn Display) {
     }
 }
 
-/// Text that takes the place of the one before, on a terminal; elsewhere one follows the other.
+/// A view that is redrawn in place on a terminal, and appended to any other output.
 #[derive(Debug)]
 pub struct Screen {
     in_place: bool,
 }
 
 impl Screen {
-    /// `again`: there will be more than one.
+    /// `again` is whether the view will be shown more than once.
     #[must_use]
     pub fn new(again: bool) -> Self {
         Self { in_place: again && io::stdout().is_terminal() }
     }
 
-    /// Shows it now; what does not fit on the terminal is left out.
+    /// Draws `text`, without the lines that do not fit on the terminal.
     ///
     /// # Errors
-    /// Those of `out`.
+    /// Writing to `out` failed.
     pub fn show(&mut self, out: &mut dyn Write, text: &[u8]) -> io::Result<()> {
         if self.in_place {
             let room = rows(&io::stdout()).map_or(usize::MAX, |rows| rows - 1);
-            // To the top; each line to its end, and what is below, is cleared: nothing flickers.
+            // Overwrites line by line, because clearing the screen first would flicker.
             out.write_all(b"\x1b[H")?;
             for line in text.split_inclusive(|&byte| byte == b'\n').take(room) {
                 out.write_all(line.trim_ascii_end())?;
