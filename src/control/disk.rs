@@ -3,7 +3,6 @@
 //! Whoever watches is told by events, once each; the election is told the [`DiskState`], and does the rest: a leader on a
 //! disk that is worse than another's hands over, and who has such a disk does not stand where a better one can win.
 
-use core::fmt;
 use core::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::collections::VecDeque;
 
@@ -168,52 +167,6 @@ impl DiskWatch {
             self.stalled_since = Some(since);
             let passed_ms = now.since(since) / Nanos::MILLISECOND;
             self.events.push_back(Event::DiskStalled { passed_ms });
-        }
-    }
-}
-
-impl Event {
-    /// What the events about the disk say.
-    pub(super) fn tell_of_the_disk(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::DiskLow { free_bytes } => {
-                write!(f, "little room on the disk: {}", Free(*free_bytes))?;
-                write!(f, "; this node leads only if no other with more room can")
-            }
-            Self::DiskFull { free_bytes } => write!(
-                f,
-                "no room for more segments: {}; commands that reach the end of those that are there are \
-                 refused (NO_SPACE)",
-                Free(*free_bytes)
-            ),
-            Self::DiskRoom { free_bytes } => {
-                write!(f, "there is room on the disk again: {}", Free(*free_bytes))
-            }
-            Self::DiskStalled { passed_ms } => {
-                write!(f, "the disk stands still: nothing has become durable for {passed_ms} ms")
-            }
-            Self::DiskMoves { passed_ms } => {
-                write!(f, "the disk moves again, after {passed_ms} ms")
-            }
-            Self::GaveUpLead { to } => {
-                write!(
-                    f,
-                    "this leader's disk stands still: it gives up, node {to} is asked to lead"
-                )
-            }
-            _ => Ok(()), // the others are told above
-        }
-    }
-}
-
-/// Bytes that are free, in words.
-struct Free(Option<u64>);
-
-impl fmt::Display for Free {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0 {
-            Some(bytes) => write!(f, "{bytes} bytes are free"),
-            None => write!(f, "nobody can tell how much is free"),
         }
     }
 }

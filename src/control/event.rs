@@ -1,350 +1,363 @@
-//! What operators are told: stable codes, one line each.
-//!
-//! Q-1001…Q-1015 keep the meaning of the HA-1001…HA-1015 messages of Qpid Broker-J; Q-11xx are our own.
+//! The events of the election, catch-up and disk state machines.
 
 use core::fmt;
 
 use super::constants::Difference;
+use super::event_code::EventCode;
 use crate::frame::controls::{GroupControl, InForce};
 use crate::frame::loss::Loss;
 use crate::link::CoreEvent;
 use crate::types::{Generation, Leadership, NodeId, Position, Sequence, Tail};
 
-/// Something an operator may want to know, with everything needed to understand it.
+/// A consensus, catch-up or disk event with typed fields.
+///
+/// These are only some of a node's events. `Engine::node_events` delivers all of them.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
 pub enum Event {
-    /// Q-1005: a member answers (again).
+    /// Q-1005: a member is reachable.
     Joined {
-        /// Which.
+        /// The member that responds.
         node: NodeId,
     },
-    /// Q-1006: a member no longer answers.
+    /// Q-1006: a member stopped responding.
     Left {
-        /// Which.
+        /// The silent member.
         node: NodeId,
     },
-    /// Q-1007: the lead is to go to another node: a person, or `takeover`, or a bad disk wants it.
+    /// Q-1007: a leadership transfer started.
     TransferRequested {
-        /// To whom.
+        /// The intended leader.
         to: NodeId,
     },
-    /// Q-1008: a node that speaks for this group is not on the list, or disagrees about what the group is.
+    /// Q-1008: a peer is not a member, or is configured differently.
     Intruder {
-        /// The number it gave itself.
+        /// The node id that the peer claims.
         node: NodeId,
-        /// What does not fit.
+        /// Why it is rejected.
         why: IntruderReason,
     },
-    /// Q-1009: the leader does not hear a quorum: commands are refused.
+    /// Q-1009: the leader lost its quorum. Commands are refused.
     InsufficientNodes,
-    /// Q-1010: this node took up a role.
+    /// Q-1010: this node became leader or follower.
     RoleChange {
-        /// In which leadership.
+        /// The generation and term of the new role.
         leadership: Leadership,
-        /// Leading or following.
+        /// True for leader, false for follower.
         leads: bool,
-        /// Its log then.
+        /// The end of this node's log at that moment.
         tail: Tail,
     },
-    /// Q-1014: entries of this node were cut because the group went on without them.
+    /// Q-1014: entries that conflict with the leader's log were truncated.
     Discarded {
-        /// First byte cut.
+        /// The first truncated byte.
         from: Position,
-        /// End of the log before.
+        /// The end of the log before the truncation.
         to: Position,
-        /// Entries cut.
+        /// The number of truncated entries.
         entries: u64,
     },
-    /// Q-1015: a control of the group has another value.
+    /// Q-1015: a cluster setting changed.
     Updated {
-        /// Which.
+        /// The setting.
         control: GroupControl,
-        /// The value before.
+        /// The previous value.
         before: u64,
-        /// What is in force.
+        /// The new value, with the entry and user that set it.
         now: InForce,
     },
-    /// Q-1101: the leader hears a quorum again.
+    /// Q-1101: the leader has a quorum.
     QuorumRegained,
-    /// Q-1102: this node is behind what its leader holds in memory.
+    /// Q-1102: this node needs entries that the leader no longer holds in memory.
     CatchUpNeeded {
-        /// First byte needed.
+        /// The first byte that this node lacks.
         needed: Position,
-        /// Lowest the leader holds.
+        /// The first byte that the leader holds in memory.
         lowest: Position,
     },
-    /// Q-1103: this log contradicts the leader's below what was committed: the node does not follow.
+    /// Q-1103: this node's log contradicts the leader's at a committed position. The node does not follow.
     Diverged {
-        /// Where.
+        /// The position at which the logs differ.
         position: Position,
     },
-    /// Q-1104: acknowledged bytes were among those cut: possibly committed.
+    /// Q-1104: truncated entries had been acknowledged and may have been committed.
     PossiblyCommitted {
-        /// Bytes that this node had promised to keep.
+        /// The number of acknowledged bytes among them.
         bytes: u64,
     },
-    /// Q-1105: the state of this node differs from the majority's: it stops.
+    /// Q-1105: this node's state hash differs from the majority's. The node halts.
     StateHashMismatch {
-        /// After which entry.
+        /// The entry after which the hashes were compared.
         sequence: Sequence,
-        /// Its own hash.
+        /// This node's hash.
         own: u64,
-        /// The majority's.
+        /// The majority's hash.
         majority: u64,
     },
-    /// Q-1106: no majority agrees on the state: every node stops.
+    /// Q-1106: no majority agrees on the state hash. Every node halts.
     NoMajorityState {
-        /// After which entry.
+        /// The entry after which the hashes were compared.
         sequence: Sequence,
     },
-    /// Q-1107: a write or sync failed for good: the node stops acknowledging.
+    /// Q-1107: a write or sync failed. The node stops acknowledging.
     DiskFailed,
-    /// Q-1108: no prepared segment: commands are turned away until there is one.
+    /// Q-1108: the next log segment is not allocated. Commands are rejected until it is.
     SpaceLow {
-        /// End of the log.
+        /// The end of the log.
         position: Position,
     },
-    /// Q-1109: segments are prepared again.
+    /// Q-1109: log segments can be allocated again.
     SpaceBack,
     /// Q-1110: datagrams of another group or protocol version arrive.
     Foreign {
-        /// The version, if that is what differs, and the one that this program speaks.
+        /// The received version and this node's version, if they differ.
         version: Option<(u8, u8)>,
-        /// The group, if that is what differs.
+        /// The received group id, if it differs.
         group: Option<u64>,
     },
-    /// Q-1111: a frame arrived whole and did not chain.
+    /// Q-1111: a received frame failed its checksum.
     BadFrame {
-        /// Where.
+        /// The start of the frame.
         position: Position,
     },
-    /// Q-1112: this node may have forgotten what it promised: it does not lead.
+    /// Q-1112: this node may have lost acknowledged entries, and waits to be readmitted.
     MayNotLead {
-        /// It has no state of an earlier life at all.
+        /// True if it has no stored state at all.
         stateless: bool,
     },
-    /// Q-1113: the group was founded.
+    /// Q-1113: the group was bootstrapped.
     Founded {
-        /// Its first generation.
+        /// The group's first generation.
         generation: Generation,
     },
-    /// Q-1115: the lead was handed over as planned.
+    /// Q-1115: a leadership transfer completed.
     Transferred {
-        /// To whom.
+        /// The new leader.
         to: NodeId,
     },
-    /// Q-1116: a planned hand-over came to nothing.
+    /// Q-1116: a leadership transfer failed.
     TransferFailed {
-        /// To whom.
+        /// The intended leader.
         to: NodeId,
-        /// Why.
+        /// The cause.
         why: TransferFailure,
     },
-    /// Q-1117: this node, which might have forgotten what it promised, is a voter again.
+    /// Q-1117: this node was readmitted as a voter.
     Readmitted,
-    /// Q-1118: a node that may not lead has the most recent log: it is taken over before anybody stands.
+    /// Q-1118: a node that cannot become leader has the newest log. This node copies it before the election.
     LeaderSync {
-        /// That node.
+        /// The node with the newest log.
         from: NodeId,
-        /// End of its log.
+        /// The end of that log.
         tail: Tail,
     },
-    /// Q-1119: this node takes what it lacks from another's files.
+    /// Q-1119: this node started to copy the log from another node.
     CatchUpStarted {
-        /// Whose.
+        /// The source node.
         from: NodeId,
-        /// End of its own log.
+        /// The end of this node's log.
         position: Position,
-        /// So far that node's log is to be had now.
+        /// The end of the log that the source can serve.
         goal: Position,
     },
-    /// Q-1120: it has taken it, and goes back to its leader's stream.
+    /// Q-1120: this node caught up and follows the leader's stream again.
     CaughtUp {
-        /// From whom.
+        /// The source node.
         from: NodeId,
-        /// End of its own log.
+        /// The end of this node's log.
         position: Position,
-        /// Bytes taken.
+        /// The number of bytes copied.
         bytes: u64,
-        /// How long it took, ms.
+        /// The duration of the catch-up.
         passed_ms: u64,
     },
-    /// Q-1121: that node did not help; another one is asked, or the same again.
+    /// Q-1121: catch-up from one node failed and is retried.
     CatchUpFailed {
-        /// Which.
+        /// The source node.
         from: NodeId,
-        /// Why.
+        /// The cause.
         why: CatchUpFailure,
     },
-    /// Q-1122: what was cut has been counted, from the file that keeps it.
+    /// Q-1122: truncated entries were counted.
     Lost {
-        /// What it was.
+        /// The counts.
         loss: Loss,
-        /// The file, in the data directory.
+        /// The quarantine file that holds the entries, relative to the data directory.
         file: String,
     },
-    /// Q-1122: a snapshot takes the place of a log whose end was not known as committed.
+    /// Q-1122: a snapshot replaced entries that this node did not know to be committed.
     Replaced {
-        /// What stood there.
+        /// The counts of those entries.
         loss: Loss,
     },
-    /// Q-1153: the log that is needed has left everywhere: a snapshot is taken from a node instead.
+    /// Q-1153: the entries that this node needs were purged on the other nodes, so it fetches a snapshot.
     SnapshotFetched {
-        /// From whom.
+        /// The source node.
         from: NodeId,
-        /// Its position.
+        /// The log position of the snapshot.
         position: Position,
     },
-    /// Q-1181: this node goes over to a generation that a person has opened.
+    /// Q-1181: this node joins a generation that was forced on another node.
     GenerationLeft {
-        /// Its own until now.
+        /// This node's previous generation.
         from: Generation,
-        /// The newer one.
+        /// The generation that it joins.
         to: Generation,
     },
-    /// Q-1182: the group's generation went on without what this node may have told clients is committed: it does not follow.
+    /// Q-1182: the new generation lacks entries that this node may have reported as committed. The node does not follow.
     KeepsLog {
-        /// Where the logs part.
+        /// The divergence point.
         position: Position,
-        /// The last entry below.
+        /// The last entry that both logs share.
         sequence: Sequence,
-        /// Up to here it gives nothing up.
+        /// The end of the entries that may have been reported as committed.
         bound: Position,
     },
-    /// Q-1160: there is little room on the disk; a leader hands over where another node has more.
+    /// Q-1160: free disk space is below `disk.low_bytes`.
     DiskLow {
-        /// Bytes free, as far as anybody can tell.
+        /// Free bytes, if the storage reports them.
         free_bytes: Option<u64>,
     },
-    /// Q-1161: there is no room for more segments; a leader hands over where another node has some.
+    /// Q-1161: the disk has no space for another segment.
     DiskFull {
-        /// Bytes free, as far as anybody can tell.
+        /// Free bytes, if the storage reports them.
         free_bytes: Option<u64>,
     },
-    /// Q-1162: there is room on the disk again.
+    /// Q-1162: the disk has enough free space again.
     DiskRoom {
-        /// Bytes free, as far as anybody can tell.
+        /// Free bytes, if the storage reports them.
         free_bytes: Option<u64>,
     },
-    /// Q-1163: what was written does not become durable: the disk stands still.
+    /// Q-1163: pending writes do not become durable.
     DiskStalled {
-        /// For so long by now, ms.
+        /// The duration of the stall so far.
         passed_ms: u64,
     },
-    /// Q-1164: the disk moves again.
+    /// Q-1164: the stalled disk completes writes again.
     DiskMoves {
-        /// So long it stood still, ms.
+        /// The duration of the stall.
         passed_ms: u64,
     },
-    /// Q-1165: this leader has given its leadership up, for its disk stands still.
+    /// Q-1165: the leader stepped down because its disk is stalled.
     GaveUpLead {
-        /// Who was asked to lead.
+        /// The node that was asked to lead.
         to: NodeId,
     },
 }
 
-/// Why a node did not help another to catch up.
+/// Why catch-up from a node failed.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum CatchUpFailure {
-    /// It did not answer, or brought nothing for too long.
+    /// The source did not respond, or sent no data for too long.
     Silent,
-    /// What it brought could not be put into this node's log for too long.
+    /// This node could not append the received data for too long.
     NoRoom,
-    /// It has no more than this node.
+    /// The source has nothing newer than this node.
     NothingMore,
-    /// The log that is needed has left it.
+    /// The source has purged the needed entries.
     Gone,
-    /// Its snapshot is damaged.
+    /// The source's snapshot is corrupt.
     Damaged,
-    /// This node's log is of another generation, and where the two part has left one of them.
+    /// This node's log is from another generation, and retention has deleted the divergence point.
     OtherGeneration,
-    /// The logs do not fit together.
+    /// The two logs are incompatible.
     Refused,
 }
 
-/// Why a planned hand-over came to nothing.
+/// Why a leadership transfer failed.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum TransferFailure {
-    /// The target lacks too much of the log.
+    /// The target lags too far behind.
     Behind {
-        /// So many bytes.
+        /// The target's lag.
         bytes: u64,
     },
-    /// The target did not take over in time: this node leads on.
+    /// The target did not take over in time. This node remains leader.
     TooSlow,
-    /// This node lost its quorum meanwhile.
+    /// This node lost its quorum during the transfer.
     LostQuorum,
-    /// Another node took the lead.
+    /// A third node became leader.
     AnotherLeads {
-        /// Which.
+        /// The new leader.
         node: NodeId,
     },
 }
 
-/// Why a node is not one of ours.
+/// Why a peer is rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum IntruderReason {
-    /// Not on the member list, or not at this address.
+    /// The peer is not on the member list, or not at this address.
     Unknown,
-    /// It was configured differently.
+    /// The peer has a different value for a setting that all members must share.
     Constant(Difference),
-    /// It lives in another generation: what it says is not mixed with this one's.
+    /// The peer is in another generation.
     Generation {
-        /// Its own.
+        /// The peer's generation.
         theirs: Generation,
-        /// Ours.
+        /// This node's generation.
         ours: Generation,
     },
 }
 
 impl Event {
-    /// The stable code.
+    /// The number of the event's stable code.
     #[must_use]
     pub const fn code(&self) -> u16 {
+        self.event_code().number()
+    }
+
+    /// The event's stable code.
+    #[must_use]
+    pub const fn event_code(&self) -> EventCode {
         match self {
-            Self::Joined { .. } => 1005,
-            Self::Left { .. } => 1006,
-            Self::TransferRequested { .. } => 1007,
-            Self::Intruder { .. } => 1008,
-            Self::InsufficientNodes => 1009,
-            Self::RoleChange { .. } => 1010,
-            Self::Discarded { .. } => 1014,
-            Self::Updated { .. } => 1015,
-            Self::QuorumRegained => 1101,
-            Self::CatchUpNeeded { .. } => 1102,
-            Self::Diverged { .. } => 1103,
-            Self::PossiblyCommitted { .. } => 1104,
-            Self::StateHashMismatch { .. } => 1105,
-            Self::NoMajorityState { .. } => 1106,
-            Self::DiskFailed => 1107,
-            Self::SpaceLow { .. } => 1108,
-            Self::SpaceBack => 1109,
-            Self::Foreign { .. } => 1110,
-            Self::BadFrame { .. } => 1111,
-            Self::MayNotLead { .. } => 1112,
-            Self::Founded { .. } => 1113,
-            Self::Transferred { .. } => 1115,
-            Self::TransferFailed { .. } => 1116,
-            Self::Readmitted => 1117,
-            Self::LeaderSync { .. } => 1118,
-            Self::CatchUpStarted { .. } => 1119,
-            Self::CaughtUp { .. } => 1120,
-            Self::CatchUpFailed { .. } => 1121,
-            Self::Lost { .. } | Self::Replaced { .. } => 1122,
-            Self::SnapshotFetched { .. } => 1153,
-            Self::GenerationLeft { .. } => 1181,
-            Self::KeepsLog { .. } => 1182,
-            Self::DiskLow { .. } => 1160,
-            Self::DiskFull { .. } => 1161,
-            Self::DiskRoom { .. } => 1162,
-            Self::DiskStalled { .. } => 1163,
-            Self::DiskMoves { .. } => 1164,
-            Self::GaveUpLead { .. } => 1165,
+            Self::Joined { .. } => EventCode::MEMBER_REACHABLE,
+            Self::Left { .. } => EventCode::MEMBER_UNREACHABLE,
+            Self::TransferRequested { .. } => EventCode::TRANSFER_STARTED,
+            Self::Intruder { .. } => EventCode::PEER_REJECTED,
+            Self::InsufficientNodes => EventCode::QUORUM_LOST,
+            Self::RoleChange { .. } => EventCode::ROLE_CHANGED,
+            Self::Discarded { .. } => EventCode::LOG_TRUNCATED,
+            Self::Updated { .. } => EventCode::SETTING_CHANGED,
+            Self::QuorumRegained => EventCode::QUORUM_REACHED,
+            Self::CatchUpNeeded { .. } => EventCode::CATCH_UP_NEEDED,
+            Self::Diverged { .. } => EventCode::LOG_DIVERGED,
+            Self::PossiblyCommitted { .. } => EventCode::TAIL_DISCARDED,
+            Self::StateHashMismatch { .. } => EventCode::STATE_HASH_MISMATCH,
+            Self::NoMajorityState { .. } => EventCode::NO_MAJORITY_STATE,
+            Self::DiskFailed => EventCode::DISK_FAILED,
+            Self::SpaceLow { .. } => EventCode::SEGMENT_ALLOCATION_FAILED,
+            Self::SpaceBack => EventCode::SEGMENT_ALLOCATION_RESUMED,
+            Self::Foreign { .. } => EventCode::FOREIGN_DATAGRAMS,
+            Self::BadFrame { .. } => EventCode::BAD_FRAME,
+            Self::MayNotLead { .. } => EventCode::NODE_RECOVERING,
+            Self::Founded { .. } => EventCode::GROUP_BOOTSTRAPPED,
+            Self::Transferred { .. } => EventCode::TRANSFER_COMPLETED,
+            Self::TransferFailed { .. } => EventCode::TRANSFER_FAILED,
+            Self::Readmitted => EventCode::NODE_READMITTED,
+            Self::LeaderSync { .. } => EventCode::LOG_SYNC_STARTED,
+            Self::CatchUpStarted { .. } => EventCode::CATCH_UP_STARTED,
+            Self::CaughtUp { .. } => EventCode::CATCH_UP_COMPLETED,
+            Self::CatchUpFailed { .. } => EventCode::CATCH_UP_FAILED,
+            Self::Lost { .. } | Self::Replaced { .. } => EventCode::TRUNCATION_REPORT,
+            Self::SnapshotFetched { .. } => EventCode::SNAPSHOT_FETCH_STARTED,
+            Self::GenerationLeft { .. } => EventCode::GENERATION_JOINED,
+            Self::KeepsLog { .. } => EventCode::GENERATION_CONFLICT,
+            Self::DiskLow { .. } => EventCode::DISK_LOW,
+            Self::DiskFull { .. } => EventCode::DISK_FULL,
+            Self::DiskRoom { .. } => EventCode::DISK_SPACE_RECOVERED,
+            Self::DiskStalled { .. } => EventCode::DISK_STALLED,
+            Self::DiskMoves { .. } => EventCode::DISK_RESUMED,
+            Self::GaveUpLead { .. } => EventCode::LEADER_DISK_STALLED,
         }
     }
 
-    /// What a core reports, in the operators' words; some facts are two events.
+    /// The event's description, without its code.
+    #[must_use]
+    pub fn text(&self) -> impl fmt::Display + '_ {
+        Text(self)
+    }
+
+    /// Converts a report of the core thread. A truncation of acknowledged entries yields two events.
     #[must_use]
     pub fn of_core(event: CoreEvent) -> [Option<Self>; 2] {
         match event {
@@ -377,149 +390,182 @@ impl Event {
 
 impl fmt::Display for Event {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Q-{} ", self.code())?;
-        match self {
-            Self::Joined { node } => write!(f, "node {node} joined"),
-            Self::Left { node } => write!(f, "node {node} left: it does not answer"),
-            Self::TransferRequested { to } => write!(f, "the lead is to go to node {to}"),
-            Self::Intruder { node, why } => write!(f, "node {node} {why}: refused"),
-            Self::InsufficientNodes => {
-                write!(f, "no quorum hears this leader: commands are refused (NO_QUORUM)")
+        write!(f, "{} {}", self.event_code(), self.text())
+    }
+}
+
+struct Text<'a>(&'a Event);
+
+impl fmt::Display for Text<'_> {
+    #[allow(clippy::too_many_lines)] // one arm per event, so that a new event cannot lack a text
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            Event::Joined { node } => write!(f, "node {node} is reachable"),
+            Event::Left { node } => write!(f, "node {node} stopped responding"),
+            Event::TransferRequested { to } => write!(f, "transferring leadership to node {to}"),
+            Event::Intruder { node, why } => write!(f, "node {node} {why}; ignoring its messages"),
+            Event::InsufficientNodes => {
+                write!(f, "this leader lost its quorum; refusing commands (NO_QUORUM)")
             }
-            Self::RoleChange { leadership, leads, tail } => {
+            Event::RoleChange { leadership, leads, tail } => {
                 let role = if *leads { "leader" } else { "follower" };
-                write!(f, "this node is {role} of leadership {leadership}, its log ends at {tail}")
+                write!(f, "this node is {role} in leadership {leadership}; its log ends at {tail}")
             }
-            Self::Discarded { from, to, entries } => write!(
+            Event::Discarded { from, to, entries } => write!(
                 f,
-                "{entries} entries from {from} to {to} were cut: the group went on without them; \
-                 they are kept in quarantine/"
+                "truncated {entries} entries from {from} to {to} that conflict with the leader's \
+                 log; saved in quarantine/"
             ),
-            Self::Updated { control, before, now } => updated(f, *control, *before, now),
-            Self::QuorumRegained => write!(f, "a quorum hears this leader"),
-            Self::CatchUpNeeded { needed, lowest } => write!(
-                f,
-                "this node needs the log from {needed}, the leader holds it in memory from {lowest}"
-            ),
-            Self::Diverged { position } => write!(
-                f,
-                "this log and the leader's differ at {position}, which was committed: not following"
-            ),
-            Self::PossiblyCommitted { bytes } => {
-                write!(f, "of what was cut, {bytes} bytes had been promised: possibly committed")
+            Event::Updated { control, before, now } => {
+                let (before, value) = (control.text(*before), control.text(now.value));
+                let (name, entry) = (control.name(), now.sequence);
+                write!(f, "{name} changed from {before} to {value} at entry {entry}")?;
+                if now.by.bytes().is_empty() { Ok(()) } else { write!(f, ", set by {}", now.by) }
             }
-            Self::StateHashMismatch { sequence, own, majority } => write!(
+            Event::QuorumRegained => write!(f, "this leader has a quorum"),
+            Event::CatchUpNeeded { needed, lowest } => write!(
                 f,
-                "state after entry {sequence} is {own:016x}, the majority has {majority:016x}: \
-                 this node stops"
+                "this node needs the log from {needed}, but the leader's memory starts at \
+                 {lowest}; switching to TCP catch-up"
             ),
-            Self::NoMajorityState { sequence } => {
-                write!(f, "no majority agrees on the state after entry {sequence}: all nodes stop")
-            }
-            Self::DiskFailed => {
-                write!(f, "a write or sync failed: this node acknowledges nothing more")
-            }
-            Self::SpaceLow { position } => write!(
+            Event::Diverged { position } => write!(
                 f,
-                "no segment is ready behind {position}: commands are turned away until there is"
+                "this node's log contradicts the leader's at committed position {position}; not \
+                 following. Keep both logs and report this"
             ),
-            Self::SpaceBack => write!(f, "segments are ready again"),
-            Self::Foreign { version, group } => match (version, group) {
-                (Some((version, spoken)), _) => {
-                    write!(
-                        f,
-                        "datagrams of protocol version {version} arrive, this program speaks {spoken}: ignored, counted"
-                    )
-                }
-                (None, Some(group)) => {
-                    write!(f, "datagrams of group {group:016x} arrive: ignored, counted")
-                }
-                (None, None) => write!(f, "foreign datagrams arrive: ignored, counted"),
-            },
-            Self::BadFrame { position } => {
-                write!(
-                    f,
-                    "the frame at {position} arrived whole and did not chain: asked for again"
-                )
-            }
-            Self::Founded { generation } => write!(f, "group founded, generation {generation}"),
-            Self::Transferred { to } => write!(f, "the lead was handed to node {to}"),
-            Self::TransferFailed { to, why } => write!(f, "no hand-over to node {to}: {why}"),
-            Self::Readmitted => write!(f, "this node counts as a voter again"),
-            Self::LeaderSync { from, tail } => write!(
+            Event::PossiblyCommitted { bytes } => write!(
                 f,
-                "node {from} may not lead and has the most recent log, to {tail}: taken over first"
+                "{bytes} of the truncated bytes had been acknowledged and may have been committed"
             ),
-            Self::MayNotLead { stateless } => may_not_lead(f, *stateless),
-            _ => self.tell_catch_up(f),
+            Event::StateHashMismatch { sequence, own, majority } => write!(
+                f,
+                "the state hash after entry {sequence} is {own:016x}, but the majority has \
+                 {majority:016x}; halting. Check that the service is deterministic"
+            ),
+            Event::NoMajorityState { sequence } => write!(
+                f,
+                "no majority agrees on the state hash after entry {sequence}; all nodes halt. \
+                 Check that the service is deterministic"
+            ),
+            Event::DiskFailed => {
+                write!(f, "a disk write or sync failed; this node stops acknowledging entries")
+            }
+            Event::SpaceLow { position } => write!(
+                f,
+                "cannot allocate the log segment after {position}; rejecting commands. Check free \
+                 space in node.data_dir and node.hot_dir"
+            ),
+            Event::SpaceBack => write!(f, "a log segment is available again; accepting commands"),
+            Event::Foreign { version: Some((found, own)), .. } => write!(
+                f,
+                "ignoring datagrams of protocol version {found}; this node uses version {own}"
+            ),
+            Event::Foreign { group: Some(group), .. } => {
+                write!(f, "ignoring datagrams of another group ({group:016x})")
+            }
+            Event::Foreign { .. } => write!(f, "ignoring foreign datagrams"),
+            Event::BadFrame { position } => {
+                write!(f, "the frame at {position} failed its checksum; requesting it again")
+            }
+            Event::MayNotLead { stateless } => {
+                let why = if *stateless {
+                    "has no stored state, but other nodes do"
+                } else {
+                    "may have lost acknowledged entries"
+                };
+                write!(f, "this node {why}; if there is no leader, start all voters to elect one")
+            }
+            Event::Founded { generation } => {
+                write!(f, "group bootstrapped, generation {generation}")
+            }
+            Event::Transferred { to } => write!(f, "transferred leadership to node {to}"),
+            Event::TransferFailed { to, why } => {
+                write!(f, "cannot transfer leadership to node {to}: {why}")
+            }
+            Event::Readmitted => write!(f, "this node was readmitted as a voter"),
+            Event::LeaderSync { from, tail } => write!(
+                f,
+                "node {from} has the newest log but cannot become leader; copying its log up to \
+                 {tail} before the election"
+            ),
+            Event::CatchUpStarted { from, position, goal } => {
+                write!(f, "catching up from node {from}: positions {position} to {goal}")
+            }
+            Event::CaughtUp { from, position, bytes, passed_ms } => write!(
+                f,
+                "{bytes} bytes copied from node {from} in {passed_ms} ms; caught up to {position}"
+            ),
+            Event::CatchUpFailed { from, why } => {
+                write!(f, "cannot catch up from node {from}: {why}")
+            }
+            Event::Lost { loss, file } => write!(f, "truncated {loss}; saved in {file}"),
+            Event::Replaced { loss } => write!(
+                f,
+                "the snapshot replaces entries that this node did not know to be committed: \
+                 {loss}; saved in quarantine/"
+            ),
+            Event::SnapshotFetched { from, position } => write!(
+                f,
+                "the other nodes have purged the entries that this node needs; fetching the \
+                 snapshot at {position} from node {from}"
+            ),
+            Event::GenerationLeft { from, to } => write!(
+                f,
+                "leaving generation {from} for the forced generation {to}; this node is an \
+                 observer until it is promoted"
+            ),
+            Event::KeepsLog { position, sequence, bound } => write!(
+                f,
+                "the group continued without this node's entries after {sequence}, at position \
+                 {position}. This node may have reported them as committed up to {bound}, so it \
+                 does not follow. To discard them, stop it and run `quorate recover --discard`"
+            ),
+            Event::DiskLow { free_bytes } => write!(
+                f,
+                "disk space is low ({}); this node leads only if no node with more space can",
+                Free(*free_bytes)
+            ),
+            Event::DiskFull { free_bytes } => write!(
+                f,
+                "no disk space for another segment ({}); commands are refused (NO_SPACE) once the \
+                 allocated segments are full",
+                Free(*free_bytes)
+            ),
+            Event::DiskRoom { free_bytes } => {
+                write!(f, "the disk has enough space again ({})", Free(*free_bytes))
+            }
+            Event::DiskStalled { passed_ms } => {
+                write!(f, "the disk is stalled: no write became durable for {passed_ms} ms")
+            }
+            Event::DiskMoves { passed_ms } => {
+                write!(f, "the disk resumed after a stall of {passed_ms} ms")
+            }
+            Event::GaveUpLead { to } => {
+                write!(f, "stepping down because the disk is stalled; asking node {to} to lead")
+            }
         }
     }
 }
 
-impl Event {
-    fn tell_catch_up(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::CatchUpStarted { from, position, goal } => {
-                write!(f, "the log from {position} to {goal} is taken from node {from}")
-            }
-            Self::CaughtUp { from, position, bytes, passed_ms } => write!(
-                f,
-                "{bytes} bytes were taken from node {from} in {passed_ms} ms, to {position}: back to \
-                 the leader's stream"
-            ),
-            Self::CatchUpFailed { from, why } => {
-                write!(f, "nothing could be taken from node {from}: {why}")
-            }
-            Self::Lost { loss, file } => write!(f, "lost with the cut: {loss}; kept in {file}"),
-            Self::Replaced { loss } => write!(
-                f,
-                "the snapshot replaces what this node did not know as committed, and the group may have: {loss}; kept in quarantine/"
-            ),
-            Self::SnapshotFetched { from, position } => write!(
-                f,
-                "the log that this node needs has left the others: the snapshot at {position} is taken from node {from}"
-            ),
-            Self::GenerationLeft { from, to } => write!(
-                f,
-                "this node leaves generation {from} for {to}, which a person opened: it observes until it is promoted"
-            ),
-            Self::KeepsLog { position, sequence, bound } => write!(
-                f,
-                "the group went on without entries behind {sequence}, at position {position}; up to {bound} this node may have told \
-                 clients that they are committed: it does not follow until they are given up (quorate recover --discard)"
-            ),
-            _ => self.tell_of_the_disk(f),
+/// Displays an amount of free disk space that may be unknown.
+struct Free(Option<u64>);
+
+impl fmt::Display for Free {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            Some(bytes) => write!(f, "{bytes} bytes free"),
+            None => write!(f, "free space unknown"),
         }
     }
-}
-
-fn updated(
-    f: &mut fmt::Formatter<'_>,
-    control: GroupControl,
-    before: u64,
-    now: &InForce,
-) -> fmt::Result {
-    let (name, value, before) = (control.name(), control.text(now.value), control.text(before));
-    write!(f, "{name} is {value} from entry {} on, it was {before}", now.sequence)?;
-    if now.by.bytes().is_empty() { Ok(()) } else { write!(f, "; {} changed it", now.by) }
-}
-
-fn may_not_lead(f: &mut fmt::Formatter<'_>, stateless: bool) -> fmt::Result {
-    let why = if stateless {
-        "has no state, and other nodes have"
-    } else {
-        "may have forgotten what it promised (power loss in memory)"
-    };
-    write!(f, "this node {why}: without a leader it takes every voter to elect one")
 }
 
 impl fmt::Display for IntruderReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unknown => write!(f, "is not on the member list, or not there"),
+            Self::Unknown => write!(f, "is not on the member list, or not at this address"),
             Self::Constant(difference) => write!(f, "has {difference}"),
             Self::Generation { theirs, ours } => {
-                write!(f, "lives in generation {theirs}, this node in {ours}")
+                write!(f, "is in generation {theirs}, but this node is in {ours}")
             }
         }
     }
@@ -527,28 +573,30 @@ impl fmt::Display for IntruderReason {
 
 impl fmt::Display for CatchUpFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Silent => write!(f, "it is silent"),
-            Self::NoRoom => write!(f, "this node has no room for it: its disk is full or slow"),
-            Self::NothingMore => write!(f, "it has no more than this node"),
-            Self::Gone => write!(f, "the log that is needed has left it"),
-            Self::Damaged => write!(f, "its snapshot is damaged"),
-            Self::OtherGeneration => write!(
-                f,
-                "the log that is here is of another generation, and where the two part has left one of them"
-            ),
-            Self::Refused => write!(f, "its log does not fit this one"),
-        }
+        f.write_str(match self {
+            Self::Silent => "no response. Check its catch_up address and the firewall",
+            Self::NoRoom => "this node cannot write the data, because its disk is full or slow",
+            Self::NothingMore => "that node has nothing newer than this node",
+            Self::Gone => "that node has purged the needed entries",
+            Self::Damaged => "that node's snapshot is corrupt",
+            Self::OtherGeneration => {
+                "this node's log is from another generation, and retention has deleted the point \
+                 where the logs diverge. Stop the node and run `quorate recover --discard --all`"
+            }
+            Self::Refused => "the two logs are incompatible",
+        })
     }
 }
 
 impl fmt::Display for TransferFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Behind { bytes } => write!(f, "it is {bytes} bytes behind"),
-            Self::TooSlow => write!(f, "it did not take over in time; this node leads on"),
-            Self::LostQuorum => write!(f, "this node lost its quorum meanwhile"),
-            Self::AnotherLeads { node } => write!(f, "node {node} leads"),
+            Self::Behind { bytes } => write!(f, "the target is {bytes} bytes behind"),
+            Self::TooSlow => {
+                write!(f, "the target did not take over in time; this node remains leader")
+            }
+            Self::LostQuorum => write!(f, "this node lost its quorum during the transfer"),
+            Self::AnotherLeads { node } => write!(f, "node {node} became leader"),
         }
     }
 }

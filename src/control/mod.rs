@@ -12,6 +12,7 @@ pub mod controls;
 pub mod disk;
 pub mod election;
 pub mod event;
+pub mod event_code;
 pub mod hashes;
 pub mod holdings;
 pub mod lane;

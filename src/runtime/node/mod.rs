@@ -23,6 +23,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
+use crossbeam_channel::Receiver;
+
 use self::control::{Ended, SourceError};
 use self::maintenance::snapshots::{damaged, describe};
 pub use self::open::OWN_NAMES;
@@ -51,7 +53,7 @@ use crate::runtime::edge::supervisor::OwnModules;
 pub use crate::runtime::names::address_book::MARKER_NAMES;
 use crate::runtime::security::certificates::CertificateFileError;
 use crate::runtime::security::key_file::KeyFileError;
-use crate::runtime::telemetry::event_sink::EventSink;
+use crate::runtime::telemetry::event_sink::{EventSink, NodeEvent};
 use crate::service::Service;
 use crate::session::State;
 use crate::types::{Applied, Generation, Leadership, Term};
@@ -82,6 +84,7 @@ pub struct NodeOptions {
 pub struct Node {
     stop: Arc<AtomicBool>,
     shared: Shared,
+    events: Receiver<NodeEvent>,
     control: JoinHandle<Ended>,
     others: Vec<JoinHandle<()>>,
 }
@@ -197,7 +200,7 @@ impl Node {
         let pristine = service.clone();
         let mut state = State::new(service, state_limits(settings));
         let replayed = bring_up(settings, &opened, &mut state, &mut front.events)?;
-        let shared = Arc::clone(&opened.shared);
+        let (shared, events) = (Arc::clone(&opened.shared), opened.events.clone());
         let applied = Applied(replayed.at.before.position);
         let snapshotter = Snapshotter::new(
             opened.disk.clone(),
@@ -209,13 +212,23 @@ impl Node {
         let newest = replayed.snapshot;
         let ready = Ready { opened, front, bells, state, applied, snapshotter, newest };
         let (control, others) = wire(settings, &options, ready)?.spawn(settings)?;
-        Ok(Self { stop: options.stop, shared, control, others })
+        Ok(Self { stop: options.stop, shared, events, control, others })
     }
 
     /// What the core shares: positions and counters.
     #[must_use]
     pub fn words(&self) -> &SharedWords {
         self.shared.words()
+    }
+
+    /// Returns a receiver of all the node's events since its start.
+    ///
+    /// The node never waits for the reader. Up to 1,024 unread events are kept; further ones are dropped, and
+    /// [`EventCode::EVENTS_DROPPED`](super::events::EventCode::EVENTS_DROPPED) later reports how many. All receivers share one
+    /// queue, so each event goes to one of them. The channel disconnects when the node has stopped.
+    #[must_use]
+    pub fn events(&self) -> Receiver<NodeEvent> {
+        self.events.clone()
     }
 
     /// Asks the node to stop.

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use crossbeam_channel::Receiver;
+
 use super::control::{Bell, Sources};
 use super::recovery::startup_repair::{Damaged, mend};
 use super::{MARKER_NAMES, NodeError, NodeOptions, host};
@@ -22,7 +24,10 @@ use crate::runtime::environment::{
 };
 use crate::runtime::security::key_file::NUMBERS_NAME;
 use crate::runtime::security::key_reload::KeyDesk;
-use crate::runtime::telemetry::event_sink::{EVENTS_ASIDE_NAME, EVENTS_NAME, EventSink};
+use crate::runtime::telemetry::event_queue::EventQueue;
+use crate::runtime::telemetry::event_sink::{
+    EVENTS_ASIDE_NAME, EVENTS_NAME, EventSink, NodeEvent, Outputs,
+};
 use crate::types::{CutEpoch, Incarnation, Position};
 
 /// What a node puts into its data directory besides its log and state; folders end in `/`.
@@ -50,6 +55,9 @@ pub(super) struct Opened<E: Storage> {
     pub(super) store: Arc<NodeStateStore<FileOf<E>>>,
     pub(super) recovered: Recovered<MemoryOf<E>, ViewOf<E>>,
     pub(super) shared: Shared,
+    outputs: Outputs,
+    /// The embedding program's end of `outputs`.
+    pub(crate) events: Receiver<NodeEvent>,
     warnings: Vec<String>,
     /// It has never started before, as far as its data directory tells.
     created: bool,
@@ -82,12 +90,14 @@ impl<E: Environment> Opened<E> {
         let incoming = IncomingSettings::new(settings.group.id, settings.group.segment_bytes);
         let epoch = store.state().map_or(CutEpoch(0), |state| state.cut_epoch());
         let installed = install(&disk, &incoming, epoch).map_err(host("installing a snapshot"))?;
+        let (queue, events) = EventQueue::new();
+        let outputs = Outputs { quiet: options.quiet, queue };
         let mut recovered = recover_with_rollback(&disk, &mut hot, &recovery, &store, boot);
         if let Err(RecoveryError::Damage { ranges, certain }) = &recovered {
             let state = store.state();
             let generation = state.map(|state| state.leadership.generation).unwrap_or_default();
             let damaged = Damaged { ranges, certain: *certain, generation };
-            if mend(storage, settings, options, &disk, &damaged)? {
+            if mend(storage, settings, options, &outputs, &disk, &damaged)? {
                 recovered = recover_with_rollback(&disk, &mut hot, &recovery, &store, boot);
             }
         }
@@ -104,6 +114,8 @@ impl<E: Environment> Opened<E> {
             store: Arc::new(store),
             recovered,
             shared,
+            outputs,
+            events,
             warnings,
             created,
             installed,
@@ -172,8 +184,7 @@ impl<E: Environment> Front<E> {
         let mut network = environment.network(settings, core_waker)?;
         let (keys, guard) = KeyDesk::open(settings, &options.reload)?;
         let guarded = network.set_guard(guard);
-        let mut events = EventSink::open(&settings.node.data_dir, settings.node.id, options.quiet)
-            .map_err(host("opening the file of events"))?;
+        let mut events = opened.outputs.open(settings).map_err(host("cannot open events.jsonl"))?;
         if let Some(listener) = &options.listener {
             events.listen(listener.clone());
         }

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use super::event_sink::{EVENTS_ASIDE_NAME, EVENTS_NAME};
+use crate::io::host_files::{EVENTS_ASIDE_NAME, EVENTS_NAME};
 use crate::io::ownership::Owner;
 
 /// Size above which the file is rotated, in bytes.

@@ -1,22 +1,27 @@
-//! Publishes events: as text on stderr, as JSON in `events.jsonl`, and to a listener in the same process.
+//! A node's events, and the sink that publishes them to stderr, `events.jsonl`, the embedding program and `tracing`.
 //!
-//! Writer threads do the I/O, so a stalled output costs lines and never blocks the caller.
+//! Every output has a bounded queue, so a stalled output loses events and never blocks the node.
 
 use std::io;
 use std::path::Path;
 use std::time::{Instant, SystemTime};
 
 use crossbeam_channel::{Sender, TrySendError};
-use jiff::Timestamp;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::event_file::EventFile;
+use super::event_queue::EventQueue;
 use super::line_writer::{FLUSH_TIMEOUT, LineWriter};
+pub use super::node_event::{NodeEvent, loss_json};
+use super::node_event::{control_fields, repair_fields};
 use crate::control::event::Event;
-use crate::frame::loss::Loss;
+pub use crate::control::event_code::{EventCode, EventInfo, Severity};
+use crate::control::repair::RepairEvent;
 use crate::io::host_files;
 use crate::link::Shared;
+use crate::runtime::config::Settings;
 use crate::runtime::terminal::stderr_writer;
+use crate::text::escape;
 use crate::types::{NodeId, Position, Sequence};
 
 /// The event file in a data directory.
@@ -24,15 +29,35 @@ pub const EVENTS_NAME: &str = host_files::EVENTS_NAME;
 /// The previous event file, after the node has rotated it.
 pub const EVENTS_ASIDE_NAME: &str = host_files::EVENTS_ASIDE_NAME;
 
+/// Where a starting node sends its events, in addition to the event file.
+#[derive(Debug)]
+pub(crate) struct Outputs {
+    /// Nothing is written to stderr.
+    pub(crate) quiet: bool,
+    pub(crate) queue: EventQueue,
+}
+
+impl Outputs {
+    pub(crate) fn open(&self, settings: &Settings) -> io::Result<EventSink> {
+        let mut sink = EventSink::open(&settings.node.data_dir, settings.node.id, self.quiet)?;
+        sink.queue = Some(self.queue.clone());
+        Ok(sink)
+    }
+}
+
 /// Publishes the events of one node. Dropping it waits up to two seconds for queued lines to be written.
+#[doc(hidden)]
 #[derive(Debug)]
 pub struct EventSink {
     node: NodeId,
     /// `None` if the node is quiet.
     stderr: Option<LineWriter>,
     file: LineWriter,
+    /// `None` without the feature `tracing`.
+    tracing: Option<LineWriter<NodeEvent>>,
+    queue: Option<EventQueue>,
     listener: Option<Sender<Event>>,
-    counted: Option<Shared>,
+    counters: Option<Shared>,
 }
 
 impl EventSink {
@@ -44,25 +69,131 @@ impl EventSink {
         let mut file = EventFile::open(data_dir)?;
         let file = LineWriter::spawn("quorate-events", move |line| file.append(line))?;
         let stderr = (!quiet).then(stderr_writer).transpose()?;
-        Ok(Self { node, stderr, file, listener: None, counted: None })
+        #[cfg(feature = "tracing")]
+        let tracing = Some(LineWriter::spawn_for("quorate-tracing", None, |event: &NodeEvent| {
+            event.trace();
+            Ok(())
+        })?);
+        #[cfg(not(feature = "tracing"))]
+        let tracing = None;
+        Ok(Self { node, stderr, file, tracing, queue: None, listener: None, counters: None })
     }
 
-    /// Reports lines that an output has dropped, once that output works again.
-    pub(crate) fn report_dropped(&mut self) {
-        let stderr = self.stderr.as_ref().and_then(LineWriter::take_dropped);
-        for (output, dropped) in [("stderr", stderr), (EVENTS_NAME, self.file.take_dropped())] {
-            let Some(dropped) = dropped else { continue };
-            let text = format!("dropped {dropped} events because {output} was blocked or failing");
-            self.write(1240, &text, json!({"output": output, "dropped": dropped}));
+    /// Also counts events by code on the node's page of counters.
+    pub fn count_in(&mut self, shared: Shared) {
+        self.counters = Some(shared);
+    }
+
+    /// Also sends the events passed to [`EventSink::event`] to `listener`, unless it is full.
+    pub fn listen(&mut self, listener: Sender<Event>) {
+        self.listener = Some(listener);
+    }
+
+    /// Publishes an event with the catalogue's severity. `fields` is a JSON object with the values in `text`.
+    pub(crate) fn emit(&mut self, code: EventCode, text: impl Into<String>, fields: Value) {
+        let severity = code.info().map_or(Severity::Info, |info| info.severity);
+        self.emit_as(severity, code, text, fields);
+    }
+
+    /// Publishes an event whose severity differs from the catalogue's.
+    pub(crate) fn emit_as(
+        &mut self,
+        severity: Severity,
+        code: EventCode,
+        text: impl Into<String>,
+        fields: Value,
+    ) {
+        let fields = if let Value::Object(fields) = fields { fields } else { Map::new() };
+        let (time, node, text) = (SystemTime::now(), self.node, text.into());
+        let event = NodeEvent { time, node, code, severity, text, fields };
+        if let Some(shared) = &self.counters {
+            let ns = u64::try_from(event.timestamp().as_nanosecond()).unwrap_or(0);
+            shared.words().count_event(code.number(), ns, &event.text);
+        }
+        if let Some(stderr) = &self.stderr {
+            stderr.push(format!("{event}\n"));
+        }
+        self.file.push(format!("{}\n", escape::json(&event.to_json().to_string())));
+        if let Some(tracing) = &self.tracing {
+            tracing.push(event.clone());
+        }
+        if let Some(queue) = &self.queue {
+            queue.push(event);
         }
     }
 
-    /// Waits, with a timeout, until both outputs have written their queued lines.
+    /// Publishes an event of the election, catch-up or disk state machine.
+    pub fn event(&mut self, event: &Event) {
+        let (code, text) = (event.event_code(), event.text().to_string());
+        if let Event::PossiblyCommitted { .. } = event {
+            self.emit_as(Severity::Error, code, text, control_fields(event));
+        } else {
+            self.emit(code, text, control_fields(event));
+        }
+        if let Some(listener) = &self.listener
+            && let Err(TrySendError::Disconnected(_)) = listener.try_send(event.clone())
+        {
+            self.listener = None;
+        }
+    }
+
+    /// Publishes an event of the repair state machine.
+    pub(crate) fn repair(&mut self, event: &RepairEvent) {
+        self.emit(EventCode::new(event.code()), event.to_string(), repair_fields(event));
+    }
+
+    /// Publishes the audit record of an admin command and its answer.
+    pub fn order(&mut self, who: &str, order: &str, answer: &Value) {
+        // Programs read `outcome`, so its values are fixed.
+        let (outcome, result) = match answer["error"].as_str() {
+            Some(why) => (format!("refused: {why}"), None),
+            None if answer["relayed"].is_u64() => {
+                ("passed on to the leader".to_owned(), Some("forwarded to the leader"))
+            }
+            None => ("taken".to_owned(), Some("accepted")),
+        };
+        let text = format!("{who} sent admin command {order:?}: {}", result.unwrap_or(&outcome));
+        let fields = json!({"who": who, "order": order, "outcome": outcome});
+        self.emit(EventCode::ADMIN_COMMAND, text, fields);
+    }
+
+    /// Publishes that the whole group stops after this entry.
+    pub fn group_stops(&mut self, position: Position, sequence: Sequence) {
+        let text = format!("the group stops after entry {sequence}, at position {position}");
+        let fields = json!({"position": position.0, "entry": sequence.0});
+        self.emit(EventCode::GROUP_STOPPED, text, fields);
+    }
+
+    /// Publishes an event of the calling program, without fields.
+    pub fn line(&mut self, code: u16, text: &str) {
+        let code = EventCode::new(code);
+        self.emit(code, text.strip_prefix(&format!("{code} ")).unwrap_or(text), Value::Null);
+    }
+
+    /// Reports the events that an output has dropped, once that output works again.
+    pub(crate) fn report_dropped(&mut self) {
+        for (output, dropped) in [
+            ("stderr", self.stderr.as_ref().and_then(LineWriter::take_dropped)),
+            (EVENTS_NAME, self.file.take_dropped()),
+            ("tracing", self.tracing.as_ref().and_then(LineWriter::take_dropped)),
+            ("node_events", self.queue.as_ref().and_then(EventQueue::take_dropped)),
+        ] {
+            let Some(dropped) = dropped else { continue };
+            let text = format!("dropped {dropped} events because {output} was blocked or failing");
+            let fields = json!({"output": output, "dropped": dropped});
+            self.emit(EventCode::EVENTS_DROPPED, text, fields);
+        }
+    }
+
+    /// Waits, with a timeout, until the writer threads have written their queued events.
     pub(crate) fn flush(&self) {
         let deadline = Instant::now() + FLUSH_TIMEOUT;
         self.file.flush(deadline);
         if let Some(stderr) = &self.stderr {
             stderr.flush(deadline);
+        }
+        if let Some(tracing) = &self.tracing {
+            tracing.flush(deadline);
         }
     }
 
@@ -72,69 +203,6 @@ impl EventSink {
             |writer: &LineWriter| json!({"pending": writer.pending(), "dropped": writer.dropped()});
         json!({"file": of(&self.file), "stderr": self.stderr.as_ref().map(of)})
     }
-
-    /// Also counts every event by its kind among the words that the node shares.
-    pub fn count_in(&mut self, shared: Shared) {
-        self.counted = Some(shared);
-    }
-
-    /// Also hands every event to `listener`; one that does not keep up misses some.
-    pub fn listen(&mut self, listener: Sender<Event>) {
-        self.listener = Some(listener);
-    }
-
-    /// Takes an event.
-    pub fn event(&mut self, event: &Event) {
-        self.write(event.code(), &event.to_string(), details(event));
-        if let Some(listener) = &self.listener
-            && let Err(TrySendError::Disconnected(_)) = listener.try_send(event.clone())
-        {
-            self.listener = None;
-        }
-    }
-
-    /// Takes an order that a person gave, and what the node answered.
-    pub fn order(&mut self, who: &str, order: &str, answer: &Value) {
-        let outcome = match answer["error"].as_str() {
-            Some(why) => format!("refused: {why}"),
-            None if answer["relayed"].is_u64() => "passed on to the leader".to_owned(),
-            None => "taken".to_owned(),
-        };
-        let text = format!("{who} ordered {order:?}: {outcome}");
-        self.write(1140, &text, json!({"who": who, "order": order, "outcome": outcome}));
-    }
-
-    /// Takes it that this node ends with its group, behind this entry.
-    pub fn group_stops(&mut self, position: Position, sequence: Sequence) {
-        let text = format!("the group stops at position {position}, behind entry {sequence}");
-        self.write(1124, &text, json!({"position": position.0, "entry": sequence.0}));
-    }
-
-    /// Takes a line of its own: what the host refused, how the node started and stopped.
-    pub fn line(&mut self, code: u16, text: &str) {
-        self.write(code, text, Value::Null);
-    }
-
-    /// Writes a line; `details` say again, for programs, what stands in the text.
-    fn write(&mut self, code: u16, text: &str, details: Value) {
-        let time = Timestamp::try_from(SystemTime::now()).unwrap_or_default();
-        // Its code has a place of its own there.
-        let told = text.strip_prefix(&format!("Q-{code} ")).unwrap_or(text);
-        if let Some(shared) = &self.counted {
-            let ns = u64::try_from(time.as_nanosecond()).unwrap_or(0);
-            shared.words().count_event(code, ns, told);
-        }
-        if let Some(stderr) = &self.stderr {
-            stderr.push(format!("{time:.3} node {} Q-{code} {told}\n", self.node));
-        }
-        let mut object = json!({
-            "time": time.to_string(), "node": self.node.0, "code": format!("Q-{code}"), "text": told,
-        });
-        if !details.is_null() {
-            object["details"] = details;
-        }
-        self.file.push(format!("{object}\n"));
-    }
 }
 
 impl Drop for EventSink {
@@ -143,30 +211,46 @@ impl Drop for EventSink {
     }
 }
 
-/// What an event says, for programs, where there is more than a line to it.
-fn details(event: &Event) -> Value {
-    let (loss, file) = match event {
-        Event::Lost { loss, file } => (loss, file.as_str()),
-        Event::Replaced { loss } => (loss, "quarantine/"),
-        _ => return Value::Null,
-    };
-    let mut details = loss_json(loss);
-    details["file"] = file.into();
-    details
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-/// What was cut, as events and `quorate-log loss` tell it.
-#[must_use]
-pub fn loss_json(loss: &Loss) -> Value {
-    let sessions: Vec<_> = loss
-        .sessions
-        .iter()
-        .map(|(session, commands)| json!({"session": session.0, "commands": commands}))
-        .collect();
-    json!({
-        "entries": loss.entries, "first": loss.sequences.map(|(first, _)| first.0),
-        "last": loss.sequences.map(|(_, last)| last.0), "bytes": loss.bytes,
-        "commands": loss.commands(), "sessions": sessions,
-        "promised_entries": loss.promised_entries,
-    })
+    #[test]
+    fn full_queue_drops_events_and_reports_the_count_once_it_is_read() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut sink = EventSink::open(directory.path(), NodeId(2), true).unwrap();
+        let (queue, events) = EventQueue::new();
+        sink.queue = Some(queue);
+        let capacity = events.capacity().unwrap();
+        for number in 0..capacity + 7 {
+            sink.emit(EventCode::SNAPSHOT_TAKEN, "taken", json!({"number": number}));
+        }
+        sink.report_dropped();
+        let numbers: Vec<_> =
+            events.try_iter().map(|event| event.fields["number"].clone()).collect();
+        assert_eq!(numbers, (0..capacity).collect::<Vec<_>>());
+        sink.report_dropped();
+        sink.report_dropped();
+        let reports: Vec<_> =
+            events.try_iter().map(|event| (event.code, event.fields.into())).collect();
+        let fields = json!({"output": "node_events", "dropped": 7});
+        assert_eq!(reports, [(EventCode::EVENTS_DROPPED, fields)]);
+    }
+
+    #[test]
+    fn acknowledged_loss_is_an_error_and_a_torn_write_is_a_warning() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut sink = EventSink::open(directory.path(), NodeId(2), true).unwrap();
+        sink.line(1104, "Q-1104 torn");
+        sink.event(&Event::PossiblyCommitted { bytes: 96 });
+        drop(sink);
+        let lines = std::fs::read_to_string(directory.path().join(EVENTS_NAME)).unwrap();
+        let lines: Vec<Value> =
+            lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+        let time = &lines[0]["time"];
+        let torn = json!({"time": time, "node": 2, "code": "Q-1104", "text": "torn", "severity": "warning"});
+        assert_eq!(lines[0].to_string(), torn.to_string());
+        assert_eq!((&lines[1]["code"], &lines[1]["severity"]), (&json!("Q-1104"), &json!("error")));
+        assert_eq!(lines[1]["details"], json!({"promised_bytes": 96}));
+    }
 }

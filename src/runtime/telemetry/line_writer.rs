@@ -18,8 +18,8 @@ const STACK_BYTES: usize = 256 * 1024;
 
 /// A handle to a writer thread. The thread ends when all handles are dropped and the queue is empty.
 #[derive(Clone, Debug)]
-pub(crate) struct LineWriter {
-    queue: Sender<String>,
+pub(crate) struct LineWriter<T = String> {
+    queue: Sender<T>,
     progress: Arc<Progress>,
 }
 
@@ -45,10 +45,22 @@ impl LineWriter {
         name: &str,
         mut write: impl FnMut(&str) -> io::Result<()> + Send + 'static,
     ) -> io::Result<Self> {
-        let (queue, lines) = bounded::<String>(QUEUE_LINES);
+        Self::spawn_for(name, Some(STACK_BYTES), move |line| write(line))
+    }
+}
+
+impl<T: Send + 'static> LineWriter<T> {
+    /// As [`LineWriter::spawn`], for any record type. `None` selects the default stack size.
+    pub(crate) fn spawn_for(
+        name: &str,
+        stack_bytes: Option<usize>,
+        mut write: impl FnMut(&T) -> io::Result<()> + Send + 'static,
+    ) -> io::Result<Self> {
+        let (queue, lines) = bounded::<T>(QUEUE_LINES);
         let progress = Arc::new(Progress::default());
         let shared = Arc::clone(&progress);
-        thread::Builder::new().name(name.to_owned()).stack_size(STACK_BYTES).spawn(move || {
+        let builder = thread::Builder::new().name(name.to_owned());
+        stack_bytes.into_iter().fold(builder, thread::Builder::stack_size).spawn(move || {
             for line in lines {
                 let failed = write(&line).is_err();
                 shared.failing.store(failed, Ordering::Relaxed);
@@ -61,7 +73,7 @@ impl LineWriter {
     }
 
     /// Queues a line, or drops it if the queue is full. Never blocks.
-    pub(crate) fn push(&self, line: String) {
+    pub(crate) fn push(&self, line: T) {
         let Progress { queued, dropped, .. } = &*self.progress;
         let counter = if self.queue.try_send(line).is_ok() { queued } else { dropped };
         counter.fetch_add(1, Ordering::Relaxed);

@@ -228,7 +228,7 @@ impl RepairDesk {
                     asked.push((to, CarrierOrder::AskForRepair(to, request)));
                 }
                 RepairOutput::Ask(to, request) => asked.push((to, CarrierOrder::Ask(to, request))),
-                RepairOutput::Event(event) => events.line(event.code(), &event.to_string()),
+                RepairOutput::Event(event) => events.repair(&event),
             }
         }
         asked

@@ -30,7 +30,7 @@ use crate::runtime::node::catch_up::transport::{
 use crate::runtime::node::open::recovery;
 use crate::runtime::node::settings::{carrier_settings, mender, repairs_machine};
 use crate::runtime::node::{NodeError, NodeOptions, host};
-use crate::runtime::telemetry::event_sink::EventSink;
+use crate::runtime::telemetry::event_sink::{EventSink, Outputs};
 use crate::types::{Generation, NodeId};
 
 /// Sleep when there is nothing to do.
@@ -50,6 +50,7 @@ pub(crate) fn mend<E: Environment>(
     environment: &E,
     settings: &Settings,
     options: &NodeOptions,
+    outputs: &Outputs,
     disk: &E::Disk,
     damaged: &Damaged<'_>,
 ) -> Result<bool, NodeError> {
@@ -59,8 +60,7 @@ pub(crate) fn mend<E: Environment>(
         return Ok(false);
     };
     let Some(mut net) = environment.catch_up(settings)? else { return Ok(false) };
-    let mut events = EventSink::open(&settings.node.data_dir, settings.node.id, options.quiet)
-        .map_err(host("opening the file of events"))?;
+    let mut events = outputs.open(settings).map_err(host("cannot open events.jsonl"))?;
     for range in ranges {
         events.line(1170, &format!("damage: {range}"));
     }
@@ -143,7 +143,7 @@ fn drive<D: Disk + Clone>(
             match output {
                 RepairOutput::Order(order) => worker.obey(order),
                 RepairOutput::Ask(to, request) => ask(link, to, request),
-                RepairOutput::Event(event) => events.line(event.code(), &event.to_string()),
+                RepairOutput::Event(event) => events.repair(&event),
             }
         }
         match progress {

@@ -1,0 +1,361 @@
+//! The catalogue of event codes. The table in `docs/reference/events.md` is generated from it.
+//!
+//! Q-1001 to Q-1015 correspond to the messages HA-1001 to HA-1015 of Qpid Broker-J.
+
+use core::fmt;
+
+/// How urgently an event needs an operator's attention.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[non_exhaustive]
+pub enum Severity {
+    /// Normal operation.
+    Info,
+    /// The node works, but is degraded or has worked around a fault.
+    Warning,
+    /// The node cannot do its job, or data is corrupt or may be lost.
+    Error,
+}
+
+impl Severity {
+    /// `info`, `warning` or `error`, as in `events.jsonl`.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Info => "info",
+            Self::Warning => "warning",
+            Self::Error => "error",
+        }
+    }
+}
+
+impl fmt::Display for Severity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.name())
+    }
+}
+
+/// The stable code of an event, displayed as `Q-1170`. The constants can be used as patterns.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct EventCode(u16);
+
+/// One entry of [`EventCode::CATALOGUE`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct EventInfo {
+    /// The code that this entry describes.
+    pub code: EventCode,
+    /// The name of the code's constant, such as `CORRUPTION_FOUND`.
+    pub name: &'static str,
+    /// The usual severity. `meaning` says when an event has another one.
+    pub severity: Severity,
+    /// What happened, in Markdown.
+    pub meaning: &'static str,
+    /// What an operator should do, in Markdown. Empty if no action is needed.
+    pub action: &'static str,
+}
+
+impl EventCode {
+    /// The code with this number, whether or not this version knows it.
+    #[must_use]
+    pub const fn new(number: u16) -> Self {
+        Self(number)
+    }
+
+    /// The number after `Q-`.
+    #[must_use]
+    pub const fn number(self) -> u16 {
+        self.0
+    }
+
+    /// The catalogue entry, or `None` for a code that this version does not know.
+    #[must_use]
+    pub fn info(self) -> Option<&'static EventInfo> {
+        Self::CATALOGUE.iter().find(|info| info.code == self)
+    }
+}
+
+impl fmt::Display for EventCode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Q-{}", self.0)
+    }
+}
+
+macro_rules! catalogue {
+    ($($number:literal $name:ident $severity:ident $meaning:literal $action:literal,)*) => {
+        impl EventCode {
+            $(
+                #[doc = concat!("Q-", $number, ": ", $meaning)]
+                pub const $name: Self = Self($number);
+            )*
+
+            /// Every code, in ascending order.
+            pub const CATALOGUE: &'static [EventInfo] = &[$(EventInfo {
+                code: Self::$name,
+                name: stringify!($name),
+                severity: Severity::$severity,
+                meaning: $meaning,
+                action: $action,
+            }),*];
+        }
+    };
+}
+
+catalogue! {
+    1001 NODE_CREATED Info
+        "The node started with an empty data directory."
+        "None if the node is new or was emptied on purpose. It votes once a leader admits it.",
+    1002 NODE_REMOVED Warning
+        "This node was removed from the group. Its `standing` is `removed`."
+        "Stop the node.",
+    1003 MEMBER_ADDED Info "A node was added to the member list." "",
+    1004 MEMBER_REMOVED Info
+        "A node was removed from the member list."
+        "Stop that node if it still runs.",
+    1005 MEMBER_REACHABLE Info "A member is reachable." "",
+    1006 MEMBER_UNREACHABLE Warning
+        "A member stopped responding."
+        "Check that node and the network path to it.",
+    1007 TRANSFER_STARTED Info
+        "A leadership transfer started: on command, by priority failback, or because the leader's disk is unhealthy. Q-1115 or Q-1116 follows."
+        "",
+    1008 PEER_REJECTED Warning
+        "A peer is not a member at its address, is in another generation, or has a different `[group]` or `[[members]]` setting. Its messages are ignored."
+        "Compare the named key on both nodes, or stop the unknown node.",
+    1009 QUORUM_LOST Error
+        "The leader lost its quorum and stepped down. Commands are refused with `NO_QUORUM`."
+        "Bring the missing voters back. No committed entry was lost.",
+    1010 ROLE_CHANGED Info "This node became leader or follower." "",
+    1012 PRIORITY_CHANGED Info "A member's priority changed." "",
+    1014 LOG_TRUNCATED Warning
+        "Entries that conflict with the leader's log were truncated and saved in `quarantine/`."
+        "None, unless Q-1104 follows.",
+    1015 SETTING_CHANGED Info "A cluster setting was changed with `quorate set`." "",
+    1101 QUORUM_REACHED Info "The leader has a quorum." "",
+    1102 CATCH_UP_NEEDED Info
+        "This node needs entries that the leader no longer holds in memory. It catches up over TCP."
+        "If it recurs on a running node, the node is too slow or often disconnected.",
+    1103 LOG_DIVERGED Error
+        "This node's log contradicts the leader's at a committed position. The node does not follow."
+        "Keep both logs and report it. This is a bug, or the files were modified.",
+    1104 TAIL_DISCARDED Warning
+        "At start: a torn write at the end of the log was truncated. Later, as an error: truncated entries had been acknowledged and may have been committed."
+        "None for a torn write. Otherwise run `quorate-log dump` on the quarantined file and compare it with the replies that clients received.",
+    1105 STATE_HASH_MISMATCH Error
+        "This node's state hash differs from the majority's. The node halts."
+        "The service is not deterministic, or memory is faulty. Keep the data directory and find the cause before restarting.",
+    1106 NO_MAJORITY_STATE Error
+        "No majority agrees on the state hash. Every node halts."
+        "As for Q-1105. Roll the service back to its previous version.",
+    1107 DISK_FAILED Error
+        "A write or sync failed. The node stops acknowledging and exits with code 3."
+        "Repair the disk and restart the node. A failed sync is never retried; recovery rewrites the unsynced data.",
+    1108 SEGMENT_ALLOCATION_FAILED Error
+        "The next log segment cannot be allocated. Commands are rejected once the log reaches it."
+        "Free space in `node.data_dir` or `node.hot_dir`.",
+    1109 SEGMENT_ALLOCATION_RESUMED Info "Log segments can be allocated again." "",
+    1110 FOREIGN_DATAGRAMS Warning
+        "The data port receives datagrams of another group or protocol version. They are counted and ignored."
+        "Give each group its own addresses and multicast group.",
+    1111 BAD_FRAME Warning
+        "A received frame failed its checksum and is requested again."
+        "If it recurs, check the network cards and memory of both hosts.",
+    1112 NODE_RECOVERING Warning
+        "This node may have lost acknowledged entries: it has no state while others do, or lost power at durability `memory`. It waits for a leader to readmit it."
+        "If there is no leader, start all voters.",
+    1113 GROUP_BOOTSTRAPPED Info "The group was bootstrapped." "",
+    1114 CLOCK_JUMPED Warning "The wall clock jumped." "Check the host's time synchronization.",
+    1115 TRANSFER_COMPLETED Info "A leadership transfer completed." "",
+    1116 TRANSFER_FAILED Warning
+        "A leadership transfer failed."
+        "Retry when the target has caught up.",
+    1117 NODE_READMITTED Info "This node was readmitted as a voter." "",
+    1118 LOG_SYNC_STARTED Info
+        "A node that cannot become leader has the newest log. This node copies it before the election."
+        "If it recurs, check that the nodes reach each other at `members.*.catch_up`.",
+    1119 CATCH_UP_STARTED Info
+        "This node started to copy the log from another node. Meanwhile it does not count towards commit."
+        "",
+    1120 CATCH_UP_COMPLETED Info "This node caught up and follows the leader's stream again." "",
+    1121 CATCH_UP_FAILED Warning
+        "Catch-up from one node failed and is retried with the others. Each reason is reported once."
+        "No response: check `members.*.catch_up` and the firewall. Cannot write: check this node's disk. Other generation: stop the node and run `quorate recover --discard --all`. Incompatible logs: as for Q-1103.",
+    1122 TRUNCATION_REPORT Warning
+        "Counts the entries, commands and sessions that were truncated (Q-1014, Q-1104, Q-1184) or replaced by a snapshot (Q-1154)."
+        "If `promised_entries` is not 0, inspect the named file with `quorate-log dump`.",
+    1123 TRUNCATION_REPORT_FAILED Warning
+        "Truncated entries could not be counted."
+        "Run `quorate-log loss`.",
+    1124 GROUP_STOPPED Info "The whole group stops at the same entry." "",
+    1125 GROUP_STOP_FAILED Warning
+        "`quorate stop --group` failed and the group keeps running."
+        "Check the named node and retry.",
+    1130 SNAPSHOT_TAKEN Info "A snapshot was taken." "",
+    1131 SNAPSHOT_UNUSABLE Warning
+        "A snapshot is unusable. It is moved to `quarantine/`, and an older snapshot or the log is used."
+        "Check the disk, and replace it if this recurs.",
+    1132 SNAPSHOT_FAILED Warning
+        "A snapshot could not be taken. The node retries after 10 seconds."
+        "Free disk space, or repair the log if it is unreadable.",
+    1140 ADMIN_COMMAND Info
+        "Audit record of an admin command: the user, the command and the outcome."
+        "",
+    1141 ADMIN_DENIED Warning
+        "A user lacks the role for an admin command. Reported at most once a second."
+        "If the user should have the role, grant it in `[access]`.",
+    1143 EDGE_CONNECTED Info
+        "The edge of a location connected, and the leader decided which side owns the location."
+        "",
+    1144 MODULE_REPORT Info
+        "A module on this node started, exited, failed to start or reported its state."
+        "If it keeps exiting, read `modules/ID.log` in the data directory.",
+    1145 MEMBER_LIST Info
+        "This node uses a new member list. At start, this is the list in its log."
+        "",
+    1146 LOCATION_CHANGED Info "A location, system or module was created, changed or removed." "",
+    1147 LOCATION_OWNER_CHANGED Info
+        "A location is now owned by the group, by its edge, or briefly by neither."
+        "If the group took over, check why the edge is silent.",
+    1148 LOCATION_CONFLICT Error
+        "The group and the edge both ran a location at the same time."
+        "Run `quorate location incidents`, review what both sides did, then run `quorate location ack`.",
+    1149 EDGE_REJECTED Warning
+        "An edge or one of its clients failed authentication or is revoked. Reported at most every 10 seconds."
+        "Identify the peer, or give the edge the right secret file.",
+    1150 SEGMENTS_PURGED Info "Retention deleted old segments." "",
+    1151 ARCHIVE_FAILED Warning
+        "A segment could not be copied to `retention.archive_dir`. It is kept, and the copy is retried every 500 ms."
+        "Free space there or restore the directory. The log grows meanwhile.",
+    1152 PURGE_FAILED Warning
+        "Retention could not read or delete a file. It retries after 5 seconds."
+        "Check the disk.",
+    1153 SNAPSHOT_FETCH_STARTED Info
+        "The entries that this node needs were purged on the other nodes, so it fetches a snapshot."
+        "If this follows short outages, raise `retention.member_bytes` on all nodes.",
+    1154 SNAPSHOT_INSTALLED Info
+        "The fetched snapshot replaces this node's log, and the node restarts. Entries not known to be committed are saved in `quarantine/`."
+        "",
+    1155 SNAPSHOT_INSTALL_FAILED Error
+        "The fetched snapshot could not be installed. The node restarts and retries."
+        "Check the disk.",
+    1160 DISK_LOW Warning
+        "Free space in `node.data_dir` is below `disk.low_bytes`. A leader transfers leadership to a node with more."
+        "Free space, or enlarge the disk.",
+    1161 DISK_FULL Error
+        "Another segment would leave less than `disk.full_bytes` free. Commands are refused with `NO_SPACE` once the allocated segments are full."
+        "Free space. No restart is needed.",
+    1162 DISK_SPACE_RECOVERED Info "The disk has enough free space again." "",
+    1163 DISK_STALLED Warning
+        "No pending write became durable for `disk.stall_ms`."
+        "Check the disk. A single stall on a busy host is harmless.",
+    1164 DISK_RESUMED Info "The stalled disk completes writes again." "",
+    1165 LEADER_DISK_STALLED Warning
+        "The leader stepped down because its disk is stalled."
+        "As for Q-1163.",
+    1170 CORRUPTION_FOUND Error
+        "A stored file is corrupt. Reported once per file, with the position and the failed check."
+        "None if Q-1171 follows. Replace the disk if this recurs.",
+    1171 SEGMENT_REPAIRED Info
+        "A corrupt segment was repaired. The corrupt file is saved in `quarantine/`."
+        "",
+    1172 REPAIR_FAILED Error
+        "A corrupt segment could not be repaired. The node retries, backing off to every 5 seconds."
+        "Bring the other nodes back, or free space. If all have purged the segment, run `quorate snapshot` on another node; if this node does not start, empty its data directory. A group of one must restore a backup.",
+    1173 REPAIR_DEFERRED Info
+        "The corruption is in the newest data. The repair starts once a sync marker covers it."
+        "",
+    1174 REPAIR_DATA_MISMATCH Warning
+        "The data that a node sent for a repair does not match this log. The next node is asked."
+        "Check the disk of the named node.",
+    1175 CORRUPTION_VANISHED Warning
+        "A corrupt file reads correctly again without a repair."
+        "Check the disk, its cable and memory.",
+    1176 SEGMENT_SUPERSEDED Warning
+        "All other nodes have purged a corrupt segment, so a snapshot replaces it. It and all older segments are moved to `quarantine/`."
+        "As for Q-1170. Delete the quarantined files when you no longer need them.",
+    1180 NEW_CLUSTER_FORCED Warning
+        "An operator forced a new generation in which this node is the only voter."
+        "Start or add the other nodes, then run `quorate member promote`.",
+    1181 GENERATION_JOINED Warning
+        "This node had no leader and joins, as an observer, a generation forced on another node. A voter restarts to do so."
+        "Run `quorate member promote` once it has caught up.",
+    1182 GENERATION_CONFLICT Error
+        "The new generation lacks entries that this node may have reported as committed. The node does not follow."
+        "Decide which history to keep. `quorate recover --discard` discards this node's entries.",
+    1183 FEW_VOTERS Warning
+        "The current voters are not a majority of the configured voters. Repeated every minute."
+        "Run `quorate member promote` for the other nodes.",
+    1184 LOG_DISCARDED Warning
+        "An operator discarded this node's divergent entries or its whole log. Q-1122 follows."
+        "",
+    1185 SOLO_STARTED Warning
+        "The other voter of two is unreachable, and this node continues alone as the designated primary."
+        "Bring the other node back. It rejoins automatically.",
+    1186 SOLO_REFUSED Error
+        "This node does not continue alone, because its log shows that it may no longer be the designated primary. It checks again at doubling intervals."
+        "Bring the other node back, or run `quorate recover`.",
+    1187 RECOVERY_INTERRUPTED Error
+        "At start: `quorate recover` was interrupted on this node, which now follows no leader."
+        "Run `quorate recover` again. A designated primary does so automatically.",
+    1190 NODE_STOPPED Info
+        "The node stopped. An error if it halted or could not sync all acknowledged entries."
+        "After a halt, read the preceding events.",
+    1191 NODE_STARTED Info "The node started. The text says what recovery found." "",
+    1192 HOST_REFUSED Warning
+        "The host refused something optional: CPU pinning, a priority, locked memory, a socket buffer, space in `/dev/shm`, or writing or deleting an auxiliary file."
+        "Grant it, or remove the setting.",
+    1193 CONTROL_DATAGRAMS_DROPPED Warning
+        "The control port receives datagrams that are not from a member. Reported at most once a minute."
+        "Other group or version: as for Q-1110. Otherwise check the firewall.",
+    1194 UNAUTHENTICATED_DATAGRAMS Warning
+        "Datagrams of this group failed authentication. Reported at most once a minute."
+        "Check that all nodes and clients have the current key files.",
+    1195 KEYS_RELOADED Info
+        "The key and certificate files were reloaded. A warning if the reload failed and the old ones stay in use."
+        "After a failure, correct the file and reload again.",
+    1196 CERTIFICATE_PROBLEM Warning
+        "A catch-up connection failed its certificate check (at most once a minute per reason), or this node's certificate is invalid or expires within 30 days (once a day)."
+        "Issue a valid certificate and reload the keys.",
+    1199 POLL_FAILED Error
+        "The control thread's poll failed. The node halts."
+        "Check the host. Report it if it recurs.",
+    1200 MULTICAST_IN_USE Info "A member receives multicast, and the leader uses it." "",
+    1201 UNICAST_FALLBACK Info
+        "Multicast does not reach a member, so the leader uses unicast for it."
+        "If you expect multicast, check IGMP snooping and `transport.ttl`.",
+    1202 PATH_MTU_REDUCED Warning
+        "The path to a member drops large datagrams, so the leader sends smaller ones."
+        "Correct the MTU, or lower `transport.datagram_bytes`.",
+    1203 PATH_MTU_RESTORED Info "The path to a member carries full-size datagrams again." "",
+    1204 DATA_PATH_BLOCKED Warning
+        "A member answers control messages but does not acknowledge the log."
+        "Open the data port in both directions, and run `quorate doctor`.",
+    1205 SEND_FAILED Warning
+        "The kernel refuses to send on the data socket. The same error is repeated at most every 10 minutes."
+        "Correct the route, firewall rule or buffer limit that the error names.",
+    1206 NAME_RESOLVED Info "A member's DNS name resolves to a new address." "",
+    1207 NAME_UNRESOLVED Warning
+        "A member's DNS name does not resolve, or not to the address that the member sends from."
+        "Correct the DNS record.",
+    1208 MEMBERS_DISAGREE Warning
+        "The configuration file and the log disagree about members. The log is used."
+        "Update the file. If all addresses changed, run `quorate readdress` on each stopped node.",
+    1209 READDRESSED Info
+        "The addresses set by `quorate readdress` are in use, or have been committed."
+        "",
+    1230 DATA_ROLLED_BACK Error
+        "At start: the newest segment is missing or incomplete, or the data directory is a copy. The node may have lost acknowledged entries and is provisional."
+        "None if you moved the directory; otherwise check the disk. Without a leader, start all voters. In a group of one the missing entries are lost.",
+    1240 EVENTS_DROPPED Warning
+        "Events were dropped because an output was blocked or failing."
+        "Check the named output. The other outputs may have the events.",
+    1241 HOT_TIER_RECREATED Warning
+        "Another program emptied or removed the hot tier's directory, and the node recreated it."
+        "Exempt the directory from cleanup, and restart the node when convenient.",
+    1250 CLOCK_SKEWED Warning
+        "This host's wall clock differs from the other voters' by more than 2 s, or stepped with no voter to confirm it. It is not used for cluster time."
+        "Check the time synchronization of all hosts.",
+    1251 CLOCK_RECOVERED Info "This host's wall clock is used for cluster time again." "",
+    1252 CLUSTER_TIME_AHEAD Warning
+        "Cluster time is more than 4 s ahead of the wall clock, and stands still until the clock reaches it."
+        "Correct the clocks if they are behind.",
+}
