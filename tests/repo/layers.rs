@@ -315,7 +315,7 @@ fn flat_imports(code: &str) -> String {
     out
 }
 
-fn flatten(prefix: &str, tree: &str) -> Vec<String> {
+pub(crate) fn flatten(prefix: &str, tree: &str) -> Vec<String> {
     match tree.find('{') {
         Some(open) => {
             let prefix = format!("{prefix}{}", tree[..open].trim());

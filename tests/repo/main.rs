@@ -7,6 +7,7 @@ mod source;
 mod documents;
 mod layers;
 mod manual;
+mod runtime_layers;
 mod settings;
 mod style;
 mod tiers;

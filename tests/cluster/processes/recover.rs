@@ -1,4 +1,4 @@
-//! The worst night: a quorum is lost for good, one node goes on alone, and the others come back. As docs/OPERATIONS.md tells it.
+//! Recovery from a permanent quorum loss, following docs/how-to/recover-from-quorum-loss.md.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! What an operator meets on the worst night besides the script of docs/OPERATIONS.md, which `recover.rs` follows: orders that
+//! What an operator meets on the worst night besides the script of the manual, which `recover.rs` follows: orders that
 //! wait for a quorum, a recovery that is cut short, a damaged node that is alone, histories that must not be overwritten.
 
 use std::fs;

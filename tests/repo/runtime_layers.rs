@@ -1,0 +1,131 @@
+//! The order of the folders in `src/runtime`, and the absence of import cycles among handlers.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::layers::flatten;
+use crate::source::{Source, sources};
+
+/// The children of `runtime`. Each may import only those before it.
+const ORDER: &[&str] = &[
+    "terminal",
+    "idle",
+    "names",
+    "config",
+    "telemetry",
+    "security",
+    "environment",
+    "client",
+    "admin",
+    "edge",
+    "doctor",
+    "node",
+    "engine",
+];
+
+/// Folders of handlers. A handler may not import the folder's `mod.rs`, or a handler that imports it.
+const HANDLERS: &[&str] = &["runtime::node::control", "runtime::edge::leader"];
+
+/// The module path of a file below `src`.
+fn module_of(source: &Source) -> Vec<&str> {
+    let parts = source.path.trim_end_matches(".rs").split('/').skip(1);
+    parts.filter(|part| *part != "mod").collect()
+}
+
+/// Every `crate::` and `super::` path that the file names outside its tests, as an absolute path.
+fn imports(source: &Source) -> Vec<String> {
+    let code = source.code_without_tests();
+    let word = |c: char| c.is_alphanumeric() || c == '_' || c == ':';
+    let mut found = Vec::new();
+    for (at, _) in code.match_indices("crate::").chain(code.match_indices("super::")) {
+        if code[..at].ends_with(word) || code[..at].ends_with("(in ") {
+            continue;
+        }
+        let rest = &code[at..];
+        let end =
+            if code[..at].ends_with("use ") { rest.find(';') } else { rest.find(|c| !word(c)) };
+        for path in flatten("", &rest[..end.unwrap_or(rest.len())]) {
+            let mut absolute = module_of(source);
+            for part in path.split(" as ").next().unwrap().split("::") {
+                match part {
+                    "crate" => absolute.clear(),
+                    "super" => drop(absolute.pop()),
+                    "self" => {}
+                    _ => absolute.push(part),
+                }
+            }
+            found.push(absolute.join("::"));
+        }
+    }
+    found
+}
+
+fn upward_imports(source: &Source) -> Vec<String> {
+    let rank = |folder: &str| ORDER.iter().position(|known| *known == folder);
+    let ["runtime", folder, ..] = module_of(source)[..] else { return Vec::new() };
+    let Some(own) = rank(folder) else {
+        return vec![format!("{}: {folder} has no place in the order", source.path)];
+    };
+    // A name that is not a folder is a re-export of `runtime`, which would hide its layer.
+    let allowed = |path: &str| match path.strip_prefix("runtime::") {
+        Some(rest) => rank(rest.split("::").next().unwrap()).is_some_and(|other| other <= own),
+        None => true,
+    };
+    let wrong = imports(source).into_iter().filter(|path| !allowed(path));
+    wrong.map(|path| format!("{} imports {path}", source.path)).collect()
+}
+
+/// The files of `folder` that are on an import cycle or lead to one. `mod` imports all others.
+fn cycles(sources: &[Source], folder: &str) -> Vec<String> {
+    let child = |path: &str| {
+        Some(path.strip_prefix(folder)?.strip_prefix("::")?.split("::").next()?.to_owned())
+    };
+    let mut graph: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for source in sources {
+        if let Some(own) = child(&module_of(source).join("::")) {
+            let others = imports(source).into_iter().filter_map(|path| child(&path));
+            graph.entry(own.clone()).or_default().extend(others.filter(|other| *other != own));
+        }
+    }
+    assert!(!graph.is_empty(), "{folder} has no files");
+    // An item of `mod.rs` is never removed, so a file that imports one stays as well.
+    while let Some(leaf) = graph.iter().find(|(_, to)| to.is_empty()).map(|(file, _)| file.clone())
+    {
+        graph.remove(&leaf);
+        for to in graph.values_mut() {
+            to.remove(&leaf);
+        }
+    }
+    graph.into_iter().map(|(file, to)| format!("{file} imports {to:?}")).collect()
+}
+
+#[test]
+fn runtime_folders_import_only_lower_folders() {
+    let found: Vec<_> = sources(&["src/runtime"]).iter().flat_map(upward_imports).collect();
+    assert!(found.is_empty(), "imports against the order:\n{}", found.join("\n"));
+}
+
+#[test]
+fn handlers_have_no_import_cycles() {
+    let sources = sources(&["src/runtime"]);
+    for folder in HANDLERS {
+        let found = cycles(&sources, folder);
+        assert!(found.is_empty(), "import cycles in {folder}:\n{}", found.join("\n"));
+    }
+}
+
+#[test]
+fn upward_imports_and_cycles_are_found() {
+    let config = |text| upward_imports(&Source::of("src/runtime/config/keys.rs", text)).len();
+    assert_eq!(config("use super::value::Value;\nuse crate::runtime::names::Endpoint;"), 0);
+    assert_eq!(config("use crate::runtime::{names::Endpoint, node::Node};"), 1);
+    assert_eq!(config("fn f() -> super::super::node::Node {}"), 1);
+    assert_eq!(config("use crate::runtime::Engine;"), 1);
+
+    let handlers = |first, second| {
+        let files = [Source::of("src/x/a.rs", first), Source::of("src/x/b.rs", second)];
+        cycles(&files, "x").len()
+    };
+    assert_eq!(handlers("use super::b::B;", ""), 0);
+    assert_eq!(handlers("use super::b::B;", "use crate::x::a::A;"), 2);
+    assert_eq!(handlers("use super::Thread;", ""), 1);
+}
