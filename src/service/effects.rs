@@ -66,6 +66,7 @@ pub struct Context<'a> {
     pub session: SessionId,
     /// The client's own number for the command; 0 for a timer.
     pub client_sequence: ClientSequence,
+    version: u32,
     effects: Option<&'a RefCell<Effects>>,
 }
 
@@ -79,7 +80,17 @@ impl<'a> Context<'a> {
         session: SessionId,
         client_sequence: ClientSequence,
     ) -> Self {
-        Self { sequence, time, session, client_sequence, effects: None }
+        Self { sequence, time, session, client_sequence, version: 1, effects: None }
+    }
+    /// Sets the version that [`Context::version`] returns, for a unit test. It is 1 otherwise.
+    #[must_use]
+    pub fn with_version(self, version: u32) -> Self {
+        Self { version, ..self }
+    }
+    /// Returns the version of the service's rules that is in force at this entry.
+    #[must_use]
+    pub fn version(&self) -> u32 {
+        self.version
     }
     /// Attaches the engine's timers and event queue.
     #[doc(hidden)]

@@ -33,8 +33,11 @@ pub mod lobster;
 pub mod outbox;
 #[doc(hidden)]
 pub mod sequencer;
+mod text_form;
 #[doc(hidden)]
 pub mod timers;
+
+use core::ops::RangeInclusive;
 
 pub use book::{Book, BookLimits};
 #[doc(hidden)]
@@ -46,6 +49,7 @@ pub use effects::Effects;
 pub use hash::Fingerprint;
 pub use image::{read_words, write_words};
 pub use sequencer::Sequencer;
+pub use text_form::{MessageKind, TextForm};
 pub use timers::TIMER_RETRY_NS;
 
 pub use crate::frame::payload::batch_items;
@@ -62,10 +66,30 @@ pub use crate::frame::payload::batch_items;
 pub trait Service: Send {
     /// Returns the name by which tools choose a decoder for the commands.
     fn name(&self) -> &'static str;
-    /// Returns the version of the service's rules. It must be the same on every node. A snapshot
-    /// that was written under another version is refused.
+    /// Returns the newest version of the service's rules that this build implements. A new group
+    /// starts at this version.
     fn version(&self) -> u32 {
         1
+    }
+    /// Returns every version of the rules that this build can run. It must end at
+    /// [`Service::version`].
+    ///
+    /// The version in force is recorded in the log, and [`Context::version`] returns it. A node
+    /// stops if its build cannot run that version.
+    fn versions(&self) -> RangeInclusive<u32> {
+        self.version()..=self.version()
+    }
+    /// Reports the version in force: before the first command, before [`Service::restore`], and
+    /// before [`Service::upgrade`]. Store it if the snapshot format, the state hash or a query
+    /// depends on the version.
+    fn set_version(&mut self, _version: u32) {}
+    /// Migrates the state from version `from` to [`Context::version`], at the same log entry on
+    /// every node. The state hash may change here.
+    fn upgrade(&mut self, _context: &Context<'_>, _from: u32) {}
+    /// Returns how `send`, `query` and `tail` write this service's messages as text. By default
+    /// they treat messages as opaque bytes.
+    fn text_form(&self) -> Option<&dyn TextForm> {
+        None
     }
     /// Starts a transaction: one command, one batch or one timer.
     fn begin(&mut self);

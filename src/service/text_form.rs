@@ -1,0 +1,29 @@
+//! The text form of a service's messages, for the command line.
+
+/// Converts a service's messages to and from single lines of text. See
+/// [`Service::text_form`](super::Service::text_form).
+pub trait TextForm {
+    /// Encodes one input line as a [`MessageKind::Command`] or a [`MessageKind::Query`].
+    ///
+    /// # Errors
+    /// What is wrong with the line. The caller adds the file name and line number.
+    fn parse(&self, kind: MessageKind, line: &str) -> Result<Vec<u8>, String>;
+
+    /// Describes a message in one line. Returns `None` if the bytes are not such a message; they
+    /// are then printed as opaque bytes. The caller escapes control characters.
+    fn describe(&self, kind: MessageKind, message: &[u8]) -> Option<String>;
+}
+
+/// The kinds of messages that a client and a service exchange.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[non_exhaustive]
+pub enum MessageKind {
+    /// A command.
+    Command,
+    /// The reply to a command.
+    Reply,
+    /// A query.
+    Query,
+    /// The answer to a query.
+    Answer,
+}

@@ -1,0 +1,6 @@
+//! Groups of real processes that run a service which is not built in.
+#![allow(clippy::unwrap_used)] // a test that cannot go on has failed
+
+#[path = "../../support/group.rs"]
+#[allow(dead_code)] // other test programs use the rest
+mod group;
