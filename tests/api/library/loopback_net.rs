@@ -414,7 +414,7 @@ fn settings_that_cannot_be_are_refused_by_name() {
     let faults = FaultSettings { duplicate: -0.5, ..FaultSettings::default() };
     assert_eq!(
         error(&|settings| settings.faults = Some(faults)).to_string(),
-        "faults.duplicate is a share: it must be 0 to 1"
+        "faults.duplicate is a probability: it must be 0 to 1"
     );
 }
 

@@ -328,7 +328,7 @@ fn what_was_decided_before_the_backup_is_answered_by_the_new_group_as_it_was() {
     new.start_node_with(2, &[&old_identity]);
     let ended = new.wait_end(2);
     assert_eq!(ended.code(), Some(3));
-    assert!(new.told(2).contains("of group"), "{}", new.told(2));
+    assert!(new.told(2).contains("belongs to group"), "{}", new.told(2));
     new.stop_all();
 }
 
@@ -435,7 +435,7 @@ fn a_backup_that_is_killed_leaves_nothing_that_looks_like_one() {
         let mut fresh = Group::found(1, "echo", SMALL);
         let refused = restore(&fresh, 0, &partial(&to), &[]);
         assert_eq!(refused.status.code(), Some(2), "{}", err(&refused));
-        assert!(err(&refused).contains("cut short"), "{}", err(&refused));
+        assert!(err(&refused).contains("was interrupted"), "{}", err(&refused));
         fresh.stop_all();
     }
     backup(&group, 0, &to);

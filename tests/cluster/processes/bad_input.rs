@@ -124,7 +124,7 @@ fn two_nodes_on_one_data_folder_is_one_too_many() {
     let mut group = Group::start(1, "echo", SMALL);
     let folder = group.data(0).to_str().unwrap().to_owned();
     let output = refused(&group.nodes[0].file, &[]);
-    assert_said(&output, 3, &[&folder, "process", "runs a node with it"]);
+    assert_said(&output, 3, &[&folder, "process", "the data directory is in use"]);
     let mut caller = group.client("still there");
     assert_eq!(caller.call(b"hello").outcome, Outcome::Applied);
     caller.close();
@@ -178,7 +178,7 @@ fn damage_in_the_middle_is_refused_with_its_range_and_never_cut() {
     let before = fs::read(damaged).unwrap();
     let name = damaged.file_name().unwrap().to_str().unwrap();
     let output = refused(&group.nodes[2].file, &[]);
-    assert_said(&output, 3, &["damaged where it was durable"]);
+    assert_said(&output, 3, &["durable log entries are damaged"]);
     assert_said(&output, 3, &[name]);
     assert!(fs::read(damaged).unwrap() == before, "it is left as it is");
     let text = err(&output);

@@ -75,7 +75,7 @@ fn a_node_state_that_is_damaged_foreign_or_of_another_node_is_refused_by_name() 
     assert!(refusal(&group, 2).contains("not written by Quorate"));
     fs::copy(state(&group, 1), &path).unwrap();
     let told = refusal(&group, 2);
-    assert!(told.contains("of node 1, this is node 2"), "{told}");
+    assert!(told.contains("belongs to node 1, but node.id is 2"), "{told}");
     // The two others go on meanwhile; with its own state back it is one of them again.
     group.start_node(0);
     group.start_node(1);
@@ -98,7 +98,7 @@ fn a_node_state_of_another_group_is_refused_by_name() {
     fs::copy(state(&group, 2), &path).unwrap();
     let told = refusal(&other, 2);
     let ids = [&group, &other].map(|group| format!("{:016x}", group.nodes[2].settings.group.id.0));
-    assert!(told.contains(&format!("of group {}, this node's is {}", ids[0], ids[1])), "{told}");
+    assert!(told.contains(&format!("to group {}, but group.id is {}", ids[0], ids[1])), "{told}");
 }
 
 #[test]

@@ -43,7 +43,7 @@ fn go_on_alone(group: &mut Group, node: usize) -> Value {
     let output = group.run(node, "recover", &["--yes", "--json"]);
     let said = json_lines(&output).remove(0);
     let (why, code) = refused(group, node);
-    assert!(code == 1 && why.contains("the only voter already"), "{why}");
+    assert!(code == 1 && why.contains("already the only voter"), "{why}");
     group.start_node(node);
     assert_eq!(leader(group), node);
     said
@@ -103,11 +103,11 @@ fn a_group_that_lost_its_quorum_goes_on_with_one_node_and_is_whole_again() {
     let others: Vec<_> = (0..3).filter(|node| *node != survivor).collect();
 
     let (why, code) = refused(&group, survivor);
-    assert!(code == 2 && why.contains("runs a node"), "{why}");
+    assert!(code == 2 && why.contains("directory is in use"), "{why}");
     // One of three is lost, and the others go on.
     group.stop(survivor);
     let (why, code) = refused(&group, survivor);
-    assert!(code == 1 && why.contains("hears a leader"), "{why}");
+    assert!(code == 1 && why.contains("is in contact with a leader"), "{why}");
     // Those whom it cannot understand are not dead.
     let mut keys = Keyring::default();
     for kind in KeyKind::ALL {
@@ -117,7 +117,7 @@ fn a_group_that_lost_its_quorum_goes_on_with_one_node_and_is_whole_again() {
     write_keys(&other, &keys).unwrap();
     let other = format!("keys.file={}", other.display());
     let (why, code) = refused_with(&group, survivor, &["--set", &other]);
-    assert!(code == 1 && why.contains("is there, but gives no answer"), "{why}");
+    assert!(code == 1 && why.contains("is reachable but sends no valid answer"), "{why}");
     let before = caller.done.len();
     group.load(&mut caller, 50, 64);
     // Then those are, too, and the first one comes back.
@@ -184,7 +184,7 @@ fn what_a_former_leader_had_alone_is_cut_counted_and_kept_by_itself() {
 
     go_on_alone(&mut group, survivor);
     let (why, code) = refused(&group, other);
-    assert!(code == 1 && why.contains("hears a leader"), "{why}");
+    assert!(code == 1 && why.contains("is in contact with a leader"), "{why}");
     // Both at once: they would be a majority of the old voters.
     group.start_node_with(other, SOON);
     group.start_node_with(former, SOON);
@@ -261,12 +261,12 @@ fn a_late_node_overwrites_the_others_who_give_up_what_they_had() {
     assert!(why.contains("without entries behind ") && why.contains("; up to "), "both: {why}");
     group.stop(late);
     let (why, code) = refused_with(&group, late, &["--overwrite"]);
-    assert!(code == 1 && why.contains("stop it first"), "{why}");
+    assert!(code == 1 && why.contains("stop that group first"), "{why}");
     let (why, code) = refused_with(&group, third, &["--discard"]);
-    assert!(code == 1 && why.contains("nothing says"), "{why}");
+    assert!(code == 1 && why.contains("no divergence"), "{why}");
     group.stop(hasty);
     let (why, code) = refused_with(&group, late, &["--discard"]);
-    assert!(code == 1 && why.contains("may be all that is left"), "{why}");
+    assert!(code == 1 && why.contains("may be the only copy"), "{why}");
     let said = json_lines(&group.run(late, "recover", &["--overwrite", "--yes", "--json"]));
     assert!(said[0]["opened"].is_string(), "{said:?}");
     group.start_node(late);
@@ -303,7 +303,7 @@ fn the_site_of_all_voters_is_lost_and_two_observers_become_the_group() {
     });
     group.stop(1);
     let (why, code) = refused(&group, 1);
-    assert!(code == 1 && why.contains("is an observer: take `observer` out"), "{why}");
+    assert!(code == 1 && why.contains("remove `observer` from its"), "{why}");
     // Its own file says now that it may vote.
     let votes = ["--set", "members.1.observer=false"];
     let asked = group.run(1, "recover", &votes);

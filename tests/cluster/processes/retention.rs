@@ -446,7 +446,7 @@ fn flip(group: &Group, node: usize) {
 /// The damaged file, and the one below it, have left the last node's log, which goes on, also in another process.
 fn covered(mut group: Group, caller: &Caller) {
     let told = group.told(2);
-    assert!(told.contains("taken from node"), "{told}");
+    assert!(told.contains("supersedes it") && !told.contains("this node supersedes"), "{told}");
     assert_eq!(first(&group, 2), 2 * SEGMENT, "{told}");
     assert_eq!(bases(&group.data(2).join("quarantine")), [0, SEGMENT]);
     agree(&mut group);

@@ -265,7 +265,7 @@ fn a_node_that_nobody_can_help_refuses_by_name_and_changes_nothing() {
     assert_eq!(group.wait_end(0).code(), Some(3));
     let told = group.told(0);
     let name = file.file_name().unwrap().to_string_lossy().into_owned();
-    assert!(told.contains("damaged where it was durable") && told.contains(&name), "{told}");
+    assert!(told.contains("durable log entries are damaged") && told.contains(&name), "{told}");
     assert_eq!(payload(&file), damaged);
     flip(&file, 60_000);
     group.start_node(0);

@@ -170,7 +170,7 @@ fn shared_words_of_another_version_are_refused_by_name() {
         fs::write(group.path().join(SHARED_WORDS_FILE), page).unwrap();
         let said = SharedReader::open(group.path()).unwrap_err().to_string();
         let expected =
-            format!("shared words of format {}, this program reads 2", char::from(version));
+            format!("counters file format {}, this program reads 2", char::from(version));
         assert_eq!(said, expected);
     }
 }

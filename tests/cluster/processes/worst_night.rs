@@ -173,7 +173,7 @@ fn an_operator_repairs_a_node_that_does_not_start() {
     fs::remove_dir_all(group.hot(0)).unwrap();
     group.start_node(0);
     assert_eq!(group.wait_end(0).code(), Some(3));
-    assert!(group.told(0).contains("damaged where it was durable"), "{}", group.told(0));
+    assert!(group.told(0).contains("durable log entries are damaged"), "{}", group.told(0));
 
     let log = |args: &[&str]| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-log"));
