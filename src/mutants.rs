@@ -1,4 +1,5 @@
-//! Bugs that can be planted, to prove that those who look for them find them. None can be in a program that is shipped.
+//! Planted bugs, which prove that the simulator and the model checker detect a broken rule. Only tests and builds with the `sim`
+//! feature can enable one.
 
 /// One rule taken out.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -144,6 +145,9 @@ pub enum Mutant {
     NeverRefuse,
     /// A node that restarted answers only for what it knows as committed.
     KnownCommitOnly,
+    // The simulator plants this one. It comes last so that no discriminant changes.
+    /// The leader appends a resent command again. It is still applied once.
+    LogTwice,
 }
 
 impl Mutant {
@@ -174,6 +178,7 @@ impl Mutant {
         (Self::AcknowledgeUnmatched, "acknowledge-unmatched", &["committed_on_a_quorum"]),
         (Self::NoCheckQuorum, "no-check-quorum", &["check_quorum"]),
         (Self::ApplyTwice, "apply-twice", &["applied_twice", "logged_twice"]),
+        (Self::LogTwice, "log-twice", &["logged_twice"]),
         (Self::AnswerWithoutQuorum, "answer-without-quorum", &["linearizable"]),
         (Self::CutCommitted, "cut-committed", &["committed_cut", "cut_kept", "assertion"]),
         (Self::ReservedVoteUndecided, "reserved-vote-undecided", ELECTED_WRONGLY),

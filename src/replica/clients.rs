@@ -630,7 +630,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return self.tell_client(lane, AnswerKind::UnknownSession, command);
         };
         let appended = ingress.appended.max(info.last);
-        let again = command <= appended && self.settings.mutants.has(Mutant::ApplyTwice);
+        let mutants = self.settings.mutants;
+        let again = command <= appended
+            && (mutants.has(Mutant::ApplyTwice) || mutants.has(Mutant::LogTwice));
         let answered = &mut self.clients.ingress[lane.0 as usize].answered;
         answered.get_or_insert(ClientSequence(command.0.saturating_sub(1)));
         if command <= info.last && !again {

@@ -91,6 +91,7 @@ fn a_client_whose_leader_is_gone_reconnects_and_its_unanswered_commands_are_appl
 #[test]
 fn without_its_rule_what_comes_again_and_takes_effect_again_is_noticed() {
     assert_eq!(leaders_gone().without(Mutant::ApplyTwice).noticed(), Some("applied_twice"));
+    assert_eq!(leaders_gone().without(Mutant::LogTwice).noticed(), Some("logged_twice"));
 }
 
 /// The longest time between two answers that overlaps with `from..to`, ms; in thousandths of them.
