@@ -34,6 +34,8 @@ mod founding_tests;
 #[cfg(test)]
 mod generation_tests;
 #[cfg(test)]
+mod lead_tests;
+#[cfg(test)]
 mod list_tests;
 #[cfg(test)]
 mod reserve_tests;

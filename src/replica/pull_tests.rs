@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use super::tests::{Faults, World, leadership};
+use super::tests::{Faults, SEGMENT_BYTES, World, leadership};
 use crate::frame::Predecessor;
+use crate::limits::FRAME_HEADER_BYTES;
 use crate::link::{
     ControlToCore, CoreEvent, CoreToControl, LaneFact, LaneRefusal, LogChunk, MatchReply, Purpose,
 };
@@ -139,6 +140,21 @@ fn what_was_acknowledged_since_the_canvass_is_not_cut_for_a_log_that_lacks_it() 
     assert_eq!((world.tail(1), world.tail(2), world.cuts(2)), (before, tail, 0));
 }
 
+/// The control thread chose the source before the core acknowledged the new term.
+#[test]
+fn log_sync_does_not_replace_a_newer_term_by_a_longer_older_one() {
+    let mut world = settled();
+    world.cut_off(&[0]);
+    world.append_at(0, 3, 100);
+    assert_eq!(world.elect(2, &[1, 2]), 1);
+    assert!(world.run(20_000, |world| world.tail(2).term == leadership(2).term));
+    world.cut_off(&[0, 1]);
+    let tail = world.tail(2);
+    assert!(world.nodes[2].core.commit.0 < tail.position && tail.position < world.tail(0).position);
+    assert!(!world.take_over(2, 0));
+    assert_eq!((world.tail(2), world.cuts(2)), (tail, 0));
+}
+
 #[test]
 fn a_chunk_that_comes_after_the_fence_is_refused() {
     let mut world = behind();
@@ -230,4 +246,108 @@ fn nothing_that_is_known_to_be_committed_is_cut_for_a_log_that_lacks_it() {
         why: LaneRefusal::Log
     })));
     assert_eq!((world.tail(1), world.cuts(1)), (tail, 0));
+}
+
+/// Node 0 leads, and all nodes have applied its log.
+fn settled() -> World {
+    let mut world = World::new(3, Faults::default(), 1);
+    assert_eq!(world.elect(1, &[0, 1, 2]), 0);
+    assert!(world.run(20_000, |world| world.all_applied() && world.tail(0).sequence.0 > 0));
+    world
+}
+
+#[test]
+fn leader_believes_a_follower_that_caught_up_beyond_the_stream() {
+    let mut world = settled();
+    world.cut_off(&[1, 2]);
+    world.append_at(0, 60, 900);
+    assert!(world.take_over(1, 0));
+    assert!(world.nodes[0].core.sender.next() < world.tail(1).position, "the window is full");
+    world.cut_off(&[2]);
+    world.follow(1, 1, 0);
+    world.append_at(0, 1, 900);
+    assert!(world.run(2000, |world| world.tail(1) == world.tail(0)));
+    assert_eq!(world.nodes[0].core.counters.dropped_garbage, 0);
+}
+
+/// All logs end `room` bytes before the end of the first segment. Node 1 is disconnected.
+fn near_segment_end(room: u64) -> World {
+    let mut world = settled();
+    while let left @ 1.. = SEGMENT_BYTES - room - world.tail(0).position.0 {
+        let frame_bytes = if left > 2048 { 1024 } else { left };
+        world.append_at(0, 1, frame_bytes as usize - FRAME_HEADER_BYTES);
+        assert!(world.run(20_000, |world| world.all_applied()));
+    }
+    world.cut_off(&[1]);
+    world
+}
+
+impl World {
+    /// Starts a log sync of node 1 from node 0, whose log extends that of node 1.
+    fn start_log_sync(&mut self) {
+        let last = self.nodes[0].core.log().last_leadership();
+        let Predecessor { position, chain, .. } = self.tail(1);
+        let (reply, end) = (MatchReply::Agreed { position, chain }, self.tail(0).position);
+        let (number, purpose) = (NUMBER, Purpose::LeaderSync);
+        self.nodes[1].order(ControlToCore::Fence(last));
+        self.nodes[1].order(ControlToCore::TakeOver { number, purpose, last });
+        self.nodes[1].order(ControlToCore::MatchReply { number, reply, end });
+        self.run(10, |_| false);
+    }
+
+    /// Gives node 1 a piece of that log sync; returns the position from which it wants the next piece.
+    fn give_piece(&mut self, from: Position, bytes: &[u8]) -> Position {
+        self.nodes[1].facts.clear();
+        let committed = self.nodes[0].core.commit;
+        self.nodes[1].give(LogChunk { number: NUMBER, from, bytes: bytes.into(), committed });
+        self.run(10, |_| false);
+        match self.lane_fact(1) {
+            Some(LaneFact::Stands { received, .. }) => received,
+            other => panic!("the piece was not accepted: {other:?}"),
+        }
+    }
+}
+
+#[test]
+fn piece_that_ends_inside_padding_is_followed_by_the_next_segment() {
+    let mut world = near_segment_end(512);
+    let padding = world.tail(1).position;
+    world.append_at(0, 1, 900);
+    let bytes = world.bytes(0, padding, world.tail(0).position);
+    world.start_log_sync();
+    let next = world.give_piece(padding, &bytes[..64]);
+    assert_eq!(next, Position(SEGMENT_BYTES));
+    world.give_piece(next, &bytes[512..]);
+    assert_eq!(world.tail(1), world.tail(0));
+}
+
+/// Term 2 starts with padding and is committed. Returns the position of the padding, and the log from there on.
+fn term_that_starts_with_padding() -> (World, Position, Vec<u8>) {
+    let mut world = near_segment_end(FRAME_HEADER_BYTES as u64);
+    let padding = world.tail(1).position;
+    assert_eq!(world.elect(2, &[0, 2]), 0);
+    assert!(world.run(20_000, |world| world.nodes[0].core.commit.0 > padding));
+    let bytes = world.bytes(0, padding, world.tail(0).position);
+    world.start_log_sync();
+    (world, padding, bytes)
+}
+
+#[test]
+fn padding_before_a_term_start_joins_the_log_only_with_it() {
+    let (mut world, padding, bytes) = term_that_starts_with_padding();
+    let (first, rest) = bytes.split_at(FRAME_HEADER_BYTES);
+    let next = world.give_piece(padding, first);
+    assert_eq!(world.tail(1).position, padding);
+    world.give_piece(next, rest);
+    assert_eq!(world.tail(1), world.tail(0));
+}
+
+#[test]
+fn padding_before_an_unreadable_term_start_is_not_committed() {
+    let (mut world, padding, mut bytes) = term_that_starts_with_padding();
+    // A corrupt length makes the term start look incomplete.
+    bytes[FRAME_HEADER_BYTES + 1] ^= 1;
+    world.give_piece(padding, &bytes);
+    assert_eq!(world.tail(1).position, Position(SEGMENT_BYTES));
+    assert_eq!(world.nodes[1].core.commit.0, padding);
 }

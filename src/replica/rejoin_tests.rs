@@ -2,11 +2,13 @@
 
 use super::local_tests::{ask, reader};
 use super::pull_tests::behind;
-use super::tests::{Faults, World, leadership};
+use super::tests::{Faults, World, address, leadership};
 use crate::client::{Demand, ReadOutcome};
+use crate::frame::Kind;
+use crate::frame::members::{ListedMember, MemberList, MemberRole, Solo};
 use crate::link::{ControlToCore, CoreEvent, CoreToControl, MatchReply, Purpose};
 use crate::service::Rejection;
-use crate::types::{Chain, Generation, Leadership, NodeId, Position, Term};
+use crate::types::{Chain, Generation, Leadership, NodeId, Position, Term, Timestamp};
 
 /// First leadership of a generation that a person opened.
 fn newer() -> Leadership {
@@ -77,6 +79,33 @@ fn a_node_that_does_not_know_what_was_committed_gives_nothing_up() {
     world.open_generation();
     assert!(world.run(20_000, |world| world.keeps(0).is_some()));
     assert_eq!((world.tail(0), world.cuts(0)), (tail, 0));
+}
+
+#[test]
+fn log_is_matched_again_when_the_solo_announcement_arrives_after_the_stream() {
+    let mut world = World::new(2, Faults::default(), 1);
+    world.lead(1);
+    let member = |node| {
+        let at = address(node);
+        ListedMember::new(NodeId(node), MemberRole::Voter, 1, &format!("node-{node}"))
+            .at(at, at, at)
+    };
+    let list = MemberList::of([member(0), member(1).agreed(Solo::May)]).unwrap();
+    assert_eq!(list.pact().map(|pact| pact.alone), Some(NodeId(1)));
+    assert!(world.run(20_000, |world| world.all_applied() && world.tail(0).sequence.0 > 0));
+    let (core, time) = (&mut world.nodes[0].core, Timestamp(world.now.0));
+    core.log.append(Kind::Membership, Term(1), time, &[list.payload()]).unwrap();
+    core.appended();
+    assert!(world.run(20_000, |world| world.all_applied()));
+    world.cut_off(&[1]);
+    world.append_at(0, 3, 100);
+    // As after a crash: node 0 does not know how much of its log was committed.
+    world.nodes[0].core.unsure_to = world.tail(0).position;
+    world.open_generation();
+    assert!(world.run(20_000, |world| world.keeps(0).is_some()));
+    world.nodes[0].order(ControlToCore::Covered(newer()));
+    assert!(world.run(20_000, |world| world.tail(0) == world.tail(1)));
+    assert_eq!(world.cuts(0), 1);
 }
 
 /// Node 0 takes over a log of a newer generation, which parts from its own where only its files reach.

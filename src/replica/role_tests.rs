@@ -36,7 +36,7 @@ impl World {
         leader
     }
 
-    fn follow(&self, node: usize, term: u32, leader: usize) {
+    pub(super) fn follow(&self, node: usize, term: u32, leader: usize) {
         let follow =
             ControlToCore::Follow { leadership: leadership(term), leader: NodeId(leader as u16) };
         self.nodes[node].order(ControlToCore::Fence(leadership(term)));
@@ -111,7 +111,6 @@ fn the_lead_goes_round_and_every_log_stays_the_same() {
     }
 }
 
-/// Also g88_: it runs on.
 #[test]
 fn a_deposed_leader_cuts_what_only_it_has_lists_it_and_follows() {
     let mut world = World::new(3, Faults::default(), 20);
@@ -402,7 +401,6 @@ fn an_order_of_an_older_fence_is_void_and_older_datagrams_are_dropped() {
 }
 
 /// Elections of any majority, at any moment, over a bad network: what was committed once stays, in every later leader's log.
-/// Also g89_: entries before, behind and around the place where logs part.
 #[test]
 fn whatever_was_committed_is_in_every_later_leaders_log() {
     for seed in 0..8 {

@@ -31,7 +31,7 @@ use crate::types::{
 };
 
 pub(crate) const GROUP: GroupId = GroupId(0x67_726f_7570);
-const SEGMENT_BYTES: u64 = 64 * 1024;
+pub(crate) const SEGMENT_BYTES: u64 = 64 * 1024;
 const WINDOW_BYTES: u64 = 32 * 1024;
 const BODY_BYTES: usize = 1024;
 pub(crate) const STEP_NS: u64 = 20 * Nanos::MICROSECOND;

@@ -22,6 +22,16 @@ fn who_is_on_no_list_of_the_voter_that_it_needs_is_told_what_that_one_would_do()
 }
 
 #[test]
+fn canvass_of_an_unlisted_node_is_answered() {
+    let mut rig = Rig::lived(&[1; 3]);
+    let canvass = Message::Canvass { round: 7 };
+    assert!(canvass.is_of_candidate(), "the control thread would drop it");
+    rig.deliver(0, 3, 1, canvass);
+    let mut answers = rig.sent.iter().filter(|(to, _)| *to == NodeId(3));
+    assert!(answers.any(|(_, sent)| matches!(sent.message, Message::Opinion(of) if of.round == 7)));
+}
+
+#[test]
 fn a_candidate_that_stood_still_does_not_win_by_the_ballots_of_before() {
     for (pause_ns, leaders) in [(Nanos::MILLISECOND, 1), (60 * Nanos::SECOND, 0)] {
         let mut rig = Rig::lived(&[1; 5]);

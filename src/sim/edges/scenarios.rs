@@ -4,7 +4,10 @@ use super::nemesis::Fault;
 use super::plan::{EdgeFlaw, EdgePlan};
 use super::run_edges;
 use super::world::EdgeWorld;
-use crate::edge::{Claim, Side, Token, Wish, next_life};
+use crate::edge::{
+    Assignment, Claim, Epoch, Facts, Profile, Side, Site, SiteInput, SiteOutput, Situation, Token,
+    Wish, next_life,
+};
 use crate::types::Nanos;
 
 const MS: u64 = Nanos::MILLISECOND;
@@ -262,7 +265,7 @@ fn an_agreement_that_never_arrived_is_no_incident() {
     assert_eq!(stage.raised(), 0, "never both: {}", stage.text());
 }
 
-/// Seeds 38098 and 54602 of the campaign: the offer is in the log, and the edge, which never sees it, goes by its old lease.
+/// The offer is in the log, but the edge never receives it and keeps its old lease.
 #[test]
 fn a_looser_profile_that_an_edge_has_not_heard_of_does_not_shorten_its_lease() {
     for looser in [0, 1] {
@@ -549,11 +552,28 @@ fn told(seed: u64) -> String {
     lines[lines.len().saturating_sub(200)..].join("\n")
 }
 
-/// An edge that stood still agrees to an old offer after the group has taken over again, and greets while its modules start.
+/// An edge can accept an old offer after the group has taken over again. The group waited for that only if the offer had a lease.
 #[test]
-fn seed_183828638404_a_late_agreement_without_a_lease_is_an_incident() {
-    let seed = 183_828_638_404;
-    assert_eq!(run_edges(&EdgePlan::draw(seed), false).violation, None, "{}", told(seed));
+fn late_acceptance_of_an_offer_is_an_incident_unless_it_had_a_lease() {
+    for (profile, incident) in [(Profile::Seed, true), (Profile::Strict(20), false)] {
+        let offer = Assignment { epoch: Epoch(4), owner: Side::Edge, profile };
+        let mut site = Site::new(1, Some(offer.into()));
+        site.handle(SiteInput::Linked);
+        let greeting = core::iter::from_fn(|| site.poll()).find_map(|output| match output {
+            SiteOutput::Greet(hello) => Some(hello),
+            _ => None,
+        });
+        let group = Facts {
+            epoch: Epoch(3),
+            master_holds: true,
+            master_loads: false,
+            window_open: false,
+            pinned: false,
+            neither: Side::Edge,
+        };
+        let situation = Situation { edge: greeting.unwrap(), group };
+        assert_eq!(situation.is_double(offer.epoch), incident, "{profile:?}");
+    }
 }
 
 /// The campaign of ten times ten thousand is `quorate simulate --edges`.

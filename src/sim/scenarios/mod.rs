@@ -1,13 +1,18 @@
 //! Scenarios by number: a fixed world without faults of its own, given strikes at given times, then the ordinary phases, in
 //! which every client must be answered and all nodes must agree. All checkers look on.
 
+mod catch_up;
+mod checkers;
 mod clocks;
 mod disks;
 mod elections;
 mod failures;
 mod holes;
 mod ladder;
+mod locations;
 mod lost_segments;
+mod member_changes;
+mod nemesis;
 mod networks;
 mod planted;
 mod power;

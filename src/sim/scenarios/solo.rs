@@ -1,5 +1,6 @@
 //! Groups of two that have agreed that node 0 may go on without node 1.
 
+use super::super::check::Violation;
 use super::{Fault, Script};
 
 fn pair() -> Script {
@@ -58,4 +59,18 @@ fn what_the_other_one_had_alone_when_it_died_is_cut_and_told_and_nobody_is_asked
     let cut = played.lines("node 1: Event(Cut {");
     assert!(cut.len() == 1 && cut[0].0 > 3000, "{cut:?}");
     assert!(played.lines("KeepsLog").is_empty(), "it had agreed to it");
+}
+
+#[test]
+fn generation_delayed_by_a_full_disk_is_opened_by_the_next_start() -> Result<(), Violation> {
+    let mut stage = pair().on(1000, Fault::Crash, (1, 1), 2800).stage();
+    stage.until(1900)?;
+    stage.until_so(|stage| stage.world.machines[0].process.is_none())?;
+    let world = &mut stage.world;
+    world.machines[0].disk.set_space(Some(0));
+    world.start(0)?;
+    assert!(world.machines[0].process.is_none(), "the full disk did not prevent the start");
+    world.machines[0].disk.set_space(None);
+    assert_eq!(stage.end()?.outcome.coverage.of("went-on-alone"), 1);
+    Ok(())
 }

@@ -3,10 +3,12 @@
 use std::rc::Rc;
 
 use super::super::check::Violation;
-use super::super::machine::Process;
+use super::super::faults::{Fault, Strike};
+use super::super::machine::{Part, Process};
 use super::super::wire::Endpoint;
 use super::super::world::{Event, World, play_out};
 use super::{MS, Played, Script};
+use crate::link::ControlToCore;
 use crate::replica::{Doing, Observation};
 use crate::types::Nanos;
 
@@ -24,6 +26,14 @@ impl Script {
             world.schedule(Nanos(*at), Event::Strike(*strike));
         }
         Stage { world }
+    }
+
+    /// Plays until node 0 leads a settled group. Faults may be injected for `SCRIPT_NS`.
+    pub(super) fn serving(&self) -> Stage {
+        let mut stage = self.stage();
+        stage.until(500).unwrap();
+        assert!(stage.serves(0));
+        stage
     }
 }
 
@@ -75,6 +85,41 @@ impl Stage {
         process.is_some_and(|process| {
             matches!(process.core.observe().doing, Doing::Leads { open: true, .. })
         })
+    }
+
+    /// Plays for `ms` milliseconds.
+    pub(super) fn run(&mut self, ms: u64) -> Result<(), Violation> {
+        self.until(self.now_ms() + ms)
+    }
+
+    /// Injects a fault that lasts until the fault phase ends. The meaning of `sides` depends on the fault.
+    pub(super) fn inject(&mut self, fault: Fault, node: usize, sides: u64) {
+        self.world.strike(&self.lasting(fault, node, sides));
+    }
+
+    /// Like [`Stage::inject`], at a later time.
+    pub(super) fn inject_at(&mut self, at_ns: u64, fault: Fault, node: usize, sides: u64) {
+        self.world.schedule(Nanos(at_ns), Event::Strike(self.lasting(fault, node, sides)));
+    }
+
+    /// Disconnects a node until the network is healed. Works in any phase of the run.
+    pub(super) fn isolate(&mut self, node: usize) {
+        self.world.cut(&self.lasting(Fault::Isolate, node, 0), true);
+    }
+
+    fn lasting(&self, fault: Fault, node: usize, sides: u64) -> Strike {
+        Strike { fault, aimed: false, node, other: node, sides, lasts_ns: self.world.plan.chaos_ns }
+    }
+
+    /// Suspends one thread of a node for `ms` milliseconds.
+    pub(super) fn suspend(&mut self, node: usize, thread: Part, ms: u64) {
+        self.world.machines[node].paused_until[thread as usize] = self.world.now.plus(ms * MS);
+    }
+
+    /// Sends the core of a node a message in place of its control thread.
+    pub(super) fn order(&mut self, node: usize, order: ControlToCore) {
+        self.process(node).control_link.to_core.try_send(order).unwrap();
+        self.world.wake_soon(node, Part::Core);
     }
 
     /// A datagram between cores arrives now.
