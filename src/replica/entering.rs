@@ -1,7 +1,7 @@
 //! Entering a leadership as a follower: which answer is taken, what becomes of the log, and what may be said meanwhile.
 //!
-//! The decisions alone, over the log and the receiver: no network, and time only to hand on. Every schedule of them is
-//! explored (`tests/model/main.rs`).
+//! The decisions alone, over the log and the receiver: no network, and time only to hand on. They are model-checked
+//! (`docs/internals/model-checking.md`).
 
 use super::matching::{self, Verdict};
 use super::rejoin::{self, Answerable, Meeting};

@@ -1,4 +1,4 @@
-//! What the group has decided: the commit rule of DESIGN §6, as a pure function of what each node promised.
+//! The commit rule: an entry commits once a majority of voters, the leader included, has acknowledged it and the leader's term start.
 
 use crate::limits::NODES_MAX;
 use crate::link::Rung;

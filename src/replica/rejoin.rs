@@ -4,7 +4,7 @@
 //! generations nothing says so: a generation is opened by a person, who may not have known what others had committed. Then a
 //! node gives up nothing that it may have been the one to commit: it refuses, naming both sides, until a person decides.
 //!
-//! Every schedule of these rules is explored (`tests/model/main.rs`).
+//! These rules are model-checked (`docs/internals/model-checking.md`).
 
 use crate::mutants::{Mutant, Mutants};
 use crate::types::{Commit, Generation, Position};
@@ -98,7 +98,6 @@ mod tests {
         assert_eq!(told, Verdict::Follow);
     }
 
-    /// Also g86_.
     #[test]
     fn above_its_own_bound_it_cuts() {
         let told = judge(meeting(NEW, 96), answerable(96, 0), Mutants::NONE);

@@ -17,51 +17,44 @@ use crate::service::hash::Fingerprint;
 use crate::service::image::{read_limit, read_words, require, write_words};
 use crate::types::{Sequence, Timestamp};
 
-/// Why a record is not changed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// Why a change to a location, system or module was rejected.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RecordRefusal {
-    /// It was decided on what holds no more.
+    /// The change was based on an older version of the record.
+    #[error(fmt = changed)]
     Changed {
-        /// The entry that changed it last; 0: there is none.
+        /// The entry that last changed the record; 0 if the record does not exist.
         now: Sequence,
     },
-    /// There is none of that id to be removed.
+    /// The record to remove does not exist.
+    #[error("no record has this id")]
     Unknown,
-    /// As many are there as may be.
+    /// The table is full.
+    #[error(
+        "the limit of {LOCATION_RECORDS_MAX} locations, systems and modules is reached; remove one first"
+    )]
     Full,
-    /// What it would belong to is not there.
+    /// The parent of the record does not exist.
+    #[error("there is no {kind} {1:?}; create it first", kind = .0.name())]
     NoOwner(RecordKind, RecordId),
-    /// This belongs to it.
+    /// The record to remove still has this child.
+    #[error("{kind} {1:?} belongs to it; remove that first", kind = .0.name())]
     InUse(RecordKind, RecordId),
-    /// Another module of that system has the same name and index.
+    /// Another module of the system has the same name and index.
+    #[error("module {0:?} already has this name and index in the system")]
     Taken(RecordId),
-    /// It would bring back an assignment that is over.
+    /// The change would restore a superseded assignment.
+    #[error("the assignment is superseded by a newer offer")]
     Over,
 }
 
-impl fmt::Display for RecordRefusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Changed { now: Sequence(0) } => {
-                write!(f, "changed meanwhile: it is not there any more")
-            }
-            Self::Changed { now } => write!(f, "changed meanwhile, by entry {now}"),
-            Self::Unknown => write!(f, "there is none of that id"),
-            Self::Full => write!(
-                f,
-                "there are {LOCATION_RECORDS_MAX} locations, systems and modules: no more fit"
-            ),
-            Self::NoOwner(kind, id) => write!(f, "there is no {} {id:?}", kind.name()),
-            Self::InUse(kind, id) => write!(f, "{} {id:?} belongs to it", kind.name()),
-            Self::Taken(id) => {
-                write!(f, "module {id:?} has this name and index in that system")
-            }
-            Self::Over => write!(f, "newer assignments were offered"),
-        }
+#[allow(clippy::trivially_copy_pass_by_ref)] // thiserror passes fields by reference
+fn changed(now: &Sequence, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    match now {
+        Sequence(0) => write!(f, "the record was removed meanwhile"),
+        _ => write!(f, "the record was changed meanwhile, by entry {now}; read it again and retry"),
     }
 }
-
-impl core::error::Error for RecordRefusal {}
 
 /// The table.
 #[derive(Debug)]

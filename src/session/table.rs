@@ -39,17 +39,10 @@ impl Default for SessionLimits {
     }
 }
 
-/// As many sessions are open as may be.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// The session table is full.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("the group's limit on open sessions is reached")]
 pub struct SessionsFull;
-
-impl core::fmt::Display for SessionsFull {
-    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        f.write_str("as many sessions are open as the group allows")
-    }
-}
-
-impl core::error::Error for SessionsFull {}
 
 /// What is to be done with a command.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -124,11 +124,11 @@ pub enum KeyFault {
 impl fmt::Display for KeyFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Line => f.write_str("not `group` or `client`, a number and a secret"),
-            Self::Number => f.write_str("the number of a key is 1 to 255"),
-            Self::Secret => write!(f, "a secret has {} hexadecimal digits", 2 * SECRET_BYTES),
-            Self::Twice => f.write_str("another key of this kind has this number"),
-            Self::TooMany => write!(f, "more than {KEYS_MAX} keys"),
+            Self::Line => f.write_str("expected `group` or `client`, a key number and a secret"),
+            Self::Number => f.write_str("the key number must be from 1 to 255"),
+            Self::Secret => write!(f, "the secret must be {} hexadecimal digits", 2 * SECRET_BYTES),
+            Self::Twice => f.write_str("another key of this kind already has this number"),
+            Self::TooMany => write!(f, "more than {KEYS_MAX} keys; remove the unused ones"),
             Self::Missing(kind) => write!(f, "no key of the kind `{}`", kind.name()),
         }
     }

@@ -1,18 +1,18 @@
-//! What the stream machines need of a network. `io` implements it over UDP, the simulator over a queue.
+//! The datagram transport used by nodes and clients. `io` implements it over UDP, and the simulator over a queue.
 
 use core::net::SocketAddr;
 
 use super::datagram::DatagramHeader;
 use crate::types::NodeId;
 
-/// Whom to send to.
+/// The receivers of [`Network::send`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Destination {
-    /// All other nodes: one multicast datagram, or the same bytes to each.
+    /// All other members, by multicast or by one copy for each.
     Members,
-    /// One node.
+    /// One member, at the address given to [`Network::set_members`].
     Node(NodeId),
-    /// A client, or whoever sent a datagram from there.
+    /// Any address, usually the source of a datagram from a client.
     Address(SocketAddr),
 }
 
@@ -28,7 +28,7 @@ pub struct PathOptions {
 }
 
 impl PathOptions {
-    /// See the fields.
+    /// Options for a network that sends datagrams of up to `datagram_bytes` bytes.
     #[must_use]
     pub const fn new(datagram_bytes: usize, optional_multicast: bool) -> Self {
         Self { datagram_bytes, optional_multicast }
@@ -47,25 +47,29 @@ pub enum Recipients<'a> {
     Nodes(&'a [NodeId]),
 }
 
-/// Datagrams in and out. Never blocks; never allocates after construction.
+/// An unreliable datagram transport. Datagrams may be lost, duplicated or reordered.
+///
+/// The core thread calls these methods, so they must not block or allocate.
 pub trait Network {
-    /// Receives what waits, up to a bounded batch, into the ring. Returns how many datagrams the batch holds.
+    /// Receives a bounded batch of waiting datagrams, which replaces the previous batch. Returns their number.
     fn poll(&mut self) -> usize;
-    /// Whether more is likely to wait behind the last batch. If not, that one had better be acted on before the next look.
+    /// Whether more datagrams are probably waiting. If not, the caller finishes its work on the batch before it polls again.
     fn expects_more(&self) -> bool {
         true
     }
-    /// One datagram of the last batch: from where, and its bytes.
+    /// The source address and bytes of a datagram. `index` is below the number that [`Network::poll`] last returned.
     fn datagram(&self, index: usize) -> (SocketAddr, &[u8]);
-    /// Sends `bytes` in as many datagrams as it takes, each with `header` and `prefix` in front; at least one, also for no
-    /// bytes. Each datagram's `position` is the header's plus the offset of its bytes, its `counter` the next of this
-    /// network; `FLAG_PADS` stays on the last one only. What the host does not take is dropped and counted: the stream
-    /// machine repairs it.
+    /// Splits `bytes` into datagrams that each start with `header` and `prefix`, and sends them. Sends one datagram if `bytes`
+    /// is empty.
+    ///
+    /// Each datagram's `position` is the header's position plus the offset of its bytes. Its `counter` is the next value of
+    /// this network's counter. Only the last datagram keeps `FLAG_PADS`. A datagram that cannot be sent at once is dropped and
+    /// counted; the protocol retransmits it.
     fn send(&mut self, to: Destination, header: &DatagramHeader, prefix: &[u8], bytes: &[u8]);
-    /// The members are these from now on: [`Destination::Members`] and [`Destination::Node`] go by it.
-    /// A client's network, whose members are told to it otherwise, has nothing to do.
+    /// Replaces the member addresses used for [`Destination::Members`] and [`Destination::Node`].
+    /// The default does nothing, which is enough for a client's network.
     fn set_members(&mut self, _members: &mut dyn Iterator<Item = (NodeId, SocketAddr)>) {}
-    /// Bytes of stream that fit in one datagram with a prefix of `prefix` bytes.
+    /// The number of payload bytes that fit in one datagram after the header and `prefix` bytes.
     fn body_bytes(&self, prefix: usize) -> usize;
     /// Return `Some` to have small path MTUs and missing multicast detected. The network must
     /// then implement [`Network::send_on_path`].

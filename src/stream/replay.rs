@@ -77,7 +77,6 @@ mod tests {
         assert!(window.take(u64::MAX) && !window.take(u64::MAX) && window.take(u64::MAX - 1));
     }
 
-    /// D23.
     #[test]
     fn what_was_sent_before_a_restart_is_refused_after_it() {
         let mut window = NodeWindow::default();

@@ -44,7 +44,7 @@ fn breaks(flaw: Flaw, location: &Location, expected: &[&str]) {
             println!("{flaw:?}: {rule}, in {} steps, {states} states", schedule.len());
             assert!(expected.contains(&rule), "{rule}: {schedule:#?}");
         }
-        found => panic!("{flaw:?}: nobody missed it: {found:?}"),
+        found => panic!("{flaw:?}: the search found no violation: {found:?}"),
     }
 }
 

@@ -1,7 +1,5 @@
 //! The group's controls as this node goes by them; above all durability: what it may promise follows what its core applied.
 
-use core::fmt;
-
 use super::{Election, ElectionSettings, Mutant, Output, Phase};
 use crate::control::event::Event;
 use crate::control::message::Standing;
@@ -9,17 +7,10 @@ use crate::frame::controls::{GroupControl, InForce, Who};
 use crate::link::{ControlToCore, Durability, Promise, Rung};
 use crate::types::Nanos;
 
-/// Why another value of a control is not asked for.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+/// Only the leader can change a cluster setting.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
+#[error("this node does not lead")]
 pub struct NotLeading;
-
-impl fmt::Display for NotLeading {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "this node does not lead")
-    }
-}
-
-impl core::error::Error for NotLeading {}
 
 impl ElectionSettings {
     /// Takes the value of a control of the group. One that this program does not know changes nothing.

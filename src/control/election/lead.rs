@@ -1,7 +1,5 @@
 //! Leading: calling the others, making voters of those who may have forgotten, handing over, and the end of it.
 
-use core::fmt;
-
 use super::members::Known;
 use super::reserve::HandOver;
 use super::{CALL_NS, Election, Intent, Mutant, Output, Phase, Target};
@@ -29,62 +27,53 @@ impl Reign {
     }
 }
 
-/// Why a transfer is not begun.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+/// Why a leadership transfer was refused.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TransferRefusal {
-    /// This node does not lead.
+    /// This node is not the leader.
+    #[error("this node does not lead")]
     NotLeading,
-    /// It leads already.
+    /// The target is the leader.
+    #[error("node {node} is already the leader")]
     Itself {
         /// The target.
         node: NodeId,
     },
-    /// Not on the member list.
+    /// The target is not on the member list.
+    #[error("node {node} is not a member")]
     Unknown {
         /// The target.
         node: NodeId,
     },
-    /// An observer never leads.
+    /// The target is an observer.
+    #[error("node {node} is an observer and cannot become leader; promote it first")]
     Observer {
         /// The target.
         node: NodeId,
     },
-    /// Priority 0 never leads.
+    /// The target has priority 0.
+    #[error("node {node} has priority 0 and cannot become leader; raise its priority first")]
     NeverLeads {
         /// The target.
         node: NodeId,
     },
-    /// It does not follow this leader now.
+    /// The target is not following this leader.
+    #[error("node {node} is not following this leader; check that it is running and reachable")]
     NotFollowing {
         /// The target.
         node: NodeId,
     },
-    /// Another transfer is under way.
+    /// Another transfer is in progress.
+    #[error("a leadership transfer to node {to} is in progress")]
     Busy {
         /// Its target.
         to: NodeId,
     },
-    /// No other node could take the lead.
+    /// No follower can become leader.
+    #[error("no follower can become leader now")]
     NobodyElse,
 }
-
-impl fmt::Display for TransferRefusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotLeading => write!(f, "this node does not lead"),
-            Self::Itself { node } => write!(f, "node {node} leads already"),
-            Self::Unknown { node } => write!(f, "node {node} is not a member"),
-            Self::Observer { node } => write!(f, "node {node} is an observer: it never leads"),
-            Self::NeverLeads { node } => write!(f, "node {node} has priority 0: it never leads"),
-            Self::NotFollowing { node } => write!(f, "node {node} does not follow now"),
-            Self::Busy { to } => write!(f, "the lead is being handed to node {to}"),
-            Self::NobodyElse => write!(f, "no other node could take the lead now"),
-        }
-    }
-}
-
-impl core::error::Error for TransferRefusal {}
 
 impl Election {
     /// Takes the lead: the votes are in, and everything it needs is durable.

@@ -29,7 +29,9 @@ impl EdgeWorld {
             said.epoch == token.epoch && (said.alone || said.owner == Some(Side::Master))
         });
         if number == self.leader && !holds {
-            let text = format!("node {number} begins with {token}, and the log has {newest:?}");
+            let text = format!(
+                "node {number} starts modules with token {token}, but the log has {newest:?}"
+            );
             self.broken("off_the_record", text);
         }
     }
@@ -86,7 +88,7 @@ impl EdgeWorld {
             }
         }
         if let Some(before) = back {
-            let text = format!("a guard of place {place} let {token} pass after {before}");
+            let text = format!("a guard of location {place} accepted token {token} after {before}");
             self.broken("guard_went_back", text);
         }
         refused
@@ -102,7 +104,8 @@ impl EdgeWorld {
             let mut all: Vec<Token> = group.iter().map(|(_, token)| *token).chain(edge).collect();
             all.sort_unstable();
             if let Some([token, _]) = all.windows(2).find(|pair| pair[0] == pair[1]) {
-                let text = format!("two act at place {place} with {token}");
+                let text =
+                    format!("two processes are active at location {place} with token {token}");
                 self.broken("one_token", text);
             }
             if let (Some(edge), Some((node, token))) = (edge, group.first())
@@ -110,7 +113,7 @@ impl EdgeWorld {
                 && !self.sites[place].excused
             {
                 let text = format!(
-                    "place {place} is strict: node {node} acts with {token}, the edge with {edge}"
+                    "strict location {place} is active on node {node} with token {token} and on the edge with {edge}"
                 );
                 self.broken("strict_double", text);
             }
@@ -119,7 +122,7 @@ impl EdgeWorld {
                 && !self.sites[place].excused
             {
                 let text = format!(
-                    "node {node} acts at place {place} with {token}: the edge, with {edge}, would be refused"
+                    "node {node} is active at location {place} with token {token}, which fences the active edge with {edge}"
                 );
                 self.broken("edge_refused", text);
             }
@@ -145,7 +148,9 @@ impl EdgeWorld {
             Side::Master => edge,
         };
         if let Some(token) = other {
-            let text = format!("both agree that {owner:?} has place {place}, and {token} acts");
+            let text = format!(
+                "{owner:?} owns location {place}, but the other side is active with token {token}"
+            );
             self.broken("two_in_charge", text);
         }
         let now = self.now;
@@ -160,7 +165,7 @@ impl EdgeWorld {
         if untold {
             self.broken(
                 "no_incident",
-                format!("both sides acted at place {place}: nobody is told"),
+                format!("both sides were active at location {place}, but no incident was raised"),
             );
         }
     }
@@ -184,7 +189,7 @@ impl EdgeWorld {
             let incidents = site.incidents;
             if !right {
                 let text = format!(
-                    "place {place}, long after all faults: {settled:?} is to have it, edge {:?}, group {group:?}, guards {seen:?}, {incidents} incidents",
+                    "location {place} did not settle after the faults: owner {settled:?}, edge {:?}, group {group:?}, guards {seen:?}, {incidents} incidents",
                     site.acts()
                 );
                 self.broken("liveness", text);

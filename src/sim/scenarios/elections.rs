@@ -107,7 +107,7 @@ fn clocks_that_are_set_elect_nobody() {
     assert_eq!(script.play().leads().len(), 1);
 }
 
-/// Also g96_: by up to two seconds either way.
+/// The clocks differ by up to two seconds in either direction.
 #[test]
 fn a_leader_with_another_clock_takes_time_no_way_back() {
     let script = Script::of(3).at(1000, Fault::ClockStep, 1, 0).at(1500, Fault::HandOver, 1, 0);

@@ -1,4 +1,4 @@
-//! G137, further: the power fails after each change of a disk that a snapshot, a segment that leaves, a snapshot of another node,
+//! The power fails after each change of a disk that a snapshot, a segment that leaves, a snapshot of another node,
 //! a cut or a repair makes. A history is played once to find those changes, and then again and again up to each of them.
 
 use super::super::check::Violation;
