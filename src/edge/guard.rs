@@ -3,12 +3,12 @@
 use super::token::{Claim, Epoch, Token};
 use crate::types::Nanos;
 
-/// Why an act is refused, or nobody is spoken for.
+/// Why a guard rejected a request.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Refusal {
-    /// The highest token that came, or that the guard promised to wait for.
+    /// The highest token that the guard has seen or reserved.
     pub seen: Token,
-    /// For how long nothing has come with it, ns.
+    /// Nanoseconds since that token was last presented.
     pub silent_ns: u64,
 }
 

@@ -14,21 +14,22 @@ const SPEAK: u8 = 2;
 const PASSES: u8 = 1;
 const REFUSED: u8 = 2;
 
-/// What a guard is asked.
+/// A request to a guard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum GuardQuestion {
-    /// May whoever has this token act?
+    /// May the holder of this token act on the device?
     Act(Token),
-    /// Speak for an edge that has not been heard for so many ns, and take nothing below that assignment from now on.
+    /// Fence a silent edge: if no token was accepted for this many nanoseconds, reject everything
+    /// below this epoch from now on.
     Speak(Epoch, u64),
 }
 
-/// What it answers.
+/// A guard's reply.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum GuardAnswer {
-    /// Yes.
+    /// The request is accepted, and the guard's state is on disk.
     Passes,
-    /// No, for this reason.
+    /// The request is rejected.
     Refused(Refusal),
 }
 

@@ -416,14 +416,14 @@ impl Masters {
         by: Who,
     ) -> Result<(), &'static str> {
         if !self.leads() {
-            return Err("this node does not lead, or not for long enough to know its locations");
+            return Err("this node does not lead, or has not yet loaded the locations");
         }
         let found = self.places.iter_mut().find(|(_, place)| place.id == *id);
-        let (number, place) = found.ok_or("there is no such location")?;
+        let (number, place) = found.ok_or("no such location")?;
         let number = *number;
         let input = match (wish, place.link) {
             (Wish::Give(Side::Edge), None) => return Err("its edge is not connected"),
-            (Wish::Void, Some(_)) => return Err("its edge is connected: it can be asked"),
+            (Wish::Void, Some(_)) => return Err("its edge is connected; use `take-over` without --void"),
             (Wish::Give(side), _) => MasterInput::Wanted(side),
             (Wish::Void, None) => MasterInput::Forced,
             (Wish::Seen, _) => MasterInput::Seen,

@@ -1,13 +1,11 @@
-//! Who is in charge of a location: the group, or the edge there.
+//! Ownership of a remote location by either its edge or the cluster.
 //!
-//! A location is a remote place whose devices one side drives at a time. [`Master`] decides for the group and [`Site`] for the
-//! edge; both are state machines without I/O, which say what is to be written down, said, started and stopped. They agree by
-//! [`Situation::decide`] whenever the edge connects. What either does carries a [`Token`], and a [`Guard`] before a device lets
-//! the higher one through, so that two who cannot ask each other never count as equals. [`Masters`] and [`Outpost`] are these
-//! with their links and times.
+//! [`Master`] decides for the cluster and [`Site`] for the edge. Both are state machines without
+//! I/O that say what to persist, send, start and stop. They agree through [`Situation::decide`]
+//! whenever the edge connects. Every action carries a fencing [`Token`], and a [`Guard`] in front
+//! of a device rejects all but the highest. [`Masters`] and [`Outpost`] add connections and timers.
 //!
-//! `docs/EDGE.md` has the rules and what happens in each fault; `tests/model/edge_main.rs` explores every schedule within small
-//! bounds.
+//! `docs/concepts/edge-handoff.md` gives the rules and the behaviour under each fault.
 
 mod call;
 mod calls;

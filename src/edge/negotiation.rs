@@ -80,15 +80,15 @@ pub struct Verdict {
 impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let why = match self.rule {
-            Rule::Pinned => "an operator has pinned it",
-            Rule::Newer => "it has agreed to a newer assignment than the log has",
+            Rule::Pinned => "an operator has pinned the location",
+            Rule::Newer => "it holds a newer assignment than the log",
             Rule::Devices => "its devices are connected",
             Rule::Window => "the restore window is open",
-            Rule::Loading => "the group is still loading",
-            Rule::Holds => "it has it already",
-            Rule::Neither => "nobody has it",
+            Rule::Loading => "the cluster has just started",
+            Rule::Holds => "it is already the owner",
+            Rule::Neither => "the location had no owner",
         };
-        write!(f, "the {} gets it: {why}", self.owner.name())
+        let owner = if self.owner == Side::Edge { "edge" } else { "cluster" }; write!(f, "assigned to the {owner}: {why}")
     }
 }
 

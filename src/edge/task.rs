@@ -8,41 +8,41 @@ use super::token::{Claim, Epoch, Token};
 use super::wire::{EdgeFrameError, WordFrame};
 use crate::frame::locations::{RecordId, is_id};
 
-/// Longest text of a task or an answer, bytes: what is longer goes by a file, or in parts.
+/// Maximum length of a task's argument or reply, in bytes.
 pub const TASK_TEXT_BYTES_MAX: usize = 2048;
 
-/// What can be wanted.
+/// An operation on a module or on a location's Git repository.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(u8)]
 pub enum Act {
-    /// A module does something of its own.
+    /// Run a method that the module defines.
     Exec = 0,
-    /// Tells how a module is.
+    /// Return the module's state as JSON.
     Status = 1,
-    /// Tells what a module has written since.
+    /// Return the module's output after a cursor.
     Output = 2,
-    /// Takes a part of a new file for a module.
+    /// Upload part of a replacement file.
     Part = 3,
-    /// Puts new files in their places, if there are any, and starts the module again.
+    /// Install the uploaded files, if any, and restart the module.
     Reload = 4,
-    /// Tells a module what the log says of it.
+    /// Resend the module its name, index and address.
     Update = 5,
-    /// A module forgets what it only keeps to be quick.
+    /// Tell the module to clear its caches.
     Expire = 6,
-    /// Tells which commit the repository is at.
+    /// Return the repository's current commit.
     Commit = 7,
-    /// Takes into the repository what is new where it is from.
+    /// Fast-forward the repository from its upstream.
     Pull = 8,
-    /// Puts the repository to a commit, whatever was changed in it.
+    /// Reset the repository to a commit, discarding local changes.
     Reset = 9,
-    /// A module does something of its own for one of another location.
+    /// Run a method on behalf of a module at another location.
     Call = 10,
-    /// The task of the same number is wanted no more.
+    /// Cancel the task with the same ID.
     Cancel = 11,
 }
 
 impl Act {
-    /// All, in the order of their numbers.
+    /// All operations, in numeric order.
     pub const ALL: [Self; 12] = [
         Self::Exec,
         Self::Status,
@@ -58,13 +58,13 @@ impl Act {
         Self::Cancel,
     ];
 
-    /// The one with this number.
+    /// The operation with this wire number.
     #[must_use]
     pub fn of(number: u8) -> Option<Self> {
         Self::ALL.get(usize::from(number)).copied()
     }
 
-    /// Its name for programs.
+    /// The name used in JSON.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -83,19 +83,19 @@ impl Act {
         }
     }
 
-    /// Whether it is about a location, and not about a module.
+    /// Whether the target is a location rather than a module.
     #[must_use]
     pub const fn is_of_location(self) -> bool {
         matches!(self, Self::Commit | Self::Pull | Self::Reset)
     }
 
-    /// Whether it names what a module is to do.
+    /// Whether the operation takes a method name.
     #[must_use]
     pub const fn has_method(self) -> bool {
         matches!(self, Self::Exec | Self::Call)
     }
 
-    /// Whether it only tells something.
+    /// Whether the operation is read-only.
     #[must_use]
     pub const fn only_tells(self) -> bool {
         matches!(self, Self::Status | Self::Output | Self::Commit)
@@ -126,12 +126,12 @@ pub enum TaskEnd {
     Untaken(String),
 }
 
-/// By what right a side has something done.
+/// The authority under which a side executed a request.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Charge {
-    /// With what it is in charge: the claim says whether both sides have agreed, or whether it acts by itself.
+    /// The side's fencing token. Its claim says whether the side acted by agreement or alone.
     pub token: Token,
-    /// For how long it has not heard the other side, ms: so old is what it knows of that one.
+    /// Milliseconds since the side last heard from the other side.
     pub age_ms: u64,
 }
 

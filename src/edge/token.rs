@@ -1,19 +1,19 @@
-//! Proof of being in charge: what every act on a device carries, and what guards compare.
+//! Fencing tokens: every action on a device carries one, and guards compare them.
 
 use core::fmt;
 use core::str::FromStr;
 
-/// A side that can drive the modules of a location.
+/// A side that can own a location and run its modules.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Side {
-    /// The edge there.
+    /// The edge agent at the location.
     Edge,
-    /// The group: whoever leads it.
+    /// The cluster, represented by its leader.
     Master,
 }
 
 impl Side {
-    /// Its name, as people read it.
+    /// The name used in JSON and in files: `edge` or `group`.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -22,7 +22,7 @@ impl Side {
         }
     }
 
-    /// The one that it is not.
+    /// The opposite side.
     #[must_use]
     pub const fn other(self) -> Self {
         match self {
@@ -32,38 +32,39 @@ impl Side {
     }
 }
 
-/// One assignment of a location. A new one is offered by the group's leader alone, and holds when both sides have written it
-/// down.
+/// The number of one assignment of a location. Only the leader offers a new epoch, and it takes
+/// effect once both sides have persisted it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Epoch(pub u64);
 
 impl Epoch {
-    /// The one after it.
+    /// The following epoch.
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0 + 1)
     }
 }
 
-/// By what right somebody is in charge. Of two that cannot ask each other the edge is the stronger.
+/// The basis on which a side owns a location, from weakest to strongest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Claim {
     /// Both sides agreed.
     Granted,
-    /// The master by itself: the edge is silent.
+    /// The cluster acts alone because the edge is unreachable.
     Failover,
-    /// The edge by itself: the group is silent.
+    /// The edge acts alone because the cluster is unreachable.
     Autonomous,
 }
 
-/// Compared field by field, in this order: an act with a lower one than was seen before is refused.
+/// A fencing token, written `EPOCH.CLAIM.INCARNATION` and ordered by its fields in that order. A
+/// guard rejects a token lower than the highest it has seen.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Token {
-    /// The assignment.
+    /// The assignment under which the side acts.
     pub epoch: Epoch,
-    /// By what right.
+    /// Whether the side acts by agreement or alone.
     pub claim: Claim,
-    /// Which life of that side: a term of the group, or a start of the edge.
+    /// Increases with each leadership term of the cluster, or each start of the edge.
     pub incarnation: u64,
 }
 
@@ -74,10 +75,10 @@ impl fmt::Display for Token {
 }
 
 impl Claim {
-    /// All of them, the weakest first.
+    /// All claims, weakest first.
     pub const ALL: [Self; 3] = [Self::Granted, Self::Failover, Self::Autonomous];
 
-    /// Its name, as in a token.
+    /// The name used in a token's text form.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -91,7 +92,7 @@ impl Claim {
 impl FromStr for Token {
     type Err = &'static str;
 
-    /// As it is written.
+    /// Parses exactly the form that `Display` writes.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let read = || {
             let (epoch, rest) = text.split_once('.')?;
@@ -102,7 +103,7 @@ impl FromStr for Token {
                 incarnation: incarnation.parse().ok()?,
             })
         };
-        read().filter(|token| token.to_string() == text).ok_or("a token is EPOCH.CLAIM.INCARNATION")
+        read().filter(|token| token.to_string() == text).ok_or("invalid token: expected EPOCH.CLAIM.INCARNATION, such as 4.granted.1")
     }
 }
 

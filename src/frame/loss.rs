@@ -101,8 +101,8 @@ impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.write_totals(f)?;
         match self.promised_entries {
-            0 => write!(f, "; none had been promised"),
-            promised => write!(f, "; {promised} had been promised, and may have been committed"),
+            0 => write!(f, "; none had been acknowledged"),
+            promised => write!(f, "; {promised} had been acknowledged and may have been committed"),
         }
     }
 }

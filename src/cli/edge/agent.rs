@@ -1,4 +1,4 @@
-//! `quorate edge`: the edge of one location.
+//! `quorate edge`: runs the edge agent of one location.
 
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
@@ -14,57 +14,58 @@ use quorate::types::NodeId;
 
 use crate::cli::cluster::node::{OWN_PROGRAM, end_with, stop_on_signals};
 
-/// Runs the edge of a location until it gets SIGTERM or SIGINT, or another one takes its place
+/// Run the edge agent of a location
 ///
-/// It tells on stdout, a line each, who is in charge as far as it knows.
+/// The edge runs until it receives SIGTERM or SIGINT, or a newer edge of the same location replaces
+/// it. It prints one line on stdout for each change of connection or ownership.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Id of the location
+    /// Location ID
     #[arg(env = "QUORATE_EDGE")]
     location: String,
-    /// Folder for what it must not forget
+    /// Directory for the edge's durable state, module logs and log copy
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
     /// File with the location's secret, from `quorate location create --secret-file`
     #[arg(long, value_name = "FILE")]
     secret_file: PathBuf,
-    /// File with the authorities of the group, from `quorate cert trust`
+    /// File with the cluster's CA certificates, from `quorate cert trust`
     #[arg(long, value_name = "FILE")]
     trust: PathBuf,
-    /// Nodes of the group, each with where it lets edges in (`edge.listen`)
+    /// Each node's ID and `edge.listen` address
     #[arg(long, value_name = "NODE=HOST:PORT,…", value_delimiter = ',', required = true, value_parser = node)]
     nodes: Vec<(NodeId, Endpoint)>,
-    /// File with this host's programs for modules (see docs/EDGE.md); without it none runs, and the edge only tells who is in
-    /// charge
+    /// File that maps driver names to commands; without it, the edge runs no modules and only
+    /// reports ownership
     #[arg(long, value_name = "FILE")]
     drivers: Option<PathBuf>,
-    /// File with the key of the location's guards, from `quorate guard key`
+    /// File with the location's guard key, from `quorate guard key`
     #[arg(long, value_name = "FILE")]
     guard_key: Option<PathBuf>,
-    /// Where it serves clients of the location (`quorate client`), who are told this address; without it, none
+    /// Serve location clients (`quorate client`) on this address, which is also advertised to them
     #[arg(long, value_name = "IP:PORT")]
     clients: Option<SocketAddr>,
-    /// How much of the group's log it keeps, the newest, in MiB; 0: nothing
+    /// Keep a copy of this many MiB of the newest log; 0 disables the copy
     #[arg(long, value_name = "MIB", default_value_t = 1024)]
     log_mib: u32,
-    /// How much of it the edge takes in a second, at most, in KiB
+    /// Limit the log transfer to this many KiB per second
     #[arg(long, value_name = "KIB", default_value = "4096")]
     log_kib_per_second: NonZeroU32,
-    /// Ends when this process ends: for programs that start edges
+    /// Exit when the process with this ID exits
     #[arg(long, value_name = "PID", hide = true)]
     with_parent: Option<u32>,
 }
 
 pub(crate) fn node(text: &str) -> Result<(NodeId, Endpoint), String> {
-    let (node, address) = text.split_once('=').ok_or("a node is NUMBER=HOST:PORT")?;
-    let node = node.parse().map_err(|_| format!("{node:?} is no number of a node"))?;
+    let (node, address) = text.split_once('=').ok_or("expected NODE=HOST:PORT, such as 0=10.0.0.1:7500")?;
+    let node = node.parse().map_err(|_| format!("invalid node ID {node:?}"))?;
     let address = address.parse().map_err(|why| format!("{address:?}: {why}"))?;
     Ok((NodeId(node), address))
 }
 
 pub(crate) fn run(args: &Args) -> u8 {
     let Some(location) = RecordId::new(&args.location).filter(is_id) else {
-        complain(&format!("{:?} is no id of a location", args.location));
+        complain(&format!("invalid location ID {:?}", args.location));
         return EXIT_USAGE;
     };
     let stop = Arc::new(AtomicBool::new(false));

@@ -1,4 +1,5 @@
-//! Clients of a location: their files, and what they have modules do without any configuration of the group.
+//! `quorate client`: creates location clients and sends their requests. Needs no node
+//! configuration.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -20,43 +21,47 @@ use super::requests::{Within, exit_code};
 /// Seconds of a day.
 const DAY_S: u64 = 24 * 3600;
 
-/// Clients of a location, such as a panel in a room: they have its modules do something, at the edge or at the group, whichever
-/// is in charge
+/// Call a location's modules as a client, such as a room panel
 #[derive(clap::Subcommand)]
 pub(crate) enum Args {
-    /// Writes the file by which a new client is known, and knows both sides
+    /// Create the credentials file for a new client
     New(NewArgs),
-    /// Has a module do something, and prints what it says; exit code 1: it was not done, 3: nobody knows
+    /// Run a module's method on whichever side owns the location, and print the reply
+    ///
+    /// Exit code 1 means that the request failed or was not executed, and 3 that its outcome is
+    /// unknown.
     Exec(ExecArgs),
-    /// Has a module be otherwise, also at an edge that is cut off: its group hears of it later. What somebody has changed there
-    /// meanwhile holds
+    /// Change a module's configuration
+    ///
+    /// If the edge is offline, the change takes effect there and is queued until it reconnects. A
+    /// concurrent change in the cluster wins.
     Set(SetArgs),
 }
 
 #[derive(clap::Args)]
 pub(crate) struct NewArgs {
-    /// Id of the location
+    /// Location ID
     location: String,
-    /// What the client is called: at most 32 lower-case letters, digits, `-`, `_` and `.`
+    /// Client name: up to 32 lowercase letters, digits, `-`, `_` or `.`
     #[arg(long)]
     name: String,
-    /// File with the location's secret, which vouches for the client
+    /// File with the location's secret, which signs the credentials
     #[arg(long, value_name = "FILE")]
     secret_file: PathBuf,
-    /// File with the authorities of the group, from `quorate cert trust`
+    /// File with the cluster's CA certificates, from `quorate cert trust`
     #[arg(long, value_name = "FILE")]
     trust: PathBuf,
-    /// Where the edge serves clients (`quorate edge --clients`)
+    /// Address on which the edge serves clients (`quorate edge --clients`)
     #[arg(long, value_name = "IP:PORT")]
     edge: SocketAddr,
-    /// Nodes of the group, each with where it lets edges in (`edge.listen`)
+    /// Each node's ID and `edge.listen` address
     #[arg(long, value_name = "NODE=HOST:PORT,…", value_delimiter = ',', required = true, value_parser = node)]
     nodes: Vec<(NodeId, Endpoint)>,
-    /// Days that it may ask for
+    /// Days until the credentials expire
     #[arg(long, value_name = "N", default_value_t = 3650,
           value_parser = clap::value_parser!(u64).range(1..=36500))]
     days: u64,
-    /// It may also change modules of the location (`quorate client set`)
+    /// Also allow the client to change modules (`quorate client set`)
     #[arg(long)]
     may_change: bool,
     /// File to write; it must not exist
@@ -66,14 +71,14 @@ pub(crate) struct NewArgs {
 
 #[derive(clap::Args)]
 pub(crate) struct ExecArgs {
-    /// Id of the module
+    /// Module ID
     module: String,
-    /// What it is to do: a word of its own
+    /// Method name, as defined by the module
     method: String,
-    /// With what: one line, such as JSON
+    /// Argument for the method: one line, such as JSON
     #[arg(default_value = "")]
     text: String,
-    /// Has whoever is asked ask the other side, where that one is in charge, instead of going there
+    /// Ask the contacted side to forward the request to the owner instead of redirecting
     #[arg(long)]
     pass_on: bool,
     #[command(flatten)]
@@ -82,7 +87,7 @@ pub(crate) struct ExecArgs {
 
 #[derive(clap::Args)]
 pub(crate) struct SetArgs {
-    /// Id of the module
+    /// Module ID
     module: String,
     #[command(flatten)]
     fields: ModuleFields,
@@ -92,12 +97,12 @@ pub(crate) struct SetArgs {
 
 #[derive(clap::Args)]
 struct How {
-    /// File of the client
+    /// Credentials file from `quorate client new`
     #[arg(long, value_name = "FILE")]
     file: PathBuf,
     #[command(flatten)]
     within: Within,
-    /// One JSON object, which also says by what right it was done
+    /// Print the outcome and the fencing token as JSON
     #[arg(long)]
     json: bool,
 }
@@ -118,7 +123,8 @@ pub(crate) fn run(args: &Args) -> u8 {
 fn make(args: &NewArgs) -> u8 {
     let [location, name] = [&args.location, &args.name].map(|id| RecordId::new(id).filter(is_id));
     let (Some(location), Some(name)) = (location, name) else {
-        complain(&format!("{:?} {:?}: one of them is no id", args.location, args.name));
+        complain(&format!("invalid location ID {:?} or client name {:?}: use 1 to 32 lowercase letters, \
+             digits, `-`, `_` or `.`", args.location, args.name));
         return EXIT_USAGE;
     };
     let options = ClientOptions {
@@ -137,7 +143,7 @@ fn make(args: &NewArgs) -> u8 {
     }
     with_stdout(|out| {
         let to = args.to.display();
-        writeln!(out, "{to}: client {name} of {location}, for {} days", args.days)?;
+        writeln!(out, "{to}: credentials for client {name} of {location}, valid for {} days", args.days)?;
         Ok(EXIT_DONE)
     })
 }
@@ -161,10 +167,10 @@ fn ask(how: &How, wanted: impl FnOnce(&mut LocationClient, Duration) -> ClientEn
     }
     match told.charge.map(|charge| charge.token.claim) {
         Some(Claim::Failover) => {
-            complain(&"note: the group acts by itself, for the edge is silent");
+            complain(&"note: the cluster is acting alone; it cannot reach the edge");
         }
         Some(Claim::Autonomous) => {
-            complain(&"note: the edge acts by itself, for the group is silent");
+            complain(&"note: the edge is acting alone; it cannot reach the cluster");
         }
         Some(Claim::Granted) | None => {}
     }

@@ -1,4 +1,4 @@
-//! `quorate guard …`: what stands before a device and lets only the side pass that is in charge, and how it is asked.
+//! `quorate guard`: runs and queries fencing guards, and creates their keys.
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -15,50 +15,52 @@ use quorate::runtime::{GuardKey, GuardOptions, ask_guard, draw_guard_key, run_gu
 
 use crate::cli::cluster::node::{end_with, stop_on_signals};
 
-/// Stands before the devices of a location, and lets only the side pass that is in charge of it
+/// Run or query a fencing guard, which protects a device from a stale owner
 #[derive(clap::Subcommand)]
 pub(crate) enum Args {
-    /// Runs a guard until it gets SIGTERM or SIGINT: it remembers the highest token that came, and refuses lower ones
+    /// Run a guard, which records the highest token it has seen and rejects lower ones
     Run(RunArgs),
-    /// Asks guards whether a token may pass; exit code 0: all say yes, 1: one refuses, 3: one does not answer
+    /// Check a fencing token with guards
     ///
-    /// Modules that Quorate runs need no flags: their environment says what to ask, and whom.
+    /// Exit code 0 means that all guards accept the token, 1 that one rejects it, and 3 that one
+    /// does not respond. Modules started by Quorate need no arguments: their environment supplies
+    /// them.
     Ask(AskArgs),
-    /// Writes a file with a key: of all locations, for the nodes of a group; or, made of that, of one, for its edge and guards
+    /// Generate the cluster's guard key, or derive a location's key from it
     Key(KeyArgs),
 }
 
 #[derive(clap::Args)]
 pub(crate) struct RunArgs {
-    /// Where it is asked; the location names it in `--guards`
+    /// Address to listen on; list it in the location's `--guards`
     #[arg(long, value_name = "IP:PORT")]
     listen: SocketAddr,
-    /// File for what it must not forget
+    /// File that stores the highest token across restarts
     #[arg(long, value_name = "FILE")]
     state: PathBuf,
-    /// File with the key of its location
+    /// File with the location's guard key
     #[arg(long, value_name = "FILE")]
     key_file: PathBuf,
-    /// Ends when this process ends: for programs that start guards
+    /// Exit when the process with this ID exits
     #[arg(long, value_name = "PID", hide = true)]
     with_parent: Option<u32>,
 }
 
 #[derive(clap::Args)]
 pub(crate) struct AskArgs {
-    /// The guards
+    /// Addresses of the guards to ask
     #[arg(value_name = "IP:PORT", env = "MODULE_GUARDS", value_delimiter = ',', required = true)]
     guards: Vec<SocketAddr>,
-    /// The token
+    /// Token to check, as EPOCH.CLAIM.INCARNATION
     #[arg(long, value_name = "TOKEN", conflicts_with = "token_file")]
     token: Option<Token>,
-    /// File with the token that holds now
+    /// Read the token from this file
     #[arg(long, value_name = "FILE", env = "MODULE_TOKEN_FILE")]
     token_file: Option<PathBuf>,
-    /// File with the key of the location
+    /// File with the location's guard key
     #[arg(long, value_name = "FILE", env = "MODULE_GUARD_KEY")]
     key_file: PathBuf,
-    /// How long to wait for an answer, in milliseconds
+    /// Timeout for each guard, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 2000,
           value_parser = clap::value_parser!(u64).range(1..=60_000))]
     wait_ms: u64,
@@ -69,10 +71,10 @@ pub(crate) struct KeyArgs {
     /// File to write; it must not exist
     #[arg(long, value_name = "FILE")]
     to: PathBuf,
-    /// The location whose key it is to be
+    /// Derive the key of this location
     #[arg(long, value_name = "ID", requires = "of")]
     location: Option<String>,
-    /// File with the key of all locations
+    /// File with the cluster's guard key to derive from
     #[arg(long, value_name = "FILE", requires = "location")]
     of: Option<PathBuf>,
 }
@@ -99,7 +101,8 @@ fn serve(args: &RunArgs) -> Result<u8, Failure> {
     }
     let key = GuardKey::read(&args.key_file).map_err(|why| (EXIT_USAGE, why))?;
     if key.location().is_none() {
-        let why = "this key is of all locations: a guard has that of its own (`quorate guard key`)";
+        let why = "this is the cluster's guard key; derive the location's key with `quorate guard \
+             key --of FILE --location ID`";
         return Err((EXIT_USAGE, why.into()));
     }
     let options = GuardOptions { listen: args.listen, state: args.state.clone(), key, stop };
@@ -121,7 +124,7 @@ fn ask(args: &AskArgs) -> Result<u8, Failure> {
             let text = text.map_err(|error| (EXIT_FINDINGS, named(&error)))?;
             text.trim_end().parse().map_err(|why: &str| (EXIT_USAGE, named(&why)))?
         }
-        (None, None) => return Err((EXIT_USAGE, "which token? See --token".into())),
+        (None, None) => return Err((EXIT_USAGE, "no token given; pass --token or --token-file".into())),
     };
     let key = GuardKey::read(&args.key_file).map_err(|why| (EXIT_USAGE, why))?;
     let patience = Duration::from_millis(args.wait_ms);
@@ -131,7 +134,7 @@ fn ask(args: &AskArgs) -> Result<u8, Failure> {
             Ok(GuardAnswer::Passes) => {}
             Ok(GuardAnswer::Refused(refusal)) => {
                 let (seen, silent) = (refusal.seen, refusal.silent_ns / 1_000_000);
-                complain(&format!("{guard} refuses {token}: it has seen {seen}, {silent} ms ago"));
+                complain(&format!("{guard} rejected {token}: it saw {seen} {silent} ms ago"));
                 return Ok(EXIT_FINDINGS);
             }
             Err(why) => {
@@ -146,21 +149,21 @@ fn ask(args: &AskArgs) -> Result<u8, Failure> {
 fn key(args: &KeyArgs) -> Result<u8, Failure> {
     let to = args.to.display();
     if args.to.exists() {
-        return Err((EXIT_FINDINGS, format!("{to}: exists already; nothing was written")));
+        return Err((EXIT_FINDINGS, format!("{to} already exists; nothing was written")));
     }
     let (key, whose) = if let (Some(of), Some(location)) = (&args.of, &args.location) {
         let id = RecordId::new(location).filter(is_id);
-        let id = id.ok_or_else(|| (EXIT_USAGE, format!("{location:?} is no id of a location")))?;
+        let id = id.ok_or_else(|| (EXIT_USAGE, format!("invalid location ID {location:?}")))?;
         let key = GuardKey::read(of).and_then(|key| key.of(id));
-        let text = format!("the edge of location {id:?}, and its guards");
+        let text = format!("the edge and guards of location {id:?}");
         (key.map_err(|why| (EXIT_USAGE, why))?, text)
     } else {
         let key = draw_guard_key().map_err(|error| (EXIT_FAILURE, error.to_string()))?;
-        (key, "all nodes of the group (`edge.guard_key`)".into())
+        (key, "all nodes of the cluster (`edge.guard_key`)".into())
     };
     key.write(&args.to).map_err(|why| (EXIT_FAILURE, why))?;
     Ok(with_stdout(|out| {
-        writeln!(out, "{to}: for {whose}")?;
+        writeln!(out, "{to}: guard key for {whose}")?;
         Ok(EXIT_DONE)
     }))
 }

@@ -1,4 +1,4 @@
-//! `quorate location …`: locations, the systems there and their modules, as the group keeps them.
+//! `quorate location`: manages locations, systems and modules.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -16,148 +16,148 @@ use super::requests::{self, Asked, tell_modules};
 use crate::cli::cluster::status::Unanswered;
 use crate::cli::flags::ConfigFlags;
 
-/// Keeps the group's locations, the systems there and their modules; exit code 1 when a change is refused, or takes too long
+/// Manage remote locations, their systems and their modules
 ///
-/// Whoever changes one names by `--after` the entry on which that was decided (`show` tells it): if somebody else has changed it
-/// since, nothing happens. Without, the change is to what is there now.
+/// A location is a remote site whose devices are driven by either its edge or the cluster. Exit
+/// code 1 means that a change was rejected or timed out.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
     config: ConfigFlags,
     #[command(subcommand)]
     act: LocationAct,
-    /// How long to wait until it is done, in seconds
+    /// Seconds to wait for a change to complete
     #[arg(long, default_value_t = 10, global = true)]
     wait: u64,
-    /// One JSON object
+    /// Print the result as JSON
     #[arg(long, global = true)]
     json: bool,
 }
 
 #[derive(Subcommand)]
 enum LocationAct {
-    /// Tells which locations, systems and modules there are
+    /// List all locations, systems and modules
     List,
     #[command(flatten)]
     One(Act<LocationFields>),
-    /// Pins it: whoever has it keeps it, until `release`
+    /// Pin a location to its current owner until `release`
     Hold {
-        /// Which
+        /// Location ID
         id: String,
     },
-    /// Takes `hold` back
+    /// Remove the pin set by `hold`
     Release {
-        /// Which
+        /// Location ID
         id: String,
     },
-    /// Gives it to the group: its edge hands over, or is silent for the location's time-out
+    /// Move a location to the cluster, once the edge hands over or its timeout expires
     TakeOver {
-        /// Which
+        /// Location ID
         id: String,
-        /// At once, though its edge cannot be asked: what that still does is void, and refused by guards that hear of it
+        /// Take over immediately from an unreachable edge; guards then reject the edge's token
         #[arg(long)]
         void: bool,
     },
-    /// Gives it back to its edge
+    /// Move a location back to its edge, which must be connected
     Restore {
-        /// Which
+        /// Location ID
         id: String,
     },
-    /// Tells where both sides were in charge at once, and when each was by itself; exit code 1: an incident is open
+    /// Show when the edge and the cluster were both active; exit with 1 if an incident is open
     Incidents {
-        /// Of this location, also if none is open there
+        /// Show this location's ledger even if it has no open incident
         id: Option<String>,
     },
-    /// Says that somebody has looked into what happened while both sides were in charge
+    /// Acknowledge and close a location's open incidents
     Ack {
-        /// Which
+        /// Location ID
         id: String,
     },
-    /// Says which clients of a location may ask no more
+    /// Revoke or allow a location's clients
     #[command(subcommand)]
     Client(ClientAct),
-    /// Replaces the secret of a location without a moment in which its edge would be refused
+    /// Rotate a location's secret without downtime
     #[command(subcommand)]
     Secret(SecretAct),
     #[command(flatten)]
     Asked(Asked),
-    /// Keeps the systems: what belongs together, at a location or not
+    /// Manage systems, which group modules
     #[command(subcommand)]
     System(Act<SystemFields>),
-    /// Keeps the modules: what runs for a system
+    /// Manage modules, the programs that drive a system's devices
     #[command(subcommand)]
     Module(Act<ModuleFields>),
 }
 
 #[derive(Subcommand)]
 enum SecretAct {
-    /// Draws the next one: both are good from now on. Put it in the place of the edge's file, then `use` it
+    /// Generate a second secret; both are accepted until `use` or `drop`
     Next {
-        /// Id of the location
+        /// Location ID
         location: String,
         /// File to write; it must not exist
         #[arg(long, value_name = "FILE")]
         to: PathBuf,
     },
-    /// Keeps only the next one: the edge connects again with it, and files of clients that were made with the old one are void
+    /// Keep only the new secret; client files signed with the old one stop working
     Use {
-        /// Id of the location
+        /// Location ID
         location: String,
     },
-    /// Keeps only the old one
+    /// Abandon the rotation and keep only the old secret
     Drop {
-        /// Id of the location
+        /// Location ID
         location: String,
     },
 }
 
 #[derive(Subcommand)]
 enum ClientAct {
-    /// Takes its permission from one client: neither side does anything for one of that name any more, whatever its file says
+    /// Reject all requests from the client with this name
     Revoke {
-        /// Id of the location
+        /// Location ID
         location: String,
-        /// What the client is called (`quorate client new --name`)
+        /// Client name, as given to `quorate client new --name`
         name: String,
     },
-    /// Takes `revoke` back: its old file is good again
+    /// Undo `revoke`, which makes the client's existing file valid again
     Allow {
-        /// Id of the location
+        /// Location ID
         location: String,
-        /// What the client is called
+        /// Client name
         name: String,
     },
 }
 
 #[derive(Subcommand)]
 enum Act<F: clap::Args> {
-    /// Tells all that is known of one
+    /// Show all fields of a record
     Show {
-        /// Which
+        /// ID of the location, system or module
         id: String,
     },
-    /// Makes a new one
+    /// Create a record
     Create {
-        /// What programs call it: at most 32 lower-case letters, digits, `-`, `_` and `.`
+        /// New ID: up to 32 lowercase letters, digits, `-`, `_` or `.`
         id: String,
         #[command(flatten)]
         fields: F,
     },
-    /// Changes what is named, and leaves the rest
+    /// Change the given fields of a record and keep the others
     Edit {
-        /// Which
+        /// ID of the location, system or module
         id: String,
         #[command(flatten)]
         fields: F,
-        /// The entry on which this was decided
+        /// Apply the change only if the record was last changed by this entry (`entry` in `show`)
         #[arg(long, value_name = "ENTRY")]
         after: Option<u64>,
     },
-    /// Removes one to which nothing belongs
+    /// Remove a record that no other record belongs to
     Remove {
-        /// Which
+        /// ID of the location, system or module
         id: String,
-        /// The entry on which this was decided
+        /// Apply the change only if the record was last changed by this entry (`entry` in `show`)
         #[arg(long, value_name = "ENTRY")]
         after: Option<u64>,
     },
@@ -169,7 +169,7 @@ pub(crate) trait Fields {
     const KIND: &'static str;
     /// Where each is, and its value.
     fn named(&self) -> Vec<(&'static str, Option<Value>)>;
-    /// A file for a new secret.
+    /// Generate a new secret for the edge and write it to this new file
     fn secret_file(&self) -> Option<&Path> {
         None
     }
@@ -177,85 +177,91 @@ pub(crate) trait Fields {
 
 #[derive(clap::Args)]
 struct LocationFields {
-    /// What people call it
+    /// Display name [default: the ID]
     #[arg(long)]
     name: Option<String>,
-    /// What else there is to say
+    /// Free-form description
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
-    /// Whether the group takes over when the edge is silent [default: true]
+    /// Let the cluster take over when the edge stops responding [default: true]
     #[arg(long, value_name = "true|false")]
     failover: Option<bool>,
-    /// How long the edge is silent before that: 10s to 24h [default: 20s]
+    /// Time without contact before the cluster takes over, from 10s to 24h [default: 20s]
     #[arg(long, value_name = "TIME")]
     timeout: Option<String>,
-    /// What the edge does while it cannot hear the group: `seed`, it is in charge by itself; `sticky`, only if it had the
-    /// location; `strict`, it goes on for the time-out and stops, and the group takes over later than that [default: seed]
+    /// Behaviour of a disconnected edge: `seed` always acts alone; `sticky` acts alone only if it
+    /// was the owner; `strict` stops after the timeout, before the cluster takes over [default:
+    /// seed]
     #[arg(long, value_name = "PROFILE")]
     profile: Option<String>,
-    /// Who gets it when the edge connects and nobody has it: `edge` or `master`, the group [default: edge]
+    /// Side that gets an unowned location when the edge connects: `edge`, or `master` for the
+    /// cluster [default: edge]
     #[arg(long, value_name = "SIDE")]
     neither_has_control: Option<String>,
-    /// When the window begins in which the edge gets its location back, as a cron pattern; empty: by hand only
+    /// Cron pattern for the start of the window in which the edge gets the location back; empty
+    /// disables automatic failback
     #[arg(long, value_name = "CRON")]
     window_start: Option<String>,
-    /// The time zone of that, such as Europe/London [default: UTC]
+    /// IANA time zone of the window, such as Europe/London [default: UTC]
     #[arg(long, value_name = "ZONE")]
     window_zone: Option<String>,
-    /// How long the window is, such as 2h
+    /// Length of the window, such as 2h
     #[arg(long, value_name = "TIME")]
     window_length: Option<String>,
-    /// The version of the code there
+    /// Git commit that the location's modules should run
     #[arg(long)]
     commit: Option<String>,
-    /// Who may change it and what belongs to it: users, and groups with an `@`, all of them; empty: nobody besides operators
+    /// Replace the list of users and @groups that may manage this location; empty leaves only
+    /// operators
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     admins: Option<Vec<String>>,
-    /// Where the guards of its devices are, all of them; empty: none
+    /// Replace the list of guard addresses; empty removes all
     #[arg(long, value_name = "IP:PORT,…", value_delimiter = ',')]
     guards: Option<Vec<String>>,
-    /// Draws a new secret for the edge and writes it into this new file; the group only knows how to check it
+    /// Generate a new secret for the edge and write it to this new file
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
 }
 
 #[derive(clap::Args)]
 struct SystemFields {
-    /// What people call it
+    /// Display name [default: the ID]
     #[arg(long)]
     name: Option<String>,
-    /// What else there is to say
+    /// Free-form description
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
-    /// The location it is at; empty: at none
+    /// Location of the system; empty for none
     #[arg(long, value_name = "ID")]
     location: Option<String>,
 }
 
 #[derive(clap::Args)]
 pub(crate) struct ModuleFields {
-    /// The system it belongs to
+    /// System that the module belongs to
     #[arg(long, value_name = "ID")]
     system: Option<String>,
-    /// What other modules call it
+    /// Name by which other modules call this one [default: the ID]
     #[arg(long)]
     name: Option<String>,
-    /// Which one of that name in its system [default: 1]
+    /// Number that distinguishes modules of the same name in a system [default: 1]
     #[arg(long, value_name = "NUMBER")]
     index: Option<u16>,
-    /// Where what it drives is reached: HOST:PORT or a URI
+    /// Device address: HOST:PORT or a URI
     #[arg(long)]
     address: Option<String>,
-    /// Which of its hosts' programs for modules runs it (see docs/EDGE.md); empty: none that Quorate starts
+    /// Name of the entry in the host's drivers file that runs the module; empty if Quorate should
+    /// not start it
     #[arg(long, value_name = "NAME")]
     driver: Option<String>,
-    /// When it is started: device, logic or trigger [default: device]
+    /// Start order: `device`, then `logic`, then `trigger` [default: device]
     #[arg(long)]
     stage: Option<String>,
-    /// Whether it is to rest; `start` and `stop` change it for a whole system [default: false]
+    /// Keep the module stopped; `location start` and `stop` set this for a whole system [default:
+    /// false]
     #[arg(long, value_name = "true|false")]
     stopped: Option<bool>,
-    /// Whether it goes on when its system is stopped [default: false]
+    /// Keep the module running when its system is stopped [default: false]
     #[arg(long, value_name = "true|false")]
     always: Option<bool>,
 }
@@ -409,7 +415,7 @@ fn act<F: clap::Args + Fields>(
     let set = fields.map(set_of).unwrap_or_default();
     let secret = fields.and_then(F::secret_file);
     if what == "edit" && set.is_empty() && secret.is_none() {
-        return Err(LocationError::Refused("nothing is to be changed: name a field".into()));
+        return Err(LocationError::Refused("nothing to change: give at least one field".into()));
     }
     let order = location_order(what, (kind, id), after, set);
     let mut note = |warning: &str| complain(&format!("note: {warning}"));
@@ -447,7 +453,7 @@ fn show(out: &mut dyn Write, record: &Map<String, Value>) -> io::Result<()> {
             Value::Object(counts) if key == "refusals" => {
                 let counts: Vec<_> =
                     counts.iter().map(|(why, count)| format!("{count} {why}")).collect();
-                format!("at this node, of any location: {}", counts.join(", "))
+                format!("on this node, for all locations: {}", counts.join(", "))
             }
             Value::Object(window) => {
                 let [start, zone] = ["start", "zone"].map(|key| text_of(&window[key]));

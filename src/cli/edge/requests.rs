@@ -1,4 +1,4 @@
-//! What `quorate location` has done by modules, and with the repository of a location, wherever they are.
+//! The `quorate location` subcommands that send requests to modules or to a location's repository.
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -19,90 +19,91 @@ const LISTEN_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(clap::Args)]
 pub(crate) struct Within {
-    /// How long it may take, in milliseconds
+    /// Timeout for the request, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 10_000,
           value_parser = clap::value_parser!(u64).range(1..=3_600_000))]
     within_ms: u64,
 }
 
-/// Exit codes: 1 it was not done, 3 nobody knows
+/// Requests to modules. Exit code 1: failed or not executed; 3: outcome unknown.
 #[derive(Subcommand)]
 pub(crate) enum Asked {
-    /// Has a module do something, wherever it runs, and prints what it says; exit code 1: it was not done, 3: nobody knows
+    /// Run a module's method and print the reply
     ///
-    /// Ctrl-C cancels it and waits to hear whether that came in time; a second one does not wait.
+    /// Exit code 1 means that the request failed or was not executed, and 3 that its outcome is
+    /// unknown. Ctrl-C cancels the request and waits for the outcome; a second Ctrl-C exits at
+    /// once.
     Exec {
-        /// Id of the module
+        /// Module ID
         module: String,
-        /// What it is to do: a word of its own
+        /// Method name, as defined by the module
         method: String,
-        /// With what: one line, such as JSON
+        /// Argument for the method: one line, such as JSON
         #[arg(default_value = "")]
         text: String,
         #[command(flatten)]
         within: Within,
     },
-    /// Tells of the modules of a location whether they run, how often they started again, how they ended last, and what they
-    /// wrote last
+    /// Show each module's state, restart count, last exit status and last output line
     Status {
-        /// Id of the location
+        /// Location ID
         location: String,
     },
-    /// Prints what a module has written lately, and goes on with what it writes, until it is interrupted
+    /// Print a module's recent output and follow it until interrupted
     Debug {
-        /// Id of the module
+        /// Module ID
         module: String,
     },
-    /// Starts a module again, with new files if some are given: only where it runs now
+    /// Restart a module, optionally replacing its files on the host where it runs
     Reload {
-        /// Id of the module
+        /// Module ID
         module: String,
-        /// A file that takes the place of the one of that name in the folder `files` of its driver; may be given more than once
+        /// Replace the file of this name in the driver's `files` directory; may be repeated
         #[arg(long = "file", value_name = "PATH")]
         files: Vec<PathBuf>,
         #[command(flatten)]
         within: Within,
     },
-    /// Tells a module its name, index and address again, as the group keeps them
+    /// Resend a module its name, index and address
     Update {
-        /// Id of the module
+        /// Module ID
         module: String,
         #[command(flatten)]
         within: Within,
     },
-    /// Has the modules of a system forget what they only keep to be quick
+    /// Tell a system's modules to clear their caches
     Expire {
-        /// Id of the system
+        /// System ID
         system: String,
         #[command(flatten)]
         within: Within,
     },
-    /// Starts the modules of a system that was stopped
+    /// Start the modules of a stopped system
     Start {
-        /// Id of the system
+        /// System ID
         system: String,
         #[command(flatten)]
         within: Within,
     },
-    /// Stops the modules of a system; they rest, wherever the location goes, until `start`
+    /// Stop a system's modules until `start`, whichever side owns the location
     Stop {
-        /// Id of the system
+        /// System ID
         system: String,
         #[command(flatten)]
         within: Within,
     },
-    /// Takes what is new into the repository of the location's host, and prints the commit that is there then
+    /// Run `git pull --ff-only` in the owner's repository and print the new commit
     Pull {
-        /// Id of the location
+        /// Location ID
         location: String,
         #[command(flatten)]
         then: Then,
     },
-    /// Puts that repository to a commit, whatever was changed there
+    /// Run `git reset --hard` in the owner's repository, discarding local changes
     Reset {
-        /// Id of the location
+        /// Location ID
         location: String,
-        /// Which; without: the newest where it comes from
+        /// Commit to reset to [default: the upstream branch]
         #[arg(default_value = "")]
         commit: String,
         #[command(flatten)]
@@ -112,7 +113,7 @@ pub(crate) enum Asked {
 
 #[derive(clap::Args)]
 pub(crate) struct Then {
-    /// Starts the modules of the location again, if that went well
+    /// Restart the location's modules if the update succeeds
     #[arg(long)]
     reload: bool,
     #[command(flatten)]
@@ -285,7 +286,7 @@ fn listen(caller: &LocationCaller, module: &str, as_json: bool) -> u8 {
             Ok((lines, missed)) => {
                 silent = None;
                 if missed > 0 {
-                    complain(&format!("{missed} lines are missing here"));
+                    complain(&format!("{missed} lines were dropped here"));
                 }
                 let print = |line: &String| {
                     let line = if as_json { json!(line).to_string() } else { line.clone() };

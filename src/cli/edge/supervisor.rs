@@ -1,4 +1,4 @@
-//! `quorate crew`: the process in which a node or an edge has the modules of locations. It starts that itself.
+//! `quorate crew`: the module supervisor, which a node or an edge starts by itself.
 
 use std::path::PathBuf;
 
@@ -6,16 +6,16 @@ use quorate::error::{EXIT_DONE, EXIT_FAILURE};
 use quorate::runtime::terminal::complain;
 use quorate::runtime::{CrewOptions, run_crew};
 
-/// Runs modules as whoever starts it says on stdin, and ends them all when that ends
+/// Supervise module processes for a node or an edge (internal)
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Folder for tokens, and for what modules say
+    /// Directory for token files and module logs
     #[arg(long, value_name = "DIR")]
     folder: PathBuf,
-    /// File with this host's programs for modules
+    /// File that maps driver names to commands
     #[arg(long, value_name = "FILE")]
     drivers: Option<PathBuf>,
-    /// File with the key by which guards are asked
+    /// File with the key for querying guards
     #[arg(long, value_name = "FILE")]
     guard_key: Option<PathBuf>,
 }

@@ -1,4 +1,5 @@
-//! The devices of the demo: each module writes down when it starts and stops driving its own, on which side and with which token.
+//! The demo's simulated devices. Each module logs when it starts and stops, on which side, and with
+//! which token.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;

@@ -1,4 +1,5 @@
-//! `--edge`: a location with two modules whose link is cut and whose edge dies, and what becomes of its devices meanwhile.
+//! `quorate demo --edge`: cuts the link of a location with two modules, kills its edge, and checks
+//! the ownership guarantees.
 
 mod devices;
 mod wire;
@@ -69,7 +70,7 @@ pub(super) fn run(args: &Args, seed: u64, stop: &AtomicBool) -> Result<u8, DemoE
     let cut = Arc::new(AtomicBool::new(false));
     let doors = group.doors().iter().enumerate();
     let wires = doors.map(|(node, door)| Ok(format!("{node}={}", wire(*door, &cut)?)));
-    let wires = wires.collect::<std::io::Result<_>>().map_err(|error| failed("a link", &error))?;
+    let wires = wires.collect::<std::io::Result<_>>().map_err(|error| failed("starting a proxy", &error))?;
     let mut scene = Scene {
         group,
         stop,
@@ -96,29 +97,29 @@ pub(super) fn run(args: &Args, seed: u64, stop: &AtomicBool) -> Result<u8, DemoE
 impl Scene<'_> {
     fn play(&mut self) -> Result<(), End> {
         self.found()?;
-        self.say("an edge for it starts, and connects to whoever leads the group");
+        self.say("starting the edge, which connects to the leader");
         self.start_edge()?;
-        self.until("an edge that connects gets its location", |scene| scene.has("edge"))?;
+        self.until("a connecting edge becomes the owner", |scene| scene.has("edge"))?;
         self.cut_the_link()?;
         self.lose_the_edge()?;
         self.say(
-            "the window in which an edge gets its location back opens: here, an operator moves it",
+            "moving the restore window so that it is open now",
         );
         self.order(&["edit", LOCATION, "--window-start", "0 * * * *", "--window-length", "1h"])?;
         let before = self.devices.acts.len();
-        self.until("within its window the edge gets the location back", |scene| scene.has("edge"))?;
+        self.until("the edge gets the location back during the restore window", |scene| scene.has("edge"))?;
         let acts = self.devices.acts[before..].iter();
         let sides: Vec<_> = acts.map(|act| (&*act.side, act.starts)).collect();
         let in_order =
             sides == [("group", false), ("group", false), ("edge", true), ("edge", true)];
-        self.promise("who gives a location away has stopped before the other one starts", in_order);
+        self.promise("the old owner stops before the new owner starts", in_order);
         Ok(())
     }
 
     /// The location, far away from its window.
     fn found(&mut self) -> Result<(), End> {
-        self.say("three nodes, and a location with two modules: a lamp, and the rules for it");
-        self.until("somebody leads the group", |scene| scene.leader().is_some())?;
+        self.say("starting three nodes and a location with two modules, lamp and rules");
+        self.until("the cluster elects a leader", |scene| scene.leader().is_some())?;
         let secret = self.file("london.secret").display().to_string();
         let clock = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let window = format!("0 {} * * *", (clock / 3600 + 12) % 24);
@@ -140,57 +141,57 @@ impl Scene<'_> {
     /// Both sides live, and cannot talk.
     fn cut_the_link(&mut self) -> Result<(), End> {
         let before = self.devices.acts.len();
-        self.say("THE LINK IS CUT: nothing passes, and nobody is told. Both sides live");
+        self.say("CUTTING THE LINK: both sides keep running but cannot communicate");
         self.cut.store(true, Ordering::Relaxed);
-        let taken = self.until("a group that hears nothing takes over", |scene| {
+        let taken = self.until("the cluster takes over from an unreachable edge", |scene| {
             scene.devices.drivers().len() == 2 * MODULES.len()
         })?;
         let in_time = taken + BEAT >= TIMEOUT && taken <= TIMEOUT + SLACK;
-        self.promise("after the location's time-out, and not before", in_time);
-        self.say("no guard stands before these devices, so both drive them. Each act has a token");
+        self.promise("the takeover waits for the location's timeout", in_time);
+        self.say("these devices have no guard, so both sides drive them, with different tokens");
         let text = fs::read_to_string(self.file("modules/london.token")).unwrap_or_default();
         let drivers = self.devices.drivers();
         let group = drivers.iter().filter(|((_, side), _)| *side == "group");
         let edge = text.trim().parse().ok();
         let higher = group.map(|(_, token)| Some(*token)).all(|token| edge > token);
-        self.promise("the edge's token is the higher one: a guard would refuse the group", higher);
+        self.promise("the edge has the higher token, so a guard would reject the cluster", higher);
         let undisturbed = self.devices.acts[before..].iter().all(|act| act.side == "group");
-        self.promise("the devices at the edge notice nothing", undisturbed);
+        self.promise("the edge's modules keep running during the partition", undisturbed);
 
-        self.say("THE LINK IS BACK");
+        self.say("RESTORING THE LINK");
         self.cut.store(false, Ordering::Relaxed);
-        self.until("the group stops, and the edge keeps the location", |scene| scene.has("edge"))?;
+        self.until("the cluster stops its modules and the edge remains the owner", |scene| scene.has("edge"))?;
         let undisturbed = self.devices.acts[before..].iter().all(|act| act.side == "group");
-        self.promise("the devices at the edge still notice nothing", undisturbed);
+        self.promise("the edge's modules keep running when the link returns", undisturbed);
         let shown = self.order(&["show", LOCATION])?;
         let incidents = shown["in_charge"]["incidents"] == 1;
-        self.promise("that both sides acted is on record, as an incident", incidents);
-        self.say("somebody looks into that, and says so");
+        self.promise("the overlap is recorded as an incident", incidents);
+        self.say("acknowledging the incident");
         let shown = self.order(&["ack", LOCATION])?;
-        self.promise("until somebody has looked into it", shown["in_charge"]["incidents"] == 0);
+        self.promise("acknowledging closes the incident", shown["in_charge"]["incidents"] == 0);
         Ok(())
     }
 
     /// The edge dies, and is back outside of its window.
     fn lose_the_edge(&mut self) -> Result<(), End> {
-        self.say("THE EDGE IS KILLED, and its modules with it");
+        self.say("KILLING THE EDGE and its modules");
         self.end_edge()?;
         self.devices.forget("edge");
         let lines = self.devices.acts.len();
-        let taken = self.until("the group takes over from an edge that is dead", |scene| {
+        let taken = self.until("the cluster takes over from a dead edge", |scene| {
             scene.devices.acts.len() >= lines + MODULES.len()
         })?;
         let in_time = taken + BEAT >= TIMEOUT && taken <= TIMEOUT + SLACK;
-        self.promise("again after the time-out, and not before", in_time);
-        self.say("the edge starts again, outside of its window");
+        self.promise("the second takeover also waits for the timeout", in_time);
+        self.say("restarting the edge outside the restore window");
         self.start_edge()?;
-        self.until("an edge that is back is let in", |scene| {
+        self.until("the restarted edge reconnects", |scene| {
             scene.shown()["edge"]["connected"] == true
         })?;
         let since = Instant::now();
-        self.until("outside of its window it stands by", |_| since.elapsed() >= 2 * BEAT)?;
+        self.until("the edge stays on standby outside the restore window", |_| since.elapsed() >= 2 * BEAT)?;
         let stands_by = self.devices.is_driven_by("group", MODULES.len());
-        self.promise("and the group keeps the location", stands_by);
+        self.promise("the cluster remains the owner", stands_by);
         Ok(())
     }
 
@@ -246,14 +247,14 @@ impl Scene<'_> {
         }
         for act in self.devices.look(self.group.folder()) {
             let does = if act.starts { "starts" } else { "stops" };
-            self.tell(&act.side, &format!("{} {does}, with {}", act.module, act.token));
+            self.tell(&act.side, &format!("{} {does} with token {}", act.module, act.token));
         }
         let charge = &self.shown()["record"]["in_charge"];
-        let alone = if charge["alone"] == true { ", by itself" } else { "" };
+        let alone = if charge["alone"] == true { ", acting alone" } else { "" };
         if let Some(who) = charge["who"].as_str() {
             let text = format!("{who}{alone} (epoch {})", charge["epoch"]);
             if text != self.charge {
-                self.tell("log", &format!("who has the location: {text}"));
+                self.tell("log", &format!("owner: {text}"));
                 self.charge = text;
             }
         }

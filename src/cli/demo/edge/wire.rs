@@ -1,4 +1,5 @@
-//! A link between an edge and a node that can be cut: then nothing passes, and nobody is told. That takes no privilege.
+//! A TCP proxy between the edge and a node. Cutting it silently stalls all traffic, and needs no
+//! privileges.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};

@@ -1,4 +1,5 @@
-//! What modules and clients of an edge want of modules elsewhere: asked of whoever leads the group, each once.
+//! Calls from an edge's modules and clients to modules that run elsewhere. Each call is sent to the
+//! cluster leader and executed at most once.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +38,7 @@ pub(crate) fn called(number: u64, end: End<Told>) -> CrewOrder {
 pub(crate) fn response(id: CallId, end: End<Told>) -> Response<Told> {
     let result = match end {
         End::Answered(told) => Some(told),
-        End::NotSent => Some(Told::untaken("nobody could be asked in time")),
+        End::NotSent => Some(Told::untaken("the owner of the location was not reachable before the timeout")),
         End::Unknown => None,
     };
     Response { id, result }
@@ -48,7 +49,7 @@ impl EdgeCalls {
     pub(crate) fn ask(&mut self, now: Nanos, by: CalledBy, call: ModuleCall) -> Option<End<Told>> {
         let until = now.plus(u64::from(call.within_ms) * Nanos::MILLISECOND);
         let Some(id) = self.calls.ask(call, until) else {
-            return Some(End::Answered(Told::untaken("too many calls are open")));
+            return Some(End::Answered(Told::untaken("too many calls in progress; retry later")));
         };
         self.callers.insert(id, by);
         None

@@ -1,5 +1,5 @@
-//! Clients of the location at its edge: their modules do what they want where the edge is in charge; else they are told where the
-//! group is, or the group is asked for them.
+//! Serves location clients at the edge. Requests run here if the edge owns the location, and are
+//! otherwise redirected or forwarded to the cluster.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -58,15 +58,16 @@ impl Clients {
         let Some(at) = options.clients else { return Ok(None) };
         if at.ip().is_unspecified() || at.port() == 0 {
             return Err(format!(
-                "{at}: clients are told this address: it must be one that they reach"
+                "cannot serve clients on {at}: the address is advertised to them, so it \
+                 needs a specific IP and port"
             ));
         }
         let server = pinned_server(secret).map_err(|error| error.to_string())?;
         let (waker, ended) = (Arc::clone(waker), Arc::clone(ended));
         let (door, link) = EdgeDoor::open(at, Arc::new(server), waker, ended)
-            .map_err(|error| format!("listening for clients at {at}: {error}"))?;
+            .map_err(|error| format!("cannot listen for clients on {at}: {error}"))?;
         let thread = thread::Builder::new().name("quorate-clients".into()).spawn(|| door.run());
-        let thread = thread.map_err(|error| format!("starting a thread: {error}"))?;
+        let thread = thread.map_err(|error| format!("cannot start a thread: {error}"))?;
         let (next, open, refused_at) = (FIRST_NUMBER, BTreeMap::new(), None);
         Ok(Some((thread, Self { door: link, at, next, open, refused_at })))
     }
@@ -136,7 +137,7 @@ impl EdgeProcess<'_> {
                 DoorNews::Refused(from, _, as_what) => self.tell_refused(
                     now,
                     &format!(
-                        "somebody at {from} says to be {as_what} of this location, and {DOUBT}"
+                        "rejected {from}, claiming to be {as_what} of this location: {DOUBT}"
                     ),
                 ),
                 DoorNews::Ask(link, asked) => {
@@ -200,7 +201,7 @@ impl EdgeProcess<'_> {
                         self.order(DoorOrder::Answer(link, response(id, end)));
                     });
                 }
-                None => Some("the location has no such module"),
+                None => Some("no such module at this location"),
             },
             (Reception::Point | Reception::Offline, _) => return self.point(now, link, id),
         };
@@ -223,7 +224,7 @@ impl EdgeProcess<'_> {
         let told = match self.records.change(&self.options.data_dir, change) {
             Ok(()) => {
                 self.drive_anew();
-                let text = "it is so here, and the group will hear of it".to_owned();
+                let text = "applied at the edge and queued for the cluster".to_owned();
                 Told { end: TaskEnd::Done(text), charge: Some(right) }
             }
             Err(why) => Told::untaken(why),
@@ -246,7 +247,7 @@ impl EdgeProcess<'_> {
         };
         if let TaskEnd::Untaken(why) | TaskEnd::Failed(why) = end {
             let Change { target, by, fields, .. } = change;
-            (self.tell)(&format!("the group refuses what {by} made of {target}, {fields}: {why}"));
+            (self.tell)(&format!("the cluster rejected {by}'s change to {target} ({fields}): {why}"));
             self.drive_anew();
         }
         true
@@ -272,7 +273,7 @@ impl EdgeProcess<'_> {
             return Err(NO_MODULES);
         };
         if clients.open.len() >= CALLS_MAX {
-            return Err("too many tasks are open");
+            return Err("too many open tasks; retry later");
         }
         let Ask { id, target, method, text, within_ms, .. } = ask;
         let until = now.plus(u64::from(within_ms) * Nanos::MILLISECOND);

@@ -1,4 +1,5 @@
-//! The edge's half of its location's ledger: on its disk before it acts by itself, and told to the group whenever it can be.
+//! The edge's side of the ledger. It is saved before the edge acts alone and sent to the leader
+//! whenever they are connected.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -31,7 +32,7 @@ pub(super) fn read_ledger(options: &EdgeOptions, tell: &mut dyn FnMut(&str)) -> 
     let found = fs::read_to_string(&path);
     let record = found.as_deref().ok().and_then(parse);
     if record.is_none() && !found.is_err_and(|error| error.kind() == ErrorKind::NotFound) {
-        tell(&format!("{} cannot be read: the ledger begins anew", path.display()));
+        tell(&format!("cannot read {}; starting a new ledger", path.display()));
     }
     Ledger::new(Side::Edge, record)
 }

@@ -1,5 +1,5 @@
-//! The copy of the group's log that an edge keeps: it asks the leader for one piece after the other, and a thread of its own
-//! writes them, so that a slow disk does not hold up the link.
+//! The edge's copy of the cluster's log. The agent fetches one chunk at a time and a separate
+//! thread writes it, so a slow disk does not block the connection.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -28,12 +28,12 @@ const SLEEP: Duration = Duration::from_millis(100);
 /// Bytes written between two syncs, at most.
 const SYNC_BYTES: u64 = 1024 * 1024;
 
-/// How much of the log an edge keeps.
+/// Limits for an edge's copy of the cluster's log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LogKeeping {
-    /// The newest so many bytes; 0: nothing.
+    /// Bytes of the newest log to retain. 0 disables the copy.
     pub bytes: u64,
-    /// What it takes from the group, at most.
+    /// Maximum transfer rate from the cluster.
     pub bytes_per_second: u64,
 }
 
@@ -108,7 +108,7 @@ impl LogDesk {
             texts.extend(told);
             let come = copied.unwrap_or_default().come;
             if self.is_same && come >= self.end && !core::mem::replace(&mut self.told, true) {
-                texts.push(format!("all of the group's log is here, up to {come}"));
+                texts.push(format!("the log copy is up to date at position {come}"));
             }
         }
         texts
@@ -189,7 +189,7 @@ impl Writer {
                 },
                 Err(error) => error.to_string(),
             };
-            let text = format!("the group's log is not copied: {error}");
+            let text = format!("cannot copy the cluster's log: {error}");
             // Once, however long it lasts.
             let news = (text != told).then(|| text.clone());
             told = text;
@@ -220,12 +220,13 @@ impl Writer {
             };
             let told = match taken {
                 Ok(()) if piece.begins => Some(format!(
-                    "the copy of the group's log begins at {}; what was here is in {OLD_FOLDER}",
+                    "the log copy starts at position {}; any previous copy was moved to \
+                     {OLD_FOLDER}",
                     piece.from
                 )),
                 Ok(()) => None,
                 Err(CopyError::Host(error)) => return Err(error),
-                Err(error) => Some(format!("what came of the group's log is not taken: {error}")),
+                Err(error) => Some(format!("rejected log data from the leader: {error}")),
             };
             let is_doubtful = told.is_some() && !piece.begins;
             if copy.come().0.abs_diff(synced.0) >= SYNC_BYTES {

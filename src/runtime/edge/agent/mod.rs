@@ -1,5 +1,5 @@
-//! The edge of a location as a process: it dials whoever leads its group, and is in charge of the location when it was given it,
-//! or when the group is silent. Then it runs the modules there, and has them do what clients of the location want.
+//! The edge agent. It connects to the cluster leader, runs the location's modules while it owns the
+//! location, and serves the location's clients.
 
 pub(crate) mod calls;
 mod clients;
@@ -56,36 +56,39 @@ const MODULES_FOLDER: &str = "modules";
 /// How long it waits for its modules when it is to end, ns; then they are killed.
 const LEAVE_NS: u64 = 60 * Nanos::SECOND;
 /// What is told who wants something of modules where there are none.
-const NO_MODULES: &str = "this edge runs no modules";
+const NO_MODULES: &str = "this edge runs no modules; start it with --drivers";
 /// Nodes have the numbers below.
 const WAKER: PollToken = PollToken(usize::MAX);
 
-/// What an edge needs to know.
+/// Settings for [`run_edge`].
 #[derive(Clone, Debug)]
 pub struct EdgeOptions {
-    /// Its location.
+    /// ID of the location that this edge serves.
     pub location: RecordId,
-    /// Where it writes down what it has agreed to.
+    /// Directory for the edge's durable state. It is created if missing, and locked while the edge
+    /// runs.
     pub data_dir: PathBuf,
-    /// File with the secret of the location.
+    /// File with the location's secret. It is read again before each connection attempt.
     pub secret: PathBuf,
-    /// File with the authorities of its group.
+    /// File with the cluster's CA certificates, written by `quorate cert trust`.
     pub trust: PathBuf,
-    /// Nodes of the group, and where each lets edges in.
+    /// Each node's ID and `edge.listen` address.
     pub nodes: Vec<(NodeId, SocketAddr)>,
-    /// The program `quorate`, which runs the modules in a process of its own.
+    /// Path of the `quorate` binary, which is started as the supervisor of module processes.
     pub program: PathBuf,
-    /// File with this host's programs for modules. None: nothing runs here, and the edge only tells that it is in charge.
+    /// TOML file that maps driver names to commands. Without this and `modules`, the edge runs no
+    /// modules and only reports ownership.
     pub drivers: Option<PathBuf>,
-    /// Modules within this process, in the place of such programs.
+    /// Modules that run as threads of this process. Cannot be combined with `drivers`.
     pub modules: Option<OwnModules>,
-    /// File with the key by which guards are asked.
+    /// File with the location's guard key. `None`: guards are not consulted.
     pub guard_key: Option<PathBuf>,
-    /// Where it serves clients of the location, who are told this address. None: it serves none.
+    /// Address on which to serve location clients. It is advertised to them, so it must be
+    /// reachable and not a wildcard. `None`: no clients are served.
     pub clients: Option<SocketAddr>,
-    /// How much of the group's log it keeps.
+    /// Limits for the local copy of the cluster's log.
     pub log: LogKeeping,
-    /// Set from outside to stop it.
+    /// Set this flag from any thread to stop the modules and then the edge.
     pub stop: Arc<AtomicBool>,
 }
 
@@ -121,10 +124,12 @@ struct EdgeProcess<'a> {
     tell: &'a mut dyn FnMut(&str),
 }
 
-/// Runs an edge until it is told to stop, or another one has taken its place; `tell` is told what happens, a line each.
+/// Runs an edge on the calling thread until [`EdgeOptions::stop`] is set. `tell` receives one line
+/// for each event, such as a change of ownership.
 ///
 /// # Errors
-/// Why it cannot run, or goes on no more.
+/// A file or address in `options` is unusable, the state cannot be written, or a newer edge of the
+/// same location has replaced this one.
 pub fn run_edge(options: &EdgeOptions, tell: &mut dyn FnMut(&str)) -> Result<(), String> {
     let nodes = options.nodes.iter().map(|(node, address)| (*node, (*address).into()));
     run_edge_with_nodes(options, nodes.collect(), tell)
@@ -142,14 +147,14 @@ pub fn run_edge_with_nodes(
 ) -> Result<(), String> {
     let named = |path: &Path, error: String| format!("{}: {error}", path.display());
     if !is_id(&options.location) {
-        return Err(format!("{:?} is no id of a location", options.location));
+        return Err(format!("invalid location ID {:?}", options.location));
     }
     let secret = LocationSecret::read(&options.secret)?;
     let trust = Trust::read(&options.trust).map_err(|error| named(&options.trust, error))?;
     let host = |error: io::Error| named(&options.data_dir, error.to_string());
     fs::create_dir_all(&options.data_dir).map_err(host)?;
     let lock = fs::File::create(options.data_dir.join("edge.lock")).map_err(host)?;
-    lock.try_lock().map_err(|_| named(&options.data_dir, "another edge runs here".into()))?;
+    lock.try_lock().map_err(|_| named(&options.data_dir, "locked by another running edge".into()))?;
     let (last, record) = read_state(&options.data_dir).map_err(host)?;
     let mut random = Prng::new(HostClock.now().0 ^ u64::from(std::process::id()) << 32);
     let life = next_life(last, wall_time().0 / Nanos::SECOND, random.next_u64());
@@ -199,7 +204,7 @@ pub fn run_edge_with_nodes(
     end
 }
 
-/// What runs the modules, if this host has any, or can ask guards.
+/// Starts the supervisor, if this host has modules or a guard key.
 fn crew(
     options: &EdgeOptions,
     waker: &Arc<dyn Wake>,
@@ -292,14 +297,14 @@ impl EdgeProcess<'_> {
         while let Some(news) = self.crew.as_ref().and_then(|crew| crew.news.try_recv().ok()) {
             match news {
                 CrewNews::Stopped { number, .. } if self.driven == (number, None) => {
-                    (self.tell)("nothing runs here any more");
+                    (self.tell)("all modules have stopped");
                     self.outpost.drives(None);
                 }
                 CrewNews::Refused { token, seen, .. } => {
                     if let Ok(token) = token.parse()
                         && self.driven.1 == Some(token)
                     {
-                        (self.tell)(&format!("a guard refuses {token}: it has seen {seen}"));
+                        (self.tell)(&format!("a guard rejected token {token} because it has seen {seen}"));
                         self.outpost.refused(token);
                         self.outpost.tick(now);
                     }
@@ -365,7 +370,7 @@ impl EdgeProcess<'_> {
                 }
             }
             OutpostOutput::Close => {
-                (self.tell)("the link is silent: closed");
+                (self.tell)("the leader is not responding; connection closed");
                 self.link = None;
                 self.calls.broken();
             }
@@ -385,11 +390,11 @@ impl EdgeProcess<'_> {
             }
             OutpostOutput::Decided(verdict) => (self.tell)(&format!("decided: {verdict}")),
             OutpostOutput::Differs => {
-                let text = "the group has decided otherwise, which holds: it goes by other rules";
-                (self.tell)(&format!("{text} than this version"));
+                (self.tell)("following the leader's ownership decision, which differs from this \
+                     edge's; check that both run the same version");
             }
             OutpostOutput::End => {
-                let why = "another edge of this location started later: this one ends";
+                let why = "replaced by a newer edge of this location; exiting";
                 self.leave(now, Err(why.into()));
             }
         }
@@ -406,7 +411,7 @@ impl EdgeProcess<'_> {
         {
             self.secret = secret;
             self.renew_door();
-            (self.tell)(&format!("{} has a new secret", self.options.secret.display()));
+            (self.tell)(&format!("loaded a new secret from {}", self.options.secret.display()));
         }
     }
 
@@ -437,7 +442,7 @@ impl EdgeProcess<'_> {
         let charge = match (&self.crew, self.charge(now)) {
             (Some(_), Some(charge)) => Ok(charge),
             (None, _) => Err(NO_MODULES),
-            (_, None) => Err("the edge is not in charge now"),
+            (_, None) => Err("the edge does not own the location"),
         };
         match (self.tasks.take(asker, request, charge), &self.crew) {
             (Taken::Order(order), Some(crew)) => crew.order(order),
@@ -479,7 +484,7 @@ impl EdgeProcess<'_> {
     fn lost(&mut self, now: Nanos, error: &io::Error) {
         self.link = None;
         self.calls.broken();
-        (self.tell)(&format!("the link is lost: {error}"));
+        (self.tell)(&format!("connection to the leader lost: {error}"));
         self.outpost.closed(now, self.random.next_u64());
     }
 
@@ -495,7 +500,7 @@ impl EdgeProcess<'_> {
             });
             match greeted {
                 Greeted::In(leadership) => {
-                    (self.tell)(&format!("connected: node {} leads the group", attempt.node));
+                    (self.tell)(&format!("connected: node {} is the leader", attempt.node));
                     (self.give_up, self.refused) = (None, None);
                     self.doubted.remove(&attempt.node);
                     self.link = Some((attempt.node, attempt.line));
@@ -510,13 +515,13 @@ impl EdgeProcess<'_> {
                 Greeted::Waits => others.push(attempt),
                 Greeted::Refused => {
                     if self.refused.replace(attempt.node).is_none() {
-                        let why = "there is no such location, or it has another secret";
-                        (self.tell)(&format!("node {} refuses this edge: {why}", attempt.node));
+                        let why = "unknown location or wrong secret";
+                        (self.tell)(&format!("node {} rejected this edge: {why}", attempt.node));
                     }
                 }
                 Greeted::Doubtful(why) => {
                     if self.doubted.insert(attempt.node) {
-                        (self.tell)(&format!("node {} is not believed: {why}", attempt.node));
+                        (self.tell)(&format!("cannot verify node {}: {why}", attempt.node));
                     }
                 }
                 Greeted::Elsewhere | Greeted::Gone => {} // another node may lead

@@ -1,5 +1,5 @@
-//! What an edge knows of its location, kept for the time when nobody can be asked: the records that the group told it, and what
-//! was changed here since and the group has not judged yet.
+//! The edge's durable cache of its location's records, and the queue of local module changes that
+//! the cluster has not yet accepted or rejected.
 
 use std::fs;
 use std::io::{self, ErrorKind, Write};
@@ -39,7 +39,7 @@ fn is_about(change: &Change, record: &Record) -> bool {
 pub(crate) fn change_records(records: &mut [Record], change: &Change) -> Result<(), String> {
     let kind = RecordKind::Module;
     let record = records.iter_mut().find(|record| is_about(change, record));
-    let record = record.ok_or("the location has no such module")?;
+    let record = record.ok_or("no such module at this location")?;
     let fields = fields_of(change)?;
     let ordered = Ordered {
         after: Sequence(record.head().after.get()),
@@ -54,7 +54,7 @@ pub(crate) fn change_records(records: &mut [Record], change: &Change) -> Result<
 pub(crate) fn fields_of(change: &Change) -> Result<Map<String, Value>, String> {
     let fields: Option<Map<_, _>> = serde_json::from_str(&change.fields).ok();
     let fields = fields.filter(|fields| !fields.is_empty() && !fields.contains_key("system"));
-    fields.ok_or_else(|| "a change names fields of a module, and not its system".into())
+    fields.ok_or_else(|| "a change must set at least one module field, and cannot set `system`".into())
 }
 
 impl EdgeRecords {
@@ -72,7 +72,7 @@ impl EdgeRecords {
             let kept = fs::rename(&path, &aside).is_ok();
             let file = if kept { &aside } else { &path }.display();
             tell(&format!(
-                "{file}: damaged: what was changed here and the group has not heard is lost"
+                "{file} is damaged; module changes not yet sent to the cluster are lost"
             ));
             Vec::new()
         });
@@ -132,12 +132,12 @@ impl EdgeRecords {
         change_records(&mut self.known.clone(), &change)?;
         if !self.changes.add(change) {
             return Err(format!(
-                "{JOURNAL_MAX} changes wait for the group to hear of them: no more fit"
+                "the queue of {JOURNAL_MAX} offline changes is full; reconnect the edge first"
             ));
         }
         if let Err(error) = self.write_changes(folder) {
             self.changes.forget_last();
-            return Err(format!("it cannot be written down: {error}"));
+            return Err(format!("cannot save the change: {error}"));
         }
         self.renew();
         Ok(())

@@ -1,4 +1,4 @@
-//! What an edge has agreed to, on its disk: one line with a checksum.
+//! The edge's durable ownership state: one line of text with a checksum.
 
 use std::fs;
 use std::io::{self, ErrorKind};

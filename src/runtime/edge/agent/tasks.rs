@@ -1,4 +1,5 @@
-//! What the group has the modules of an edge do: each task once, however often the link breaks.
+//! Tasks that the leader sends to an edge's modules. A task that is resent after a reconnect runs
+//! only once.
 
 use std::collections::BTreeMap;
 

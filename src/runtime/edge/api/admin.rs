@@ -1,5 +1,5 @@
-//! Locations for programs: whatever `quorate location` does, asked and ordered at the admin socket of a node. What is for the
-//! leader any node passes on.
+//! The operator's API for locations, used by `quorate location`. It talks to a node's admin socket,
+//! and the node forwards changes to the leader.
 
 use core::fmt;
 use std::collections::hash_map::RandomState;
@@ -23,7 +23,10 @@ const ORDER_INTERVAL: Duration = Duration::from_millis(250);
 /// How often a change is tried that somebody else was faster with.
 pub(crate) const TRIES_MAX: u32 = 16;
 
-/// Speaks to one node.
+/// Reads and changes locations, systems and modules through a node's admin socket.
+///
+/// Every call blocks. Results are JSON with the keys that `quorate location --json` prints. A
+/// `kind` is `"location"`, `"system"` or `"module"`.
 #[derive(Clone, Debug)]
 pub struct LocationCaller {
     socket: PathBuf,
@@ -31,14 +34,14 @@ pub struct LocationCaller {
     cancel: Arc<AtomicBool>,
 }
 
-/// Why something is not as it was wanted.
+/// Why a [`LocationCaller`] operation did not complete.
 #[derive(Debug)]
 pub enum LocationError {
-    /// It was refused: nothing was done.
+    /// The operation was rejected and changed nothing.
     Refused(String),
-    /// It may have been done, or may still be.
+    /// The outcome is unknown: the change may have been applied, or may be applied later.
     Unsure(String),
-    /// Nobody answers at the socket: nothing was done.
+    /// The admin socket did not respond. Nothing was changed.
     Unanswered(io::Error),
 }
 
@@ -60,14 +63,15 @@ impl From<io::Error> for LocationError {
 }
 
 impl LocationCaller {
-    /// By way of the node with this admin socket; a change is waited for so long.
+    /// Uses the node whose admin socket is `socket`, and waits up to `patience` for each change to
+    /// commit.
     #[must_use]
     pub fn new(socket: &Path, patience: Duration) -> Self {
         Self { socket: socket.into(), patience, cancel: Arc::default() }
     }
 
-    /// The same, whose requests are cancelled once `cancel` is set, by any thread. Each still ends with what is true of it: not
-    /// done if no module had it yet, else as the module says.
+    /// Cancels requests in progress once `cancel` is set. A request that no module has received
+    /// ends as not done; any other ends with the module's reply.
     #[must_use]
     pub fn cancelled_by(self, cancel: Arc<AtomicBool>) -> Self {
         Self { cancel, ..self }
@@ -81,18 +85,18 @@ impl LocationCaller {
         &self.socket
     }
 
-    /// What this node answers to `locations` and what follows.
+    /// Returns this node's view of all records if `which` is empty, or of one if it is `"KIND ID"`.
     ///
     /// # Errors
-    /// It refuses, or does not answer.
+    /// The node rejects the query or does not respond.
     pub fn locations(&self, which: &str) -> Result<Value, LocationError> {
         taken(ask_value(&self.socket, format!("locations {which}").trim_end())?)
     }
 
-    /// One that is there, or null.
+    /// Returns one record, or JSON null if it does not exist.
     ///
     /// # Errors
-    /// The node refuses, or does not answer.
+    /// The node rejects the query or does not respond.
     pub fn find(&self, kind: &str, id: &str) -> Result<Value, LocationError> {
         if id.contains(char::is_whitespace) {
             return Ok(Value::Null); // no id has any
@@ -100,20 +104,21 @@ impl LocationCaller {
         Ok(self.locations(&format!("{kind} {id}"))?["record"].take())
     }
 
-    /// What holds of one: the entry by which it does.
+    /// Returns the number of the log entry that last changed a record. Pass it to
+    /// [`location_order`] for a conditional change.
     ///
     /// # Errors
-    /// There is none; or the node refuses, or does not answer.
+    /// The record does not exist, or the node rejects the query or does not respond.
     pub fn entry(&self, kind: &str, id: &str) -> Result<u64, LocationError> {
-        let missing = || LocationError::Refused(format!("there is no {kind} {id:?}"));
+        let missing = || LocationError::Refused(format!("{kind} {id:?} does not exist"));
         self.find(kind, id)?["entry"].as_u64().ok_or_else(missing)
     }
 
-    /// Has the leader see to it who is in charge of a location: `take-over`, `void`, `restore` or `ack`. Returns what is there
-    /// then.
+    /// Changes a location's ownership and returns the location once that has happened. `what` is
+    /// `take-over`, `void`, `restore` or `ack`.
     ///
     /// # Errors
-    /// It cannot be, or takes too long.
+    /// The leader rejects the request, or it does not complete in time.
     pub fn want(&self, what: &str, id: &str) -> Result<Value, LocationError> {
         let is_done = |charge: &Value| match what {
             "restore" => charge["who"] == "edge",
@@ -130,18 +135,19 @@ impl LocationCaller {
                 return Ok(found);
             }
             if begin.elapsed() >= self.patience {
-                let text = "it is wanted, and not done yet: see `quorate location show`";
+                let text = "the request was accepted but has not completed; check `quorate \
+                     location show`";
                 return Err(LocationError::Unsure(text.into()));
             }
             sleep(LOOK_INTERVAL);
         }
     }
 
-    /// One location, or all with open incidents: of each `id`, how many `incidents` are open, and the newest `spans` in which
-    /// either side was in charge by itself.
+    /// Returns one location, or all that have open incidents. Each element has `id`, the number of
+    /// open `incidents`, and the latest `spans` in which a side acted alone.
     ///
     /// # Errors
-    /// There is no such location; or the node refuses, or does not answer.
+    /// The location does not exist, or the node rejects the query or does not respond.
     pub fn incidents(&self, location: Option<&str>) -> Result<Value, LocationError> {
         location.map(|id| self.entry("location", id)).transpose()?;
         let all = self.locations("")?;
@@ -157,10 +163,12 @@ impl LocationCaller {
         Ok(told.into())
     }
 
-    /// As [`LocationCaller::change`], with the verifier of a new secret, which is written into this new file.
+    /// As [`LocationCaller::change`], and also generates a secret, writes it to the new `file` and
+    /// stores its public key in the record.
     ///
     /// # Errors
-    /// Why it was not done, and then the file is gone; or why it may not have been.
+    /// As [`LocationCaller::change`]. The file is removed unless the error is
+    /// [`LocationError::Unsure`].
     pub fn change_with_secret(
         &self,
         mut order: Value,
@@ -176,22 +184,24 @@ impl LocationCaller {
         })
     }
 
-    /// Gives a location a second secret, in this new file: both are good until [`LocationCaller::end_rotation`].
+    /// Generates a second secret for a location and writes it to the new `file`. Both secrets are
+    /// accepted until [`LocationCaller::end_rotation`].
     ///
     /// # Errors
-    /// Why it was not done, or may not have been.
+    /// As [`LocationCaller::change`].
     pub fn begin_rotation(&self, location: &str, file: &Path) -> Result<Value, LocationError> {
         let order = location_order("create", ("secret", location), 0, Map::new());
         self.change_with_secret(order, file, &mut |_| {})
     }
 
-    /// Leaves a location one secret: the `new` one, or the one that it had. Whoever was let in by the other one is turned out.
+    /// Keeps only the new secret if `new` is true, otherwise only the old one. Connections
+    /// authenticated with the other secret are closed.
     ///
     /// # Errors
-    /// Why it was not done, or may not have been: then it may be ordered again.
+    /// No rotation is in progress, or as [`LocationCaller::change`]. Retrying is safe.
     pub fn end_rotation(&self, location: &str, new: bool) -> Result<Value, LocationError> {
         let next = self.find("secret", location)?;
-        let none = || LocationError::Refused(format!("location {location:?} has no next secret"));
+        let none = || LocationError::Refused(format!("location {location:?} has no secret rotation in progress"));
         let after = next["entry"].as_u64().ok_or_else(none)?;
         if new {
             self.edit(("location", location), json!({"verifier": next["verifier"]}))?;
@@ -208,11 +218,11 @@ impl LocationCaller {
         })
     }
 
-    /// Gives an [order](location_order) until something has come of it; `note` is told what is strange about what it says.
-    /// Returns what is there then, null if it was removed.
+    /// Submits a command built by [`location_order`], resending it until its outcome is known.
+    /// `note` receives warnings. Returns the record, or JSON null after a removal.
     ///
     /// # Errors
-    /// Why it was not done, or may not have been.
+    /// The change is rejected, its outcome is unknown, or the node does not respond.
     pub fn change(
         &self,
         order: &Value,
@@ -252,30 +262,31 @@ impl LocationCaller {
                 Fate::Open => {}
             }
             if begin.elapsed() >= self.patience {
-                let text = "it is not done yet, and may still be: no quorum, or no room; look, and ask again";
+                let text = "the change has not committed yet (no quorum, or the log is full) and \
+                     may still commit; check `quorate location show` before retrying";
                 return Err(LocationError::Unsure(text.into()));
             }
             sleep(LOOK_INTERVAL);
         }
     }
 
-    /// Changes these fields of one that is there.
+    /// Sets the fields in the JSON object `set` on an existing record.
     ///
     /// # Errors
-    /// Why it was not done, or may not have been.
+    /// As [`LocationCaller::change`].
     pub fn edit(&self, (kind, id): (&str, &str), set: Value) -> Result<Value, LocationError> {
         let Value::Object(set) = set else {
-            return Err(LocationError::Refused("fields have names".into()));
+            return Err(LocationError::Refused("the fields to set must be a JSON object".into()));
         };
         let order = location_order("edit", (kind, id), self.entry(kind, id)?, set);
         self.change(&order, &mut |_| {})
     }
 
-    /// Has neither side of a location let a client of this name ask any more, whatever its file says; or let it ask again. An
-    /// edge that is cut off hears of it later. Returns what is known of the location's clients then.
+    /// Revokes the client called `name`, or allows it again if `may_ask` is true. An offline edge
+    /// learns of this when it reconnects. Returns the location's client record.
     ///
     /// # Errors
-    /// Why it was not done, or may not have been.
+    /// As [`LocationCaller::change`].
     pub fn let_client(
         &self,
         location: &str,
@@ -314,7 +325,10 @@ fn taken(answer: Value) -> Result<Value, LocationError> {
     }
 }
 
-/// As a node takes it, with a number by which what came of it is found. `after` is the entry on which it was decided.
+/// Builds a command for [`LocationCaller::change`], with a random ID that makes it idempotent.
+///
+/// `what` is `create`, `edit` or `remove`. `after` is the entry that last changed the record, or 0
+/// to create it: the command is rejected if the record has changed since.
 #[must_use]
 pub fn location_order(
     what: &str,
@@ -352,16 +366,17 @@ fn fate(order: &Value, found: &Value) -> Fate {
         return Fate::Open;
     }
     if found.is_null() {
-        return Fate::Unknown("it is not there any more: somebody removed it meanwhile".into());
+        return Fate::Unknown("the record was removed concurrently".into());
     }
     let by = text_of(&found["by"]);
     if found["after"] == order["after"] {
         return Fate::Refused(format!(
-            "changed meanwhile, by {by} (entry {now}): nothing was done"
+            "conflict: changed concurrently by {by} (entry {now}); nothing was changed"
         ));
     }
     Fate::Unknown(format!(
-        "changed more than once meanwhile, last by {by} (entry {now}): see whether that is as wanted"
+        "changed several times concurrently, last by {by} (entry {now}); check whether your \
+         change took effect"
     ))
 }
 

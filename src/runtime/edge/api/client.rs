@@ -1,4 +1,5 @@
-//! Clients of a location, as programs: they have its modules do something, at the edge or at the group, whichever is in charge.
+//! A client of one location. It sends requests to whichever side owns the location, the edge or the
+//! cluster.
 
 use core::fmt;
 use std::io;
@@ -42,7 +43,11 @@ fn unknown(why: &str) -> RequestEnd {
     RequestEnd::Unknown(why.to_owned())
 }
 
-/// A client of a location.
+/// A blocking client that runs methods of one location's modules.
+///
+/// It finds the current owner by itself, follows redirects, and never resends a request that may
+/// have been executed. Create its credentials file with `quorate client new` or
+/// [`make_client`](crate::runtime::make_client).
 pub struct LocationClient {
     file: ClientFile,
     /// How the edge is dialled.
@@ -73,10 +78,11 @@ enum Said {
 }
 
 impl LocationClient {
-    /// The one of this file, which `quorate client new` wrote. It asks whom it was pointed to last, also by another process.
+    /// Loads a credentials file. The first request goes to the side that last owned the location,
+    /// as recorded in `FILE.last`. No connection is made yet.
     ///
     /// # Errors
-    /// What is wrong with the file.
+    /// The file is unreadable, readable by other users, or not a client file.
     pub fn open(file: &Path) -> Result<Self, String> {
         let file = ClientFile::read(file)?;
         let edge = Arc::new(pinned_client(&file.key).map_err(|error| error.to_string())?);
@@ -84,20 +90,21 @@ impl LocationClient {
         Ok(Self { file, edge, pass_on: false, poll, line: None, asked: 0 })
     }
 
-    /// From now on whoever is asked is to ask the other side, where that one is in charge, and not to point to it.
+    /// If `wanted`, a side that does not own the location forwards requests to the owner instead of
+    /// redirecting the client.
     pub const fn pass_on(&mut self, wanted: bool) {
         self.pass_on = wanted;
     }
 
-    /// Has a module of the location do something, at whoever is in charge, and waits until it is known what came of it. Nothing
-    /// is asked twice that may have been done.
+    /// Runs `method` of `module` with the argument `text`, one line of at most 2,048 bytes. Blocks
+    /// until the outcome is known, for at most `within` plus two seconds.
     pub fn exec(&mut self, module: &str, method: &str, text: &str, within: Duration) -> ClientEnd {
         let [target, does] = [module, method].map(|id| RecordId::new(id).filter(is_id));
         let (Some(target), Some(method)) = (target, does) else {
-            return not_done(format!("{module:?} {method:?}: one of them is no name of its kind"));
+            return not_done(format!("invalid module ID {module:?} or method name {method:?}"));
         };
         if !is_task_text(text) {
-            return not_done("the text of a task is one line, and not a long one".into());
+            return not_done("the argument must be one line of at most 2,048 bytes".into());
         }
         self.want(within, |id, within_ms, pass_on| {
             let text = text.to_owned();
@@ -105,13 +112,16 @@ impl LocationClient {
         })
     }
 
-    /// Has a module be otherwise: `fields` is a JSON object with those that change, as `quorate location module show --json`
-    /// names them. At an edge it is so at once, also while nobody can ask the group, which hears of it later. If somebody has
-    /// changed the module there meanwhile, that holds.
+    /// Changes a module's configuration. `fields` is a JSON object with keys of `quorate location
+    /// module show --json`, except `system`. The client needs
+    /// [`ClientOptions::changes`](crate::runtime::ClientOptions::changes).
+    ///
+    /// An edge that owns the location applies the change at once, and queues it if the cluster is
+    /// unreachable. A concurrent change in the cluster wins.
     pub fn change(&mut self, module: &str, fields: &Value, within: Duration) -> ClientEnd {
         let (target, fields) = (RecordId::new(module).filter(is_id), fields.to_string());
         let Some(target) = target.filter(|_| is_task_text(&fields)) else {
-            return not_done(format!("{module:?} is no id of a module, or too much is to change"));
+            return not_done(format!("invalid module ID {module:?}, or a change of more than 2,048 bytes"));
         };
         let (order, by) = (drawn(), self.file.hail.name);
         self.want(within, |_, _, _| {
@@ -134,7 +144,7 @@ impl LocationClient {
             let (side, pass_on) = route.whom();
             let left = u32::try_from(until.since(now()) / Nanos::MILLISECOND).unwrap_or(u32::MAX);
             if left == 0 {
-                return not_done(format!("nobody took it in time: {}", why.join("; ")));
+                return not_done(format!("neither side accepted the request in time: {}", why.join("; ")));
             }
             self.asked += 1;
             let wanted = frame(self.asked, left.min(*CALL_MS.end()), pass_on);
@@ -174,7 +184,7 @@ impl LocationClient {
         let other = if place.is_empty() { self.file.places.of(side.other()) } else { place.into() };
         let [side, there] = [side, side.other()].map(who);
         let silent = silent_ms / 1000;
-        format!("{side} is not in charge, and has not heard {there}, at {other}, for {silent} s")
+        format!("{side} is not the owner and has not heard from {there} at {other} for {silent} s")
     }
 
     fn ask(&mut self, side: Side, wanted: &(CallId, EdgeFrame), until: Nanos) -> Said {
@@ -184,7 +194,7 @@ impl LocationClient {
                 Ok(Some(line)) => line,
                 Ok(None) => {
                     let at = self.file.places.of(side);
-                    return nothing(format!("does not answer at {at}"));
+                    return nothing(format!("does not respond at {at}"));
                 }
                 Err(why) => return Said::Ended(not_done(why)),
             };
@@ -195,9 +205,9 @@ impl LocationClient {
                 }
                 // That node leads no more, and has not taken it.
                 Ok(None) if now() < until => {}
-                Ok(None) => return nothing("elects somebody".into()),
+                Ok(None) => return nothing("is electing a leader".into()),
                 Err(error) => {
-                    let why = format!("it may have been done, but the connection is lost: {error}");
+                    let why = format!("the request may have been executed; connection lost: {error}");
                     return Said::Ended(ClientEnd::without_charge(unknown(&why)));
                 }
             }
@@ -223,7 +233,8 @@ impl LocationClient {
                 Dialled::Elsewhere | Dialled::Nobody => return Ok(None),
                 Dialled::In(line) => return Ok(Some(*line)),
                 Dialled::Refused => {
-                    let text = "does not let this client in: its time is over, it was revoked, or the location has another secret";
+                    let text = "rejected this client: it has expired or been revoked, or the \
+                         location's secret has changed";
                     return Err(format!("{} {text}", who(side)));
                 }
             }
@@ -285,7 +296,7 @@ enum Dialled {
 const fn who(side: Side) -> &'static str {
     match side {
         Side::Edge => "the edge",
-        Side::Master => "the group",
+        Side::Master => "the cluster",
     }
 }
 

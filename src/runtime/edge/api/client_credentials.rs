@@ -1,5 +1,5 @@
-//! The file by which a client of a location is known, and knows both sides. Whoever has the location's secret makes it, and
-//! nobody has to write down that it exists: the secret vouches for it.
+//! The credentials file of a location client. It is signed with the location's secret, so the
+//! cluster keeps no list of clients.
 
 use std::fmt::Display;
 use std::fs::{self, OpenOptions};
@@ -19,24 +19,24 @@ use crate::runtime::security::certificates::Trust;
 use crate::runtime::security::key_file::{read_secret, replace};
 use crate::types::NodeId;
 
-/// What a new client is to be.
+/// Settings for [`make_client`].
 #[derive(Clone, Debug)]
 pub struct ClientOptions {
-    /// The location whose modules it asks.
+    /// ID of the location whose modules the client may call.
     pub location: RecordId,
-    /// What it is called.
+    /// The client's name, which is also used to revoke it.
     pub name: RecordId,
-    /// For how long it may ask.
+    /// How long the credentials are valid.
     pub lasts: Duration,
-    /// Whether it may change modules too.
+    /// Whether the client may also change module configuration.
     pub changes: bool,
-    /// File with the location's secret.
+    /// File with the location's secret, which signs the credentials.
     pub secret: PathBuf,
-    /// File with the authorities of the group.
+    /// File with the cluster's CA certificates.
     pub trust: PathBuf,
-    /// Where the edge serves clients.
+    /// The address on which the edge serves clients.
     pub edge: SocketAddr,
-    /// Nodes of the group, and where each lets edges and clients in.
+    /// Each node's ID and `edge.listen` address.
     pub nodes: Vec<(NodeId, SocketAddr)>,
 }
 
@@ -90,10 +90,10 @@ fn nodes_of(text: &str) -> Option<Vec<(NodeId, Endpoint)>> {
     text.split(',').map(node).collect()
 }
 
-/// Writes the file of a new client, which only its owner may read.
+/// Writes the credentials of a new client to the file `to`, with mode 0600.
 ///
 /// # Errors
-/// What is wrong with a file, or that there is one of that name.
+/// An input file is unusable, or `to` exists or cannot be written.
 pub fn make_client(options: &ClientOptions, to: &Path) -> Result<(), String> {
     let nodes = options.nodes.iter().map(|(node, address)| (*node, (*address).into()));
     make_client_with_nodes(options, &nodes.collect::<Vec<_>>(), to)
@@ -154,7 +154,7 @@ impl ClientFile {
         let text = read_secret(path).map_err(|error| error.to_string())?;
         let wrong = |what: &str| format!("{}: {what}", path.display());
         let text: ClientText =
-            toml::from_str(&text).map_err(|_| wrong("it is no file of a client"))?;
+            toml::from_str(&text).map_err(|_| wrong("not a client file; create one with `quorate client new`"))?;
         let id = |text: &str| RecordId::new(text).filter(is_id);
         let voucher = bytes_of(&text.voucher).and_then(|voucher| voucher.try_into().ok());
         let (Some(location), Some(name), Some(secret), Some(key), Some(voucher), Some(nodes)) = (
@@ -165,7 +165,7 @@ impl ClientFile {
             voucher,
             nodes_of(&text.nodes),
         ) else {
-            return Err(wrong("it is damaged"));
+            return Err(wrong("the client file is damaged; create a new one with `quorate client new`"));
         };
         let trust = Trust::parse(&text.trust).map_err(|error| wrong(&error))?;
         let (until_s, changes, proof) = (text.until_s, text.changes, [0; 64]);

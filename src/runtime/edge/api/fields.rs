@@ -1,4 +1,4 @@
-//! The fields of locations, systems and modules as people and programs write them, and what is refused when one is saved.
+//! Builds and validates location, system and module records from the JSON fields of a command.
 
 use core::ops::RangeInclusive;
 use std::net::SocketAddr;
@@ -66,7 +66,7 @@ pub(crate) fn record(
             };
             set.iter().try_for_each(|(key, value)| set_module(&mut module, key, value))?;
             if module.system.is_empty() {
-                return Err("a module belongs to a system: say which".into());
+                return Err("a module needs a system: pass --system".into());
             }
             Record::new(id, ordered, &Body::Module(&module))
         }
@@ -80,11 +80,11 @@ pub(crate) fn record(
         }
         RecordKind::Secret => {
             let given = set.get("verifier").filter(|_| set.len() == 1);
-            let given = words("verifier", given.ok_or("a secret has a verifier, and no more")?)?;
+            let given = words("verifier", given.ok_or("a secret record takes exactly one field, `verifier`")?)?;
             Record::new(id, ordered, &Body::Secret(&SecretRecord { verifier: verifier(&given)? }))
         }
         RecordKind::Assignment | RecordKind::Ledger => {
-            return Err("who has a location, and had it, is for its group to say".into());
+            return Err("assignment and ledger records are written only by the leader".into());
         }
     };
     made.map_err(|why| why.to_string())
@@ -119,13 +119,13 @@ fn set_location(record: &mut LocationRecord, key: &str, value: &Value) -> Result
         "window_length" => {
             let seconds = duration(key, &words(key, value)?)?.as_secs();
             let seconds = u32::try_from(seconds).ok().filter(|seconds| *seconds > 0);
-            record.window_length = seconds.ok_or("a window takes at least a second")?.into();
+            record.window_length = seconds.ok_or("window_length must be at least one second")?.into();
         }
         "commit" => record.commit = text(key, value)?,
         "verifier" => record.verifier = verifier(&words(key, value)?)?,
         "admins" => fill(&mut record.admins, key, value, admin)?,
         "guards" => fill(&mut record.guards, key, value, |words| host_address(key, words))?,
-        _ => return Err(format!("a location has no {key:?}")),
+        _ => return Err(format!("unknown location field {key:?}")),
     }
     Ok(())
 }
@@ -135,7 +135,7 @@ fn set_system(record: &mut SystemRecord, key: &str, value: &Value) -> Result<(),
         "name" => record.name = name(key, value)?,
         "description" => record.description = text(key, value)?,
         "location" => record.location = text(key, value)?,
-        _ => return Err(format!("a system has no {key:?}")),
+        _ => return Err(format!("unknown system field {key:?}")),
     }
     Ok(())
 }
@@ -149,12 +149,12 @@ fn set_module(record: &mut ModuleRecord, key: &str, value: &Value) -> Result<(),
         "index" => {
             let index = value.as_u64().and_then(|index| u16::try_from(index).ok());
             let index = index.filter(|index| *index > 0);
-            record.index = index.ok_or("index takes a number from 1 to 65535")?.into();
+            record.index = index.ok_or("index must be a number from 1 to 65535")?.into();
         }
         "stage" => record.stage = one_of(key, value, &STAGES)? + 1,
         "stopped" => record.stopped = flag(key, value)?,
         "always" => record.always = flag(key, value)?,
-        _ => return Err(format!("a module has no {key:?}")),
+        _ => return Err(format!("unknown module field {key:?}")),
     }
     Ok(())
 }
@@ -164,32 +164,32 @@ fn set_clients(record: &mut ClientsRecord, key: &str, value: &Value) -> Result<(
         "edge" => record.edge = host_address(key, &words(key, value)?)?,
         "revoked" => fill(&mut record.revoked, key, value, |words| {
             let name = RecordId::new(words).filter(is_id);
-            name.ok_or_else(|| format!("{words:?} is no name of a client"))
+            name.ok_or_else(|| format!("invalid client name {words:?}"))
         })?,
-        _ => return Err(format!("of clients no {key:?} is known")),
+        _ => return Err(format!("unknown clients field {key:?}")),
     }
     Ok(())
 }
 
 fn words(key: &str, value: &Value) -> Result<String, String> {
-    value.as_str().map(ToOwned::to_owned).ok_or_else(|| format!("{key} takes text, not {value}"))
+    value.as_str().map(ToOwned::to_owned).ok_or_else(|| format!("{key} must be a string, not {value}"))
 }
 
 fn flag(key: &str, value: &Value) -> Result<u8, String> {
-    value.as_bool().map(u8::from).ok_or_else(|| format!("{key} takes true or false, not {value}"))
+    value.as_bool().map(u8::from).ok_or_else(|| format!("{key} must be true or false, not {value}"))
 }
 
 /// The place of a word among those that are allowed.
 fn one_of(key: &str, value: &Value, names: &[&str]) -> Result<u8, String> {
     let words = words(key, value)?;
     let place = names.iter().position(|name| *name == words);
-    let place = place.ok_or_else(|| format!("{key} takes {}: {words:?}", names.join(", ")))?;
+    let place = place.ok_or_else(|| format!("{key} must be one of {}, not {words:?}", names.join(", ")))?;
     Ok(place as u8)
 }
 
 fn text<const N: usize>(key: &str, value: &Value) -> Result<Text<N>, String> {
     let words = words(key, value)?;
-    Text::new(&words).ok_or_else(|| format!("{key} takes at most {N} bytes of one line: {words:?}"))
+    Text::new(&words).ok_or_else(|| format!("{key} must be one line of at most {N} bytes, not {words:?}"))
 }
 
 fn name<const N: usize>(key: &str, value: &Value) -> Result<Text<N>, String> {
@@ -199,16 +199,14 @@ fn name<const N: usize>(key: &str, value: &Value) -> Result<Text<N>, String> {
 
 fn duration(key: &str, words: &str) -> Result<SignedDuration, String> {
     let duration = words.parse();
-    duration.map_err(|_| format!("{key} takes a time such as 30s, 2h or 1h 30m: {words:?}"))
+    duration.map_err(|_| format!("{key} must be a duration such as 30s, 2h or 1h 30m, not {words:?}"))
 }
 
 fn timeout(words: &str) -> Result<u32, String> {
     let milliseconds = duration("timeout", words)?.as_millis();
     let allowed = u32::try_from(milliseconds).ok().filter(|ms| TIMEOUT_MS.contains(ms));
     allowed.ok_or_else(|| {
-        let text =
-            "timeout takes from 10s, by which an edge that lives knows that it is alone, to 24h";
-        format!("{text}: {words:?}")
+        format!("timeout must be between 10s and 24h, not {words:?}")
     })
 }
 
@@ -217,7 +215,7 @@ fn verifier(words: &str) -> Result<[u8; 32], String> {
     let mut bytes = [0; 32];
     for (at, byte) in bytes.iter_mut().enumerate() {
         let read = digits(at).and_then(|digits| u8::from_str_radix(digits, 16).ok());
-        *byte = read.filter(|_| words.len() == 64).ok_or("verifier takes 64 hexadecimal digits")?;
+        *byte = read.filter(|_| words.len() == 64).ok_or("verifier must be 64 hexadecimal digits")?;
     }
     Ok(bytes)
 }
@@ -229,9 +227,9 @@ fn fill<T: FromZeros + Copy, const N: usize>(
     value: &Value,
     one: impl Fn(&str) -> Result<T, String>,
 ) -> Result<(), String> {
-    let values = value.as_array().ok_or_else(|| format!("{key} takes a list"))?;
+    let values = value.as_array().ok_or_else(|| format!("{key} must be a list"))?;
     if values.len() > N {
-        return Err(format!("{key} takes at most {N}, not {}", values.len()));
+        return Err(format!("{key} takes at most {N} items, not {}", values.len()));
     }
     *list = [T::new_zeroed(); N];
     for (place, value) in list.iter_mut().zip(values) {
@@ -244,14 +242,14 @@ fn admin(words: &str) -> Result<Text<32>, String> {
     let name = words.strip_prefix('@').unwrap_or(words);
     let good = !name.is_empty() && !name.contains(|c: char| c.is_whitespace() || c == '@');
     let admin = Text::new(words).filter(|_| good);
-    admin.ok_or_else(|| format!("admins takes users, and groups with an `@`: {words:?}"))
+    admin.ok_or_else(|| format!("admins must be user names or @group names, not {words:?}"))
 }
 
 fn host_address(key: &str, words: &str) -> Result<MemberAddress, String> {
     let address: Option<SocketAddr> = words.parse().ok();
     let reachable = |address: &SocketAddr| address.port() != 0 && !address.ip().is_unspecified();
     let address = address.filter(reachable);
-    address.map(Into::into).ok_or_else(|| format!("{key} takes addresses, IP:PORT: {words:?}"))
+    address.map(Into::into).ok_or_else(|| format!("{key} must be given as IP:PORT, not {words:?}"))
 }
 
 /// `HOST:PORT`, or a URI.
@@ -265,7 +263,7 @@ fn address<const N: usize>(key: &str, value: &Value) -> Result<Text<N>, String> 
             (None, Some((host, rest))) => !host.is_empty() && port(rest),
             (None, None) => words.is_empty(),
         };
-    if good { Ok(address) } else { Err(format!("{key} takes HOST:PORT or a URI: {words:?}")) }
+    if good { Ok(address) } else { Err(format!("{key} must be HOST:PORT or a URI, not {words:?}")) }
 }
 
 /// What a host calls one of its programs; empty: none.
@@ -273,7 +271,7 @@ fn driver(key: &str, value: &Value) -> Result<RecordId, String> {
     let driver: RecordId = text(key, value)?;
     let good = driver.is_empty() || is_id(&driver);
     good.then_some(driver).ok_or_else(|| {
-        format!("{key} takes the name of one, lower-case letters, digits, `-`, `_`, `.`: {value}")
+        format!("{key} must consist of lowercase letters, digits, `-`, `_` or `.`, not {value}")
     })
 }
 
@@ -287,7 +285,7 @@ fn check_window(record: &mut LocationRecord) -> Result<(), String> {
         record.window_zone = Text::new("UTC").unwrap_or_default();
     }
     if record.window_length.get() == 0 {
-        return Err("a window has a length: window_length is missing".into());
+        return Err("window_start requires window_length".into());
     }
     window(record).transpose().map(drop)
 }
@@ -307,14 +305,14 @@ pub(crate) fn warnings(record: &Record) -> Vec<String> {
     if let Some(Ok(window)) = window(location)
         && window.is_always_open(Timestamp::now())
     {
-        warnings.push("the window never closes: the next begins before one has ended".to_owned());
+        warnings.push("the window never closes: each one starts before the previous one ends".to_owned());
     }
     let unknown = |admin: &&str| match admin.strip_prefix('@') {
         Some(group) => group_number(group).is_none(),
         None => user_number(admin).is_none(),
     };
     let unknown = location.admins().filter(unknown);
-    warnings.extend(unknown.map(|admin| format!("this host does not know {admin:?}")));
+    warnings.extend(unknown.map(|admin| format!("admin {admin:?} is not a user or group on this host")));
     warnings
 }
 

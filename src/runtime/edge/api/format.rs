@@ -1,4 +1,4 @@
-//! Locations, systems and modules as people read them, from what programs do.
+//! Human-readable output for locations, systems and modules.
 
 use std::io::{self, Write};
 

@@ -1,4 +1,5 @@
-//! What programs want of modules and of the repository of a location, wherever they are: each request has one end, which is true.
+//! Requests to modules and to a location's Git repository, wherever they run. Each request has
+//! exactly one outcome.
 
 use core::fmt;
 use std::fs;
@@ -29,23 +30,24 @@ const PARTS_MAX: usize = 64;
 /// How long it may take to hear how a module is.
 const STATUS_PATIENCE: Duration = Duration::from_secs(1);
 
-/// What came of a request.
+/// The outcome of a request to a module.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum RequestEnd {
-    /// It is done, and this came of it.
+    /// The request succeeded. Holds the module's reply.
     Done(String),
-    /// It was tried, and this is why it could not be.
+    /// The request was executed and failed. Holds the reason.
     Failed(String),
-    /// Nothing was done, for this reason.
+    /// The request was not executed and is safe to retry. Holds the reason.
     NotDone(String),
-    /// Nothing was done: who is in charge cannot be asked from here. Says where that one was.
+    /// The request was not executed because the owner is unreachable. The text gives its last known
+    /// address.
     Offline(String),
-    /// It may have been done, or may still be.
+    /// The request may have been executed, or may still be. Retry only if it is idempotent.
     Unknown(String),
 }
 
 impl RequestEnd {
-    /// What came of it, or why.
+    /// The reply or the reason.
     #[must_use]
     pub fn text(&self) -> &str {
         match self {
@@ -57,7 +59,7 @@ impl RequestEnd {
         }
     }
 
-    /// Whether it is done.
+    /// Whether the request succeeded.
     #[must_use]
     pub const fn is_done(&self) -> bool {
         matches!(self, Self::Done(_))
@@ -73,7 +75,7 @@ impl RequestEnd {
         }
     }
 
-    /// The same for programs.
+    /// The outcome as `{"end": …, "text": …}`.
     #[must_use]
     pub fn json(&self) -> Value {
         json!({"end": self.name(), "text": self.text()})
@@ -106,22 +108,23 @@ impl From<Option<TaskEnd>> for RequestEnd {
             Some(TaskEnd::Done(text)) => Self::Done(text),
             Some(TaskEnd::Failed(text)) => Self::Failed(text),
             Some(TaskEnd::Untaken(text)) => Self::NotDone(text),
-            None => Self::Unknown("it may have been done, or may still be".into()),
+            None => Self::Unknown("the request may have been executed, or may still be".into()),
         }
     }
 }
 
-/// What came of a request, and by what right.
+/// The outcome of a request, and the authority under which it ran.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClientEnd {
-    /// What came of it.
+    /// The outcome.
     pub end: RequestEnd,
-    /// Of the side that had it done. None: nobody did anything, or nobody knows.
+    /// The executing side's fencing token. `None` if the request was not executed or its outcome is
+    /// unknown.
     pub charge: Option<Charge>,
 }
 
 impl ClientEnd {
-    /// The same for programs.
+    /// The object that `--json` prints: `end`, `text`, `token`, `authority` and `age_ms`.
     #[must_use]
     pub fn json(&self) -> Value {
         let mut told = self.end.json();
@@ -149,27 +152,27 @@ impl From<Option<Told>> for ClientEnd {
     }
 }
 
-/// Something that is wanted.
+/// A request for [`LocationCaller::request`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LocationRequest {
-    /// What.
+    /// The operation.
     pub act: Act,
-    /// Id of the module, or of the location if it is about its repository.
+    /// The module ID, or the location ID for repository operations.
     pub target: String,
-    /// With [`Act::Exec`]: what the module is to do.
+    /// The module's method, for [`Act::Exec`].
     pub method: String,
-    /// With what: one line.
+    /// The argument: one line of at most 2,048 bytes.
     pub text: String,
 }
 
 impl LocationRequest {
-    /// Of a module, or of the repository of a location.
+    /// A request without a method.
     #[must_use]
     pub fn new(act: Act, target: &str, text: &str) -> Self {
         Self { act, target: target.into(), method: String::new(), text: text.into() }
     }
 
-    /// A module is to do something of its own.
+    /// A request to run `method` of `module`.
     #[must_use]
     pub fn exec(module: &str, method: &str, text: &str) -> Self {
         Self { method: method.into(), ..Self::new(Act::Exec, module, text) }
@@ -196,10 +199,10 @@ impl LocationRequest {
 }
 
 impl LocationCaller {
-    /// Has this done, and waits until it is known what came of it.
+    /// Sends one request and waits for its outcome, for at most `within` plus two seconds.
     ///
     /// # Errors
-    /// No node answers: nothing was done.
+    /// The node does not respond. Nothing was executed.
     pub fn request(
         &self,
         request: &LocationRequest,
@@ -209,10 +212,11 @@ impl LocationCaller {
         Ok(ends.into_iter().next().expect("one request has one end"))
     }
 
-    /// The same of many at once. Those of one module are done in this order.
+    /// Sends several requests at once and returns their outcomes in the same order. Requests to one
+    /// module are delivered in order.
     ///
     /// # Errors
-    /// No node answers: nothing was done.
+    /// The node does not respond. Nothing was executed.
     pub fn requests(
         &self,
         requests: &[LocationRequest],
@@ -226,7 +230,7 @@ impl LocationCaller {
             open.push(if self.is_cancelled() {
                 refused(CANCELLED)
             } else if order.len() > ORDER_BYTES_MAX {
-                refused("the text is too long for one request: pass the rest by a file")
+                refused("the argument is too long for one request; pass large data in a file")
             } else {
                 match ask_leader(self.socket(), &order) {
                     Ok(answer) => match answer["error"].as_str() {
@@ -263,19 +267,19 @@ impl LocationCaller {
             match ask_leader(self.socket(), &format!("tasks {number}")) {
                 Ok(answer) if !answer["end"].is_null() => return ClientEnd::of(&answer["end"]),
                 Ok(answer) if answer["refused"] != true => {}
-                _ => return unknown("who leads now does not know of it: it may have been done"),
+                _ => return unknown("the leader changed; the request may have been executed"),
             }
             if Instant::now() >= until {
-                return unknown("it may have been done, or may still be");
+                return unknown("the request may have been executed, or may still be");
             }
             sleep(LOOK_INTERVAL);
         }
     }
 
-    /// The modules of a location or a system that some driver runs, those first that start first.
+    /// Returns the modules of a location or system that have a driver, in start order.
     ///
     /// # Errors
-    /// There is no such location or system, or no node answers.
+    /// The location or system does not exist, or the node does not respond.
     pub fn modules(&self, kind: &str, id: &str) -> Result<Vec<Value>, LocationError> {
         self.entry(kind, id)?;
         let all = self.locations("")?;
@@ -291,11 +295,11 @@ impl LocationCaller {
         Ok(modules)
     }
 
-    /// The modules of a location, each with how it is (`how`): its state, restarts, last exit and last line. Null where nobody
-    /// can tell it.
+    /// Returns a location's modules. The key `how` holds each one's state, restart count, last exit
+    /// status and last output line, or null if the owner is unreachable.
     ///
     /// # Errors
-    /// There is no such location, or no node answers.
+    /// The location does not exist, or the node does not respond.
     pub fn status(&self, location: &str) -> Result<Vec<Value>, LocationError> {
         let mut modules = self.modules("location", location)?;
         let order = format!("locations location {location}");
@@ -318,10 +322,11 @@ impl LocationCaller {
         Ok(modules)
     }
 
-    /// Starts a module again, with these files of it in the place of those that are there.
+    /// Restarts a module after replacing `files`, at most 256 KiB each, in its driver's `files`
+    /// directory.
     ///
     /// # Errors
-    /// No node answers, or a file cannot be read or sent.
+    /// The node does not respond, or a file cannot be read or is too large.
     pub fn reload(
         &self,
         module: &str,
@@ -334,11 +339,12 @@ impl LocationCaller {
             let refused = |why: &str| LocationError::Refused(format!("{}: {why}", path.display()));
             let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
             if !is_file_name(name) {
-                return Err(refused("a name has letters, digits, `-`, `_` and `.`, 64 at most"));
+                return Err(refused("file names take up to 64 letters, digits, `-`, `_` or `.`, and no \
+                     leading `.`"));
             }
             let bytes = fs::read(path).map_err(|error| refused(&error.to_string()))?;
             if bytes.len() as u64 > FILE_BYTES_MAX {
-                return Err(refused("it is too long to go by this way: use the repository"));
+                return Err(refused("larger than 256 KiB; deploy it through the repository"));
             }
             names.push(format!("{name} {} {:08x}", bytes.len(), crc32c(0, &bytes)));
             let part = |(at, part): (usize, &[u8])| {
@@ -363,11 +369,12 @@ impl LocationCaller {
         self.request(&LocationRequest::new(Act::Reload, module, &names.join(" ")), left)
     }
 
-    /// Starts or stops the modules of a system, but for those that always run, until somebody wants it otherwise: whoever is in
-    /// charge goes by that, now and later. Stage by stage; each module with what came of it.
+    /// Starts or stops a system's modules stage by stage, except those marked `always`. The setting
+    /// is stored in the log, so it survives restarts and handoffs. Returns each module's ID and
+    /// outcome.
     ///
     /// # Errors
-    /// There is no such system, no node answers, or the log does not take it.
+    /// The system does not exist, the node does not respond, or the change does not commit.
     pub fn run_system(
         &self,
         system: &str,
@@ -416,18 +423,18 @@ impl LocationCaller {
             let how: Value = serde_json::from_str(end.text()).unwrap_or_default();
             let state = text_of(&how["state"]);
             if end.is_done() && state == if runs { "up" } else { "none" } {
-                let end = RequestEnd::Done(if runs { "it is up" } else { "it has stopped" }.into());
+                let end = RequestEnd::Done(if runs { "started" } else { "stopped" }.into());
                 return ClientEnd { end, charge };
             }
             if Instant::now() >= until || self.is_cancelled() {
-                let why = if end.is_done() { format!("it is {state}") } else { end.to_string() };
-                return unknown(&format!("it is wanted, and not so yet: {why}"));
+                let why = if end.is_done() { format!("its state is {state}") } else { end.to_string() };
+                return unknown(&format!("the change is stored, but the module has not followed yet: {why}"));
             }
             sleep(LOOK_INTERVAL);
         }
     }
 
-    /// What a module writes, from the oldest line on that is still known.
+    /// Follows a module's output, starting at the oldest buffered line.
     #[must_use]
     pub fn listen(&self, module: &str) -> ModuleListener<'_> {
         ModuleListener { caller: self, module: module.into(), at: String::new() }
@@ -451,7 +458,7 @@ fn stage(module: &Value) -> usize {
     crate::frame::locations::STAGES.iter().position(|known| *known == stage).unwrap_or_default()
 }
 
-/// Hears what a module writes. Nobody keeps anything for a listener: it goes on where it was, also after the link was lost.
+/// A cursor over a module's output. It resumes at the same line after a lost connection.
 #[derive(Debug)]
 pub struct ModuleListener<'a> {
     caller: &'a LocationCaller,
@@ -460,10 +467,10 @@ pub struct ModuleListener<'a> {
 }
 
 impl ModuleListener<'_> {
-    /// What has come since, perhaps nothing, and how many lines before that are lost.
+    /// Returns the new lines, possibly none, and the number of lines lost before them.
     ///
     /// # Errors
-    /// What came of asking instead: ask again later.
+    /// The outcome of the failed poll. Call again later.
     pub fn hear(&mut self) -> Result<(Vec<String>, u64), RequestEnd> {
         let request = LocationRequest::new(Act::Output, &self.module, &self.at);
         let end = self.caller.request(&request, STATUS_PATIENCE);

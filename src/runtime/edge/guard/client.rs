@@ -1,4 +1,4 @@
-//! Asking a guard.
+//! The client side of the guard protocol.
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -12,13 +12,14 @@ use crate::edge::{
     AnswerFrame, GuardAnswer, GuardQuestion, QuestionFrame, answer_text, question_text,
 };
 
-/// Why there is no answer.
+/// Why [`ask_guard`] got no valid reply.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum AskError {
-    /// It cannot be reached, or hangs up: it does not know the key either, or cannot write down what it has seen.
+    /// The guard is unreachable or closed the connection. It also closes it if the key is wrong or
+    /// it cannot save its state.
     Silent(io::Error),
-    /// Whoever answers does not have the key of its location.
+    /// The reply was not authenticated with the location's key.
     Forged,
 }
 
@@ -39,10 +40,11 @@ impl From<io::Error> for AskError {
     }
 }
 
-/// Asks the guard at `address`, and waits for its answer for so long at most.
+/// Sends one question to the guard at `address` and waits up to `patience` for the reply. `key`
+/// must be the location's key.
 ///
 /// # Errors
-/// [`AskError`]: it may have taken note all the same.
+/// No valid reply arrived. The guard may have recorded the token anyway.
 pub fn ask_guard(
     address: SocketAddr,
     key: &GuardKey,

@@ -1,5 +1,5 @@
-//! The keys by which guards know who asks, and whoever asks a guard. The nodes of a group have one for all locations; of it the
-//! one of each location is made, which is all that its edge and its guards have.
+//! HMAC keys that authenticate guards and their callers. The nodes hold a cluster key, from which
+//! each location's key is derived; an edge and its guards hold only their own.
 
 use std::fmt;
 use std::io;
@@ -17,7 +17,8 @@ const HEAD: &str = "quorate-guard-key-1";
 /// Whose it is, where it is not of one location.
 const ALL: &str = "*";
 
-/// A key.
+/// An HMAC-SHA256 key for the guard protocol: either the cluster key or one location's key. `Debug`
+/// does not show the secret.
 #[derive(Clone)]
 pub struct GuardKey {
     /// None: of all locations.
@@ -31,19 +32,19 @@ impl fmt::Debug for GuardKey {
     }
 }
 
-/// A new one, of all locations.
+/// Generates a cluster key. Derive a location's key from it with [`GuardKey::of`].
 ///
 /// # Errors
-/// The host's.
+/// The operating system's random number generator fails.
 pub fn draw_guard_key() -> io::Result<GuardKey> {
     Ok(GuardKey { location: None, secret: drawn()? })
 }
 
 impl GuardKey {
-    /// Reads its file. An error never says what is in it.
+    /// Reads a key file. Error messages never include its contents.
     ///
     /// # Errors
-    /// Why it cannot be used.
+    /// The file is unreadable, readable by other users, or not a guard key.
     pub fn read(path: &Path) -> Result<Self, String> {
         let text = read_secret(path).map_err(|error| error.to_string())?;
         let mut words = text.split_whitespace();
@@ -54,34 +55,34 @@ impl GuardKey {
             Some(secret) if head == Some(HEAD) && (whose == ALL || location.is_some()) => {
                 Ok(Self { location, secret })
             }
-            _ => Err(format!("{}: it is no key for guards", path.display())),
+            _ => Err(format!("{}: not a guard key file", path.display())),
         }
     }
 
-    /// Writes it into a file that only its owner may read.
+    /// Writes the key to a file with mode 0600.
     ///
     /// # Errors
-    /// The host's.
+    /// The file cannot be written.
     pub fn write(&self, path: &Path) -> Result<(), String> {
         let whose = self.location.as_ref().map_or(ALL, RecordId::as_str);
         let text = format!("{HEAD} {whose} {}\n", digits(&self.secret));
         write_secret(path, &text).map_err(|error| error.to_string())
     }
 
-    /// Whose it is; None: of all locations.
+    /// The location that this key belongs to, or `None` for the cluster key.
     #[must_use]
     pub const fn location(&self) -> Option<&RecordId> {
         self.location.as_ref()
     }
 
-    /// The key of one location.
+    /// Derives the key of `location`.
     ///
     /// # Errors
-    /// It is another one's.
+    /// This key belongs to a different location.
     pub fn of(&self, location: RecordId) -> Result<Self, String> {
         let secret = match self.location {
             Some(own) if own == location => self.secret,
-            Some(own) => return Err(format!("this key is of location {own:?}, not {location:?}")),
+            Some(own) => return Err(format!("this key belongs to location {own:?}, not {location:?}")),
             None => {
                 let mut secret = [0; 32];
                 let tag = self.tag(&[b"location ", location.as_str().as_bytes()].concat());
@@ -126,6 +127,6 @@ mod tests {
         assert!(own.of(id("paris")).is_err(), "it says nothing of others");
         assert!(!format!("{own:?}").contains(&digits(&own.secret)));
         std::fs::write(&london, "quorate-guard-key-1 london 12").expect("a folder of this test");
-        assert!(GuardKey::read(&london).expect_err("short").contains("no key for guards"));
+        assert!(GuardKey::read(&london).expect_err("short").contains("not a guard key"));
     }
 }

@@ -1,4 +1,4 @@
-//! Guards as programs: what stands before a device, and how it is asked.
+//! Fencing guards: a server that protects a device from a stale owner, and its client.
 
 mod client;
 mod key;

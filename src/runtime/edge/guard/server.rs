@@ -1,4 +1,5 @@
-//! The guard itself: it remembers the highest token that came, also over a restart, and lets no lower one pass.
+//! The guard server. It durably records the highest fencing token it has seen and rejects lower
+//! ones.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
@@ -28,16 +29,16 @@ const FRAME_TIME: Duration = Duration::from_secs(3);
 /// How often it is looked whether it is to stop.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// What a guard needs to know.
+/// Settings for [`run_guard`].
 #[derive(Clone, Debug)]
 pub struct GuardOptions {
-    /// Where it is asked.
+    /// TCP address to listen on.
     pub listen: SocketAddr,
-    /// The file in which it keeps what it has seen.
+    /// File that stores the highest token across restarts.
     pub state: PathBuf,
-    /// The key of its location.
+    /// The location's guard key.
     pub key: GuardKey,
-    /// Set from outside to stop it.
+    /// Set this flag from any thread to stop the guard.
     pub stop: Arc<AtomicBool>,
 }
 
@@ -48,22 +49,23 @@ struct Post {
     callers: AtomicUsize,
 }
 
-/// Runs a guard until it is told to stop; `tell` is told where it listens and what came first with a new token.
+/// Runs a guard on the calling thread until [`GuardOptions::stop`] is set. `tell` receives one line
+/// with the listening address and one for each new highest token.
 ///
 /// # Errors
-/// Why it cannot run.
+/// The state file is locked or damaged, or the address cannot be bound.
 pub fn run_guard(options: &GuardOptions, tell: &(dyn Fn(&str) + Sync)) -> Result<(), String> {
     let named = |error: String| format!("{}: {error}", options.state.display());
     let lock = File::create(options.state.with_extension("lock"));
     let lock = lock.map_err(|error| named(error.to_string()))?;
-    lock.try_lock().map_err(|_| named("another guard has it".into()))?;
+    lock.try_lock().map_err(|_| named("locked by another running guard".into()))?;
     let highest = read_state(&options.state).map_err(named)?;
     let at = |error: io::Error| format!("{}: {error}", options.listen);
     let listener = TcpListener::bind(options.listen).map_err(at)?;
     listener.set_nonblocking(true).map_err(at)?;
     let address = listener.local_addr().map_err(at)?;
-    let seen = highest.map_or_else(|| "nothing yet".into(), |token| token.to_string());
-    tell(&format!("listens at {address}; highest token so far: {seen}"));
+    let seen = highest.map_or_else(|| "none".into(), |token| token.to_string());
+    tell(&format!("listening on {address}; highest token: {seen}"));
     let post = Post {
         guard: Mutex::new(Guard::new(HostClock.now(), highest)),
         state: options.state.clone(),
@@ -143,7 +145,7 @@ impl Post {
             Ok(Admission::New) if next.highest() != guard.highest() => {
                 write_state(&self.state, next.highest())?;
                 let seen = next.highest().map(|token| token.to_string()).unwrap_or_default();
-                tell(&format!("nothing below {seen} passes from now on"));
+                tell(&format!("now rejecting tokens below {seen}"));
             }
             Ok(_) => {}
             Err(refusal) => return Ok(GuardAnswer::Refused(refusal)),
@@ -182,8 +184,8 @@ fn read_state(path: &Path) -> Result<Option<Token>, String> {
         let good = u32::from_str_radix(sum, 16).ok()? == crc32c(0, token.as_bytes());
         token.parse().ok().filter(|_| good)
     };
-    let why = "it is damaged; without it lower tokens would pass. If nobody can act who should \
-               not, remove it";
+    let why = "the guard's state file is damaged. Make sure that no former owner is still active, \
+         then delete the file: a guard without it accepts any token";
     read().map(Some).ok_or_else(|| why.into())
 }
 

@@ -1,4 +1,4 @@
-//! Modules and clients of locations that call modules, as the leader has them: it finds whom they mean, wherever that one runs.
+//! Routes calls from modules and location clients to the side on which the target module runs.
 
 use super::LocationDesk;
 use super::clients::turn_out;

@@ -1,5 +1,5 @@
-//! What a leader knows of the clients of locations: where edges serve them, which the log keeps for the next leader, and which of
-//! them were revoked.
+//! The leader's view of location clients: which are revoked, and where each edge serves them. The
+//! address is stored in the log for the next leader.
 
 use std::net::SocketAddr;
 
@@ -16,7 +16,7 @@ use crate::types::Nanos;
 
 /// What the log has not taken after so long is ordered again, ns.
 const AGAIN_NS: u64 = 100 * Nanos::MILLISECOND;
-/// Who is said to have wanted that in the log.
+/// The author of these log entries. It is stored in the log, so it must not change.
 const WHO: &str = "its edge";
 
 /// What is known of the clients of a location, if these are its records.

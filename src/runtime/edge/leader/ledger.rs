@@ -1,5 +1,5 @@
-//! The ledgers of locations on the leader: it notes when the group acts by itself, takes what edges tell, and has the log keep
-//! both.
+//! The leader's side of the ledgers. It records when the cluster acts alone, merges in the edges'
+//! reports, and writes both to the log.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Modules that this node runs for locations that the group is in charge of, and what edges are told of theirs.
+//! Runs modules on this node for locations that the cluster owns, and sends each edge its
+//! location's records.
 
 use super::LocationDesk;
 use super::ownership::location;
@@ -92,8 +93,8 @@ impl LocationDesk {
         let modules = want((place, 0), id, None, &records_of(&self.known, &id)).modules.len();
         (self.crew.is_none() && modules > 0).then(|| {
             format!(
-                "location {id:?}: the group is in charge, and its {modules} modules do not run: this \
-                 node has no edge.drivers"
+                "location {id:?}: the cluster is the owner, but cannot run its {modules} \
+                 modules; set edge.drivers on this node"
             )
         })
     }

@@ -1,5 +1,5 @@
-//! What edges get of this node's log: a thread of its own reads it from the durable files, as for nodes that catch up, so that a
-//! slow disk holds up neither the edges' links nor those nodes.
+//! Serves the node's log to edges. A dedicated thread reads the durable segment files, so a slow
+//! disk delays neither the edge connections nor catch-up.
 
 use std::io;
 use std::sync::Arc;

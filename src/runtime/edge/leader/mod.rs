@@ -1,7 +1,7 @@
-//! Locations, systems and modules on the control thread: what they are, and what people want changed of them.
+//! The control thread's handler for locations: the applied records, and commands that change them.
 //!
-//! An order says on what it was decided, and carries a number by which whoever gave it finds what came of it: given again, it
-//! changes nothing more.
+//! A command names the entry it is based on and carries a unique ID, so it is conditional and
+//! idempotent. The submodules handle ownership, tasks, calls, clients and ledgers.
 
 pub(crate) mod call_router;
 pub(crate) mod clients;
@@ -196,10 +196,10 @@ impl LocationDesk {
             return Err("this node does not lead".into());
         }
         let of = |why: RecordRefusal| format!("{} {name:?}: {why}", kind.name());
-        let missing = || format!("there is no {} {name:?}", kind.name());
+        let missing = || format!("{} {name:?} does not exist", kind.name());
         match (order.act, found) {
             (Act::Create, Some(_)) => {
-                return Err(format!("there is a {} {name:?} already", kind.name()));
+                return Err(format!("{} {name:?} already exists", kind.name()));
             }
             (Act::Edit | Act::Remove, None) if order.after.0 == 0 => return Err(missing()),
             (Act::Edit | Act::Remove, kept) => {
@@ -228,7 +228,7 @@ impl LocationDesk {
 impl Order {
     fn read(text: &str) -> Result<Self, String> {
         let order: Value = serde_json::from_str(text)
-            .map_err(|why| format!("an order is one JSON object: {why}"))?;
+            .map_err(|why| format!("the command must be a JSON object: {why}"))?;
         let word = |key: &str| order[key].as_str().unwrap_or_default();
         let act = match word("do") {
             "create" => Act::Create,
@@ -236,7 +236,7 @@ impl Order {
             "remove" => Act::Remove,
             other => match wish_of(other).filter(|_| word("kind") == "location") {
                 Some(wish) => Act::Want(wish),
-                None => return Err(format!("a location is not changed by {other:?}")),
+                None => return Err(format!("unknown action {other:?}")),
             },
         };
         let kind = word("kind");
@@ -245,15 +245,15 @@ impl Order {
             act,
             kind: kind_of(kind)
                 .filter(|kind| *kind != RecordKind::Ledger)
-                .ok_or_else(|| format!("{kind:?} is no location, system or module"))?,
+                .ok_or_else(|| format!("unknown kind {kind:?}: expected location, system or module"))?,
             id: RecordId::new(id).filter(is_id).ok_or_else(|| {
-                format!("{id:?} is no id: at most 32 lower-case letters, digits, `-`, `_`, `.`")
+                format!("invalid ID {id:?}: use 1 to 32 lowercase letters, digits, `-`, `_` or `.`")
             })?,
             after: Sequence(order["after"].as_u64().unwrap_or_default()),
             number: order["order"]
                 .as_u64()
                 .filter(|order| *order != 0)
-                .ok_or("an order has a number")?,
+                .ok_or("the command needs a non-zero `order` ID")?,
             set: order["set"].as_object().cloned().unwrap_or_default(),
         })
     }
@@ -406,11 +406,11 @@ mod tests {
     fn what_is_no_order_is_refused_by_what_is_wrong() {
         let mut desk = desk();
         for (order, why) in [
-            (json!(7), "is not changed by"),
-            (order("edit", "planet", "mars", 0, json!({})), "no location, system or module"),
-            (order("create", "location", "Big", 0, json!({})), "is no id"),
-            (order("create", "location", "", 0, json!({})), "is no id"),
-            (order("create", "location", "x", 0, json!({"colour": "red"})), "has no \"colour\""),
+            (json!(7), "unknown action"),
+            (order("edit", "planet", "mars", 0, json!({})), "unknown kind \"planet\""),
+            (order("create", "location", "Big", 0, json!({})), "invalid ID"),
+            (order("create", "location", "", 0, json!({})), "invalid ID"),
+            (order("create", "location", "x", 0, json!({"colour": "red"})), "unknown location field \"colour\""),
             (order("create", "location", "x", 0, json!({"failover": 1})), "true or false"),
             (order("create", "location", "x", 0, json!({"verifier": "é".repeat(32)})), "64 hex"),
             (order("create", "location", "x", 0, json!({"admins": vec!["a"; 9]})), "at most 8"),
@@ -424,7 +424,7 @@ mod tests {
                 order("create", "module", "x", 0, json!({"system": "room", "address": "host"})),
                 "HOST:PORT",
             ),
-            (order("edit", "location", "nowhere", 0, json!({})), "there is no location"),
+            (order("edit", "location", "nowhere", 0, json!({})), "location \"nowhere\" does not exist"),
         ] {
             let told = desk.give(&order).expect_err("no order");
             assert!(told.contains(why), "{order}: {told}");

@@ -1,5 +1,5 @@
-//! Modules that clients of their location want otherwise, as the leader has it: each change is an order like an operator's, given
-//! until the log has taken it or it is refused. Those that an edge has kept for the group come so too.
+//! Module changes from location clients, including those an edge queued while offline. Each is
+//! resubmitted until it commits or is rejected.
 
 use serde_json::{Value, json};
 
@@ -46,7 +46,7 @@ impl LocationDesk {
             // It says one after the other, and what it says again is the same.
             self.changes.retain(|one| one.link != link);
         } else if self.changes.len() >= JOURNAL_MAX {
-            let told = Told::untaken("too many changes are under way: ask again later");
+            let told = Told::untaken("too many changes in progress; retry later");
             return self.answer_change(link, change.order, Some(told));
         }
         self.changes.push(Changing { link, location, change, next: now });
@@ -65,7 +65,7 @@ impl LocationDesk {
         let order = kept.record.head().order.get();
         if ![change.order, change.base].contains(&order) && change.base != 0 {
             let (by, entry) = (kept.record.by(), kept.sequence);
-            return Err(format!("changed meanwhile, by {by} (entry {entry}), which holds"));
+            return Err(format!("conflict: changed concurrently by {by} (entry {entry}), whose change is kept"));
         }
         Ok(json!({
             "do": "edit", "kind": "module", "id": change.target.as_str(), "after": kept.sequence.0,

@@ -1,4 +1,5 @@
-//! Who is in charge of each location: what the masters on the control thread of the leader want done.
+//! Drives the ownership state machines on the leader: feeds them edge messages and time, and
+//! carries out their decisions.
 
 use std::sync::Arc;
 
@@ -45,12 +46,12 @@ pub(crate) fn charge_json(assigned: &Assigned) -> Value {
 fn charge_text(kept: &Kept) -> String {
     let Assigned { record, by, sequence, .. } = &kept.assigned;
     let who = match (record.owner, record.alone) {
-        (_, 1) => "the group has taken it: its edge is silent",
-        (2, _) => "the group has it",
-        (1, _) => "the edge has it",
-        _ => "nobody has it, until both sides agree",
+        (_, 1) => "the cluster took over because the edge is not responding",
+        (2, _) => "the cluster is the owner",
+        (1, _) => "the edge is the owner",
+        _ => "no owner until both sides agree",
     };
-    let by = if by.bytes().is_empty() { String::new() } else { format!(", as {by} wanted") };
+    let by = if by.bytes().is_empty() { String::new() } else { format!(", requested by {by}") };
     let (id, epoch) = (kept.record.head().id, record.epoch);
     format!("location {id:?}: {who}{by} (epoch {epoch}, entry {sequence})")
 }
@@ -133,7 +134,8 @@ impl LocationDesk {
                     if self.refused_at == Nanos(0) || now.since(self.refused_at) >= REFUSED_NS {
                         self.refused_at = now;
                         told = Some(format!(
-                            "somebody at {from} says to be {as_what} of location {id:?}, and {DOUBT}"
+                            "rejected {from}, claiming to be {as_what} of location {id:?}: \
+                             {DOUBT}"
                         ));
                     }
                 }
@@ -301,8 +303,8 @@ impl<E: Storage> ControlThread<E> {
         if before.is_there() && incidents > before.assigned.record.incidents.get() {
             let id = now.record.head().id;
             let text = format!(
-                "location {id:?}: both sides were in charge of it at once, {incidents} times \
-                 since somebody last looked into it"
+                "location {id:?}: the edge and the cluster were both active ({incidents} \
+                 open incidents); see `quorate location incidents`"
             );
             self.events.line(1148, &text);
         }

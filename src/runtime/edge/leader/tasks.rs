@@ -1,5 +1,5 @@
-//! What people and programs have modules do, as the leader keeps it: each task ends once, with what came of it, with that nothing
-//! was done, or with that nobody knows.
+//! The leader's table of module tasks. Each task ends exactly once: with a result, as not executed,
+//! or as unknown.
 
 use std::collections::BTreeMap;
 
@@ -164,7 +164,7 @@ impl Tasks {
     /// What came of a task: null while it is not known.
     pub(crate) fn json(&self, number: &str) -> Value {
         let asked = number.trim().parse().ok().and_then(|number: u64| self.asked.get(&number));
-        let missing = || json!({"error": "this node knows of no such task", "refused": true});
+        let missing = || json!({"error": "unknown task ID on this node", "refused": true});
         asked.map_or_else(missing, |asked| json!({"end": asked.end}))
     }
 }
@@ -174,19 +174,19 @@ fn task_of(word: &str, order: &Value) -> Result<Task, String> {
     let text = |key: &str| order[key].as_str().unwrap_or_default();
     let name = if order["act"].is_null() { Act::Exec.name() } else { text("act") };
     let act = Act::ALL.into_iter().find(|act| act.name() == name && order_of(*act) == word);
-    let act = act.ok_or_else(|| format!("{word} does not take {name:?}"))?;
+    let act = act.ok_or_else(|| format!("`{word}` does not support the action {name:?}"))?;
     let (target, _) = target_of(order)
         .filter(|(_, is_location)| *is_location == act.is_of_location() || act == Act::Cancel)
-        .ok_or("a task is for a module, and one for a repository for a location")?;
+        .ok_or("a task needs a valid `module`, or a `location` for repository actions")?;
     let method = match act {
         act if act.has_method() => RecordId::new(text("method")).filter(is_id),
         _ => Some(RecordId::default()),
     };
     let method =
-        method.ok_or("a method has at most 32 lower-case letters, digits, `-`, `_` and `.`")?;
+        method.ok_or("a method name takes 1 to 32 lowercase letters, digits, `-`, `_` or `.`")?;
     let text = text("text").to_owned();
     if !is_task_text(&text) {
-        return Err("the text of a task is one line, and not a long one".into());
+        return Err("the argument must be one line of at most 2,048 bytes".into());
     }
     Ok(Task { act, target, method, text })
 }
@@ -223,7 +223,7 @@ impl LocationDesk {
     fn begin_task(&mut self, now: Nanos, word: &str, order: &str) -> Result<(), String> {
         let order: Value = serde_json::from_str(order).map_err(|why| why.to_string())?;
         let number = order["order"].as_u64().filter(|number| *number != 0);
-        let number = number.ok_or("an order has a number")?;
+        let number = number.ok_or("the command needs a non-zero `order` ID")?;
         let task = task_of(word, &order)?;
         if task.act == Act::Cancel {
             return self.cancel_task(now, number, &task);
@@ -232,7 +232,7 @@ impl LocationDesk {
             return Ok(());
         }
         let within = order["within_ms"].as_u64().filter(|within| WITHIN_MS.contains(within));
-        let within = within.ok_or("a task may take from 1 ms to an hour")?;
+        let within = within.ok_or("`within_ms` must be between 1 and 3600000")?;
         self.start_task(now, number, task, within)
     }
 
@@ -240,7 +240,7 @@ impl LocationDesk {
     fn cancel_task(&mut self, now: Nanos, number: u64, recall: &Task) -> Result<(), String> {
         // Who may order this was judged by the target that the order names.
         let asked = self.tasks.asked.get(&number).filter(|asked| asked.target == recall.target);
-        let asked = asked.ok_or("this node knows of no such task")?;
+        let asked = asked.ok_or("unknown task ID on this node")?;
         if let (Some(_), Some(crew)) = (asked.here, &self.crew) {
             crew.order(CrewOrder::Cancel { number });
         }
@@ -267,15 +267,15 @@ impl LocationDesk {
             return Err("this node does not lead".into());
         }
         let is_location = task.act.is_of_location();
-        let kind = if is_location { "location" } else { "module at a location" };
-        let none = || format!("there is no {kind} {:?}", task.target);
+        let kind = if is_location { "location" } else { "module assigned to a location with ID" };
+        let none = || format!("found no {kind} {:?}", task.target);
         let location = self.location_of_target((task.target, is_location)).ok_or_else(none)?;
         if self.tasks.asked.len() >= TASKS_MAX {
-            return Err("too many tasks are open, or have just ended".into());
+            return Err("too many open or recently finished tasks; retry later".into());
         }
         let (target, sight) = (task.target, self.masters.sight(now, &location));
         if sight.is_some_and(|sight| sight.loads && !sight.linked) {
-            return Err("the group has just started, and waits for that edge: ask again".into());
+            return Err("the cluster has just started and is waiting for the edge; retry shortly".into());
         }
         let until = now.plus(within_ms * Nanos::MILLISECOND);
         let kept_ns = if task.act.only_tells() { TOLD_NS } else { KEPT_NS };
@@ -289,7 +289,7 @@ impl LocationDesk {
             }
         } else {
             let (calls, numbers) = self.tasks.calls.entry(location).or_default();
-            let asked = calls.ask(task, until).ok_or("too many tasks of that location are open")?;
+            let asked = calls.ask(task, until).ok_or("too many open tasks at this location; retry later")?;
             numbers.insert(asked, number);
         }
         let age_ms = sight.map_or(0, |sight| sight.silent_ns / Nanos::MILLISECOND);

@@ -1,4 +1,5 @@
-//! A TLS connection between an edge and a node of the group, in frames; and what proves who the edge is.
+//! A framed TLS connection between an edge, a node or a location client, and the challenge that
+//! authenticates it.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::{AsFd, AsRawFd, RawFd};

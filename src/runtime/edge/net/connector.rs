@@ -1,4 +1,4 @@
-//! Connections that are being made: at once to each node that may lead, or to an edge.
+//! Outgoing connection attempts and their handshakes, to all nodes in parallel or to one edge.
 
 use std::io;
 use std::net::SocketAddr;

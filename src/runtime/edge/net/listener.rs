@@ -1,6 +1,8 @@
-//! Where the edges of locations connect to a node, and clients of locations to either side: a thread of its own, so that no
-//! handshake holds up an election. It lets in who proves to have the secret of a location, or who was vouched for with it; what
-//! is said then is between him and the control thread, or the edge.
+//! The TLS listener for edges and location clients.
+//!
+//! It runs on its own thread, so that a handshake never delays an election. It admits peers that
+//! prove possession of the location's secret, or of a client credential signed with it, and then
+//! relays their frames to the control thread or the edge agent.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -46,8 +48,8 @@ const COPIED_NS: u64 = Nanos::SECOND;
 /// Orders and news that wait, at most.
 const QUEUE: usize = 4096;
 
-/// What is told of who is refused.
-pub(crate) const DOUBT: &str = "does not prove it, or was revoked";
+/// Why a peer was rejected, for the log.
+pub(crate) const DOUBT: &str = "invalid proof, unknown location, or expired or revoked client";
 
 /// To the control thread.
 #[derive(Clone, Debug)]

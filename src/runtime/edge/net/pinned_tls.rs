@@ -1,5 +1,5 @@
-//! TLS between an edge and clients of its location: the edge shows the public half of the location's secret, which clients know,
-//! and no certificate. So nobody has to make one for each edge.
+//! TLS between an edge and its location's clients. Clients pin the location's public key, so the
+//! edge needs no certificate.
 
 use std::sync::Arc;
 

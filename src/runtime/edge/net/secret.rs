@@ -1,4 +1,5 @@
-//! The secret by which an edge proves that it is the one of its location: a file there, and in the log what checks the proof.
+//! The Ed25519 secret that authenticates a location's edge. The secret stays in a file on the edge;
+//! the log stores only the public key.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -9,11 +10,11 @@ use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
 
 use crate::runtime::security::key_file::read_secret;
 
-/// Draws a secret, and writes it into a new file that only its owner may read. Returns the verifier, in hexadecimal digits: an
-/// Ed25519 public key, of which nobody can make the secret.
+/// Generates a location secret and writes it to a new file with mode 0600. Returns its Ed25519
+/// public key in hexadecimal, for the location's `verifier` field.
 ///
 /// # Errors
-/// The host's; `AlreadyExists` where there is a file.
+/// The file cannot be written, or already exists.
 pub fn draw_location_secret(path: &Path) -> io::Result<String> {
     let secret = LocationSecret::draw()?;
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
@@ -63,7 +64,7 @@ impl LocationSecret {
     pub(crate) fn read(path: &Path) -> Result<Self, String> {
         let text = read_secret(path).map_err(|error| error.to_string())?;
         let secret = bytes(text.trim()).and_then(Self::new);
-        secret.ok_or_else(|| format!("{}: it is no secret of a location", path.display()))
+        secret.ok_or_else(|| format!("{}: not a location secret file", path.display()))
     }
 
     pub(crate) fn new(seed: [u8; 32]) -> Option<Self> {
@@ -74,7 +75,7 @@ impl LocationSecret {
     pub(crate) fn draw() -> io::Result<Self> {
         let mut seed = [0; 32];
         File::open("/dev/urandom")?.read_exact(&mut seed)?;
-        Self::new(seed).ok_or_else(|| io::Error::other("that is no seed"))
+        Self::new(seed).ok_or_else(|| io::Error::other("invalid Ed25519 seed"))
     }
 
     pub(crate) const fn seed(&self) -> &[u8; 32] {

@@ -1,4 +1,4 @@
-//! Modules that call others: by system, name and index, wherever those run.
+//! Calls between module processes, addressed by system, name and index.
 
 use std::collections::BTreeMap;
 
@@ -42,7 +42,7 @@ impl CrewProcess {
             let (answer, grace_ns) = match &call {
                 Err(why) => (Some(Answer::Untaken(why.clone())), 0),
                 Ok(_) if self.calls.open.len() >= CALLS_MAX => {
-                    (Some(Answer::untaken("too many calls are open")), 0)
+                    (Some(Answer::untaken("too many calls in progress; retry later")), 0)
                 }
                 Ok(call) => self.call(now, (number, caller.place), call),
             };

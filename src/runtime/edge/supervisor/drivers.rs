@@ -1,5 +1,5 @@
-//! The programs that a host has for modules. The log names one of them and never says what it is: whoever may edit a location
-//! chooses among what the owner of the host has put there.
+//! The drivers file, which maps driver names to commands on this host. The log holds only the name,
+//! so a location's admins can run only what the host's owner has listed.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -86,7 +86,7 @@ impl Driver {
         let mut all = Drivers::read(file)?.all;
         all.remove(name).ok_or_else(|| {
             let file = file.unwrap_or_else(|| Path::new("")).display();
-            format!("{file}: there is no driver {name:?}")
+            format!("{file}: driver {name:?} is not defined")
         })
     }
 
@@ -102,21 +102,21 @@ impl Driver {
     fn fault(&self) -> Option<String> {
         let whole = |command: &[String]| command.first().is_some_and(|path| path.starts_with('/'));
         if !whole(&self.command) || !(self.check.is_empty() || whole(&self.check)) {
-            return Some("a command begins with the whole path of a program".into());
+            return Some("`command` and `check` must start with an absolute path".into());
         }
         if !self.knows.is_empty() && !self.tasks {
-            return Some("it knows tasks, and takes none: tasks = true is missing".into());
+            return Some("`knows` requires `tasks = true`".into());
         }
         let times = [self.check_every_s, self.stop_within_s];
         let late = times.iter().find(|time| !SECONDS.contains(time))?;
-        Some(format!("times are {} to {} s, not {late}", SECONDS.start(), SECONDS.end()))
+        Some(format!("`check_every_s` and `stop_within_s` must be {} to {}, not {late}", SECONDS.start(), SECONDS.end()))
     }
 }
 
 impl Drivers {
     /// Reads this host's file.
     pub(super) fn read(file: Option<&Path>) -> Result<Self, String> {
-        let file = file.ok_or("this host has no file of drivers")?;
+        let file = file.ok_or("no drivers file is configured on this host")?;
         read(file).map_err(|why| format!("{}: {why}", file.display()))
     }
 }
@@ -127,13 +127,13 @@ fn read(file: &Path) -> Result<Drivers, String> {
     let mode = found.mode() & 0o7777;
     if mode & OTHERS_WRITE != 0 || ![0, Peer::own().user].contains(&found.uid()) {
         return Err(format!(
-            "whoever writes it runs programs here, so it must belong to root or to this user, and \
-             nobody else may write to it: mode {mode:04o}, user {}",
+            "the drivers file must be owned by root or this user and writable only by its \
+             owner; found mode {mode:04o}, user {}",
             found.uid()
         ));
     }
     if found.len() > FILE_BYTES_MAX {
-        return Err(format!("it is longer than {FILE_BYTES_MAX} bytes"));
+        return Err(format!("larger than the limit of {FILE_BYTES_MAX} bytes"));
     }
     let text = fs::read_to_string(file).map_err(|error| error.to_string())?;
     let drivers: Drivers =
@@ -167,16 +167,16 @@ mod tests {
         assert_eq!(screen.command, ["/bin/cat", "-u"]);
         assert_eq!(screen.terms(), Terms { stop_ns: 3 * Nanos::SECOND, check_ns: 0 });
         let why = |name: &str| Driver::find(Some(&file), name).expect_err("refused");
-        assert!(why("lamp").contains("there is no driver \"lamp\""));
+        assert!(why("lamp").contains("driver \"lamp\" is not defined"));
         write(text, 0o664);
         assert!(why("screen").contains("mode 0664"), "{}", why("screen"));
         for (text, fault) in [
-            ("[screen]\ncommand = [\"cat\"]", "whole path"),
-            ("[screen]\ncommand = []", "whole path"),
+            ("[screen]\ncommand = [\"cat\"]", "absolute path"),
+            ("[screen]\ncommand = []", "absolute path"),
             ("[screen]\ncommand = [\"/bin/cat\"]\nstop_within_s = 0", "not 0"),
             ("[screen]\ncommand = [\"/bin/cat\"]\ncolour = 1", "colour"),
             ("[screen]", "command"),
-            ("[screen]\ncommand = [\"/bin/cat\"]\nknows = [\"update\"]", "takes none"),
+            ("[screen]\ncommand = [\"/bin/cat\"]\nknows = [\"update\"]", "requires `tasks = true`"),
             ("[screen]\ncommand = [\"/bin/cat\"]\nknows = [\"dance\"]", "dance"),
         ] {
             write(text, 0o600);

@@ -1,5 +1,5 @@
-//! Files of modules that are replaced from afar. They come in parts, beside those that are there, and take their places when all
-//! of them are whole.
+//! Remote replacement of module files. Uploads are staged in parts next to the originals and
+//! renamed into place only when all are complete.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write};
@@ -24,23 +24,23 @@ pub(crate) fn is_file_name(name: &str) -> bool {
 
 fn coming(folder: &Path, name: &str) -> Result<PathBuf, String> {
     let coming = || folder.join(format!(".{name}.new"));
-    is_file_name(name).then(coming).ok_or_else(|| format!("{name:?} is no name of a file here"))
+    is_file_name(name).then(coming).ok_or_else(|| format!("invalid file name {name:?}"))
 }
 
 /// Takes `OFFSET NAME DIGITS`: the bytes of that file from there on, in hexadecimal.
 pub(super) fn take_part(folder: &Path, part: &str) -> Result<String, String> {
     let mut words = part.splitn(3, ' ');
     let mut word = || words.next().unwrap_or_default();
-    let offset: u64 = word().parse().map_err(|_| "a part begins with where it belongs")?;
+    let offset: u64 = word().parse().map_err(|_| "a file part must start with its offset")?;
     let path = coming(folder, word())?;
-    let bytes = bytes_of(word()).ok_or("a part is in hexadecimal digits")?;
+    let bytes = bytes_of(word()).ok_or("a file part must be hexadecimal")?;
     let host = |error: io::Error| format!("{}: {error}", path.display());
     let mut options = OpenOptions::new();
     let options = if offset == 0 { options.create(true).truncate(true) } else { &mut options };
     let mut file = options.write(true).append(offset != 0).open(&path).map_err(host)?;
     let there = file.metadata().map_err(host)?.len();
     if there != offset || there + bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(format!("a part for byte {offset} comes after {there} bytes"));
+        return Err(format!("unexpected file part at offset {offset} after {there} bytes"));
     }
     file.write_all(&bytes).map_err(host)?;
     Ok(String::new())
@@ -51,12 +51,12 @@ pub(super) fn replace_files(folder: &Path, list: &str) -> Result<(), String> {
     let words: Vec<_> = list.split(' ').collect();
     let mut files = Vec::new();
     for file in words.chunks(3) {
-        let [name, length, sum] = file else { return Err("a file has three words".into()) };
+        let [name, length, sum] = file else { return Err("expected NAME LENGTH CHECKSUM for each file".into()) };
         let path = coming(folder, name)?;
         let bytes = fs::read(&path).map_err(|error| format!("{name}: {error}"))?;
         let found = (bytes.len().to_string(), format!("{:08x}", crc32c(0, &bytes)));
         if (&*found.0, &*found.1) != (*length, *sum) {
-            return Err(format!("{name} has not come whole: nothing is replaced"));
+            return Err(format!("{name} is incomplete or corrupt; no file was replaced"));
         }
         files.push((path, folder.join(name)));
     }
@@ -92,7 +92,7 @@ mod tests {
         let late = take_part(path, &part(9, "a.sh", "!")).expect_err("one is missing");
         assert!(late.contains("after 7 bytes"), "{late}");
         let torn = format!("a.sh {} b {}", sum("new one"), sum("xy"));
-        assert!(replace_files(path, &torn).expect_err("b is shorter").contains("b has not"));
+        assert!(replace_files(path, &torn).expect_err("b is shorter").contains("b is incomplete"));
         assert_eq!(read("a.sh"), "old");
         let whole = format!("a.sh {} b {}", sum("new one"), sum("x"));
         assert_eq!(replace_files(path, &whole), Ok(()));

@@ -1,4 +1,5 @@
-//! A location whose modules this process runs: what its [`Crew`] wants, done.
+//! One location in the supervisor process: starts, checks and stops module processes as its
+//! [`Crew`] state machine directs.
 
 use std::collections::BTreeMap;
 use std::process::ExitStatus;
@@ -256,7 +257,7 @@ impl Place {
             CrewOutput::Start(id) => match self.start(now, &id, common) {
                 Ok(driver) => self.crew.began(now, &id, driver.terms()),
                 Err(why) => {
-                    let text = format!("module {id:?} is not started: {why}");
+                    let text = format!("cannot start module {id:?}: {why}");
                     common.tell(&CrewNews::Told { text });
                     if let Some(module) = self.modules.get_mut(&id) {
                         module.answer_reloads(&Answer::Failed(why.clone()), common);
@@ -304,21 +305,21 @@ impl Place {
     }
 
     fn start(&mut self, now: Nanos, id: &RecordId, common: &mut Common) -> Result<Driver, String> {
-        let module = self.modules.get_mut(id).ok_or("it is gone")?;
+        let module = self.modules.get_mut(id).ok_or("the module was removed")?;
         let driver = Driver::find(common.options.drivers.as_deref(), &module.order.driver)?;
         let running = around(&self.want, self.token, common, |around| {
             Running::start(&driver, &module.order, around)
         })??;
         let group = running.pid;
         common.tell(&CrewNews::Began { group });
-        common.tell(&CrewNews::Told { text: format!("module {id:?} runs, as process {group}") });
+        common.tell(&CrewNews::Told { text: format!("module {id:?} started as process {group}") });
         module.process = Process::Runs(Box::new(running), driver.clone());
         (module.started, module.starts, module.since) = (module.revision, module.starts + 1, now);
         Ok(driver)
     }
 
     fn check(&mut self, now: Nanos, id: &RecordId, common: &Common) -> Result<(), String> {
-        let module = self.modules.get(id).ok_or("it is gone")?;
+        let module = self.modules.get(id).ok_or("the module was removed")?;
         let Process::Runs(_, driver) = &module.process else { return Ok(()) };
         if self.checks.values().any(|(checked, _)| checked == id) {
             return Ok(()); // it has its time
@@ -361,10 +362,10 @@ impl Place {
                 module.process = Process::Clearing(group, 0);
                 (module.exit, module.since) = (status.to_string(), now);
                 if module.started == module.revision {
-                    let answer = Answer::Failed(format!("it has ended: {status}"));
+                    let answer = Answer::Failed(format!("the module exited ({status})"));
                     module.answer_reloads(&answer, common);
                 }
-                common.tell(&CrewNews::Told { text: format!("module {id:?} has ended: {status}") });
+                common.tell(&CrewNews::Told { text: format!("module {id:?} exited ({status})") });
             }
         }
     }
@@ -416,7 +417,7 @@ fn around<T>(
     common: &Common,
     start: impl FnOnce(&Surroundings<'_>) -> T,
 ) -> Result<T, String> {
-    let token = token.ok_or("its location was given away")?;
+    let token = token.ok_or("this side no longer owns the location")?;
     let folder = &common.options.folder;
     let token_file = folder.join(format!("{}.token", want.location));
     let guards: Vec<_> = want.guards.iter().map(ToString::to_string).collect();

@@ -1,4 +1,5 @@
-//! What the owner of modules, a node or an edge, and the process that runs them say to each other: a line of JSON each.
+//! Messages between the supervisor process and its parent, a node or an edge. Each is one line of
+//! JSON; variant and field names are part of that protocol.
 
 use std::net::SocketAddr;
 
@@ -10,7 +11,7 @@ use crate::edge::{Act, ModuleCall, TASK_TEXT_BYTES_MAX, Task, TaskEnd, is_task_t
 use crate::frame::locations::{ModuleRecord, RecordId};
 
 /// Why a task is not done that was wanted no more before a module had it.
-pub(crate) const CANCELLED: &str = "it was cancelled";
+pub(crate) const CANCELLED: &str = "cancelled before a module received it";
 
 /// A module that is to run, as its record says.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -118,7 +119,7 @@ impl CallOrder {
         let (index, within_ms) = (self.index, self.within_ms);
         let call = ModuleCall { system, name, index, method, text: self.text.clone(), within_ms };
         let fault = call.fault().or_else(|| (!is_task_text(&self.text)).then_some("text"));
-        fault.map_or(Ok(call), |field| Err(format!("that is no call: {field} cannot be so")))
+        fault.map_or(Ok(call), |field| Err(format!("invalid call: bad value for `{field}`")))
     }
 }
 

@@ -1,5 +1,5 @@
-//! The modules of locations that this side is in charge of. They run in a process of their own, which is started when there is
-//! something to run; this is its owner's end.
+//! Runs the modules of the locations that this side owns. This file is the parent's end: it starts
+//! the supervisor process on demand, relays messages, and restarts it if it dies.
 
 mod calls;
 mod drivers;
@@ -176,7 +176,7 @@ impl CrewKeeper {
                 self.start(now);
             }
             CrewOrder::Task { number, .. } if self.process.is_none() => {
-                let end = Answer::Untaken("no module runs".into());
+                let end = Answer::Untaken("no modules are running here".into());
                 let _ = self.news.send(CrewNews::Answered { number: *number, end }); // as above
                 self.owner.wake();
             }
@@ -214,7 +214,7 @@ impl CrewKeeper {
             Err(error) => {
                 self.start_at = now.plus(RESTART_NS);
                 let program = self.program.program.display();
-                let text = format!("modules do not run: {program}: {error}");
+                let text = format!("cannot start the module supervisor {program}: {error}");
                 let _ = self.news.send(CrewNews::Told { text }); // as above
                 self.owner.wake();
             }

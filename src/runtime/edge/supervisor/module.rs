@@ -1,4 +1,5 @@
-//! One module as a process: what it is given, and what becomes of what it says.
+//! One module process: its environment, the line protocol on its stdin and stdout, and its log
+//! file.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -129,12 +130,12 @@ impl Running {
 
     /// It is to do this.
     pub(super) fn ask(&mut self, asker: Asker, line: &str) -> Result<(), &'static str> {
-        let (_, waiting) = self.input.as_mut().ok_or("its driver takes no tasks")?;
+        let (_, waiting) = self.input.as_mut().ok_or("the module's driver does not set `tasks = true`")?;
         if waiting.len() > WAITING_BYTES_MAX {
-            return Err("it does not read what it is to do");
+            return Err("the module is not reading its stdin");
         }
         if self.open.len() >= OPEN_MAX {
-            return Err("it does not answer what it is asked: `reload` it");
+            return Err("the module has too many unanswered tasks; `reload` it");
         }
         waiting.extend_from_slice(format!("{} {line}\n", self.next).as_bytes());
         self.open.insert(self.next, asker);
@@ -149,7 +150,7 @@ impl Running {
             Answer::Done(text) => ("done", text),
             Answer::Failed(text) => ("failed", text),
             Answer::Untaken(text) => ("not_done", text),
-            Answer::Unknown => ("unknown", "it may have been done".into()),
+            Answer::Unknown => ("unknown", "the call may have been executed".into()),
         };
         self.tell(&format!("answer {number} {how} {text}\n"));
     }
@@ -230,7 +231,7 @@ fn word(line: &[u8]) -> Option<Word> {
         }
         Some(("call", rest)) => {
             let (number, call) = rest.split_once(' ').unwrap_or((rest, ""));
-            let call = serde_json::from_str(call).map_err(|why| format!("that is no call: {why}"));
+            let call = serde_json::from_str(call).map_err(|why| format!("invalid call: {why}"));
             Some(Word::Call(number.parse().ok()?, call))
         }
         Some((how @ ("done" | "failed"), rest)) => {

@@ -1,5 +1,5 @@
-//! What a module wrote last, for whoever listens. Each listener says how far it is and takes the rest at its own pace: none is
-//! known here, none holds up another one or the module, and one that was away goes on where it was.
+//! A bounded buffer of a module's recent output. Each reader keeps its own cursor, so a slow reader
+//! never blocks the module or other readers.
 
 use std::collections::VecDeque;
 use std::collections::hash_map::RandomState;

@@ -1,5 +1,5 @@
-//! The process that runs the modules of locations for a node or an edge. When its owner ends, however that comes about, it kills
-//! all of them and ends too.
+//! The supervisor process (`quorate crew`), which runs the modules of a node or an edge. When its
+//! parent exits for any reason, it kills all modules and exits.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -39,14 +39,14 @@ const ASKED_MAX: usize = 256;
 /// Bytes to the owner that wait, at most: what people want to know is left out then.
 const WAITING_BYTES_MAX: usize = 1024 * 1024;
 
-/// What the process needs to know.
+/// Settings for [`run_crew`].
 #[derive(Clone, Debug)]
 pub struct CrewOptions {
-    /// Where tokens, and what modules say, are written.
+    /// Directory for token files and module logs.
     pub folder: PathBuf,
-    /// The file with this host's programs for modules.
+    /// The drivers file of this host.
     pub drivers: Option<PathBuf>,
-    /// The file with the key by which guards are asked.
+    /// File with the key for querying guards.
     pub guard_key: Option<PathBuf>,
 }
 
@@ -85,10 +85,11 @@ pub(super) struct CrewProcess {
     ends: bool,
 }
 
-/// Runs modules as stdin says, until it says to end, or ends itself.
+/// Runs the module supervisor, reading commands from stdin until told to stop or until stdin
+/// closes.
 ///
 /// # Errors
-/// Why it cannot run.
+/// The directory, the guard key or the standard streams are unusable.
 pub fn run_crew(options: CrewOptions) -> Result<(), String> {
     let text = |error: io::Error| error.to_string();
     adopt_orphans().map_err(text)?;
@@ -207,7 +208,7 @@ impl CrewProcess {
                         let wanted = Wanted { asker, act, target, method, text };
                         place.request(now, &wanted, &self.common)
                     }
-                    _ => Some(Answer::untaken("no module runs there")),
+                    _ => Some(Answer::untaken("no modules of this location are running here")),
                 };
                 self.common.answers.extend(answer.map(|answer| (asker, answer)));
             }
@@ -261,13 +262,14 @@ impl CrewProcess {
             Answer::Failed(_) if !fetched => return self.go_forward((number, true), &commit),
             Answer::Done(at) if at == commit => None,
             Answer::Done(at) => Some(format!("is at {at}")),
-            Answer::Failed(why) => Some(format!("does not get there: {why}")),
+            Answer::Failed(why) => Some(format!("cannot be updated: {why}")),
             Answer::Untaken(_) | Answer::Unknown => None,
         };
         place.has_code();
         if let Some(is_at) = is_at {
             let text = format!(
-                "location {location:?} is at commit {commit}, and the repository here {is_at}: see `pull` and `reset`"
+                "location {location:?} expects commit {commit}, but the local repository \
+                 {is_at}; use `quorate location pull` or `reset`"
             );
             self.common.tell(&CrewNews::Told { text });
         }

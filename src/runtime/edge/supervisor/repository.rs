@@ -1,4 +1,4 @@
-//! The repository from which the programs for modules are: `git` is asked, one thing after the other.
+//! Runs `git` in the host's module repository, one job at a time.
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -69,7 +69,7 @@ fn steps_forward(commit: &str, fetches: bool) -> Result<Steps, String> {
 fn steps_to(commit: &str, all: &[&[&str]]) -> Result<Steps, String> {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./".contains(&byte);
     if commit.starts_with('-') || !commit.bytes().all(plain) {
-        return Err(format!("{commit:?} names no commit"));
+        return Err(format!("invalid commit name {commit:?}"));
     }
     let last: &[&str] = &["rev-parse", "HEAD"];
     let all = all.iter().copied().chain([last]);
@@ -100,10 +100,10 @@ impl Repository {
 
     fn add(&mut self, asker: Asker, steps: Steps, common: &Common) -> Result<(), String> {
         if self.jobs.len() == WAITING_MAX {
-            return Err("too much is wanted of the repository".into());
+            return Err("too many queued repository jobs; retry later".into());
         }
         let drivers = Drivers::read(common.options.drivers.as_deref())?;
-        let folder = drivers.repository.ok_or("this host's file of drivers names no repository")?;
+        let folder = drivers.repository.ok_or("the drivers file has no `repository`")?;
         self.jobs.push_back(Job { asker, folder, steps });
         Ok(())
     }
@@ -165,7 +165,7 @@ fn start(git: &str, folder: &Path, step: &[String], output: &Path) -> Result<u32
     match command.spawn() {
         Ok(child) => Ok(child.id()),
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            Err(format!("this host has no program `{git}`"))
+            Err(format!("`{git}` is not installed on this host"))
         }
         Err(error) => Err(format!("{git}: {error}")),
     }
@@ -180,7 +180,7 @@ mod tests {
     fn a_host_without_git_is_told_so() {
         let folder = TestDirectory::new("no-git");
         let started = start("git-of-nobody", folder.path(), &[], &folder.path().join("out"));
-        assert_eq!(started, Err("this host has no program `git-of-nobody`".into()));
+        assert_eq!(started, Err("`git-of-nobody` is not installed on this host".into()));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! What is wanted of the modules of a place besides that they run.
+//! Requests to supervised module processes: methods, status, output, updates and reloads.
 
 use serde_json::json;
 
@@ -41,17 +41,17 @@ impl Place {
         let Some(id) = found.filter(|_| self.token.is_some()) else {
             let none = || Answer::Done(json!({"state": "none"}).to_string());
             let is_asked = wanted.act == Act::Status;
-            return Some(if is_asked { none() } else { Answer::untaken("it does not run here") });
+            return Some(if is_asked { none() } else { Answer::untaken("the module is not running here") });
         };
         let (asker, text) = (wanted.asker, wanted.text);
         let module = self.modules.get_mut(&id)?;
         let taken = match wanted.act {
-            Act::Call if !module.knows(Known::Call) => Err("no other location may call it"),
+            Act::Call if !module.knows(Known::Call) => Err("the module does not accept calls from other locations"),
             Act::Exec | Act::Call => module.ask(asker, &format!("{} {text}", wanted.method)),
             Act::Update if module.knows(Known::Update) => module.update(asker),
-            Act::Update => Err("its driver knows no updates: it is started again by `reload`"),
+            Act::Update => Err("the module's driver does not support `update`; use `reload`"),
             Act::Expire if module.knows(Known::Expire) => module.ask(asker, "expire"),
-            Act::Expire => return Some(Answer::Done("it keeps nothing".into())),
+            Act::Expire => return Some(Answer::Done("skipped: the module's driver does not support `expire`".into())),
             Act::Status => return Some(Answer::Done(self.status(now, &id))),
             Act::Output => return Some(Answer::Done(module.said.since(text).to_string())),
             Act::Part => {
@@ -62,8 +62,8 @@ impl Place {
                 return Some(Answer::of(take_part(&folder, text)));
             }
             Act::Reload => return self.reload(now, &id, wanted, common),
-            Act::Commit | Act::Pull | Act::Reset => Err("a module has no repository of its own"),
-            Act::Cancel => Err("that is no task"),
+            Act::Commit | Act::Pull | Act::Reset => Err("repository actions apply to a location, not a module"),
+            Act::Cancel => Err("`cancel` is not a task"),
         };
         taken.err().map(Answer::untaken)
     }
@@ -147,10 +147,10 @@ impl Place {
             let is_up = self.crew.state(now, id) == Some(ModuleState::Up);
             let answer = match &module.process {
                 _ if self.token.is_none() || !is_wanted => {
-                    Answer::Failed("it is to run here no more".into())
+                    Answer::Failed("the module was stopped before the reload finished".into())
                 }
                 Process::Runs(running, _) if is_up && module.started == module.revision => {
-                    Answer::Done(format!("it is up, as process {}", running.pid))
+                    Answer::Done(format!("restarted as process {}", running.pid))
                 }
                 _ => continue,
             };
@@ -166,7 +166,7 @@ impl Module {
     fn ask(&mut self, asker: Asker, line: &str) -> Result<(), &'static str> {
         match &mut self.process {
             Process::Runs(running, _) => running.ask(asker, line),
-            Process::None | Process::Clearing(..) => Err("it does not run now"),
+            Process::None | Process::Clearing(..) => Err("the module is not running"),
         }
     }
 
@@ -192,7 +192,7 @@ impl Module {
     /// The folder of its files that may be replaced.
     fn files(&self, common: &Common) -> Result<std::path::PathBuf, String> {
         let driver = Driver::find(common.options.drivers.as_deref(), &self.order.driver)?;
-        driver.files.ok_or_else(|| "its driver has no files that may be replaced".into())
+        driver.files.ok_or_else(|| "the module's driver has no `files` directory".into())
     }
 
     pub(super) fn answer_reloads(&mut self, answer: &Answer, common: &mut Common) {

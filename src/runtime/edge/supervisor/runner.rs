@@ -1,4 +1,4 @@
-//! What runs the modules of an edge or a node: a process of its own, or threads of this one.
+//! Chooses how modules run: in a supervisor process, or as threads of this process.
 
 use std::io;
 use std::path::PathBuf;
@@ -22,7 +22,7 @@ pub(crate) fn open_crew(
     let (owner, ended) = (Arc::clone(owner), Arc::clone(ended));
     match (modules, program) {
         (Some(_), _) if options.drivers.is_some() => {
-            Err(io::Error::other("its modules are within this process, or programs: not both"))
+            Err(io::Error::other("embedded modules and a drivers file cannot be combined"))
         }
         (Some(modules), _) => {
             let (crew, link) =

@@ -1,4 +1,4 @@
-//! Modules within this process that call others: by system, name and index, wherever those run.
+//! Calls between embedded modules, addressed by system, name and index.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,7 +16,7 @@ use crate::types::Nanos;
 
 /// A module that waits for another one looks so often whether it is to end.
 const LOOK: Duration = Duration::from_millis(20);
-const TOO_MANY: &str = "too many calls are open";
+const TOO_MANY: &str = "too many calls in progress; retry later";
 
 /// A call from a module of that place.
 pub(super) struct Calling {
@@ -42,7 +42,7 @@ fn patience_ns(call: &ModuleCall) -> u64 {
 impl Line {
     pub(super) fn call(&self, call: ModuleCall) -> Answer {
         if self.ends.load(Ordering::Acquire) {
-            return Answer::untaken("the module that calls is to end");
+            return Answer::untaken("the calling module is stopping");
         }
         let until = Instant::now() + Duration::from_nanos(patience_ns(&call) + GRACE_NS);
         let (answer, answered) = bounded(1);

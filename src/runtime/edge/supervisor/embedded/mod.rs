@@ -1,5 +1,5 @@
-//! Modules within the process of their owner, for programs that embed an edge or a node. Each has a thread of its own, so that
-//! none holds up another one, or who is in charge.
+//! The supervisor for modules embedded in the process. Each module has its own thread, so none can
+//! block another or the ownership protocol.
 
 mod calls;
 mod module;
@@ -129,7 +129,7 @@ impl Place {
             let Some(mut running) = self.running.remove(&id) else { continue };
             running.end(); // what it has left behind calls nobody in its name
             if running.thread.join().is_err() {
-                let text = format!("module {id:?} has panicked");
+                let text = format!("module {id:?} panicked");
                 common.owner.tell(CrewNews::Told { text });
             }
             self.crew.ended(now, &id);
@@ -162,7 +162,7 @@ impl Place {
             CrewOutput::Start(id) => match self.start(now, id, common) {
                 Ok(()) => self.crew.began(now, &id, TERMS),
                 Err(why) => {
-                    let text = format!("module {id:?} is not started: {why}");
+                    let text = format!("cannot start module {id:?}: {why}");
                     common.owner.tell(CrewNews::Told { text });
                     self.crew.ended(now, &id);
                 }
@@ -174,7 +174,7 @@ impl Place {
             }
             // Nobody can end a thread: the other side waits for it.
             CrewOutput::Kill(id) => {
-                let text = format!("module {id:?} does not end, and holds its location up");
+                let text = format!("module {id:?} has not stopped and is blocking the handoff");
                 common.owner.tell(CrewNews::Told { text });
             }
             CrewOutput::Check(_) => {}
@@ -186,11 +186,11 @@ impl Place {
     }
 
     fn start(&mut self, now: Nanos, id: RecordId, common: &Common) -> Result<(), String> {
-        let (order, _) = self.orders.get(&id).ok_or("it is gone")?;
-        let token = self.token.ok_or("its location was given away")?;
+        let (order, _) = self.orders.get(&id).ok_or("the module was removed")?;
+        let token = self.token.ok_or("this side no longer owns the location")?;
         let driver = &order.driver;
         let make = common.modules.0.get(driver);
-        let make = make.ok_or_else(|| format!("this program has no module {driver:?}"))?;
+        let make = make.ok_or_else(|| format!("this program has no embedded driver {driver:?}"))?;
         let (calls, waker, ends) =
             (common.calls.clone(), Arc::clone(&common.waker), Arc::default());
         let line = Line { place: self.want.place, calls, waker, ends: Arc::clone(&ends) };
@@ -240,11 +240,11 @@ impl Place {
             (Act::Status, _) => return owner.end(wanted.asker, Answer::Done(self.status(now, id))),
             (Act::Exec | Act::Call | Act::Expire, Some(to)) => match to.try_send(wanted) {
                 Ok(()) => return,
-                Err(TrySendError::Full(wanted)) => (wanted, "too many requests wait for it"),
-                Err(TrySendError::Disconnected(wanted)) => (wanted, "it has ended"),
+                Err(TrySendError::Full(wanted)) => (wanted, "the module's request queue is full"),
+                Err(TrySendError::Disconnected(wanted)) => (wanted, "the module has stopped"),
             },
-            (Act::Exec | Act::Call | Act::Expire, None) => (wanted, "it does not run here"),
-            _ => (wanted, "it is a part of the program that runs it"),
+            (Act::Exec | Act::Call | Act::Expire, None) => (wanted, "the module is not running here"),
+            _ => (wanted, "embedded modules do not support this action"),
         };
         owner.end(wanted.asker, Answer::untaken(why));
     }
@@ -357,7 +357,7 @@ impl OwnCrew {
                     (Some(place), Some(act)) => {
                         place.request(now, &id, Wanted { asker, act, method, text }, owner);
                     }
-                    _ => owner.end(asker, Answer::untaken("no module runs there")),
+                    _ => owner.end(asker, Answer::untaken("no modules of this location are running here")),
                 }
             }
             CrewOrder::Speak { place, location, epoch, silence_ns, guards } => {

@@ -1,4 +1,4 @@
-//! What a program writes to have modules within it, and what such a module is given.
+//! The public API for modules that run inside the embedding program.
 
 use core::fmt;
 use std::collections::BTreeMap;
@@ -10,8 +10,11 @@ use crate::edge::Token;
 use crate::runtime::RequestEnd;
 use crate::runtime::edge::supervisor::message::{CallOrder, ModuleOrder};
 
-/// A module of a location within this process: it is there while its side is in charge of the location, and dropped when that is
-/// over. The other side starts only when it has been dropped, so it must not go on with anything behind that.
+/// A module that runs on its own thread inside this process.
+///
+/// It is created when its side becomes the owner of the location and dropped when ownership ends.
+/// The other side starts only after the drop, so stop all device access there. A module that panics
+/// is created again.
 ///
 /// ```
 /// use quorate::runtime::{EdgeOptions, LocationModule, ModuleCharge, OwnModules};
@@ -22,7 +25,7 @@ use crate::runtime::edge::supervisor::message::{CallOrder, ModuleOrder};
 ///     fn run(&mut self, method: &str, text: &str) -> Result<String, String> {
 ///         match method {
 ///             "dim" => Ok(format!("{} is at {text}, by {}", self.0.address, self.0.token())),
-///             _ => Err(format!("a lamp does not {method}")),
+///             _ => Err(format!("unknown method {method}")),
 ///         }
 ///     }
 /// }
@@ -34,35 +37,38 @@ use crate::runtime::edge::supervisor::message::{CallOrder, ModuleOrder};
 /// }
 /// ```
 pub trait LocationModule: Send {
-    /// It is to do something that an operator, a client or another module wants, who hears what it returns: one line.
+    /// Handles a request from an operator, a client or another module. Requests arrive one at a
+    /// time. The reply is cut to one line of 2,048 bytes.
     ///
     /// # Errors
-    /// Why it could not be done.
+    /// The reason for a failure, which the caller receives as [`RequestEnd::Failed`].
     fn run(&mut self, method: &str, text: &str) -> Result<String, String>;
 
-    /// It is to forget what it only keeps to be quick.
+    /// Clears the module's caches, on `quorate location expire`. Does nothing by default.
     fn expire(&mut self) {}
 
-    /// Whether modules of other locations may call it: whoever runs programs at any location can then have it do something.
+    /// Whether modules of other locations may call this one. If true, anyone who can run code at
+    /// any location can call it. False by default.
     fn takes_foreign_calls(&self) -> bool {
         false
     }
 }
 
-/// What a module is told of itself. When anything of it changes but the token, the module is dropped and made anew.
+/// A module's configuration and its handle for calling other modules. If the configuration changes,
+/// the module is dropped and created again.
 #[derive(Clone, Debug)]
 pub struct ModuleCharge {
-    /// Id of its location.
+    /// ID of the location.
     pub location: String,
-    /// Its own.
+    /// ID of the module.
     pub id: String,
-    /// That of its system.
+    /// ID of the system that the module belongs to.
     pub system: String,
-    /// What others call it.
+    /// The name by which other modules call this one.
     pub name: String,
-    /// Which one of that name it is.
+    /// Distinguishes modules of the same name within the system, from 1.
     pub index: u16,
-    /// Where what it drives is reached.
+    /// Address of the device: `HOST:PORT`, a URI, or empty.
     pub address: String,
     token: Arc<Mutex<Token>>,
     line: Line,
@@ -75,9 +81,11 @@ impl ModuleCharge {
         Self { location, id, system, name, index, address, token, line }
     }
 
-    /// Has the module of that system, name and index do something, wherever it runs, and waits for it: `within` (1 ms to an
-    /// hour) and two seconds for the answer at most, and no longer than this module is to run. It does nothing else meanwhile,
-    /// so a call that comes back to it ends as [`RequestEnd::Unknown`] when its time is over.
+    /// Calls the module with this system, name and index, wherever it runs.
+    ///
+    /// Blocks for at most `within` (1 ms to one hour) plus two seconds, and returns early if this
+    /// module is stopped. This module handles no requests meanwhile, so a call cycle times out as
+    /// [`RequestEnd::Unknown`].
     #[must_use]
     pub fn call(
         &self,
@@ -94,7 +102,8 @@ impl ModuleCharge {
         }
     }
 
-    /// By what its side is in charge now: whatever it does to a device carries that.
+    /// The current fencing token. It can change while the module runs, so read it for every action
+    /// on a device.
     #[must_use]
     pub fn token(&self) -> Token {
         *self.token.lock().unwrap_or_else(PoisonError::into_inner)
@@ -108,7 +117,8 @@ impl ModuleCharge {
 pub(super) type Make =
     dyn Fn(ModuleCharge) -> Result<Box<dyn LocationModule>, String> + Send + Sync;
 
-/// The modules that a program has, by the names of their drivers.
+/// Factories for embedded modules, by driver name. Pass it in
+/// [`EdgeOptions::modules`](crate::runtime::EdgeOptions::modules) or to `EngineBuilder::modules`.
 #[derive(Clone, Default)]
 pub struct OwnModules(pub(super) BTreeMap<String, Arc<Make>>);
 
@@ -119,7 +129,8 @@ impl fmt::Debug for OwnModules {
 }
 
 impl OwnModules {
-    /// The same, with one more. `make` is called on the thread of the module, and says why there can be none.
+    /// Registers the factory for `driver`. `make` runs on the module's thread. If it fails, the
+    /// error is reported and the start is retried with backoff.
     #[must_use]
     pub fn with<F>(mut self, driver: &str, make: F) -> Self
     where

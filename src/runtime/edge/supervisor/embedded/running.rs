@@ -1,4 +1,4 @@
-//! The thread of a module within this process, and what waits for it.
+//! The thread and task queue of one embedded module.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -99,7 +99,7 @@ impl Mailbox {
     fn serve(&mut self, module: &mut dyn LocationModule, ends: &AtomicBool) {
         while let Ok(Wanted { asker, act, method, text }) = self.wanted.recv() {
             if ends.load(Ordering::Acquire) {
-                return self.owner.end(asker, Answer::untaken("it has ended"));
+                return self.owner.end(asker, Answer::untaken("the module has stopped"));
             }
             if !self.owner.take(&asker) {
                 continue;
@@ -111,7 +111,7 @@ impl Mailbox {
                     Answer::Done(String::new())
                 }
                 Act::Call if !module.takes_foreign_calls() => {
-                    Answer::untaken("no other location may call it")
+                    Answer::untaken("the module does not accept calls from other locations")
                 }
                 _ => Answer::of(module.run(&method, &text)),
             };
@@ -130,7 +130,7 @@ impl Drop for Mailbox {
     fn drop(&mut self) {
         self.done(Answer::Unknown);
         for Wanted { asker, .. } in self.wanted.try_iter() {
-            self.owner.end(asker, Answer::untaken("it has ended"));
+            self.owner.end(asker, Answer::untaken("the module has stopped"));
         }
     }
 }
@@ -169,7 +169,7 @@ impl Running {
                         mailbox.serve(&mut *module, &its);
                     }
                     Err(why) => {
-                        let text = format!("module {id:?} is not started: {why}");
+                        let text = format!("cannot start module {id:?}: {why}");
                         mailbox.owner.tell(CrewNews::Told { text });
                     }
                 }
