@@ -423,7 +423,9 @@ impl Masters {
         let number = *number;
         let input = match (wish, place.link) {
             (Wish::Give(Side::Edge), None) => return Err("its edge is not connected"),
-            (Wish::Void, Some(_)) => return Err("its edge is connected; use `take-over` without --void"),
+            (Wish::Void, Some(_)) => {
+                return Err("its edge is connected; use `take-over` without --void");
+            }
             (Wish::Give(side), _) => MasterInput::Wanted(side),
             (Wish::Void, None) => MasterInput::Forced,
             (Wish::Seen, _) => MasterInput::Seen,

@@ -88,7 +88,8 @@ impl fmt::Display for Verdict {
             Rule::Holds => "it is already the owner",
             Rule::Neither => "the location had no owner",
         };
-        let owner = if self.owner == Side::Edge { "edge" } else { "cluster" }; write!(f, "assigned to the {owner}: {why}")
+        let owner = if self.owner == Side::Edge { "edge" } else { "cluster" };
+        write!(f, "assigned to the {owner}: {why}")
     }
 }
 

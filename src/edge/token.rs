@@ -103,7 +103,9 @@ impl FromStr for Token {
                 incarnation: incarnation.parse().ok()?,
             })
         };
-        read().filter(|token| token.to_string() == text).ok_or("invalid token: expected EPOCH.CLAIM.INCARNATION, such as 4.granted.1")
+        read()
+            .filter(|token| token.to_string() == text)
+            .ok_or("invalid token: expected EPOCH.CLAIM.INCARNATION, such as 4.granted.1")
     }
 }
 

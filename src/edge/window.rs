@@ -3,7 +3,6 @@
 //! A fixed time that a change of the clock leaves out comes right behind the change, and one that comes twice counts once, so
 //! that no window is missed and none opens again. Windows of one pattern are equally long: the latest start decides.
 
-use core::fmt;
 use core::str::FromStr;
 
 use croner::Cron;
@@ -18,33 +17,22 @@ const LOOKED_AT: usize = 100;
 const HAND_OVER: SignedDuration = SignedDuration::from_secs(10);
 
 /// What is wrong with a window.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum WindowError {
     /// The pattern: what the parser says.
+    #[error("invalid cron pattern (expected five to seven fields): {0}")]
     Pattern(String),
     /// It never comes.
+    #[error("the pattern never matches a date")]
     Never,
     /// The host knows no such time zone.
+    #[error("unknown time zone {0:?}")]
     Zone(String),
     /// No time, or too long.
+    #[error("the length must be between one second and {LENGTH_HOURS_MAX} hours")]
     Length,
 }
-
-impl fmt::Display for WindowError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Pattern(why) => write!(f, "no cron pattern of five to seven fields: {why}"),
-            Self::Never => write!(f, "that time never comes"),
-            Self::Zone(name) => write!(f, "no time zone is called {name:?}"),
-            Self::Length => {
-                write!(f, "a window takes between a second and {LENGTH_HOURS_MAX} hours")
-            }
-        }
-    }
-}
-
-impl core::error::Error for WindowError {}
 
 /// When a location may be given back.
 #[derive(Clone, Debug)]

@@ -1,7 +1,5 @@
 //! What an edge and a node of the group send each other, byte by byte: frames with their length in front, none of them long.
 
-use core::fmt;
-
 use zerocopy::little_endian::{U16, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
@@ -159,16 +157,9 @@ pub enum EdgeFrame {
 }
 
 /// Bytes that are no frame: what is wrong with them.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("invalid edge frame: bad value for {0}")]
 pub struct EdgeFrameError(pub &'static str);
-
-impl fmt::Display for EdgeFrameError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "what came is no frame of an edge's link: {} has an impossible value", self.0)
-    }
-}
-
-impl core::error::Error for EdgeFrameError {}
 
 /// Facts of [`Hello`], and whose an assignment is.
 mod fact {

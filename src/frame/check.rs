@@ -1,7 +1,5 @@
 //! Is this frame the next link of the chain? The one place that decides it, for receivers, recovery and tools alike.
 
-use core::fmt;
-
 use zerocopy::FromBytes;
 
 use super::{FRAME_VERSION, FrameHeader, Kind, crc, span};
@@ -47,37 +45,44 @@ impl Predecessor {
 }
 
 /// The rule that bytes broke which stand where a frame should.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum FrameError {
     /// The publish word is 0: nothing has been published here.
+    #[error("no entry has been written here (length 0)")]
     Unpublished,
     /// The length is below a header, above the largest frame, or crosses the segment's end.
+    #[error("invalid frame length {length}")]
     Length {
         /// As found.
         length: u32,
     },
     /// Fewer bytes are here than the frame needs.
+    #[error("truncated frame: {needed} bytes needed")]
     Short {
         /// Bytes it needs.
         needed: u64,
     },
     /// Not a kind of this format.
+    #[error("unknown kind {kind}")]
     UnknownKind {
         /// As found.
         kind: u8,
     },
     /// A version of the format that this program does not read.
+    #[error("format version {version}, this program reads {FRAME_VERSION}")]
     Version {
         /// As found.
         version: u16,
     },
     /// Reserved flags are set.
+    #[error("reserved flags {flags:#04x} are set")]
     Flags {
         /// As found.
         flags: u8,
     },
     /// The sequence does not follow.
+    #[error("found sequence {found}, expected {expected}")]
     Sequence {
         /// As found.
         found: Sequence,
@@ -85,6 +90,7 @@ pub enum FrameError {
         expected: Sequence,
     },
     /// The term is older than the frame before.
+    #[error("term {found} after term {before}")]
     TermBackwards {
         /// As found.
         found: Term,
@@ -92,13 +98,16 @@ pub enum FrameError {
         before: Term,
     },
     /// Padding that does not reach exactly to the end of its segment.
+    #[error("padding of {length} bytes does not end at the segment boundary")]
     PaddingLength {
         /// As found.
         length: u32,
     },
     /// The bytes between the payload and the next frame are not zero.
+    #[error("bytes after the payload are not zero")]
     Fill,
     /// The checksum does not chain to the frame before.
+    #[error("checksum mismatch: stored {:#010x}, computed {:#010x}", .found.0, .computed.0)]
     Chain {
         /// As found.
         found: Chain,
@@ -106,38 +115,6 @@ pub enum FrameError {
         computed: Chain,
     },
 }
-
-impl fmt::Display for FrameError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unpublished => write!(f, "nothing published here (length 0)"),
-            Self::Length { length } => write!(f, "impossible length {length}"),
-            Self::Short { needed } => write!(f, "cut short: needs {needed} bytes"),
-            Self::UnknownKind { kind } => write!(f, "unknown kind {kind}"),
-            Self::Version { version } => {
-                write!(f, "format version {version}, this program reads {FRAME_VERSION}")
-            }
-            Self::Flags { flags } => write!(f, "reserved flags {flags:#04x} are set"),
-            Self::Sequence { found, expected } => {
-                write!(f, "sequence {found} where {expected} follows")
-            }
-            Self::TermBackwards { found, before } => write!(f, "term {found} after term {before}"),
-            Self::PaddingLength { length } => {
-                write!(f, "padding of {length} bytes does not end its segment")
-            }
-            Self::Fill => write!(f, "bytes after the payload are not zero"),
-            Self::Chain { found, computed } => {
-                write!(
-                    f,
-                    "checksum {:#010x} does not chain, computed {:#010x}",
-                    found.0, computed.0
-                )
-            }
-        }
-    }
-}
-
-impl core::error::Error for FrameError {}
 
 /// Judges the frame that starts `bytes`, which stand at `before.position` in a log of segments of `segment_bytes`.
 ///

@@ -1,4 +1,4 @@
-//! The 32 bytes in front of every entry.
+//! The 32-byte header of every log entry.
 
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -10,25 +10,26 @@ use crate::types::{Chain, Sequence, Term, Timestamp};
 /// Version of the frame format that this program writes.
 pub const FRAME_VERSION: u16 = 1;
 
-/// Header of a frame: on disk, in memory and on the wire, byte for byte.
+/// The header of a log entry. It has the same bytes in memory, on disk and on the wire.
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct FrameHeader {
-    /// The **publish word**: bytes of header and payload. Stored last, with release ordering; 0 means nothing is here yet.
+    /// Length of header and payload in bytes. It is stored last, with release ordering, so 0 means
+    /// that the entry is not yet written.
     pub length: U32,
-    /// CRC-32C chained from the frame before ([`super::crc::chain`]).
+    /// CRC-32C, continued from the previous entry's ([`super::crc::chain`]).
     pub crc: U32,
-    /// Term of the leadership that appended it.
+    /// Term of the leader that appended the entry.
     pub term: U32,
-    /// [`Kind`].
+    /// The entry's [`Kind`], as a number.
     pub kind: u8,
     /// Reserved, 0.
     pub flags: u8,
-    /// [`FRAME_VERSION`].
+    /// The format version, [`FRAME_VERSION`].
     pub version: U16,
-    /// Entry number.
+    /// The entry's sequence number.
     pub sequence: U64,
     /// Cluster time at which the leader appended it, ns since the Unix epoch.
     pub timestamp: U64,
@@ -38,7 +39,7 @@ const _: () =
     assert!(size_of::<FrameHeader>() == FRAME_HEADER_BYTES && align_of::<FrameHeader>() == 1);
 
 impl FrameHeader {
-    /// A header with everything but its checksum.
+    /// Builds a header whose checksum is still zero.
     #[inline]
     #[must_use]
     pub fn new(
@@ -65,31 +66,31 @@ impl FrameHeader {
     pub fn length(&self) -> u32 {
         self.length.get()
     }
-    /// Its checksum.
+    /// The chained checksum of the log up to and including this entry.
     #[inline]
     #[must_use]
     pub fn chain(&self) -> Chain {
         Chain(self.crc.get())
     }
-    /// Its term.
+    /// The term in which the entry was appended.
     #[inline]
     #[must_use]
     pub fn term(&self) -> Term {
         Term(self.term.get())
     }
-    /// Its kind, if it is one.
+    /// The entry's kind, or `None` if the number is unknown.
     #[inline]
     #[must_use]
     pub fn kind(&self) -> Option<Kind> {
         Kind::from_u8(self.kind)
     }
-    /// Its entry number.
+    /// The entry's sequence number.
     #[inline]
     #[must_use]
     pub fn sequence(&self) -> Sequence {
         Sequence(self.sequence.get())
     }
-    /// Its time.
+    /// The cluster time at which the entry was appended.
     #[inline]
     #[must_use]
     pub fn timestamp(&self) -> Timestamp {

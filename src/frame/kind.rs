@@ -1,37 +1,38 @@
-//! What an entry of the log is.
+//! The kinds of log entry.
 
-/// The kind of a frame. The numbers are the format; 0 is never a kind, so zeroed memory is never a frame.
+/// The kind of a log entry. The numbers are part of the stored format; 0 is unused, so zeroed
+/// memory is never a valid frame.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(u8)]
 pub enum Kind {
-    /// Fills a segment to its end; repeats the sequence of the entry before it.
+    /// Fills the rest of a segment. It repeats the previous entry's sequence number.
     Padding = 1,
-    /// Opens a leadership.
+    /// The first entry of a leadership term.
     TermStart = 2,
     /// Opens a client's session.
     SessionOpen = 3,
     /// Closes a client's session.
     SessionClose = 4,
-    /// One command of a client.
+    /// One client command.
     Command = 5,
-    /// Several commands of a client that take effect together or not at all.
+    /// Several client commands that are applied atomically.
     CommandBatch = 6,
-    /// A timer of the service fires.
+    /// A service timer has fired.
     Timer = 7,
-    /// Events up to here have reached the outside.
+    /// Records how far the service's events have been delivered.
     EventCursor = 8,
     /// A snapshot was taken.
     SnapshotMark = 9,
     /// The member list.
     Membership = 10,
-    /// A record of a location.
+    /// A location, system or module record, or a change of ownership.
     Location = 11,
-    /// A group-wide setting.
+    /// A dynamic cluster setting.
     GroupSetting = 12,
 }
 
 impl Kind {
-    /// All kinds, in the order of their numbers.
+    /// All kinds, in numeric order.
     pub const ALL: [Self; 12] = [
         Self::Padding,
         Self::TermStart,
@@ -57,7 +58,7 @@ impl Kind {
         }
     }
 
-    /// Its name in tools and documents.
+    /// The name that the tools print.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {

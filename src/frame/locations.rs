@@ -258,16 +258,9 @@ const _: () = assert!(BODY_BYTES >= size_of::<ClientsRecord>());
 const _: () = assert!(BODY_BYTES >= size_of::<LedgerRecord>());
 
 /// Why bytes are no record: the field that is not as this version writes it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("invalid location record: bad value for {0}")]
 pub struct RecordError(pub &'static str);
-
-impl fmt::Display for RecordError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "no record of a location: {} has an impossible value", self.0)
-    }
-}
-
-impl core::error::Error for RecordError {}
 
 /// What a record says.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -115,7 +115,8 @@ const _: () = assert!(
 const _: () = assert!(size_of::<TimerFired>() == 16 && size_of::<EventCursor>() == 8);
 const _: () = assert!(size_of::<GroupSetting>() == 16);
 
-/// Splits the commands of a batch: yields each command's bytes, or an error at the first impossible length.
+/// Iterates over the commands in the body of a [`Kind::CommandBatch`](super::Kind::CommandBatch)
+/// entry. Yields an error at the first invalid length.
 pub fn batch_items(mut bytes: &[u8]) -> impl Iterator<Item = Result<&[u8], MalformedBatch>> {
     core::iter::from_fn(move || {
         if bytes.is_empty() {

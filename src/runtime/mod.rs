@@ -20,9 +20,11 @@ pub use edge::agent::{EdgeOptions, LogKeeping, run_edge, run_edge_with_nodes};
 pub use edge::api::admin::{LocationCaller, LocationError, location_order};
 pub use edge::api::client::LocationClient;
 pub use edge::api::client_credentials::{ClientOptions, make_client, make_client_with_nodes};
-pub use edge::api::fields::{locations_json, record_json};
 pub use edge::api::format::{charge_text, write_incidents, write_locations};
 pub use edge::api::requests::{ClientEnd, LocationRequest, ModuleListener, RequestEnd};
+#[doc(hidden)]
+pub use edge::api::views as location_views;
+pub use edge::api::views::{locations_json, record_json};
 pub use edge::guard::{AskError, GuardKey, GuardOptions, ask_guard, draw_guard_key, run_guard};
 pub use edge::net::secret::draw_location_secret;
 pub use edge::supervisor::{CrewOptions, LocationModule, ModuleCharge, OwnModules, run_crew};

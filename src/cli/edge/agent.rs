@@ -10,6 +10,7 @@ use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_USAGE};
 use quorate::frame::locations::{RecordId, is_id};
 use quorate::runtime::terminal::complain;
 use quorate::runtime::{EdgeOptions, Endpoint, LogKeeping, run_edge_with_nodes};
+use quorate::text::escape;
 use quorate::types::NodeId;
 
 use crate::cli::cluster::node::{OWN_PROGRAM, end_with, stop_on_signals};
@@ -57,7 +58,8 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn node(text: &str) -> Result<(NodeId, Endpoint), String> {
-    let (node, address) = text.split_once('=').ok_or("expected NODE=HOST:PORT, such as 0=10.0.0.1:7500")?;
+    let (node, address) =
+        text.split_once('=').ok_or("expected NODE=HOST:PORT, such as 0=10.0.0.1:7500")?;
     let node = node.parse().map_err(|_| format!("invalid node ID {node:?}"))?;
     let address = address.parse().map_err(|why| format!("{address:?}: {why}"))?;
     Ok((NodeId(node), address))
@@ -92,7 +94,7 @@ pub(crate) fn run(args: &Args) -> u8 {
     let mut tell = |text: &str| {
         use std::io::Write;
         // Nobody may listen any more: the edge goes on.
-        let _ = writeln!(std::io::stdout(), "{text}");
+        let _ = writeln!(std::io::stdout(), "{}", escape::text(text));
     };
     match run_edge_with_nodes(&options, args.nodes.clone(), &mut tell) {
         Ok(()) => EXIT_DONE,

@@ -12,11 +12,12 @@ use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::runtime::{
     ClientEnd, ClientOptions, Endpoint, LocationClient, make_client_with_nodes,
 };
+use quorate::text::escape;
 use quorate::types::NodeId;
 
 use super::agent::node;
 use super::location::{ModuleFields, set_of};
-use super::requests::{Within, exit_code};
+use super::requests::{Timeout, exit_code};
 
 /// Seconds of a day.
 const DAY_S: u64 = 24 * 3600;
@@ -82,7 +83,7 @@ pub(crate) struct ExecArgs {
     #[arg(long)]
     pass_on: bool,
     #[command(flatten)]
-    how: How,
+    how: ClientFlags,
 }
 
 #[derive(clap::Args)]
@@ -92,16 +93,16 @@ pub(crate) struct SetArgs {
     #[command(flatten)]
     fields: ModuleFields,
     #[command(flatten)]
-    how: How,
+    how: ClientFlags,
 }
 
 #[derive(clap::Args)]
-struct How {
+struct ClientFlags {
     /// Credentials file from `quorate client new`
     #[arg(long, value_name = "FILE")]
     file: PathBuf,
     #[command(flatten)]
-    within: Within,
+    within: Timeout,
     /// Print the outcome and the fencing token as JSON
     #[arg(long)]
     json: bool,
@@ -123,8 +124,11 @@ pub(crate) fn run(args: &Args) -> u8 {
 fn make(args: &NewArgs) -> u8 {
     let [location, name] = [&args.location, &args.name].map(|id| RecordId::new(id).filter(is_id));
     let (Some(location), Some(name)) = (location, name) else {
-        complain(&format!("invalid location ID {:?} or client name {:?}: use 1 to 32 lowercase letters, \
-             digits, `-`, `_` or `.`", args.location, args.name));
+        complain(&format!(
+            "invalid location ID {:?} or client name {:?}: use 1 to 32 lowercase letters, \
+             digits, `-`, `_` or `.`",
+            args.location, args.name
+        ));
         return EXIT_USAGE;
     };
     let options = ClientOptions {
@@ -143,13 +147,17 @@ fn make(args: &NewArgs) -> u8 {
     }
     with_stdout(|out| {
         let to = args.to.display();
-        writeln!(out, "{to}: credentials for client {name} of {location}, valid for {} days", args.days)?;
+        writeln!(
+            out,
+            "{to}: credentials for client {name} of {location}, valid for {} days",
+            args.days
+        )?;
         Ok(EXIT_DONE)
     })
 }
 
 /// Asks as a client, and prints what came of it.
-fn ask(how: &How, wanted: impl FnOnce(&mut LocationClient, Duration) -> ClientEnd) -> u8 {
+fn ask(how: &ClientFlags, wanted: impl FnOnce(&mut LocationClient, Duration) -> ClientEnd) -> u8 {
     let mut client = match LocationClient::open(&how.file) {
         Ok(client) => client,
         Err(why) => {
@@ -175,11 +183,11 @@ fn ask(how: &How, wanted: impl FnOnce(&mut LocationClient, Duration) -> ClientEn
         Some(Claim::Granted) | None => {}
     }
     if !told.end.is_done() {
-        complain(&told.end);
+        complain(&escape::text(&told.end.to_string()));
         return code;
     }
     with_stdout(|out| {
-        writeln!(out, "{}", told.end)?;
+        writeln!(out, "{}", escape::text(told.end.text()))?;
         Ok(code)
     })
 }

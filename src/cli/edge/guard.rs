@@ -124,7 +124,9 @@ fn ask(args: &AskArgs) -> Result<u8, Failure> {
             let text = text.map_err(|error| (EXIT_FINDINGS, named(&error)))?;
             text.trim_end().parse().map_err(|why: &str| (EXIT_USAGE, named(&why)))?
         }
-        (None, None) => return Err((EXIT_USAGE, "no token given; pass --token or --token-file".into())),
+        (None, None) => {
+            return Err((EXIT_USAGE, "no token given; pass --token or --token-file".into()));
+        }
     };
     let key = GuardKey::read(&args.key_file).map_err(|why| (EXIT_USAGE, why))?;
     let patience = Duration::from_millis(args.wait_ms);

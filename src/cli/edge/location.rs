@@ -6,13 +6,15 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
+use quorate::runtime::location_views::{Clients, EdgeStatus, Incidents, Window, view};
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::runtime::{
     LocationCaller, LocationError, charge_text, location_order, write_incidents, write_locations,
 };
+use quorate::text::escape;
 use serde_json::{Map, Value, json};
 
-use super::requests::{self, Asked, tell_modules};
+use super::requests::{self, ModuleCommand, print_modules};
 use crate::cli::cluster::status::Unanswered;
 use crate::cli::flags::ConfigFlags;
 
@@ -80,7 +82,7 @@ enum LocationAct {
     #[command(subcommand)]
     Secret(SecretAct),
     #[command(flatten)]
-    Asked(Asked),
+    ModuleCommand(ModuleCommand),
     /// Manage systems, which group modules
     #[command(subcommand)]
     System(Act<SystemFields>),
@@ -353,7 +355,7 @@ pub(crate) fn run(args: &Args) -> u8 {
         LocationAct::Client(ClientAct::Allow { location, name }) => {
             caller.let_client(location, name, true)
         }
-        LocationAct::Asked(asked) => match requests::run(asked, &caller, args.json) {
+        LocationAct::ModuleCommand(asked) => match requests::run(asked, &caller, args.json) {
             Ok(code) => return code,
             Err(error) => Err(error),
         },
@@ -369,7 +371,7 @@ pub(crate) fn run(args: &Args) -> u8 {
                 Value::Array(_) => write_incidents(out, &told)?,
                 _ => {}
             }
-            let is_open = told.as_array().into_iter().flatten().any(|one| one["incidents"] != 0);
+            let is_open = view::<Vec<Incidents>>(&told).iter().any(|one| one.incidents != 0);
             Ok(if is_open { EXIT_FINDINGS } else { EXIT_DONE })
         }),
         Err(LocationError::Refused(why) | LocationError::Unsure(why)) => {
@@ -441,52 +443,46 @@ fn show(out: &mut dyn Write, record: &Map<String, Value>) -> io::Result<()> {
         let value = match value {
             Value::String(text) if !text.is_empty() => text.clone(),
             Value::Array(modules) if key == "modules" => {
-                tell_modules(out, modules)?;
+                print_modules(out, modules)?;
                 continue;
             }
             Value::Array(items) if !items.is_empty() => {
                 items.iter().map(text_of).collect::<Vec<_>>().join(", ")
             }
             Value::Object(_) if key == "in_charge" => charge_text(value),
-            Value::Object(edge) if key == "edge" => edge_text(edge),
-            Value::Object(_) if key == "clients" => clients_text(value),
+            Value::Object(_) if key == "edge" => edge_text(&view(value)),
+            Value::Object(_) if key == "clients" => clients_text(&view(value)),
             Value::Object(counts) if key == "refusals" => {
                 let counts: Vec<_> =
                     counts.iter().map(|(why, count)| format!("{count} {why}")).collect();
                 format!("on this node, for all locations: {}", counts.join(", "))
             }
-            Value::Object(window) => {
-                let [start, zone] = ["start", "zone"].map(|key| text_of(&window[key]));
-                format!("{start} ({zone}), {} s", window["length_s"])
+            Value::Object(_) => {
+                let Window { start, zone, length_s } = view(value);
+                format!("{start} ({zone}), {length_s} s")
             }
             Value::Null | Value::String(_) | Value::Array(_) => "-".into(),
             other => other.to_string(),
         };
-        writeln!(out, "{key:<12} {value}")?;
+        writeln!(out, "{key:<12} {}", escape::text(&value))?;
     }
     Ok(())
 }
 
-/// Where the edge serves clients, and who of them may ask no more.
-fn clients_text(clients: &Value) -> String {
-    let edge = clients["edge"].as_str().unwrap_or("-");
-    let revoked: Vec<_> =
-        clients["revoked"].as_array().into_iter().flatten().map(text_of).collect();
-    let revoked = if revoked.is_empty() { "nobody".into() } else { revoked.join(", ") };
-    format!("at {edge}; revoked: {revoked}")
+/// The edge's client address and the revoked clients.
+fn clients_text(Clients { edge, revoked }: &Clients) -> String {
+    let revoked = if revoked.is_empty() { "none".into() } else { revoked.join(", ") };
+    format!("at {}; revoked: {revoked}", edge.as_deref().unwrap_or("-"))
 }
 
-/// What the leader knows of the edge.
-fn edge_text(edge: &Map<String, Value>) -> String {
-    let log = &edge["log"];
-    let behind =
-        log["end"].as_u64().zip(log["to"].as_u64()).map(|(end, to)| end.saturating_sub(to));
-    match (edge["connected"] == true, edge["silent_ms"].as_u64().unwrap_or(0) / 1000) {
-        (true, _) => match behind {
-            None => "connected".into(),
-            Some(0) => "connected, with all of the log".into(),
-            Some(bytes) => format!("connected, lacks {bytes} bytes of the log"),
-        },
-        (false, silent) => format!("not connected, nothing heard for {silent} s"),
+/// The edge's connection state, as the leader sees it.
+fn edge_text(edge: &EdgeStatus) -> String {
+    if !edge.connected {
+        return format!("not connected, no contact for {} s", edge.silent_ms / 1000);
+    }
+    match edge.log.as_ref().map(|log| log.end.saturating_sub(log.to)) {
+        None => "connected".into(),
+        Some(0) => "connected, log copy up to date".into(),
+        Some(bytes) => format!("connected, log copy {bytes} bytes behind"),
     }
 }

@@ -8,8 +8,10 @@ use std::time::Duration;
 use clap::Subcommand;
 use quorate::edge::Act;
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
+use quorate::runtime::location_views::{Module, ModuleReport, ModuleStatus, Stored, view};
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::runtime::{ClientEnd, LocationCaller, LocationError, LocationRequest, RequestEnd};
+use quorate::text::escape;
 use serde_json::{Map, Value, json};
 
 use crate::cli::cluster::node::stop_on_signals;
@@ -18,7 +20,7 @@ use crate::cli::cluster::node::stop_on_signals;
 const LISTEN_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(clap::Args)]
-pub(crate) struct Within {
+pub(crate) struct Timeout {
     /// Timeout for the request, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 10_000,
           value_parser = clap::value_parser!(u64).range(1..=3_600_000))]
@@ -27,7 +29,7 @@ pub(crate) struct Within {
 
 /// Requests to modules. Exit code 1: failed or not executed; 3: outcome unknown.
 #[derive(Subcommand)]
-pub(crate) enum Asked {
+pub(crate) enum ModuleCommand {
     /// Run a module's method and print the reply
     ///
     /// Exit code 1 means that the request failed or was not executed, and 3 that its outcome is
@@ -42,7 +44,7 @@ pub(crate) enum Asked {
         #[arg(default_value = "")]
         text: String,
         #[command(flatten)]
-        within: Within,
+        within: Timeout,
     },
     /// Show each module's state, restart count, last exit status and last output line
     Status {
@@ -62,42 +64,42 @@ pub(crate) enum Asked {
         #[arg(long = "file", value_name = "PATH")]
         files: Vec<PathBuf>,
         #[command(flatten)]
-        within: Within,
+        within: Timeout,
     },
     /// Resend a module its name, index and address
     Update {
         /// Module ID
         module: String,
         #[command(flatten)]
-        within: Within,
+        within: Timeout,
     },
     /// Tell a system's modules to clear their caches
     Expire {
         /// System ID
         system: String,
         #[command(flatten)]
-        within: Within,
+        within: Timeout,
     },
     /// Start the modules of a stopped system
     Start {
         /// System ID
         system: String,
         #[command(flatten)]
-        within: Within,
+        within: Timeout,
     },
     /// Stop a system's modules until `start`, whichever side owns the location
     Stop {
         /// System ID
         system: String,
         #[command(flatten)]
-        within: Within,
+        within: Timeout,
     },
     /// Run `git pull --ff-only` in the owner's repository and print the new commit
     Pull {
         /// Location ID
         location: String,
         #[command(flatten)]
-        then: Then,
+        then: RepositoryFlags,
     },
     /// Run `git reset --hard` in the owner's repository, discarding local changes
     Reset {
@@ -107,20 +109,20 @@ pub(crate) enum Asked {
         #[arg(default_value = "")]
         commit: String,
         #[command(flatten)]
-        then: Then,
+        then: RepositoryFlags,
     },
 }
 
 #[derive(clap::Args)]
-pub(crate) struct Then {
+pub(crate) struct RepositoryFlags {
     /// Restart the location's modules if the update succeeds
     #[arg(long)]
     reload: bool,
     #[command(flatten)]
-    within: Within,
+    within: Timeout,
 }
 
-impl Within {
+impl Timeout {
     pub(crate) const fn time(&self) -> Duration {
         Duration::from_millis(self.within_ms)
     }
@@ -131,49 +133,51 @@ type Ends = Vec<(String, ClientEnd)>;
 
 /// Has it done, and prints what came of it.
 pub(crate) fn run(
-    asked: &Asked,
+    asked: &ModuleCommand,
     caller: &LocationCaller,
     as_json: bool,
 ) -> Result<u8, LocationError> {
     let cancel = Arc::default();
-    let only_listens = matches!(asked, Asked::Status { .. } | Asked::Debug { .. });
+    let only_listens = matches!(asked, ModuleCommand::Status { .. } | ModuleCommand::Debug { .. });
     if !only_listens && let Err(code) = stop_on_signals(&cancel) {
         return Ok(code);
     }
     let caller = &caller.clone().cancelled_by(cancel);
-    let one = |request: &LocationRequest, within: &Within| {
+    let one = |request: &LocationRequest, within: &Timeout| {
         let end = caller.request(request, within.time())?;
         Ok(vec![(request.target.clone(), end)])
     };
     let ends = match asked {
-        Asked::Status { location } => {
+        ModuleCommand::Status { location } => {
             let modules = caller.status(location)?;
             return Ok(with_stdout(|out| {
                 if as_json {
                     writeln!(out, "{}", Value::from(modules))?;
                 } else {
-                    tell_modules(out, &modules)?;
+                    print_modules(out, &modules)?;
                 }
                 Ok(EXIT_DONE)
             }));
         }
-        Asked::Debug { module } => return Ok(listen(caller, module, as_json)),
-        Asked::Exec { module, method, text, within } => {
+        ModuleCommand::Debug { module } => return Ok(listen(caller, module, as_json)),
+        ModuleCommand::Exec { module, method, text, within } => {
             one(&LocationRequest::exec(module, method, text), within)
         }
-        Asked::Reload { module, files, within } => {
+        ModuleCommand::Reload { module, files, within } => {
             Ok(vec![(module.clone(), caller.reload(module, files, within.time())?)])
         }
-        Asked::Update { module, within } => {
+        ModuleCommand::Update { module, within } => {
             one(&LocationRequest::new(Act::Update, module, ""), within)
         }
-        Asked::Expire { system, within } => all(caller, ("system", system), Act::Expire, within),
-        Asked::Start { system, within } => caller.run_system(system, true, within.time()),
-        Asked::Stop { system, within } => caller.run_system(system, false, within.time()),
-        Asked::Pull { location, then } => {
+        ModuleCommand::Expire { system, within } => {
+            all(caller, ("system", system), Act::Expire, within)
+        }
+        ModuleCommand::Start { system, within } => caller.run_system(system, true, within.time()),
+        ModuleCommand::Stop { system, within } => caller.run_system(system, false, within.time()),
+        ModuleCommand::Pull { location, then } => {
             repository(caller, &LocationRequest::new(Act::Pull, location, ""), then)
         }
-        Asked::Reset { location, commit, then } => {
+        ModuleCommand::Reset { location, commit, then } => {
             repository(caller, &LocationRequest::new(Act::Reset, location, commit), then)
         }
     }?;
@@ -185,21 +189,22 @@ fn all(
     caller: &LocationCaller,
     (kind, id): (&str, &str),
     act: Act,
-    within: &Within,
+    within: &Timeout,
 ) -> Result<Ends, LocationError> {
     let modules = caller.modules(kind, id)?;
-    let runs = modules.iter().filter(|module| module["stopped"] != true);
-    let ids: Vec<_> = runs.map(|module| module["id"].as_str().unwrap_or_default()).collect();
+    let modules = modules.iter().map(view::<Stored<Module>>);
+    let ids: Vec<_> =
+        modules.filter(|module| !module.fields.stopped).map(|module| module.id).collect();
     let requests: Vec<_> = ids.iter().map(|id| LocationRequest::new(act, id, "")).collect();
     let ends = caller.requests(&requests, within.time())?;
-    Ok(ids.into_iter().map(str::to_owned).zip(ends).collect())
+    Ok(ids.into_iter().zip(ends).collect())
 }
 
 /// Changes the repository; if that went well the group keeps the commit, and the modules start again if that is wanted.
 fn repository(
     caller: &LocationCaller,
     request: &LocationRequest,
-    then: &Then,
+    then: &RepositoryFlags,
 ) -> Result<Ends, LocationError> {
     let location = &request.target;
     let told = caller.request(request, then.within.time())?;
@@ -238,7 +243,8 @@ fn tell(ends: &[(String, ClientEnd)], as_json: bool) -> u8 {
     }
     let ends: Vec<_> = ends.iter().map(|(id, told)| (id, &told.end)).collect();
     let line = |id: &str, end: &RequestEnd| {
-        if ends.len() == 1 { end.to_string() } else { format!("{id}: {end}") }
+        let line = if ends.len() == 1 { end.to_string() } else { format!("{id}: {end}") };
+        escape::text(&line).to_string()
     };
     for (id, end) in ends.iter().filter(|(_, end)| !end.is_done()) {
         complain(&line(id, end));
@@ -251,27 +257,27 @@ fn tell(ends: &[(String, ClientEnd)], as_json: bool) -> u8 {
     })
 }
 
-/// A line for each module, and one for what it wrote last.
-pub(crate) fn tell_modules(out: &mut dyn Write, modules: &[Value]) -> io::Result<()> {
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    for module in modules {
-        let how = &module["how"];
-        let [id, system, stage] = ["id", "system", "stage"].map(|key| text(&module[key]));
-        let mut told = vec![how["state"].as_str().unwrap_or("nobody can tell now").to_owned()];
-        if let Some(ms) = how["for_ms"].as_u64() {
-            told.push(format!("for {} s", ms / 1000));
-            told.push(format!("restarts {}", how["restarts"]));
+/// Prints one line for each module, followed by its last line of output.
+pub(crate) fn print_modules(out: &mut dyn Write, modules: &[Value]) -> io::Result<()> {
+    for ModuleReport { module, how } in modules.iter().map(view::<ModuleReport<ModuleStatus>>) {
+        let how = how.unwrap_or_else(|| ModuleStatus {
+            state: "state unknown".into(),
+            ..ModuleStatus::default()
+        });
+        let mut parts = vec![how.state];
+        if let Some(ms) = how.for_ms {
+            parts.push(format!("for {} s, restarts {}", ms / 1000, how.restarts));
         }
-        for (key, name) in [("exit", "last end"), ("says", "says")] {
-            let said = text(&how[key]);
-            if !said.is_empty() {
-                told.push(format!("{name}: {said}"));
+        for (name, text) in [("last exit", how.exit), ("status", how.says)] {
+            if !text.is_empty() {
+                parts.push(format!("{name}: {text}"));
             }
         }
-        writeln!(out, "module {id} of {system} ({stage}): {}", told.join(", "))?;
-        let line = text(&how["line"]);
-        if !line.is_empty() {
-            writeln!(out, "    {line}")?;
+        let Module { system, stage, .. } = module.fields;
+        let line = format!("module {} of {system} ({stage}): {}", module.id, parts.join(", "));
+        writeln!(out, "{}", escape::text(&line))?;
+        if !how.line.is_empty() {
+            writeln!(out, "    {}", escape::text(&how.line))?;
         }
     }
     Ok(())
@@ -289,7 +295,11 @@ fn listen(caller: &LocationCaller, module: &str, as_json: bool) -> u8 {
                     complain(&format!("{missed} lines were dropped here"));
                 }
                 let print = |line: &String| {
-                    let line = if as_json { json!(line).to_string() } else { line.clone() };
+                    let line = if as_json {
+                        json!(line).to_string()
+                    } else {
+                        escape::text(line).to_string()
+                    };
                     writeln!(io::stdout(), "{line}")
                 };
                 if lines.iter().try_for_each(print).is_err() {
@@ -301,7 +311,7 @@ fn listen(caller: &LocationCaller, module: &str, as_json: bool) -> u8 {
             }
             // It may run again soon, or elsewhere.
             Err(end) if silent.as_ref() != Some(&end) => {
-                complain(&end);
+                complain(&escape::text(&end.to_string()));
                 silent = Some(end);
             }
             Err(_) => {}

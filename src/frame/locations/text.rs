@@ -6,7 +6,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::is_padded;
 
-/// Text of at most `N` bytes (UTF-8), then zeros.
+/// Up to `N` bytes of UTF-8 text, padded with zeros.
 #[derive(
     Clone,
     Copy,
@@ -31,7 +31,7 @@ impl<const N: usize> Default for Text<N> {
 }
 
 impl<const N: usize> Text<N> {
-    /// None: it is longer than `N` bytes, or has characters that are not for reading.
+    /// Returns `None` if `text` is longer than `N` bytes or contains control characters.
     #[must_use]
     pub fn new(text: &str) -> Option<Self> {
         let mut new = Self::default();
@@ -49,7 +49,7 @@ impl<const N: usize> Text<N> {
         core::str::from_utf8(self.bytes()).unwrap_or_default()
     }
 
-    /// Whether it says nothing.
+    /// Whether the text is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.bytes().is_empty()
@@ -73,10 +73,11 @@ impl<const N: usize> fmt::Debug for Text<N> {
     }
 }
 
-/// What a record is called by programs and in variables: lower-case letters, digits, `-`, `_` and `.`.
+/// The ID of a location, system, module or client: 1 to 32 lowercase letters, digits, `-`, `_` or
+/// `.`. `RecordId::new` checks only the length; [`is_id`] checks the rest.
 pub type RecordId = Text<32>;
 
-/// Whether a text can be an id.
+/// Whether `id` is non-empty and has only the allowed characters.
 #[must_use]
 pub fn is_id(id: &RecordId) -> bool {
     let fits =

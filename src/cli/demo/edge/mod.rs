@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use quorate::runtime::location_views::{Lookup, Ownership, Stored, view};
 use serde_json::{Value, json};
 
 use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
@@ -47,7 +48,7 @@ impl From<DemoError> for End {
     }
 }
 
-struct Scene<'a> {
+struct Demo<'a> {
     group: Group,
     stop: &'a AtomicBool,
     cut: Arc<AtomicBool>,
@@ -70,8 +71,10 @@ pub(super) fn run(args: &Args, seed: u64, stop: &AtomicBool) -> Result<u8, DemoE
     let cut = Arc::new(AtomicBool::new(false));
     let doors = group.doors().iter().enumerate();
     let wires = doors.map(|(node, door)| Ok(format!("{node}={}", wire(*door, &cut)?)));
-    let wires = wires.collect::<std::io::Result<_>>().map_err(|error| failed("starting a proxy", &error))?;
-    let mut scene = Scene {
+    let wires = wires
+        .collect::<std::io::Result<_>>()
+        .map_err(|error| failed("starting a proxy", &error))?;
+    let mut demo = Demo {
         group,
         stop,
         cut,
@@ -85,29 +88,29 @@ pub(super) fn run(args: &Args, seed: u64, stop: &AtomicBool) -> Result<u8, DemoE
         timeline: Vec::new(),
         promises: Vec::new(),
     };
-    match scene.play() {
+    match demo.play() {
         Ok(()) | Err(End::Broken) => {}
         Err(End::Failed(error)) => return Err(error),
     }
-    scene.end_edge()?;
-    scene.group.stop()?;
-    Ok(scene.report())
+    demo.end_edge()?;
+    demo.group.stop()?;
+    Ok(demo.report())
 }
 
-impl Scene<'_> {
+impl Demo<'_> {
     fn play(&mut self) -> Result<(), End> {
         self.found()?;
         self.say("starting the edge, which connects to the leader");
         self.start_edge()?;
-        self.until("a connecting edge becomes the owner", |scene| scene.has("edge"))?;
+        self.until("a connecting edge becomes the owner", |demo| demo.has("edge"))?;
         self.cut_the_link()?;
         self.lose_the_edge()?;
-        self.say(
-            "moving the restore window so that it is open now",
-        );
+        self.say("moving the restore window so that it is open now");
         self.order(&["edit", LOCATION, "--window-start", "0 * * * *", "--window-length", "1h"])?;
         let before = self.devices.acts.len();
-        self.until("the edge gets the location back during the restore window", |scene| scene.has("edge"))?;
+        self.until("the edge gets the location back during the restore window", |demo| {
+            demo.has("edge")
+        })?;
         let acts = self.devices.acts[before..].iter();
         let sides: Vec<_> = acts.map(|act| (&*act.side, act.starts)).collect();
         let in_order =
@@ -119,7 +122,7 @@ impl Scene<'_> {
     /// The location, far away from its window.
     fn found(&mut self) -> Result<(), End> {
         self.say("starting three nodes and a location with two modules, lamp and rules");
-        self.until("the cluster elects a leader", |scene| scene.leader().is_some())?;
+        self.until("the cluster elects a leader", |demo| demo.leader().is_some())?;
         let secret = self.file("london.secret").display().to_string();
         let clock = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let window = format!("0 {} * * *", (clock / 3600 + 12) % 24);
@@ -143,8 +146,8 @@ impl Scene<'_> {
         let before = self.devices.acts.len();
         self.say("CUTTING THE LINK: both sides keep running but cannot communicate");
         self.cut.store(true, Ordering::Relaxed);
-        let taken = self.until("the cluster takes over from an unreachable edge", |scene| {
-            scene.devices.drivers().len() == 2 * MODULES.len()
+        let taken = self.until("the cluster takes over from an unreachable edge", |demo| {
+            demo.devices.drivers().len() == 2 * MODULES.len()
         })?;
         let in_time = taken + BEAT >= TIMEOUT && taken <= TIMEOUT + SLACK;
         self.promise("the takeover waits for the location's timeout", in_time);
@@ -160,15 +163,20 @@ impl Scene<'_> {
 
         self.say("RESTORING THE LINK");
         self.cut.store(false, Ordering::Relaxed);
-        self.until("the cluster stops its modules and the edge remains the owner", |scene| scene.has("edge"))?;
+        self.until("the cluster stops its modules and the edge remains the owner", |demo| {
+            demo.has("edge")
+        })?;
         let undisturbed = self.devices.acts[before..].iter().all(|act| act.side == "group");
         self.promise("the edge's modules keep running when the link returns", undisturbed);
         let shown = self.order(&["show", LOCATION])?;
-        let incidents = shown["in_charge"]["incidents"] == 1;
+        let incidents = shown.is_some_and(|owner| owner.incidents == 1);
         self.promise("the overlap is recorded as an incident", incidents);
         self.say("acknowledging the incident");
         let shown = self.order(&["ack", LOCATION])?;
-        self.promise("acknowledging closes the incident", shown["in_charge"]["incidents"] == 0);
+        self.promise(
+            "acknowledging closes the incident",
+            shown.is_some_and(|owner| owner.incidents == 0),
+        );
         Ok(())
     }
 
@@ -178,18 +186,20 @@ impl Scene<'_> {
         self.end_edge()?;
         self.devices.forget("edge");
         let lines = self.devices.acts.len();
-        let taken = self.until("the cluster takes over from a dead edge", |scene| {
-            scene.devices.acts.len() >= lines + MODULES.len()
+        let taken = self.until("the cluster takes over from a dead edge", |demo| {
+            demo.devices.acts.len() >= lines + MODULES.len()
         })?;
         let in_time = taken + BEAT >= TIMEOUT && taken <= TIMEOUT + SLACK;
         self.promise("the second takeover also waits for the timeout", in_time);
         self.say("restarting the edge outside the restore window");
         self.start_edge()?;
-        self.until("the restarted edge reconnects", |scene| {
-            scene.shown()["edge"]["connected"] == true
+        self.until("the restarted edge reconnects", |demo| {
+            demo.shown().edge.is_some_and(|edge| edge.connected)
         })?;
         let since = Instant::now();
-        self.until("the edge stays on standby outside the restore window", |_| since.elapsed() >= 2 * BEAT)?;
+        self.until("the edge stays on standby outside the restore window", |_| {
+            since.elapsed() >= 2 * BEAT
+        })?;
         let stands_by = self.devices.is_driven_by("group", MODULES.len());
         self.promise("the cluster remains the owner", stands_by);
         Ok(())
@@ -197,8 +207,7 @@ impl Scene<'_> {
 
     /// Whether that side has the location by agreement, and alone drives what is there.
     fn has(&self, side: &str) -> bool {
-        let charge = &self.shown()["record"]["in_charge"];
-        let agreed = charge["who"] == side && charge["alone"] == false;
+        let agreed = self.owner().is_some_and(|owner| owner.who == side && !owner.alone);
         agreed && self.devices.is_driven_by(side, MODULES.len())
     }
 
@@ -207,11 +216,15 @@ impl Scene<'_> {
     }
 
     /// What the leader knows of the location.
-    fn shown(&self) -> Value {
+    fn shown(&self) -> Lookup<()> {
         let settings = self.leader().and_then(|leader| self.group.settings().nth(leader));
         let socket = settings.map(|settings| &settings.node.admin_socket);
         let asked = socket.map(|socket| request(socket, &format!("locations location {LOCATION}")));
-        asked.and_then(Result::ok).unwrap_or_default()
+        view(&asked.and_then(Result::ok).unwrap_or_default())
+    }
+
+    fn owner(&self) -> Option<Ownership> {
+        self.shown().record?.in_charge
     }
 
     /// Shows what happens until this is so, and returns how long it took.
@@ -249,10 +262,9 @@ impl Scene<'_> {
             let does = if act.starts { "starts" } else { "stops" };
             self.tell(&act.side, &format!("{} {does} with token {}", act.module, act.token));
         }
-        let charge = &self.shown()["record"]["in_charge"];
-        let alone = if charge["alone"] == true { ", acting alone" } else { "" };
-        if let Some(who) = charge["who"].as_str() {
-            let text = format!("{who}{alone} (epoch {})", charge["epoch"]);
+        if let Some(Ownership { who, alone, epoch, .. }) = self.owner() {
+            let alone = if alone { ", acting alone" } else { "" };
+            let text = format!("{who}{alone} (epoch {epoch})");
             if text != self.charge {
                 self.tell("log", &format!("owner: {text}"));
                 self.charge = text;
@@ -285,8 +297,8 @@ impl Scene<'_> {
         self.group.folder().join(name)
     }
 
-    /// As an operator: `quorate location …`.
-    fn order(&mut self, args: &[&str]) -> Result<Value, End> {
+    /// Runs `quorate location` with `args`, and returns the ownership if it prints a location.
+    fn order(&mut self, args: &[&str]) -> Result<Option<Ownership>, End> {
         let leader = self.leader().unwrap_or_default();
         let mut command = this_program()?;
         command.args(["location", "--json", "--config"]);
@@ -296,7 +308,7 @@ impl Scene<'_> {
             let why = String::from_utf8_lossy(&output.stderr).trim().to_owned();
             return Err(DemoError::Failed(why).into());
         }
-        Ok(serde_json::from_slice(&output.stdout).unwrap_or_default())
+        Ok(serde_json::from_slice::<Stored<()>>(&output.stdout).unwrap_or_default().in_charge)
     }
 
     fn start_edge(&mut self) -> Result<(), End> {
@@ -348,7 +360,7 @@ impl Scene<'_> {
     }
 }
 
-impl Drop for Scene<'_> {
+impl Drop for Demo<'_> {
     fn drop(&mut self) {
         // It has ended already, or ends with this process.
         let _ = self.end_edge();

@@ -3,8 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::edge::{CallId, Calls, End, Life, LinkId, ModuleCall, Request, Response, TaskEnd, Told};
-use crate::runtime::edge::supervisor::{Answer, CrewOrder};
+use crate::edge::{CallId, Calls, End, Life, LinkId, ModuleCall, Request, Response, Told};
 use crate::types::Nanos;
 
 /// Who called.
@@ -21,27 +20,6 @@ pub(crate) enum CalledBy {
 pub(crate) struct EdgeCalls {
     calls: Calls<ModuleCall>,
     callers: BTreeMap<CallId, CalledBy>,
-}
-
-/// What came of one, for the module that called.
-pub(crate) fn called(number: u64, end: End<Told>) -> CrewOrder {
-    let end = match response(0, end).result.map(|told| told.end) {
-        Some(TaskEnd::Done(text)) => Answer::Done(text),
-        Some(TaskEnd::Failed(text)) => Answer::Failed(text),
-        Some(TaskEnd::Untaken(text)) => Answer::Untaken(text),
-        None => Answer::Unknown,
-    };
-    CrewOrder::Called { number, end }
-}
-
-/// The same for who called over a connection.
-pub(crate) fn response(id: CallId, end: End<Told>) -> Response<Told> {
-    let result = match end {
-        End::Answered(told) => Some(told),
-        End::NotSent => Some(Told::untaken("the owner of the location was not reachable before the timeout")),
-        End::Unknown => None,
-    };
-    Response { id, result }
 }
 
 impl EdgeCalls {

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::thread::{self, JoinHandle};
 
-use super::calls::{CalledBy, response};
-use super::{EdgeOptions, EdgeProcess, NO_MODULES};
+use super::calls::CalledBy;
+use super::{EdgeAgent, EdgeOptions, NO_MODULES};
 use crate::edge::{
     Act, Ask, CALLS_MAX, CallId, Change, Charge, EdgeFrame, End, LinkId, ModuleCall, Pointed,
     Pointer, Reception, Response, Task, TaskEnd, Told,
@@ -16,11 +16,14 @@ use crate::edge::{
 use crate::frame::locations::{Body, Record, RecordId};
 use crate::link::Wake;
 use crate::runtime::edge::api::client_credentials::nodes_text;
-use crate::runtime::edge::leader::clients::turn_out;
-use crate::runtime::edge::net::listener::{Asked, DOUBT, DoorLink, DoorNews, DoorOrder, EdgeDoor};
+use crate::runtime::edge::net::listener::reject_revoked;
+use crate::runtime::edge::net::listener::{
+    ClientRequest, EdgeDoor, ListenerCommand, ListenerEvent, ListenerHandle, REJECTION_REASON,
+};
 use crate::runtime::edge::net::pinned_tls::pinned_server;
 use crate::runtime::edge::net::secret::LocationSecret;
-use crate::runtime::edge::supervisor::{Answer, CrewOrder};
+use crate::runtime::edge::supervisor::response;
+use crate::runtime::edge::supervisor::{Answer, SupervisorCommand};
 use crate::types::Nanos;
 
 /// Numbers of what clients want of modules; what the group wants has lower ones.
@@ -30,7 +33,7 @@ const REFUSED_NS: u64 = 10 * Nanos::SECOND;
 
 /// The clients of an edge.
 pub(super) struct Clients {
-    door: DoorLink,
+    door: ListenerHandle,
     at: SocketAddr,
     next: u64,
     /// What modules here are doing for them.
@@ -73,12 +76,12 @@ impl Clients {
     }
 
     /// What finds no room is for a client that waits, and says later that it does not know.
-    fn order(&self, order: DoorOrder) {
+    fn order(&self, order: ListenerCommand) {
         self.door.order(order);
     }
 
     pub(super) fn answer(&self, link: LinkId, id: CallId, end: End<Told>) {
-        self.order(DoorOrder::Answer(link, response(id, end)));
+        self.order(ListenerCommand::Answer(link, response(id, end)));
     }
 }
 
@@ -93,7 +96,7 @@ fn call_of(records: &[Record], ask: &Ask) -> Option<ModuleCall> {
     Some(ModuleCall { system, name, index, method, text, within_ms })
 }
 
-impl EdgeProcess<'_> {
+impl EdgeAgent<'_> {
     /// Tells the group where clients are served.
     pub(super) fn tell_place(&mut self, now: Nanos) {
         let Some(place) = self.clients.as_ref().map(|clients| clients.at.to_string()) else {
@@ -108,15 +111,15 @@ impl EdgeProcess<'_> {
     }
 
     /// The edge has a new secret: it shows that one, and keeps no client that the old one vouched for.
-    pub(super) fn renew_door(&self) {
+    pub(super) fn renew_listener(&self) {
         if let Ok(server) = pinned_server(&self.secret) {
-            self.order(DoorOrder::Renew(Arc::new(server)));
+            self.order(ListenerCommand::Renew(Arc::new(server)));
         }
-        self.order(DoorOrder::Keys(self.options.location, vec![self.secret.public()]));
+        self.order(ListenerCommand::Keys(self.options.location, vec![self.secret.public()]));
     }
 
     /// Takes what clients want, and ends what takes too long.
-    pub(super) fn hear_clients(&mut self, now: Nanos) {
+    pub(super) fn poll_clients(&mut self, now: Nanos) {
         let Some(clients) = &mut self.clients else { return };
         while let Some((number, late)) =
             clients.open.iter().find(|(_, open)| now >= open.until).map(|(at, late)| (*at, *late))
@@ -128,43 +131,43 @@ impl EdgeProcess<'_> {
             self.clients.as_ref().and_then(|clients| clients.door.news.try_recv().ok())
         {
             match news {
-                DoorNews::Knocks(link, location, client) => {
+                ListenerEvent::Knocks(link, location, client) => {
                     let is_void = client.is_some_and(|name| self.records.revokes(&name));
                     let is_good = location == self.options.location && !is_void;
                     let keys = is_good.then(|| self.secret.public()).into_iter().collect();
-                    self.order(DoorOrder::Judge(link, keys, self.life));
+                    self.order(ListenerCommand::Judge(link, keys, self.life));
                 }
-                DoorNews::Refused(from, _, as_what) => self.tell_refused(
+                ListenerEvent::Refused(from, _, as_what) => self.tell_refused(
                     now,
                     &format!(
-                        "rejected {from}, claiming to be {as_what} of this location: {DOUBT}"
+                        "rejected {from}, claiming to be {as_what} of this location: {REJECTION_REASON}"
                     ),
                 ),
-                DoorNews::Ask(link, asked) => {
-                    let Asked { name, ask, .. } = *asked;
+                ListenerEvent::Ask(link, asked) => {
+                    let ClientRequest { name, ask, .. } = *asked;
                     if !self.turns_out(link, ask.id, &name) {
                         self.ask_from_client(now, link, ask);
                     }
                 }
-                DoorNews::Change(link, _, change) => {
+                ListenerEvent::Change(link, _, change) => {
                     if !self.turns_out(link, change.order, &change.by) {
                         self.change_from_client(now, link, *change);
                     }
                 }
                 // An edge connects to its group.
-                DoorNews::Connected(link, ..) => self.order(DoorOrder::Turn(link)),
-                DoorNews::Word(..)
-                | DoorNews::Answer(..)
-                | DoorNews::Call(..)
-                | DoorNews::Served(..)
-                | DoorNews::Copied(..)
-                | DoorNews::Ledger(..)
-                | DoorNews::Broken(_) => {}
+                ListenerEvent::Connected(link, ..) => self.order(ListenerCommand::Turn(link)),
+                ListenerEvent::Word(..)
+                | ListenerEvent::Answer(..)
+                | ListenerEvent::Call(..)
+                | ListenerEvent::Served(..)
+                | ListenerEvent::Copied(..)
+                | ListenerEvent::Ledger(..)
+                | ListenerEvent::Broken(_) => {}
             }
         }
     }
 
-    fn order(&self, order: DoorOrder) {
+    fn order(&self, order: ListenerCommand) {
         if let Some(clients) = &self.clients {
             clients.order(order);
         }
@@ -174,7 +177,7 @@ impl EdgeProcess<'_> {
     fn turns_out(&self, link: LinkId, id: CallId, name: &RecordId) -> bool {
         let revoked = self.records.revokes(name);
         if revoked {
-            for order in turn_out(link, id) {
+            for order in reject_revoked(link, id) {
                 self.order(order);
             }
         }
@@ -198,7 +201,7 @@ impl EdgeProcess<'_> {
                 Some(call) => {
                     let refused = self.calls.ask(now, CalledBy::Client(link, id), call);
                     return refused.into_iter().for_each(|end| {
-                        self.order(DoorOrder::Answer(link, response(id, end)));
+                        self.order(ListenerCommand::Answer(link, response(id, end)));
                     });
                 }
                 None => Some("no such module at this location"),
@@ -207,7 +210,7 @@ impl EdgeProcess<'_> {
         };
         if let Some(why) = refused {
             let end = End::Answered(Told::untaken(why));
-            self.order(DoorOrder::Answer(link, response(id, end)));
+            self.order(ListenerCommand::Answer(link, response(id, end)));
         }
     }
 
@@ -229,7 +232,7 @@ impl EdgeProcess<'_> {
             }
             Err(why) => Told::untaken(why),
         };
-        self.order(DoorOrder::Answer(link, Response { id, result: Some(told) }));
+        self.order(ListenerCommand::Answer(link, Response { id, result: Some(told) }));
     }
 
     /// Takes what the group says of a change that was made here. False: it is of something else.
@@ -247,7 +250,9 @@ impl EdgeProcess<'_> {
         };
         if let TaskEnd::Untaken(why) | TaskEnd::Failed(why) = end {
             let Change { target, by, fields, .. } = change;
-            (self.tell)(&format!("the cluster rejected {by}'s change to {target} ({fields}): {why}"));
+            (self.tell)(&format!(
+                "the cluster rejected {by}'s change to {target} ({fields}): {why}"
+            ));
             self.drive_anew();
         }
         true
@@ -259,7 +264,7 @@ impl EdgeProcess<'_> {
         let is_there = self.outpost.is_linked();
         let why = if is_there { Pointed::There } else { Pointed::Offline(silent_ms) };
         let place = nodes_text(&self.nodes.located());
-        self.order(DoorOrder::Point(link, Pointer { id, why, place }));
+        self.order(ListenerCommand::Point(link, Pointer { id, why, place }));
     }
 
     /// Has a module here do it.
@@ -281,7 +286,11 @@ impl EdgeProcess<'_> {
         clients.next += 1;
         self.ledger.count();
         clients.open.insert(number, Open { link, id, charge, until });
-        crew.order(CrewOrder::task(0, number, &Task { act: Act::Exec, target, method, text }));
+        crew.order(SupervisorCommand::task(
+            0,
+            number,
+            &Task { act: Act::Exec, target, method, text },
+        ));
         Ok(())
     }
 

@@ -4,12 +4,12 @@
 use std::fs;
 use std::io::ErrorKind;
 
-use super::{EdgeOptions, EdgeProcess};
+use super::{EdgeAgent, EdgeOptions};
 use crate::edge::{EdgeFrame, Ledger, Side, Token};
 use crate::frame::crc::crc32c;
 use crate::frame::locations::{Body, LedgerRecord, Ordered, Record};
 use crate::io::clock::wall_time;
-use crate::runtime::edge::leader::ledger::ledger_in;
+use crate::runtime::edge::api::fields::ledger_in;
 use crate::runtime::edge::net::secret::{bytes_of, digits};
 use crate::runtime::security::key_file::replace;
 use crate::types::Nanos;
@@ -37,7 +37,7 @@ pub(super) fn read_ledger(options: &EdgeOptions, tell: &mut dyn FnMut(&str)) -> 
     Ledger::new(Side::Edge, record)
 }
 
-impl EdgeProcess<'_> {
+impl EdgeAgent<'_> {
     /// The modules run with this token, or are about to.
     pub(super) fn note(&mut self, now: Nanos, token: Option<Token>) {
         if !self.ledger.acts(wall_time(), token) {

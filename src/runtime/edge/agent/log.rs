@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
-use super::EdgeProcess;
+use super::EdgeAgent;
 use crate::edge::{Copier, EdgeFrame, Here, LogPiece, LogWant};
 use crate::io::files::HostDisk;
 use crate::journal::log_copy::{CopyError, LogCopy, OLD_FOLDER};
@@ -56,7 +56,7 @@ struct Written {
 }
 
 /// The main thread's side.
-pub(super) struct LogDesk {
+pub(super) struct LogFetcher {
     copier: Copier,
     pieces: Sender<LogPiece>,
     written: Receiver<Written>,
@@ -70,7 +70,7 @@ pub(super) struct LogDesk {
     told: bool,
 }
 
-impl LogDesk {
+impl LogFetcher {
     /// None: no copy is wanted.
     pub(super) fn open(
         folder: &Path,
@@ -126,7 +126,7 @@ impl LogDesk {
     }
 }
 
-impl EdgeProcess<'_> {
+impl EdgeAgent<'_> {
     /// Keeps the copy of the log going.
     pub(super) fn copy_log(&mut self, now: Nanos) {
         let Some(log) = &mut self.log else { return };
@@ -143,7 +143,7 @@ impl EdgeProcess<'_> {
 
     /// When the next piece may be asked for, if nothing else has to happen first.
     pub(super) fn next_piece_at(&self) -> Nanos {
-        let asks = |log: &&LogDesk| self.link.is_some() && log.copied.is_some() && !log.writes;
+        let asks = |log: &&LogFetcher| self.link.is_some() && log.copied.is_some() && !log.writes;
         self.log.as_ref().filter(asks).map_or(Nanos(u64::MAX), |log| log.copier.deadline())
     }
 

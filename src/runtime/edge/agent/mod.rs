@@ -21,20 +21,19 @@ use std::time::Duration;
 
 use mio::{Events, Poll, Token as PollToken, Waker};
 
-use self::calls::{CalledBy, EdgeCalls, called};
+use self::calls::{CalledBy, EdgeCalls};
 use self::clients::Clients;
 use self::ledger::read_ledger;
-use self::log::LogDesk;
+use self::log::LogFetcher;
 pub use self::log::LogKeeping;
 use self::records::EdgeRecords;
 use self::state::{read_state, write_state};
-use self::tasks::{EdgeTasks, Taken};
-use super::leader::local_modules::want;
-use super::net::connection::EdgeLine;
-use super::net::connector::{Attempt, Greeted};
-use super::net::secret::{LocationSecret, Signed};
+use self::tasks::{Dispatch, EdgeTasks};
+use super::net::connection::EdgeConnection;
+use super::net::connector::{Attempt, Handshake};
+use super::net::secret::{LocationSecret, SignaturePurpose};
 use super::supervisor::{
-    Answer, CrewLink, CrewNews, CrewOptions, CrewOrder, OwnModules, open_crew,
+    Answer, CrewLink, CrewOptions, OwnModules, SupervisorCommand, SupervisorEvent, open_crew,
 };
 use crate::edge::{
     EdgeFrame, End, Knock, Ledger, Outpost, OutpostOutput, Request, Response, SILENCE_NS, Task,
@@ -43,8 +42,10 @@ use crate::edge::{
 use crate::frame::locations::{Record, RecordId, is_id};
 use crate::io::clock::{HostClock, wall_time};
 use crate::link::Wake;
+use crate::runtime::edge::net::secret::random_id;
+use crate::runtime::edge::supervisor::called;
+use crate::runtime::edge::supervisor::want;
 use crate::runtime::names::{Endpoint, Family, MemberAddresses};
-use crate::runtime::node::control::ControlWaker;
 use crate::runtime::security::certificates::Trust;
 use crate::stream::prng::Prng;
 use crate::types::{Nanos, NodeId};
@@ -92,7 +93,7 @@ pub struct EdgeOptions {
     pub stop: Arc<AtomicBool>,
 }
 
-struct EdgeProcess<'a> {
+struct EdgeAgent<'a> {
     options: &'a EdgeOptions,
     nodes: MemberAddresses,
     secret: LocationSecret,
@@ -102,7 +103,7 @@ struct EdgeProcess<'a> {
     random: Prng,
     poll: Poll,
     /// The link to the group's leader.
-    link: Option<(NodeId, EdgeLine)>,
+    link: Option<(NodeId, EdgeConnection)>,
     /// While there is none, and when those that are under way have failed.
     attempts: Vec<Attempt>,
     give_up: Option<Nanos>,
@@ -118,7 +119,7 @@ struct EdgeProcess<'a> {
     calls: EdgeCalls,
     clients: Option<Clients>,
     /// The copy of the group's log.
-    log: Option<LogDesk>,
+    log: Option<LogFetcher>,
     /// It ends when its modules have stopped, for this reason; by then at the latest.
     leaves: Option<(Result<(), String>, Nanos)>,
     tell: &'a mut dyn FnMut(&str),
@@ -154,22 +155,23 @@ pub fn run_edge_with_nodes(
     let host = |error: io::Error| named(&options.data_dir, error.to_string());
     fs::create_dir_all(&options.data_dir).map_err(host)?;
     let lock = fs::File::create(options.data_dir.join("edge.lock")).map_err(host)?;
-    lock.try_lock().map_err(|_| named(&options.data_dir, "locked by another running edge".into()))?;
+    lock.try_lock()
+        .map_err(|_| named(&options.data_dir, "locked by another running edge".into()))?;
     let (last, record) = read_state(&options.data_dir).map_err(host)?;
-    let mut random = Prng::new(HostClock.now().0 ^ u64::from(std::process::id()) << 32);
+    let mut random = Prng::new(random_id());
     let life = next_life(last, wall_time().0 / Nanos::SECOND, random.next_u64());
     write_state(&options.data_dir, life, record).map_err(host)?;
     let outpost = Outpost::new(HostClock.now(), life, record);
     let records = EdgeRecords::read(&options.data_dir, tell).map_err(host)?;
     let poll = Poll::new().map_err(host)?;
     let ended = Arc::new(AtomicBool::new(false));
-    let waker = Arc::new(ControlWaker(Waker::new(poll.registry(), WAKER).map_err(host)?));
+    let waker = Arc::new(Waker::new(poll.registry(), WAKER).map_err(host)?);
     let waker: Arc<dyn Wake> = waker;
     let (keeper, crew) = crew(options, &waker, &ended).map_err(host)?.unzip();
     let (door, clients) = Clients::open(options, &secret, &waker, &ended)?.unzip();
     let (writer, log) =
-        LogDesk::open(&options.data_dir, options.log, (&waker, &ended)).map_err(host)?.unzip();
-    let mut process = EdgeProcess {
+        LogFetcher::open(&options.data_dir, options.log, (&waker, &ended)).map_err(host)?.unzip();
+    let mut process = EdgeAgent {
         options,
         nodes: MemberAddresses::new(nodes, Family::Any),
         secret,
@@ -219,7 +221,7 @@ fn crew(
     Ok(Some((thread::Builder::new().name("quorate-modules".into()).spawn(crew)?, link)))
 }
 
-impl EdgeProcess<'_> {
+impl EdgeAgent<'_> {
     fn run(&mut self) -> Result<(), String> {
         let mut polled = Events::with_capacity(16);
         loop {
@@ -227,8 +229,8 @@ impl EdgeProcess<'_> {
             if self.options.stop.load(Ordering::Acquire) {
                 self.leave(now, Ok(()));
             }
-            self.hear_crew(now);
-            self.hear_clients(now);
+            self.poll_supervisor(now);
+            self.poll_clients(now);
             self.look_at_calls(now);
             self.copy_log(now);
             self.note(now, self.outpost.site().drives());
@@ -279,7 +281,7 @@ impl EdgeProcess<'_> {
         (*number, *driven) = (*number + 1, token);
         let mut want = want((0, *number), self.options.location, token, self.records.known());
         want.hurry = hurry;
-        crew.order(CrewOrder::Want(want));
+        crew.order(SupervisorCommand::Want(want));
         if token.is_some() {
             // From now on they may act.
             self.outpost.drives(token);
@@ -293,24 +295,26 @@ impl EdgeProcess<'_> {
         }
     }
 
-    fn hear_crew(&mut self, now: Nanos) {
+    fn poll_supervisor(&mut self, now: Nanos) {
         while let Some(news) = self.crew.as_ref().and_then(|crew| crew.news.try_recv().ok()) {
             match news {
-                CrewNews::Stopped { number, .. } if self.driven == (number, None) => {
+                SupervisorEvent::Stopped { number, .. } if self.driven == (number, None) => {
                     (self.tell)("all modules have stopped");
                     self.outpost.drives(None);
                 }
-                CrewNews::Refused { token, seen, .. } => {
+                SupervisorEvent::Refused { token, seen, .. } => {
                     if let Ok(token) = token.parse()
                         && self.driven.1 == Some(token)
                     {
-                        (self.tell)(&format!("a guard rejected token {token} because it has seen {seen}"));
+                        (self.tell)(&format!(
+                            "a guard rejected token {token} because it has seen {seen}"
+                        ));
                         self.outpost.refused(token);
                         self.outpost.tick(now);
                     }
                 }
-                CrewNews::Answered { number, end } => self.take_answer(now, number, end),
-                CrewNews::Call { number, call } => {
+                SupervisorEvent::Answered { number, end } => self.take_answer(now, number, end),
+                SupervisorEvent::Call { number, call } => {
                     let by = CalledBy::Module(number);
                     let refused = match call.read() {
                         Ok(call) => self.calls.ask(now, by, call),
@@ -320,7 +324,7 @@ impl EdgeProcess<'_> {
                         self.answer_caller(by, end);
                     }
                 }
-                CrewNews::Told { text } => (self.tell)(&text),
+                SupervisorEvent::Told { text } => (self.tell)(&text),
                 _ => {}
             }
         }
@@ -390,8 +394,10 @@ impl EdgeProcess<'_> {
             }
             OutpostOutput::Decided(verdict) => (self.tell)(&format!("decided: {verdict}")),
             OutpostOutput::Differs => {
-                (self.tell)("following the leader's ownership decision, which differs from this \
-                     edge's; check that both run the same version");
+                (self.tell)(
+                    "following the leader's ownership decision, which differs from this \
+                     edge's; check that both run the same version",
+                );
             }
             OutpostOutput::End => {
                 let why = "replaced by a newer edge of this location; exiting";
@@ -410,7 +416,7 @@ impl EdgeProcess<'_> {
             && secret.public() != self.secret.public()
         {
             self.secret = secret;
-            self.renew_door();
+            self.renew_listener();
             (self.tell)(&format!("loaded a new secret from {}", self.options.secret.display()));
         }
     }
@@ -445,10 +451,10 @@ impl EdgeProcess<'_> {
             (_, None) => Err("the edge does not own the location"),
         };
         match (self.tasks.take(asker, request, charge), &self.crew) {
-            (Taken::Order(order), Some(crew)) => crew.order(order),
-            (Taken::Say(answer), _) => self.answer(now, Some(answer)),
-            (Taken::Void, _) => self.lost(now, &ErrorKind::InvalidData.into()),
-            (Taken::Wait | Taken::Order(_), _) => {}
+            (Dispatch::Order(order), Some(crew)) => crew.order(order),
+            (Dispatch::Say(answer), _) => self.answer(now, Some(answer)),
+            (Dispatch::Void, _) => self.lost(now, &ErrorKind::InvalidData.into()),
+            (Dispatch::Wait | Dispatch::Order(_), _) => {}
         }
     }
 
@@ -495,11 +501,12 @@ impl EdgeProcess<'_> {
         let mut others = Vec::new();
         for mut attempt in core::mem::take(&mut self.attempts) {
             let greeted = attempt.step(|line| {
-                let proof = self.secret.sign(Signed::Edge, &line.challenge(&location, life)?);
+                let proof =
+                    self.secret.sign(SignaturePurpose::Edge, &line.challenge(&location, life)?);
                 Some(EdgeFrame::Knock(Knock { location, life, proof }))
             });
             match greeted {
-                Greeted::In(leadership) => {
+                Handshake::In(leadership) => {
                     (self.tell)(&format!("connected: node {} is the leader", attempt.node));
                     (self.give_up, self.refused) = (None, None);
                     self.doubted.remove(&attempt.node);
@@ -512,19 +519,19 @@ impl EdgeProcess<'_> {
                     self.tell_ledger(now);
                     return self.listen(now);
                 }
-                Greeted::Waits => others.push(attempt),
-                Greeted::Refused => {
+                Handshake::Waits => others.push(attempt),
+                Handshake::Refused => {
                     if self.refused.replace(attempt.node).is_none() {
                         let why = "unknown location or wrong secret";
                         (self.tell)(&format!("node {} rejected this edge: {why}", attempt.node));
                     }
                 }
-                Greeted::Doubtful(why) => {
+                Handshake::Doubtful(why) => {
                     if self.doubted.insert(attempt.node) {
                         (self.tell)(&format!("cannot verify node {}: {why}", attempt.node));
                     }
                 }
-                Greeted::Elsewhere | Greeted::Gone => {} // another node may lead
+                Handshake::Elsewhere | Handshake::Gone => {} // another node may lead
             }
         }
         if others.is_empty() || now >= give_up {
@@ -541,4 +548,11 @@ fn charge_text(token: Option<Token>) -> String {
         || "not in charge".into(),
         |token| format!("in charge of the location, with {token}"),
     )
+}
+
+impl Wake for Waker {
+    fn wake(&self) {
+        // This fails only if the eventfd counter is full, and then the poll is already awake.
+        let _ = Self::wake(self);
+    }
 }

@@ -5,14 +5,13 @@ use std::fs;
 use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 
-use serde_json::{Map, Value};
-
 use crate::edge::{Change, EdgeFrame, JOURNAL_MAX, Journal};
 use crate::frame::controls::Who;
 use crate::frame::crc::crc32c;
 use crate::frame::locations::{Ordered, Record, RecordId, RecordKind};
 use crate::runtime::edge::api::fields as location_fields;
-use crate::runtime::edge::leader::clients::clients_in;
+use crate::runtime::edge::api::fields::clients_in;
+use crate::runtime::edge::api::fields::fields_of;
 use crate::types::Sequence;
 
 /// The file of the records, and that of the changes.
@@ -48,13 +47,6 @@ pub(crate) fn change_records(records: &mut [Record], change: &Change) -> Result<
     };
     *record = location_fields::record((kind, change.target), ordered, Some(record), &fields)?;
     Ok(())
-}
-
-/// What of a module is to be otherwise. It stays in its system: another one may be somebody else's.
-pub(crate) fn fields_of(change: &Change) -> Result<Map<String, Value>, String> {
-    let fields: Option<Map<_, _>> = serde_json::from_str(&change.fields).ok();
-    let fields = fields.filter(|fields| !fields.is_empty() && !fields.contains_key("system"));
-    fields.ok_or_else(|| "a change must set at least one module field, and cannot set `system`".into())
 }
 
 impl EdgeRecords {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use crate::edge::{
     Act, CallId, Charge, Life, Request, Response, Served, Serving, Task, TaskEnd, Told,
 };
-use crate::runtime::edge::supervisor::{CANCELLED, CrewOrder};
+use crate::runtime::edge::supervisor::{CANCELLED, SupervisorCommand};
 
 /// The tasks of an edge.
 #[derive(Debug)]
@@ -21,9 +21,9 @@ pub(crate) struct EdgeTasks {
 }
 
 /// What is to be done about one.
-pub(crate) enum Taken {
+pub(crate) enum Dispatch {
     /// Have it done.
-    Order(CrewOrder),
+    Order(SupervisorCommand),
     /// Answer this.
     Say(Response<Told>),
     /// It is being done.
@@ -43,7 +43,7 @@ impl EdgeTasks {
         asker: u64,
         request: &Request<Task>,
         charge: Result<Charge, &str>,
-    ) -> Taken {
+    ) -> Dispatch {
         if asker != self.asker {
             // What the last one asked is still done, and nobody hears of it.
             (self.asker, self.served) = (asker, Served::new(self.life));
@@ -54,25 +54,25 @@ impl EdgeTasks {
             Serving::Do => {}
             Serving::Wait if cancels => {
                 let open = self.open.iter().find(|(_, (id, _))| *id == request.id);
-                return open.map_or(Taken::Wait, |(&number, _)| {
-                    Taken::Order(CrewOrder::task(0, number, &request.body))
+                return open.map_or(Dispatch::Wait, |(&number, _)| {
+                    Dispatch::Order(SupervisorCommand::task(0, number, &request.body))
                 });
             }
-            Serving::Wait => return Taken::Wait,
-            Serving::Say(answer) => return Taken::Say(answer),
-            Serving::Void => return Taken::Void,
+            Serving::Wait => return Dispatch::Wait,
+            Serving::Say(answer) => return Dispatch::Say(answer),
+            Serving::Void => return Dispatch::Void,
         }
         let charge = match if cancels { Err(CANCELLED) } else { charge } {
             Ok(charge) => charge,
             Err(why) => {
                 let answer = self.served.done(request.id, Told::untaken(why));
-                return answer.map_or(Taken::Wait, Taken::Say);
+                return answer.map_or(Dispatch::Wait, Dispatch::Say);
             }
         };
         let number = self.next;
         self.next += 1;
         self.open.insert(number, (request.id, charge));
-        Taken::Order(CrewOrder::task(0, number, &request.body))
+        Dispatch::Order(SupervisorCommand::task(0, number, &request.body))
     }
 
     /// A module has answered; None: it has ended before. Returns what is to be said.

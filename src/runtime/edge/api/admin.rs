@@ -1,9 +1,6 @@
 //! The operator's API for locations, used by `quorate location`. It talks to a node's admin socket,
 //! and the node forwards changes to the leader.
 
-use core::fmt;
-use std::collections::hash_map::RandomState;
-use std::hash::BuildHasher;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,10 +8,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
+use super::views::{
+    Clients, Incidents, Ledger, Location, LocationList, Ownership, Secret, Stored, to_json, view,
+};
 use crate::runtime::admin::socket::{ask_leader, ask_value, with_the_leader};
 use crate::runtime::edge::net::secret::draw_location_secret;
+use crate::runtime::edge::net::secret::random_id;
+use crate::text::escape;
 
 /// How often it is looked what came of something.
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
@@ -35,31 +38,17 @@ pub struct LocationCaller {
 }
 
 /// Why a [`LocationCaller`] operation did not complete.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum LocationError {
     /// The operation was rejected and changed nothing.
+    #[error("{0}")]
     Refused(String),
     /// The outcome is unknown: the change may have been applied, or may be applied later.
+    #[error("{0}")]
     Unsure(String),
     /// The admin socket did not respond. Nothing was changed.
-    Unanswered(io::Error),
-}
-
-impl fmt::Display for LocationError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Refused(why) | Self::Unsure(why) => f.write_str(why),
-            Self::Unanswered(error) => write!(f, "no node answers: {error}"),
-        }
-    }
-}
-
-impl core::error::Error for LocationError {}
-
-impl From<io::Error> for LocationError {
-    fn from(error: io::Error) -> Self {
-        Self::Unanswered(error)
-    }
+    #[error("the node does not respond: {0}")]
+    Unanswered(#[from] io::Error),
 }
 
 impl LocationCaller {
@@ -111,7 +100,7 @@ impl LocationCaller {
     /// The record does not exist, or the node rejects the query or does not respond.
     pub fn entry(&self, kind: &str, id: &str) -> Result<u64, LocationError> {
         let missing = || LocationError::Refused(format!("{kind} {id:?} does not exist"));
-        self.find(kind, id)?["entry"].as_u64().ok_or_else(missing)
+        Ok(self.lookup::<()>(kind, id)?.ok_or_else(missing)?.entry)
     }
 
     /// Changes a location's ownership and returns the location once that has happened. `what` is
@@ -120,10 +109,10 @@ impl LocationCaller {
     /// # Errors
     /// The leader rejects the request, or it does not complete in time.
     pub fn want(&self, what: &str, id: &str) -> Result<Value, LocationError> {
-        let is_done = |charge: &Value| match what {
-            "restore" => charge["who"] == "edge",
-            "ack" => charge["incidents"] == 0,
-            _ => charge["who"] == "group",
+        let is_done = |owner: Ownership| match what {
+            "restore" => owner.who == "edge",
+            "ack" => owner.incidents == 0,
+            _ => owner.who == "group",
         };
         let kind = "location";
         let order = location_order(what, (kind, id), self.entry(kind, id)?, Map::new());
@@ -131,7 +120,7 @@ impl LocationCaller {
         let begin = Instant::now();
         loop {
             let found = self.find(kind, id)?;
-            if is_done(&found["in_charge"]) {
+            if view::<Stored<Location>>(&found).in_charge.is_some_and(is_done) {
                 return Ok(found);
             }
             if begin.elapsed() >= self.patience {
@@ -150,17 +139,15 @@ impl LocationCaller {
     /// The location does not exist, or the node rejects the query or does not respond.
     pub fn incidents(&self, location: Option<&str>) -> Result<Value, LocationError> {
         location.map(|id| self.entry("location", id)).transpose()?;
-        let all = self.locations("")?;
-        let mut told = Vec::new();
-        for one in all["locations"].as_array().into_iter().flatten() {
-            let (id, incidents) = (text_of(&one["id"]), &one["in_charge"]["incidents"]);
-            if location.map_or(*incidents != 0, |wanted| wanted == id) {
-                let spans =
-                    self.find("ledger", id)?["spans"].as_array().cloned().unwrap_or_default();
-                told.push(json!({"id": id, "incidents": incidents, "spans": spans}));
+        let mut reports = Vec::new();
+        for Stored { id, in_charge, .. } in view::<LocationList>(&self.locations("")?).locations {
+            let incidents = in_charge.unwrap_or_default().incidents;
+            if location.map_or(incidents != 0, |wanted| wanted == id) {
+                let spans = self.lookup::<Ledger>("ledger", &id)?.unwrap_or_default().fields.spans;
+                reports.push(Incidents { id, incidents, spans });
             }
         }
-        Ok(told.into())
+        Ok(to_json(&reports))
     }
 
     /// As [`LocationCaller::change`], and also generates a secret, writes it to the new `file` and
@@ -200,13 +187,26 @@ impl LocationCaller {
     /// # Errors
     /// No rotation is in progress, or as [`LocationCaller::change`]. Retrying is safe.
     pub fn end_rotation(&self, location: &str, new: bool) -> Result<Value, LocationError> {
-        let next = self.find("secret", location)?;
-        let none = || LocationError::Refused(format!("location {location:?} has no secret rotation in progress"));
-        let after = next["entry"].as_u64().ok_or_else(none)?;
+        let next = self.lookup::<Secret>("secret", location)?;
+        let none = || {
+            LocationError::Refused(format!(
+                "location {location:?} has no secret rotation in progress"
+            ))
+        };
+        let Stored { entry: after, fields, .. } = next.ok_or_else(none)?;
         if new {
-            self.edit(("location", location), json!({"verifier": next["verifier"]}))?;
+            self.edit(("location", location), to_json(&fields))?;
         }
         self.change(&location_order("remove", ("secret", location), after, Map::new()), &mut |_| {})
+    }
+
+    /// As [`LocationCaller::find`], with the fields as a `T`.
+    pub(super) fn lookup<T: DeserializeOwned + Default>(
+        &self,
+        kind: &str,
+        id: &str,
+    ) -> Result<Option<Stored<T>>, LocationError> {
+        Ok(view(&self.find(kind, id)?))
     }
 
     fn lead(&self, order: &str) -> Result<Value, LocationError> {
@@ -238,8 +238,11 @@ impl LocationCaller {
                     Ok(answer) => answer,
                     Err(error) if given => {
                         // It may have come to something in the meantime, by which it is refused now.
-                        return match self.find(kind, id).map(|found| (fate(order, &found), found)) {
-                            Ok((Fate::Done, found)) => Ok(found),
+                        return match self
+                            .find(kind, id)
+                            .map(|found| (change_status(order, &found), found))
+                        {
+                            Ok((ChangeStatus::Done, found)) => Ok(found),
                             _ => Err(LocationError::Unsure(error.to_string())),
                         };
                     }
@@ -255,11 +258,11 @@ impl LocationCaller {
             }
             let unsure = |error: LocationError| LocationError::Unsure(error.to_string());
             let found = self.find(kind, id).map_err(unsure)?;
-            match fate(order, &found) {
-                Fate::Done => return Ok(found),
-                Fate::Refused(why) => return Err(LocationError::Refused(why)),
-                Fate::Unknown(why) => return Err(LocationError::Unsure(why)),
-                Fate::Open => {}
+            match change_status(order, &found) {
+                ChangeStatus::Done => return Ok(found),
+                ChangeStatus::Refused(why) => return Err(LocationError::Refused(why)),
+                ChangeStatus::Unknown(why) => return Err(LocationError::Unsure(why)),
+                ChangeStatus::Open => {}
             }
             if begin.elapsed() >= self.patience {
                 let text = "the change has not committed yet (no quorum, or the log is full) and \
@@ -299,7 +302,9 @@ impl LocationCaller {
         loop {
             tries += 1;
             let found = self.find(kind, location)?;
-            let mut revoked = found["revoked"].as_array().cloned().unwrap_or_default();
+            let clients: Option<Stored<Clients>> = view(&found);
+            let (act, after) = clients.as_ref().map_or(("create", 0), |now| ("edit", now.entry));
+            let mut revoked = clients.unwrap_or_default().fields.revoked;
             if revoked.iter().any(|one| one == name) != may_ask {
                 return Ok(found);
             }
@@ -308,7 +313,7 @@ impl LocationCaller {
             } else {
                 revoked.push(name.into());
             }
-            let (act, after) = found["entry"].as_u64().map_or(("create", 0), |now| ("edit", now));
+
             let set = Map::from_iter([("revoked".to_owned(), revoked.into())]);
             match self.change(&location_order(act, (kind, location), after, set), &mut |_| {}) {
                 Err(LocationError::Refused(_)) if tries < TRIES_MAX => {}
@@ -336,45 +341,42 @@ pub fn location_order(
     after: u64,
     set: Map<String, Value>,
 ) -> Value {
-    let mut order = json!({"do": what, "kind": kind, "id": id, "after": after, "order": drawn()});
+    let mut order =
+        json!({"do": what, "kind": kind, "id": id, "after": after, "order": random_id()});
     order["set"] = set.into();
     order
 }
 
-/// A number that nobody else draws.
-pub(crate) fn drawn() -> u64 {
-    RandomState::new().hash_one(0_u8) | 1
-}
-
 /// What has come of an order, by what is there.
 #[derive(PartialEq, Debug)]
-enum Fate {
+enum ChangeStatus {
     Open,
     Done,
     Refused(String),
     Unknown(String),
 }
 
-fn fate(order: &Value, found: &Value) -> Fate {
-    let removes = order["do"] == "remove";
-    let (now, before) =
-        (found["entry"].as_u64().unwrap_or(0), order["after"].as_u64().unwrap_or(0));
-    if found["order"] == order["order"] || (removes && found.is_null()) {
-        return Fate::Done;
+fn change_status(order: &Value, found: &Value) -> ChangeStatus {
+    let current: Stored<()> = view(found);
+    let (now, before) = (current.entry, order["after"].as_u64().unwrap_or(0));
+    let applied =
+        if found.is_null() { order["do"] == "remove" } else { order["order"] == current.order };
+    if applied {
+        return ChangeStatus::Done;
     }
     if now == before {
-        return Fate::Open;
+        return ChangeStatus::Open;
     }
     if found.is_null() {
-        return Fate::Unknown("the record was removed concurrently".into());
+        return ChangeStatus::Unknown("the record was removed concurrently".into());
     }
-    let by = text_of(&found["by"]);
-    if found["after"] == order["after"] {
-        return Fate::Refused(format!(
+    let by = escape::text(&current.by);
+    if current.after == before {
+        return ChangeStatus::Refused(format!(
             "conflict: changed concurrently by {by} (entry {now}); nothing was changed"
         ));
     }
-    Fate::Unknown(format!(
+    ChangeStatus::Unknown(format!(
         "changed several times concurrently, last by {by} (entry {now}); check whether your \
          change took effect"
     ))
@@ -392,15 +394,15 @@ mod tests {
     fn what_came_of_an_order_is_known_by_what_is_there() {
         let edit = json!({"do": "edit", "after": 5, "order": 77});
         let there = |entry: u64, order: u64, after: u64| json!({"entry": entry, "order": order, "after": after, "by": "ann"});
-        assert_eq!(fate(&edit, &there(5, 1, 0)), Fate::Open);
-        assert_eq!(fate(&edit, &there(8, 77, 5)), Fate::Done);
-        assert!(matches!(fate(&edit, &there(8, 2, 5)), Fate::Refused(_)));
-        assert!(matches!(fate(&edit, &there(9, 2, 8)), Fate::Unknown(_)));
-        assert!(matches!(fate(&edit, &Value::Null), Fate::Unknown(_)));
+        assert_eq!(change_status(&edit, &there(5, 1, 0)), ChangeStatus::Open);
+        assert_eq!(change_status(&edit, &there(8, 77, 5)), ChangeStatus::Done);
+        assert!(matches!(change_status(&edit, &there(8, 2, 5)), ChangeStatus::Refused(_)));
+        assert!(matches!(change_status(&edit, &there(9, 2, 8)), ChangeStatus::Unknown(_)));
+        assert!(matches!(change_status(&edit, &Value::Null), ChangeStatus::Unknown(_)));
         let create = json!({"do": "create", "after": 0, "order": 77});
-        assert_eq!(fate(&create, &Value::Null), Fate::Open);
+        assert_eq!(change_status(&create, &Value::Null), ChangeStatus::Open);
         let remove = json!({"do": "remove", "after": 5, "order": 77});
-        assert_eq!(fate(&remove, &there(5, 1, 0)), Fate::Open);
-        assert_eq!(fate(&remove, &Value::Null), Fate::Done);
+        assert_eq!(change_status(&remove, &there(5, 1, 0)), ChangeStatus::Open);
+        assert_eq!(change_status(&remove, &Value::Null), ChangeStatus::Done);
     }
 }

@@ -12,7 +12,6 @@ use mio::{Events, Poll};
 use rustls::{ClientConfig, ClientConnection};
 use serde_json::Value;
 
-use super::admin::drawn;
 use super::client_credentials::ClientFile;
 use super::requests::{ClientEnd, RequestEnd};
 use crate::edge::{
@@ -21,10 +20,11 @@ use crate::edge::{
 };
 use crate::frame::locations::{RecordId, is_id};
 use crate::io::clock::HostClock;
-use crate::runtime::edge::net::connection::EdgeLine;
-use crate::runtime::edge::net::connector::{Attempt, Greeted};
+use crate::runtime::edge::net::connection::EdgeConnection;
+use crate::runtime::edge::net::connector::{Attempt, Handshake};
 use crate::runtime::edge::net::pinned_tls::pinned_client;
-use crate::runtime::edge::net::secret::Signed;
+use crate::runtime::edge::net::secret::SignaturePurpose;
+use crate::runtime::edge::net::secret::random_id;
 use crate::runtime::names::{Family, MemberAddresses};
 use crate::types::{Nanos, NodeId};
 
@@ -55,7 +55,7 @@ pub struct LocationClient {
     pass_on: bool,
     poll: Poll,
     /// To whom it is connected.
-    line: Option<(Side, EdgeLine)>,
+    line: Option<(Side, EdgeConnection)>,
     asked: CallId,
 }
 
@@ -67,7 +67,7 @@ impl fmt::Debug for LocationClient {
 }
 
 /// What a side said.
-enum Said {
+enum Reply {
     Ended(ClientEnd),
     /// The other one is in charge, and there.
     There(String),
@@ -121,9 +121,11 @@ impl LocationClient {
     pub fn change(&mut self, module: &str, fields: &Value, within: Duration) -> ClientEnd {
         let (target, fields) = (RecordId::new(module).filter(is_id), fields.to_string());
         let Some(target) = target.filter(|_| is_task_text(&fields)) else {
-            return not_done(format!("invalid module ID {module:?}, or a change of more than 2,048 bytes"));
+            return not_done(format!(
+                "invalid module ID {module:?}, or a change of more than 2,048 bytes"
+            ));
         };
-        let (order, by) = (drawn(), self.file.hail.name);
+        let (order, by) = (random_id(), self.file.hail.name);
         self.want(within, |_, _, _| {
             let change = Change { order, target, by, base: 0, fields: fields.clone() };
             (order, EdgeFrame::Change(Box::new(change)))
@@ -144,27 +146,30 @@ impl LocationClient {
             let (side, pass_on) = route.whom();
             let left = u32::try_from(until.since(now()) / Nanos::MILLISECOND).unwrap_or(u32::MAX);
             if left == 0 {
-                return not_done(format!("neither side accepted the request in time: {}", why.join("; ")));
+                return not_done(format!(
+                    "neither side accepted the request in time: {}",
+                    why.join("; ")
+                ));
             }
             self.asked += 1;
             let wanted = frame(self.asked, left.min(*CALL_MS.end()), pass_on);
             let refused = match self.ask(side, &wanted, until) {
-                Said::Ended(end) => {
+                Reply::Ended(end) => {
                     if !pass_on && end.charge.is_some() {
                         self.file.pointed(side, "");
                     }
                     return end;
                 }
-                Said::There(place) => {
+                Reply::There(place) => {
                     self.file.pointed(side.other(), &place);
                     why.clear();
                     Refused::Pointed
                 }
-                Said::Offline(place, silent_ms) => {
+                Reply::Offline(place, silent_ms) => {
                     why.push(self.offline(side, &place, silent_ms));
                     Refused::Offline
                 }
-                Said::Nothing(text) => {
+                Reply::Nothing(text) => {
                     why.push(text);
                     Refused::Unreachable
                 }
@@ -187,8 +192,8 @@ impl LocationClient {
         format!("{side} is not the owner and has not heard from {there} at {other} for {silent} s")
     }
 
-    fn ask(&mut self, side: Side, wanted: &(CallId, EdgeFrame), until: Nanos) -> Said {
-        let nothing = |why: String| Said::Nothing(format!("{} {why}", who(side)));
+    fn ask(&mut self, side: Side, wanted: &(CallId, EdgeFrame), until: Nanos) -> Reply {
+        let nothing = |why: String| Reply::Nothing(format!("{} {why}", who(side)));
         loop {
             let mut line = match self.connected(side, until) {
                 Ok(Some(line)) => line,
@@ -196,7 +201,7 @@ impl LocationClient {
                     let at = self.file.places.of(side);
                     return nothing(format!("does not respond at {at}"));
                 }
-                Err(why) => return Said::Ended(not_done(why)),
+                Err(why) => return Reply::Ended(not_done(why)),
             };
             match exchange(&mut self.poll, &mut line, wanted, until.plus(GRACE_NS)) {
                 Ok(Some(said)) => {
@@ -207,8 +212,9 @@ impl LocationClient {
                 Ok(None) if now() < until => {}
                 Ok(None) => return nothing("is electing a leader".into()),
                 Err(error) => {
-                    let why = format!("the request may have been executed; connection lost: {error}");
-                    return Said::Ended(ClientEnd::without_charge(unknown(&why)));
+                    let why =
+                        format!("the request may have been executed; connection lost: {error}");
+                    return Reply::Ended(ClientEnd::without_charge(unknown(&why)));
                 }
             }
         }
@@ -218,7 +224,7 @@ impl LocationClient {
     ///
     /// # Errors
     /// It does not let this client in.
-    fn connected(&mut self, side: Side, until: Nanos) -> Result<Option<EdgeLine>, String> {
+    fn connected(&mut self, side: Side, until: Nanos) -> Result<Option<EdgeConnection>, String> {
         if let Some((to, mut line)) = self.line.take()
             && to == side
             && is_up(&mut line)
@@ -229,10 +235,10 @@ impl LocationClient {
         loop {
             match self.dial(side, give_up) {
                 // A group that just elects somebody.
-                Dialled::Elsewhere if now() < give_up => sleep(PAUSE),
-                Dialled::Elsewhere | Dialled::Nobody => return Ok(None),
-                Dialled::In(line) => return Ok(Some(*line)),
-                Dialled::Refused => {
+                ConnectResult::Elsewhere if now() < give_up => sleep(PAUSE),
+                ConnectResult::Elsewhere | ConnectResult::Nobody => return Ok(None),
+                ConnectResult::In(line) => return Ok(Some(*line)),
+                ConnectResult::Refused => {
                     let text = "rejected this client: it has expired or been revoked, or the \
                          location's secret has changed";
                     return Err(format!("{} {text}", who(side)));
@@ -242,7 +248,7 @@ impl LocationClient {
     }
 
     /// Dials all places of a side at once.
-    fn dial(&mut self, side: Side, give_up: Nanos) -> Dialled {
+    fn dial(&mut self, side: Side, give_up: Nanos) -> ConnectResult {
         let mut attempts = match side {
             Side::Master => {
                 let mut nodes = MemberAddresses::new(self.file.places.nodes.clone(), Family::Any);
@@ -257,15 +263,15 @@ impl LocationClient {
             }
         };
         let mut events = Events::with_capacity(16);
-        let mut dialled = Dialled::Nobody;
+        let mut dialled = ConnectResult::Nobody;
         while !attempts.is_empty() && now() < give_up {
             for mut attempt in core::mem::take(&mut attempts) {
                 match attempt.step(|line| self.greeting(line)) {
-                    Greeted::In(_) => return Dialled::In(Box::new(attempt.line)),
-                    Greeted::Waits => attempts.push(attempt),
-                    Greeted::Refused => return Dialled::Refused,
-                    Greeted::Elsewhere => dialled = Dialled::Elsewhere,
-                    Greeted::Doubtful(_) | Greeted::Gone => {}
+                    Handshake::In(_) => return ConnectResult::In(Box::new(attempt.line)),
+                    Handshake::Waits => attempts.push(attempt),
+                    Handshake::Refused => return ConnectResult::Refused,
+                    Handshake::Elsewhere => dialled = ConnectResult::Elsewhere,
+                    Handshake::Doubtful(_) | Handshake::Gone => {}
                 }
             }
             if !attempts.is_empty() {
@@ -276,17 +282,17 @@ impl LocationClient {
     }
 
     /// Who this is, proven on that connection.
-    fn greeting(&self, line: &EdgeLine) -> Option<EdgeFrame> {
+    fn greeting(&self, line: &EdgeConnection) -> Option<EdgeFrame> {
         let hail = self.file.hail;
         let challenge = line.challenge(&hail.location, hail.until_s)?;
-        let proof = self.file.secret.sign(Signed::Client, &challenge);
+        let proof = self.file.secret.sign(SignaturePurpose::Client, &challenge);
         Some(EdgeFrame::Hail(Box::new(Hail { proof, ..hail })))
     }
 }
 
 /// What came of dialling a side.
-enum Dialled {
-    In(Box<EdgeLine>),
+enum ConnectResult {
+    In(Box<EdgeConnection>),
     /// Somebody answers, and cannot serve clients now.
     Elsewhere,
     Refused,
@@ -312,7 +318,7 @@ fn wait(poll: &mut Poll, events: &mut Events, until: Nanos) {
 }
 
 /// Whether a connection that was not used for a while is still good. What came too late for its request is forgotten.
-fn is_up(line: &mut EdgeLine) -> bool {
+fn is_up(line: &mut EdgeConnection) -> bool {
     loop {
         match line.hear() {
             Ok(Some(EdgeFrame::Turned(_))) | Err(_) => return false,
@@ -325,22 +331,22 @@ fn is_up(line: &mut EdgeLine) -> bool {
 /// Says what is wanted, and waits for what comes of it. None: it was not taken, for that node does not lead.
 fn exchange(
     poll: &mut Poll,
-    line: &mut EdgeLine,
+    line: &mut EdgeConnection,
     (asked, frame): &(CallId, EdgeFrame),
     give_up: Nanos,
-) -> io::Result<Option<Said>> {
+) -> io::Result<Option<Reply>> {
     line.say(frame)?;
     let mut events = Events::with_capacity(16);
     let mut beat_at = now().plus(BEAT_NS);
     loop {
         match line.flush().and_then(|()| line.hear())? {
             Some(EdgeFrame::Answer(answer)) if answer.id == *asked => {
-                return Ok(Some(Said::Ended(answer.result.into())));
+                return Ok(Some(Reply::Ended(answer.result.into())));
             }
             Some(EdgeFrame::Pointer(Pointer { id, why, place })) if id == *asked => {
                 return Ok(Some(match why {
-                    Pointed::Offline(silent_ms) => Said::Offline(place, silent_ms),
-                    Pointed::There | Pointed::Served => Said::There(place),
+                    Pointed::Offline(silent_ms) => Reply::Offline(place, silent_ms),
+                    Pointed::There | Pointed::Served => Reply::There(place),
                 }));
             }
             Some(EdgeFrame::Turned(_)) => return Ok(None),

@@ -13,7 +13,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::edge::{Hail, Side};
 use crate::frame::locations::{RecordId, is_id};
-use crate::runtime::edge::net::secret::{LocationSecret, Signed, bytes, bytes_of, digits};
+use crate::runtime::edge::net::secret::{
+    LocationSecret, SignaturePurpose, bytes, bytes_of, digits,
+};
 use crate::runtime::names::Endpoint;
 use crate::runtime::security::certificates::Trust;
 use crate::runtime::security::key_file::{read_secret, replace};
@@ -43,7 +45,7 @@ pub struct ClientOptions {
 /// What the file says.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct ClientText {
+struct ClientFileFields {
     location: String,
     name: String,
     until_s: u64,
@@ -65,13 +67,13 @@ pub(crate) struct ClientFile {
     /// By which the edge is known, and the nodes.
     pub(crate) key: [u8; 32],
     pub(crate) trust: Trust,
-    pub(crate) places: Places,
+    pub(crate) places: Addresses,
     last: PathBuf,
 }
 
 /// Where both sides are, and which one was in charge last.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Places {
+pub(crate) struct Addresses {
     pub(crate) edge: SocketAddr,
     pub(crate) nodes: Vec<(NodeId, Endpoint)>,
     pub(crate) first: Side,
@@ -126,7 +128,7 @@ pub fn make_client_with_nodes(
         voucher: [0; 64],
         proof: [0; 64],
     };
-    let text = ClientText {
+    let text = ClientFileFields {
         location: hail.location.to_string(),
         name: hail.name.to_string(),
         until_s: hail.until_s,
@@ -135,7 +137,7 @@ pub fn make_client_with_nodes(
         nodes: nodes_text(nodes),
         secret: digits(own.seed()),
         key: digits(&location.public()),
-        voucher: digits(&location.sign(Signed::Voucher, &hail.vouched())),
+        voucher: digits(&location.sign(SignaturePurpose::Voucher, &hail.vouched())),
         trust,
     };
     let text = toml::to_string(&text).map_err(|error| error.to_string())?;
@@ -153,8 +155,8 @@ impl ClientFile {
     pub(crate) fn read(path: &Path) -> Result<Self, String> {
         let text = read_secret(path).map_err(|error| error.to_string())?;
         let wrong = |what: &str| format!("{}: {what}", path.display());
-        let text: ClientText =
-            toml::from_str(&text).map_err(|_| wrong("not a client file; create one with `quorate client new`"))?;
+        let text: ClientFileFields = toml::from_str(&text)
+            .map_err(|_| wrong("not a client file; create one with `quorate client new`"))?;
         let id = |text: &str| RecordId::new(text).filter(is_id);
         let voucher = bytes_of(&text.voucher).and_then(|voucher| voucher.try_into().ok());
         let (Some(location), Some(name), Some(secret), Some(key), Some(voucher), Some(nodes)) = (
@@ -165,13 +167,15 @@ impl ClientFile {
             voucher,
             nodes_of(&text.nodes),
         ) else {
-            return Err(wrong("the client file is damaged; create a new one with `quorate client new`"));
+            return Err(wrong(
+                "the client file is damaged; create a new one with `quorate client new`",
+            ));
         };
         let trust = Trust::parse(&text.trust).map_err(|error| wrong(&error))?;
         let (until_s, changes, proof) = (text.until_s, text.changes, [0; 64]);
         let hail = Hail { location, name, until_s, changes, key: secret.public(), voucher, proof };
         let last = beside(path, ".last");
-        let mut places = Places { edge: text.edge, nodes, first: Side::Edge };
+        let mut places = Addresses { edge: text.edge, nodes, first: Side::Edge };
         // It only saves a question: a client starts whatever is the matter with it.
         if let Ok(text) = fs::read(&last) {
             places.take(&String::from_utf8_lossy(&text));
@@ -205,7 +209,7 @@ const fn name_of(side: Side) -> &'static str {
     }
 }
 
-impl Places {
+impl Addresses {
     /// What is no place changes none.
     fn take(&mut self, text: &str) {
         let (side, place) = text.trim().split_once(' ').unwrap_or((text.trim(), ""));
@@ -268,10 +272,14 @@ mod tests {
         let mut client = ClientFile::read(&at("panel")).expect("it was just written");
         let key = bytes(&key).expect("a key");
         assert_eq!(client.key, key);
-        assert!(Signed::Voucher.is_by(&key, &client.hail.vouched(), &client.hail.voucher));
+        assert!(SignaturePurpose::Voucher.is_by(
+            &key,
+            &client.hail.vouched(),
+            &client.hail.voucher
+        ));
         let later = Hail { until_s: client.hail.until_s + 1, ..client.hail };
         for other in [later, Hail { changes: true, ..client.hail }] {
-            assert!(!Signed::Voucher.is_by(&key, &other.vouched(), &other.voucher));
+            assert!(!SignaturePurpose::Voucher.is_by(&key, &other.vouched(), &other.voucher));
         }
 
         assert_eq!(client.places.first, Side::Edge, "it is in charge most of the time");

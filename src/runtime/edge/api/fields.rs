@@ -2,29 +2,24 @@
 
 use core::ops::RangeInclusive;
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 use zerocopy::FromZeros;
 
+use crate::edge::Change;
 use crate::edge::{Profile, TIMEOUT_MIN_NS, Window};
+use crate::frame::locations::LedgerRecord;
 use crate::frame::locations::{
-    Body, ClientsRecord, Kept, LocationRecord, ModuleRecord, Ordered, Record, RecordId, RecordKind,
+    Body, ClientsRecord, LocationRecord, ModuleRecord, Ordered, Record, RecordId, RecordKind,
     STAGES, SecretRecord, SystemRecord, Text, is_id,
 };
 use crate::frame::members::MemberAddress;
 use crate::io::peer::{group_number, user_number};
-use crate::runtime::edge::leader::ledger::ledger_json;
-use crate::runtime::edge::leader::ownership::charge_json;
-use crate::runtime::edge::net::secret::digits;
-use crate::session::Locations;
 use crate::types::Nanos;
 
-/// Who can have a location, in the order of their numbers.
-const OWNERS: [&str; 3] = ["nobody", "edge", "group"];
-/// Who can get what nobody has, likewise.
-const NEITHER: [&str; 2] = ["edge", "master"];
+/// Values of `neither_has_control`, indexed by their stored number.
+pub(super) const NEITHER: [&str; 2] = ["edge", "master"];
 /// How long an edge is silent before the group takes over, unless the location says otherwise, ms.
 const TIMEOUT_MS_DEFAULT: u32 = 20_000;
 /// Such times, ms.
@@ -80,7 +75,10 @@ pub(crate) fn record(
         }
         RecordKind::Secret => {
             let given = set.get("verifier").filter(|_| set.len() == 1);
-            let given = words("verifier", given.ok_or("a secret record takes exactly one field, `verifier`")?)?;
+            let given = words(
+                "verifier",
+                given.ok_or("a secret record takes exactly one field, `verifier`")?,
+            )?;
             Record::new(id, ordered, &Body::Secret(&SecretRecord { verifier: verifier(&given)? }))
         }
         RecordKind::Assignment | RecordKind::Ledger => {
@@ -119,7 +117,8 @@ fn set_location(record: &mut LocationRecord, key: &str, value: &Value) -> Result
         "window_length" => {
             let seconds = duration(key, &words(key, value)?)?.as_secs();
             let seconds = u32::try_from(seconds).ok().filter(|seconds| *seconds > 0);
-            record.window_length = seconds.ok_or("window_length must be at least one second")?.into();
+            record.window_length =
+                seconds.ok_or("window_length must be at least one second")?.into();
         }
         "commit" => record.commit = text(key, value)?,
         "verifier" => record.verifier = verifier(&words(key, value)?)?,
@@ -172,7 +171,10 @@ fn set_clients(record: &mut ClientsRecord, key: &str, value: &Value) -> Result<(
 }
 
 fn words(key: &str, value: &Value) -> Result<String, String> {
-    value.as_str().map(ToOwned::to_owned).ok_or_else(|| format!("{key} must be a string, not {value}"))
+    value
+        .as_str()
+        .map(ToOwned::to_owned)
+        .ok_or_else(|| format!("{key} must be a string, not {value}"))
 }
 
 fn flag(key: &str, value: &Value) -> Result<u8, String> {
@@ -183,13 +185,15 @@ fn flag(key: &str, value: &Value) -> Result<u8, String> {
 fn one_of(key: &str, value: &Value, names: &[&str]) -> Result<u8, String> {
     let words = words(key, value)?;
     let place = names.iter().position(|name| *name == words);
-    let place = place.ok_or_else(|| format!("{key} must be one of {}, not {words:?}", names.join(", ")))?;
+    let place =
+        place.ok_or_else(|| format!("{key} must be one of {}, not {words:?}", names.join(", ")))?;
     Ok(place as u8)
 }
 
 fn text<const N: usize>(key: &str, value: &Value) -> Result<Text<N>, String> {
     let words = words(key, value)?;
-    Text::new(&words).ok_or_else(|| format!("{key} must be one line of at most {N} bytes, not {words:?}"))
+    Text::new(&words)
+        .ok_or_else(|| format!("{key} must be one line of at most {N} bytes, not {words:?}"))
 }
 
 fn name<const N: usize>(key: &str, value: &Value) -> Result<Text<N>, String> {
@@ -199,15 +203,14 @@ fn name<const N: usize>(key: &str, value: &Value) -> Result<Text<N>, String> {
 
 fn duration(key: &str, words: &str) -> Result<SignedDuration, String> {
     let duration = words.parse();
-    duration.map_err(|_| format!("{key} must be a duration such as 30s, 2h or 1h 30m, not {words:?}"))
+    duration
+        .map_err(|_| format!("{key} must be a duration such as 30s, 2h or 1h 30m, not {words:?}"))
 }
 
 fn timeout(words: &str) -> Result<u32, String> {
     let milliseconds = duration("timeout", words)?.as_millis();
     let allowed = u32::try_from(milliseconds).ok().filter(|ms| TIMEOUT_MS.contains(ms));
-    allowed.ok_or_else(|| {
-        format!("timeout must be between 10s and 24h, not {words:?}")
-    })
+    allowed.ok_or_else(|| format!("timeout must be between 10s and 24h, not {words:?}"))
 }
 
 fn verifier(words: &str) -> Result<[u8; 32], String> {
@@ -215,7 +218,8 @@ fn verifier(words: &str) -> Result<[u8; 32], String> {
     let mut bytes = [0; 32];
     for (at, byte) in bytes.iter_mut().enumerate() {
         let read = digits(at).and_then(|digits| u8::from_str_radix(digits, 16).ok());
-        *byte = read.filter(|_| words.len() == 64).ok_or("verifier must be 64 hexadecimal digits")?;
+        *byte =
+            read.filter(|_| words.len() == 64).ok_or("verifier must be 64 hexadecimal digits")?;
     }
     Ok(bytes)
 }
@@ -305,111 +309,46 @@ pub(crate) fn warnings(record: &Record) -> Vec<String> {
     if let Some(Ok(window)) = window(location)
         && window.is_always_open(Timestamp::now())
     {
-        warnings.push("the window never closes: each one starts before the previous one ends".to_owned());
+        warnings.push(
+            "the window never closes: each one starts before the previous one ends".to_owned(),
+        );
     }
     let unknown = |admin: &&str| match admin.strip_prefix('@') {
         Some(group) => group_number(group).is_none(),
         None => user_number(admin).is_none(),
     };
     let unknown = location.admins().filter(unknown);
-    warnings.extend(unknown.map(|admin| format!("admin {admin:?} is not a user or group on this host")));
+    warnings.extend(
+        unknown.map(|admin| format!("admin {admin:?} is not a user or group on this host")),
+    );
     warnings
 }
 
-/// What an entry says of a location, a system or a module, as programs read it.
-#[must_use]
-pub fn record_json(record: &Record) -> Value {
-    let id = record.head().id.as_str();
-    let kind = record.kind().map(RecordKind::name);
-    let mut told = json!({"kind": kind, "id": id});
-    let fields = match record.body() {
-        None => json!({"removed": true}),
-        Some(Body::Location(location)) => location_json(location),
-        Some(Body::System(system)) => {
-            let location = Some(system.location.as_str()).filter(|location| !location.is_empty());
-            json!({
-                "name": system.name.as_str(), "description": system.description.as_str(),
-                "location": location,
-            })
-        }
-        Some(Body::Module(module)) => json!({
-            "system": module.system.as_str(), "name": module.name.as_str(),
-            "index": module.index.get(), "address": module.address.as_str(),
-            "driver": module.driver.as_str(),
-            "stage": STAGES.get(usize::from(module.stage) - 1), "stopped": module.stopped == 1,
-            "always": module.always == 1,
-        }),
-        Some(Body::Assignment(assignment)) => json!({
-            "epoch": assignment.epoch.get(), "offered": assignment.offered.get(),
-            "owner": OWNERS.get(usize::from(assignment.owner)),
-            "alone": assignment.alone == 1, "incidents": assignment.incidents.get(),
-            "profile": Profile::numbered(assignment.profile.get()).name(),
-        }),
-        Some(Body::Ledger(ledger)) => ledger_json(ledger),
-        Some(Body::Secret(secret)) => json!({"verifier": digits(&secret.verifier)}),
-        Some(Body::Clients(clients)) => json!({
-            "edge": clients.edge().map(|edge| edge.to_string()),
-            "revoked": clients.revoked().map(RecordId::as_str).collect::<Vec<_>>(),
-        }),
-    };
-    if let (Value::Object(told), Value::Object(fields)) = (&mut told, fields) {
-        told.extend(fields);
+const _: () = assert!(TIMEOUT_MIN_NS == *TIMEOUT_MS.start() as u64 * Nanos::MILLISECOND);
+
+/// What a record says, if it is a ledger.
+pub(crate) fn ledger_in(record: &Record) -> Option<&LedgerRecord> {
+    match record.body() {
+        Some(Body::Ledger(ledger)) => Some(ledger),
+        _ => None,
     }
-    told
 }
 
-fn location_json(location: &LocationRecord) -> Value {
-    let window = (!location.window_start.is_empty()).then(|| {
-        json!({
-            "start": location.window_start.as_str(), "zone": location.window_zone.as_str(),
-            "length_s": location.window_length.get(),
-        })
-    });
-    let verifier = (location.verifier != [0; 32]).then(|| digits(&location.verifier));
-    json!({
-        "name": location.name.as_str(), "description": location.description.as_str(),
-        "failover": location.failover == 1, "held": location.held == 1,
-        "profile": Profile::NAMES.get(usize::from(location.profile)),
-        "neither_has_control": NEITHER.get(usize::from(location.neither)),
-        "timeout_ms": location.timeout.get(),
-        "window": window, "commit": location.commit.as_str(),
-        "admins": location.admins().collect::<Vec<_>>(),
-        "guards": location.guards().map(|guard| guard.to_string()).collect::<Vec<_>>(),
-        "verifier": verifier,
+/// What is known of the clients of a location, if these are its records.
+pub(crate) fn clients_in<'a>(
+    records: impl IntoIterator<Item = &'a Record>,
+) -> Option<&'a ClientsRecord> {
+    records.into_iter().find_map(|record| match record.body() {
+        Some(Body::Clients(clients)) => Some(clients),
+        _ => None,
     })
 }
 
-/// The same of one that is there, with who made it so, when, and by which entry.
-pub(crate) fn kept_json(kept: &Kept) -> Value {
-    let mut told = record_json(&kept.record);
-    told["entry"] = kept.sequence.0.into();
-    told["since"] = time_text(kept.time).into();
-    told["by"] = kept.record.by().to_string().into();
-    told["after"] = kept.record.head().after.get().into();
-    told["order"] = kept.record.head().order.get().into();
-    if kept.record.kind() == Some(RecordKind::Location) {
-        told["in_charge"] = charge_json(&kept.assigned);
-    }
-    told
+/// What of a module is to be otherwise. It stays in its system: another one may be somebody else's.
+pub(crate) fn fields_of(change: &Change) -> Result<Map<String, Value>, String> {
+    let fields: Option<Map<_, _>> = serde_json::from_str(&change.fields).ok();
+    let fields = fields.filter(|fields| !fields.is_empty() && !fields.contains_key("system"));
+    fields.ok_or_else(|| {
+        "a change must set at least one module field, and cannot set `system`".into()
+    })
 }
-
-/// All of them, each with who made it so, when, and by which entry: what the order `locations` is answered.
-#[must_use]
-pub fn locations_json(locations: &Locations) -> Value {
-    let mut all: Vec<_> = locations.all().collect();
-    all.sort_by_key(|kept| (kept.record.kind(), kept.record.head().id.as_str()));
-    let of = |kind| {
-        let those = all.iter().filter(|kept| kept.record.kind() == Some(kind));
-        those.map(|kept| kept_json(kept)).collect::<Vec<_>>()
-    };
-    let [locations, systems, modules] =
-        [RecordKind::Location, RecordKind::System, RecordKind::Module].map(of);
-    json!({"locations": locations, "systems": systems, "modules": modules})
-}
-
-/// As people read it, UTC.
-pub(crate) fn time_text(time: crate::types::Timestamp) -> String {
-    format!("{:.3}", Timestamp::UNIX_EPOCH + Duration::from_nanos(time.0))
-}
-
-const _: () = assert!(TIMEOUT_MIN_NS == *TIMEOUT_MS.start() as u64 * Nanos::MILLISECOND);

@@ -4,79 +4,99 @@ use std::io::{self, Write};
 
 use serde_json::Value;
 
-/// Writes what [`locations_json`](crate::runtime::locations_json) gives: what belongs together stands together.
+use super::views::{Incidents, LocationList, Module, Ownership, Span, view};
+use crate::text::escape;
+
+/// Writes the result of [`locations_json`](crate::runtime::locations_json) as a tree of
+/// locations, systems and modules.
 ///
 /// # Errors
-/// Those of `out`.
+/// Writing to `out` fails.
 pub fn write_locations(out: &mut dyn Write, all: &Value) -> io::Result<()> {
-    let of = |key: &str| all[key].as_array().into_iter().flatten();
-    let line = |out: &mut dyn Write, depth: usize, record: &Value, what: &str| {
-        let (kind, id) = (text_of(&record["kind"]), text_of(&record["id"]));
-        let first = format!("{:depth$}{kind} {id}", "");
-        writeln!(out, "{first:<40}  {what}")
+    let LocationList { locations, systems, modules } = view(all);
+    let line = |out: &mut dyn Write, name: &str, details: &str| {
+        writeln!(out, "{}", escape::text(&format!("{name:<40}  {details}")))
     };
-    let below = |out: &mut dyn Write, location: &Value, depth: usize| -> io::Result<()> {
-        for system in of("systems").filter(|system| system["location"] == *location) {
-            line(out, depth, system, text_of(&system["name"]))?;
-            for module in of("modules").filter(|module| module["system"] == system["id"]) {
-                let (name, index) = (text_of(&module["name"]), &module["index"]);
-                let (stage, address) = (text_of(&module["stage"]), text_of(&module["address"]));
-                line(out, depth + 2, module, &format!("{name} {index}, {stage}, {address}"))?;
+    let systems_at = |out: &mut dyn Write, location: Option<&str>, indent: &str| {
+        for system in systems.iter().filter(|one| one.fields.location.as_deref() == location) {
+            line(out, &format!("{indent}system {}", system.id), &system.fields.name)?;
+            for module in modules.iter().filter(|module| module.fields.system == system.id) {
+                let Module { name, index, stage, address, .. } = &module.fields;
+                let details = format!("{name} {index}, {stage}, {address}");
+                line(out, &format!("{indent}  module {}", module.id), &details)?;
             }
         }
-        Ok(())
+        io::Result::Ok(())
     };
-    for location in of("locations") {
-        let (name, charge) = (text_of(&location["name"]), charge_text(&location["in_charge"]));
-        line(out, 0, location, &format!("{name}; in charge: {charge}"))?;
-        below(out, &location["id"], 2)?;
+    for location in locations {
+        let owner = ownership_text(&location.in_charge.unwrap_or_default());
+        let details = format!("{}; owner: {owner}", location.fields.name);
+        line(out, &format!("location {}", location.id), &details)?;
+        systems_at(out, Some(&location.id), "  ")?;
     }
-    below(out, &Value::Null, 0)
+    systems_at(out, None, "")
 }
 
-/// Who is in charge of a location, from its field `in_charge`.
+/// Describes a location's owner in one line, given its `in_charge` object.
 #[must_use]
 pub fn charge_text(charge: &Value) -> String {
-    let [who, since, by] = ["who", "since", "by"].map(|key| text_of(&charge[key]));
-    let alone = if charge["alone"] == true { ", by itself" } else { "" };
-    let by = if by.is_empty() { String::new() } else { format!(", as {by} wanted") };
-    let incidents = match charge["incidents"].as_u64() {
-        None | Some(0) => String::new(),
-        Some(number) => {
-            format!("; BOTH SIDES were in charge at once, {number} times: see `incidents`")
-        }
-    };
-    let offer = charge["offer"].as_u64().map(|epoch| format!("; {epoch} is offered"));
-    let offer = offer.unwrap_or_default();
-    format!("{who}{alone}, since {since} (epoch {}{offer}){by}{incidents}", charge["epoch"])
+    ownership_text(&view(charge))
 }
 
-/// Writes what [`LocationCaller::incidents`](crate::runtime::LocationCaller::incidents) gives.
+fn ownership_text(ownership: &Ownership) -> String {
+    let Ownership { who, alone, epoch, since, by, incidents, offer, .. } = ownership;
+    let alone = if *alone { ", acting alone" } else { "" };
+    let offer = offer.map(|epoch| format!("; {epoch} offered")).unwrap_or_default();
+    let by = if by.is_empty() { String::new() } else { format!(", requested by {by}") };
+    let incidents = match incidents {
+        0 => String::new(),
+        count => format!("; BOTH SIDES were active, open incidents: {count}"),
+    };
+    format!("{who}{alone}, since {since} (epoch {epoch}{offer}){by}{incidents}")
+}
+
+/// Writes the result of [`LocationCaller::incidents`](crate::runtime::LocationCaller::incidents).
 ///
 /// # Errors
-/// Those of `out`.
+/// Writing to `out` fails.
 pub fn write_incidents(out: &mut dyn Write, all: &Value) -> io::Result<()> {
-    let all = all.as_array().map_or(&[][..], Vec::as_slice);
+    let all: Vec<Incidents> = view(all);
     if all.is_empty() {
-        return writeln!(out, "no incident is open");
+        return writeln!(out, "no open incidents");
     }
-    for one in all {
-        writeln!(out, "location {}: open incidents: {}", text_of(&one["id"]), one["incidents"])?;
-        for span in one["spans"].as_array().into_iter().flatten() {
-            let [side, began, until, token] =
-                ["side", "began", "until", "token"].map(|key| text_of(&span[key]));
-            let end = match text_of(&span["state"]) {
-                "goes_on" => " and on",
-                "interrupted" => " at least",
+    for Incidents { id, incidents, spans } in all {
+        writeln!(out, "location {}: open incidents: {incidents}", escape::text(&id))?;
+        for Span { side, token, began, until, state, tasks } in spans {
+            let end = match state.as_str() {
+                "goes_on" => " (ongoing)",
+                "interrupted" => " or later",
                 _ => "",
             };
-            let what = format!("with {token}, tasks: {}", span["tasks"]);
-            writeln!(out, "  {side:<5} by itself from {began} to {until}{end}, {what}")?;
+            let period = format!("from {began} to {until}{end}");
+            writeln!(out, "  {side:<5} acted alone {period}, token {token}, tasks: {tasks}")?;
         }
     }
     Ok(())
 }
 
-fn text_of(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn list_is_a_tree_and_escapes_terminal_controls() {
+        let all = json!({
+            "locations": [{"id": "a", "name": "A", "in_charge": {"who": "edge", "by": "x\u{1b}[2J\ny"}}],
+            "systems": [{"id": "free", "location": null}, {"id": "room", "location": "a"}],
+            "modules": [{"id": "lamp", "system": "room", "name": "L\u{202e}", "future_key": 1}],
+        });
+        let mut out = Vec::new();
+        write_locations(&mut out, &all).expect("a vector accepts everything");
+        let text = String::from_utf8(out).expect("UTF-8");
+        let names: Vec<_> = text.lines().map(|line| line[..40].trim_end()).collect();
+        assert_eq!(names, ["location a", "  system room", "    module lamp", "system free"]);
+        assert!(!text.contains(['\u{1b}', '\u{202e}']), "{text:?}");
+    }
 }

@@ -1,4 +1,4 @@
-//! What programs and operators use to manage locations and call their modules.
+//! The API for managing locations and calling their modules.
 
 pub(crate) mod admin;
 pub(crate) mod client;
@@ -6,3 +6,4 @@ pub(crate) mod client_credentials;
 pub(crate) mod fields;
 pub(crate) mod format;
 pub(crate) mod requests;
+pub mod views;

@@ -9,11 +9,16 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Map, Value, json};
 
-use super::admin::{LocationCaller, LocationError, TRIES_MAX, drawn, text_of};
+use super::admin::{LocationCaller, LocationError, TRIES_MAX, text_of};
+use super::views::{
+    LocationList, Lookup, Module, ModuleReport, ModuleStatus, OutputPage, Stored, to_json, view,
+};
 use crate::edge::{Act, Charge, TASK_TEXT_BYTES_MAX, TaskEnd, Told};
 use crate::frame::crc::crc32c;
+use crate::frame::locations::STAGES;
 use crate::runtime::admin::socket::{ask_leader, with_the_leader};
 use crate::runtime::edge::net::secret::digits;
+use crate::runtime::edge::net::secret::random_id;
 use crate::runtime::edge::supervisor::{CANCELLED, FILE_BYTES_MAX, is_file_name};
 
 /// How often it is looked what came of one.
@@ -224,7 +229,7 @@ impl LocationCaller {
     ) -> Result<Vec<ClientEnd>, LocationError> {
         let mut open = Vec::new();
         for request in requests {
-            let (number, until) = (drawn(), Instant::now() + within + GRACE);
+            let (number, until) = (random_id(), Instant::now() + within + GRACE);
             let order = request.order(request.act, number, within);
             let refused = |why: &str| Err(RequestEnd::NotDone(why.to_owned()));
             open.push(if self.is_cancelled() {
@@ -281,17 +286,22 @@ impl LocationCaller {
     /// # Errors
     /// The location or system does not exist, or the node does not respond.
     pub fn modules(&self, kind: &str, id: &str) -> Result<Vec<Value>, LocationError> {
+        Ok(self.modules_of(kind, id)?.iter().map(to_json).collect())
+    }
+
+    fn modules_of(&self, kind: &str, id: &str) -> Result<Vec<Stored<Module>>, LocationError> {
         self.entry(kind, id)?;
-        let all = self.locations("")?;
-        let list = |key: &str| all[key].as_array().cloned().unwrap_or_default();
-        let systems = list("systems");
-        let is_there = |system: &Value| {
-            let of = |one: &&Value| one["id"] == *system && one["location"] == id;
-            if kind == "system" { *system == id } else { systems.iter().any(|one| of(&one)) }
+        let LocationList { systems, mut modules, .. } = view(&self.locations("")?);
+        let is_selected = |system: &str| {
+            if kind == "system" {
+                return system == id;
+            }
+            systems.iter().any(|one| one.id == system && one.fields.location.as_deref() == Some(id))
         };
-        let mut modules = list("modules");
-        modules.retain(|module| is_there(&module["system"]) && module["driver"] != "");
-        modules.sort_by_key(|module| (stage(module), text_of(&module["id"]).to_owned()));
+        modules.retain(|module| {
+            is_selected(&module.fields.system) && !module.fields.driver.is_empty()
+        });
+        modules.sort_by_key(|module| (stage(module), module.id.clone()));
         Ok(modules)
     }
 
@@ -301,25 +311,25 @@ impl LocationCaller {
     /// # Errors
     /// The location does not exist, or the node does not respond.
     pub fn status(&self, location: &str) -> Result<Vec<Value>, LocationError> {
-        let mut modules = self.modules("location", location)?;
-        let order = format!("locations location {location}");
-        let edge = ask_leader(self.socket(), &order)?["edge"].take();
-        let somebody = edge["connected"] == true || !edge["group_acts_with"].is_null();
-        let ask = |module: &Value| LocationRequest::new(Act::Status, text_of(&module["id"]), "");
+        let modules = self.modules_of("location", location)?;
+        let reply = ask_leader(self.socket(), &format!("locations location {location}"))?;
+        let edge = view::<Lookup<()>>(&reply).edge.unwrap_or_default();
+        let reachable = edge.connected || edge.group_acts_with.is_some();
         let requests: Vec<_> = modules
             .iter()
-            .filter(|module| somebody && module["stopped"] != true)
-            .map(ask)
+            .filter(|module| reachable && !module.fields.stopped)
+            .map(|module| LocationRequest::new(Act::Status, &module.id, ""))
             .collect();
         let mut ends = self.requests(&requests, STATUS_PATIENCE)?.into_iter();
-        for module in &mut modules {
-            module["how"] = if module["stopped"] == true {
-                json!({"state": "stopped"})
+        let report = |module: Stored<Module>| {
+            let how = if module.fields.stopped {
+                Some(json!({"state": "stopped"}))
             } else {
-                ends.next().and_then(|told| how(&told)).unwrap_or_default()
+                ends.next().and_then(|told| how(&told))
             };
-        }
-        Ok(modules)
+            to_json(&ModuleReport { module, how })
+        };
+        Ok(modules.into_iter().map(report).collect())
     }
 
     /// Restarts a module after replacing `files`, at most 256 KiB each, in its driver's `files`
@@ -339,8 +349,10 @@ impl LocationCaller {
             let refused = |why: &str| LocationError::Refused(format!("{}: {why}", path.display()));
             let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
             if !is_file_name(name) {
-                return Err(refused("file names take up to 64 letters, digits, `-`, `_` or `.`, and no \
-                     leading `.`"));
+                return Err(refused(
+                    "file names take up to 64 letters, digits, `-`, `_` or `.`, and no \
+                     leading `.`",
+                ));
             }
             let bytes = fs::read(path).map_err(|error| refused(&error.to_string()))?;
             if bytes.len() as u64 > FILE_BYTES_MAX {
@@ -382,14 +394,14 @@ impl LocationCaller {
         within: Duration,
     ) -> Result<Vec<(String, ClientEnd)>, LocationError> {
         let until = Instant::now() + within;
-        let mut modules = self.modules("system", system)?;
-        modules.retain(|module| module["always"] != true);
+        let mut modules = self.modules_of("system", system)?;
+        modules.retain(|module| !module.fields.always);
         if !runs {
             modules.reverse();
         }
         let mut ends = Vec::new();
         for stage in modules.chunk_by(|one, next| stage(one) == stage(next)) {
-            let ids = stage.iter().map(|module| text_of(&module["id"]));
+            let ids = stage.iter().map(|module| module.id.as_str());
             ids.clone().try_for_each(|id| self.let_run(id, runs))?;
             ends.extend(ids.map(|id| (id.to_owned(), self.settle(id, runs, until))));
         }
@@ -399,7 +411,10 @@ impl LocationCaller {
     /// Has the log say whether a module is to run. Where others want something of it at the same time they come one after the
     /// other.
     fn let_run(&self, module: &str, runs: bool) -> Result<(), LocationError> {
-        let is_so = || self.find("module", module).map(|found| found["stopped"] == !runs);
+        let is_so = || {
+            let found = self.lookup::<Module>("module", module);
+            found.map(|found| found.is_some_and(|found| found.fields.stopped != runs))
+        };
         for tries in 1.. {
             if is_so()? {
                 break;
@@ -420,15 +435,17 @@ impl LocationCaller {
         loop {
             let told = self.request(&ask, STATUS_PATIENCE);
             let ClientEnd { end, charge } = told.unwrap_or_else(|why| unknown(&why.to_string()));
-            let how: Value = serde_json::from_str(end.text()).unwrap_or_default();
-            let state = text_of(&how["state"]);
+            let ModuleStatus { state, .. } = serde_json::from_str(end.text()).unwrap_or_default();
             if end.is_done() && state == if runs { "up" } else { "none" } {
                 let end = RequestEnd::Done(if runs { "started" } else { "stopped" }.into());
                 return ClientEnd { end, charge };
             }
             if Instant::now() >= until || self.is_cancelled() {
-                let why = if end.is_done() { format!("its state is {state}") } else { end.to_string() };
-                return unknown(&format!("the change is stored, but the module has not followed yet: {why}"));
+                let why =
+                    if end.is_done() { format!("its state is {state}") } else { end.to_string() };
+                return unknown(&format!(
+                    "the change is stored, but the module has not followed yet: {why}"
+                ));
             }
             sleep(LOOK_INTERVAL);
         }
@@ -453,9 +470,8 @@ fn how(told: &ClientEnd) -> Option<Value> {
     Some(how.into())
 }
 
-fn stage(module: &Value) -> usize {
-    let stage = text_of(&module["stage"]);
-    crate::frame::locations::STAGES.iter().position(|known| *known == stage).unwrap_or_default()
+fn stage(module: &Stored<Module>) -> usize {
+    STAGES.iter().position(|known| *known == module.fields.stage).unwrap_or_default()
 }
 
 /// A cursor over a module's output. It resumes at the same line after a lost connection.
@@ -478,10 +494,8 @@ impl ModuleListener<'_> {
         if !end.is_done() {
             return Err(end);
         }
-        let told: Value = serde_json::from_str(end.text()).unwrap_or_default();
-        text_of(&told["at"]).clone_into(&mut self.at);
-        let lines = told["lines"].as_array().into_iter().flatten();
-        let lines = lines.map(|line| text_of(line).to_owned()).collect();
-        Ok((lines, told["missed"].as_u64().unwrap_or_default()))
+        let OutputPage { at, missed, lines } = serde_json::from_str(end.text()).unwrap_or_default();
+        self.at = at;
+        Ok((lines, missed))
     }
 }

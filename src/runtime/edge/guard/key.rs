@@ -7,8 +7,8 @@ use std::path::Path;
 
 use ring::hmac;
 
-use super::drawn;
 use crate::frame::locations::{RecordId, is_id};
+use crate::runtime::edge::net::secret::random_bytes;
 use crate::runtime::edge::net::secret::{bytes, digits};
 use crate::runtime::security::key_file::{read_secret, write_secret};
 
@@ -37,7 +37,7 @@ impl fmt::Debug for GuardKey {
 /// # Errors
 /// The operating system's random number generator fails.
 pub fn draw_guard_key() -> io::Result<GuardKey> {
-    Ok(GuardKey { location: None, secret: drawn()? })
+    Ok(GuardKey { location: None, secret: random_bytes()? })
 }
 
 impl GuardKey {
@@ -82,7 +82,9 @@ impl GuardKey {
     pub fn of(&self, location: RecordId) -> Result<Self, String> {
         let secret = match self.location {
             Some(own) if own == location => self.secret,
-            Some(own) => return Err(format!("this key belongs to location {own:?}, not {location:?}")),
+            Some(own) => {
+                return Err(format!("this key belongs to location {own:?}, not {location:?}"));
+            }
             None => {
                 let mut secret = [0; 32];
                 let tag = self.tag(&[b"location ", location.as_str().as_bytes()].concat());

@@ -11,13 +11,14 @@ use std::time::{Duration, Instant};
 
 use zerocopy::{FromZeros, IntoBytes};
 
-use super::{GuardKey, Timed, drawn};
+use super::{DeadlineStream, GuardKey};
 use crate::edge::{
     Admission, AnswerFrame, Guard, GuardAnswer, GuardQuestion, QuestionFrame, Token, answer_text,
     question_text,
 };
 use crate::frame::crc::crc32c;
 use crate::io::clock::HostClock;
+use crate::runtime::edge::net::secret::random_bytes;
 use crate::runtime::security::key_file::replace;
 
 /// Who is listened to at once, at most.
@@ -42,7 +43,7 @@ pub struct GuardOptions {
     pub stop: Arc<AtomicBool>,
 }
 
-struct Post {
+struct GuardServer {
     guard: Mutex<Guard>,
     state: PathBuf,
     key: GuardKey,
@@ -66,7 +67,7 @@ pub fn run_guard(options: &GuardOptions, tell: &(dyn Fn(&str) + Sync)) -> Result
     let address = listener.local_addr().map_err(at)?;
     let seen = highest.map_or_else(|| "none".into(), |token| token.to_string());
     tell(&format!("listening on {address}; highest token: {seen}"));
-    let post = Post {
+    let post = GuardServer {
         guard: Mutex::new(Guard::new(HostClock.now(), highest)),
         state: options.state.clone(),
         key: options.key.clone(),
@@ -94,7 +95,7 @@ pub fn run_guard(options: &GuardOptions, tell: &(dyn Fn(&str) + Sync)) -> Result
     Ok(())
 }
 
-impl Post {
+impl GuardServer {
     fn serve(
         &self,
         stream: &TcpStream,
@@ -103,11 +104,11 @@ impl Post {
     ) -> io::Result<()> {
         stream.set_nonblocking(false)?;
         stream.set_nodelay(true)?;
-        let greeting = drawn()?;
-        Timed { stream, until: Instant::now() + FRAME_TIME }.write_all(&greeting)?;
+        let greeting = random_bytes()?;
+        DeadlineStream { stream, until: Instant::now() + FRAME_TIME }.write_all(&greeting)?;
         let mut asked: Vec<[u8; 16]> = Vec::new();
         while wait(stream, stop)? {
-            let mut timed = Timed { stream, until: Instant::now() + FRAME_TIME };
+            let mut timed = DeadlineStream { stream, until: Instant::now() + FRAME_TIME };
             let mut frame = QuestionFrame::new_zeroed();
             timed.read_exact(frame.as_mut_bytes())?;
             let known = self.key.is_tagged(&question_text(&greeting, &frame), &frame.tag);

@@ -1,32 +1,23 @@
 //! Routes calls from modules and location clients to the side on which the target module runs.
 
 use super::LocationDesk;
-use super::clients::turn_out;
+use super::tasks::Caller;
 use crate::edge::{
-    Act, Ask, CallId, End, LinkId, ModuleCall, Pointed, Pointer, Reception, Request, Response,
-    Serving, Task, Told,
+    Act, Ask, End, LinkId, ModuleCall, Pointed, Pointer, Reception, Request, Response, Serving,
+    Task, Told,
 };
 use crate::frame::locations::{Body, RecordId};
-use crate::runtime::edge::agent::calls::{called, response};
-use crate::runtime::edge::api::admin::drawn;
-use crate::runtime::edge::net::listener::{Asked, DoorOrder};
-use crate::runtime::edge::supervisor::CallOrder;
+use crate::runtime::edge::net::listener::reject_revoked;
+use crate::runtime::edge::net::listener::{ClientRequest, ListenerCommand};
+use crate::runtime::edge::net::secret::random_id;
+use crate::runtime::edge::supervisor::CallRequest;
+use crate::runtime::edge::supervisor::called;
+use crate::runtime::edge::supervisor::response;
 use crate::types::Nanos;
-
-/// Who called.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Caller {
-    /// A module on this node; what runs it knows the call by this number.
-    Here(u64),
-    /// One at the edge of this location, or a client there.
-    Edge(RecordId, CallId),
-    /// A client on that connection, which calls it so.
-    Client(LinkId, CallId),
-}
 
 impl LocationDesk {
     /// A module on this node calls another one.
-    pub(crate) fn call_from_here(&mut self, now: Nanos, number: u64, call: &CallOrder) {
+    pub(crate) fn call_from_here(&mut self, now: Nanos, number: u64, call: &CallRequest) {
         match call.read() {
             Ok(call) => self.call(now, Caller::Here(number), call),
             Err(why) => {
@@ -76,7 +67,7 @@ impl LocationDesk {
     }
 
     fn begin_call(&mut self, now: Nanos, caller: Caller, task: Task, within_ms: u32) {
-        let number = drawn();
+        let number = random_id();
         match self.start_task(now, number, task, within_ms.into()) {
             Ok(()) => drop(self.tasks.callers.insert(number, caller)),
             Err(why) => self.tasks.called.push((caller, End::Answered(Told::untaken(why)))),
@@ -84,13 +75,13 @@ impl LocationDesk {
     }
 
     /// A client of a location wants something of a module there.
-    pub(crate) fn ask_from_client(&mut self, now: Nanos, link: LinkId, asked: Asked) {
-        let Asked { location, name, ask } = asked;
+    pub(crate) fn ask_from_client(&mut self, now: Nanos, link: LinkId, asked: ClientRequest) {
+        let ClientRequest { location, name, ask } = asked;
         if self.is_revoked(&location, &name) {
-            return turn_out(link, ask.id).into_iter().for_each(|order| self.order(order));
+            return reject_revoked(link, ask.id).into_iter().for_each(|order| self.order(order));
         }
         let Some(sight) = self.masters.sight(now, &location) else {
-            return self.order(DoorOrder::Turn(link));
+            return self.order(ListenerCommand::Turn(link));
         };
         let Ask { id, target, method, text, within_ms, pass_on } = ask;
         let why = match Reception::of(sight.token.is_some(), sight.linked, pass_on) {
@@ -107,7 +98,7 @@ impl LocationDesk {
             Reception::Offline => Pointed::Offline(sight.silent_ns / Nanos::MILLISECOND),
         };
         let place = self.place_for_clients(&location);
-        self.order(DoorOrder::Point(link, Pointer { id, why, place }));
+        self.order(ListenerCommand::Point(link, Pointer { id, why, place }));
     }
 
     /// Tells those who called what came of it.
@@ -129,7 +120,9 @@ impl LocationDesk {
                         self.answer_edge(&location, answer);
                     }
                 }
-                Caller::Client(link, id) => self.order(DoorOrder::Answer(link, response(id, end))),
+                Caller::Client(link, id) => {
+                    self.order(ListenerCommand::Answer(link, response(id, end)))
+                }
             }
         }
     }
@@ -138,7 +131,7 @@ impl LocationDesk {
     fn answer_edge(&self, location: &RecordId, answer: Response<Told>) {
         let link = self.tasks.links.iter().find(|(_, of)| *of == location).map(|(link, _)| *link);
         if let (Some(link), Some(door)) = (link, &self.door) {
-            door.order(DoorOrder::Answer(link, answer));
+            door.order(ListenerCommand::Answer(link, answer));
         }
     }
 }

@@ -5,35 +5,18 @@ use std::net::SocketAddr;
 
 use serde_json::{Value, json};
 
+use super::CorePort;
 use super::LocationDesk;
-use crate::edge::{CallId, LinkId, Response, Told};
-use crate::frame::locations::{Body, ClientsRecord, Record, RecordId, RecordKind};
-use crate::runtime::edge::api::admin::drawn;
-use crate::runtime::edge::net::listener::DoorOrder;
-use crate::runtime::environment::Storage;
-use crate::runtime::node::control::ControlThread;
+use crate::edge::LinkId;
+use crate::frame::locations::{ClientsRecord, RecordId, RecordKind};
+use crate::runtime::edge::api::fields::clients_in;
+use crate::runtime::edge::net::secret::random_id;
 use crate::types::Nanos;
 
 /// What the log has not taken after so long is ordered again, ns.
 const AGAIN_NS: u64 = 100 * Nanos::MILLISECOND;
 /// The author of these log entries. It is stored in the log, so it must not change.
 const WHO: &str = "its edge";
-
-/// What is known of the clients of a location, if these are its records.
-pub(crate) fn clients_in<'a>(
-    records: impl IntoIterator<Item = &'a Record>,
-) -> Option<&'a ClientsRecord> {
-    records.into_iter().find_map(|record| match record.body() {
-        Some(Body::Clients(clients)) => Some(clients),
-        _ => None,
-    })
-}
-
-/// To a client that was let in before it was revoked: nothing was done, and its connection ends.
-pub(crate) fn turn_out(link: LinkId, id: CallId) -> [DoorOrder; 2] {
-    let result = Some(Told::untaken("this client was revoked"));
-    [DoorOrder::Answer(link, Response { id, result }), DoorOrder::Close(link)]
-}
 
 impl LocationDesk {
     fn clients_of(&self, location: &RecordId) -> Option<&ClientsRecord> {
@@ -73,19 +56,19 @@ impl LocationDesk {
         let (act, after) = kept(id).map_or(("create", 0), |kept| ("edit", kept.sequence.0));
         Some(json!({
             "do": act, "kind": RecordKind::Clients.name(), "id": id.as_str(), "after": after,
-            "order": drawn(), "set": {"edge": at.to_string()},
+            "order": random_id(), "set": {"edge": at.to_string()},
         }))
     }
 }
 
-impl<E: Storage> ControlThread<E> {
+impl LocationDesk {
     /// Has the log keep where edges serve clients: the next leader tells clients before it hears of the edge.
-    pub(crate) fn keep_places(&mut self, now: Nanos) {
-        if !self.orders.locations.masters.leads() {
-            self.orders.locations.served.clear();
-        } else if let Some(order) = self.orders.locations.next_place(now) {
+    pub(crate) fn keep_places(&mut self, now: Nanos, core: CorePort<'_>) {
+        if !self.masters.leads() {
+            self.served.clear();
+        } else if let Some(order) = self.next_place(now) {
             // What is refused now is ordered again.
-            self.change_location(&order.to_string(), WHO, now);
+            self.change_location(core, &order.to_string(), WHO, now);
         }
     }
 }

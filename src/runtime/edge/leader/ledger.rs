@@ -3,14 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
-
 use super::LocationDesk;
-use crate::edge::{Claim, Ledger, Side, spans};
-use crate::frame::locations::{
-    Body, LedgerRecord, Ordered, Record, RecordId, RecordKind, SpanRecord,
-};
-use crate::runtime::edge::api::fields::time_text;
+use crate::edge::{Claim, Ledger, Side};
+use crate::frame::locations::{Body, Ordered, Record, RecordId, RecordKind};
+use crate::runtime::edge::api::fields::ledger_in;
 use crate::session::Locations;
 use crate::types::{Nanos, Timestamp};
 
@@ -19,34 +15,6 @@ const AGAIN_NS: u64 = 100 * Nanos::MILLISECOND;
 
 /// Those that may differ from what the log has, and when each may be ordered next.
 pub(crate) type Ledgers = BTreeMap<RecordId, (Ledger, Nanos)>;
-
-/// What a record says, if it is a ledger.
-pub(crate) fn ledger_in(record: &Record) -> Option<&LedgerRecord> {
-    match record.body() {
-        Some(Body::Ledger(ledger)) => Some(ledger),
-        _ => None,
-    }
-}
-
-/// The times of both sides for programs, by when they began.
-pub(crate) fn ledger_json(record: &LedgerRecord) -> Value {
-    let of = |side| spans(record, side).map(move |(token, span)| (side, token, span));
-    let mut all: Vec<_> = of(Side::Edge).chain(of(Side::Master)).collect();
-    all.sort_by_key(|(_, token, span)| (token.epoch, span.began.get()));
-    let all = all.into_iter().map(|(side, token, span)| {
-        let [began, until] = [span.began, span.until].map(|ns| time_text(Timestamp(ns.get())));
-        let state = match span.state {
-            SpanRecord::GOES_ON => "goes_on",
-            SpanRecord::INTERRUPTED => "interrupted",
-            _ => "ended",
-        };
-        json!({
-            "side": side.name(), "token": token.to_string(), "began": began, "until": until,
-            "state": state, "tasks": span.tasks.get(),
-        })
-    });
-    json!({"spans": all.collect::<Vec<_>>()})
-}
 
 /// The entry by which the log would have this ledger, if it has another one; it goes with its location.
 fn entry(known: &Locations, id: RecordId, ledger: &Ledger) -> Option<Record> {

@@ -4,9 +4,10 @@
 use super::LocationDesk;
 use super::ownership::location;
 use crate::edge::{Epoch, FORMER_NS, LinkId, MastersOutput, Token};
-use crate::frame::locations::{Body, Record, RecordId, RecordKind};
-use crate::runtime::edge::net::listener::DoorOrder;
-use crate::runtime::edge::supervisor::{CrewNews, CrewOrder, ModuleOrder, Want};
+use crate::frame::locations::{Record, RecordId, RecordKind};
+use crate::runtime::edge::net::listener::ListenerCommand;
+use crate::runtime::edge::supervisor::want;
+use crate::runtime::edge::supervisor::{DesiredState, SupervisorCommand, SupervisorEvent};
 use crate::session::Locations;
 use crate::types::Nanos;
 
@@ -29,30 +30,6 @@ fn belonging(
     of_it.map(|kept| kept.record)
 }
 
-/// What is to run at a location, as its records say.
-pub(crate) fn want(
-    (place, number): (usize, u64),
-    id: RecordId,
-    token: Option<Token>,
-    records: &[Record],
-) -> Want {
-    let mut want = Want { place, number, location: id.to_string(), ..Want::default() };
-    want.token = token.map(|token| token.to_string());
-    for record in records {
-        match record.body() {
-            Some(Body::Location(location)) => {
-                (want.guards, want.commit) =
-                    (location.guards().collect(), location.commit.to_string());
-            }
-            Some(Body::Module(module)) => {
-                want.modules.extend(ModuleOrder::new(&record.head().id, module));
-            }
-            _ => {}
-        }
-    }
-    want
-}
-
 impl LocationDesk {
     /// The modules of a place are to run with this token, or to stop.
     pub(crate) fn drive(&mut self, now: Nanos, place: usize, token: Option<Token>) {
@@ -69,7 +46,7 @@ impl LocationDesk {
         let mut want = want((place, *number), id, token, &records_of(&self.known, &id));
         want.pause_ms = self.led_at.plus(FORMER_NS).since(now) / Nanos::MILLISECOND;
         want.hurry = token.is_none() && !self.masters.leads();
-        crew.order(CrewOrder::Want(want.clone()));
+        crew.order(SupervisorCommand::Want(want.clone()));
         driven.insert(place, want);
         if token.is_some() {
             // From now on they may act.
@@ -107,35 +84,35 @@ impl LocationDesk {
         {
             let (location, guards) = (kept.record.head().id.to_string(), of.guards().collect());
             let epoch = epoch.0;
-            crew.order(CrewOrder::Speak { place, location, epoch, silence_ns, guards });
+            crew.order(SupervisorCommand::Speak { place, location, epoch, silence_ns, guards });
         }
     }
 
     /// Takes what comes from the modules; returns what people want to know.
-    pub(crate) fn hear_crew(&mut self, now: Nanos) -> Vec<String> {
+    pub(crate) fn poll_supervisor(&mut self, now: Nanos) -> Vec<String> {
         let mut texts = Vec::new();
         while let Some(news) = self.crew.as_ref().and_then(|crew| crew.news.try_recv().ok()) {
             match news {
-                CrewNews::Stopped { place, number } => {
+                SupervisorEvent::Stopped { place, number } => {
                     if self.driven.1.get(&place).is_some_and(|want| want.number == number) {
                         self.driven.1.remove(&place);
                         self.masters.drives(now, place, None);
                     }
                 }
-                CrewNews::Refused { place, token, seen } => {
+                SupervisorEvent::Refused { place, token, seen } => {
                     if let (Ok(token), Ok(seen)) = (token.parse(), seen.parse()) {
                         self.masters.refused(now, place, token, seen);
                     }
                 }
-                CrewNews::Spoke { place, guard, epoch } => {
+                SupervisorEvent::Spoke { place, guard, epoch } => {
                     self.masters.spoke(now, place, guard, Epoch(epoch));
                 }
-                CrewNews::Answered { number, end } => {
+                SupervisorEvent::Answered { number, end } => {
                     self.tasks.done_here(now, number, end.into());
                 }
-                CrewNews::Call { number, call } => self.call_from_here(now, number, &call),
-                CrewNews::Told { text } => texts.push(text),
-                CrewNews::Began { .. } | CrewNews::Gone { .. } => {}
+                SupervisorEvent::Call { number, call } => self.call_from_here(now, number, &call),
+                SupervisorEvent::Told { text } => texts.push(text),
+                SupervisorEvent::Began { .. } | SupervisorEvent::Gone { .. } => {}
             }
         }
         texts
@@ -154,7 +131,7 @@ impl LocationDesk {
             let id = RecordId::new(&before.location).unwrap_or_default();
             let records = records_of(&self.known, &id);
             let now_wanted = want((before.place, before.number), id, Some(token), &records);
-            let what = |want: Want| (want.guards, want.commit, want.modules);
+            let what = |want: DesiredState| (want.guards, want.commit, want.modules);
             if what(now_wanted) != what(before.clone()) {
                 self.drive(now, before.place, Some(token));
             }
@@ -167,7 +144,7 @@ impl LocationDesk {
         if self.told.get(&link) == Some(&records) {
             return;
         }
-        let order = DoorOrder::Tell(link, records.clone());
+        let order = ListenerCommand::Tell(link, records.clone());
         if self.door.as_ref().is_some_and(|door| door.order(order)) {
             self.told.insert(link, records);
         }

@@ -14,8 +14,8 @@ use crate::io::clock::HostClock;
 use crate::journal::files::{LogFiles, Standing, first_segment};
 use crate::journal::{Disk, DurableFile, segment_name};
 use crate::link::{Purpose, Shared};
-use crate::runtime::edge::net::listener::{DoorOrder, DoorOrders};
-use crate::runtime::node::catch_up::transport::{Pace, read_range};
+use crate::runtime::edge::net::listener::{ListenerCommand, ListenerSender};
+use crate::runtime::environment::log_source::{Pace, read_range};
 use crate::types::{GroupId, Position};
 
 /// Questions that wait, at most: each edge has one. What finds no room is asked again.
@@ -31,7 +31,7 @@ pub(crate) struct EdgeLog<D: Disk> {
     shared: Shared,
     pace: Pace<LinkId>,
     wants: Receiver<(LinkId, LogWant)>,
-    door: DoorOrders,
+    door: ListenerSender,
     ended: Arc<AtomicBool>,
 }
 
@@ -41,7 +41,7 @@ impl<D: Disk> EdgeLog<D> {
         disk: D,
         (group, segment_bytes, bytes_per_second): (GroupId, u64, u64),
         shared: Shared,
-        door: DoorOrders,
+        door: ListenerSender,
         ended: Arc<AtomicBool>,
     ) -> (Self, Sender<(LinkId, LogWant)>) {
         let (to_log, wants) = bounded(QUEUE);
@@ -63,7 +63,7 @@ impl<D: Disk> EdgeLog<D> {
             // What the disk does not give now is asked for again.
             if let Ok(piece) = self.piece(&want) {
                 self.pace.spend(HostClock.now(), link, piece.bytes.len() as u64);
-                self.door.order(DoorOrder::Log(link, Box::new(piece)));
+                self.door.order(ListenerCommand::Log(link, Box::new(piece)));
             }
         }
     }

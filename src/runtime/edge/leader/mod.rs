@@ -5,6 +5,7 @@
 
 pub(crate) mod call_router;
 pub(crate) mod clients;
+mod forwarders;
 pub(crate) mod ledger;
 pub(crate) mod local_modules;
 pub(crate) mod log_server;
@@ -18,18 +19,20 @@ use std::net::SocketAddr;
 use serde_json::{Map, Value, json};
 
 use self::ledger::Ledgers;
-use self::module_changes::Changing;
+use self::module_changes::PendingChange;
+use self::ownership::report_ownership;
 use self::ownership::wish_of;
 use self::tasks::Tasks;
 use super::api::fields as location_fields;
-use super::api::fields::{kept_json, locations_json, warnings};
-use super::net::listener::DoorLink;
-use super::supervisor::{CrewLink, Want};
+use super::api::fields::warnings;
+use super::net::listener::ListenerHandle;
+use super::supervisor::{CrewLink, DesiredState};
 use crate::edge::{LinkId, Masters, Wish};
 use crate::frame::controls::Who;
 use crate::frame::locations::{Body, Kept, Ordered, Record, RecordId, RecordKind, is_id};
-use crate::runtime::environment::Storage;
-use crate::runtime::node::control::ControlThread;
+use crate::link::{ControlLink, Wake};
+use crate::runtime::edge::api::views::{Fields, Lookup, Stored, locations_json, to_json};
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::service::Service;
 use crate::session::{Locations, RecordRefusal, State};
 use crate::types::{Nanos, Position, Sequence};
@@ -41,11 +44,11 @@ pub(crate) struct LocationDesk {
     /// While this node leads: who is in charge of them.
     pub(crate) masters: Masters,
     /// Where their edges connect, if they can.
-    pub(crate) door: Option<DoorLink>,
+    pub(crate) door: Option<ListenerHandle>,
     /// What runs their modules, if this node does.
     pub(crate) crew: Option<CrewLink>,
     /// The number of the last order to it, and with what each place was last to run.
-    pub(crate) driven: (u64, BTreeMap<usize, Want>),
+    pub(crate) driven: (u64, BTreeMap<usize, DesiredState>),
     /// What modules are to do.
     pub(crate) tasks: Tasks,
     /// When each side was in charge by itself.
@@ -55,7 +58,7 @@ pub(crate) struct LocationDesk {
     /// When this node began to lead last.
     pub(crate) led_at: Nanos,
     /// What clients of locations want otherwise.
-    pub(crate) changes: Vec<Changing>,
+    pub(crate) changes: Vec<PendingChange>,
     /// Where edges serve clients, until the log has it; and when it is ordered next.
     pub(crate) served: BTreeMap<RecordId, (SocketAddr, Nanos)>,
     /// What each edge was told last of its location.
@@ -68,8 +71,26 @@ pub(crate) struct LocationDesk {
     pub(crate) window: (usize, Nanos),
 }
 
-/// An order, as far as all of them are alike.
-struct Order {
+/// What the location handler needs from the control thread to append records.
+#[derive(Clone, Copy)]
+pub(crate) struct CorePort<'a> {
+    pub(crate) link: &'a ControlLink,
+    /// Wakes the core thread.
+    pub(crate) waker: &'a dyn Wake,
+    /// Whether this node is the leader.
+    pub(crate) leads: bool,
+}
+
+impl CorePort<'_> {
+    /// Offers a record to the core. It is dropped if the channel is full, so callers resubmit.
+    fn propose(self, record: &Record) {
+        let _ = self.link.to_locations.try_send(*record);
+        self.waker.wake();
+    }
+}
+
+/// A parsed `location` command.
+struct ChangeCommand {
     act: Act,
     kind: RecordKind,
     id: RecordId,
@@ -128,10 +149,14 @@ impl LocationDesk {
         let one =
             what.split_once(' ').and_then(|(kind, id)| Some((kind_of(kind)?, RecordId::new(id)?)));
         if let Some((kind, id)) = one {
-            let edge = (kind == RecordKind::Location).then(|| self.sight_json(now, &id));
-            let record = self.known.find(kind, &id).map(kept_json);
-            let refusals = self.door.as_ref().map(|door| door.refusals.json());
-            return json!({"record": record, "edge": edge, "refusals": refusals});
+            return to_json(&Lookup {
+                record: self
+                    .known
+                    .find(kind, &id)
+                    .map(|kept| Stored::new(kept, Fields::of(&kept.record))),
+                edge: self.edge_status(now, &id).filter(|_| kind == RecordKind::Location),
+                refusals: self.door.as_ref().map(|door| door.refusals.counts()),
+            });
         }
         locations_json(&self.known)
     }
@@ -139,7 +164,7 @@ impl LocationDesk {
     /// Whether an order is about what belongs to locations, and `is_admin` of each of them. To create or remove a location is
     /// nobody's as its admin.
     pub(crate) fn is_administered(&self, order: &str, is_admin: impl Fn(&[&str]) -> bool) -> bool {
-        let Ok(order) = Order::read(order) else { return false };
+        let Ok(order) = ChangeCommand::read(order) else { return false };
         let owner = |key: &str| order.set.get(key).and_then(Value::as_str).and_then(RecordId::new);
         let now = self.known.find(order.kind, &order.id).map(|kept| kept.record);
         let mut touched = Vec::new();
@@ -184,7 +209,7 @@ impl LocationDesk {
     }
 
     fn decide(&self, order: &str, who: &str, leads: bool) -> Result<Outcome, String> {
-        let order = Order::read(order)?;
+        let order = ChangeCommand::read(order)?;
         let (kind, name) = (order.kind, order.id);
         let found = self.known.find(kind, &order.id);
         if let Some(kept) = found
@@ -225,7 +250,7 @@ impl LocationDesk {
     }
 }
 
-impl Order {
+impl ChangeCommand {
     fn read(text: &str) -> Result<Self, String> {
         let order: Value = serde_json::from_str(text)
             .map_err(|why| format!("the command must be a JSON object: {why}"))?;
@@ -243,9 +268,9 @@ impl Order {
         let id = word("id");
         Ok(Self {
             act,
-            kind: kind_of(kind)
-                .filter(|kind| *kind != RecordKind::Ledger)
-                .ok_or_else(|| format!("unknown kind {kind:?}: expected location, system or module"))?,
+            kind: kind_of(kind).filter(|kind| *kind != RecordKind::Ledger).ok_or_else(|| {
+                format!("unknown kind {kind:?}: expected location, system or module")
+            })?,
             id: RecordId::new(id).filter(is_id).ok_or_else(|| {
                 format!("invalid ID {id:?}: use 1 to 32 lowercase letters, digits, `-`, `_` or `.`")
             })?,
@@ -263,16 +288,21 @@ fn kind_of(name: &str) -> Option<RecordKind> {
     RecordKind::ALL.into_iter().find(|kind| kind.name() == name)
 }
 
-impl<E: Storage> ControlThread<E> {
+impl LocationDesk {
     /// `location {…}`: whether it was asked for, or is done already.
-    pub(crate) fn change_location(&mut self, order: &str, who: &str, now: Nanos) -> Value {
-        match self.orders.locations.decide(order, who, self.machine.leads()) {
-            Ok(Outcome::Wish(id, wish)) => self.orders.locations.want(now, &id, wish, who),
+    pub(crate) fn change_location(
+        &mut self,
+        core: CorePort<'_>,
+        order: &str,
+        who: &str,
+        now: Nanos,
+    ) -> Value {
+        match self.decide(order, who, core.leads) {
+            Ok(Outcome::Wish(id, wish)) => self.want(now, &id, wish, who),
             Ok(Outcome::Done(entry)) => json!({"entry": entry.0}),
             Ok(Outcome::Wanted(record, warnings)) => {
                 // One is under way at most; what is not taken is ordered again.
-                let _ = self.link.to_locations.try_send(*record);
-                self.core_waker.wake();
+                core.propose(&record);
                 json!({"asked": true, "warnings": warnings})
             }
             Err(why) => json!({"error": why, "refused": true}),
@@ -280,18 +310,22 @@ impl<E: Storage> ControlThread<E> {
     }
 
     /// Takes what the core tells of them, and writes down who changed what.
-    pub(crate) fn take_locations(&mut self, now: Nanos) {
+    pub(crate) fn take_locations(
+        &mut self,
+        now: Nanos,
+        link: &ControlLink,
+        events: &mut EventSink,
+    ) {
         let mut changed = false;
-        while let Ok((place, kept)) = self.link.from_locations.try_recv() {
-            let desk = &mut self.orders.locations;
-            let before = desk.known.at(place).copied().unwrap_or_else(Kept::nothing);
-            desk.known.put(place, kept);
-            desk.masters.see(now, place, &kept);
-            self.tell_charge(&before, &kept);
+        while let Ok((place, kept)) = link.from_locations.try_recv() {
+            let before = self.known.at(place).copied().unwrap_or_else(Kept::nothing);
+            self.known.put(place, kept);
+            self.masters.see(now, place, &kept);
+            report_ownership(&before, &kept, events);
             if before.sequence == kept.sequence || kept.record.kind() == Some(RecordKind::Ledger) {
                 continue; // only who has it has changed, or who had it
             }
-            self.orders.locations.edited(now, &kept);
+            self.edited(now, &kept);
             changed = true;
             let head = kept.record.head();
             let what = kept.record.kind().map_or("", RecordKind::name);
@@ -301,27 +335,27 @@ impl<E: Storage> ControlThread<E> {
                 (true, _) => "changed",
             };
             let (id, by, entry) = (head.id, kept.record.by(), kept.sequence);
-            self.events.line(1146, &format!("{by} {done} {what} {id:?}, entry {entry}"));
+            events.line(1146, &format!("{by} {done} {what} {id:?}, entry {entry}"));
         }
         if changed {
-            self.orders.locations.spread(now);
+            self.spread(now);
             // One of them may be done, and whoever waits for that has others behind it.
-            self.orders.locations.changes.iter_mut().for_each(|one| one.next = now);
+            self.changes.iter_mut().for_each(|one| one.next = now);
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::tasks::TASKS_MAX;
     use super::*;
     use crate::edge::CALLS_MAX;
+    use crate::runtime::edge::supervisor::TASKS_MAX;
     use crate::types::{Generation, Leadership, Term, Timestamp};
 
     /// A desk that leads, and whose orders are done at once.
-    struct Desk(LocationDesk, u64);
+    struct Fixture(LocationDesk, u64);
 
-    impl Desk {
+    impl Fixture {
         fn give(&mut self, order: &Value) -> Result<(), String> {
             match self.0.decide(&order.to_string(), "ann", true)? {
                 Outcome::Wanted(record, _) => {
@@ -341,8 +375,8 @@ mod tests {
         order
     }
 
-    fn desk() -> Desk {
-        let mut desk = Desk(LocationDesk::of(Locations::default()), 0);
+    fn handler() -> Fixture {
+        let mut handler = Fixture(LocationDesk::of(Locations::default()), 0);
         for (kind, id, set) in [
             ("location", "london", json!({"admins": ["ann"]})),
             ("location", "paris", json!({})),
@@ -350,17 +384,17 @@ mod tests {
             ("system", "hall", json!({})),
             ("module", "screen", json!({"system": "room"})),
         ] {
-            assert_eq!(desk.give(&order("create", kind, id, 0, set)), Ok(()));
+            assert_eq!(handler.give(&order("create", kind, id, 0, set)), Ok(()));
         }
-        desk
+        handler
     }
 
     #[test]
     fn an_admin_changes_a_location_and_what_belongs_to_it_and_nothing_else() {
-        let desk = desk().0;
+        let handler = handler().0;
         let may = |act, kind, id, set| {
             let order = order(act, kind, id, 1, set).to_string();
-            desk.is_administered(&order, |admins| admins.contains(&"ann"))
+            handler.is_administered(&order, |admins| admins.contains(&"ann"))
         };
         assert!(may("edit", "location", "london", json!({"timeout": "30s"})));
         assert!(may("edit", "system", "room", json!({"name": "Room"})));
@@ -387,14 +421,14 @@ mod tests {
 
     #[test]
     fn an_order_that_is_given_again_changes_nothing_more() {
-        let mut desk = desk();
+        let mut handler = handler();
         let edit = order("edit", "location", "paris", 2, json!({"name": "Paris"}));
-        assert_eq!(desk.give(&edit), Ok(()));
-        assert_eq!(desk.give(&edit), Err("done before".into()));
+        assert_eq!(handler.give(&edit), Ok(()));
+        assert_eq!(handler.give(&edit), Err("done before".into()));
         let late = order("edit", "location", "paris", 1, json!({"name": "Nice"}));
-        let why = desk.give(&late).expect_err("decided on an older state");
+        let why = handler.give(&late).expect_err("decided on an older state");
         assert!(why.contains("changed meanwhile, by entry 6"), "{why}");
-        let elsewhere = desk.0.decide(
+        let elsewhere = handler.0.decide(
             &order("remove", "location", "paris", 6, json!({})).to_string(),
             "",
             false,
@@ -404,13 +438,16 @@ mod tests {
 
     #[test]
     fn what_is_no_order_is_refused_by_what_is_wrong() {
-        let mut desk = desk();
+        let mut handler = handler();
         for (order, why) in [
             (json!(7), "unknown action"),
             (order("edit", "planet", "mars", 0, json!({})), "unknown kind \"planet\""),
             (order("create", "location", "Big", 0, json!({})), "invalid ID"),
             (order("create", "location", "", 0, json!({})), "invalid ID"),
-            (order("create", "location", "x", 0, json!({"colour": "red"})), "unknown location field \"colour\""),
+            (
+                order("create", "location", "x", 0, json!({"colour": "red"})),
+                "unknown location field \"colour\"",
+            ),
             (order("create", "location", "x", 0, json!({"failover": 1})), "true or false"),
             (order("create", "location", "x", 0, json!({"verifier": "é".repeat(32)})), "64 hex"),
             (order("create", "location", "x", 0, json!({"admins": vec!["a"; 9]})), "at most 8"),
@@ -424,9 +461,12 @@ mod tests {
                 order("create", "module", "x", 0, json!({"system": "room", "address": "host"})),
                 "HOST:PORT",
             ),
-            (order("edit", "location", "nowhere", 0, json!({})), "location \"nowhere\" does not exist"),
+            (
+                order("edit", "location", "nowhere", 0, json!({})),
+                "location \"nowhere\" does not exist",
+            ),
         ] {
-            let told = desk.give(&order).expect_err("no order");
+            let told = handler.give(&order).expect_err("no order");
             assert!(told.contains(why), "{order}: {told}");
         }
     }
@@ -434,7 +474,7 @@ mod tests {
     /// As many locations as fit have as many tasks open as each may have.
     #[test]
     fn a_leader_keeps_so_many_tasks_and_takes_others_when_those_are_forgotten() {
-        let mut desk = Desk(LocationDesk::of(Locations::default()), 0);
+        let mut handler = Fixture(LocationDesk::of(Locations::default()), 0);
         let full = TASKS_MAX / CALLS_MAX;
         for number in 0..=full {
             let [location, system, module] = ["l", "s", "m"].map(|of| format!("{of}{number}"));
@@ -443,25 +483,25 @@ mod tests {
                 ("system", &system, json!({"location": location})),
                 ("module", &module, json!({"system": system})),
             ] {
-                assert_eq!(desk.give(&order("create", kind, id, 0, set)), Ok(()));
+                assert_eq!(handler.give(&order("create", kind, id, 0, set)), Ok(()));
             }
         }
-        let Desk(mut desk, _) = desk;
+        let Fixture(mut handler, _) = handler;
         let generation = Generation { counter: 1, random: 0 };
-        desk.masters.lead(Leadership { generation, term: Term(1) });
-        let ask = |desk: &mut LocationDesk, second: u64, number: usize| {
+        handler.masters.lead(Leadership { generation, term: Term(1) });
+        let ask = |handler: &mut LocationDesk, second: u64, number: usize| {
             let module = format!("m{}", (number - 1) / CALLS_MAX);
             let mut order = json!({"module": module, "method": "dim", "text": "{}"});
             (order["order"], order["within_ms"]) = (number.into(), 1000.into());
-            desk.task(Nanos(second * Nanos::SECOND), "task", &order.to_string())
+            handler.task(Nanos(second * Nanos::SECOND), "task", &order.to_string())
         };
         for number in 1..=TASKS_MAX {
-            assert_eq!(ask(&mut desk, 0, number), json!({"asked": true}), "{number}");
+            assert_eq!(ask(&mut handler, 0, number), json!({"asked": true}), "{number}");
         }
         // Nobody takes them, and that is known for a minute after their time.
         for (second, has_room) in [(0, false), (2, false), (61, false), (63, true)] {
-            desk.look_at_tasks(Nanos(second * Nanos::SECOND));
-            let answer = ask(&mut desk, second, TASKS_MAX + 1);
+            handler.look_at_tasks(Nanos(second * Nanos::SECOND));
+            let answer = ask(&mut handler, second, TASKS_MAX + 1);
             assert_eq!(answer["asked"] == true, has_room, "{second} s: {answer}");
         }
     }

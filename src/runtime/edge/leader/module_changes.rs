@@ -3,14 +3,14 @@
 
 use serde_json::{Value, json};
 
+use super::CorePort;
 use super::LocationDesk;
-use super::clients::turn_out;
 use crate::edge::{Change, JOURNAL_MAX, LinkId, Response, TaskEnd, Told};
 use crate::frame::locations::{RecordId, RecordKind};
-use crate::runtime::edge::agent::records::fields_of;
-use crate::runtime::edge::net::listener::DoorOrder;
-use crate::runtime::environment::Storage;
-use crate::runtime::node::control::ControlThread;
+use crate::runtime::edge::api::fields::fields_of;
+use crate::runtime::edge::net::listener::ListenerCommand;
+use crate::runtime::edge::net::listener::reject_revoked;
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::Nanos;
 
 /// What the log has not taken after so long is ordered again, ns.
@@ -18,7 +18,7 @@ const AGAIN_NS: u64 = 20 * Nanos::MILLISECOND;
 
 /// A change that is under way.
 #[derive(Debug)]
-pub(crate) struct Changing {
+pub(crate) struct PendingChange {
     link: LinkId,
     location: RecordId,
     change: Change,
@@ -37,10 +37,12 @@ impl LocationDesk {
         let is_edge = location.is_none();
         let location = location.or_else(|| self.tasks.links.get(&link).copied());
         let Some(location) = location.filter(|_| self.masters.leads()) else {
-            return self.order(DoorOrder::Turn(link));
+            return self.order(ListenerCommand::Turn(link));
         };
         if !is_edge && self.is_revoked(&location, &change.by) {
-            return turn_out(link, change.order).into_iter().for_each(|order| self.order(order));
+            return reject_revoked(link, change.order)
+                .into_iter()
+                .for_each(|order| self.order(order));
         }
         if is_edge {
             // It says one after the other, and what it says again is the same.
@@ -49,11 +51,11 @@ impl LocationDesk {
             let told = Told::untaken("too many changes in progress; retry later");
             return self.answer_change(link, change.order, Some(told));
         }
-        self.changes.push(Changing { link, location, change, next: now });
+        self.changes.push(PendingChange { link, location, change, next: now });
     }
 
     fn answer_change(&self, link: LinkId, id: u64, result: Option<Told>) {
-        self.order(DoorOrder::Answer(link, Response { id, result }));
+        self.order(ListenerCommand::Answer(link, Response { id, result }));
     }
 
     /// As an operator would order it.
@@ -65,7 +67,9 @@ impl LocationDesk {
         let order = kept.record.head().order.get();
         if ![change.order, change.base].contains(&order) && change.base != 0 {
             let (by, entry) = (kept.record.by(), kept.sequence);
-            return Err(format!("conflict: changed concurrently by {by} (entry {entry}), whose change is kept"));
+            return Err(format!(
+                "conflict: changed concurrently by {by} (entry {entry}), whose change is kept"
+            ));
         }
         Ok(json!({
             "do": "edit", "kind": "module", "id": change.target.as_str(), "after": kept.sequence.0,
@@ -74,37 +78,48 @@ impl LocationDesk {
     }
 }
 
-impl<E: Storage> ControlThread<E> {
+impl LocationDesk {
     /// Goes on with what is under way.
-    pub(crate) fn look_at_changes(&mut self, now: Nanos) {
-        for mut one in std::mem::take(&mut self.orders.locations.changes) {
+    pub(crate) fn look_at_changes(
+        &mut self,
+        now: Nanos,
+        core: CorePort<'_>,
+        events: &mut EventSink,
+    ) {
+        for mut one in std::mem::take(&mut self.changes) {
             let (link, id) = (one.link, one.change.order);
-            if !self.orders.locations.masters.leads() {
+            if !self.masters.leads() {
                 // The next leader knows whether it was done.
-                self.orders.locations.answer_change(link, id, None);
+                self.answer_change(link, id, None);
             } else if now < one.next {
-                self.orders.locations.changes.push(one);
-            } else if let Some(end) = self.change_now(now, &one) {
+                self.changes.push(one);
+            } else if let Some(end) = self.change_now(now, &one, core, events) {
                 let told = Told { end, charge: None };
-                self.orders.locations.answer_change(link, id, Some(told));
+                self.answer_change(link, id, Some(told));
             } else {
                 one.next = now.plus(AGAIN_NS);
-                self.orders.locations.changes.push(one);
+                self.changes.push(one);
             }
         }
     }
 
     /// None: it is on its way into the log.
-    fn change_now(&mut self, now: Nanos, one: &Changing) -> Option<TaskEnd> {
-        let Changing { location, change, .. } = one;
+    fn change_now(
+        &mut self,
+        now: Nanos,
+        one: &PendingChange,
+        core: CorePort<'_>,
+        events: &mut EventSink,
+    ) -> Option<TaskEnd> {
+        let PendingChange { location, change, .. } = one;
         let who = format!("{} at {location}", change.by);
-        let answer = match self.orders.locations.order_of(*location, change) {
-            Ok(order) => self.change_location(&order.to_string(), &who, now),
+        let answer = match self.order_of(*location, change) {
+            Ok(order) => self.change_location(core, &order.to_string(), &who, now),
             Err(why) => json!({"error": why}),
         };
         if let Some(why) = answer["error"].as_str() {
             let order = format!("module {} {}", change.target, change.fields);
-            self.events.order(&who, &order, &answer);
+            events.order(&who, &order, &answer);
             return Some(TaskEnd::Untaken(why.to_owned()));
         }
         answer["entry"].as_u64().map(|entry| TaskEnd::Done(format!("entry {entry}")))

@@ -7,40 +7,23 @@ use jiff::{SignedDuration, Timestamp};
 
 use serde_json::{Value, json};
 
+use super::CorePort;
 use super::LocationDesk;
-use crate::edge::{LinkId, MastersOutput, Profile, Side, Window, Wish, Word};
+use crate::edge::{LinkId, MastersOutput, Side, Window, Wish, Word};
 use crate::frame::controls::Who;
 use crate::frame::locations::{Assigned, Body, Kept, LocationRecord, RecordId, RecordKind};
 use crate::io::clock::wall_time;
-use crate::runtime::edge::api::fields::time_text;
-use crate::runtime::edge::net::listener::{DOUBT, DoorNews, DoorOrder};
-use crate::runtime::environment::Storage;
-use crate::runtime::node::control::ControlThread;
+use crate::link::ControlLink;
+use crate::runtime::edge::api::views::{EdgeStatus, LogProgress};
+use crate::runtime::edge::net::listener::{ListenerCommand, ListenerEvent, REJECTION_REASON};
 use crate::runtime::security::certificates::Credentials;
+use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::{Leadership, Nanos};
 
 /// Shortest time between two looks at windows: each costs a search in time, ns.
 const WINDOW_NS: u64 = 200 * Nanos::MILLISECOND;
 /// Shortest time between two lines about edges that are refused, ns.
 const REFUSED_NS: u64 = 10 * Nanos::SECOND;
-
-/// What the log says of who has a location.
-pub(crate) fn charge_json(assigned: &Assigned) -> Value {
-    let record = &assigned.record;
-    let who = match (record.owner, record.alone) {
-        (_, 1) | (2, _) => "group",
-        (1, _) => "edge",
-        _ => "nobody",
-    };
-    let profile = Profile::numbered(record.profile.get());
-    json!({
-        "who": who, "alone": record.alone == 1, "epoch": record.epoch.get(),
-        "since": time_text(assigned.since), "by": assigned.by.to_string(),
-        "incidents": record.incidents.get(),
-        "offer": (record.offered != record.epoch).then(|| record.offered.get()),
-        "profile": profile.name(), "lease_s": profile.lease_ns().map(|ns| ns / Nanos::SECOND),
-    })
-}
 
 /// The same in words.
 fn charge_text(kept: &Kept) -> String {
@@ -75,7 +58,7 @@ impl LocationDesk {
     pub(crate) fn edited(&mut self, now: Nanos, kept: &Kept) {
         if matches!(kept.record.kind(), Some(RecordKind::Location | RecordKind::Secret)) {
             let id = kept.record.head().id;
-            self.order(DoorOrder::Keys(id, self.keys_of(&id)));
+            self.order(ListenerCommand::Keys(id, self.keys_of(&id)));
             self.look_at_window(now, &id);
             self.ledger(id); // it goes with its location
         }
@@ -94,30 +77,33 @@ impl LocationDesk {
     /// New connections of edges are shown these certificates.
     pub(crate) fn renew(&self, credentials: &Credentials) {
         if let Some(door) = &self.door {
-            door.order(DoorOrder::Renew(Arc::clone(&credentials.edges)));
+            door.order(ListenerCommand::Renew(Arc::clone(&credentials.edges)));
         }
     }
 
     /// An edge is told something; one that cannot be is given up.
     fn say(&mut self, now: Nanos, link: LinkId, word: Word) {
-        let said = self.door.as_ref().is_some_and(|door| door.order(DoorOrder::Say(link, word)));
+        let said =
+            self.door.as_ref().is_some_and(|door| door.order(ListenerCommand::Say(link, word)));
         if !said {
             self.masters.broken(now, link);
         }
     }
 
     /// Takes what comes from edges; returns what is to be written down.
-    fn hear_edges(&mut self, now: Nanos) -> Option<String> {
+    fn poll_edges(&mut self, now: Nanos) -> Option<String> {
         let mut told = None;
         while let Some(news) = self.door.as_ref().and_then(|door| door.news.try_recv().ok()) {
             match news {
-                DoorNews::Knocks(link, id, client) => {
+                ListenerEvent::Knocks(link, id, client) => {
                     let is_void = client.is_some_and(|name| self.is_revoked(&id, &name));
                     let keys = if is_void { Vec::new() } else { self.keys_of(&id) };
-                    let judge = |life| DoorOrder::Judge(link, keys, life);
-                    self.order(self.masters.incarnation().map_or(DoorOrder::Turn(link), judge));
+                    let judge = |life| ListenerCommand::Judge(link, keys, life);
+                    self.order(
+                        self.masters.incarnation().map_or(ListenerCommand::Turn(link), judge),
+                    );
                 }
-                DoorNews::Connected(link, id, life) => {
+                ListenerEvent::Connected(link, id, life) => {
                     let leadership = self.masters.incarnation();
                     if let Some(leadership) = leadership
                         && self.masters.connected(now, &id, link, life)
@@ -127,37 +113,39 @@ impl LocationDesk {
                         self.tell_edge(link, &id);
                         self.tasks.connected(link, id, life, leadership);
                     } else {
-                        self.order(DoorOrder::Turn(link));
+                        self.order(ListenerCommand::Turn(link));
                     }
                 }
-                DoorNews::Refused(from, id, as_what) => {
+                ListenerEvent::Refused(from, id, as_what) => {
                     if self.refused_at == Nanos(0) || now.since(self.refused_at) >= REFUSED_NS {
                         self.refused_at = now;
                         told = Some(format!(
                             "rejected {from}, claiming to be {as_what} of location {id:?}: \
-                             {DOUBT}"
+                             {REJECTION_REASON}"
                         ));
                     }
                 }
-                DoorNews::Word(link, word) => self.masters.hear(now, link, word),
-                DoorNews::Answer(link, answer) => self.tasks.answered(now, link, answer),
-                DoorNews::Call(link, call) => {
+                ListenerEvent::Word(link, word) => self.masters.hear(now, link, word),
+                ListenerEvent::Answer(link, answer) => self.tasks.answered(now, link, answer),
+                ListenerEvent::Call(link, call) => {
                     if !self.call_from_edge(now, link, *call) {
-                        self.order(DoorOrder::Close(link));
+                        self.order(ListenerCommand::Close(link));
                         self.tasks.broken(link);
                         self.masters.broken(now, link);
                     }
                 }
-                DoorNews::Served(link, place) => self.serves_clients(link, &place),
-                DoorNews::Ask(link, asked) => self.ask_from_client(now, link, *asked),
-                DoorNews::Change(link, of, change) => self.change_module(now, (link, of), *change),
-                DoorNews::Copied(link, how_far) => drop(self.copied.insert(link, how_far)),
-                DoorNews::Ledger(link, told) => {
+                ListenerEvent::Served(link, place) => self.serves_clients(link, &place),
+                ListenerEvent::Ask(link, asked) => self.ask_from_client(now, link, *asked),
+                ListenerEvent::Change(link, of, change) => {
+                    self.change_module(now, (link, of), *change)
+                }
+                ListenerEvent::Copied(link, how_far) => drop(self.copied.insert(link, how_far)),
+                ListenerEvent::Ledger(link, told) => {
                     if let Some(&id) = self.tasks.links.get(&link) {
                         self.ledger(id).hear(&told);
                     }
                 }
-                DoorNews::Broken(link) => {
+                ListenerEvent::Broken(link) => {
                     self.told.remove(&link);
                     self.copied.remove(&link);
                     self.tasks.broken(link);
@@ -169,7 +157,7 @@ impl LocationDesk {
     }
 
     /// What finds no room is of an edge that waits, and comes again.
-    pub(crate) fn order(&self, order: DoorOrder) {
+    pub(crate) fn order(&self, order: ListenerCommand) {
         if let Some(door) = &self.door {
             door.order(order);
         }
@@ -203,15 +191,16 @@ impl LocationDesk {
         }
     }
 
-    /// What only a leader knows of a location.
-    pub(crate) fn sight_json(&self, now: Nanos, id: &RecordId) -> Value {
-        let Some(sight) = self.masters.sight(now, id) else { return Value::Null };
+    /// The state of a location's edge, which only the leader knows.
+    pub(super) fn edge_status(&self, now: Nanos, id: &RecordId) -> Option<EdgeStatus> {
+        let sight = self.masters.sight(now, id)?;
         let mut linked = self.masters.linked().filter(|(_, of)| of == id);
         let copied = linked.next().and_then(|(link, _)| self.copied.get(&link));
-        json!({
-            "connected": sight.linked, "silent_ms": sight.silent_ns / Nanos::MILLISECOND,
-            "group_acts_with": sight.token.map(|token| token.to_string()),
-            "log": copied.map(|[to, end]| json!({"to": to.0, "end": end.0})),
+        Some(EdgeStatus {
+            connected: sight.linked,
+            silent_ms: sight.silent_ns / Nanos::MILLISECOND,
+            group_acts_with: sight.token.map(|token| token.to_string()),
+            log: copied.map(|[to, end]| LogProgress { to: to.0, end: end.0 }),
         })
     }
 
@@ -224,89 +213,76 @@ impl LocationDesk {
     }
 }
 
-impl<E: Storage> ControlThread<E> {
+impl LocationDesk {
     /// This node leads, and its core has told all that was before.
-    pub(crate) fn lead_locations(&mut self, now: Nanos, leadership: Leadership) {
-        self.take_locations(now);
-        self.orders.locations.lead(now, leadership);
+    pub(crate) fn lead_locations(
+        &mut self,
+        now: Nanos,
+        leadership: Leadership,
+        link: &ControlLink,
+        events: &mut EventSink,
+    ) {
+        self.take_locations(now, link, events);
+        self.lead(now, leadership);
     }
 
     /// Decides who is in charge of the locations, as long as this node leads.
-    pub(crate) fn charge_locations(&mut self, now: Nanos) {
-        let desk = &mut self.orders.locations;
-        if desk.masters.leads() && !self.machine.leads() {
-            desk.masters.resign();
+    pub(crate) fn charge_locations(
+        &mut self,
+        now: Nanos,
+        core: CorePort<'_>,
+        hears_leader: bool,
+        events: &mut EventSink,
+    ) {
+        if self.masters.leads() && !core.leads {
+            self.masters.resign();
         }
-        desk.booted |= !self.machine.leads() && self.machine.hears(now);
-        if let Some(text) = desk.hear_edges(now) {
-            self.events.line(1149, &text);
+        self.booted |= !core.leads && hears_leader;
+        if let Some(text) = self.poll_edges(now) {
+            events.line(1149, &text);
         }
-        self.look_at_changes(now);
-        self.keep_places(now);
-        let desk = &mut self.orders.locations;
-        let crew = desk.hear_crew(now);
+        self.look_at_changes(now, core, events);
+        self.keep_places(now, core);
+        let crew = self.poll_supervisor(now);
         for text in crew {
-            self.events.line(1144, &text);
+            events.line(1144, &text);
         }
-        let desk = &mut self.orders.locations;
-        desk.look_at_windows(now);
-        desk.look_at_tasks(now);
-        desk.answer_callers();
-        desk.masters.tick(now);
-        while let Some(output) = desk.masters.poll() {
+        self.look_at_windows(now);
+        self.look_at_tasks(now);
+        self.answer_callers();
+        self.masters.tick(now);
+        while let Some(output) = self.masters.poll() {
             match output {
                 MastersOutput::Log(record) => {
                     // What finds no room is said again.
-                    let _ = self.link.to_locations.try_send(*record);
-                    self.core_waker.wake();
+                    core.propose(&record);
                 }
                 MastersOutput::Drive(place, token) => {
-                    if let Some(text) = token.and_then(|_| desk.lacks_drivers(place)) {
-                        self.events.line(1144, &text);
+                    if let Some(text) = token.and_then(|_| self.lacks_drivers(place)) {
+                        events.line(1144, &text);
                     }
-                    desk.drive(now, place, token);
+                    self.drive(now, place, token);
                 }
-                MastersOutput::Say(link, word) => desk.say(now, link, word),
+                MastersOutput::Say(link, word) => self.say(now, link, word),
                 MastersOutput::Close(link) => {
-                    desk.told.remove(&link);
-                    desk.copied.remove(&link);
-                    desk.tasks.broken(link);
-                    desk.order(DoorOrder::Close(link));
+                    self.told.remove(&link);
+                    self.copied.remove(&link);
+                    self.tasks.broken(link);
+                    self.order(ListenerCommand::Close(link));
                 }
                 MastersOutput::Decided(place, verdict) => {
-                    let id = desk.known.at(place).map(|kept| kept.record.head().id);
+                    let id = self.known.at(place).map(|kept| kept.record.head().id);
                     let text = format!("location {:?}: {verdict}", id.unwrap_or_default());
-                    self.events.line(1143, &text);
+                    events.line(1143, &text);
                 }
                 MastersOutput::AskGuards(place, epoch, silence_ns) => {
-                    desk.ask_guards(place, epoch, silence_ns);
+                    self.ask_guards(place, epoch, silence_ns);
                 }
             }
         }
         // Behind who is in charge, which is in a hurry. What finds no room is ordered again.
-        if let Some(record) = desk.look_at_ledgers(now, wall_time()) {
-            let _ = self.link.to_locations.try_send(record);
-            self.core_waker.wake();
-        }
-    }
-
-    /// Writes down that somebody else has a location.
-    pub(crate) fn tell_charge(&mut self, before: &Kept, now: &Kept) {
-        let has = |kept: &Kept| (kept.assigned.record.owner, kept.assigned.record.alone);
-        if now.record.kind() != Some(RecordKind::Location) || !now.is_there() {
-            return;
-        }
-        if before.is_there() && has(before) != has(now) {
-            self.events.line(1147, &charge_text(now));
-        }
-        let incidents = now.assigned.record.incidents.get();
-        if before.is_there() && incidents > before.assigned.record.incidents.get() {
-            let id = now.record.head().id;
-            let text = format!(
-                "location {id:?}: the edge and the cluster were both active ({incidents} \
-                 open incidents); see `quorate location incidents`"
-            );
-            self.events.line(1148, &text);
+        if let Some(record) = self.look_at_ledgers(now, wall_time()) {
+            core.propose(&record);
         }
     }
 }
@@ -335,4 +311,24 @@ pub(crate) fn wish_of(word: &str) -> Option<Wish> {
         "ack" => Wish::Seen,
         _ => return None,
     })
+}
+
+/// Emits events for a change of owner and for new incidents.
+pub(super) fn report_ownership(before: &Kept, now: &Kept, events: &mut EventSink) {
+    let has = |kept: &Kept| (kept.assigned.record.owner, kept.assigned.record.alone);
+    if now.record.kind() != Some(RecordKind::Location) || !now.is_there() {
+        return;
+    }
+    if before.is_there() && has(before) != has(now) {
+        events.line(1147, &charge_text(now));
+    }
+    let incidents = now.assigned.record.incidents.get();
+    if before.is_there() && incidents > before.assigned.record.incidents.get() {
+        let id = now.record.head().id;
+        let text = format!(
+            "location {id:?}: the edge and the cluster were both active ({incidents} \
+                 open incidents); see `quorate location incidents`"
+        );
+        events.line(1148, &text);
+    }
 }

@@ -6,19 +6,18 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::LocationDesk;
-use super::call_router::Caller;
+use crate::edge::CallId;
 use crate::edge::{
     Act, Calls, Charge, End, Life, LinkId, Response, Served, Task, TaskEnd, Told, is_task_text,
 };
 use crate::frame::locations::{RecordId, RecordKind, is_id};
-use crate::runtime::edge::agent::calls::response;
 use crate::runtime::edge::api::requests::ClientEnd;
-use crate::runtime::edge::net::listener::DoorOrder;
-use crate::runtime::edge::supervisor::{CANCELLED, CrewOrder, Want};
+use crate::runtime::edge::net::listener::ListenerCommand;
+use crate::runtime::edge::supervisor::TASKS_MAX;
+use crate::runtime::edge::supervisor::response;
+use crate::runtime::edge::supervisor::{CANCELLED, DesiredState, SupervisorCommand};
 use crate::types::Nanos;
 
-/// Tasks that are known, at most; those that have ended too, for a while.
-pub(crate) const TASKS_MAX: usize = 8192;
 /// How long it is known what came of one, ns; and of one that only tells something: whoever listens asks again and again.
 const KEPT_NS: u64 = 60 * Nanos::SECOND;
 const TOLD_NS: u64 = 5 * Nanos::SECOND;
@@ -31,7 +30,7 @@ const WITHIN_MS: core::ops::RangeInclusive<u64> = 1..=3_600_000;
 #[derive(Debug, Default)]
 pub(crate) struct Tasks {
     /// By the number that whoever asked has drawn.
-    asked: BTreeMap<u64, Asked>,
+    asked: BTreeMap<u64, TrackedTask>,
     /// What edges are asked, and what this is called there.
     calls: BTreeMap<RecordId, (Calls<Task>, BTreeMap<u64, u64>)>,
     pub(crate) links: BTreeMap<LinkId, RecordId>,
@@ -45,7 +44,7 @@ pub(crate) struct Tasks {
 }
 
 #[derive(Debug)]
-struct Asked {
+struct TrackedTask {
     /// It is known what came of it.
     end: Option<Value>,
     /// Until then it is to be done; or that is known.
@@ -140,8 +139,9 @@ impl Tasks {
                 ends.extend(numbers.remove(&id).map(|number| (number, end)));
             }
         }
-        let late =
-            |asked: &Asked| asked.here.is_some() && asked.end.is_none() && until >= asked.until;
+        let late = |asked: &TrackedTask| {
+            asked.here.is_some() && asked.end.is_none() && until >= asked.until
+        };
         let late = self.asked.iter().filter(|(_, asked)| late(asked));
         ends.extend(late.map(|(number, _)| (*number, End::Unknown)));
         for (number, end) in ends {
@@ -242,7 +242,7 @@ impl LocationDesk {
         let asked = self.tasks.asked.get(&number).filter(|asked| asked.target == recall.target);
         let asked = asked.ok_or("unknown task ID on this node")?;
         if let (Some(_), Some(crew)) = (asked.here, &self.crew) {
-            crew.order(CrewOrder::Cancel { number });
+            crew.order(SupervisorCommand::Cancel { number });
         }
         let unsent = self.tasks.calls.values_mut().find_map(|(calls, numbers)| {
             let (&id, _) = numbers.iter().find(|(_, of)| **of == number)?;
@@ -275,26 +275,31 @@ impl LocationDesk {
         }
         let (target, sight) = (task.target, self.masters.sight(now, &location));
         if sight.is_some_and(|sight| sight.loads && !sight.linked) {
-            return Err("the cluster has just started and is waiting for the edge; retry shortly".into());
+            return Err(
+                "the cluster has just started and is waiting for the edge; retry shortly".into()
+            );
         }
         let until = now.plus(within_ms * Nanos::MILLISECOND);
         let kept_ns = if task.act.only_tells() { TOLD_NS } else { KEPT_NS };
-        let drives = |want: &&Want| want.location == location.as_str() && want.token.is_some();
+        let drives =
+            |want: &&DesiredState| want.location == location.as_str() && want.token.is_some();
         let here = self.driven.1.values().find(drives);
         let here = here.and_then(|want| Some((want.place, want.token.as_deref()?.parse().ok()?)));
         if let (Some((place, _)), Some(crew)) = (here, &self.crew) {
-            crew.order(CrewOrder::task(place, number, &task));
+            crew.order(SupervisorCommand::task(place, number, &task));
             if !task.act.only_tells() {
                 self.ledger(location).count();
             }
         } else {
             let (calls, numbers) = self.tasks.calls.entry(location).or_default();
-            let asked = calls.ask(task, until).ok_or("too many open tasks at this location; retry later")?;
+            let asked = calls
+                .ask(task, until)
+                .ok_or("too many open tasks at this location; retry later")?;
             numbers.insert(asked, number);
         }
         let age_ms = sight.map_or(0, |sight| sight.silent_ns / Nanos::MILLISECOND);
         let here = here.map(|(_, token)| Charge { token, age_ms });
-        self.tasks.asked.insert(number, Asked { end: None, until, here, target, kept_ns });
+        self.tasks.asked.insert(number, TrackedTask { end: None, until, here, target, kept_ns });
         Ok(())
     }
 
@@ -314,7 +319,7 @@ impl LocationDesk {
         for (link, location) in links {
             let Some((calls, _)) = self.tasks.calls.get_mut(&location) else { continue };
             while let Some(request) = calls.send() {
-                let order = DoorOrder::Task(link, leadership, Box::new(request));
+                let order = ListenerCommand::Task(link, leadership, Box::new(request));
                 if !self.door.as_ref().is_some_and(|door| door.order(order)) {
                     // It comes again, and is asked again.
                     self.tasks.broken(link);
@@ -324,4 +329,15 @@ impl LocationDesk {
             }
         }
     }
+}
+
+/// Who called.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Caller {
+    /// A module on this node; what runs it knows the call by this number.
+    Here(u64),
+    /// One at the edge of this location, or a client there.
+    Edge(RecordId, CallId),
+    /// A client on that connection, which calls it so.
+    Client(LinkId, CallId),
 }

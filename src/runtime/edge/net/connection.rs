@@ -7,7 +7,7 @@ use std::os::fd::{AsFd, AsRawFd, RawFd};
 use crate::edge::{EDGE_FRAME_BYTES_MAX, EdgeFrame};
 use crate::frame::locations::RecordId;
 use crate::limits::LOCATION_RECORDS_MAX;
-use crate::runtime::node::catch_up::transport::TlsStream;
+use crate::runtime::security::tls::TlsStream;
 
 /// Bytes that wait to go out, at most: all records that a location can have, and more than what is said meanwhile.
 const WAITING_BYTES_MAX: usize = (LOCATION_RECORDS_MAX + 64) * EDGE_FRAME_BYTES_MAX;
@@ -15,13 +15,13 @@ const WAITING_BYTES_MAX: usize = (LOCATION_RECORDS_MAX + 64) * EDGE_FRAME_BYTES_
 const LABEL: &[u8] = b"EXPORTER-quorate-edge";
 
 /// One end.
-pub(crate) struct EdgeLine {
+pub(crate) struct EdgeConnection {
     stream: TlsStream,
     input: Vec<u8>,
     output: Vec<u8>,
 }
 
-impl EdgeLine {
+impl EdgeConnection {
     pub(crate) const fn new(stream: TlsStream) -> Self {
         Self { stream, input: Vec::new(), output: Vec::new() }
     }

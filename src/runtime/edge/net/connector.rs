@@ -8,14 +8,15 @@ use mio::unix::SourceFd;
 use mio::{Interest, Poll, Token};
 use rustls::ClientConnection;
 
-use super::connection::EdgeLine;
+use super::connection::EdgeConnection;
 use crate::edge::{EdgeFrame, Life, Turned};
-use crate::runtime::node::catch_up::transport::{TlsStream, dial};
+use crate::runtime::environment::lane::dial;
 use crate::runtime::security::certificates::Trust;
+use crate::runtime::security::tls::TlsStream;
 use crate::types::NodeId;
 
 /// What has come of one so far.
-pub(crate) enum Greeted {
+pub(crate) enum Handshake {
     /// Nothing.
     Waits,
     /// It is let in, by who is in that life.
@@ -34,7 +35,7 @@ pub(crate) enum Greeted {
 pub(crate) struct Attempt {
     /// At which node; its number is that of the connection in the poll too.
     pub(crate) node: NodeId,
-    pub(crate) line: EdgeLine,
+    pub(crate) line: EdgeConnection,
     greeted: bool,
 }
 
@@ -45,7 +46,7 @@ impl Attempt {
         (node, to): (NodeId, SocketAddr),
         tls: ClientConnection,
     ) -> Option<Self> {
-        let line = EdgeLine::new(TlsStream::new(dial(to, None).ok()?, tls.into(), None));
+        let line = EdgeConnection::new(TlsStream::new(dial(to, None).ok()?, tls.into(), None));
         let interest = Interest::READABLE | Interest::WRITABLE;
         let (descriptor, token) = (line.descriptor(), Token(usize::from(node.0)));
         poll.registry().register(&mut SourceFd(&descriptor), token, interest).ok()?;
@@ -64,18 +65,18 @@ impl Attempt {
     /// Goes on with it. `greeting` says who dials, once the connection has keys.
     pub(crate) fn step(
         &mut self,
-        greeting: impl FnOnce(&EdgeLine) -> Option<EdgeFrame>,
-    ) -> Greeted {
+        greeting: impl FnOnce(&EdgeConnection) -> Option<EdgeFrame>,
+    ) -> Handshake {
         self.try_step(greeting).unwrap_or_else(|error| match error.kind() {
-            io::ErrorKind::InvalidData => Greeted::Doubtful(error.to_string()),
-            _ => Greeted::Gone,
+            io::ErrorKind::InvalidData => Handshake::Doubtful(error.to_string()),
+            _ => Handshake::Gone,
         })
     }
 
     fn try_step(
         &mut self,
-        greeting: impl FnOnce(&EdgeLine) -> Option<EdgeFrame>,
-    ) -> io::Result<Greeted> {
+        greeting: impl FnOnce(&EdgeConnection) -> Option<EdgeFrame>,
+    ) -> io::Result<Handshake> {
         let heard = self.line.flush().and_then(|()| self.line.hear())?;
         if !self.greeted
             && let Some(greeting) = greeting(&self.line)
@@ -84,11 +85,11 @@ impl Attempt {
             self.line.say(&greeting)?;
         }
         Ok(match heard {
-            None => Greeted::Waits,
-            Some(EdgeFrame::Welcome(life)) => Greeted::In(life),
-            Some(EdgeFrame::Turned(Turned::Elsewhere)) => Greeted::Elsewhere,
-            Some(EdgeFrame::Turned(Turned::Refused)) => Greeted::Refused,
-            Some(_) => Greeted::Gone,
+            None => Handshake::Waits,
+            Some(EdgeFrame::Welcome(life)) => Handshake::In(life),
+            Some(EdgeFrame::Turned(Turned::Elsewhere)) => Handshake::Elsewhere,
+            Some(EdgeFrame::Turned(Turned::Refused)) => Handshake::Refused,
+            Some(_) => Handshake::Gone,
         })
     }
 }

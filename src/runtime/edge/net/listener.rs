@@ -16,10 +16,10 @@ use mio::net::TcpListener as Listener;
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token, Waker};
 use rustls::{ServerConfig, ServerConnection};
-use serde_json::{Value, json};
 
-use super::connection::EdgeLine;
-use super::secret::Signed;
+use super::connection::EdgeConnection;
+use super::secret::SignaturePurpose;
+use crate::edge::CallId;
 use crate::edge::{
     Ask, Change, EdgeFrame, EdgeFrameError, Hail, Knock, Life, LinkId, LogPiece, LogWant,
     ModuleCall, Pointed, Pointer, Request, Response, SILENCE_NS, Task, Told, Turned, Word,
@@ -27,8 +27,9 @@ use crate::edge::{
 use crate::frame::locations::{LedgerRecord, Record, RecordId};
 use crate::io::clock::HostClock;
 use crate::link::Wake;
-use crate::runtime::edge::leader::ledger::ledger_in;
-use crate::runtime::node::catch_up::transport::TlsStream;
+use crate::runtime::edge::api::fields::ledger_in;
+use crate::runtime::edge::api::views::Rejections;
+use crate::runtime::security::tls::TlsStream;
 use crate::types::{Nanos, Position};
 
 const LISTENER: Token = Token(0);
@@ -38,7 +39,7 @@ const FIRST_LINK: u64 = 2;
 /// Longest sleep: the end of the node is looked for as often, ns.
 const SLEEP_NS: u64 = 100 * Nanos::MILLISECOND;
 /// Who has not proven yet that it is an edge, at most: whoever comes then is turned away.
-const STRANGERS_MAX: usize = 64;
+const UNAUTHENTICATED_MAX: usize = 64;
 /// Clients at once: whoever comes then is turned away.
 const CLIENTS_MAX: usize = 256;
 /// A client that waits for something says each second that it lives. One that says nothing for so long is forgotten, ns.
@@ -49,11 +50,12 @@ const COPIED_NS: u64 = Nanos::SECOND;
 const QUEUE: usize = 4096;
 
 /// Why a peer was rejected, for the log.
-pub(crate) const DOUBT: &str = "invalid proof, unknown location, or expired or revoked client";
+pub(crate) const REJECTION_REASON: &str =
+    "invalid proof, unknown location, or expired or revoked client";
 
 /// To the control thread.
 #[derive(Clone, Debug)]
-pub(crate) enum DoorNews {
+pub(crate) enum ListenerEvent {
     /// Somebody says to be the edge of this location, or its client of that name.
     Knocks(LinkId, RecordId, Option<RecordId>),
     /// It is, in this life.
@@ -69,7 +71,7 @@ pub(crate) enum DoorNews {
     /// It serves clients there.
     Served(LinkId, String),
     /// A client wants something.
-    Ask(LinkId, Box<Asked>),
+    Ask(LinkId, Box<ClientRequest>),
     /// A client of this location wants a module to be otherwise; none: the edge on this link says so.
     Change(LinkId, Option<RecordId>, Box<Change>),
     /// Its copy of the group's log ends there, and that log then ended there.
@@ -82,7 +84,7 @@ pub(crate) enum DoorNews {
 
 /// What a client wants.
 #[derive(Clone, Debug)]
-pub(crate) struct Asked {
+pub(crate) struct ClientRequest {
     /// It is one of this location.
     pub(crate) location: RecordId,
     /// It is called so.
@@ -92,7 +94,7 @@ pub(crate) struct Asked {
 
 /// From the control thread.
 #[derive(Clone, Debug)]
-pub(crate) enum DoorOrder {
+pub(crate) enum ListenerCommand {
     /// Who knocks is let in, in this leadership, if it has signed with the secret behind one of these keys; there are none where
     /// there is no such location.
     Judge(LinkId, Vec<[u8; 32]>, Life),
@@ -130,11 +132,11 @@ pub(crate) struct Refusals {
 }
 
 impl Refusals {
-    pub(crate) fn json(&self) -> Value {
+    pub(crate) fn counts(&self) -> Rejections {
         let [unproven, garbage, silent, crowded] =
             [&self.unproven, &self.garbage, &self.silent, &self.crowded]
                 .map(|count| count.load(Ordering::Relaxed));
-        json!({"unproven": unproven, "garbage": garbage, "silent": silent, "crowded": crowded})
+        Rejections { unproven, garbage, silent, crowded }
     }
 }
 
@@ -144,29 +146,29 @@ fn count(refusals: &AtomicU64) {
 
 /// The control thread's side.
 #[derive(Debug)]
-pub(crate) struct DoorLink {
-    pub(crate) news: Receiver<DoorNews>,
-    pub(crate) orders: DoorOrders,
+pub(crate) struct ListenerHandle {
+    pub(crate) news: Receiver<ListenerEvent>,
+    pub(crate) orders: ListenerSender,
     pub(crate) refusals: Arc<Refusals>,
 }
 
-impl DoorLink {
-    /// As [`DoorOrders::order`].
-    pub(crate) fn order(&self, order: DoorOrder) -> bool {
+impl ListenerHandle {
+    /// As [`ListenerSender::order`].
+    pub(crate) fn order(&self, order: ListenerCommand) -> bool {
         self.orders.order(order)
     }
 }
 
 /// Takes orders from any thread.
 #[derive(Clone, Debug)]
-pub(crate) struct DoorOrders {
-    orders: Sender<DoorOrder>,
+pub(crate) struct ListenerSender {
+    orders: Sender<ListenerCommand>,
     waker: Arc<Waker>,
 }
 
-impl DoorOrders {
+impl ListenerSender {
     /// False: it has no room, and whom it was for is lost.
-    pub(crate) fn order(&self, order: DoorOrder) -> bool {
+    pub(crate) fn order(&self, order: ListenerCommand) -> bool {
         let taken = self.orders.try_send(order).is_ok();
         // The only error is a full eventfd counter: then it is awake already.
         let _ = self.waker.wake();
@@ -176,9 +178,9 @@ impl DoorOrders {
 
 enum State {
     /// Since then nobody knows who it is.
-    Stranger(Nanos),
+    Unidentified(Nanos),
     /// It has said who it is, and signed that.
-    Knocked(Nanos, Visitor, [u8; 32]),
+    Identified(Nanos, PeerHello, [u8; 32]),
     /// It is the edge of a location; when it was told last how far its copy of the log is.
     Edge(Nanos),
     /// It is this client, and was heard last then.
@@ -187,12 +189,12 @@ enum State {
 
 /// Who somebody says to be.
 #[derive(Clone, Debug)]
-enum Visitor {
+enum PeerHello {
     Edge(Knock),
     Client(Box<Hail>),
 }
 
-impl Visitor {
+impl PeerHello {
     const fn location(&self) -> RecordId {
         match self {
             Self::Edge(knock) => knock.location,
@@ -211,26 +213,26 @@ impl Visitor {
     /// Whether it has proven that, to who knows the key of the location.
     fn is_proven(&self, key: &[u8; 32], challenge: &[u8; 32]) -> bool {
         match self {
-            Self::Edge(knock) => Signed::Edge.is_by(key, challenge, &knock.proof),
+            Self::Edge(knock) => SignaturePurpose::Edge.is_by(key, challenge, &knock.proof),
             Self::Client(hail) => {
                 let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
                 hail.until_s > now.as_secs()
-                    && Signed::Voucher.is_by(key, &hail.vouched(), &hail.voucher)
-                    && Signed::Client.is_by(&hail.key, challenge, &hail.proof)
+                    && SignaturePurpose::Voucher.is_by(key, &hail.vouched(), &hail.voucher)
+                    && SignaturePurpose::Client.is_by(&hail.key, challenge, &hail.proof)
             }
         }
     }
 }
 
-struct Caller {
-    line: EdgeLine,
+struct Peer {
+    line: EdgeConnection,
     from: IpAddr,
     state: State,
     /// To which location it was let in, by which key.
     proven: Option<(RecordId, [u8; 32])>,
 }
 
-impl Caller {
+impl Peer {
     /// Takes what it says. An error: it may not say that.
     fn hear(
         &mut self,
@@ -238,18 +240,21 @@ impl Caller {
         link: LinkId,
         frame: EdgeFrame,
         log: Option<&LogWants>,
-    ) -> Result<Option<DoorNews>, EdgeFrameError> {
+    ) -> Result<Option<ListenerEvent>, EdgeFrameError> {
         let news = match (frame, &mut self.state) {
-            (EdgeFrame::Word(word), State::Edge(_)) => DoorNews::Word(link, word),
-            (EdgeFrame::Answer(answer), State::Edge(_)) => DoorNews::Answer(link, answer),
-            (EdgeFrame::Call(call), State::Edge(_)) => DoorNews::Call(link, call),
+            (EdgeFrame::Word(word), State::Edge(_)) => ListenerEvent::Word(link, word),
+            (EdgeFrame::Answer(answer), State::Edge(_)) => ListenerEvent::Answer(link, answer),
+            (EdgeFrame::Call(call), State::Edge(_)) => ListenerEvent::Call(link, call),
             (EdgeFrame::Pointer(Pointer { why: Pointed::Served, place, .. }), State::Edge(_)) => {
-                DoorNews::Served(link, place)
+                ListenerEvent::Served(link, place)
             }
-            (EdgeFrame::Change(change), State::Edge(_)) => DoorNews::Change(link, None, change),
-            (EdgeFrame::Record(record), State::Edge(_)) => {
-                DoorNews::Ledger(link, Box::new(*ledger_in(&record).ok_or(EdgeFrameError("kind"))?))
+            (EdgeFrame::Change(change), State::Edge(_)) => {
+                ListenerEvent::Change(link, None, change)
             }
+            (EdgeFrame::Record(record), State::Edge(_)) => ListenerEvent::Ledger(
+                link,
+                Box::new(*ledger_in(&record).ok_or(EdgeFrameError("kind"))?),
+            ),
             (EdgeFrame::Want(want), State::Edge(_)) => {
                 if let Some(log) = log {
                     let _ = log.try_send((link, want)); // what finds no room is asked again
@@ -263,7 +268,7 @@ impl Caller {
             (EdgeFrame::Ask(ask), State::Client(heard, hail)) => {
                 *heard = now;
                 let Hail { location, name, .. } = **hail;
-                DoorNews::Ask(link, Box::new(Asked { location, name, ask: *ask }))
+                ListenerEvent::Ask(link, Box::new(ClientRequest { location, name, ask: *ask }))
             }
             (EdgeFrame::Change(change), State::Client(heard, hail)) => {
                 *heard = now;
@@ -275,20 +280,20 @@ impl Caller {
                     return Ok(None);
                 }
                 let change = Change { by: hail.name, ..*change };
-                DoorNews::Change(link, Some(hail.location), Box::new(change))
+                ListenerEvent::Change(link, Some(hail.location), Box::new(change))
             }
-            (frame, State::Stranger(since)) => {
+            (frame, State::Unidentified(since)) => {
                 let since = *since;
                 let (visitor, life) = match frame {
-                    EdgeFrame::Knock(knock) => (Visitor::Edge(knock), knock.life),
-                    EdgeFrame::Hail(hail) => (Visitor::Client(hail.clone()), hail.until_s),
+                    EdgeFrame::Knock(knock) => (PeerHello::Edge(knock), knock.life),
+                    EdgeFrame::Hail(hail) => (PeerHello::Client(hail.clone()), hail.until_s),
                     _ => return Err(EdgeFrameError("kind")),
                 };
                 let (location, client) = (visitor.location(), visitor.client());
                 let challenge = self.line.challenge(&location, life);
                 let challenge = challenge.ok_or(EdgeFrameError("kind"))?;
-                self.state = State::Knocked(since, visitor, challenge);
-                DoorNews::Knocks(link, location, client)
+                self.state = State::Identified(since, visitor, challenge);
+                ListenerEvent::Knocks(link, location, client)
             }
             _ => return Err(EdgeFrameError("kind")),
         };
@@ -301,10 +306,10 @@ pub(crate) struct EdgeDoor {
     poll: Poll,
     listener: Listener,
     server: Arc<ServerConfig>,
-    callers: BTreeMap<LinkId, Caller>,
+    callers: BTreeMap<LinkId, Peer>,
     next: u64,
-    orders: Receiver<DoorOrder>,
-    news: Sender<DoorNews>,
+    orders: Receiver<ListenerCommand>,
+    news: Sender<ListenerEvent>,
     control: Arc<dyn Wake>,
     ended: Arc<AtomicBool>,
     refusals: Arc<Refusals>,
@@ -322,7 +327,7 @@ impl EdgeDoor {
         server: Arc<ServerConfig>,
         control: Arc<dyn Wake>,
         ended: Arc<AtomicBool>,
-    ) -> io::Result<(Self, DoorLink)> {
+    ) -> io::Result<(Self, ListenerHandle)> {
         let listener = TcpListener::bind(address)?;
         listener.set_nonblocking(true)?;
         let mut listener = Listener::from_std(listener);
@@ -347,8 +352,8 @@ impl EdgeDoor {
             log,
         };
         let refusals = Arc::clone(&door.refusals);
-        let orders = DoorOrders { orders: to_door, waker: Arc::new(waker) };
-        Ok((door, DoorLink { news: from_door, orders, refusals }))
+        let orders = ListenerSender { orders: to_door, waker: Arc::new(waker) };
+        Ok((door, ListenerHandle { news: from_door, orders, refusals }))
     }
 
     /// Runs until the node ends.
@@ -368,8 +373,8 @@ impl EdgeDoor {
                     Token(number) => self.turn(now, LinkId(number as u64)),
                 }
             }
-            let late = |caller: &Caller| match caller.state {
-                State::Stranger(since) | State::Knocked(since, ..) => {
+            let late = |caller: &Peer| match caller.state {
+                State::Unidentified(since) | State::Identified(since, ..) => {
                     let is_late = now.since(since) >= SILENCE_NS;
                     if is_late {
                         count(&self.refusals.silent);
@@ -388,15 +393,15 @@ impl EdgeDoor {
             // An error: it is gone again, or there are no descriptors; others may come later.
             let Ok((stream, from)) = self.listener.accept() else { return };
             let is_strange =
-                |state: &State| matches!(state, State::Stranger(_) | State::Knocked(..));
+                |state: &State| matches!(state, State::Unidentified(_) | State::Identified(..));
             let strangers = self.callers.values().filter(|caller| is_strange(&caller.state));
-            if strangers.count() >= STRANGERS_MAX {
+            if strangers.count() >= UNAUTHENTICATED_MAX {
                 count(&self.refusals.crowded);
                 continue;
             }
             let tls = ServerConnection::new(Arc::clone(&self.server));
             let (Ok(()), Ok(tls)) = (stream.set_nodelay(true), tls) else { continue };
-            let wire = EdgeLine::new(TlsStream::new(stream.into(), tls.into(), None));
+            let wire = EdgeConnection::new(TlsStream::new(stream.into(), tls.into(), None));
             let link = LinkId(self.next);
             self.next += 1;
             let interest = Interest::READABLE | Interest::WRITABLE;
@@ -404,9 +409,9 @@ impl EdgeDoor {
             let registry = self.poll.registry();
             let token = Token(link.0 as usize);
             if registry.register(&mut SourceFd(&descriptor), token, interest).is_ok() {
-                let state = State::Stranger(now);
+                let state = State::Unidentified(now);
                 self.callers
-                    .insert(link, Caller { line: wire, from: from.ip(), state, proven: None });
+                    .insert(link, Peer { line: wire, from: from.ip(), state, proven: None });
                 self.turn(now, link);
             }
         }
@@ -436,7 +441,7 @@ impl EdgeDoor {
             self.tell(word);
         }
         if ended {
-            self.tell(DoorNews::Broken(link));
+            self.tell(ListenerEvent::Broken(link));
         }
     }
 
@@ -448,26 +453,32 @@ impl EdgeDoor {
         }
     }
 
-    fn obey(&mut self, now: Nanos, order: DoorOrder) {
+    fn obey(&mut self, now: Nanos, order: ListenerCommand) {
         let (link, frames, stays) = match order {
-            DoorOrder::Judge(link, keys, life) => return self.judge(now, link, &keys, life),
-            DoorOrder::Keys(location, keys) => return self.keep_only(location, &keys),
-            DoorOrder::Turn(link) => (link, vec![EdgeFrame::Turned(Turned::Elsewhere)], false),
-            DoorOrder::Say(link, word) => (link, vec![EdgeFrame::Word(word)], true),
-            DoorOrder::Tell(link, records) => {
+            ListenerCommand::Judge(link, keys, life) => return self.judge(now, link, &keys, life),
+            ListenerCommand::Keys(location, keys) => return self.keep_only(location, &keys),
+            ListenerCommand::Turn(link) => {
+                (link, vec![EdgeFrame::Turned(Turned::Elsewhere)], false)
+            }
+            ListenerCommand::Say(link, word) => (link, vec![EdgeFrame::Word(word)], true),
+            ListenerCommand::Tell(link, records) => {
                 let count = EdgeFrame::List(records.len());
                 let records = records.into_iter().map(Box::new).map(EdgeFrame::Record);
                 (link, [count].into_iter().chain(records).collect(), true)
             }
-            DoorOrder::Task(link, asker, task) => (link, vec![EdgeFrame::Task(asker, task)], true),
-            DoorOrder::Answer(link, answer) => (link, vec![EdgeFrame::Answer(answer)], true),
-            DoorOrder::Point(link, pointer) => (link, vec![EdgeFrame::Pointer(pointer)], true),
-            DoorOrder::Log(link, piece) => {
+            ListenerCommand::Task(link, asker, task) => {
+                (link, vec![EdgeFrame::Task(asker, task)], true)
+            }
+            ListenerCommand::Answer(link, answer) => (link, vec![EdgeFrame::Answer(answer)], true),
+            ListenerCommand::Point(link, pointer) => {
+                (link, vec![EdgeFrame::Pointer(pointer)], true)
+            }
+            ListenerCommand::Log(link, piece) => {
                 self.tell_copied(now, link, &piece);
                 (link, vec![EdgeFrame::Log(piece)], true)
             }
-            DoorOrder::Close(link) => (link, vec![], false),
-            DoorOrder::Renew(server) => {
+            ListenerCommand::Close(link) => (link, vec![], false),
+            ListenerCommand::Renew(server) => {
                 self.server = server;
                 return;
             }
@@ -477,19 +488,19 @@ impl EdgeDoor {
         if !said || !stays {
             self.drop_caller(link);
             if !said {
-                self.tell(DoorNews::Broken(link));
+                self.tell(ListenerEvent::Broken(link));
             }
         }
     }
 
     /// Says how far the copy of the log is that an edge has, now and then.
     fn tell_copied(&mut self, now: Nanos, link: LinkId, piece: &LogPiece) {
-        let Some(Caller { state: State::Edge(told), .. }) = self.callers.get_mut(&link) else {
+        let Some(Peer { state: State::Edge(told), .. }) = self.callers.get_mut(&link) else {
             return;
         };
         if !piece.begins && now.since(*told) >= COPIED_NS {
             *told = now;
-            self.tell(DoorNews::Copied(link, [piece.from, piece.end]));
+            self.tell(ListenerEvent::Copied(link, [piece.from, piece.end]));
         }
     }
 
@@ -498,7 +509,7 @@ impl EdgeDoor {
         let void = self.callers.iter().filter(|(_, caller)| caller.proven.is_some_and(is_void));
         for link in void.map(|(link, _)| *link).collect::<Vec<_>>() {
             self.drop_caller(link);
-            self.tell(DoorNews::Broken(link));
+            self.tell(ListenerEvent::Broken(link));
         }
     }
 
@@ -508,28 +519,30 @@ impl EdgeDoor {
             self.callers.values().filter(|caller| matches!(caller.state, State::Client(..)));
         let is_full = clients.count() >= CLIENTS_MAX;
         let Some(caller) = self.callers.get_mut(&link) else { return };
-        let State::Knocked(_, visitor, challenge) = &caller.state else { return };
+        let State::Identified(_, visitor, challenge) = &caller.state else { return };
         let (location, from) = (visitor.location(), caller.from);
         let key = keys.iter().find(|key| visitor.is_proven(key, challenge));
         caller.proven = key.map(|key| (location, *key));
         let proven = key.is_some();
         let (state, news) = match visitor {
-            Visitor::Edge(knock) if proven => {
-                (State::Edge(Nanos(0)), Some(DoorNews::Connected(link, location, knock.life)))
+            PeerHello::Edge(knock) if proven => {
+                (State::Edge(Nanos(0)), Some(ListenerEvent::Connected(link, location, knock.life)))
             }
-            Visitor::Client(hail) if proven && !is_full => (State::Client(now, hail.clone()), None),
-            Visitor::Client(_) if proven => {
+            PeerHello::Client(hail) if proven && !is_full => {
+                (State::Client(now, hail.clone()), None)
+            }
+            PeerHello::Client(_) if proven => {
                 // It comes again, or asks the other side.
                 let _ = caller.line.say(&EdgeFrame::Turned(Turned::Elsewhere));
                 return self.drop_caller(link);
             }
-            Visitor::Edge(_) | Visitor::Client(_) => {
-                let is_edge = matches!(visitor, Visitor::Edge(_));
+            PeerHello::Edge(_) | PeerHello::Client(_) => {
+                let is_edge = matches!(visitor, PeerHello::Edge(_));
                 let as_what = if is_edge { "the edge" } else { "a client" };
                 count(&self.refusals.unproven);
                 // It may not hear why, and is refused all the same.
                 let _ = caller.line.say(&EdgeFrame::Turned(Turned::Refused));
-                self.tell(DoorNews::Refused(from, location, as_what));
+                self.tell(ListenerEvent::Refused(from, location, as_what));
                 return self.drop_caller(link);
             }
         };
@@ -544,11 +557,17 @@ impl EdgeDoor {
     }
 
     /// Waits where control is behind: an edge that is not heard meanwhile is not listened to either.
-    fn tell(&self, news: DoorNews) {
+    fn tell(&self, news: ListenerEvent) {
         if self.news.send(news).is_ok() {
             self.control.wake();
         }
     }
+}
+
+/// To a client that was let in before it was revoked: nothing was done, and its connection ends.
+pub(crate) fn reject_revoked(link: LinkId, id: CallId) -> [ListenerCommand; 2] {
+    let result = Some(Told::untaken("this client was revoked"));
+    [ListenerCommand::Answer(link, Response { id, result }), ListenerCommand::Close(link)]
 }
 
 #[cfg(test)]
@@ -563,12 +582,12 @@ mod tests {
         let hail = |until_s, by: &LocationSecret, challenge: &[u8; 32]| {
             let (location, name, changes) = (id("london"), id("panel"), false);
             let (key, voucher, proof) =
-                (own.public(), [0; 64], own.sign(Signed::Client, challenge));
+                (own.public(), [0; 64], own.sign(SignaturePurpose::Client, challenge));
             let hail = Hail { location, name, until_s, changes, key, voucher, proof };
-            Hail { voucher: by.sign(Signed::Voucher, &hail.vouched()), ..hail }
+            Hail { voucher: by.sign(SignaturePurpose::Voucher, &hail.vouched()), ..hail }
         };
         let key = location.public();
-        let is_let_in = |hail: Hail| Visitor::Client(Box::new(hail)).is_proven(&key, &[7; 32]);
+        let is_let_in = |hail: Hail| PeerHello::Client(Box::new(hail)).is_proven(&key, &[7; 32]);
         let good = hail(u64::MAX, &location, &[7; 32]);
         assert!(is_let_in(good));
         assert!(!is_let_in(hail(1_700_000_000, &location, &[7; 32])), "its time is over");

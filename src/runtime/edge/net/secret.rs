@@ -1,8 +1,8 @@
 //! The Ed25519 secret that authenticates a location's edge. The secret stays in a file on the edge;
 //! the log stores only the public key.
 
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read, Write};
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
@@ -27,7 +27,7 @@ pub fn draw_location_secret(path: &Path) -> io::Result<String> {
 
 /// What a signature is good for, and nothing else: this stands before what is signed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Signed {
+pub(crate) enum SignaturePurpose {
     /// The edge of a location is at the other end of this connection.
     Edge,
     /// One of its clients is.
@@ -36,7 +36,7 @@ pub(crate) enum Signed {
     Voucher,
 }
 
-impl Signed {
+impl SignaturePurpose {
     fn with(self, text: &[u8]) -> Vec<u8> {
         let purpose: &[u8] = match self {
             Self::Edge => b"quorate edge 1 ",
@@ -73,9 +73,7 @@ impl LocationSecret {
 
     /// A new one.
     pub(crate) fn draw() -> io::Result<Self> {
-        let mut seed = [0; 32];
-        File::open("/dev/urandom")?.read_exact(&mut seed)?;
-        Self::new(seed).ok_or_else(|| io::Error::other("invalid Ed25519 seed"))
+        Self::new(random_bytes()?).ok_or_else(|| io::Error::other("invalid Ed25519 seed"))
     }
 
     pub(crate) const fn seed(&self) -> &[u8; 32] {
@@ -89,7 +87,7 @@ impl LocationSecret {
         key
     }
 
-    pub(crate) fn sign(&self, what: Signed, text: &[u8]) -> [u8; 64] {
+    pub(crate) fn sign(&self, what: SignaturePurpose, text: &[u8]) -> [u8; 64] {
         let mut signature = [0; 64];
         signature.copy_from_slice(self.pair.sign(&what.with(text)).as_ref());
         signature
@@ -114,6 +112,18 @@ pub(crate) fn digits(bytes: &[u8]) -> String {
     bytes.iter().fold(String::new(), |text, byte| text + &format!("{byte:02x}"))
 }
 
+/// Random bytes from the operating system.
+pub(crate) fn random_bytes<const N: usize>() -> io::Result<[u8; N]> {
+    let mut bytes = [0; N];
+    getrandom::getrandom(&mut bytes).map_err(|error| io::Error::other(error.to_string()))?;
+    Ok(bytes)
+}
+
+/// A random non-zero ID for a command or task.
+pub(crate) fn random_id() -> u64 {
+    u64::from_ne_bytes(random_bytes().expect("the operating system provides random numbers")) | 1
+}
+
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::PermissionsExt;
@@ -132,11 +142,17 @@ mod tests {
         assert_ne!(secret.trim(), verifier);
         let key = bytes(&verifier).expect("a key");
         let read = LocationSecret::read(&path).expect("a secret");
-        let proof = read.sign(Signed::Edge, &[1; 32]);
-        assert!(Signed::Edge.is_by(&key, &[1; 32], &proof));
-        assert!(!Signed::Edge.is_by(&key, &[2; 32], &proof), "e29: of another connection");
-        assert!(!Signed::Voucher.is_by(&key, &[1; 32], &proof), "for something else");
-        assert!(!Signed::Edge.is_by(&[0; 32], &[1; 32], &proof), "a location without a secret");
+        let proof = read.sign(SignaturePurpose::Edge, &[1; 32]);
+        assert!(SignaturePurpose::Edge.is_by(&key, &[1; 32], &proof));
+        assert!(
+            !SignaturePurpose::Edge.is_by(&key, &[2; 32], &proof),
+            "e29: of another connection"
+        );
+        assert!(!SignaturePurpose::Voucher.is_by(&key, &[1; 32], &proof), "for something else");
+        assert!(
+            !SignaturePurpose::Edge.is_by(&[0; 32], &[1; 32], &proof),
+            "a location without a secret"
+        );
         let again = draw_location_secret(&path).expect_err("a secret is never replaced");
         assert_eq!(again.kind(), io::ErrorKind::AlreadyExists);
         assert_eq!(fs::read_to_string(&path).expect("it is there"), secret);

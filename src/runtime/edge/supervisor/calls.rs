@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use super::location::{Place, Process};
-use super::message::{Answer, CallOrder, CrewNews};
-use super::module::{Asker, Running};
-use super::process::CrewProcess;
-use super::requests::Wanted;
+use super::location::{LocationState, Process};
+use super::message::{Answer, CallRequest, SupervisorEvent};
+use super::module::{Requester, Running};
+use super::process::Supervisor;
+use super::requests::ModuleRequest;
 use crate::edge::{Act, CALLS_MAX, ModuleCall};
 use crate::frame::locations::RecordId;
 use crate::types::Nanos;
@@ -31,7 +31,7 @@ pub(super) struct OpenCalls {
     open: BTreeMap<u64, (Caller, Nanos)>,
 }
 
-impl CrewProcess {
+impl Supervisor {
     /// Takes what modules want of others, and ends what takes too long.
     pub(super) fn take_calls(&mut self, now: Nanos) {
         for (caller, call) in std::mem::take(&mut self.common.calls) {
@@ -48,10 +48,10 @@ impl CrewProcess {
             };
             let until = now.plus(within * Nanos::MILLISECOND + grace_ns);
             self.calls.open.insert(number, (caller, until));
-            self.common.answers.extend(answer.map(|answer| (Asker::Call(number), answer)));
+            self.common.answers.extend(answer.map(|answer| (Requester::Call(number), answer)));
         }
         let late = self.calls.open.iter().filter(|(_, (_, until))| now >= *until);
-        let late = late.map(|(number, _)| (Asker::Call(*number), Answer::Unknown));
+        let late = late.map(|(number, _)| (Requester::Call(*number), Answer::Unknown));
         self.common.answers.extend(late);
     }
 
@@ -66,13 +66,14 @@ impl CrewProcess {
         let found =
             self.places.iter_mut().find_map(|(at, place)| Some((*at, place.find(call)?, place)));
         let Some((at, target, place)) = found else {
-            self.common.tell(&CrewNews::Call { number, call: CallOrder::new(call) });
+            self.common.tell(&SupervisorEvent::Call { number, call: CallRequest::new(call) });
             return (None, GRACE_NS);
         };
         // Another location is another one's, also where the same host runs both.
         let act = if at == from { Act::Exec } else { Act::Call };
-        let (asker, target, method) = (Asker::Call(number), target.as_str(), call.method.as_str());
-        let wanted = Wanted { asker, act, target, method, text: &call.text };
+        let (asker, target, method) =
+            (Requester::Call(number), target.as_str(), call.method.as_str());
+        let wanted = ModuleRequest { asker, act, target, method, text: &call.text };
         (place.request(now, &wanted, &self.common), 0)
     }
 
@@ -87,7 +88,7 @@ impl CrewProcess {
     }
 }
 
-impl Place {
+impl LocationState {
     /// The module that is called so, if it is to run here.
     fn find(&self, call: &ModuleCall) -> Option<RecordId> {
         self.token.and_then(|_| self.want.find(call))

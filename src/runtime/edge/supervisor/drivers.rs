@@ -22,7 +22,7 @@ const OTHERS_WRITE: u32 = 0o022;
 /// A task that this program gives to modules.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Known {
+pub(super) enum Capability {
     /// Its name, index or address has changed.
     Update,
     /// What it only keeps to be quick is to be forgotten.
@@ -62,7 +62,7 @@ pub(super) struct Driver {
     pub(super) tasks: bool,
     /// Which of these tasks it knows; for one that it does not know it is started again, or left alone.
     #[serde(default)]
-    knows: Vec<Known>,
+    knows: Vec<Capability>,
     /// The folder whose files may be replaced from afar.
     #[serde(default)]
     pub(super) files: Option<PathBuf>,
@@ -90,7 +90,7 @@ impl Driver {
         })
     }
 
-    pub(super) fn knows(&self, task: Known) -> bool {
+    pub(super) fn knows(&self, task: Capability) -> bool {
         self.tasks && self.knows.contains(&task)
     }
 
@@ -109,7 +109,11 @@ impl Driver {
         }
         let times = [self.check_every_s, self.stop_within_s];
         let late = times.iter().find(|time| !SECONDS.contains(time))?;
-        Some(format!("`check_every_s` and `stop_within_s` must be {} to {}, not {late}", SECONDS.start(), SECONDS.end()))
+        Some(format!(
+            "`check_every_s` and `stop_within_s` must be {} to {}, not {late}",
+            SECONDS.start(),
+            SECONDS.end()
+        ))
     }
 }
 

@@ -51,7 +51,9 @@ pub(super) fn replace_files(folder: &Path, list: &str) -> Result<(), String> {
     let words: Vec<_> = list.split(' ').collect();
     let mut files = Vec::new();
     for file in words.chunks(3) {
-        let [name, length, sum] = file else { return Err("expected NAME LENGTH CHECKSUM for each file".into()) };
+        let [name, length, sum] = file else {
+            return Err("expected NAME LENGTH CHECKSUM for each file".into());
+        };
         let path = coming(folder, name)?;
         let bytes = fs::read(&path).map_err(|error| format!("{name}: {error}"))?;
         let found = (bytes.len().to_string(), format!("{:08x}", crc32c(0, &bytes)));

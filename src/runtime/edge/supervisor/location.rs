@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::process::ExitStatus;
 
 use super::calls::Caller;
-use super::drivers::{Driver, Known};
-use super::message::{Answer, CrewNews, ModuleOrder, Want};
-use super::module::{Asker, Running, Surroundings, Word, prepared};
-use super::output_buffer::Said;
-use super::process::{Common, remove_token};
+use super::drivers::{Capability, Driver};
+use super::message::{Answer, DesiredState, ModuleSpec, SupervisorEvent};
+use super::module::{ModuleEnvironment, ProtocolLine, Requester, Running, prepared};
+use super::output_buffer::OutputBuffer;
+use super::process::{SharedState, remove_token};
 use super::requests::UPDATE_NS;
 use crate::edge::{Crew, CrewOutput, GuardQuestion, Job, Token};
 use crate::frame::locations::{RecordId, is_id};
@@ -27,8 +27,8 @@ const CLEAN_MAX: u8 = 2;
 
 /// One location.
 #[derive(Default)]
-pub(super) struct Place {
-    pub(super) want: Want,
+pub(super) struct LocationState {
+    pub(super) want: DesiredState,
     pub(super) token: Option<Token>,
     pub(super) crew: Crew,
     pub(super) modules: BTreeMap<RecordId, Module>,
@@ -47,7 +47,7 @@ pub(super) struct Place {
 }
 
 pub(super) struct Module {
-    pub(super) order: ModuleOrder,
+    pub(super) order: ModuleSpec,
     /// Another number: it is to start again.
     pub(super) revision: u64,
     /// The one of the process that was started last, how many there were, and since when there is one or none.
@@ -61,9 +61,9 @@ pub(super) struct Module {
     pub(super) says: String,
     is_news: bool,
     status_at: Nanos,
-    pub(super) said: Said,
+    pub(super) said: OutputBuffer,
     /// Who waits until it has started again.
-    pub(super) reloads: Vec<Asker>,
+    pub(super) reloads: Vec<Requester>,
     /// Until then it says that it goes by its new data.
     pub(super) update_by: Option<Nanos>,
 }
@@ -76,7 +76,7 @@ pub(super) enum Process {
 }
 
 impl Module {
-    fn new(now: Nanos, order: ModuleOrder) -> Self {
+    fn new(now: Nanos, order: ModuleSpec) -> Self {
         Self {
             order,
             revision: 0,
@@ -88,17 +88,17 @@ impl Module {
             says: String::new(),
             is_news: false,
             status_at: now,
-            said: Said::default(),
+            said: OutputBuffer::default(),
             reloads: Vec::new(),
             update_by: None,
         }
     }
 
     /// The log says something else of it now. True: it is to start again.
-    fn change(&mut self, now: Nanos, (place, id): (usize, RecordId), order: &ModuleOrder) -> bool {
-        let is_told = self.order.differs_in_data(order) && self.knows(Known::Update);
+    fn change(&mut self, now: Nanos, (place, id): (usize, RecordId), order: &ModuleSpec) -> bool {
+        let is_told = self.order.differs_in_data(order) && self.knows(Capability::Update);
         self.order = order.clone();
-        if is_told && self.update(Asker::Place(place, id)).is_ok() {
+        if is_told && self.update(Requester::Place(place, id)).is_ok() {
             self.update_by = Some(now.plus(UPDATE_NS));
             return false;
         }
@@ -107,9 +107,9 @@ impl Module {
     }
 }
 
-impl Place {
+impl LocationState {
     /// This is to be so.
-    pub(super) fn take(&mut self, now: Nanos, want: Want, token: Option<Token>) {
+    pub(super) fn take(&mut self, now: Nanos, want: DesiredState, token: Option<Token>) {
         for order in &want.modules {
             let Some(id) = RecordId::new(&order.id).filter(is_id) else { continue };
             let module = self.modules.entry(id).or_insert_with(|| Module::new(now, order.clone()));
@@ -127,7 +127,7 @@ impl Place {
         }
     }
 
-    /// Nothing starts before [`Place::has_code`].
+    /// Nothing starts before [`LocationState::has_code`].
     pub(super) fn waits_for_code(&mut self, now: Nanos) {
         self.code_by = Some(now.plus(CODE_NS));
     }
@@ -143,7 +143,7 @@ impl Place {
 
     /// What is to run here.
     pub(super) fn jobs(&self) -> Vec<Job> {
-        let job = |order: &ModuleOrder| {
+        let job = |order: &ModuleSpec| {
             let id = RecordId::new(&order.id)?;
             let revision = self.modules.get(&id)?.revision;
             Some(Job { id, stage: order.stage, revision })
@@ -198,17 +198,17 @@ impl Place {
     }
 
     /// Does what is due.
-    pub(super) fn turn(&mut self, now: Nanos, common: &mut Common) {
+    pub(super) fn turn(&mut self, now: Nanos, common: &mut SharedState) {
         let place = self.want.place;
         for (id, module) in &mut self.modules {
             if let Process::Runs(running, _) = &mut module.process {
                 let group = running.pid;
                 for word in running.hear(&mut module.said, &mut common.answers) {
                     match word {
-                        Word::Ready => self.crew.ready(now, id),
-                        Word::Status(text) => (module.says, module.is_news) = (text, true),
-                        Word::Ended(..) => {} // it is among the answers
-                        Word::Call(number, call) => {
+                        ProtocolLine::Ready => self.crew.ready(now, id),
+                        ProtocolLine::Status(text) => (module.says, module.is_news) = (text, true),
+                        ProtocolLine::Ended(..) => {} // it is among the answers
+                        ProtocolLine::Call(number, call) => {
                             common.calls.push((Caller { place, group, number }, call));
                         }
                     }
@@ -216,7 +216,9 @@ impl Place {
             }
             if module.is_news && now >= module.status_at {
                 (module.is_news, module.status_at) = (false, now.plus(STATUS_NS));
-                common.tell(&CrewNews::Told { text: format!("module {id:?}: {}", module.says) });
+                common.tell(&SupervisorEvent::Told {
+                    text: format!("module {id:?}: {}", module.says),
+                });
             }
         }
         for (group, (_, until)) in &self.checks {
@@ -240,17 +242,17 @@ impl Place {
         if self.owes && self.checks.is_empty() {
             self.owes = false;
             remove_token(&common.options.folder, &self.want.location);
-            let Want { place, number, .. } = self.want;
-            common.tell(&CrewNews::Stopped { place, number });
+            let DesiredState { place, number, .. } = self.want;
+            common.tell(&SupervisorEvent::Stopped { place, number });
         }
     }
 
-    fn obey(&mut self, now: Nanos, output: CrewOutput, common: &mut Common) {
+    fn obey(&mut self, now: Nanos, output: CrewOutput, common: &mut SharedState) {
         match output {
             CrewOutput::Token(token) => {
                 if let Err(error) = common.write_token(&self.want.location, token) {
                     let text = format!("{}: {error}", common.options.folder.display());
-                    common.tell(&CrewNews::Told { text });
+                    common.tell(&SupervisorEvent::Told { text });
                 }
                 self.show(now, common);
             }
@@ -258,7 +260,7 @@ impl Place {
                 Ok(driver) => self.crew.began(now, &id, driver.terms()),
                 Err(why) => {
                     let text = format!("cannot start module {id:?}: {why}");
-                    common.tell(&CrewNews::Told { text });
+                    common.tell(&SupervisorEvent::Told { text });
                     if let Some(module) = self.modules.get_mut(&id) {
                         module.answer_reloads(&Answer::Failed(why.clone()), common);
                         (module.exit, module.since) = (why, now);
@@ -278,11 +280,11 @@ impl Place {
     }
 
     /// Shows the guards the token. Modules start when none of them refuses it: it has seen the other side then.
-    fn show(&mut self, now: Nanos, common: &mut Common) {
+    fn show(&mut self, now: Nanos, common: &mut SharedState) {
         let Some(token) = self.token else { return };
         self.show_at = now.plus(SHOW_NS);
         let question = GuardQuestion::Act(token);
-        let Want { place, location, guards, .. } = &self.want;
+        let DesiredState { place, location, guards, .. } = &self.want;
         let ask = |guard| common.ask(*place, location, guard, question);
         let asked = guards.iter().enumerate().map(ask).filter(|asked| *asked).count();
         self.round = Some((token, asked, false));
@@ -304,21 +306,28 @@ impl Place {
         }
     }
 
-    fn start(&mut self, now: Nanos, id: &RecordId, common: &mut Common) -> Result<Driver, String> {
+    fn start(
+        &mut self,
+        now: Nanos,
+        id: &RecordId,
+        common: &mut SharedState,
+    ) -> Result<Driver, String> {
         let module = self.modules.get_mut(id).ok_or("the module was removed")?;
         let driver = Driver::find(common.options.drivers.as_deref(), &module.order.driver)?;
         let running = around(&self.want, self.token, common, |around| {
             Running::start(&driver, &module.order, around)
         })??;
         let group = running.pid;
-        common.tell(&CrewNews::Began { group });
-        common.tell(&CrewNews::Told { text: format!("module {id:?} started as process {group}") });
+        common.tell(&SupervisorEvent::Began { group });
+        common.tell(&SupervisorEvent::Told {
+            text: format!("module {id:?} started as process {group}"),
+        });
         module.process = Process::Runs(Box::new(running), driver.clone());
         (module.started, module.starts, module.since) = (module.revision, module.starts + 1, now);
         Ok(driver)
     }
 
-    fn check(&mut self, now: Nanos, id: &RecordId, common: &Common) -> Result<(), String> {
+    fn check(&mut self, now: Nanos, id: &RecordId, common: &SharedState) -> Result<(), String> {
         let module = self.modules.get(id).ok_or("the module was removed")?;
         let Process::Runs(_, driver) = &module.process else { return Ok(()) };
         if self.checks.values().any(|(checked, _)| checked == id) {
@@ -346,7 +355,7 @@ impl Place {
         now: Nanos,
         group: u32,
         status: ExitStatus,
-        common: &mut Common,
+        common: &mut SharedState,
     ) {
         if let Some((id, _)) = self.checks.remove(&group) {
             self.crew.checked(now, &id, status.success());
@@ -365,7 +374,9 @@ impl Place {
                     let answer = Answer::Failed(format!("the module exited ({status})"));
                     module.answer_reloads(&answer, common);
                 }
-                common.tell(&CrewNews::Told { text: format!("module {id:?} exited ({status})") });
+                common.tell(&SupervisorEvent::Told {
+                    text: format!("module {id:?} exited ({status})"),
+                });
             }
         }
     }
@@ -375,7 +386,7 @@ impl Place {
         &mut self,
         now: Nanos,
         is_clean: &impl Fn(u32) -> bool,
-        common: &mut Common,
+        common: &mut SharedState,
     ) -> bool {
         let mut gone = Vec::new();
         let mut clean = true;
@@ -384,7 +395,7 @@ impl Place {
                 *times = if is_clean(*group) { *times + 1 } else { 0 };
                 clean &= *times > 0;
                 if *times == CLEAN_MAX {
-                    common.tell(&CrewNews::Gone { group: *group });
+                    common.tell(&SupervisorEvent::Gone { group: *group });
                     module.process = Process::None;
                     gone.push(*id);
                 }
@@ -412,17 +423,17 @@ impl Place {
 
 /// Has something started that runs at this location.
 fn around<T>(
-    want: &Want,
+    want: &DesiredState,
     token: Option<Token>,
-    common: &Common,
-    start: impl FnOnce(&Surroundings<'_>) -> T,
+    common: &SharedState,
+    start: impl FnOnce(&ModuleEnvironment<'_>) -> T,
 ) -> Result<T, String> {
     let token = token.ok_or("this side no longer owns the location")?;
     let folder = &common.options.folder;
     let token_file = folder.join(format!("{}.token", want.location));
     let guards: Vec<_> = want.guards.iter().map(ToString::to_string).collect();
     let guard_key = common.write_key(&want.location);
-    Ok(start(&Surroundings {
+    Ok(start(&ModuleEnvironment {
         location: &want.location,
         token,
         token_file: &token_file,

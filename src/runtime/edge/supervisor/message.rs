@@ -8,6 +8,8 @@ use serde_json::json;
 
 use super::output_buffer::cut;
 use crate::edge::{Act, ModuleCall, TASK_TEXT_BYTES_MAX, Task, TaskEnd, is_task_text};
+use crate::edge::{CallId, End, Response, Token, Told};
+use crate::frame::locations::{Body, Record};
 use crate::frame::locations::{ModuleRecord, RecordId};
 
 /// Why a task is not done that was wanted no more before a module had it.
@@ -16,7 +18,7 @@ pub(crate) const CANCELLED: &str = "cancelled before a module received it";
 /// A module that is to run, as its record says.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct ModuleOrder {
+pub(crate) struct ModuleSpec {
     pub(super) id: String,
     pub(super) system: String,
     pub(super) name: String,
@@ -26,7 +28,7 @@ pub(crate) struct ModuleOrder {
     pub(super) stage: u8,
 }
 
-impl ModuleOrder {
+impl ModuleSpec {
     /// None: it is none that this program starts, or it is to rest.
     pub(crate) fn new(id: &RecordId, record: &ModuleRecord) -> Option<Self> {
         (!record.driver.is_empty() && record.stopped == 0).then(|| Self {
@@ -56,9 +58,9 @@ impl ModuleOrder {
 /// From the owner.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
-pub(crate) enum CrewOrder {
+pub(crate) enum SupervisorCommand {
     /// This is to be so at a location, whatever was wanted there before.
-    Want(Want),
+    Want(DesiredState),
     /// Its guards are to speak for an edge that is silent.
     Speak { place: usize, location: String, epoch: u64, silence_ns: u64, guards: Vec<SocketAddr> },
     /// Something is wanted of a module, or of the repository; `act` is the number of that.
@@ -71,7 +73,7 @@ pub(crate) enum CrewOrder {
     End,
 }
 
-impl CrewOrder {
+impl SupervisorCommand {
     pub(crate) fn task(place: usize, number: u64, task: &Task) -> Self {
         if task.act == Act::Cancel {
             return Self::Cancel { number };
@@ -85,7 +87,7 @@ impl CrewOrder {
 /// What a module wants of another one, as it writes it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct CallOrder {
+pub(crate) struct CallRequest {
     pub(super) system: String,
     pub(super) name: String,
     #[serde(default = "first")]
@@ -105,7 +107,7 @@ const fn ten_seconds() -> u32 {
     10_000
 }
 
-impl CallOrder {
+impl CallRequest {
     pub(super) fn new(call: &ModuleCall) -> Self {
         let ModuleCall { system, name, index, method, text, within_ms } = call.clone();
         let [system, name, method] = [system, name, method].map(|text| text.to_string());
@@ -173,7 +175,7 @@ impl From<Answer> for Option<TaskEnd> {
 /// What is to run at a location.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Want {
+pub(crate) struct DesiredState {
     /// What the owner calls the location.
     pub(crate) place: usize,
     /// Of this order: a later one is higher.
@@ -184,18 +186,18 @@ pub(crate) struct Want {
     pub(crate) guards: Vec<SocketAddr>,
     /// The version of the code there, as the log has it; empty: nobody has said any.
     pub(crate) commit: String,
-    pub(crate) modules: Vec<ModuleOrder>,
+    pub(crate) modules: Vec<ModuleSpec>,
     /// Nothing starts before, ms: whoever ran them until now makes room.
     pub(crate) pause_ms: u64,
     /// Another one is about to start them: they are to end at once.
     pub(crate) hurry: bool,
 }
 
-impl Want {
+impl DesiredState {
     /// The module that is called so.
     pub(super) fn find(&self, call: &ModuleCall) -> Option<RecordId> {
         let meant = (call.system.as_str(), call.name.as_str(), call.index);
-        let is_meant = |order: &&ModuleOrder| (&*order.system, &*order.name, order.index) == meant;
+        let is_meant = |order: &&ModuleSpec| (&*order.system, &*order.name, order.index) == meant;
         RecordId::new(&self.modules.iter().find(is_meant)?.id)
     }
 }
@@ -203,7 +205,7 @@ impl Want {
 /// To the owner.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
-pub(crate) enum CrewNews {
+pub(crate) enum SupervisorEvent {
     /// Since that order nothing of the location runs any more.
     Stopped { place: usize, number: u64 },
     /// A guard refuses this token: it has seen another one.
@@ -213,11 +215,59 @@ pub(crate) enum CrewNews {
     /// What came of the task of that number.
     Answered { number: u64, end: Answer },
     /// A module calls one that does not run here.
-    Call { number: u64, call: CallOrder },
+    Call { number: u64, call: CallRequest },
     /// The processes of a module have this group.
     Began { group: u32 },
     /// All of that group have ended.
     Gone { group: u32 },
     /// Something that people want to know.
     Told { text: String },
+}
+
+/// What came of one, for the module that called.
+pub(crate) fn called(number: u64, end: End<Told>) -> SupervisorCommand {
+    let end = match response(0, end).result.map(|told| told.end) {
+        Some(TaskEnd::Done(text)) => Answer::Done(text),
+        Some(TaskEnd::Failed(text)) => Answer::Failed(text),
+        Some(TaskEnd::Untaken(text)) => Answer::Untaken(text),
+        None => Answer::Unknown,
+    };
+    SupervisorCommand::Called { number, end }
+}
+
+/// The same for who called over a connection.
+pub(crate) fn response(id: CallId, end: End<Told>) -> Response<Told> {
+    let result = match end {
+        End::Answered(told) => Some(told),
+        End::NotSent => {
+            Some(Told::untaken("the owner of the location was not reachable before the timeout"))
+        }
+        End::Unknown => None,
+    };
+    Response { id, result }
+}
+
+/// What is to run at a location, as its records say.
+pub(crate) fn want(
+    (place, number): (usize, u64),
+    id: RecordId,
+    token: Option<Token>,
+    records: &[Record],
+) -> DesiredState {
+    let mut want =
+        DesiredState { place, number, location: id.to_string(), ..DesiredState::default() };
+    want.token = token.map(|token| token.to_string());
+    for record in records {
+        match record.body() {
+            Some(Body::Location(location)) => {
+                (want.guards, want.commit) =
+                    (location.guards().collect(), location.commit.to_string());
+            }
+            Some(Body::Module(module)) => {
+                want.modules.extend(ModuleSpec::new(&record.head().id, module));
+            }
+            _ => {}
+        }
+    }
+    want
 }

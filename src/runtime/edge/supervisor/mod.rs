@@ -30,7 +30,8 @@ use mio::{Events, Interest, Poll, Token as PollToken, Waker};
 pub use self::embedded::{LocationModule, ModuleCharge, OwnModules};
 pub(crate) use self::files::{FILE_BYTES_MAX, is_file_name};
 pub(crate) use self::message::{
-    Answer, CANCELLED, CallOrder, CrewNews, CrewOrder, ModuleOrder, Want,
+    Answer, CANCELLED, CallRequest, DesiredState, SupervisorCommand, SupervisorEvent, called,
+    response, want,
 };
 pub use self::process::{CrewOptions, run_crew};
 pub(crate) use self::runner::{CrewRunner, open_crew};
@@ -51,11 +52,13 @@ const END_NS: u64 = 30 * Nanos::SECOND;
 /// How long the process may take to leave when nobody speaks to it any more, ns.
 const LEAVE_NS: u64 = 2 * Nanos::SECOND;
 /// Orders and news that wait, at most: more than there are tasks, so that the two ends never wait for each other.
-const QUEUE: usize = 2 * super::leader::tasks::TASKS_MAX;
+const QUEUE: usize = 2 * TASKS_MAX;
+/// Tasks that a leader tracks at most, including those that finished recently.
+pub(crate) const TASKS_MAX: usize = 8192;
 
 /// How the process is started.
 #[derive(Clone, Debug)]
-pub(crate) struct CrewProgram {
+pub(crate) struct SupervisorProgram {
     /// The program `quorate`.
     pub(crate) program: PathBuf,
     pub(crate) options: CrewOptions,
@@ -64,14 +67,14 @@ pub(crate) struct CrewProgram {
 /// The owner's end.
 #[derive(Debug)]
 pub(crate) struct CrewLink {
-    pub(crate) news: Receiver<CrewNews>,
-    orders: Sender<CrewOrder>,
+    pub(crate) news: Receiver<SupervisorEvent>,
+    orders: Sender<SupervisorCommand>,
     waker: Arc<Waker>,
 }
 
 impl CrewLink {
     /// Waits where the process is behind, which it is for as long as the host takes to start one.
-    pub(crate) fn order(&self, order: CrewOrder) {
+    pub(crate) fn order(&self, order: SupervisorCommand) {
         // Without the thread there are no modules any more.
         let _ = self.orders.send(order);
         // The only error is a full eventfd counter: then it is awake already.
@@ -80,15 +83,15 @@ impl CrewLink {
 }
 
 /// A thread that keeps the process going and passes on what is said.
-pub(crate) struct CrewKeeper {
-    program: CrewProgram,
+pub(crate) struct SupervisorMonitor {
+    program: SupervisorProgram,
     poll: Poll,
-    orders: Receiver<CrewOrder>,
-    news: Sender<CrewNews>,
+    orders: Receiver<SupervisorCommand>,
+    news: Sender<SupervisorEvent>,
     owner: Arc<dyn Wake>,
     ended: Arc<AtomicBool>,
     /// What is wanted at each place.
-    wanted: BTreeMap<usize, Want>,
+    wanted: BTreeMap<usize, DesiredState>,
     process: Option<Process>,
     start_at: Nanos,
 }
@@ -103,10 +106,10 @@ struct Process {
     groups: BTreeSet<u32>,
 }
 
-impl CrewKeeper {
+impl SupervisorMonitor {
     /// `ended`: the owner ends; `owner` is woken when there is news.
     pub(crate) fn open(
-        program: CrewProgram,
+        program: SupervisorProgram,
         owner: Arc<dyn Wake>,
         ended: Arc<AtomicBool>,
     ) -> io::Result<(Self, CrewLink)> {
@@ -130,7 +133,7 @@ impl CrewKeeper {
             if self.ended.load(Ordering::Acquire) && end_by.is_none() {
                 end_by = Some(now.plus(END_NS));
                 self.wanted.clear();
-                self.say(&CrewOrder::End);
+                self.say(&SupervisorCommand::End);
             }
             while let Ok(order) = self.orders.try_recv() {
                 if end_by.is_none() {
@@ -164,27 +167,27 @@ impl CrewKeeper {
         self.wanted.values().any(|want| want.token.is_some())
     }
 
-    fn take(&mut self, now: Nanos, order: &CrewOrder) {
+    fn take(&mut self, now: Nanos, order: &SupervisorCommand) {
         match order {
-            CrewOrder::Want(want) => {
+            SupervisorCommand::Want(want) => {
                 self.wanted.insert(want.place, want.clone());
                 if self.process.is_none() {
                     return self.settle();
                 }
             }
-            CrewOrder::Speak { .. } if self.process.is_none() && now >= self.start_at => {
+            SupervisorCommand::Speak { .. } if self.process.is_none() && now >= self.start_at => {
                 self.start(now);
             }
-            CrewOrder::Task { number, .. } if self.process.is_none() => {
+            SupervisorCommand::Task { number, .. } if self.process.is_none() => {
                 let end = Answer::Untaken("no modules are running here".into());
-                let _ = self.news.send(CrewNews::Answered { number: *number, end }); // as above
+                let _ = self.news.send(SupervisorEvent::Answered { number: *number, end }); // as above
                 self.owner.wake();
             }
-            CrewOrder::Task { .. }
-            | CrewOrder::Cancel { .. }
-            | CrewOrder::Called { .. }
-            | CrewOrder::Speak { .. }
-            | CrewOrder::End => {}
+            SupervisorCommand::Task { .. }
+            | SupervisorCommand::Cancel { .. }
+            | SupervisorCommand::Called { .. }
+            | SupervisorCommand::Speak { .. }
+            | SupervisorCommand::End => {}
         }
         self.say(order);
     }
@@ -196,7 +199,7 @@ impl CrewKeeper {
             if want.token.is_none() {
                 let (place, number) = (*place, want.number);
                 // Where the owner has ended nobody waits for it.
-                let _ = news.send(CrewNews::Stopped { place, number });
+                let _ = news.send(SupervisorEvent::Stopped { place, number });
             }
             want.token.is_some()
         });
@@ -208,20 +211,20 @@ impl CrewKeeper {
             Ok(process) => {
                 self.process = Some(process);
                 for want in self.wanted.clone().into_values() {
-                    self.say(&CrewOrder::Want(want));
+                    self.say(&SupervisorCommand::Want(want));
                 }
             }
             Err(error) => {
                 self.start_at = now.plus(RESTART_NS);
                 let program = self.program.program.display();
                 let text = format!("cannot start the module supervisor {program}: {error}");
-                let _ = self.news.send(CrewNews::Told { text }); // as above
+                let _ = self.news.send(SupervisorEvent::Told { text }); // as above
                 self.owner.wake();
             }
         }
     }
 
-    fn say(&mut self, order: &CrewOrder) {
+    fn say(&mut self, order: &SupervisorCommand) {
         if let Some(process) = &mut self.process
             && let Ok(line) = serde_json::to_vec(order)
         {
@@ -240,17 +243,18 @@ impl CrewKeeper {
             // It is this very program.
             let Ok(news) = serde_json::from_slice(&line) else { continue };
             match news {
-                CrewNews::Began { group } => drop(process.groups.insert(group)),
-                CrewNews::Gone { group } => drop(process.groups.remove(&group)),
-                CrewNews::Stopped { place, number } => {
-                    let is_last = |want: &mut Want| want.number == number && want.token.is_none();
+                SupervisorEvent::Began { group } => drop(process.groups.insert(group)),
+                SupervisorEvent::Gone { group } => drop(process.groups.remove(&group)),
+                SupervisorEvent::Stopped { place, number } => {
+                    let is_last =
+                        |want: &mut DesiredState| want.number == number && want.token.is_none();
                     if self.wanted.get_mut(&place).is_some_and(is_last) {
                         self.wanted.remove(&place);
                         let _ = self.news.send(news); // as above
                     }
                 }
                 // Nobody has to know at any price.
-                told @ CrewNews::Told { .. } => drop(self.news.try_send(told)),
+                told @ SupervisorEvent::Told { .. } => drop(self.news.try_send(told)),
                 other => drop(self.news.send(other)),
             }
             heard = true;
@@ -262,8 +266,8 @@ impl CrewKeeper {
 }
 
 impl Process {
-    fn start(program: &CrewProgram, poll: &Poll) -> io::Result<Self> {
-        let CrewProgram { program, options } = program;
+    fn start(program: &SupervisorProgram, poll: &Poll) -> io::Result<Self> {
+        let SupervisorProgram { program, options } = program;
         let mut command = Command::new(program);
         // No code of ours runs between fork and exec, so the host copies no page of a node for it.
         command.arg0("quorate").args(["crew", "--folder"]).arg(&options.folder);

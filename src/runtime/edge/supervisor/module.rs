@@ -10,8 +10,8 @@ use std::process::{Command, Stdio};
 use mio::unix::pipe::{Receiver, Sender};
 
 use super::drivers::Driver;
-use super::message::{Answer, CallOrder, ModuleOrder};
-use super::output_buffer::{Said, cut};
+use super::message::{Answer, CallRequest, ModuleSpec};
+use super::output_buffer::{OutputBuffer, cut};
 use crate::edge::{TASK_TEXT_BYTES_MAX, Token};
 use crate::frame::locations::RecordId;
 use crate::io::process::contain;
@@ -29,7 +29,7 @@ const WORD: &str = "quorate: ";
 
 /// What a module says of itself.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Word {
+pub(super) enum ProtocolLine {
     /// It is up.
     Ready,
     /// How it is.
@@ -37,12 +37,12 @@ pub(super) enum Word {
     /// What came of the task of that number.
     Ended(u64, Answer),
     /// It calls another one, under this number of its own.
-    Call(u64, Result<CallOrder, String>),
+    Call(u64, Result<CallRequest, String>),
 }
 
 /// Who wants to know what came of a task.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Asker {
+pub(super) enum Requester {
     /// The owner, under this number.
     Owner(u64),
     /// The place where the module is: it was told that its data has changed.
@@ -61,7 +61,7 @@ pub(super) struct Running {
     /// What it is to do, if it takes that, and what it has not read yet.
     input: Option<(Sender, Vec<u8>)>,
     /// Tasks that it has not answered, by their numbers in this life of it.
-    open: BTreeMap<u64, Asker>,
+    open: BTreeMap<u64, Requester>,
     next: u64,
     output: Receiver,
     line: Vec<u8>,
@@ -70,7 +70,7 @@ pub(super) struct Running {
 
 /// Where a module runs.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Surroundings<'a> {
+pub(super) struct ModuleEnvironment<'a> {
     pub(super) location: &'a str,
     pub(super) token: Token,
     /// Where the token that holds is written.
@@ -86,8 +86,8 @@ pub(super) struct Surroundings<'a> {
 pub(super) fn prepared(
     command: &[String],
     driver: &Driver,
-    module: &ModuleOrder,
-    around: &Surroundings<'_>,
+    module: &ModuleSpec,
+    around: &ModuleEnvironment<'_>,
 ) -> Command {
     let (program, arguments) = command.split_first().expect("a driver has a command");
     let mut prepared = Command::new(program);
@@ -108,8 +108,8 @@ pub(super) fn prepared(
 impl Running {
     pub(super) fn start(
         driver: &Driver,
-        module: &ModuleOrder,
-        around: &Surroundings<'_>,
+        module: &ModuleSpec,
+        around: &ModuleEnvironment<'_>,
     ) -> Result<Self, String> {
         let log = Log::open(around.folder.join(format!("{}.log", module.id)));
         let log = log.map_err(|error| format!("{}: {error}", around.folder.display()))?;
@@ -129,8 +129,9 @@ impl Running {
     }
 
     /// It is to do this.
-    pub(super) fn ask(&mut self, asker: Asker, line: &str) -> Result<(), &'static str> {
-        let (_, waiting) = self.input.as_mut().ok_or("the module's driver does not set `tasks = true`")?;
+    pub(super) fn ask(&mut self, asker: Requester, line: &str) -> Result<(), &'static str> {
+        let (_, waiting) =
+            self.input.as_mut().ok_or("the module's driver does not set `tasks = true`")?;
         if waiting.len() > WAITING_BYTES_MAX {
             return Err("the module is not reading its stdin");
         }
@@ -156,7 +157,7 @@ impl Running {
     }
 
     /// Tells it that a task is wanted no more, if it has that one.
-    pub(super) fn cancel(&mut self, asker: Asker) {
+    pub(super) fn cancel(&mut self, asker: Requester) {
         if let Some((number, _)) = self.open.iter().find(|(_, of)| **of == asker) {
             self.tell(&format!("cancel {number}\n"));
         }
@@ -173,7 +174,7 @@ impl Running {
     }
 
     /// It has ended: those whom it has not answered.
-    pub(super) fn unanswered(&self) -> impl Iterator<Item = Asker> + '_ {
+    pub(super) fn unanswered(&self) -> impl Iterator<Item = Requester> + '_ {
         self.open.values().copied()
     }
 
@@ -189,9 +190,9 @@ impl Running {
     /// What it has said since: of itself, to those who asked it (`answers`), and to whoever listens.
     pub(super) fn hear(
         &mut self,
-        said: &mut Said,
-        answers: &mut Vec<(Asker, Answer)>,
-    ) -> Vec<Word> {
+        said: &mut OutputBuffer,
+        answers: &mut Vec<(Requester, Answer)>,
+    ) -> Vec<ProtocolLine> {
         self.send();
         let mut words = Vec::new();
         let mut bytes = [0; LINE_BYTES_MAX];
@@ -204,7 +205,7 @@ impl Running {
                 if *byte == b'\n' || self.line.len() == LINE_BYTES_MAX {
                     match word(&self.line) {
                         // What nobody has asked is no answer.
-                        Some(Word::Ended(number, end)) => {
+                        Some(ProtocolLine::Ended(number, end)) => {
                             answers.extend(self.open.remove(&number).map(|asker| (asker, end)));
                         }
                         Some(word) => words.push(word),
@@ -222,23 +223,23 @@ impl Running {
 }
 
 /// What a line says to the program that runs the module, if it does.
-fn word(line: &[u8]) -> Option<Word> {
+fn word(line: &[u8]) -> Option<ProtocolLine> {
     let line = core::str::from_utf8(line).ok()?.trim_end();
     match line.strip_prefix(WORD)?.split_once(' ') {
-        None if line == "quorate: ready" => Some(Word::Ready),
+        None if line == "quorate: ready" => Some(ProtocolLine::Ready),
         Some(("status", text)) if !text.chars().any(char::is_control) => {
-            Some(Word::Status(text.trim().to_owned()))
+            Some(ProtocolLine::Status(text.trim().to_owned()))
         }
         Some(("call", rest)) => {
             let (number, call) = rest.split_once(' ').unwrap_or((rest, ""));
             let call = serde_json::from_str(call).map_err(|why| format!("invalid call: {why}"));
-            Some(Word::Call(number.parse().ok()?, call))
+            Some(ProtocolLine::Call(number.parse().ok()?, call))
         }
         Some((how @ ("done" | "failed"), rest)) => {
             let (number, text) = rest.split_once(' ').unwrap_or((rest, ""));
             let text = cut(text, TASK_TEXT_BYTES_MAX);
             let end = if how == "done" { Answer::Done(text) } else { Answer::Failed(text) };
-            Some(Word::Ended(number.parse().ok()?, end))
+            Some(ProtocolLine::Ended(number.parse().ok()?, end))
         }
         _ => None,
     }
@@ -282,20 +283,20 @@ mod tests {
 
     #[test]
     fn some_lines_are_for_who_runs_the_module() {
-        assert_eq!(word(b"quorate: ready\n"), Some(Word::Ready));
+        assert_eq!(word(b"quorate: ready\n"), Some(ProtocolLine::Ready));
         let done = Answer::Done("it is on".into());
-        assert_eq!(word(b"quorate: done 7 it is\ton\n"), Some(Word::Ended(7, done)));
+        assert_eq!(word(b"quorate: done 7 it is\ton\n"), Some(ProtocolLine::Ended(7, done)));
         let failed = Answer::Failed(String::new());
-        assert_eq!(word(b"quorate: failed 7\n"), Some(Word::Ended(7, failed)));
+        assert_eq!(word(b"quorate: failed 7\n"), Some(ProtocolLine::Ended(7, failed)));
         assert_eq!(
             word(b"quorate: status lamp is hot\n"),
-            Some(Word::Status("lamp is hot".into()))
+            Some(ProtocolLine::Status("lamp is hot".into()))
         );
         let call = br#"quorate: call 3 {"system": "room", "name": "Lamp 2", "method": "dim"}"#;
-        let Some(Word::Call(3, Ok(call))) = word(call) else { panic!("it is a call") };
+        let Some(ProtocolLine::Call(3, Ok(call))) = word(call) else { panic!("it is a call") };
         let call = call.read().expect("it can be");
         assert_eq!((call.name.as_str(), call.index, call.within_ms), ("Lamp 2", 1, 10_000));
-        assert!(matches!(word(b"quorate: call 3 dim"), Some(Word::Call(3, Err(_)))));
+        assert!(matches!(word(b"quorate: call 3 dim"), Some(ProtocolLine::Call(3, Err(_)))));
         for line in [&b"ready\n"[..], b"quorate: ready now\n", b"quorate:\n", b"quorate: \xFF\n"] {
             assert_eq!(word(line), None);
         }

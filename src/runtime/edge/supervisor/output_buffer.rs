@@ -2,12 +2,12 @@
 //! never blocks the module or other readers.
 
 use std::collections::VecDeque;
-use std::collections::hash_map::RandomState;
-use std::hash::BuildHasher;
 
 use serde_json::{Value, json};
 
 use crate::edge::TASK_TEXT_BYTES_MAX;
+use crate::runtime::edge::api::views::{OutputPage, to_json};
+use crate::runtime::edge::net::secret::random_id;
 
 /// Bytes of lines that are kept for them.
 const KEPT_BYTES_MAX: usize = 32 * 1024;
@@ -19,7 +19,7 @@ const _: () = assert!(2 * LINE_BYTES_MAX + AROUND_BYTES + 8 < TASK_TEXT_BYTES_MA
 
 /// The last lines, which have numbers.
 #[derive(Debug)]
-pub(super) struct Said {
+pub(super) struct OutputBuffer {
     /// Tells these numbers from those of another process, or another host.
     whose: u64,
     /// Of the oldest line that is kept.
@@ -28,14 +28,14 @@ pub(super) struct Said {
     bytes: usize,
 }
 
-impl Default for Said {
+impl Default for OutputBuffer {
     fn default() -> Self {
-        let whose = RandomState::new().hash_one(0_u8) >> 16;
+        let whose = random_id() >> 16;
         Self { whose, first: 0, lines: VecDeque::new(), bytes: 0 }
     }
 }
 
-impl Said {
+impl OutputBuffer {
     /// The module has written this.
     pub(super) fn push(&mut self, line: &[u8]) {
         let line = cut(&String::from_utf8_lossy(line), LINE_BYTES_MAX);
@@ -67,10 +67,10 @@ impl Said {
             fits
         };
         let new = self.lines.iter().skip((from - self.first) as usize);
-        let lines: Vec<_> = new.take_while(fits).collect();
+        let lines: Vec<_> = new.take_while(fits).cloned().collect();
         let next = from + lines.len() as u64;
         let missed = at.map_or(0, |at| from.saturating_sub(at));
-        json!({"at": format!("{} {next}", self.whose), "missed": missed, "lines": lines})
+        to_json(&OutputPage { at: format!("{} {next}", self.whose), missed, lines })
     }
 }
 
@@ -87,7 +87,7 @@ mod tests {
     use crate::edge::is_task_text;
 
     /// Takes all that a listener has not heard yet; returns the lines, and how many it missed.
-    fn listen(said: &Said, at: &mut String) -> (Vec<String>, u64) {
+    fn listen(said: &OutputBuffer, at: &mut String) -> (Vec<String>, u64) {
         let (mut heard, mut missed) = (Vec::new(), 0);
         loop {
             let told = said.since(at);
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn two_listen_to_one_module_each_at_its_own_pace() {
-        let mut said = Said::default();
+        let mut said = OutputBuffer::default();
         let (mut quick, mut slow) = (String::new(), String::new());
         said.push(b"it begins\n");
         assert_eq!(listen(&said, &mut slow), (vec!["it begins".to_owned()], 0));
@@ -123,7 +123,7 @@ mod tests {
         assert_eq!(listen(&said, &mut slow), (vec![], 0));
 
         // The module runs elsewhere now: whoever listened there begins with what is kept here.
-        let mut other = Said::default();
+        let mut other = OutputBuffer::default();
         other.push(&[b'\\'; 5_000]);
         assert_eq!(listen(&other, &mut slow).0, ["\\".repeat(LINE_BYTES_MAX)]);
         for nonsense in ["7", "a b", "7 7 7"] {

@@ -15,11 +15,11 @@ use mio::unix::pipe;
 use mio::{Events, Interest, Poll, Token as PollToken, Waker};
 
 use super::calls::{Caller, OpenCalls};
-use super::location::Place;
-use super::message::{Answer, CallOrder, CrewNews, CrewOrder};
-use super::module::Asker;
+use super::location::LocationState;
+use super::message::{Answer, CallRequest, SupervisorCommand, SupervisorEvent};
+use super::module::Requester;
 use super::repository::Repository;
-use super::requests::Wanted;
+use super::requests::ModuleRequest;
 use crate::edge::{Act, Epoch, GuardAnswer, GuardQuestion, Token};
 use crate::frame::locations::RecordId;
 use crate::io::clock::HostClock;
@@ -51,7 +51,7 @@ pub struct CrewOptions {
 }
 
 /// What came of asking a guard.
-pub(super) struct Asked {
+pub(super) struct GuardReply {
     place: usize,
     guard: usize,
     question: GuardQuestion,
@@ -59,29 +59,29 @@ pub(super) struct Asked {
 }
 
 /// What the places share.
-pub(super) struct Common {
+pub(super) struct SharedState {
     pub(super) options: CrewOptions,
     pub(super) key: Option<GuardKey>,
     /// What came of tasks, to be passed on.
-    pub(super) answers: Vec<(Asker, Answer)>,
+    pub(super) answers: Vec<(Requester, Answer)>,
     /// What modules want of others.
-    pub(super) calls: Vec<(Caller, Result<CallOrder, String>)>,
+    pub(super) calls: Vec<(Caller, Result<CallRequest, String>)>,
     output: Vec<u8>,
-    asked: Sender<Asked>,
+    asked: Sender<GuardReply>,
     waker: Arc<Waker>,
     /// Guards that are being asked.
     asking: usize,
 }
 
-pub(super) struct CrewProcess {
-    pub(super) common: Common,
+pub(super) struct Supervisor {
+    pub(super) common: SharedState,
     poll: Poll,
     input: (pipe::Receiver, Vec<u8>),
     output: pipe::Sender,
-    pub(super) places: BTreeMap<usize, Place>,
+    pub(super) places: BTreeMap<usize, LocationState>,
     pub(super) calls: OpenCalls,
     repository: Repository,
-    guards: Receiver<Asked>,
+    guards: Receiver<GuardReply>,
     ends: bool,
 }
 
@@ -107,8 +107,9 @@ pub fn run_crew(options: CrewOptions) -> Result<(), String> {
     let waker = Arc::new(Waker::new(registry, WAKER).map_err(text)?);
     let (asked, guards) = unbounded();
     let (answers, calls, said) = (Vec::new(), Vec::new(), Vec::new());
-    let common = Common { options, key, answers, calls, output: said, asked, waker, asking: 0 };
-    let mut process = CrewProcess {
+    let common =
+        SharedState { options, key, answers, calls, output: said, asked, waker, asking: 0 };
+    let mut process = Supervisor {
         common,
         poll,
         input: (input, Vec::new()),
@@ -124,13 +125,13 @@ pub fn run_crew(options: CrewOptions) -> Result<(), String> {
     ended.map_err(text)
 }
 
-impl CrewProcess {
+impl Supervisor {
     fn run(&mut self) -> io::Result<()> {
         let mut polled = Events::with_capacity(16);
         loop {
             let now = HostClock.now();
-            let due = self.places.values().map(Place::deadline).min();
-            let ending = self.places.values().any(Place::is_clearing);
+            let due = self.places.values().map(LocationState::deadline).min();
+            let ending = self.places.values().any(LocationState::is_clearing);
             let most = if ending { SLEEP_NS.1 } else { SLEEP_NS.0 };
             let sleep = due.map_or(most, |due| due.since(now).clamp(SLEEP_NS.1, most));
             match self.poll.poll(&mut polled, Some(Duration::from_nanos(sleep))) {
@@ -150,7 +151,7 @@ impl CrewProcess {
             self.repository.turn(now, &mut self.common);
             self.pass_on(now);
             self.flush()?;
-            let rests = self.places.values().all(Place::rests);
+            let rests = self.places.values().all(LocationState::rests);
             if self.ends && rests && self.common.output.is_empty() {
                 return Ok(());
             }
@@ -175,10 +176,10 @@ impl CrewProcess {
         Ok(true)
     }
 
-    fn obey(&mut self, order: CrewOrder) {
+    fn obey(&mut self, order: SupervisorCommand) {
         let now = HostClock.now();
         match order {
-            CrewOrder::Want(want) if !self.ends => {
+            SupervisorCommand::Want(want) if !self.ends => {
                 let token = want.token.as_deref().and_then(|token| token.parse().ok());
                 let (number, commit) = (want.place, want.commit.clone());
                 let place = self.places.entry(number).or_default();
@@ -189,15 +190,15 @@ impl CrewProcess {
                     self.go_forward((number, false), &commit);
                 }
             }
-            CrewOrder::Want(_) => {}
-            CrewOrder::Speak { place, location, epoch, silence_ns, guards } => {
+            SupervisorCommand::Want(_) => {}
+            SupervisorCommand::Speak { place, location, epoch, silence_ns, guards } => {
                 let question = GuardQuestion::Speak(Epoch(epoch), silence_ns);
                 for guard in guards.iter().enumerate() {
                     self.common.ask(place, &location, guard, question);
                 }
             }
-            CrewOrder::Task { place, number, act, target, method, text } => {
-                let asker = Asker::Owner(number);
+            SupervisorCommand::Task { place, number, act, target, method, text } => {
+                let asker = Requester::Owner(number);
                 let answer = match (Act::of(act), self.places.get_mut(&place)) {
                     (Some(act), Some(_)) if act.is_of_location() => {
                         let taken = self.repository.ask(asker, act, &text, &self.common);
@@ -205,21 +206,21 @@ impl CrewProcess {
                     }
                     (Some(act), Some(place)) => {
                         let (target, method, text) = (&*target, &*method, &*text);
-                        let wanted = Wanted { asker, act, target, method, text };
+                        let wanted = ModuleRequest { asker, act, target, method, text };
                         place.request(now, &wanted, &self.common)
                     }
                     _ => Some(Answer::untaken("no modules of this location are running here")),
                 };
                 self.common.answers.extend(answer.map(|answer| (asker, answer)));
             }
-            CrewOrder::Cancel { number } => {
+            SupervisorCommand::Cancel { number } => {
                 let modules = self.places.values_mut().flat_map(|place| place.modules.values_mut());
-                modules.for_each(|module| module.cancel(Asker::Owner(number)));
+                modules.for_each(|module| module.cancel(Requester::Owner(number)));
             }
-            CrewOrder::Called { number, end } => {
-                self.common.answers.push((Asker::Call(number), end));
+            SupervisorCommand::Called { number, end } => {
+                self.common.answers.push((Requester::Call(number), end));
             }
-            CrewOrder::End => {
+            SupervisorCommand::End => {
                 self.ends = true;
                 for place in self.places.values_mut() {
                     place.stop(now);
@@ -232,16 +233,16 @@ impl CrewProcess {
     fn pass_on(&mut self, now: Nanos) {
         for (asker, answer) in std::mem::take(&mut self.common.answers) {
             match asker {
-                Asker::Owner(number) => {
-                    self.common.tell(&CrewNews::Answered { number, end: answer.fitted() });
+                Requester::Owner(number) => {
+                    self.common.tell(&SupervisorEvent::Answered { number, end: answer.fitted() });
                 }
-                Asker::Place(place, id) => {
+                Requester::Place(place, id) => {
                     if let Some(place) = self.places.get_mut(&place) {
                         place.updated(now, &id, &answer);
                     }
                 }
-                Asker::Call(number) => self.end_call(number, answer),
-                Asker::Code(place, fetched) => self.take_code((place, fetched), answer),
+                Requester::Call(number) => self.end_call(number, answer),
+                Requester::Code(place, fetched) => self.take_code((place, fetched), answer),
             }
         }
     }
@@ -271,18 +272,18 @@ impl CrewProcess {
                 "location {location:?} expects commit {commit}, but the local repository \
                  {is_at}; use `quorate location pull` or `reset`"
             );
-            self.common.tell(&CrewNews::Told { text });
+            self.common.tell(&SupervisorEvent::Told { text });
         }
     }
 
     fn take_answers(&mut self) {
-        while let Ok(Asked { place, guard, question, answer }) = self.guards.try_recv() {
+        while let Ok(GuardReply { place, guard, question, answer }) = self.guards.try_recv() {
             self.common.asking -= 1;
             match (question, answer) {
                 (GuardQuestion::Act(token), answer) => {
                     if let Some(GuardAnswer::Refused(refusal)) = answer {
                         let (token, seen) = (token.to_string(), refusal.seen.to_string());
-                        self.common.tell(&CrewNews::Refused { place, token, seen });
+                        self.common.tell(&SupervisorEvent::Refused { place, token, seen });
                     }
                     if let Some(place) = self.places.get_mut(&place) {
                         let refused = matches!(answer, Some(GuardAnswer::Refused(_)));
@@ -290,7 +291,7 @@ impl CrewProcess {
                     }
                 }
                 (GuardQuestion::Speak(epoch, _), Some(GuardAnswer::Passes)) => {
-                    self.common.tell(&CrewNews::Spoke { place, guard, epoch: epoch.0 });
+                    self.common.tell(&SupervisorEvent::Spoke { place, guard, epoch: epoch.0 });
                 }
                 (GuardQuestion::Speak(..), _) => {}
             }
@@ -316,7 +317,7 @@ impl CrewProcess {
             }
         }
         // Seen twice: who is found with a parent that ends meanwhile has another one the next time.
-        while self.places.values().any(Place::is_clearing) {
+        while self.places.values().any(LocationState::is_clearing) {
             let is_clean = self.clear()?;
             let mut done = true;
             for place in self.places.values_mut() {
@@ -351,7 +352,7 @@ impl CrewProcess {
     /// The owner is gone, or this process cannot go on.
     fn kill_all(&mut self) {
         loop {
-            for group in self.places.values().flat_map(Place::groups) {
+            for group in self.places.values().flat_map(LocationState::groups) {
                 end_group(group, true);
             }
             while let Some(pid) = ended_child() {
@@ -383,9 +384,9 @@ impl CrewProcess {
     }
 }
 
-impl Common {
-    pub(super) fn tell(&mut self, news: &CrewNews) {
-        if matches!(news, CrewNews::Told { .. }) && self.output.len() > WAITING_BYTES_MAX {
+impl SharedState {
+    pub(super) fn tell(&mut self, news: &SupervisorEvent) {
+        if matches!(news, SupervisorEvent::Told { .. }) && self.output.len() > WAITING_BYTES_MAX {
             return;
         }
         if let Ok(line) = serde_json::to_vec(news) {
@@ -409,7 +410,7 @@ impl Common {
         let thread = std::thread::Builder::new().name("quorate-ask".into()).spawn(move || {
             let answer = ask_guard(address, &key, question, GUARD_PATIENCE).ok();
             // Nobody waits any more when the process ends.
-            let _ = asked.send(Asked { place, guard, question, answer });
+            let _ = asked.send(GuardReply { place, guard, question, answer });
             let _ = waker.wake();
         });
         self.asking += usize::from(thread.is_ok());

@@ -8,9 +8,9 @@ use std::process::{Command, ExitStatus, Stdio};
 
 use super::drivers::Drivers;
 use super::message::Answer;
-use super::module::Asker;
+use super::module::Requester;
 use super::output_buffer::cut;
-use super::process::Common;
+use super::process::SharedState;
 use crate::edge::Act;
 use crate::io::process::{contain, end_group};
 use crate::types::Nanos;
@@ -37,7 +37,7 @@ pub(super) struct Repository {
 
 #[derive(Debug)]
 struct Job {
-    asker: Asker,
+    asker: Requester,
     folder: PathBuf,
     /// The arguments of each `git`; what the last one says is the answer.
     steps: Steps,
@@ -80,10 +80,10 @@ impl Repository {
     /// Something is wanted of it. An error: nothing was done.
     pub(super) fn ask(
         &mut self,
-        asker: Asker,
+        asker: Requester,
         act: Act,
         text: &str,
-        common: &Common,
+        common: &SharedState,
     ) -> Result<(), String> {
         self.add(asker, steps(act, text)?, common)
     }
@@ -93,12 +93,12 @@ impl Repository {
         &mut self,
         (place, fetches): (usize, bool),
         commit: &str,
-        common: &Common,
+        common: &SharedState,
     ) -> Result<(), String> {
-        self.add(Asker::Code(place, fetches), steps_forward(commit, fetches)?, common)
+        self.add(Requester::Code(place, fetches), steps_forward(commit, fetches)?, common)
     }
 
-    fn add(&mut self, asker: Asker, steps: Steps, common: &Common) -> Result<(), String> {
+    fn add(&mut self, asker: Requester, steps: Steps, common: &SharedState) -> Result<(), String> {
         if self.jobs.len() == WAITING_MAX {
             return Err("too many queued repository jobs; retry later".into());
         }
@@ -114,7 +114,7 @@ impl Repository {
     }
 
     /// Does what is due.
-    pub(super) fn turn(&mut self, now: Nanos, common: &mut Common) {
+    pub(super) fn turn(&mut self, now: Nanos, common: &mut SharedState) {
         match self.step {
             Some((group, until)) if now >= until => end_group(group, true),
             Some(_) => {}
@@ -126,7 +126,7 @@ impl Repository {
                     let output = common.options.folder.join(OUTPUT_NAME);
                     match start("git", &job.folder, &step, &output) {
                         Ok(group) => {
-                            let waits = matches!(job.asker, Asker::Code(..));
+                            let waits = matches!(job.asker, Requester::Code(..));
                             let step_ns = if waits { CODE_STEP_NS } else { STEP_NS };
                             self.step = Some((group, now.plus(step_ns)));
                         }
@@ -137,12 +137,12 @@ impl Repository {
         }
     }
 
-    fn end(&mut self, answer: Answer, common: &mut Common) {
+    fn end(&mut self, answer: Answer, common: &mut SharedState) {
         common.answers.extend(self.jobs.pop_front().map(|job| (job.asker, answer)));
     }
 
     /// A process that it has started has ended.
-    pub(super) fn ended(&mut self, status: ExitStatus, common: &mut Common) {
+    pub(super) fn ended(&mut self, status: ExitStatus, common: &mut SharedState) {
         self.step = None;
         let output = fs::read(common.options.folder.join(OUTPUT_NAME)).unwrap_or_default();
         let output = String::from_utf8_lossy(&output).trim().replace('\n', "; ");

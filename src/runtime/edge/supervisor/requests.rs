@@ -2,15 +2,16 @@
 
 use serde_json::json;
 
-use super::drivers::{Driver, Known};
+use super::drivers::{Capability, Driver};
 use super::files::{replace_files, take_part};
-use super::location::{Module, Place, Process};
+use super::location::{LocationState, Module, Process};
 use super::message::Answer;
-use super::module::Asker;
+use super::module::Requester;
 use super::output_buffer::cut;
-use super::process::Common;
+use super::process::SharedState;
 use crate::edge::{Act, ModuleState};
 use crate::frame::locations::RecordId;
+use crate::runtime::edge::api::views::{ModuleStatus, to_json};
 use crate::types::Nanos;
 
 /// As much of a line and of a word about itself as a status has, bytes: with both it fits into an answer, also escaped.
@@ -21,37 +22,47 @@ pub(super) const UPDATE_NS: u64 = 10 * Nanos::SECOND;
 
 /// One request.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Wanted<'a> {
-    pub(super) asker: Asker,
+pub(super) struct ModuleRequest<'a> {
+    pub(super) asker: Requester,
     pub(super) act: Act,
     pub(super) target: &'a str,
     pub(super) method: &'a str,
     pub(super) text: &'a str,
 }
 
-impl Place {
+impl LocationState {
     /// Something is wanted of a module. None: the answer comes later.
     pub(super) fn request(
         &mut self,
         now: Nanos,
-        wanted: &Wanted<'_>,
-        common: &Common,
+        wanted: &ModuleRequest<'_>,
+        common: &SharedState,
     ) -> Option<Answer> {
         let found = RecordId::new(wanted.target).filter(|id| self.modules.contains_key(id));
         let Some(id) = found.filter(|_| self.token.is_some()) else {
             let none = || Answer::Done(json!({"state": "none"}).to_string());
             let is_asked = wanted.act == Act::Status;
-            return Some(if is_asked { none() } else { Answer::untaken("the module is not running here") });
+            return Some(if is_asked {
+                none()
+            } else {
+                Answer::untaken("the module is not running here")
+            });
         };
         let (asker, text) = (wanted.asker, wanted.text);
         let module = self.modules.get_mut(&id)?;
         let taken = match wanted.act {
-            Act::Call if !module.knows(Known::Call) => Err("the module does not accept calls from other locations"),
+            Act::Call if !module.knows(Capability::Call) => {
+                Err("the module does not accept calls from other locations")
+            }
             Act::Exec | Act::Call => module.ask(asker, &format!("{} {text}", wanted.method)),
-            Act::Update if module.knows(Known::Update) => module.update(asker),
+            Act::Update if module.knows(Capability::Update) => module.update(asker),
             Act::Update => Err("the module's driver does not support `update`; use `reload`"),
-            Act::Expire if module.knows(Known::Expire) => module.ask(asker, "expire"),
-            Act::Expire => return Some(Answer::Done("skipped: the module's driver does not support `expire`".into())),
+            Act::Expire if module.knows(Capability::Expire) => module.ask(asker, "expire"),
+            Act::Expire => {
+                return Some(Answer::Done(
+                    "skipped: the module's driver does not support `expire`".into(),
+                ));
+            }
             Act::Status => return Some(Answer::Done(self.status(now, &id))),
             Act::Output => return Some(Answer::Done(module.said.since(text).to_string())),
             Act::Part => {
@@ -62,7 +73,9 @@ impl Place {
                 return Some(Answer::of(take_part(&folder, text)));
             }
             Act::Reload => return self.reload(now, &id, wanted, common),
-            Act::Commit | Act::Pull | Act::Reset => Err("repository actions apply to a location, not a module"),
+            Act::Commit | Act::Pull | Act::Reset => {
+                Err("repository actions apply to a location, not a module")
+            }
             Act::Cancel => Err("`cancel` is not a task"),
         };
         taken.err().map(Answer::untaken)
@@ -76,24 +89,23 @@ impl Place {
             Some(ModuleState::Ends) => "ending",
             Some(ModuleState::Waits(_)) | None => "waiting",
         };
-        let module = self.modules.get(id).map(|module| {
-            json!({
-                "state": state, "restarts": module.starts.saturating_sub(1),
-                "for_ms": now.since(module.since) / Nanos::MILLISECOND,
-                "exit": cut(&module.exit, WORD_BYTES_MAX),
-                "line": cut(module.said.last(), LINE_BYTES_MAX),
-                "says": cut(&module.says, WORD_BYTES_MAX),
-            })
+        let module = self.modules.get(id).map(|module| ModuleStatus {
+            state: state.into(),
+            restarts: module.starts.saturating_sub(1),
+            for_ms: Some(now.since(module.since) / Nanos::MILLISECOND),
+            exit: cut(&module.exit, WORD_BYTES_MAX),
+            line: cut(module.said.last(), LINE_BYTES_MAX),
+            says: cut(&module.says, WORD_BYTES_MAX),
         });
-        module.unwrap_or_default().to_string()
+        to_json(&module).to_string()
     }
 
     fn reload(
         &mut self,
         now: Nanos,
         id: &RecordId,
-        wanted: &Wanted<'_>,
-        common: &Common,
+        wanted: &ModuleRequest<'_>,
+        common: &SharedState,
     ) -> Option<Answer> {
         let module = self.modules.get_mut(id)?;
         if !wanted.text.is_empty() {
@@ -134,7 +146,7 @@ impl Place {
     }
 
     /// Answers those who wanted modules to start again, and starts those again that say nothing to their new data.
-    pub(super) fn look_at_reloads(&mut self, now: Nanos, common: &mut Common) {
+    pub(super) fn look_at_reloads(&mut self, now: Nanos, common: &mut SharedState) {
         let mut late = Vec::new();
         for (id, module) in &mut self.modules {
             if module.update_by.is_some_and(|by| now >= by) {
@@ -163,7 +175,7 @@ impl Place {
 }
 
 impl Module {
-    fn ask(&mut self, asker: Asker, line: &str) -> Result<(), &'static str> {
+    fn ask(&mut self, asker: Requester, line: &str) -> Result<(), &'static str> {
         match &mut self.process {
             Process::Runs(running, _) => running.ask(asker, line),
             Process::None | Process::Clearing(..) => Err("the module is not running"),
@@ -171,31 +183,31 @@ impl Module {
     }
 
     /// Tells it that a task is wanted no more, if it has that one and can make something of it.
-    pub(super) fn cancel(&mut self, asker: Asker) {
+    pub(super) fn cancel(&mut self, asker: Requester) {
         if let Process::Runs(running, driver) = &mut self.process
-            && driver.knows(Known::Cancel)
+            && driver.knows(Capability::Cancel)
         {
             running.cancel(asker);
         }
     }
 
-    pub(super) fn knows(&self, task: Known) -> bool {
+    pub(super) fn knows(&self, task: Capability) -> bool {
         matches!(&self.process, Process::Runs(_, driver) if driver.knows(task))
     }
 
     /// Tells it its data.
-    pub(super) fn update(&mut self, asker: Asker) -> Result<(), &'static str> {
+    pub(super) fn update(&mut self, asker: Requester) -> Result<(), &'static str> {
         let line = format!("update {}", self.order.data());
         self.ask(asker, &line)
     }
 
     /// The folder of its files that may be replaced.
-    fn files(&self, common: &Common) -> Result<std::path::PathBuf, String> {
+    fn files(&self, common: &SharedState) -> Result<std::path::PathBuf, String> {
         let driver = Driver::find(common.options.drivers.as_deref(), &self.order.driver)?;
         driver.files.ok_or_else(|| "the module's driver has no `files` directory".into())
     }
 
-    pub(super) fn answer_reloads(&mut self, answer: &Answer, common: &mut Common) {
+    pub(super) fn answer_reloads(&mut self, answer: &Answer, common: &mut SharedState) {
         let askers = self.reloads.drain(..);
         common.answers.extend(askers.map(|asker| (asker, answer.clone())));
     }

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use super::embedded::OwnCrew;
-use super::{CrewKeeper, CrewLink, CrewOptions, CrewProgram, OwnModules};
+use super::embedded::EmbeddedSupervisor;
+use super::{CrewLink, CrewOptions, OwnModules, SupervisorMonitor, SupervisorProgram};
 use crate::link::Wake;
 
 /// To be run on a thread of its own, until the owner ends.
@@ -26,11 +26,12 @@ pub(crate) fn open_crew(
         }
         (Some(modules), _) => {
             let (crew, link) =
-                OwnCrew::open(modules, options.guard_key.as_deref(), (owner, ended))?;
+                EmbeddedSupervisor::open(modules, options.guard_key.as_deref(), (owner, ended))?;
             Ok(Some((Box::new(|| crew.run()), link)))
         }
         (None, Some(program)) if options.drivers.is_some() || options.guard_key.is_some() => {
-            let (keeper, link) = CrewKeeper::open(CrewProgram { program, options }, owner, ended)?;
+            let (keeper, link) =
+                SupervisorMonitor::open(SupervisorProgram { program, options }, owner, ended)?;
             Ok(Some((Box::new(|| keeper.run()), link)))
         }
         (None, _) => Ok(None),

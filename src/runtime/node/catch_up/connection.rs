@@ -5,7 +5,6 @@ use std::io::{self, ErrorKind};
 use std::net::IpAddr;
 use std::os::fd::{AsRawFd, RawFd};
 
-use super::rate_limit::Pace;
 use super::stats::Refused;
 use crate::control::lane::wire::{
     LANE_BODY_BYTES_MAX, LANE_HEADER_BYTES, LANE_REQUEST_BYTES_MAX, LaneEnd, LaneError,
@@ -15,6 +14,7 @@ use crate::control::lane::{RangeRequest, SnapshotRequest};
 use crate::io::background;
 use crate::limits::{LANE_ORDER_BYTES_MAX, LANE_PIECES_MAX};
 use crate::runtime::environment::lane::LaneStream;
+use crate::runtime::environment::log_source::Pace;
 use crate::runtime::security::tls::{LaneFault, is_tls};
 use crate::types::{Nanos, NodeId};
 

@@ -1,7 +1,6 @@
 //! The catch-up lane as the control thread has it: the machine, and the thread that carries it.
 
 pub(crate) mod connection;
-pub(crate) mod rate_limit;
 pub(crate) mod stats;
 pub(crate) mod transport;
 

@@ -20,24 +20,23 @@ use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token, Waker};
 
 use super::connection::{Connection, Ending, Wanted};
-pub(crate) use super::rate_limit::Pace;
 pub(crate) use super::stats::CarrierCounts;
 use super::stats::Refused;
 use crate::control::lane::wire::{LaneEnd, LaneMessage, LaneNodes};
 use crate::control::lane::{
-    Fetched, LaneAnswer, LaneInput, LaneRequest, MatchAnswer, RangeRequest, SnapshotRequest, Source,
+    Fetched, LaneAnswer, LaneInput, LaneRequest, MatchAnswer, SnapshotRequest, Source,
 };
 use crate::io::background;
 use crate::io::clock::HostClock;
 use crate::journal::Disk;
-use crate::journal::files::{LogFiles, gone_below};
+use crate::journal::files::LogFiles;
 use crate::journal::incoming::{Incoming, IncomingSettings, read_piece};
 use crate::limits::{LANE_PIECE_BYTES, NODES_MAX};
 use crate::link::{Purpose, Shared, Wake};
 use crate::runtime::environment::lane::LaneNet;
-pub(crate) use crate::runtime::environment::lane::dial;
+use crate::runtime::environment::log_source::{Pace, read_range};
 use crate::runtime::security::certificates::Credentials;
-pub(crate) use crate::runtime::security::tls::{LaneFault, TlsStream};
+pub(crate) use crate::runtime::security::tls::LaneFault;
 use crate::types::{Generation, GroupId, Nanos, NodeId, Position};
 
 const LISTENER: Token = Token(0);
@@ -568,31 +567,6 @@ impl<D: Disk> Carrier<D> {
         }
         self.control.wake();
     }
-}
-
-/// What this node has of a range and answers for. A disk that cannot be read has none of it.
-/// It is read into `buffer`, which is made anew only if it is of another length, or an earlier answer still has it.
-pub(crate) fn read_range<D: Disk>(
-    disk: &D,
-    segment_bytes: u64,
-    source: Source,
-    range: &RangeRequest,
-    buffer: &mut Arc<[u8]>,
-) -> LaneAnswer {
-    let (to, end) = source.serves(range);
-    let (number, from, wanted) = (range.number, range.from, to.since(range.from) as usize);
-    if buffer.len() != wanted {
-        *buffer = core::iter::repeat_n(0, wanted).collect();
-    }
-    let read = LogFiles::new(disk, segment_bytes).fill(from, Arc::make_mut(buffer)).unwrap_or(0);
-    let bytes = if read == wanted { Arc::clone(buffer) } else { buffer[..read].into() };
-    if bytes.is_empty()
-        && to > from
-        && let Ok(Some(first)) = gone_below(disk, from)
-    {
-        return LaneAnswer::Gone { number, first };
-    }
-    LaneAnswer::Bytes { number, from, end, committed: source.committed, bytes }
 }
 
 /// What this node has of a snapshot. A disk that cannot be read has none.

@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
 use mio::Waker;
 
-use super::OwnCrew;
-use super::running::{Asker, Wanted};
+use super::EmbeddedSupervisor;
+use super::running::{ModuleRequest, Requester};
 use crate::edge::{Act, CALLS_MAX, ModuleCall};
 use crate::runtime::edge::supervisor::calls::GRACE_NS;
-use crate::runtime::edge::supervisor::message::{Answer, CallOrder, CrewNews};
+use crate::runtime::edge::supervisor::message::{Answer, CallRequest, SupervisorEvent};
 use crate::types::Nanos;
 
 /// A module that waits for another one looks so often whether it is to end.
@@ -19,7 +19,7 @@ const LOOK: Duration = Duration::from_millis(20);
 const TOO_MANY: &str = "too many calls in progress; retry later";
 
 /// A call from a module of that place.
-pub(super) struct Calling {
+pub(super) struct PendingCall {
     place: usize,
     call: ModuleCall,
     answer: Sender<Answer>,
@@ -27,9 +27,9 @@ pub(super) struct Calling {
 
 /// From one module to the thread that knows where the others are.
 #[derive(Clone, Debug)]
-pub(super) struct Line {
+pub(super) struct CallChannel {
     pub(super) place: usize,
-    pub(super) calls: Sender<Calling>,
+    pub(super) calls: Sender<PendingCall>,
     pub(super) waker: Arc<Waker>,
     /// The module is to end.
     pub(super) ends: Arc<AtomicBool>,
@@ -39,14 +39,14 @@ fn patience_ns(call: &ModuleCall) -> u64 {
     u64::from(call.within_ms) * Nanos::MILLISECOND
 }
 
-impl Line {
+impl CallChannel {
     pub(super) fn call(&self, call: ModuleCall) -> Answer {
         if self.ends.load(Ordering::Acquire) {
             return Answer::untaken("the calling module is stopping");
         }
         let until = Instant::now() + Duration::from_nanos(patience_ns(&call) + GRACE_NS);
         let (answer, answered) = bounded(1);
-        if self.calls.try_send(Calling { place: self.place, call, answer }).is_err() {
+        if self.calls.try_send(PendingCall { place: self.place, call, answer }).is_err() {
             return Answer::untaken(TOO_MANY);
         }
         let _ = self.waker.wake(); // it looks by itself, too
@@ -60,25 +60,33 @@ impl Line {
     }
 }
 
-impl OwnCrew {
+impl EmbeddedSupervisor {
     /// Asks the other module, if it runs here, or the owner, who knows where it does.
     pub(super) fn take_calls(&mut self, now: Nanos) {
         self.open.retain(|_, (_, until)| now < *until);
-        while let Ok(Calling { place: from, call, answer }) = self.calls.try_recv() {
+        while let Ok(PendingCall { place: from, call, answer }) = self.calls.try_recv() {
             let owner = &self.common.owner;
             let mut driven = self.places.values().filter(|place| place.token.is_some());
             let found = driven.find_map(|place| Some((place, place.want.find(&call)?)));
             if let Some((place, target)) = found {
                 // Another location is another one's, also where the same host runs both.
                 let act = if place.want.place == from { Act::Exec } else { Act::Call };
-                let (asker, method) = (Asker::Module(answer), call.method.to_string());
-                place.request(now, &target, Wanted { asker, act, method, text: call.text }, owner);
+                let (asker, method) = (Requester::Module(answer), call.method.to_string());
+                place.request(
+                    now,
+                    &target,
+                    ModuleRequest { asker, act, method, text: call.text },
+                    owner,
+                );
             } else if self.open.len() >= CALLS_MAX {
-                owner.end(Asker::Module(answer), Answer::untaken(TOO_MANY));
+                owner.end(Requester::Module(answer), Answer::untaken(TOO_MANY));
             } else {
                 self.called += 1;
                 self.open.insert(self.called, (answer, now.plus(patience_ns(&call) + GRACE_NS)));
-                owner.tell(CrewNews::Call { number: self.called, call: CallOrder::new(&call) });
+                owner.tell(SupervisorEvent::Call {
+                    number: self.called,
+                    call: CallRequest::new(&call),
+                });
             }
         }
     }

@@ -16,12 +16,11 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, TrySendError, bounded};
 use mio::{Events, Poll, Waker};
-use serde_json::json;
 
-use self::calls::{Calling, Line};
+use self::calls::{CallChannel, PendingCall};
 pub use self::module::{LocationModule, ModuleCharge, OwnModules};
-use self::running::{Asker, Owner, Running, Wanted};
-use super::message::{Answer, CrewNews, CrewOrder, ModuleOrder, Want};
+use self::running::{ModuleRequest, Parent, Requester, Running};
+use super::message::{Answer, DesiredState, ModuleSpec, SupervisorCommand, SupervisorEvent};
 use super::{CrewLink, END_NS, QUEUE, WAKER};
 use crate::edge::{
     Act, Crew, CrewOutput, Epoch, GuardAnswer, GuardQuestion, Job, ModuleState, Terms, Token,
@@ -29,6 +28,7 @@ use crate::edge::{
 use crate::frame::locations::{RecordId, is_id};
 use crate::io::clock::HostClock;
 use crate::link::Wake;
+use crate::runtime::edge::api::views::{ModuleStatus, to_json};
 use crate::runtime::edge::guard::{GuardKey, ask_guard};
 use crate::types::Nanos;
 
@@ -42,12 +42,12 @@ const TERMS: Terms = Terms { stop_ns: 10 * Nanos::SECOND, check_ns: 0 };
 
 /// A location.
 #[derive(Default)]
-struct Place {
-    want: Want,
+struct LocationState {
+    want: DesiredState,
     token: Option<Token>,
     crew: Crew,
     /// Modules that are wanted; another number: it is to start again.
-    orders: BTreeMap<RecordId, (ModuleOrder, u64)>,
+    orders: BTreeMap<RecordId, (ModuleSpec, u64)>,
     running: BTreeMap<RecordId, Running>,
     starts: BTreeMap<RecordId, u64>,
     /// The guards are being asked.
@@ -59,17 +59,17 @@ struct Place {
 }
 
 /// What all of them share.
-struct Common {
+struct SharedState {
     modules: OwnModules,
     key: Option<GuardKey>,
-    owner: Owner,
+    owner: Parent,
     /// Which place's guards were shown which token, and what a guard has seen that refuses it.
     shown: Sender<(usize, Token, Option<Token>)>,
-    calls: Sender<Calling>,
+    calls: Sender<PendingCall>,
     waker: Arc<Waker>,
 }
 
-impl Common {
+impl SharedState {
     fn key(&self, location: &str) -> Option<GuardKey> {
         self.key.as_ref()?.of(RecordId::new(location)?).ok()
     }
@@ -92,8 +92,8 @@ fn ask_all(
     thread::Builder::new().name("quorate-ask".into()).spawn(ask).is_ok()
 }
 
-impl Place {
-    fn take(&mut self, now: Nanos, want: Want) {
+impl LocationState {
+    fn take(&mut self, now: Nanos, want: DesiredState) {
         self.token = want.token.as_deref().and_then(|token| token.parse().ok());
         let mut jobs = Vec::new();
         for order in &want.modules {
@@ -123,14 +123,14 @@ impl Place {
         self.crew.want(now, None, &[]);
     }
 
-    fn turn(&mut self, now: Nanos, common: &Common) {
+    fn turn(&mut self, now: Nanos, common: &SharedState) {
         let over = self.running.iter().filter(|(_, running)| running.thread.is_finished());
         for id in over.map(|(id, _)| *id).collect::<Vec<_>>() {
             let Some(mut running) = self.running.remove(&id) else { continue };
             running.end(); // what it has left behind calls nobody in its name
             if running.thread.join().is_err() {
                 let text = format!("module {id:?} panicked");
-                common.owner.tell(CrewNews::Told { text });
+                common.owner.tell(SupervisorEvent::Told { text });
             }
             self.crew.ended(now, &id);
         }
@@ -153,7 +153,7 @@ impl Place {
         }
     }
 
-    fn obey(&mut self, now: Nanos, output: CrewOutput, common: &Common) {
+    fn obey(&mut self, now: Nanos, output: CrewOutput, common: &SharedState) {
         match output {
             CrewOutput::Token(token) => {
                 self.running.values().for_each(|running| running.charge.change(token));
@@ -163,7 +163,7 @@ impl Place {
                 Ok(()) => self.crew.began(now, &id, TERMS),
                 Err(why) => {
                     let text = format!("cannot start module {id:?}: {why}");
-                    common.owner.tell(CrewNews::Told { text });
+                    common.owner.tell(SupervisorEvent::Told { text });
                     self.crew.ended(now, &id);
                 }
             },
@@ -175,17 +175,17 @@ impl Place {
             // Nobody can end a thread: the other side waits for it.
             CrewOutput::Kill(id) => {
                 let text = format!("module {id:?} has not stopped and is blocking the handoff");
-                common.owner.tell(CrewNews::Told { text });
+                common.owner.tell(SupervisorEvent::Told { text });
             }
             CrewOutput::Check(_) => {}
             CrewOutput::Stopped => {
-                let Want { place, number, .. } = self.want;
-                common.owner.tell(CrewNews::Stopped { place, number });
+                let DesiredState { place, number, .. } = self.want;
+                common.owner.tell(SupervisorEvent::Stopped { place, number });
             }
         }
     }
 
-    fn start(&mut self, now: Nanos, id: RecordId, common: &Common) -> Result<(), String> {
+    fn start(&mut self, now: Nanos, id: RecordId, common: &SharedState) -> Result<(), String> {
         let (order, _) = self.orders.get(&id).ok_or("the module was removed")?;
         let token = self.token.ok_or("this side no longer owns the location")?;
         let driver = &order.driver;
@@ -193,7 +193,7 @@ impl Place {
         let make = make.ok_or_else(|| format!("this program has no embedded driver {driver:?}"))?;
         let (calls, waker, ends) =
             (common.calls.clone(), Arc::clone(&common.waker), Arc::default());
-        let line = Line { place: self.want.place, calls, waker, ends: Arc::clone(&ends) };
+        let line = CallChannel { place: self.want.place, calls, waker, ends: Arc::clone(&ends) };
         let charge = ModuleCharge::new(&self.want.location, order, token, line);
         let running = Running::start(now, Arc::clone(make), charge, ends, &common.owner);
         self.running.insert(id, running.map_err(|error| error.to_string())?);
@@ -202,7 +202,7 @@ impl Place {
     }
 
     /// Shows the guards the token. Modules start when none of them refuses it: it has seen the other side then.
-    fn show(&mut self, now: Nanos, common: &Common) {
+    fn show(&mut self, now: Nanos, common: &SharedState) {
         let Some(token) = self.token else { return };
         self.show_at = now.plus(SHOW_NS);
         let (place, guards) = (self.want.place, self.want.guards.clone());
@@ -223,18 +223,18 @@ impl Place {
     }
 
     /// The guards were shown this token.
-    fn shown(&mut self, token: Token, seen: Option<Token>, owner: &Owner) {
+    fn shown(&mut self, token: Token, seen: Option<Token>, owner: &Parent) {
         self.asks = false;
         if let Some(seen) = seen {
             let (place, token, seen) = (self.want.place, token.to_string(), seen.to_string());
-            owner.tell(CrewNews::Refused { place, token, seen });
+            owner.tell(SupervisorEvent::Refused { place, token, seen });
         } else if self.token == Some(token) {
             self.passes = Some(token);
         }
     }
 
     /// Something is wanted of a module.
-    fn request(&self, now: Nanos, id: &RecordId, wanted: Wanted, owner: &Owner) {
+    fn request(&self, now: Nanos, id: &RecordId, wanted: ModuleRequest, owner: &Parent) {
         let mailbox = self.running.get(id).and_then(|running| running.to.as_ref());
         let (wanted, why) = match (wanted.act, mailbox) {
             (Act::Status, _) => return owner.end(wanted.asker, Answer::Done(self.status(now, id))),
@@ -243,7 +243,9 @@ impl Place {
                 Err(TrySendError::Full(wanted)) => (wanted, "the module's request queue is full"),
                 Err(TrySendError::Disconnected(wanted)) => (wanted, "the module has stopped"),
             },
-            (Act::Exec | Act::Call | Act::Expire, None) => (wanted, "the module is not running here"),
+            (Act::Exec | Act::Call | Act::Expire, None) => {
+                (wanted, "the module is not running here")
+            }
             _ => (wanted, "embedded modules do not support this action"),
         };
         owner.end(wanted.asker, Answer::untaken(why));
@@ -260,29 +262,31 @@ impl Place {
         };
         let since = self.running.get(id).map_or(now, |running| running.since);
         let restarts = self.starts.get(id).map_or(0, |starts| starts.saturating_sub(1));
-        json!({
-            "state": state, "restarts": restarts, "for_ms": now.since(since) / Nanos::MILLISECOND,
-            "exit": "", "line": "", "says": "",
+        to_json(&ModuleStatus {
+            state: state.into(),
+            restarts,
+            for_ms: Some(now.since(since) / Nanos::MILLISECOND),
+            ..ModuleStatus::default()
         })
         .to_string()
     }
 }
 
 /// The thread that starts and ends them.
-pub(crate) struct OwnCrew {
-    common: Common,
+pub(crate) struct EmbeddedSupervisor {
+    common: SharedState,
     poll: Poll,
-    orders: Receiver<CrewOrder>,
+    orders: Receiver<SupervisorCommand>,
     shown: Receiver<(usize, Token, Option<Token>)>,
     ended: Arc<AtomicBool>,
-    places: BTreeMap<usize, Place>,
-    calls: Receiver<Calling>,
+    places: BTreeMap<usize, LocationState>,
+    calls: Receiver<PendingCall>,
     /// Calls that the owner has, by their numbers, and until when somebody waits for each; the last such number.
     open: BTreeMap<u64, (Sender<Answer>, Nanos)>,
     called: u64,
 }
 
-impl OwnCrew {
+impl EmbeddedSupervisor {
     /// `ended`: the owner ends; `owner` is woken when there is news.
     pub(crate) fn open(
         modules: OwnModules,
@@ -296,8 +300,8 @@ impl OwnCrew {
         let (news, from_crew) = bounded(QUEUE);
         let (to_shown, shown) = bounded(QUEUE);
         let (to_calls, calls) = bounded(QUEUE);
-        let owner = Owner::new(news, owner);
-        let common = Common {
+        let owner = Parent::new(news, owner);
+        let common = SharedState {
             modules,
             key,
             owner,
@@ -347,20 +351,25 @@ impl OwnCrew {
         }
     }
 
-    fn obey(&mut self, now: Nanos, order: CrewOrder) {
+    fn obey(&mut self, now: Nanos, order: SupervisorCommand) {
         match order {
-            CrewOrder::Want(want) => self.places.entry(want.place).or_default().take(now, want),
-            CrewOrder::Task { place, number, act, target, method, text } => {
+            SupervisorCommand::Want(want) => {
+                self.places.entry(want.place).or_default().take(now, want)
+            }
+            SupervisorCommand::Task { place, number, act, target, method, text } => {
                 let owner = &self.common.owner;
                 let (asker, id) = (owner.asks(number), RecordId::new(&target).unwrap_or_default());
                 match (self.places.get(&place), Act::of(act)) {
                     (Some(place), Some(act)) => {
-                        place.request(now, &id, Wanted { asker, act, method, text }, owner);
+                        place.request(now, &id, ModuleRequest { asker, act, method, text }, owner);
                     }
-                    _ => owner.end(asker, Answer::untaken("no modules of this location are running here")),
+                    _ => owner.end(
+                        asker,
+                        Answer::untaken("no modules of this location are running here"),
+                    ),
                 }
             }
-            CrewOrder::Speak { place, location, epoch, silence_ns, guards } => {
+            SupervisorCommand::Speak { place, location, epoch, silence_ns, guards } => {
                 let Some(key) = self.common.key(&location) else { return };
                 let owner = self.common.owner.clone();
                 let question = GuardQuestion::Speak(Epoch(epoch), silence_ns);
@@ -368,18 +377,18 @@ impl OwnCrew {
                 let _ = ask_all((guards, key), question, move |answers| {
                     for (guard, answer) in answers.into_iter().enumerate() {
                         if answer == Some(GuardAnswer::Passes) {
-                            owner.tell(CrewNews::Spoke { place, guard, epoch });
+                            owner.tell(SupervisorEvent::Spoke { place, guard, epoch });
                         }
                     }
                 });
             }
-            CrewOrder::Cancel { number } => self.common.owner.cancels(number),
-            CrewOrder::Called { number, end } => {
+            SupervisorCommand::Cancel { number } => self.common.owner.cancels(number),
+            SupervisorCommand::Called { number, end } => {
                 if let Some((answer, _)) = self.open.remove(&number) {
-                    self.common.owner.end(Asker::Module(answer), end);
+                    self.common.owner.end(Requester::Module(answer), end);
                 }
             }
-            CrewOrder::End => {}
+            SupervisorCommand::End => {}
         }
     }
 }

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use super::calls::Line;
+use super::calls::CallChannel;
 use crate::edge::Token;
 use crate::runtime::RequestEnd;
-use crate::runtime::edge::supervisor::message::{CallOrder, ModuleOrder};
+use crate::runtime::edge::supervisor::message::{CallRequest, ModuleSpec};
 
 /// A module that runs on its own thread inside this process.
 ///
@@ -71,12 +71,12 @@ pub struct ModuleCharge {
     /// Address of the device: `HOST:PORT`, a URI, or empty.
     pub address: String,
     token: Arc<Mutex<Token>>,
-    line: Line,
+    line: CallChannel,
 }
 
 impl ModuleCharge {
-    pub(super) fn new(location: &str, order: &ModuleOrder, token: Token, line: Line) -> Self {
-        let ModuleOrder { id, system, name, index, address, .. } = order.clone();
+    pub(super) fn new(location: &str, order: &ModuleSpec, token: Token, line: CallChannel) -> Self {
+        let ModuleSpec { id, system, name, index, address, .. } = order.clone();
         let (location, token) = (location.to_owned(), Arc::new(Mutex::new(token)));
         Self { location, id, system, name, index, address, token, line }
     }
@@ -96,7 +96,7 @@ impl ModuleCharge {
     ) -> RequestEnd {
         let [system, name, method, text] = [system, name, method, text].map(str::to_owned);
         let within_ms = u32::try_from(within.as_millis()).unwrap_or(u32::MAX);
-        match (CallOrder { system, name, index, method, text, within_ms }).read() {
+        match (CallRequest { system, name, index, method, text, within_ms }).read() {
             Ok(call) => Option::from(self.line.call(call)).into(),
             Err(why) => RequestEnd::NotDone(why),
         }

@@ -11,32 +11,32 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 use super::module::{LocationModule, Make, ModuleCharge};
 use crate::edge::{Act, CALLS_MAX};
 use crate::link::Wake;
-use crate::runtime::edge::supervisor::message::{Answer, CANCELLED, CrewNews};
+use crate::runtime::edge::supervisor::message::{Answer, CANCELLED, SupervisorEvent};
 use crate::types::Nanos;
 
 /// To the owner, from any thread.
 #[derive(Clone)]
-pub(super) struct Owner {
-    news: Sender<CrewNews>,
+pub(super) struct Parent {
+    news: Sender<SupervisorEvent>,
     waker: Arc<dyn Wake>,
     /// Its tasks that are still wanted, and that no module has begun.
     waiting: Arc<Mutex<BTreeSet<u64>>>,
 }
 
 /// Who waits for what comes of a task.
-pub(super) enum Asker {
+pub(super) enum Requester {
     /// The owner, under this number.
     Owner(u64),
     /// Another module.
     Module(Sender<Answer>),
 }
 
-impl Owner {
-    pub(super) fn new(news: Sender<CrewNews>, waker: Arc<dyn Wake>) -> Self {
+impl Parent {
+    pub(super) fn new(news: Sender<SupervisorEvent>, waker: Arc<dyn Wake>) -> Self {
         Self { news, waker, waiting: Arc::default() }
     }
 
-    pub(super) fn tell(&self, news: CrewNews) {
+    pub(super) fn tell(&self, news: SupervisorEvent) {
         // Where the owner has ended nobody waits for it.
         let _ = self.news.send(news);
         self.waker.wake();
@@ -47,21 +47,21 @@ impl Owner {
     }
 
     /// It wants a task done.
-    pub(super) fn asks(&self, number: u64) -> Asker {
+    pub(super) fn asks(&self, number: u64) -> Requester {
         self.waiting().insert(number);
-        Asker::Owner(number)
+        Requester::Owner(number)
     }
 
     /// Whether a task is still wanted; if so, only who has taken it answers it.
-    fn take(&self, asker: &Asker) -> bool {
+    fn take(&self, asker: &Requester) -> bool {
         match asker {
-            Asker::Owner(number) => self.waiting().remove(number),
-            Asker::Module(_) => true,
+            Requester::Owner(number) => self.waiting().remove(number),
+            Requester::Module(_) => true,
         }
     }
 
     /// Ends a task that no module has begun.
-    pub(super) fn end(&self, asker: Asker, end: Answer) {
+    pub(super) fn end(&self, asker: Requester, end: Answer) {
         if self.take(&asker) {
             self.answer(asker, end);
         }
@@ -69,20 +69,22 @@ impl Owner {
 
     /// It wants a task no more.
     pub(super) fn cancels(&self, number: u64) {
-        self.end(Asker::Owner(number), Answer::untaken(CANCELLED));
+        self.end(Requester::Owner(number), Answer::untaken(CANCELLED));
     }
 
-    fn answer(&self, asker: Asker, end: Answer) {
+    fn answer(&self, asker: Requester, end: Answer) {
         match asker {
-            Asker::Owner(number) => self.tell(CrewNews::Answered { number, end: end.fitted() }),
-            Asker::Module(to) => drop(to.try_send(end.fitted())), // it may have given up
+            Requester::Owner(number) => {
+                self.tell(SupervisorEvent::Answered { number, end: end.fitted() })
+            }
+            Requester::Module(to) => drop(to.try_send(end.fitted())), // it may have given up
         }
     }
 }
 
 /// Something that a module is to do.
-pub(super) struct Wanted {
-    pub(super) asker: Asker,
+pub(super) struct ModuleRequest {
+    pub(super) asker: Requester,
     pub(super) act: Act,
     pub(super) method: String,
     pub(super) text: String,
@@ -90,14 +92,14 @@ pub(super) struct Wanted {
 
 /// What a module is to do. When it ends, also by a panic, nobody waits for it any longer.
 struct Mailbox {
-    wanted: Receiver<Wanted>,
-    doing: Option<Asker>,
-    owner: Owner,
+    wanted: Receiver<ModuleRequest>,
+    doing: Option<Requester>,
+    owner: Parent,
 }
 
 impl Mailbox {
     fn serve(&mut self, module: &mut dyn LocationModule, ends: &AtomicBool) {
-        while let Ok(Wanted { asker, act, method, text }) = self.wanted.recv() {
+        while let Ok(ModuleRequest { asker, act, method, text }) = self.wanted.recv() {
             if ends.load(Ordering::Acquire) {
                 return self.owner.end(asker, Answer::untaken("the module has stopped"));
             }
@@ -129,7 +131,7 @@ impl Mailbox {
 impl Drop for Mailbox {
     fn drop(&mut self) {
         self.done(Answer::Unknown);
-        for Wanted { asker, .. } in self.wanted.try_iter() {
+        for ModuleRequest { asker, .. } in self.wanted.try_iter() {
             self.owner.end(asker, Answer::untaken("the module has stopped"));
         }
     }
@@ -139,7 +141,7 @@ impl Drop for Mailbox {
 pub(super) struct Running {
     pub(super) thread: JoinHandle<()>,
     /// None: it is to end.
-    pub(super) to: Option<Sender<Wanted>>,
+    pub(super) to: Option<Sender<ModuleRequest>>,
     ends: Arc<AtomicBool>,
     pub(super) charge: ModuleCharge,
     /// It is made.
@@ -154,7 +156,7 @@ impl Running {
         make: Arc<Make>,
         charge: ModuleCharge,
         ends: Arc<AtomicBool>,
-        owner: &Owner,
+        owner: &Parent,
     ) -> io::Result<Self> {
         let (to, wanted) = bounded(CALLS_MAX);
         let is_up = Arc::new(AtomicBool::new(false));
@@ -170,7 +172,7 @@ impl Running {
                     }
                     Err(why) => {
                         let text = format!("cannot start module {id:?}: {why}");
-                        mailbox.owner.tell(CrewNews::Told { text });
+                        mailbox.owner.tell(SupervisorEvent::Told { text });
                     }
                 }
             })?;
@@ -200,10 +202,10 @@ mod tests {
     #[test]
     fn a_task_that_is_cancelled_while_it_waits_is_not_done_and_ends_once() {
         let ((news, told), (to, wanted)) = (bounded(8), bounded(8));
-        let owner = Owner::new(news, Arc::new(parking().expect("a descriptor").1));
+        let owner = Parent::new(news, Arc::new(parking().expect("a descriptor").1));
         for number in [1, 2] {
             let (asker, method, text) = (owner.asks(number), String::new(), number.to_string());
-            assert!(to.send(Wanted { asker, act: Act::Exec, method, text }).is_ok());
+            assert!(to.send(ModuleRequest { asker, act: Act::Exec, method, text }).is_ok());
         }
         drop(to);
         owner.cancels(1);
@@ -212,6 +214,8 @@ mod tests {
         owner.cancels(2);
         assert_eq!(module.0, ["2"]);
         let ends = [(1, Answer::untaken(CANCELLED)), (2, Answer::Done(String::new()))];
-        assert!(told.try_iter().eq(ends.map(|(number, end)| CrewNews::Answered { number, end })));
+        assert!(
+            told.try_iter().eq(ends.map(|(number, end)| SupervisorEvent::Answered { number, end }))
+        );
     }
 }

@@ -1,6 +1,14 @@
-//! How fast a node sends to those who catch up: so many bytes in a second, all of them together, and for each of them
-//! what the log grows by meanwhile. So the limit is how fast they come closer, and a low one is safe under any load.
+//! Serves durable log ranges to followers that catch up and to edges.
+//!
+//! The rate limit is shared by all readers, and each also gets what the log grows by meanwhile.
+//! The limit is therefore the rate at which they gain on the leader, so a low one is safe under
+//! any load.
 
+use std::sync::Arc;
+
+use crate::control::lane::{LaneAnswer, RangeRequest, Source};
+use crate::journal::Disk;
+use crate::journal::files::{LogFiles, gone_below};
 use crate::limits::{LANE_AHEAD_BYTES, LANE_PIECE_BYTES};
 use crate::types::{Nanos, Position};
 
@@ -68,6 +76,31 @@ impl<Who: PartialEq> Pace<Who> {
         self.served.retain(|(who, _)| *who != to);
         self.served.push((to, now));
     }
+}
+
+/// What this node has of a range and answers for. A disk that cannot be read has none of it.
+/// It is read into `buffer`, which is made anew only if it is of another length, or an earlier answer still has it.
+pub(crate) fn read_range<D: Disk>(
+    disk: &D,
+    segment_bytes: u64,
+    source: Source,
+    range: &RangeRequest,
+    buffer: &mut Arc<[u8]>,
+) -> LaneAnswer {
+    let (to, end) = source.serves(range);
+    let (number, from, wanted) = (range.number, range.from, to.since(range.from) as usize);
+    if buffer.len() != wanted {
+        *buffer = core::iter::repeat_n(0, wanted).collect();
+    }
+    let read = LogFiles::new(disk, segment_bytes).fill(from, Arc::make_mut(buffer)).unwrap_or(0);
+    let bytes = if read == wanted { Arc::clone(buffer) } else { buffer[..read].into() };
+    if bytes.is_empty()
+        && to > from
+        && let Ok(Some(first)) = gone_below(disk, from)
+    {
+        return LaneAnswer::Gone { number, first };
+    }
+    LaneAnswer::Bytes { number, from, end, committed: source.committed, bytes }
 }
 
 #[cfg(test)]

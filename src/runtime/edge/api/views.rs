@@ -1,0 +1,423 @@
+//! The JSON that nodes report about locations, as typed structs.
+//!
+//! Field names and order are the JSON keys that scripts rely on. Readers ignore unknown keys and
+//! default missing ones, so they work with older and newer nodes.
+
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::fields::NEITHER;
+use crate::edge::{Profile, Side, spans};
+use crate::frame::locations::{
+    Assigned, Body, Kept, LedgerRecord, LocationRecord, ModuleRecord, Record, RecordKind, STAGES,
+    SpanRecord, SystemRecord,
+};
+use crate::runtime::edge::net::secret::digits;
+use crate::session::Locations;
+use crate::types::{Nanos, Timestamp};
+
+/// Owners of a location, indexed by their stored number.
+const OWNERS: [&str; 3] = ["nobody", "edge", "group"];
+
+/// Reads a view from JSON. Null, or JSON of another shape, gives the default.
+#[must_use]
+pub fn view<T: DeserializeOwned + Default>(value: &Value) -> T {
+    T::deserialize(value).unwrap_or_default()
+}
+
+pub(crate) fn to_json(view: &impl Serialize) -> Value {
+    serde_json::to_value(view).expect("views have only string keys")
+}
+
+/// The reply to `locations`: all records, sorted by ID.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LocationList {
+    pub locations: Vec<Stored<Location>>,
+    pub systems: Vec<Stored<System>>,
+    pub modules: Vec<Stored<Module>>,
+}
+
+/// The reply to `locations KIND ID`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(bound(deserialize = "T: Deserialize<'de> + Default"))]
+pub struct Lookup<T> {
+    pub record: Option<Stored<T>>,
+    /// Only for a location, and only from the leader.
+    pub edge: Option<EdgeStatus>,
+    pub refusals: Option<Rejections>,
+}
+
+/// A record's fields, and the log entry that last changed them.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, bound(deserialize = "T: Deserialize<'de> + Default"))]
+pub struct Stored<T> {
+    pub kind: String,
+    pub id: String,
+    #[serde(flatten)]
+    pub fields: T,
+    pub entry: u64,
+    pub since: String,
+    pub by: String,
+    /// The entry that the change was based on.
+    pub after: u64,
+    /// The ID of the command that made the change.
+    pub order: u64,
+    /// Only for a location.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub in_charge: Option<Ownership>,
+}
+
+/// The fields of a record of any kind.
+#[derive(Serialize)]
+#[serde(untagged)]
+pub(crate) enum Fields {
+    Removed {
+        removed: bool,
+    },
+    Location(Box<Location>),
+    System(System),
+    Module(Module),
+    Assignment {
+        epoch: u64,
+        offered: u64,
+        owner: String,
+        alone: bool,
+        incidents: u32,
+        profile: String,
+    },
+    Ledger(Ledger),
+    Secret(Secret),
+    Clients(Clients),
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Location {
+    pub name: String,
+    pub description: String,
+    pub failover: bool,
+    pub held: bool,
+    pub profile: String,
+    pub neither_has_control: String,
+    pub timeout_ms: u32,
+    pub window: Option<Window>,
+    pub commit: String,
+    pub admins: Vec<String>,
+    pub guards: Vec<String>,
+    pub verifier: Option<String>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Window {
+    pub start: String,
+    pub zone: String,
+    pub length_s: u32,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct System {
+    pub name: String,
+    pub description: String,
+    pub location: Option<String>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Module {
+    pub system: String,
+    pub name: String,
+    pub index: u16,
+    pub address: String,
+    pub driver: String,
+    pub stage: String,
+    pub stopped: bool,
+    pub always: bool,
+}
+
+/// The periods in which either side acted alone, oldest first.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Ledger {
+    pub spans: Vec<Span>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Span {
+    pub side: String,
+    pub token: String,
+    pub began: String,
+    pub until: String,
+    /// `goes_on`, `interrupted` or `ended`.
+    pub state: String,
+    pub tasks: u32,
+}
+
+/// The second secret of a location during a rotation.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Secret {
+    pub verifier: String,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Clients {
+    /// The address on which the edge serves clients.
+    pub edge: Option<String>,
+    pub revoked: Vec<String>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Ownership {
+    /// `edge`, `group` or `nobody`.
+    pub who: String,
+    pub alone: bool,
+    pub epoch: u64,
+    pub since: String,
+    pub by: String,
+    pub incidents: u32,
+    /// An epoch that the edge has not yet accepted.
+    pub offer: Option<u64>,
+    pub profile: String,
+    pub lease_s: Option<u64>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct EdgeStatus {
+    pub connected: bool,
+    pub silent_ms: u64,
+    /// The cluster's token, while it runs the modules.
+    pub group_acts_with: Option<String>,
+    pub log: Option<LogProgress>,
+}
+
+/// The end of an edge's log copy, and of the leader's log at the same time.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LogProgress {
+    pub to: u64,
+    pub end: u64,
+}
+
+/// Connections that a node's edge listener has closed, by reason.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Rejections {
+    pub unproven: u64,
+    pub garbage: u64,
+    pub silent: u64,
+    pub crowded: u64,
+}
+
+/// One location in `quorate location incidents`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Incidents {
+    pub id: String,
+    pub incidents: u32,
+    pub spans: Vec<Span>,
+}
+
+/// One module in `quorate location status`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct ModuleReport<S> {
+    #[serde(flatten)]
+    pub module: Stored<Module>,
+    /// `None` if the owner is unreachable.
+    pub how: Option<S>,
+}
+
+/// A supervisor's reply to a status request.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ModuleStatus {
+    pub state: String,
+    pub restarts: u64,
+    pub for_ms: Option<u64>,
+    pub exit: String,
+    /// The last line of output.
+    pub line: String,
+    /// The last `quorate: status` text.
+    pub says: String,
+}
+
+/// A supervisor's reply to an output request.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct OutputPage {
+    /// The cursor for the next request.
+    pub at: String,
+    pub missed: u64,
+    pub lines: Vec<String>,
+}
+
+/// Returns a record as JSON: `kind`, `id` and its fields, or `removed` for a removal.
+#[must_use]
+pub fn record_json(record: &Record) -> Value {
+    #[derive(Serialize)]
+    struct Named<'a> {
+        kind: Option<&'a str>,
+        id: &'a str,
+        #[serde(flatten)]
+        fields: Fields,
+    }
+    let (kind, id) = (record.kind().map(RecordKind::name), record.head().id.as_str());
+    to_json(&Named { kind, id, fields: Fields::of(record) })
+}
+
+/// Returns all locations, systems and modules as `quorate location list --json` prints them.
+#[must_use]
+pub fn locations_json(locations: &Locations) -> Value {
+    let mut all: Vec<_> = locations.all().collect();
+    all.sort_by_key(|kept| kept.record.head().id.as_str());
+    let mut list = LocationList::default();
+    for kept in all {
+        match Fields::of(&kept.record) {
+            Fields::Location(fields) => list.locations.push(Stored::new(kept, *fields)),
+            Fields::System(fields) => list.systems.push(Stored::new(kept, fields)),
+            Fields::Module(fields) => list.modules.push(Stored::new(kept, fields)),
+            _ => {}
+        }
+    }
+    to_json(&list)
+}
+
+impl<T> Stored<T> {
+    pub(crate) fn new(kept: &Kept, fields: T) -> Self {
+        let (kind, head) = (kept.record.kind(), kept.record.head());
+        Self {
+            kind: kind.map_or("", RecordKind::name).into(),
+            id: head.id.to_string(),
+            fields,
+            entry: kept.sequence.0,
+            since: time_text(kept.time),
+            by: kept.record.by().to_string(),
+            after: head.after.get(),
+            order: head.order.get(),
+            in_charge: (kind == Some(RecordKind::Location)).then(|| ownership(&kept.assigned)),
+        }
+    }
+}
+
+impl Fields {
+    pub(crate) fn of(record: &Record) -> Self {
+        match record.body() {
+            None => Self::Removed { removed: true },
+            Some(Body::Location(record)) => Self::Location(Box::new(location(record))),
+            Some(Body::System(record)) => Self::System(system(record)),
+            Some(Body::Module(record)) => Self::Module(module(record)),
+            Some(Body::Assignment(record)) => Self::Assignment {
+                epoch: record.epoch.get(),
+                offered: record.offered.get(),
+                owner: name_of(&OWNERS, record.owner),
+                alone: record.alone == 1,
+                incidents: record.incidents.get(),
+                profile: Profile::numbered(record.profile.get()).name().into(),
+            },
+            Some(Body::Ledger(record)) => Self::Ledger(ledger(record)),
+            Some(Body::Secret(record)) => {
+                Self::Secret(Secret { verifier: digits(&record.verifier) })
+            }
+            Some(Body::Clients(record)) => Self::Clients(Clients {
+                edge: record.edge().map(|edge| edge.to_string()),
+                revoked: record.revoked().map(ToString::to_string).collect(),
+            }),
+        }
+    }
+}
+
+fn location(record: &LocationRecord) -> Location {
+    Location {
+        name: record.name.to_string(),
+        description: record.description.to_string(),
+        failover: record.failover == 1,
+        held: record.held == 1,
+        profile: name_of(&Profile::NAMES, record.profile),
+        neither_has_control: name_of(&NEITHER, record.neither),
+        timeout_ms: record.timeout.get(),
+        window: (!record.window_start.is_empty()).then(|| Window {
+            start: record.window_start.to_string(),
+            zone: record.window_zone.to_string(),
+            length_s: record.window_length.get(),
+        }),
+        commit: record.commit.to_string(),
+        admins: record.admins().map(str::to_owned).collect(),
+        guards: record.guards().map(|guard| guard.to_string()).collect(),
+        verifier: (record.verifier != [0; 32]).then(|| digits(&record.verifier)),
+    }
+}
+
+fn system(record: &SystemRecord) -> System {
+    System {
+        name: record.name.to_string(),
+        description: record.description.to_string(),
+        location: (!record.location.is_empty()).then(|| record.location.to_string()),
+    }
+}
+
+fn module(record: &ModuleRecord) -> Module {
+    Module {
+        system: record.system.to_string(),
+        name: record.name.to_string(),
+        index: record.index.get(),
+        address: record.address.to_string(),
+        driver: record.driver.to_string(),
+        stage: name_of(&STAGES, record.stage.wrapping_sub(1)),
+        stopped: record.stopped == 1,
+        always: record.always == 1,
+    }
+}
+
+fn ledger(record: &LedgerRecord) -> Ledger {
+    let of = |side| spans(record, side).map(move |(token, span)| (side, token, span));
+    let mut all: Vec<_> = of(Side::Edge).chain(of(Side::Master)).collect();
+    all.sort_by_key(|(_, token, span)| (token.epoch, span.began.get()));
+    let spans = all.into_iter().map(|(side, token, span)| Span {
+        side: side.name().into(),
+        token: token.to_string(),
+        began: time_text(Timestamp(span.began.get())),
+        until: time_text(Timestamp(span.until.get())),
+        state: String::from(match span.state {
+            SpanRecord::GOES_ON => "goes_on",
+            SpanRecord::INTERRUPTED => "interrupted",
+            _ => "ended",
+        }),
+        tasks: span.tasks.get(),
+    });
+    Ledger { spans: spans.collect() }
+}
+
+fn ownership(assigned: &Assigned) -> Ownership {
+    let record = &assigned.record;
+    let (alone, profile) = (record.alone == 1, Profile::numbered(record.profile.get()));
+    Ownership {
+        who: if alone { Side::Master.name().into() } else { name_of(&OWNERS, record.owner) },
+        alone,
+        epoch: record.epoch.get(),
+        since: time_text(assigned.since),
+        by: assigned.by.to_string(),
+        incidents: record.incidents.get(),
+        offer: (record.offered != record.epoch).then(|| record.offered.get()),
+        profile: profile.name().into(),
+        lease_s: profile.lease_ns().map(|ns| ns / Nanos::SECOND),
+    }
+}
+
+/// The name of a stored enum value. Records are validated when read, so it is in range.
+fn name_of(names: &[&str], number: u8) -> String {
+    names.get(usize::from(number)).copied().unwrap_or_default().into()
+}
+
+/// RFC 3339 in UTC, with milliseconds.
+fn time_text(time: Timestamp) -> String {
+    format!("{:.3}", jiff::Timestamp::UNIX_EPOCH + Duration::from_nanos(time.0))
+}
