@@ -1,5 +1,5 @@
-//! The verb `capacity`: how many commands a group commits when its clients never pause, what each one costs its nodes, and how
-//! that grows with nodes, sessions and bytes.
+//! `capacity`: closed-loop throughput and the cost of each command, by number of nodes, sessions
+//! and bytes.
 
 use std::fs::{self, File};
 use std::io;
@@ -49,7 +49,6 @@ const PAGE_BYTES: usize = 4096;
 
 type Figures = [Option<f64>; COLUMNS.len()];
 
-/// What the verb is told.
 #[derive(Clone, Debug, clap::Args)]
 #[command(mut_arg("rounds", |arg| arg.default_value("3")), mut_arg("wait", |arg| arg.hide(true)))]
 #[command(after_help = "\
@@ -57,16 +56,16 @@ Examples:
   quorate-bench capacity --sessions 4,100
   quorate-bench capacity --durability disk --sessions 1 --in-flight 1,256")]
 pub(crate) struct CapacityArgs {
-    /// Bytes of a command
+    /// Command sizes in bytes
     #[arg(long, value_delimiter = ',', default_values_t = [32])]
     payloads: Vec<usize>,
-    /// Clients, each with a session and a socket of its own; they take turns
+    /// Numbers of client sessions, each with its own socket
     #[arg(long, value_delimiter = ',', default_values_t = [4])]
     sessions: Vec<usize>,
-    /// How many of them have commands under way at a time, at most
+    /// Maximum number of sessions that send at the same time
     #[arg(long, default_value_t = 4)]
     active: usize,
-    /// Commands that each of those has under way
+    /// Numbers of commands that each active session keeps in flight
     #[arg(long, value_delimiter = ',', default_values_t = [SESSION_IN_FLIGHT_MAX])]
     in_flight: Vec<usize>,
     #[command(flatten)]
@@ -84,7 +83,7 @@ struct Case {
     rounds: Vec<(When, Distribution, Figures)>,
 }
 
-/// Runs the verb. Returns whether the run is valid.
+/// Runs the subcommand. Returns whether the run is valid.
 pub(crate) fn run(args: &CapacityArgs, stop: &AtomicBool) -> Result<bool, Failure> {
     let CapacityArgs { turns, group, .. } = args;
     let (mut cases, plan, cpus) = (args.cases()?, turns.plan(0)?, turns.cpus()?);
@@ -107,17 +106,15 @@ pub(crate) fn run(args: &CapacityArgs, stop: &AtomicBool) -> Result<bool, Failur
     let TurnArgs { nodes, rounds, seconds, .. } = turns;
     println!("quorate-bench capacity: {nodes} nodes, closed loop, {rounds} rounds of {seconds} s");
     println!("{}\n{}", group.to_text(), environment.to_text());
-    println!(
-        "medians of the rounds; CPU time of a core thread and the leader's datagrams for one command"
-    );
+    println!("medians over rounds; core-thread CPU time and leader datagrams are per command");
     println!(
         "{}",
-        line(["bytes", "sessions", "under way"].map(String::from), |at| COLUMNS[at].1.into())
+        line(["bytes", "sessions", "in flight"].map(String::from), |at| COLUMNS[at].1.into())
     );
     for case in &cases {
         println!("{}", case.to_text());
         if case.rounds.iter().any(|(_, times, _)| times.count() == 0) {
-            validity.add(format!("{}: in a round nothing was answered", case.name()));
+            validity.add(format!("{}: a round had no replies", case.name()));
         }
     }
     print!("{}", validity.to_text());

@@ -1,4 +1,4 @@
-//! Processes that are this program again: started with a hidden verb, told what to do in two lines, ended by their id.
+//! Processes that are this program again: started with a hidden subcommand, told what to do in two lines, ended by their id.
 //!
 //! A child binds its socket and prints the address; the parent answers with one line of addresses. After that its standard
 //! input stays open and silent: its end means that the parent is gone. A child ends with its parent (by the kernel's signal
@@ -19,7 +19,7 @@ use crate::waiting::Waiting;
 /// How long a child may take to say its address.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What every hidden verb is told on its command line.
+/// What every hidden subcommand is told on its command line.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub(crate) struct ChildArgs {
     /// Process that started this one.
@@ -45,7 +45,7 @@ pub(crate) struct Running {
 }
 
 impl Running {
-    /// Starts this program with a hidden verb and reads the child's address.
+    /// Starts this program with a hidden subcommand and reads the child's address.
     pub(crate) fn start(verb: &'static str, args: &ChildArgs) -> Result<Self, Failure> {
         let failed = |what: String| Failure::Child { verb, what };
         let program = std::env::current_exe().map_err(|error| failed(error.to_string()))?;
@@ -72,11 +72,12 @@ impl Running {
         });
         let line = receiver
             .recv_timeout(START_TIMEOUT)
-            .map_err(|_| failed(format!("said nothing within {START_TIMEOUT:?}")))?
+            .map_err(|_| failed(format!("did not report its address within {START_TIMEOUT:?}")))?
             .map_err(|error| failed(error.to_string()))?;
         let address = line.trim_end();
-        running.address =
-            address.parse().map_err(|_| failed(format!("said \"{address}\", not its address")))?;
+        running.address = address
+            .parse()
+            .map_err(|_| failed(format!("printed {address:?} instead of its address")))?;
         Ok(running)
     }
 
@@ -114,7 +115,9 @@ pub(crate) fn introduce(args: &ChildArgs, address: SocketAddr) -> Result<Vec<Soc
     std::io::stdin().lock().read_line(&mut line).map_err(|error| failed(error.to_string()))?;
     let addresses = line
         .split_whitespace()
-        .map(|word| word.parse().map_err(|_| failed(format!("was told \"{word}\", no address"))))
+        .map(|word| {
+            word.parse().map_err(|_| failed(format!("received the invalid address {word:?}")))
+        })
         .collect::<Result<_, _>>()?;
     std::thread::spawn(|| {
         // Whatever this returns, and whatever arrives on it, the parent is gone or confused.

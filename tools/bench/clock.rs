@@ -1,4 +1,4 @@
-//! The verb `clock`: what reading the clock costs, how finely it steps, and whether all CPUs agree on the time.
+//! `clock`: the cost and resolution of the clock, and the skew between CPUs.
 
 use std::hint::black_box;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,25 +20,24 @@ const BATCH: u32 = 100;
 const BATCHES: usize = 20_000;
 const UNIT: Unit = Unit::NanosecondsOfBatch(BATCH);
 
-/// What the verb is told.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   quorate-bench clock
   quorate-bench clock --seconds 10 --json | tail -n 1")]
 pub(crate) struct ClockArgs {
-    /// CPUs whose time is compared, each with the first one's: a list such as 0,1. All by default
+    /// CPUs to compare with the first one listed, such as 0,1 [default: all]
     #[arg(long)]
     cpus: Option<String>,
-    /// Time between the two comparisons that show a drift
+    /// Seconds between the two skew measurements that give the drift
     #[arg(long, default_value_t = 1.0)]
     seconds: f64,
-    /// One object on the last line
+    /// Also print the result as one JSON object on the last line
     #[arg(long)]
     json: bool,
 }
 
-/// Runs the verb. Returns whether time goes forward from CPU to CPU.
+/// Runs the subcommand. Returns whether time goes forward from CPU to CPU.
 pub(crate) fn run(args: &ClockArgs, stop: &AtomicBool) -> Result<bool, Failure> {
     let (cpus, time) = (cpu_list(args.cpus.as_deref())?, seconds(args.seconds)?);
     let environment = Environment::read();
@@ -60,20 +59,21 @@ pub(crate) fn run(args: &ClockArgs, stop: &AtomicBool) -> Result<bool, Failure> 
     for (cpu, drift) in others.iter().zip(&drifts) {
         let back_ns = drift.back_ns();
         if back_ns > 0 {
-            validity.add(format!("time goes back by {back_ns} ns from CPU {first} to CPU {cpu}"));
+            validity
+                .add(format!("the clock goes back by {back_ns} ns from CPU {first} to CPU {cpu}"));
         }
         if drift.known().is_none() {
-            validity.add(format!("CPU {cpu} could not be compared: others keep it busy"));
+            validity.add(format!("CPU {cpu} was too busy to be compared"));
         }
     }
     println!("quorate-bench clock: {}", environment.to_text());
-    println!("{}", heading("one reading, ns (of batches)"));
+    println!("{}", heading("clock read, ns (batch mean)"));
     for (name, cost) in &costs {
         println!("{}", row(name, cost, UNIT));
     }
-    println!("smallest step that was seen: {step_ns} ns");
+    println!("smallest observed step: {step_ns} ns");
     for (cpu, drift) in others.iter().zip(&drifts) {
-        println!("CPU {cpu} beside CPU {first}: {}", drift.to_text(passed));
+        println!("CPU {cpu} relative to CPU {first}: {}", drift.to_text(passed));
     }
     print!("{}", validity.to_text());
     if args.json {
@@ -185,9 +185,12 @@ impl Drift {
 
     fn to_text(&self, passed: Duration) -> String {
         self.known().map_or_else(
-            || "not known: hardly a word came back".to_owned(),
+            || "unknown: too few samples".to_owned(),
             |(ahead_ns, error_ns, more_ns)| {
-                format!("{ahead_ns} ns ahead, give or take {error_ns}; {more_ns} ns more than {:.1} s before", passed.as_secs_f64())
+                format!(
+                    "{ahead_ns} ± {error_ns} ns ahead; drifted {more_ns} ns in {:.1} s",
+                    passed.as_secs_f64()
+                )
             },
         )
     }

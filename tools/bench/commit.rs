@@ -100,7 +100,7 @@ impl Subject for Commit {
                 return Ok(Sent::Refused);
             }
             Err(refusal @ (Refusal::TooLong { .. } | Refusal::Closed)) => {
-                return Err(failed(format!("a command was refused: {refusal:?}")));
+                return Err(failed(format!("a command was rejected: {refusal:?}")));
             }
         };
         let offset = *round.offset.get_or_insert(sequence.0.wrapping_sub(number));
@@ -126,9 +126,9 @@ impl Subject for Commit {
         });
         match wrong {
             None => Ok(worked),
-            Some((request, outcome)) => {
-                Err(failed(format!("{request:?} ended as {outcome:?}, or with another's reply")))
-            }
+            Some((request, outcome)) => Err(failed(format!(
+                "{request:?} failed or got the wrong reply (outcome {outcome:?})"
+            ))),
         }
     }
 
@@ -165,7 +165,7 @@ impl Round {
             }
             if now >= end {
                 let state = self.client.state();
-                return Err(failed(format!("{state:?} after {OPEN_TIMEOUT:?}")));
+                return Err(failed(format!("no session after {OPEN_TIMEOUT:?} (state {state:?})")));
             }
         }
         Ok(())

@@ -1,8 +1,8 @@
-//! The verb `compare`: whether two runs differ, or only the rounds do.
+//! `compare`: tests whether two runs differ by more than the noise between rounds.
 //!
-//! The rounds of both are paired in the order they ran. A pair's difference is a ratio, so it is judged by its logarithm; what
-//! holds the machine up for both is not in it. What is measured and what is a floor are told apart: floors that differ say that
-//! the machine did.
+//! Rounds are paired in the order in which they ran, and each pair is judged by the logarithm of
+//! its ratio, which cancels slowdowns common to both. Baselines are judged separately: if they
+//! differ, the machine changed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -28,37 +28,37 @@ const MACHINE: [&str; 6] = ["build", "clock_source", "cores", "cpu", "governor",
 /// Any one would do; this one makes the same files give the same answer.
 const SEED: u64 = 1;
 
-/// What the verb is told.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   quorate-bench compare before after
   quorate-bench compare before after --json | tail -n 1")]
 pub(crate) struct CompareArgs {
-    /// Folder of a run (--out), or of several that ran one after the other
+    /// Directory of a run (see --out), or a directory of such directories
     before: PathBuf,
-    /// The same for what is compared with it
+    /// The run or runs to compare with BEFORE
     after: PathBuf,
-    /// One object on the last line
+    /// Also print the result as one JSON object on the last line
     #[arg(long)]
     json: bool,
 }
 
-/// Runs the verb. Returns whether nothing has become slower, as far as that may be believed.
+/// Runs the subcommand. Returns whether nothing has become slower, as far as that may be believed.
 pub(crate) fn run(args: &CompareArgs) -> Result<bool, Failure> {
     let mut validity = Validity::default();
     let [before, after] = [&args.before, &args.after].map(|dir| Side::read(dir, &mut validity));
     let (before, after) = (before?, after?);
     let rows = compare(&before, &after);
     if rows.is_empty() {
-        let text = format!("the two have nothing in common of which both have {PAIRS_MIN} rounds");
+        let text =
+            format!("the runs share no measurement with at least {PAIRS_MIN} rounds on each side");
         return Err(Failure::Usage(text));
     }
     let in_turn = before.overlaps(&after);
     println!("quorate-bench compare: {} and {}", args.before.display(), args.after.display());
     println!(
         "{:<24}{:>10}{:>10}{:>12}   {:<24}",
-        "median of the rounds", "before", "after", "difference", "interval"
+        "median over rounds", "before", "after", "difference", "interval"
     );
     for row in &rows {
         println!("{}", row.to_text());
@@ -69,11 +69,12 @@ pub(crate) fn run(args: &CompareArgs) -> Result<bool, Failure> {
     }
     if !in_turn {
         println!(
-            "one ran after the other: what changed on the machine looks like a difference; run them in turn"
+            "the runs were not interleaved, so a change in the machine can look like a \
+             difference"
         );
     }
     if rows.iter().any(|row| row.is_control && row.verdict() != SAME) {
-        println!("the floors differ: so did the machine, or what else ran on it");
+        println!("the baselines differ, so the machine or its load changed between the runs");
     }
     print!("{}", validity.to_text());
     let slower = rows.iter().any(|row| !row.is_control && row.verdict() == SLOWER);
@@ -142,7 +143,7 @@ impl Side {
             let [one, other] = [self, other].map(|side| side.settings.get(key));
             let text = |values: Option<&BTreeSet<String>>| {
                 let values: Vec<_> = values.into_iter().flatten().map(String::as_str).collect();
-                if values.is_empty() { "not told".to_owned() } else { values.join(" or ") }
+                if values.is_empty() { "unset".to_owned() } else { values.join(" or ") }
             };
             let same = one == other && one.is_some_and(|values| values.len() == 1);
             (!same).then(|| (key.as_str(), format!("{} before, {} after", text(one), text(other))))
@@ -174,7 +175,8 @@ fn run_files(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
     let files = entries.filter_map(|entry| Some(entry.ok()?.path().join(RUN_FILE)));
     let files: Vec<_> = files.filter(|file| file.exists()).collect();
     if files.is_empty() {
-        let text = format!("{}: no {RUN_FILE} in it, nor in its folders", dir.display());
+        let text =
+            format!("{}: no {RUN_FILE} in this directory or its subdirectories", dir.display());
         return Err(Failure::Usage(text));
     }
     Ok(files)
@@ -279,7 +281,7 @@ impl Row {
         let Self { name, before, after, .. } = self;
         let [mean, low, high] = self.percent();
         let interval = format!("{low:+.1} % to {high:+.1} %");
-        let floor = if self.is_control { " (floor)" } else { "" };
+        let floor = if self.is_control { " (baseline)" } else { "" };
         let verdict = self.verdict();
         format!(
             "{name:<24}{before:>10.1}{after:>10.1}{mean:>+10.1} %   {interval:<24}{verdict}{floor}"
@@ -438,7 +440,7 @@ mod tests {
             differing,
             [("payload_bytes", "32 before, 288 after"), ("rate", "5 or 6 before, 5 or 6 after")]
         );
-        assert_eq!(before.differing(&Side::default())["nodes"], "3 before, not told after");
+        assert_eq!(before.differing(&Side::default())["nodes"], "3 before, unset after");
     }
 
     #[test]

@@ -123,7 +123,9 @@ impl Member {
             }
         });
         if let Some(outcome) = wrong {
-            return Err(failed(format!("a command ended as {outcome:?}, or with another's reply")));
+            return Err(failed(format!(
+                "a command failed or got the wrong reply (outcome {outcome:?})"
+            )));
         }
         let now = HostClock.now();
         self.sent.drain(..answers).for_each(|sent| times.record_ns(now.since(sent)));

@@ -1,4 +1,4 @@
-//! The verb `doctor`: whether this host is one to run a node on, or to measure one, and what to do about it.
+//! `doctor`: checks whether this host is tuned for low latency, and suggests fixes.
 
 use quorate::runtime::doctor::Verdict;
 use quorate::runtime::doctor::host::{Facts, HostCheck, check_host};
@@ -6,19 +6,18 @@ use serde_json::{Value, json};
 
 use crate::environment::Environment;
 
-/// What the verb is told.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   quorate-bench doctor
   quorate-bench doctor --json | tail -n 1")]
 pub(crate) struct DoctorArgs {
-    /// One object on the last line
+    /// Also print the result as one JSON object on the last line
     #[arg(long)]
     json: bool,
 }
 
-/// Runs the verb. Returns whether the host has no finding.
+/// Runs the subcommand. Returns whether the host has no finding.
 pub(crate) fn run(args: &DoctorArgs) -> bool {
     let checks = check_host(&Facts::watch());
     println!("quorate-bench doctor: {}", Environment::read().to_text());

@@ -1,4 +1,5 @@
-//! The verb `failover`: what a client at a constant rate sees of a leader that is killed, paused, cut off, or hands over.
+//! `failover`: the outage that a constant-rate client sees when the leader is killed, paused or
+//! partitioned, or transfers leadership.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -20,7 +21,7 @@ use crate::environment::Environment;
 use crate::failure::Failure;
 use crate::group::{Group, GroupSettings, program_beside};
 use crate::hiccups::Hiccups;
-use crate::hosts::{Hosts, MadeHosts};
+use crate::hosts::{Hosts, OwnedHosts};
 use crate::output::{Output, Recorded, Round};
 use crate::report::{Validity, heading, row};
 use crate::scratch::Scratch;
@@ -36,52 +37,51 @@ const UNICAST: &str = "unicast";
 /// Syncs of the disk that are timed before.
 const SYNCS: u8 = 100;
 
-/// What the verb is told.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   quorate-bench failover --kinds kill,transfer,calm
   quorate-bench failover --kinds kill --dir /dev/shm --out kills")]
 pub(crate) struct FailoverArgs {
-    /// What is done to the leader; in each round each of them, in this order
+    /// Faults to inject; each round injects all of them in this order
     #[arg(long, value_enum, value_delimiter = ',',
           default_values = ["kill", "pause", "transfer", "calm"])]
     kinds: Vec<Kind>,
-    /// Rounds
+    /// Number of rounds
     #[arg(long, default_value_t = 20)]
     rounds: usize,
-    /// Nodes
+    /// Number of nodes
     #[arg(long, default_value_t = 3)]
     nodes: usize,
-    /// Commands a second, stamped with their intended time
+    /// Commands per second
     #[arg(long, default_value_t = 1_000)]
     rate: u64,
-    /// Bytes of a command
+    /// Command size in bytes
     #[arg(long, default_value_t = 32)]
     payload: usize,
-    /// How the leader's bytes reach the others
+    /// Transport from the leader to the followers
     #[arg(long, value_parser = PossibleValuesParser::new(TransportKind::NAMES), default_value = "auto")]
     transport: String,
-    /// How far an entry must have come on the leader before it counts; followers acknowledge from memory
+    /// The leader's durability level; followers use `memory`
     #[arg(long, value_parser = PossibleValuesParser::new(RungName::NAMES), default_value = "disk")]
     durability: String,
-    /// What the nodes' cores do when there is nothing to do
+    /// Idle strategy of the nodes' core threads
     #[arg(long, value_parser = PossibleValuesParser::new(Idle::NAMES), default_value = "adaptive")]
     idle: String,
-    /// The `quorate` program [default: the one beside this one]
+    /// Path of the `quorate` binary [default: next to this program]
     #[arg(long)]
     program: Option<PathBuf>,
-    /// Folder for the nodes' data, removed afterwards [default: the temporary folder]
+    /// Directory for the nodes' temporary data [default: the system's temporary directory]
     #[arg(long)]
     dir: Option<PathBuf>,
     #[command(flatten)]
     output: Output,
-    /// The network namespaces that the nodes are to run in, made by the process that started this one
+    /// Name prefix of the network namespaces that the parent process created
     #[arg(long, hide = true)]
     hosts: Option<String>,
 }
 
-/// Runs the verb. Returns whether the run is valid.
+/// Runs the subcommand. Returns whether the run is valid.
 pub(crate) fn run(args: &FailoverArgs, stop: &AtomicBool) -> Result<bool, Failure> {
     let mut args = args.clone();
     if let Some(valid) = among_hosts(&mut args, stop)? {
@@ -101,12 +101,12 @@ pub(crate) fn run(args: &FailoverArgs, stop: &AtomicBool) -> Result<bool, Failur
 
     println!("quorate-bench failover: {}", args.to_text());
     println!("{}", environment.to_text());
-    println!("{}", heading("without an answer, ms"));
+    println!("{}", heading("outage, ms"));
     for (kind, each) in &outages {
         println!("{}", row(kind.name(), &distribution(each), UNIT));
     }
-    println!("{}", row("one sync of the disk", &sync, UNIT));
-    println!("{}", row("the machine's hiccups", &hiccups, UNIT));
+    println!("{}", row("one disk sync", &sync, UNIT));
+    println!("{}", row("host hiccups", &hiccups, UNIT));
     let ratio = kill_to_transfer(&outages);
     let text = ratio.map_or_else(|| "-".to_owned(), |ratio| format!("{ratio:.1} x"));
     println!("kill / transfer at p50: {text}");
@@ -134,15 +134,16 @@ fn among_hosts(args: &mut FailoverArgs, stop: &AtomicBool) -> Result<Option<bool
     }
     args.check()?;
     if args.transport == "multicast" {
-        let what = "ways between nodes are cut for unicast only: --transport unicast";
+        let what = "network faults need --transport unicast";
         return Err(Failure::Usage(what.to_owned()));
     }
-    let why = match MadeHosts::new(args.nodes) {
-        Ok(hosts) => return run_among(&hosts.0, stop).map(Some),
+    let why = match OwnedHosts::create(format!("quorate-bench-{}", std::process::id()), args.nodes)
+    {
+        Ok(hosts) => return run_among(&hosts, stop).map(Some),
         Err(why) => why,
     };
     for kind in args.kinds.iter().filter(|kind| kind.cuts()) {
-        println!("{}: left out, no network namespaces: {why}", kind.name());
+        println!("{}: skipped, cannot create network namespaces: {why}", kind.name());
     }
     args.kinds.retain(|kind| !kind.cuts());
     Ok(args.kinds.is_empty().then_some(false))
@@ -151,7 +152,10 @@ fn among_hosts(args: &mut FailoverArgs, stop: &AtomicBool) -> Result<Option<bool
 fn run_among(hosts: &Hosts, stop: &AtomicBool) -> Result<bool, Failure> {
     let this = std::env::current_exe().map_err(Failure::host("finding this program"))?;
     let mut command = Command::new("ip");
-    command.args(["netns", "exec", &hosts.client()]).arg(this).args(std::env::args_os().skip(1));
+    command
+        .args(["netns", "exec", &hosts.name(hosts.client())])
+        .arg(this)
+        .args(std::env::args_os().skip(1));
     command.args(["--hosts", hosts.prefix()]);
     let mut child = command.spawn().map_err(Failure::host("starting ip"))?;
     let mut told = false;
@@ -183,7 +187,7 @@ impl FailoverArgs {
             program: self.program.clone().map_or_else(program_beside, Ok)?,
             dir: self.dir.clone().unwrap_or_else(std::env::temp_dir),
             nodes: self.nodes,
-            hosts: self.hosts.as_ref().map(|name| Hosts::made_by_another(name, self.nodes)),
+            hosts: self.hosts.as_ref().map(|name| Hosts::existing(name, self.nodes)),
             transport: self.transport.clone(),
             durability: [self.durability.clone(), RungName::Memory.name().to_owned()],
             idle: self.idle.clone(),
@@ -196,8 +200,8 @@ impl FailoverArgs {
     fn to_text(&self) -> String {
         let Self { nodes, payload, rate, rounds, transport, durability, idle, .. } = self;
         format!(
-            "{nodes} nodes, {payload}-byte commands, {rate}/s from the intended send time, {rounds} rounds; \
-             {transport}, leader {durability}, cores idle by {idle}"
+            "{nodes} nodes, {payload}-byte commands, open loop at {rate}/s, {rounds} \
+             rounds; transport {transport}, leader durability {durability}, idle {idle}"
         )
     }
 }

@@ -1,38 +1,43 @@
-//! Why a measurement did not come about.
+//! The ways in which a measurement can fail, and their exit codes.
 
-use std::fmt;
 use std::io;
 
 use quorate::error::{EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
 use quorate::io::cpu::Refused;
 
-/// The reasons.
-#[derive(Debug)]
+/// Why a measurement failed.
+#[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
-    /// A setting that cannot be, and what would be right.
+    /// An invalid argument or input file.
+    #[error("{0}")]
     Usage(String),
-    /// A process that was needed did not do its part.
+    /// A helper process or the client failed.
+    #[error("{verb} failed: {what}")]
     Child {
-        /// Which.
+        /// The component that failed.
         verb: &'static str,
-        /// What happened.
+        /// The cause.
         what: String,
     },
-    /// The host refused something.
+    /// A system call failed.
+    #[error("{what} failed: {error}")]
     Host {
-        /// What was asked of it.
+        /// The operation that failed.
         what: &'static str,
-        /// Its answer.
+        /// The cause.
+        #[source]
         error: io::Error,
     },
-    /// The host did not grant a placement.
+    /// The thread could not be pinned to its CPU.
+    #[error("{0}")]
     Refused(Refused),
-    /// Ctrl-C, or a request to end.
+    /// SIGINT or SIGTERM arrived before anything was measured.
+    #[error("interrupted before anything was measured")]
     Interrupted,
 }
 
 impl Failure {
-    /// As `map_err` wants it: names what was asked of the host.
+    /// For `map_err`: adds the failed operation to an I/O error.
     pub(crate) fn host(what: &'static str) -> impl FnOnce(io::Error) -> Self {
         move |error| Self::Host { what, error }
     }
@@ -43,18 +48,6 @@ impl Failure {
             Self::Usage(_) => EXIT_USAGE,
             Self::Interrupted => EXIT_FINDINGS,
             Self::Child { .. } | Self::Host { .. } | Self::Refused(_) => EXIT_FAILURE,
-        }
-    }
-}
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Usage(what) => f.write_str(what),
-            Self::Child { verb, what } => write!(f, "process {verb}: {what}"),
-            Self::Host { what, error } => write!(f, "{what}: {error}"),
-            Self::Refused(refused) => write!(f, "{refused}"),
-            Self::Interrupted => f.write_str("interrupted: nothing is reported"),
         }
     }
 }

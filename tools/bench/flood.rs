@@ -1,6 +1,5 @@
-//! The verb `flood`: frames one way over the machines that carry the log, as many as the other end takes.
-//!
-//! Each is made as the log makes one, with its header and chained checksum, and judged at the other end as a follower does.
+//! `flood`: one-way throughput of the replication transport. Frames are built with header and
+//! chained checksum as in the log, and verified as on a follower.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
@@ -28,7 +27,6 @@ const BATCH_BYTES: usize = 60 * 1024;
 /// Bytes that the other end has not said to have, at most.
 const UNDER_WAY_BYTES: usize = BUFFER_BYTES / 4;
 
-/// What the verb is told.
 #[derive(Clone, Debug, clap::Args)]
 #[command(mut_arg("rounds", |arg| arg.default_value("3")), mut_arg("seconds", |arg| arg.default_value("1")))]
 #[command(mut_arg("nodes", |arg| arg.hide(true)))]
@@ -37,7 +35,7 @@ Examples:
   quorate-bench flood
   quorate-bench flood --payloads 32 --media multicast --loss 0.001")]
 pub(crate) struct FloodArgs {
-    /// Bytes of the messages; each has a header of 32 besides
+    /// Payload sizes in bytes, excluding the 32-byte header
     #[arg(long, value_delimiter = ',', default_values_t = [32, 256, 1024])]
     payloads: Vec<usize>,
     #[command(flatten)]
@@ -46,7 +44,7 @@ pub(crate) struct FloodArgs {
     turns: TurnArgs,
 }
 
-/// Runs the verb. Returns whether the run is valid.
+/// Runs the subcommand. Returns whether the run is valid.
 pub(crate) fn run(args: &FloodArgs, stop: &AtomicBool) -> Result<bool, Failure> {
     let FloodArgs { payloads, way, turns } = args;
     distinct("--payloads", payloads)?;
@@ -60,7 +58,7 @@ pub(crate) fn run(args: &FloodArgs, stop: &AtomicBool) -> Result<bool, Failure> 
     }
     println!("quorate-bench flood: one way, {}", way.to_text(turns));
     println!("{}", environment.to_text());
-    println!("{:<30}{:>14}{:>10}", "median of the rounds", "messages/s", "MB/s");
+    println!("{:<30}{:>14}{:>10}", "median over rounds", "messages/s", "MB/s");
     let (mut floods, mut throughput) = (Vec::new(), Map::new());
     for &payload in payloads {
         for &medium in &way.media {

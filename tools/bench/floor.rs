@@ -15,9 +15,9 @@ use crate::failure::Failure;
 use crate::subject::{Sent, Subject};
 use crate::waiting::{Waiter, Waiting};
 
-/// Hidden verb: sends every datagram back where it came from, on a connected socket if told one address.
+/// Hidden subcommand: sends every datagram back where it came from, on a connected socket if told one address.
 pub(crate) const ECHO: &str = "bench-echo";
-/// Hidden verb: the skeleton's leader.
+/// Hidden subcommand: the skeleton's leader.
 pub(crate) const FORWARD: &str = "bench-forward";
 
 /// Bytes of a datagram that carry the number.
@@ -177,7 +177,7 @@ pub(crate) fn run_forward(args: &ChildArgs) -> Result<(), Failure> {
     let socket = bind()?;
     let told = introduce(args, local_address(&socket)?)?;
     let Some((&client, followers)) = told.split_first() else {
-        let what = "was told no client".to_owned();
+        let what = "received no client address".to_owned();
         return Err(Failure::Child { verb: FORWARD, what });
     };
     let mut answers = Answers::new(followers.len());
@@ -257,7 +257,7 @@ fn bind() -> Result<UdpSocket, Failure> {
 }
 
 fn local_address(socket: &UdpSocket) -> Result<SocketAddr, Failure> {
-    socket.local_addr().map_err(Failure::host("asking for a socket's address"))
+    socket.local_addr().map_err(Failure::host("reading a socket's address"))
 }
 
 /// Nothing there, no room, a signal, or the echo of a peer that is not up yet or has just gone.

@@ -18,7 +18,7 @@ use crate::load::UNANSWERED_MAX;
 use crate::scratch::Scratch;
 use crate::uses::Uses;
 
-/// Hidden verb: becomes another program, which then ends with its parent.
+/// Hidden subcommand: becomes another program, which then ends with its parent.
 pub(crate) const BECOME: &str = "bench-become";
 
 /// Variables that would change the configuration of the nodes behind our back.
@@ -177,7 +177,7 @@ impl Group {
             if let Some(status) = status {
                 let talk = fs::read(&node.talk).unwrap_or_default();
                 let talk = String::from_utf8_lossy(&talk[talk.len().saturating_sub(TALK_BYTES)..]);
-                let what = format!("node {number} has ended ({status}): {}", talk.trim());
+                let what = format!("node {number} exited ({status}): {}", talk.trim());
                 return Err(Failure::Child { verb: "quorate node", what });
             }
         }
@@ -232,26 +232,26 @@ pub(crate) fn program_beside() -> Result<PathBuf, Failure> {
     if program.is_file() {
         return Ok(program);
     }
-    let text = format!("{} is not there: build it, or name it with --program", program.display());
+    let text = format!("{} not found; build it or pass --program", program.display());
     Err(Failure::Usage(text))
 }
 
 /// The process of [`BECOME`]. Returns only when it could not.
 pub(crate) fn run_become(args: &BecomeArgs) -> Failure {
     let [program, arguments @ ..] = &args.command[..] else {
-        return Failure::Usage("no program to become".to_owned());
+        return Failure::Usage("no program to execute".to_owned());
     };
     if let Err(error) = die_with_parent(args.parent) {
-        return Failure::Host { what: "ending with the parent", error };
+        return Failure::Host { what: "setting the parent-death signal", error };
     }
     if !args.cpus.is_empty()
         && let Err(error) = run_on(&args.cpus)
     {
-        return Failure::Host { what: "choosing CPUs", error };
+        return Failure::Host { what: "setting the CPU affinity", error };
     }
     // The kernel's promise to end this process with its parent outlives the change of program.
     let error = Command::new(program).args(arguments).exec();
-    Failure::Host { what: "becoming another program", error }
+    Failure::Host { what: "executing the program", error }
 }
 
 fn found(settings: &GroupSettings, dir: &Path) -> Result<(), Failure> {

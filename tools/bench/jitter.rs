@@ -1,4 +1,4 @@
-//! The verb `jitter`: how long the machine halts a thread that does nothing but look at the clock.
+//! `jitter`: how long the host stalls a thread that only reads the clock.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -29,25 +29,24 @@ const TOLD: usize = 5;
 /// Readings of the clock between two looks at whether it is over.
 const READINGS: u32 = 10_000;
 
-/// What the verb is told.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   quorate-bench jitter --seconds 10
   quorate-bench jitter --core 0 --json | tail -n 1")]
 pub(crate) struct JitterArgs {
-    /// CPUs to watch, all at once: a list such as 0,1. All by default
+    /// CPUs to measure in parallel, such as 0,1 [default: all]
     #[arg(long, visible_alias = "core")]
     cpus: Option<String>,
-    /// How long
+    /// Duration in seconds
     #[arg(long, default_value_t = 5.0)]
     seconds: f64,
-    /// One object on the last line
+    /// Also print the result as one JSON object on the last line
     #[arg(long)]
     json: bool,
 }
 
-/// Runs the verb. Returns whether it watched to the end.
+/// Runs the subcommand. Returns whether it watched to the end.
 pub(crate) fn run(args: &JitterArgs, stop: &AtomicBool) -> Result<bool, Failure> {
     let (cpus, time) = (cpu_list(args.cpus.as_deref())?, seconds(args.seconds)?);
     let environment = Environment::read();
@@ -61,9 +60,9 @@ pub(crate) fn run(args: &JitterArgs, stop: &AtomicBool) -> Result<bool, Failure>
     })?;
     let validity = Validity::of_time(stop);
 
-    println!("quorate-bench jitter: gaps of 1 us and more, on each CPU for {} s", args.seconds);
+    println!("quorate-bench jitter: stalls of 1 us or more, on each CPU for {} s", args.seconds);
     println!("{}", environment.to_text());
-    println!("{}", heading("gaps, us"));
+    println!("{}", heading("stalls, us"));
     for (cpu, gaps) in cpus.iter().zip(&all) {
         println!("{}", row(&format!("CPU {cpu}"), &gaps.lengths, UNIT));
     }
@@ -140,13 +139,13 @@ impl Gaps {
 
     fn to_text(&self, cpu: usize) -> String {
         let classes =
-            CLASSES.map(|(name, ns)| format!("{} of {name}", self.lengths.count_from(ns)));
+            CLASSES.map(|(name, ns)| format!("{} >= {name}", self.lengths.count_from(ns)));
         let longest = self.longest.iter().map(|(gap_ns, at_ns)| {
             format!("{} us at {:.3} s", UNIT.to_text(Some(*gap_ns)), *at_ns as f64 / 1e9)
         });
         let longest: Vec<_> = longest.collect();
         format!(
-            "CPU {cpu}: away for {} % of the time; at least as long: {}\n  longest: {}",
+            "CPU {cpu}: stalled {} % of the time; stalls: {}\n  longest: {}",
             self.away_percent(),
             classes.join(", "),
             longest.join(", "),

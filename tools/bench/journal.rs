@@ -1,4 +1,4 @@
-//! The verb `journal`: appending to the log at several payload sizes, each beside its floor.
+//! `journal`: the cost of a log append at several payload sizes, against a bare copy and checksum.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::AtomicBool;
@@ -21,30 +21,29 @@ const UNIT: Unit = Unit::NanosecondsOfBatch(BATCH);
 /// The payload size whose distributions stand at the top of the report, if it was measured.
 const PAYLOAD_OF_REPORT: usize = 64;
 
-/// What the verb is told.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   quorate-bench journal
   quorate-bench journal --payloads 64,1344 --out appends")]
 pub(crate) struct JournalArgs {
-    /// Bytes of the payloads
+    /// Payload sizes in bytes
     #[arg(long, value_delimiter = ',', default_values_t = [32, 64, 256, 1024])]
     payloads: Vec<usize>,
-    /// Rounds; in each one log and floor take a turn at every size
+    /// Number of rounds; each measures the log and the baseline at every size
     #[arg(long, default_value_t = 12)]
     rounds: usize,
-    /// CPU to run on [default: the last one allowed]
+    /// CPU to run on [default: the last allowed CPU]
     #[arg(long)]
     cpu: Option<usize>,
-    /// Folder for the segments [default: the memory file system, else the temporary folder]
+    /// Directory for the segments [default: /dev/shm, or else the temporary directory]
     #[arg(long)]
     dir: Option<PathBuf>,
     #[command(flatten)]
     output: Output,
 }
 
-/// Runs the verb. Returns whether the run is valid.
+/// Runs the subcommand. Returns whether the run is valid.
 pub(crate) fn run(args: &JournalArgs, stop: &AtomicBool) -> Result<bool, Failure> {
     check(args)?;
     args.output.prepare()?;
@@ -57,21 +56,22 @@ pub(crate) fn run(args: &JournalArgs, stop: &AtomicBool) -> Result<bool, Failure
 
     let megabytes = SEGMENTS as u64 * (SEGMENT_BYTES_DEFAULT >> 20);
     println!(
-        "quorate-bench journal: {} rounds of {megabytes} MiB for each of log and floor, CPU {cpu}, in {}",
+        "quorate-bench journal: {} rounds of {megabytes} MiB each for log and baseline, CPU \
+         {cpu}, in {}",
         args.rounds,
         folder(args).display(),
     );
     println!("{}", environment.to_text());
-    println!("{}", heading("one frame, ns (of batches)"));
+    println!("{}", heading("one frame, ns (batch mean)"));
     for one in &all {
-        let rows = [("append", one.appends()), ("floor", one.floors())];
+        let rows = [("append", one.appends()), ("baseline", one.floors())];
         for (name, distribution) in &rows {
             let name = format!("{name}, {} bytes", one.payload_bytes);
             println!("{}", row(&name, distribution, UNIT));
         }
-        println!("{}", ratio_row("  append / floor", &one.ratios()));
+        println!("{}", ratio_row("  append / baseline", &one.ratios()));
         let [append, floor] = one.quickest_ns().map(|ns| UNIT.to_text(ns));
-        println!("  quickest round at p50: append {append}, floor {floor}");
+        println!("  fastest round at p50: append {append}, baseline {floor}");
     }
     print!("{}", validity.to_text());
     let recorded: Vec<_> = all.iter().flat_map(Measured::recorded).collect();
@@ -82,7 +82,7 @@ pub(crate) fn run(args: &JournalArgs, stop: &AtomicBool) -> Result<bool, Failure
 fn check(args: &JournalArgs) -> Result<(), Failure> {
     within("--rounds", args.rounds as u64, 1, 1_000)?;
     if args.payloads.is_empty() {
-        return Err(Failure::Usage("--payloads names no size".to_owned()));
+        return Err(Failure::Usage("--payloads needs at least one size".to_owned()));
     }
     distinct("--payloads", &args.payloads)?;
     args.payloads
@@ -96,7 +96,7 @@ fn place(wanted: Option<usize>) -> Result<usize, Failure> {
     let cpu = match wanted {
         Some(cpu) if allowed.contains(&cpu) => cpu,
         Some(cpu) => {
-            let text = format!("--cpu {cpu} is none of the CPUs {allowed:?} of this process");
+            let text = format!("--cpu {cpu} is not among the allowed CPUs {allowed:?}");
             return Err(Failure::Usage(text));
         }
         None => *allowed.last().expect("a process that runs has a CPU"),
@@ -122,7 +122,9 @@ fn open_tier(dir: &Path) -> Result<HostHotTier, Failure> {
         segments_min: SEGMENTS as u64,
     };
     let opened = HostHotTier::open(&settings).map_err(|error| match error {
-        HotTierError::Host { error, .. } => Failure::Host { what: "opening the tier", error },
+        HotTierError::Host { error, .. } => {
+            Failure::Host { what: "opening the segment directory", error }
+        }
         other => Failure::Usage(other.to_string()),
     })?;
     let (tier, warning) = opened;

@@ -1,4 +1,4 @@
-//! `quorate-bench`: figures that can be compared, each beside the floor it stands on, in one run.
+//! `quorate-bench`: measures Quorate next to baselines taken on the same machine in the same run.
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -6,13 +6,17 @@ use std::sync::atomic::AtomicBool;
 
 use clap::{Parser, Subcommand};
 use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
+use quorate::text::escape;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 /// These stand for the standard ones, which panic when the reader has gone (`| head`): a run has processes to end, and files to
 /// write.
 macro_rules! print {
     ($($text:tt)*) => {{
+        // Reports repeat names from run files, which may come from anywhere.
         let text = format!($($text)*);
+        let lines: Vec<_> = text.split('\n').map(quorate::text::escape::text).collect();
+        let text = lines.join("\n");
         quorate::runtime::terminal::with_stdout(|out| out.write_all(text.as_bytes()).map(|()| 0));
     }};
 }
@@ -86,7 +90,11 @@ use sweep::SweepArgs;
 use tag::TagArgs;
 
 #[derive(Parser)]
-#[command(name = "quorate-bench", version, about = "Measures Quorate beside its floors")]
+#[command(
+    name = "quorate-bench",
+    version,
+    about = "Measure Quorate's latency, throughput and failover time against baselines"
+)]
 #[command(max_term_width = 100, args_override_self = true)]
 struct Arguments {
     #[command(subcommand)]
@@ -95,39 +103,39 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Whether this host is one for low latencies: what is, what should be, why, and the command for it
+    /// Check whether this host is tuned for low latency, and suggest fixes
     Doctor(DoctorArgs),
-    /// How long the machine halts a thread that does nothing but look at the clock
+    /// Measure how long the host stalls a spinning thread
     Jitter(JitterArgs),
-    /// What reading the clock costs, and whether all CPUs agree on the time
+    /// Measure the cost of reading the clock and the skew between CPUs
     Clock(ClockArgs),
-    /// The floors of a round trip alone: raw UDP, and the bare quorum skeleton
+    /// Measure the baselines alone: raw UDP and a forwarding-only quorum
     #[command(after_help = "\
 Examples:
   quorate-bench floor --rate 10000
   quorate-bench floor --nodes 5 --json | tail -n 1")]
     Floor(LoadArgs),
-    /// A group's commit, from a command to its reply, beside the floors
+    /// Measure a cluster's commit latency against the baselines
     Rtt(RttArgs),
-    /// Round trips at one rate after the other, until the group cannot keep up
+    /// Measure latency at increasing rates until the cluster saturates
     Sweep(SweepArgs),
-    /// How many commands a group commits for clients that never pause, and what each costs its nodes
+    /// Measure peak throughput and the CPU cost of each command
     Capacity(CapacityArgs),
-    /// Messages to another end and back over the machines that carry the log, with loss if wanted
+    /// Measure round trips over the replication transport, with optional loss
     Stream(StreamArgs),
-    /// The same one way, as many as the other end takes
+    /// Measure one-way throughput of the replication transport
     Flood(FloodArgs),
-    /// What a client sees of a leader that is killed, paused, cut off, or hands over
+    /// Measure client outages while the leader fails or hands over
     Failover(FailoverArgs),
-    /// A group under load for hours and in trouble now and then: what it does wrong, and what it takes ever more of
+    /// Run a cluster under load and faults for hours, checking for leaks
     Soak(SoakArgs),
-    /// Appending to the log, beside a header, a copy and a CRC
+    /// Measure log appends against a bare copy and checksum
     Journal(JournalArgs),
-    /// Making and judging the tag of a datagram, beside a group without keys
+    /// Measure the cost of authenticating a datagram
     Tag(TagArgs),
-    /// Whether two runs differ, or only their rounds do
+    /// Test whether two saved runs differ significantly
     Compare(CompareArgs),
-    /// A run as bars on the terminal, and as one page with its curves
+    /// Show a saved run in the terminal or as an HTML page
     Report(ReportArgs),
     #[command(name = floor::ECHO, hide = true)]
     Echo(ChildArgs),
@@ -142,7 +150,9 @@ fn main() -> ExitCode {
         Ok(true) => ExitCode::from(EXIT_DONE),
         Ok(false) => ExitCode::from(EXIT_FINDINGS),
         Err(failure) => {
-            eprintln!("quorate-bench: {failure}");
+            for line in failure.to_string().lines() {
+                eprintln!("quorate-bench: {}", escape::text(line));
+            }
             ExitCode::from(failure.exit_code())
         }
     }
@@ -177,7 +187,7 @@ fn stop_on_signal() -> Result<Arc<AtomicBool>, Failure> {
     let stop = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {
         signal_hook::flag::register(signal, Arc::clone(&stop))
-            .map_err(Failure::host("watching for signals"))?;
+            .map_err(Failure::host("installing signal handlers"))?;
     }
     Ok(stop)
 }

@@ -20,15 +20,15 @@ use crate::run_file::{LONGEST, RUN_FILE, Rounds};
 const ROUNDS_FILE: &str = "rounds.hlog";
 /// Begins each of its rounds.
 const TAG: &[u8] = b"Tag=";
-const WRITING: &str = "writing the files of --out";
+const WRITING: &str = "writing to the --out directory";
 
 /// Where to.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct Output {
-    /// One object on the last line
+    /// Also print the result as one JSON object on the last line
     #[arg(long)]
     json: bool,
-    /// Folder for the run's files: run.json, rounds.hlog, and an .hgrm for each thing measured
+    /// Save the run in this directory: run.json, rounds.hlog and one .hgrm file per series
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
 }
@@ -73,9 +73,12 @@ impl Output {
     /// Makes the folder, so that a run does not fail at its end. Refuses one that has a run already.
     pub(crate) fn prepare(&self) -> Result<(), Failure> {
         let Some(dir) = &self.out else { return Ok(()) };
-        fs::create_dir_all(dir).map_err(Failure::host("making the folder of --out"))?;
+        fs::create_dir_all(dir).map_err(Failure::host("creating the --out directory"))?;
         if dir.join(RUN_FILE).exists() {
-            let text = format!("--out {}: there is a run already", dir.display());
+            let text = format!(
+                "--out {}: already contains a run; choose another directory",
+                dir.display()
+            );
             return Err(Failure::Usage(text));
         }
         Ok(())

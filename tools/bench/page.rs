@@ -1,4 +1,4 @@
-//! The verb `report`: a run as bars on a terminal, and as one page that needs nothing beside it.
+//! `report`: shows a saved run as bar charts in the terminal, or as a self-contained HTML page.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -24,7 +24,7 @@ const SHOWN: [(&str, f64); 7] = [
     ("99 %", 0.99),
     ("99.9 %", 0.999),
     ("99.99 %", 0.9999),
-    ("longest", 1.0),
+    ("max", 1.0),
 ];
 const BEYOND_MIN: f64 = 10.0;
 /// What the report of a run has of each distribution, and how that is headed.
@@ -34,19 +34,18 @@ const FIGURES: [(&str, &str); 6] = [
     ("p90", "90 %"),
     ("p99", "99 %"),
     ("p99_9", "99.9 %"),
-    ("max", "longest"),
+    ("max", "max"),
 ];
 
-/// What the verb is told.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   quorate-bench report run
   quorate-bench report run --html run.html")]
 pub(crate) struct ReportArgs {
-    /// Folder of a run (--out)
+    /// Directory of a run (see --out)
     dir: PathBuf,
-    /// Also write a page with curves, rounds and surroundings
+    /// Also write an HTML page with charts, settings and environment
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
 }
@@ -58,7 +57,7 @@ struct Curve {
     rounds: Rounds,
 }
 
-/// Runs the verb. Returns whether the run may be believed.
+/// Runs the subcommand. Returns whether the run may be believed.
 pub(crate) fn run(args: &ReportArgs) -> Result<bool, Failure> {
     let mut run = Run::read(&args.dir.join(RUN_FILE))?;
     let rounds = std::mem::take(&mut run.rounds).into_iter();
@@ -85,7 +84,8 @@ impl Curve {
         let wrong = |why: String| Failure::Usage(format!("{}: {why}", file.display()));
         let text = fs::read_to_string(&file).map_err(|error| wrong(error.to_string()))?;
         let points = percentiles::parse(&text);
-        let points = points.ok_or_else(|| wrong("no percentile distribution".to_owned()))?;
+        let points =
+            points.ok_or_else(|| wrong("not an HdrHistogram percentile file".to_owned()))?;
         Ok(Self { name, points, rounds })
     }
 
@@ -189,8 +189,8 @@ fn charts(run: &Run, curves: &[Curve]) -> Vec<Chart> {
     let unit = curves.first().map_or("", |curve| &curve.rounds.unit.0);
     let y = || Axis::logarithmic(unit);
     let distance = |what: &str, lines| Chart {
-        title: format!("{what}One of how many takes longer; the dot is the longest"),
-        x: Axis::logarithmic("one of how many: 1 / (1 - percentile)"),
+        title: format!("{what}Latency by percentile; the dot is the maximum"),
+        x: Axis::logarithmic("1 / (1 - percentile)"),
         y: y(),
         lines,
         ..Chart::default()
@@ -199,7 +199,7 @@ fn charts(run: &Run, curves: &[Curve]) -> Vec<Chart> {
         let begins = curves.iter().flat_map(|curve| &curve.rounds.begin_s);
         let start_s = begins.copied().fold(f64::MAX, f64::min);
         let rounds = Chart {
-            title: "Round by round".to_owned(),
+            title: "Latency by round".to_owned(),
             x: Axis::linear(SINCE_FIRST),
             y: y(),
             lines: by_round(curves, start_s),
@@ -223,8 +223,8 @@ fn charts(run: &Run, curves: &[Curve]) -> Vec<Chart> {
         let measured = curves.iter().filter(|curve| !curve.rounds.is_floor);
         let measured = measured.filter(|curve| rungs.iter().any(|rung| rung.name == curve.name));
         let by_rate = Chart {
-            title: format!("{payload}-byte commands: by rate, as far as it was kept up with"),
-            x: Axis::logarithmic("commands a second"),
+            title: format!("{payload}-byte commands: by rate, up to saturation"),
+            x: Axis::logarithmic("commands per second"),
             y: y(),
             lines: by_rate(&rungs),
             ..Chart::default()

@@ -71,7 +71,7 @@ pub(crate) fn heat_map(
     });
     let areas: Vec<_> = areas.collect();
     (!areas.is_empty()).then(|| Chart {
-        title: format!("{name} over time: the darker, the more took so long"),
+        title: format!("{name} over time; darker means more samples"),
         x: Axis::linear(SINCE_FIRST),
         y: Axis::logarithmic(&rounds.unit.0),
         areas,
@@ -144,11 +144,8 @@ pub(crate) fn timelines(troubles: &[Told]) -> Vec<Chart> {
             Line { name: name.to_owned(), points: Vec::new(), dots: marks.collect() }
         };
         Chart {
-            title: format!("{kind}: when a client had no answer (red), and what was seen"),
-            x: Axis {
-                holds: vec![1.0],
-                ..Axis::logarithmic("milliseconds after it began, from the first one on")
-            },
+            title: format!("{kind}: client outage (red) and observed events"),
+            x: Axis { holds: vec![1.0], ..Axis::logarithmic("milliseconds since the fault") },
             y: Axis {
                 holds: vec![0.0, (all.len() as f64 + 1.0).max(ROWS_MIN)],
                 ..Axis::linear("round")
@@ -175,14 +172,14 @@ pub(crate) fn timelines_text(troubles: &[Told]) -> String {
         };
         let mut line = vec!['.'; place(end) + 1];
         line[place(from)..=place(to)].fill('=');
-        let mut seen = format!("no answer from {from:.1} to {to:.1} ms");
+        let mut seen = format!("outage from {from:.1} to {to:.1} ms");
         for (name, ms) in &told.marks_ms {
             let letter = name.chars().next().unwrap_or('?').to_ascii_uppercase();
             line[place(*ms)] = letter;
             let _ = write!(seen, ", {letter}: {name} {ms:.1}"); // a String takes everything
         }
         let line: String = line.into_iter().collect();
-        let _ = writeln!(text, "{kind}, the middle one of {}\n  {line}\n  {seen}", all.len());
+        let _ = writeln!(text, "{kind}, median of {}\n  {line}\n  {seen}", all.len());
     }
     text
 }
@@ -243,7 +240,7 @@ mod tests {
         let names: Vec<_> = chart.lines.iter().map(|line| (&*line.name, line.dots.len())).collect();
         assert_eq!(names, [("another leads", 3), ("whole", 3)]);
         let text = timelines_text(&troubles);
-        assert!(text.contains("no answer from 1.0 to 161.0 ms, A: another leads 160.0"), "{text}");
+        assert!(text.contains("outage from 1.0 to 161.0 ms, A: another leads 160.0"), "{text}");
         assert!(text.contains("==A") && text.contains(".W\n"), "{text}");
     }
 }

@@ -1,5 +1,5 @@
-//! The verb `stream`: messages to another end and back over the machines that carry the log, at some rates and sizes, with loss
-//! if wanted; beside the same datagrams bare.
+//! `stream`: round trips over the replication transport at several rates and sizes, with optional
+//! loss, against raw UDP.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -48,10 +48,10 @@ impl Medium {
 /// What lies between two ends.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct WayArgs {
-    /// How they travel
+    /// Transports to measure
     #[arg(long, value_enum, value_delimiter = ',', default_values = ["unicast", "multicast"])]
     pub(crate) media: Vec<Medium>,
-    /// Share of the datagrams that is dropped on its way, at both ends
+    /// Fraction of datagrams to drop at each end, from 0 to 0.5
     #[arg(long, default_value_t = 0.0)]
     loss: f64,
 }
@@ -72,7 +72,7 @@ impl WayArgs {
 
     pub(crate) fn to_text(&self, turns: &TurnArgs) -> String {
         let (TurnArgs { rounds, seconds, wait, .. }, lost) = (turns, self.loss * 100.0);
-        format!("{lost} % lost, {rounds} rounds of {seconds} s, ends wait by {}", wait.name())
+        format!("{lost} % loss, {rounds} rounds of {seconds} s, wait strategy {}", wait.name())
     }
 
     /// The settings of a run.
@@ -84,7 +84,6 @@ impl WayArgs {
     }
 }
 
-/// What the verb is told.
 #[derive(Clone, Debug, clap::Args)]
 #[command(mut_arg("rounds", |arg| arg.default_value("3")), mut_arg("seconds", |arg| arg.default_value("1")))]
 #[command(mut_arg("nodes", |arg| arg.hide(true)))]
@@ -93,10 +92,10 @@ Examples:
   quorate-bench stream --rates 1000,100000
   quorate-bench stream --payloads 32 --media unicast --loss 0.01 --out lossy")]
 pub(crate) struct StreamArgs {
-    /// Messages a second, stamped with their intended time; 0: one after the other
+    /// Messages per second; 0 runs a closed loop
     #[arg(long, value_delimiter = ',', default_values_t = [0, 10_000])]
     rates: Vec<u64>,
-    /// Bytes of the messages; for each size all rates
+    /// Message sizes in bytes; each is measured at every rate
     #[arg(long, value_delimiter = ',', default_values_t = [32, 288, 1344])]
     payloads: Vec<usize>,
     #[command(flatten)]
@@ -105,7 +104,7 @@ pub(crate) struct StreamArgs {
     turns: TurnArgs,
 }
 
-/// Runs the verb. Returns whether the run is valid.
+/// Runs the subcommand. Returns whether the run is valid.
 pub(crate) fn run(args: &StreamArgs, stop: &AtomicBool) -> Result<bool, Failure> {
     args.check()?;
     args.turns.output.prepare()?;
@@ -114,7 +113,7 @@ pub(crate) fn run(args: &StreamArgs, stop: &AtomicBool) -> Result<bool, Failure>
     if let Some(first) = cpus.first() {
         pin_thread(*first).map_err(Failure::Refused)?;
     }
-    println!("quorate-bench stream: there and back, {}", args.way.to_text(&args.turns));
+    println!("quorate-bench stream: round trips, {}", args.way.to_text(&args.turns));
     println!("{}", environment.to_text());
     let mut cases = Vec::new();
     for (payload, rate) in args.grid() {
@@ -219,7 +218,7 @@ impl Case {
 
     fn to_text(&self) -> String {
         let rate =
-            if self.rate == 0 { "one by one".to_owned() } else { format!("{} /s", self.rate) };
+            if self.rate == 0 { "closed loop".to_owned() } else { format!("{} /s", self.rate) };
         let mut lines = vec![heading(&format!("{} bytes, {rate}, us", self.payload))];
         for (place, series) in self.all.iter().enumerate() {
             lines.push(row(series.name, &series.response(), UNIT));
@@ -227,8 +226,9 @@ impl Case {
                 continue;
             };
             let Tally { lost, asked, repaired, repairs } = tally;
-            lines.push(row("  from seen missing to there", repairs, UNIT));
-            lines.push(format!("  {lost} datagrams lost, {asked} questions, {repaired} repairs"));
+            lines.push(row("  gap detected to repaired", repairs, UNIT));
+            lines
+                .push(format!("  {lost} datagrams lost, {asked} NAKs, {repaired} retransmissions"));
         }
         lines.into_iter().map(|line| line + "\n").collect()
     }

@@ -24,7 +24,7 @@ pub(crate) struct Validity(Vec<String>);
 impl Validity {
     /// Judges only whether it went on to its end.
     pub(crate) fn of_time(stop: &AtomicBool) -> Self {
-        let text = || "interrupted: this is what was measured by then".to_owned();
+        let text = || "interrupted: the results are partial".to_owned();
         Self(stop.load(Ordering::Relaxed).then(text).into_iter().collect())
     }
 
@@ -37,10 +37,10 @@ impl Validity {
         if let Some(found) = environment.disturbance() {
             let (stolen, others) = (found.stolen, found.others);
             if stolen > STOLEN_PERCENT_MAX {
-                why.push(format!("the hypervisor took {stolen:.1} % of the CPU time away"));
+                why.push(format!("the hypervisor stole {stolen:.1} % of the CPU time"));
             }
             if others > OTHERS_PERCENT_MAX {
-                why.push(format!("other processes had {others:.1} % of the CPU time"));
+                why.push(format!("other processes used {others:.1} % of the CPU time"));
             }
         }
         Self(why)
@@ -53,7 +53,7 @@ impl Validity {
             self.0.push(format!("{}: {lost} replies were lost", series.name));
         }
         if series.sum(|outcome| outcome.answered) == 0 {
-            self.0.push(format!("{}: nothing was answered", series.name));
+            self.0.push(format!("{}: no replies", series.name));
         }
         let missed = series.rounds.iter().filter_map(|outcome| missed_rate(outcome, plan));
         let missed: Vec<_> = missed.collect();
@@ -62,7 +62,8 @@ impl Validity {
         if let Some((sent, rate)) = slowest {
             let (name, some, all) = (series.name, missed.len(), series.rounds.len());
             self.0.push(format!(
-                "{name}: missed {rate} a second in {some} of {all} rounds; in the slowest it was {sent:.0}"
+                "{name}: missed the rate of {rate}/s in {some} of {all} rounds; the slowest \
+                 reached {sent:.0}/s"
             ));
         }
     }
@@ -194,11 +195,14 @@ mod tests {
         assert_eq!(judged(outcome(1_000, 999_000_000), &plan(1_000)), [""; 0]);
         assert_eq!(judged(outcome(1_000, 1_005_000_000), &plan(1_000)), [""; 0]);
         let late = judged(outcome(1_000, 1_100_000_000), &plan(1_000));
-        assert_eq!(late, ["it: missed 1000 a second in 1 of 1 rounds; in the slowest it was 909"]);
+        assert_eq!(
+            late,
+            ["it: missed the rate of 1000/s in 1 of 1 rounds; the slowest reached 909/s"]
+        );
         let mut lossy = outcome(1_000, 999_000_000);
         lossy.lost = 3;
         assert_eq!(judged(lossy, &plan(1_000)), ["it: 3 replies were lost"]);
-        assert_eq!(judged(outcome(0, 0), &plan(0)), ["it: nothing was answered"]);
+        assert_eq!(judged(outcome(0, 0), &plan(0)), ["it: no replies"]);
     }
 
     #[test]

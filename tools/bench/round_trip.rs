@@ -1,4 +1,4 @@
-//! The verbs `floor` and `rtt`: round trips of the floors, and of a group beside them.
+//! `floor` and `rtt`: round-trip latency of the baselines, and of a cluster next to them.
 
 use std::sync::atomic::AtomicBool;
 
@@ -82,9 +82,9 @@ fn measure(
             let name = format!("{}, from actual send", series.name);
             println!("{}", row(&name, &series.service(), Unit::Microseconds));
         }
-        println!("{}", row("  the machine's hiccups", &series.hiccups(), Unit::Microseconds));
+        println!("{}", row("  host hiccups", &series.hiccups(), Unit::Microseconds));
     }
-    println!("ratio, median of the rounds");
+    println!("ratio, median over rounds");
     for (subject, base) in pairs(&all) {
         let name = format!("{} / {}", subject.name, base.name);
         println!("{}", ratio_row(&name, &ratios(subject, base)));
@@ -93,7 +93,7 @@ fn measure(
     report.insert("verb".to_owned(), json!(verb));
     print!("{}", stages::tell(&all, &mut report));
     println!("{}", heading("shared memory, ns"));
-    println!("{}", row("word there and back", &shared_memory, Unit::Nanoseconds));
+    println!("{}", row("round trip between threads", &shared_memory, Unit::Nanoseconds));
     print!("{}", validity.to_text());
 
     validity.insert(&mut report);

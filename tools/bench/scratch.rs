@@ -29,11 +29,14 @@ impl Scratch {
             let path = parent.join(format!("{PREFIX}{}-{number}", std::process::id()));
             match fs::create_dir(&path) {
                 Ok(()) => {
-                    let lock = lock(&path).map_err(Failure::host("locking a folder"))?;
+                    let lock =
+                        lock(&path).map_err(Failure::host("locking a temporary directory"))?;
                     return Ok(Self { path, _lock: lock });
                 }
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-                Err(error) => return Err(Failure::Host { what: "creating a folder", error }),
+                Err(error) => {
+                    return Err(Failure::Host { what: "creating a temporary directory", error });
+                }
             }
         }
     }
@@ -46,7 +49,7 @@ impl Scratch {
 impl Drop for Scratch {
     fn drop(&mut self) {
         if let Err(error) = fs::remove_dir_all(&self.path) {
-            eprintln!("quorate-bench: {} was not removed: {error}", self.path.display());
+            eprintln!("quorate-bench: cannot remove {}: {error}", self.path.display());
         }
     }
 }
@@ -92,7 +95,10 @@ mod tests {
     #[test]
     fn an_unusable_folder_is_an_error() {
         let failed = Scratch::new(Path::new("/proc/nowhere"));
-        assert!(matches!(failed, Err(Failure::Host { what: "creating a folder", .. })));
+        assert!(matches!(
+            failed,
+            Err(Failure::Host { what: "creating a temporary directory", .. })
+        ));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Flags, and the checked settings that they become.
+//! Flags shared by several subcommands, and their validation.
 
 use std::fmt::Debug;
 use std::num::NonZeroU64;
@@ -26,22 +26,23 @@ pub(crate) const FLOOR_PAYLOAD_MAX: usize = DATAGRAM_BYTES_MAX - DATAGRAM_HEADER
 /// How turns are taken, whatever the load.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct TurnArgs {
-    /// Nodes of the group, and of the skeleton beside it.
+    /// Number of nodes in the cluster and in the forwarding-only baseline
     #[arg(long, default_value_t = 3)]
     pub(crate) nodes: usize,
-    /// Rounds; in each one every subject takes its turn.
+    /// Number of rounds; each measures every series once
     #[arg(long, default_value_t = 5)]
     pub(crate) rounds: usize,
-    /// Measured seconds of each turn.
+    /// Seconds to measure each series in each round
     #[arg(long, default_value_t = 2.0)]
     pub(crate) seconds: f64,
-    /// Load before each turn counts, in milliseconds.
+    /// Milliseconds of unmeasured load before each measurement
     #[arg(long, default_value_t = 300)]
     pub(crate) warm_up_ms: u64,
-    /// How the processes of the floors wait.
+    /// How the baseline processes wait for datagrams
     #[arg(long, value_enum, default_value_t = Waiting::YieldPoll)]
     pub(crate) wait: Waiting,
-    /// CPUs of the processes, round robin, this one's first: a list such as 0,1, or "any" for no placement. All by default.
+    /// CPUs to assign round robin, starting with the client, such as 0,1; `any` disables pinning
+    /// [default: all]
     #[arg(long)]
     pub(crate) cpus: Option<String>,
     #[command(flatten)]
@@ -51,10 +52,10 @@ pub(crate) struct TurnArgs {
 /// What every measurement of round trips can be told.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct LoadArgs {
-    /// Bytes of a command.
+    /// Command size in bytes
     #[arg(long, default_value_t = 32)]
     pub(crate) payload: usize,
-    /// Commands a second, stamped with their intended time; 0: closed loop, one at a time.
+    /// Commands per second (open loop); 0 sends one at a time (closed loop)
     #[arg(long, default_value_t = 0)]
     pub(crate) rate: u64,
     #[command(flatten)]
@@ -64,19 +65,19 @@ pub(crate) struct LoadArgs {
 /// What the measurement of a group can be told besides.
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct GroupArgs {
-    /// How the leader's bytes reach the others
+    /// Transport from the leader to the followers
     #[arg(long, value_parser = PossibleValuesParser::new(TransportKind::NAMES), default_value = "unicast")]
     transport: String,
-    /// How far an entry must have come on the leader before it counts; followers acknowledge from memory
+    /// The leader's durability level; followers use `memory`
     #[arg(long, value_parser = PossibleValuesParser::new(RungName::NAMES), default_value = "memory")]
     durability: String,
-    /// What the nodes' cores do when there is nothing to do
+    /// Idle strategy of the nodes' core threads
     #[arg(long, value_parser = PossibleValuesParser::new(Idle::NAMES), default_value = "adaptive")]
     idle: String,
-    /// The `quorate` program [default: the one beside this one]
+    /// Path of the `quorate` binary [default: next to this program]
     #[arg(long)]
     program: Option<PathBuf>,
-    /// Folder for the nodes' data, removed afterwards [default: the temporary folder]
+    /// Directory for the nodes' temporary data [default: the system's temporary directory]
     #[arg(long)]
     dir: Option<PathBuf>,
 }
@@ -91,7 +92,8 @@ Examples:
 pub(crate) struct RttArgs {
     #[command(flatten)]
     pub(crate) load: LoadArgs,
-    /// Also the same group while others, with a wrong key or of another group, send it so many datagrams a second
+    /// Also measure the cluster (as `beset`) while it receives this many datagrams per second with
+    /// a wrong key or cluster ID
     #[arg(long, default_value_t = 0)]
     pub(crate) strangers: u64,
     #[command(flatten)]
@@ -117,7 +119,7 @@ impl GroupArgs {
     /// One line for people.
     pub(crate) fn to_text(&self) -> String {
         let Self { transport, durability, idle, .. } = self;
-        format!("group: {transport}, leader {durability}, cores idle by {idle}")
+        format!("cluster: transport {transport}, leader durability {durability}, idle {idle}")
     }
     /// Adds what is said here to the settings of a report.
     pub(crate) fn insert(&self, settings: &mut Map<String, Value>) {
@@ -169,7 +171,7 @@ impl TurnArgs {
     pub(crate) fn to_text(&self, load: &str, cpus: &Cpus) -> String {
         let cpus: Vec<String> = cpus.iter().map(ToString::to_string).collect();
         format!(
-            "{} nodes, {load}, {} rounds of {} s, floors wait by {}, CPUs {}",
+            "{} nodes, {load}, {} rounds of {} s, baseline wait strategy {}, CPUs {}",
             self.nodes,
             self.rounds,
             self.seconds,
@@ -203,7 +205,7 @@ impl LoadArgs {
     pub(crate) fn to_text(&self, cpus: &Cpus) -> String {
         let load = match self.rate {
             0 => "closed loop".to_owned(),
-            rate => format!("{rate}/s from the intended send time"),
+            rate => format!("open loop at {rate}/s"),
         };
         self.turns.to_text(&format!("{}-byte commands, {load}", self.payload), cpus)
     }
@@ -228,7 +230,7 @@ pub(crate) fn within(flag: &str, value: u64, min: u64, max: u64) -> Result<(), F
 /// Refuses a list that names something twice: its figures would go by the same name.
 pub(crate) fn distinct<T: PartialEq + Debug>(flag: &str, values: &[T]) -> Result<(), Failure> {
     let twice = values.iter().enumerate().find(|(place, value)| values[..*place].contains(value));
-    twice.map_or(Ok(()), |(_, value)| Err(Failure::Usage(format!("{flag} names {value:?} twice"))))
+    twice.map_or(Ok(()), |(_, value)| Err(Failure::Usage(format!("{flag} lists {value:?} twice"))))
 }
 
 /// A time that something is measured for, as `--seconds` says it.
@@ -251,7 +253,7 @@ pub(crate) fn cpu_list(list: Option<&str>) -> Result<Cpus, Failure> {
 fn one_of(allowed: &[usize], word: &str) -> Result<usize, Failure> {
     let cpu = word.trim().parse().ok().filter(|cpu| allowed.contains(cpu));
     cpu.ok_or_else(|| {
-        let text = format!("--cpus: \"{word}\" is none of the CPUs {allowed:?} of this process");
+        let text = format!("--cpus: {word:?} is not among the allowed CPUs {allowed:?}");
         Failure::Usage(text)
     })
 }

@@ -1,5 +1,5 @@
-//! The verb `soak`: a group under load for hours, in trouble now and then. Each command must be done once, and no node may take
-//! ever more of its host.
+//! `soak`: hours of load with periodic faults. Every command must be applied exactly once, and no
+//! node's resource use may keep growing.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -36,36 +36,35 @@ const SEGMENTS_BESIDE: u64 = 4;
 /// A snapshot is taken so often while the log grows to its size.
 const SNAPSHOTS: u64 = 4;
 
-/// What the verb is told.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   quorate-bench soak --minutes 480 --out night
   quorate-bench soak --kinds kill,snapshot --every 10 --rate 5000")]
 pub(crate) struct SoakArgs {
-    /// How long, in minutes
+    /// Duration in minutes
     #[arg(long, default_value_t = 60.0)]
     minutes: f64,
-    /// Seconds of one line of the report
+    /// Seconds covered by each line of the report
     #[arg(long, default_value_t = 60.0)]
     interval: f64,
-    /// What is done to the leader, one after the other and again, each once at least; calm: nothing
+    /// Faults to inject in rotation, each at least once
     #[arg(long, value_enum, value_delimiter = ',',
           default_values = ["transfer", "snapshot", "kill", "pause"])]
     kinds: Vec<Kind>,
-    /// Seconds from one of these to the next
+    /// Seconds between faults
     #[arg(long, default_value_t = 60.0)]
     every: f64,
-    /// Nodes
+    /// Number of nodes
     #[arg(long, default_value_t = 3)]
     nodes: usize,
-    /// Commands a second, stamped with their intended time
+    /// Commands per second
     #[arg(long, default_value_t = 1_000)]
     rate: u64,
-    /// Bytes of a command
+    /// Command size in bytes
     #[arg(long, default_value_t = 32)]
     payload: usize,
-    /// MiB of log that each node keeps on its disk; what is older leaves
+    /// MiB of log that each node retains
     #[arg(long, default_value_t = 128)]
     retain: u64,
     #[command(flatten)]
@@ -80,7 +79,7 @@ struct Interval {
     response: Distribution,
 }
 
-/// Runs the verb. Returns whether the run is valid, and nothing went wrong in it.
+/// Runs the subcommand. Returns whether the run is valid, and nothing went wrong in it.
 pub(crate) fn run(args: &SoakArgs, stop: &AtomicBool) -> Result<bool, Failure> {
     let settings = args.check()?;
     args.output.prepare()?;
@@ -95,8 +94,8 @@ pub(crate) fn run(args: &SoakArgs, stop: &AtomicBool) -> Result<bool, Failure> {
 
     let mut validity = Validity::of_host(&environment, stop);
     soak.reasons(&counts).for_each(|why| validity.add(why));
-    println!("{}", row("all of it", &soak.kept[0].all, UNIT));
-    println!("{}", row("the machine's hiccups", &hiccups, UNIT));
+    println!("{}", row("total", &soak.kept[0].all, UNIT));
+    println!("{}", row("host hiccups", &hiccups, UNIT));
     print!("{}", validity.to_text());
     let mut report = soak.report(&validity);
     report.insert("counts".to_owned(), counts.to_json());
@@ -122,7 +121,7 @@ impl SoakArgs {
         seconds("--every", self.every, 86_400.0)?;
         distinct("--kinds", &self.kinds.iter().map(|kind| kind.name()).collect::<Vec<_>>())?;
         if let Some(kind) = self.kinds.iter().find(|kind| kind.cuts()) {
-            let text = format!("--kinds {}: ways are cut by `failover` only", kind.name());
+            let text = format!("--kinds {}: only `failover` supports network faults", kind.name());
             return Err(Failure::Usage(text));
         }
         within("--nodes", self.nodes as u64, 3, NODES_MAX as u64)?;
@@ -153,8 +152,8 @@ impl SoakArgs {
         let Self { minutes, nodes, payload, rate, every, .. } = self;
         let kinds: Vec<_> = self.kinds.iter().map(|kind| kind.name()).collect();
         format!(
-            "{minutes} minutes, {nodes} nodes, {payload}-byte commands, {rate}/s from the intended send time; \
-             every {every} s {}; {}",
+            "{minutes} minutes, {nodes} nodes, {payload}-byte commands, open loop at \
+             {rate}/s; one fault every {every} s ({}); {}",
             kinds.join(", "),
             self.group.to_text()
         )
@@ -259,7 +258,7 @@ impl<'a> Soak<'a> {
             {
                 let trouble = maker.make(*kind)?;
                 let text = Unit::Milliseconds.to_text(Some(trouble.outage_ns));
-                eprintln!("{:<10} {text:>8} ms without an answer", kind.name());
+                eprintln!("{:<10} {text:>8} ms outage", kind.name());
                 self.troubles.push(trouble);
                 next = Instant::now() + every;
             }
@@ -290,7 +289,7 @@ impl<'a> Soak<'a> {
             );
             self.args.output.add(&mut self.kept[0], Round { when, distribution: &response })?;
             let mut validity = Validity::default();
-            validity.add("it was not over yet when this was written".to_owned());
+            validity.add("the run was still in progress when this file was written".to_owned());
             self.args.output.keep(self.report(&validity), &self.kept)?;
         }
         Ok(())
@@ -299,8 +298,9 @@ impl<'a> Soak<'a> {
     /// Why it is not to be believed, or not good.
     fn reasons(&self, counts: &Counts) -> impl Iterator<Item = String> {
         let (sent, due) = (counts.sent, counts.due);
-        let missed = ((sent as f64) < due as f64 * RATE_REACHED_MIN)
-            .then(|| format!("missed {} a second: {sent} were sent, of {due}", self.args.rate));
+        let missed = ((sent as f64) < due as f64 * RATE_REACHED_MIN).then(|| {
+            format!("missed the rate of {}/s: sent {sent} of {due} commands", self.args.rate)
+        });
         let limit = self.args.disk_bytes_max();
         let nodes = self.uses.iter().enumerate();
         let grown = nodes.flat_map(move |(node, uses)| judge(node, uses, limit));

@@ -1,5 +1,4 @@
-//! The verb `sweep`: round trips at one rate after the other, until the group cannot keep up: what more load costs, and from
-//! where on it costs more than it brings.
+//! `sweep`: latency at increasing rates until the cluster saturates, and the knee of that curve.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -22,7 +21,6 @@ use crate::subject::Subject;
 const UNIT: Unit = Unit::Microseconds;
 const P99: &Percentile = &PERCENTILES[2];
 
-/// What the verb is told.
 #[derive(Clone, Debug, clap::Args)]
 #[command(mut_arg("rounds", |arg| arg.default_value("3")), mut_arg("seconds", |arg| arg.default_value("1")))]
 #[command(after_help = "\
@@ -30,11 +28,11 @@ Examples:
   quorate-bench sweep
   quorate-bench sweep --payloads 32,288,1344 --out ladder")]
 pub(crate) struct SweepArgs {
-    /// Commands a second, stamped with their intended time; from the lowest on, until the group cannot keep up
+    /// Commands per second to try, from the lowest, until the cluster cannot keep up
     #[arg(long, value_delimiter = ',', default_values_t = [
         1_000, 2_000, 5_000, 10_000, 20_000, 50_000, 100_000, 200_000, 500_000, 1_000_000])]
     rates: Vec<u64>,
-    /// Bytes of the commands; for each size all rates
+    /// Command sizes in bytes; each is measured at every rate
     #[arg(long, value_delimiter = ',', default_values_t = [32])]
     payloads: Vec<usize>,
     #[command(flatten)]
@@ -43,7 +41,7 @@ pub(crate) struct SweepArgs {
     group: GroupArgs,
 }
 
-/// Runs the verb. Returns whether the run is valid.
+/// Runs the subcommand. Returns whether the run is valid.
 pub(crate) fn run(args: &SweepArgs, stop: &AtomicBool) -> Result<bool, Failure> {
     args.check()?;
     args.turns.output.prepare()?;
@@ -53,7 +51,7 @@ pub(crate) fn run(args: &SweepArgs, stop: &AtomicBool) -> Result<bool, Failure> 
     if let Some(first) = cpus.first() {
         pin_thread(*first).map_err(Failure::Refused)?;
     }
-    println!("quorate-bench sweep: {}", args.turns.to_text("from the intended send time", &cpus));
+    println!("quorate-bench sweep: {}", args.turns.to_text("open loop", &cpus));
     println!("{}\n{}", args.group.to_text(), environment.to_text());
     let mut ladders = Vec::new();
     for payload in &args.payloads {
@@ -101,7 +99,8 @@ impl SweepArgs {
             let samples = plan.measure_ns as f64 / 1e9 * plan.rounds as f64 * *rate as f64;
             if samples < P99.samples_min as f64 {
                 return Err(Failure::Usage(format!(
-                    "--rates {rate}: {samples:.0} commands in all rounds, and p99 needs {}: more --rounds or --seconds",
+                    "--rates {rate}: only {samples:.0} samples, but p99 needs {}; increase \
+                     --rounds or --seconds",
                     P99.samples_min
                 )));
             }
@@ -263,15 +262,13 @@ impl Reach {
     fn to_text(&self) -> String {
         let Self { subject, payload, knee, highest, most } = self;
         let knee =
-            knee.map_or_else(|| "no knee so far".to_owned(), |rate| format!("knee at {rate} /s"));
+            knee.map_or_else(|| "no knee found".to_owned(), |rate| format!("knee at {rate} /s"));
         let highest = highest.map_or_else(
-            || "keeps up with none of the rates".to_owned(),
-            |rate| format!("keeps up with {rate} /s"),
+            || "sustains none of the rates".to_owned(),
+            |rate| format!("sustains {rate} /s"),
         );
-        let most = most.map_or_else(
-            || "was not asked for more".to_owned(),
-            |rate| format!("answers {rate} /s at most"),
-        );
+        let most = most
+            .map_or_else(|| "not saturated".to_owned(), |rate| format!("saturates at {rate} /s"));
         format!("{subject}, {payload} bytes: {knee}; {highest}; {most}")
     }
 
@@ -351,7 +348,7 @@ mod tests {
         assert_eq!(Reach::of_all(&ladder[..2])[0].knee, None, "it may lie beyond");
         assert_eq!(
             wanted.to_text(),
-            "commit, 32 bytes: knee at 5000 /s; keeps up with 10000 /s; answers 16000 /s at most"
+            "commit, 32 bytes: knee at 5000 /s; sustains 10000 /s; saturates at 16000 /s"
         );
         let [.., last] = &ladder;
         assert!(last.to_text().ends_with("16000        -        -        -"), "{}", last.to_text());

@@ -1,4 +1,4 @@
-//! The verb `tag`: what the tag of a datagram costs whoever sends it and whoever takes it, beside a guard without keys.
+//! `tag`: the cost of computing and verifying a datagram's MAC, against a cluster without keys.
 
 use std::hint::black_box;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,17 +25,16 @@ const BATCH: usize = 32;
 const UNIT: Unit = Unit::NanosecondsOfBatch(BATCH as u32);
 const GROUP: GroupId = GroupId(1);
 
-/// What the verb is told.
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
   quorate-bench tag
   quorate-bench tag --sizes 64,1408 --out tags")]
 pub(crate) struct TagArgs {
-    /// Bytes of the datagrams, header included and tag not
+    /// Datagram sizes in bytes, including the header but not the MAC
     #[arg(long, value_delimiter = ',', default_values_t = [64, 256, 1408])]
     sizes: Vec<usize>,
-    /// Batches of each size
+    /// Number of batches of 32 datagrams at each size
     #[arg(long, default_value_t = 20_000)]
     batches: u64,
     #[command(flatten)]
@@ -49,7 +48,7 @@ struct Measured {
     series: [(&'static str, Distribution); 4],
 }
 
-/// Runs the verb. Returns whether the run is valid.
+/// Runs the subcommand. Returns whether the run is valid.
 pub(crate) fn run(args: &TagArgs, stop: &AtomicBool) -> Result<bool, Failure> {
     within("--batches", args.batches, 20, 10_000_000)?;
     for bytes in &args.sizes {
@@ -65,7 +64,7 @@ pub(crate) fn run(args: &TagArgs, stop: &AtomicBool) -> Result<bool, Failure> {
     let validity = Validity::of_host(&environment, stop);
     println!("quorate-bench tag: {} batches of {BATCH} datagrams", args.batches);
     println!("{}", environment.to_text());
-    println!("{}", heading("one datagram, ns (of batches)"));
+    println!("{}", heading("one datagram, ns (batch mean)"));
     for one in &all {
         for (name, distribution) in &one.series {
             println!("{}", row(&format!("{name}, {} bytes", one.bytes), distribution, UNIT));

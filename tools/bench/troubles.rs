@@ -1,4 +1,4 @@
-//! A group under load, and what is done to the node that leads it.
+//! Injects faults into the leader of a cluster under load, and waits for recovery.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -30,24 +30,24 @@ const REST: Duration = Duration::from_millis(200);
 const CALM: Duration = Duration::from_millis(300);
 const SLEEP_TIMEOUTS: u32 = 3;
 
-/// What is done to the leader.
+/// A fault to inject into the leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
 pub(crate) enum Kind {
-    /// Its process is killed, and started again once another one leads
+    /// Kill the leader, and restart it once another node leads
     Kill,
-    /// Its process is stopped for three leader timeouts, and goes on
+    /// Stop the leader's process for three leader timeouts
     Pause,
-    /// It hands the lead to another node, as by `quorate transfer`
+    /// Transfer leadership to another node, as `quorate transfer` does
     Transfer,
-    /// It and the others no longer hear each other, until another one leads and three leader timeouts are over
+    /// Isolate the leader until another node leads and three leader timeouts have passed
     Partition,
-    /// The same, but it no longer hears the others, and they hear it
+    /// Like `partition`, but drop only traffic to the leader
     Deaf,
-    /// The same, but they no longer hear it, and it hears them
+    /// Like `partition`, but drop only traffic from the leader
     Mute,
-    /// It takes a snapshot of its state, as by `quorate snapshot`
+    /// Take a snapshot on the leader, as `quorate snapshot` does
     Snapshot,
-    /// Nothing: how long a client goes without an answer on this machine anyway
+    /// Inject nothing, as a baseline
     Calm,
 }
 
@@ -130,14 +130,14 @@ impl<'a> Troublemaker<'a> {
 
     /// Makes a trouble once the group is whole, and waits until it is so again.
     pub(crate) fn make(&mut self, kind: Kind) -> Result<Trouble, Failure> {
-        let leader = self.wait_for("the group to be whole", &[], is_whole)?;
+        let leader = self.wait_for("all nodes to follow one leader", &[], is_whole)?;
         self.wait_for_client()?; // the first time it may still look for the group
         self.let_pass(REST)?;
         self.marks.clear();
         let (begin, clock) = (SystemTime::now(), HostClock.now());
         self.watch.set_trouble(true);
         self.trouble(kind, leader)?;
-        self.wait_for("the group to be whole again", &[], is_whole)?;
+        self.wait_for("the cluster to recover", &[], is_whole)?;
         self.mark("whole");
         self.wait_for_client()?;
         self.watch.set_trouble(false);
@@ -197,22 +197,24 @@ impl<'a> Troublemaker<'a> {
             let answer = self.ask(leader, &format!("transfer {to}")).unwrap_or_default();
             let ended = if answer["handing_to"] == to {
                 self.let_pass(UNASKED)?;
-                self.wait_for("the hand-over", &[], |statuses| handed_over(statuses, leader, to))?
+                self.wait_for("the leadership transfer", &[], |statuses| {
+                    handed_over(statuses, leader, to)
+                })?
             } else {
-                Err(answer["error"].as_str().unwrap_or("no answer").to_owned())
+                Err(answer["error"].as_str().unwrap_or("no response").to_owned())
             };
             let Err(why) = ended else {
                 self.mark("another leads");
                 return Ok(());
             };
-            let what = format!("node {leader} does not hand over: {why}");
+            let what = format!("node {leader} did not transfer leadership: {why}");
             if Instant::now() > deadline {
                 return Err(Failure::Child { verb: "quorate transfer", what });
             }
-            eprintln!("{what}; it is asked again");
+            eprintln!("{what}; retrying");
             self.mark("given up");
             self.let_pass(REST)?;
-            leader = self.wait_for("the group to be whole", &[], is_whole)?;
+            leader = self.wait_for("all nodes to follow one leader", &[], is_whole)?;
         }
     }
 
@@ -220,7 +222,9 @@ impl<'a> Troublemaker<'a> {
         let refused = |why: String| Failure::Child { verb: "quorate snapshot", what: why };
         let answer = self.ask(leader, "snapshot");
         let number = answer.as_ref().and_then(|answer| answer["request"].as_u64());
-        let number = number.ok_or_else(|| refused(format!("node {leader} says {answer:?}")))?;
+        let number = number.ok_or_else(|| {
+            refused(format!("unexpected response from node {leader}: {answer:?}"))
+        })?;
         let failure = self.wait_for("the snapshot", &[], |statuses| {
             let snapshot = &statuses.iter().find(|status| status["node"] == leader)?["snapshot"];
             let answered = snapshot["answered"].as_u64() >= Some(number);
@@ -236,7 +240,9 @@ impl<'a> Troublemaker<'a> {
     }
 
     fn hosts(&self) -> Result<&Hosts, Failure> {
-        self.group.hosts().ok_or_else(|| network("the nodes share a host".to_owned()))
+        self.group
+            .hosts()
+            .ok_or_else(|| network("the nodes are not in network namespaces".to_owned()))
     }
 
     /// Cuts the ways between the leader and the others, all or those in one direction.
@@ -259,7 +265,7 @@ impl<'a> Troublemaker<'a> {
         while self.watch.answered_ns() < now_ns {
             self.let_pass(ASK_EVERY)?;
             if Instant::now() > deadline {
-                let what = "no answer although the group is whole".to_owned();
+                let what = "no reply although the cluster has recovered".to_owned();
                 return Err(Failure::Child { verb: "client", what });
             }
         }
@@ -274,7 +280,7 @@ impl<'a> Troublemaker<'a> {
                 return Err(Failure::Interrupted);
             }
             if (self.client_ended)() {
-                let what = "it ended before the run did".to_owned();
+                let what = "stopped before the end of the run".to_owned();
                 return Err(Failure::Child { verb: "client", what });
             }
             let left = until.saturating_duration_since(Instant::now());
@@ -317,7 +323,7 @@ impl<'a> Troublemaker<'a> {
                     of.map(|key| format!("{key} {}", status[key])).join(" ")
                 };
                 let found: Vec<_> = statuses.iter().map(short).collect();
-                let what = format!("waited in vain for {what}: {}", found.join(", "));
+                let what = format!("timed out waiting for {what}: {}", found.join(", "));
                 return Err(Failure::Child { verb: "quorate node", what });
             }
             self.let_pass(ASK_EVERY)?;
@@ -343,7 +349,7 @@ fn handed_over(statuses: &[Value], from: usize, to: usize) -> Option<Result<(), 
     if leader(statuses)? == to {
         return Some(Ok(()));
     }
-    let why = old["last_transfer"].as_str().unwrap_or("it does not say why");
+    let why = old["last_transfer"].as_str().unwrap_or("no reason given");
     (old["handing_to"].is_null() && old["leader"] != to).then(|| Err(why.to_owned()))
 }
 

@@ -62,7 +62,7 @@ pub(crate) fn judge(node: usize, all: &[Uses], disk_bytes_max: u64) -> Vec<Strin
         let mut grown = |what: &str, of: &dyn Fn(&Uses) -> u64, (percent, slack): (u64, u64)| {
             let (before, last) = (most(of, before), most(of, last));
             if last > before + (before * percent / 100).max(slack) {
-                why.push(format!("node {node} takes ever more {what}: {before}, and then {last}"));
+                why.push(format!("node {node} keeps growing: from {before} to {last} {what}"));
             }
         };
         grown("bytes of memory", &|uses| uses.memory_bytes, MEMORY_SLACK);
@@ -70,7 +70,9 @@ pub(crate) fn judge(node: usize, all: &[Uses], disk_bytes_max: u64) -> Vec<Strin
     }
     let disk = most(&|uses| uses.disk_bytes, all);
     if disk > disk_bytes_max {
-        why.push(format!("node {node} had {disk} bytes on the disk, more than {disk_bytes_max}"));
+        why.push(format!(
+            "node {node} used {disk} bytes on disk, above the limit of {disk_bytes_max}"
+        ));
     }
     why
 }
@@ -96,7 +98,7 @@ mod tests {
         let all: Vec<_> = (0..60).map(|n| uses(200 + n * 3, 50 + n, 2 * n)).collect();
         let why = judge(1, &all, 100 * MIB);
         assert_eq!(why.len(), 3, "{why:?}");
-        for (why, what) in why.iter().zip(["memory", "open files", "on the disk"]) {
+        for (why, what) in why.iter().zip(["memory", "open files", "on disk"]) {
             assert!(why.starts_with("node 1 ") && why.contains(what), "{why}");
         }
         assert!(judge(1, &all[..LOOKS_MIN - 1], 100 * MIB).is_empty(), "too short to say");

@@ -15,11 +15,11 @@ const PARK_MAX: Duration = Duration::from_millis(100);
 /// The ways to wait.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum)]
 pub(crate) enum Waiting {
-    /// `sched_yield` for ever.
+    /// Call `sched_yield` in a loop
     Yield,
-    /// `sched_yield`; after 2 ms of silence, sleep in the kernel until a datagram comes.
+    /// Yield, then block in the kernel after 2 ms without traffic
     YieldPoll,
-    /// Keep the CPU.
+    /// Busy-wait without yielding
     Spin,
 }
 

@@ -101,7 +101,7 @@ impl Counts {
     /// Why the run must not be believed, as far as the commands go.
     pub(crate) fn reasons(&self) -> impl Iterator<Item = String> {
         let failed = (self.failed > 0)
-            .then(|| format!("{} commands were not answered by the service", self.failed));
+            .then(|| format!("{} commands got no reply from the service", self.failed));
         failed.into_iter().chain(self.wrong.clone())
     }
 }
@@ -220,7 +220,7 @@ impl Steady {
             *last = now;
         });
         if matches!(client.client.state(), ClientState::Closed(_)) {
-            return Err(failed("the group closed the session".to_owned()));
+            return Err(failed("the cluster closed the session".to_owned()));
         }
         Ok(())
     }
@@ -239,7 +239,7 @@ impl Steady {
                 }
             });
             if self.client.now() > until {
-                return Err(failed("a question was not answered".to_owned()));
+                return Err(failed("a query timed out".to_owned()));
             }
         }
         let Some((outcome, reply)) = said else { return Ok(()) };
@@ -249,7 +249,8 @@ impl Steady {
         {
             let found = reply.first_chunk().map_or(0, |count| u64::from_le_bytes(*count));
             self.counts.wrong = Some(format!(
-                "LOST OR DOUBLED: {count} commands were answered, and the service has done {found}, or others"
+                "LOST OR DOUBLED: the service's count or hash differs from what was sent \
+                 ({count} commands acknowledged, {found} applied)"
             ));
         }
         Ok(())

@@ -3,7 +3,7 @@
 use crate::stream::one_round;
 
 #[test]
-fn sessions_take_turns_and_the_nodes_tell_what_they_spent() {
+fn capacity_reports_throughput_and_cost_per_command() {
     let told =
         one_round("capacity", "--sessions 70 --active 2 --in-flight 3 --nodes 1 --durability disk");
     let case = &told["cases"][0];

@@ -32,7 +32,7 @@ fn bench(folder: &Folder, arguments: &[&str]) -> Output {
 }
 
 #[test]
-fn every_trouble_is_got_over_and_its_outage_told() {
+fn cluster_recovers_from_each_fault_and_the_outage_is_reported() {
     let folder = Folder::new("report");
     let output = bench(&folder, &["--rounds", "1", "--rate", "300", "--json"]);
     let talk = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -55,7 +55,7 @@ fn every_trouble_is_got_over_and_its_outage_told() {
 }
 
 #[test]
-fn a_leader_that_is_cut_off_is_got_over_and_its_outage_told() {
+fn cluster_recovers_from_a_partitioned_leader() {
     if !crate::programs::installed("ip") {
         return;
     }
@@ -64,7 +64,7 @@ fn a_leader_that_is_cut_off_is_got_over_and_its_outage_told() {
     let arguments = ["--kinds", "partition,deaf,mute", "--rounds", "1", "--rate", "300", "--json"];
     let output = bench(&folder, &arguments);
     let text = String::from_utf8_lossy(&output.stdout);
-    if text.contains("left out") {
+    if text.contains("skipped, cannot create") {
         assert!(kinds.iter().all(|kind| text.contains(&format!("{kind}: left out"))), "{text}");
         return println!("SKIPPED: {text}");
     }
@@ -83,7 +83,7 @@ fn a_leader_that_is_cut_off_is_got_over_and_its_outage_told() {
 }
 
 #[test]
-fn wrong_use_of_failover_is_named() {
+fn invalid_flags_are_rejected_by_name() {
     let folder = Folder::new("usage");
     for wrong in [
         &["--kinds", "flood"][..],

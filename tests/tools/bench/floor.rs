@@ -24,7 +24,7 @@ fn json(arguments: &str) -> (Option<i32>, Value) {
 }
 
 #[test]
-fn a_few_hundred_round_trips_through_both_floors() {
+fn both_baselines_are_measured() {
     let arguments = "floor --rounds 2 --seconds 0.2 --warm-up-ms 50 --rate 2000 --json";
     let (code, report) = json(arguments);
     for name in ["skeleton", "raw_udp"] {
@@ -57,7 +57,7 @@ fn a_few_hundred_round_trips_through_both_floors() {
 }
 
 #[test]
-fn closed_loop_goes_on_without_a_rate_in_groups_of_any_size() {
+fn closed_loop_works_for_any_cluster_size() {
     for nodes in [1, 2, 5] {
         let arguments =
             format!("floor --nodes {nodes} --rounds 1 --seconds 0.1 --warm-up-ms 20 --json");
@@ -69,7 +69,7 @@ fn closed_loop_goes_on_without_a_rate_in_groups_of_any_size() {
 }
 
 #[test]
-fn wrong_use_is_told_by_the_flags_name() {
+fn invalid_flags_are_rejected_by_name() {
     for (arguments, name) in [
         ("floor --nodes 0", "--nodes 0 is not between 1 and"),
         ("floor --nodes 99", "--nodes 99 is not between 1 and"),
@@ -77,7 +77,7 @@ fn wrong_use_is_told_by_the_flags_name() {
         ("floor --seconds NaN", "--seconds NaN is not between"),
         ("floor --payload 70000", "--payload 70000 is not between 0 and 65443"),
         ("floor --rate 99999999", "--rate 99999999 is not between"),
-        ("floor --cpus 0,4095", "--cpus: \"4095\" is none of the CPUs"),
+        ("floor --cpus 0,4095", "--cpus: \"4095\" is not among the allowed CPUs"),
         ("floor --wait blocking", "--wait"),
     ] {
         let output = bench(arguments).output().expect("the program starts");

@@ -17,7 +17,7 @@ fn bench(arguments: &str) -> (Option<i32>, String, Value) {
 }
 
 #[test]
-fn the_doctor_judges_everything_and_says_what_helps() {
+fn doctor_gives_a_verdict_and_a_fix_for_each_check() {
     let (code, text, report) = bench("doctor --json");
     let checks = report["checks"].as_array().expect("a list");
     assert!(checks.len() > 10, "{report}");

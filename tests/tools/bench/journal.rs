@@ -13,7 +13,7 @@ fn bench(arguments: &[&str]) -> Output {
 }
 
 #[test]
-fn appends_stand_beside_their_floor() {
+fn appends_are_reported_with_their_baseline() {
     let dir = std::env::temp_dir().join(format!("quorate-bench-journal-{}", std::process::id()));
     std::fs::create_dir(&dir).expect("a writable temp folder");
     let name = dir.to_str().expect("text").to_owned();
@@ -51,14 +51,14 @@ fn appends_stand_beside_their_floor() {
 }
 
 #[test]
-fn wrong_use_is_told_by_the_flags_name() {
+fn invalid_flags_are_rejected_by_name() {
     for (arguments, code, name) in [
         (["--rounds", "0"], 2, "--rounds 0 is not between 1 and"),
         (["--payloads", "64,70000"], 2, "--payloads 70000 is not between 0 and 65536"),
         (["--payloads", "x"], 2, "--payloads"),
-        (["--payloads", "64,32,64"], 2, "--payloads names 64 twice"),
-        (["--cpu", "4095"], 2, "--cpu 4095 is none of the CPUs"),
-        (["--dir", "/nowhere"], 3, "creating a folder: No such file"),
+        (["--payloads", "64,32,64"], 2, "--payloads lists 64 twice"),
+        (["--cpu", "4095"], 2, "--cpu 4095 is not among the allowed CPUs"),
+        (["--dir", "/nowhere"], 3, "temporary directory failed: No such file"),
     ] {
         let output = bench(&arguments);
         let talk = String::from_utf8_lossy(&output.stderr);

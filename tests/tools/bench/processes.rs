@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 const BENCH: &str = env!("CARGO_BIN_EXE_quorate-bench");
 
 #[test]
-fn a_program_that_was_become_ends_with_its_parent() {
+fn executed_program_exits_with_its_parent() {
     // The shell is the parent: it starts one, says its number, and waits.
     let script = format!("{BENCH} bench-become --parent $$ -- sleep 60 & echo $!; wait");
     let mut shell = Command::new("sh")
@@ -27,7 +27,7 @@ fn a_program_that_was_become_ends_with_its_parent() {
 }
 
 #[test]
-fn what_cannot_be_become_is_an_error() {
+fn missing_program_is_an_error() {
     let run = |parent: u32, command: &str| {
         let output = Command::new(BENCH)
             .args(["bench-become", "--parent", &parent.to_string(), "--", command])

@@ -43,7 +43,7 @@ fn report(output: &Output) -> Value {
 }
 
 #[test]
-fn a_group_stands_beside_its_floors() {
+fn commit_latency_is_reported_with_its_baselines() {
     let folder = Folder::new("report");
     let load = "--rounds 2 --seconds 0.3 --warm-up-ms 100 --rate 500 --json";
     let output = bench(&folder.0, load).output().expect("the program starts");
@@ -65,7 +65,7 @@ fn a_group_stands_beside_its_floors() {
 
 /// Two groups' worth of confusion, and what it costs beside the same group in peace.
 #[test]
-fn a_group_that_strangers_send_to_stands_beside_itself() {
+fn latency_under_foreign_traffic_is_reported_separately() {
     let folder = Folder::new("beset");
     let load = "--rounds 1 --seconds 0.5 --warm-up-ms 100 --rate 500 --strangers 2000 --json";
     let output = bench(&folder.0, load).output().expect("the program starts");
@@ -89,7 +89,7 @@ fn large_commands_go_through_in_a_closed_loop() {
 }
 
 #[test]
-fn a_group_that_does_not_come_up_is_told_with_its_own_words() {
+fn startup_failure_shows_the_nodes_error() {
     let folder = Folder::new("broken");
     let run = |program: &str| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-bench"));

@@ -66,7 +66,7 @@ fn a_run_leaves_its_report_percentiles_and_rounds() {
 
     let again = shell(&folder.0, line);
     assert_eq!(again.status.code(), Some(2), "nothing is written over");
-    assert!(err(&again).contains("there is a run already"), "{}", err(&again));
+    assert!(err(&again).contains("already contains a run"), "{}", err(&again));
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn write_run(dir: &Path, begin_s: f64, ns: u64, why: &[&str]) {
 }
 
 #[test]
-fn runs_that_differ_are_told_apart_by_the_exit_code() {
+fn compare_exit_code_shows_a_regression() {
     let folder = Folder::new("compare");
     write_run(&folder.0.join("before"), 0.0, 26_000, &[]);
     write_run(&folder.0.join("same"), 5.0, 26_010, &[]);
@@ -119,19 +119,19 @@ fn runs_that_differ_are_told_apart_by_the_exit_code() {
         ("before same", 0, "no difference"),
         ("before slower", 1, "slower"),
         ("slower before", 0, "faster"),
-        ("before later", 0, "one ran after the other"),
+        ("before later", 0, "not interleaved"),
         ("before wrong", 1, "INVALID: wrong/run.json: debug build"),
     ] {
         let output = shell(&folder.0, &format!("quorate-bench compare {line}"));
         let text = out(&output);
         assert_eq!(output.status.code(), Some(code), "{line}: {text}{}", err(&output));
         assert!(text.contains(says), "{line}: {text}");
-        assert_eq!(text.contains("one ran after"), line.contains("later"), "{line}: {text}");
+        assert_eq!(text.contains("not interleaved"), line.contains("later"), "{line}: {text}");
     }
 }
 
 #[test]
-fn files_that_are_no_runs_are_named() {
+fn invalid_run_files_are_rejected_by_name() {
     let folder = Folder::new("broken");
     write_run(&folder.0.join("good"), 0.0, 26_000, &[]);
     for (name, text) in [
@@ -153,7 +153,7 @@ fn files_that_are_no_runs_are_named() {
         ("torn", "torn/run.json: EOF while parsing"),
         ("foreign", "foreign/run.json: missing field `why`"),
         ("uneven", "uneven/run.json: rounds.a: lists of different lengths"),
-        ("few", "of which both have 10 rounds"),
+        ("few", "at least 10 rounds on each side"),
         ("nowhere", "nowhere: no run.json"),
     ] {
         let output = shell(&folder.0, &format!("quorate-bench compare good {name}"));
@@ -179,7 +179,7 @@ const QUICK: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn every_verb_shows_two_examples_that_work() {
+fn every_subcommand_has_two_working_examples() {
     let folder = Folder::new("examples");
     write_run(&folder.0.join("before"), 0.0, 26_000, &[]);
     write_run(&folder.0.join("after"), 5.0, 26_000, &[]);

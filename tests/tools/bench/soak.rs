@@ -51,7 +51,7 @@ fn ended(child: Child) -> Output {
 }
 
 #[test]
-fn a_group_is_troubled_in_turn_and_each_command_is_done_once() {
+fn faults_rotate_and_each_command_is_applied_once() {
     let folder = Folder::new("turns");
     let kinds = ["--kinds", "transfer,snapshot,kill", "--every", "0.5", "--minutes", "0.15"];
     let output = ended(folder.soak(&kinds));
@@ -78,10 +78,7 @@ fn a_group_is_troubled_in_turn_and_each_command_is_done_once() {
 
     let line = "quorate-bench report run --html run.html";
     let shown = out(&shell(&folder.0, line));
-    assert!(
-        shown.contains("commit over time") && shown.contains("kill, the middle one"),
-        "{shown}"
-    );
+    assert!(shown.contains("commit over time") && shown.contains("kill, median of"), "{shown}");
     let page = fs::read_to_string(folder.0.join("run.html")).expect("a page");
     // Percentiles, intervals, the heat map, and a timeline for each kind.
     assert_eq!(page.matches("<svg").count(), 6, "{page}");
@@ -137,7 +134,10 @@ fn an_interrupted_soak_keeps_what_it_has_seen() {
     while !file.exists() && Instant::now() < end {
         std::thread::sleep(Duration::from_millis(20));
     }
-    assert_eq!(found(&folder.report()), ["it was not over yet when this was written"]);
+    assert_eq!(
+        found(&folder.report()),
+        ["the run was still in progress when this file was written"]
+    );
     assert!(shell(&folder.0, &format!("kill -INT {}", run.id())).status.success());
     let output = ended(run);
     assert_eq!(output.status.code(), Some(1), "{}", err(&output));
@@ -147,7 +147,7 @@ fn an_interrupted_soak_keeps_what_it_has_seen() {
 }
 
 #[test]
-fn wrong_use_of_soak_is_named() {
+fn invalid_flags_are_rejected_by_name() {
     let folder = Folder::new("usage");
     for wrong in [["--minutes", "0"], ["--kinds", "mute"], ["--retain", "1"], ["--every", "0"]] {
         let output = ended(folder.soak(&wrong));

@@ -45,7 +45,7 @@ fn what_is_lost_is_repaired_over_unicast_and_multicast() {
 }
 
 #[test]
-fn without_loss_the_bare_datagrams_stand_beside_it() {
+fn raw_udp_baseline_is_measured_without_loss() {
     let told = stream("--payloads 288 --rates 0 --media unicast --seconds 0.1");
     let streams = told["streams"].as_array().expect("a list");
     assert_eq!(streams.len(), 2, "{told}");
@@ -56,7 +56,7 @@ fn without_loss_the_bare_datagrams_stand_beside_it() {
 
 /// A frame that does not chain at the far end ends the run without a report.
 #[test]
-fn a_flood_comes_whole_through_loss() {
+fn flood_arrives_intact_despite_loss() {
     let told = one_round("flood", "--payloads 33,8192 --seconds 0.5 --loss 0.02");
     let floods = told["floods"].as_array().expect("a list");
     assert_eq!(floods.len(), 4, "{told}");
@@ -64,7 +64,7 @@ fn a_flood_comes_whole_through_loss() {
 }
 
 #[test]
-fn a_run_whose_reader_has_gone_is_kept_all_the_same() {
+fn run_is_saved_when_stdout_is_closed() {
     let folder = std::env::temp_dir().join(format!("quorate-unread-{}", std::process::id()));
     let bench = || Command::new(env!("CARGO_BIN_EXE_quorate-bench"));
     let (_, unread) = std::io::pipe().unwrap();

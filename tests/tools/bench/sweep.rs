@@ -30,7 +30,7 @@ fn bench(arguments: &str) -> Output {
 }
 
 #[test]
-fn a_ladder_ends_where_the_group_no_longer_keeps_up() {
+fn sweep_stops_at_saturation() {
     let folder = Folder::new("ladder");
     let run = folder.0.join("run");
     // No machine answers ten million commands a second; how far it comes is not for a test to say.
@@ -72,12 +72,12 @@ fn a_ladder_ends_where_the_group_no_longer_keeps_up() {
 }
 
 #[test]
-fn wrong_use_is_told_by_the_flags_name() {
+fn invalid_flags_are_rejected_by_name() {
     for (arguments, says) in [
         ("sweep --rates 0", "--rates 0 is not between 1 and"),
-        ("sweep --rates 1000,5000,1000", "--rates names 1000 twice"),
+        ("sweep --rates 1000,5000,1000", "--rates lists 1000 twice"),
         ("sweep --payloads 70000000", "--payloads 70000000 is not between 0 and"),
-        ("sweep --rates 100", "--rates 100: 300 commands in all rounds, and p99 needs 1000"),
+        ("sweep --rates 100", "--rates 100: only 300 samples, but p99 needs 1000"),
         ("sweep --nodes 0", "--nodes 0 is not between"),
     ] {
         let output = bench(arguments);

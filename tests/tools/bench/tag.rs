@@ -10,7 +10,7 @@ fn bench(arguments: &[&str]) -> Output {
 }
 
 #[test]
-fn a_tag_stands_beside_a_group_without_keys() {
+fn mac_cost_is_reported_with_an_unkeyed_baseline() {
     let output = bench(&["--sizes", "64,1408", "--batches", "200", "--json"]);
     let text = String::from_utf8(output.stdout).expect("text");
     let report: Value = serde_json::from_str(text.lines().last().expect("a report")).expect("JSON");
@@ -26,7 +26,7 @@ fn a_tag_stands_beside_a_group_without_keys() {
 }
 
 #[test]
-fn wrong_use_is_told_by_the_flags_name() {
+fn invalid_flags_are_rejected_by_name() {
     for (arguments, name) in [
         (["--sizes", "63"], "--sizes 63 is not between 64 and"),
         (["--batches", "1"], "--batches 1 is not between 20 and"),
