@@ -12,6 +12,7 @@ pub mod node;
 mod security;
 mod telemetry;
 pub mod terminal;
+mod transport;
 
 pub use admin::socket::{ask, ask_leader, ask_value, with_the_leader};
 pub use client::reader::{HostReader, Read, ReadError};

@@ -50,7 +50,7 @@ impl Environment {
     pub(crate) fn to_json(&self) -> Value {
         json!({
             "version": env!("CARGO_PKG_VERSION"),
-            "commit": option_env!("QUORATE_COMMIT").map(str::to_owned).or_else(checked_out),
+            "commit": quorate::runtime::terminal::commit(),
             "build": if is_debug_build() { "debug" } else { "release" },
             "kernel": self.kernel,
             "cpu": self.cpu_model,
@@ -78,15 +78,4 @@ impl Environment {
 fn line_of(path: &str) -> Option<String> {
     let text = fs::read_to_string(path).ok()?;
     Some(text.lines().next()?.trim().to_owned())
-}
-
-/// The commit of the tree in which this program was built, if that is here and has not gone to another one since.
-fn checked_out() -> Option<String> {
-    let tree = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
-    let moved = tree.join(".git/logs/HEAD").metadata().ok()?.modified().ok()?;
-    let built = std::env::current_exe().ok()?.metadata().ok()?.modified().ok()?;
-    let mut git = std::process::Command::new("git");
-    let said = git.current_dir(tree).args(["describe", "--always", "--dirty"]).output().ok()?;
-    let commit = String::from_utf8(said.stdout).ok()?;
-    (said.status.success() && moved <= built).then(|| commit.trim().to_owned())
 }

@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicBool;
 
 use clap::{Parser, Subcommand};
 use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
+use quorate::runtime::terminal::help::{self, Completions, Groups, Manual};
 use quorate::text::escape;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
@@ -89,6 +90,14 @@ use soak::SoakArgs;
 use sweep::SweepArgs;
 use tag::TagArgs;
 
+const GROUPS: Groups = &[
+    ("Check the host", &["doctor", "jitter", "clock", "floor"]),
+    ("Measure a cluster", &["rtt", "sweep", "capacity", "failover", "soak"]),
+    ("Measure a component", &["stream", "flood", "journal", "tag"]),
+    ("Analyse saved runs", &["compare", "report"]),
+    ("Shell and manual", &["completions", "man"]),
+];
+
 #[derive(Parser)]
 #[command(
     name = "quorate-bench",
@@ -137,6 +146,16 @@ Examples:
     Compare(CompareArgs),
     /// Show a saved run in the terminal or as an HTML page
     Report(ReportArgs),
+    #[command(after_help = "\
+Examples:
+  quorate-bench completions bash
+  quorate-bench completions zsh")]
+    Completions(Completions),
+    #[command(after_help = "\
+Examples:
+  quorate-bench man
+  quorate-bench man rtt")]
+    Man(Manual),
     #[command(name = floor::ECHO, hide = true)]
     Echo(ChildArgs),
     #[command(name = floor::FORWARD, hide = true)]
@@ -146,9 +165,8 @@ Examples:
 }
 
 fn main() -> ExitCode {
-    match run(&Arguments::parse().verb) {
-        Ok(true) => ExitCode::from(EXIT_DONE),
-        Ok(false) => ExitCode::from(EXIT_FINDINGS),
+    match run(&help::parse::<Arguments>(GROUPS).verb) {
+        Ok(code) => ExitCode::from(code),
         Err(failure) => {
             for line in failure.to_string().lines() {
                 eprintln!("quorate-bench: {}", escape::text(line));
@@ -158,9 +176,11 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs a verb; whether its result may be believed.
-fn run(verb: &Verb) -> Result<bool, Failure> {
-    match verb {
+/// Runs a subcommand and returns the exit code.
+fn run(verb: &Verb) -> Result<u8, Failure> {
+    let is_valid = match verb {
+        Verb::Completions(args) => return Ok(args.run::<Arguments>()),
+        Verb::Man(args) => return Ok(args.run::<Arguments>(GROUPS)),
         Verb::Doctor(args) => Ok(doctor::run(args)),
         Verb::Jitter(args) => jitter::run(args, &*stop_on_signal()?),
         Verb::Clock(args) => clock::run(args, &*stop_on_signal()?),
@@ -179,7 +199,8 @@ fn run(verb: &Verb) -> Result<bool, Failure> {
         Verb::Echo(args) => floor::run_echo(args).map(|()| true),
         Verb::Forward(args) => floor::run_forward(args).map(|()| true),
         Verb::Become(args) => Err(group::run_become(args)),
-    }
+    }?;
+    Ok(if is_valid { EXIT_DONE } else { EXIT_FINDINGS })
 }
 
 /// Set by Ctrl-C and by a request to end: the run stops, and what it started is ended on the way out.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::builder::PossibleValuesParser;
 use quorate::io::cpu::allowed_cpus;
 use quorate::limits::{DATAGRAM_BYTES_MAX, DATAGRAM_HEADER_BYTES, NODES_MAX};
-use quorate::runtime::config::{Idle, RungName, TransportKind};
+use quorate::runtime::config::{Idle, RungName, TransportKind, units};
 use serde_json::{Map, Value, json};
 
 use crate::failure::Failure;
@@ -36,7 +36,7 @@ pub(crate) struct TurnArgs {
     #[arg(long, default_value_t = 2.0)]
     pub(crate) seconds: f64,
     /// Milliseconds of unmeasured load before each measurement
-    #[arg(long, default_value_t = 300)]
+    #[arg(long, default_value_t = 300, value_parser = units::milliseconds)]
     pub(crate) warm_up_ms: u64,
     /// How the baseline processes wait for datagrams
     #[arg(long, value_enum, default_value_t = Waiting::YieldPoll)]

@@ -6,14 +6,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_USAGE};
+use quorate::error::EXIT_DONE;
 use quorate::frame::locations::{RecordId, is_id};
-use quorate::runtime::terminal::complain;
 use quorate::runtime::{EdgeOptions, Endpoint, LogKeeping, run_edge_with_nodes};
 use quorate::text::escape;
 use quorate::types::NodeId;
 
 use crate::cli::cluster::node::{OWN_PROGRAM, end_with, stop_on_signals};
+use crate::cli::failure::{Failure, Outcome};
 
 /// Run the edge agent of a location
 ///
@@ -65,15 +65,11 @@ pub(crate) fn node(text: &str) -> Result<(NodeId, Endpoint), String> {
     Ok((NodeId(node), address))
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
-    let Some(location) = RecordId::new(&args.location).filter(is_id) else {
-        complain(&format!("invalid location ID {:?}", args.location));
-        return EXIT_USAGE;
-    };
+pub(crate) fn run(args: &Args) -> Outcome {
+    let location = parse_id("location ID", &args.location)?;
     let stop = Arc::new(AtomicBool::new(false));
-    if let Err(code) = stop_on_signals(&stop).and_then(|()| end_with(args.with_parent)) {
-        return code;
-    }
+    stop_on_signals(&stop)?;
+    end_with(args.with_parent)?;
     let options = EdgeOptions {
         location,
         data_dir: args.data_dir.clone(),
@@ -96,11 +92,14 @@ pub(crate) fn run(args: &Args) -> u8 {
         // Nobody may listen any more: the edge goes on.
         let _ = writeln!(std::io::stdout(), "{}", escape::text(text));
     };
-    match run_edge_with_nodes(&options, args.nodes.clone(), &mut tell) {
-        Ok(()) => EXIT_DONE,
-        Err(why) => {
-            complain(&why);
-            EXIT_FAILURE
-        }
-    }
+    run_edge_with_nodes(&options, args.nodes.clone(), &mut tell).map_err(Failure::failed)?;
+    Ok(EXIT_DONE)
+}
+
+/// Parses an ID given on the command line. `what` names it in the error.
+pub(crate) fn parse_id(what: &str, text: &str) -> Result<RecordId, Failure> {
+    RecordId::new(text).filter(is_id).ok_or_else(|| {
+        let rule = "use 1 to 32 lowercase letters, digits, `-`, `_` or `.`";
+        Failure::usage(format!("invalid {what} {}: {rule}", escape::quoted(text)))
+    })
 }

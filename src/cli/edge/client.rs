@@ -6,8 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate::edge::Claim;
-use quorate::error::{EXIT_DONE, EXIT_FINDINGS, EXIT_USAGE};
-use quorate::frame::locations::{RecordId, is_id};
+use quorate::error::EXIT_DONE;
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::runtime::{
     ClientEnd, ClientOptions, Endpoint, LocationClient, make_client_with_nodes,
@@ -15,9 +14,10 @@ use quorate::runtime::{
 use quorate::text::escape;
 use quorate::types::NodeId;
 
-use super::agent::node;
+use super::agent::{node, parse_id};
 use super::location::{ModuleFields, set_of};
 use super::requests::{Timeout, exit_code};
+use crate::cli::failure::{Failure, Outcome};
 
 /// Seconds of a day.
 const DAY_S: u64 = 24 * 3600;
@@ -108,7 +108,7 @@ struct ClientFlags {
     json: bool,
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
+pub(crate) fn run(args: &Args) -> Outcome {
     match args {
         Args::New(args) => make(args),
         Args::Exec(args) => ask(&args.how, |client, within| {
@@ -121,16 +121,9 @@ pub(crate) fn run(args: &Args) -> u8 {
     }
 }
 
-fn make(args: &NewArgs) -> u8 {
-    let [location, name] = [&args.location, &args.name].map(|id| RecordId::new(id).filter(is_id));
-    let (Some(location), Some(name)) = (location, name) else {
-        complain(&format!(
-            "invalid location ID {:?} or client name {:?}: use 1 to 32 lowercase letters, \
-             digits, `-`, `_` or `.`",
-            args.location, args.name
-        ));
-        return EXIT_USAGE;
-    };
+fn make(args: &NewArgs) -> Outcome {
+    let location = parse_id("location ID", &args.location)?;
+    let name = parse_id("client name", &args.name)?;
     let options = ClientOptions {
         location,
         name,
@@ -141,39 +134,28 @@ fn make(args: &NewArgs) -> u8 {
         edge: args.edge,
         nodes: Vec::new(),
     };
-    if let Err(why) = make_client_with_nodes(&options, &args.nodes, &args.to) {
-        complain(&why);
-        return EXIT_FINDINGS;
-    }
-    with_stdout(|out| {
-        let to = args.to.display();
-        writeln!(
-            out,
-            "{to}: credentials for client {name} of {location}, valid for {} days",
-            args.days
-        )?;
+    make_client_with_nodes(&options, &args.nodes, &args.to).map_err(Failure::refused)?;
+    let (to, days) = (escape::path(&args.to), args.days);
+    Ok(with_stdout(|out| {
+        writeln!(out, "{to}: credentials for client {name} of {location}, valid for {days} days")?;
         Ok(EXIT_DONE)
-    })
+    }))
 }
 
-/// Asks as a client, and prints what came of it.
-fn ask(how: &ClientFlags, wanted: impl FnOnce(&mut LocationClient, Duration) -> ClientEnd) -> u8 {
-    let mut client = match LocationClient::open(&how.file) {
-        Ok(client) => client,
-        Err(why) => {
-            complain(&why);
-            return EXIT_USAGE;
-        }
-    };
-    let told = wanted(&mut client, how.within.time());
-    let code = exit_code(&told.end);
-    if how.json {
-        return with_stdout(|out| {
-            writeln!(out, "{}", told.json())?;
-            Ok(code)
-        });
+/// Sends one request as a client, and prints its outcome.
+fn ask(
+    flags: &ClientFlags,
+    request: impl FnOnce(&mut LocationClient, Duration) -> ClientEnd,
+) -> Outcome {
+    let mut client = LocationClient::open(&flags.file).map_err(Failure::usage)?;
+    let outcome = request(&mut client, flags.within.time());
+    let code = exit_code(&outcome.end);
+    if flags.json {
+        return Ok(with_stdout(|out| {
+            writeln!(out, "{}", escape::json(&outcome.json().to_string())).map(|()| code)
+        }));
     }
-    match told.charge.map(|charge| charge.token.claim) {
+    match outcome.charge.map(|charge| charge.token.claim) {
         Some(Claim::Failover) => {
             complain(&"note: the cluster is acting alone; it cannot reach the edge");
         }
@@ -182,12 +164,9 @@ fn ask(how: &ClientFlags, wanted: impl FnOnce(&mut LocationClient, Duration) -> 
         }
         Some(Claim::Granted) | None => {}
     }
-    if !told.end.is_done() {
-        complain(&escape::text(&told.end.to_string()));
-        return code;
+    let text = outcome.end.to_string();
+    if !outcome.end.is_done() {
+        return Err(Failure::new(code, escape::text(&text)));
     }
-    with_stdout(|out| {
-        writeln!(out, "{}", escape::text(told.end.text()))?;
-        Ok(code)
-    })
+    Ok(with_stdout(|out| writeln!(out, "{}", escape::text(&text)).map(|()| code)))
 }

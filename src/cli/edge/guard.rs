@@ -8,12 +8,14 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use quorate::edge::{GuardAnswer, GuardQuestion, Token};
-use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
-use quorate::frame::locations::{RecordId, is_id};
+use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
+use quorate::runtime::config::units;
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::runtime::{GuardKey, GuardOptions, ask_guard, draw_guard_key, run_guard};
 
+use super::agent::parse_id;
 use crate::cli::cluster::node::{end_with, stop_on_signals};
+use crate::cli::failure::{Failure, Outcome};
 
 /// Run or query a fencing guard, which protects a device from a stale owner
 #[derive(clap::Subcommand)]
@@ -62,7 +64,7 @@ pub(crate) struct AskArgs {
     key_file: PathBuf,
     /// Timeout for each guard, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 2000,
-          value_parser = clap::value_parser!(u64).range(1..=60_000))]
+          value_parser = units::within(units::milliseconds, 1..=60_000))]
     wait_ms: u64,
 }
 
@@ -79,56 +81,48 @@ pub(crate) struct KeyArgs {
     of: Option<PathBuf>,
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
-    let done = match args {
+pub(crate) fn run(args: &Args) -> Outcome {
+    match args {
         Args::Run(args) => serve(args),
         Args::Ask(args) => ask(args),
         Args::Key(args) => key(args),
-    };
-    done.unwrap_or_else(|(code, why)| {
-        complain(&why);
-        code
-    })
+    }
 }
 
-/// An exit code, and why.
-type Failure = (u8, String);
-
-fn serve(args: &RunArgs) -> Result<u8, Failure> {
+fn serve(args: &RunArgs) -> Outcome {
     let stop = Arc::new(AtomicBool::new(false));
-    if let Err(code) = stop_on_signals(&stop).and_then(|()| end_with(args.with_parent)) {
-        return Ok(code);
-    }
-    let key = GuardKey::read(&args.key_file).map_err(|why| (EXIT_USAGE, why))?;
+    stop_on_signals(&stop)?;
+    end_with(args.with_parent)?;
+    let key = GuardKey::read(&args.key_file).map_err(Failure::usage)?;
     if key.location().is_none() {
         let why = "this is the cluster's guard key; derive the location's key with `quorate guard \
              key --of FILE --location ID`";
-        return Err((EXIT_USAGE, why.into()));
+        return Err(Failure::usage(why));
     }
     let options = GuardOptions { listen: args.listen, state: args.state.clone(), key, stop };
     let tell = |text: &str| {
         // Nobody may listen any more: the guard goes on.
         let _ = writeln!(std::io::stdout(), "{text}");
     };
-    run_guard(&options, &tell).map_err(|why| (EXIT_FAILURE, why))?;
+    run_guard(&options, &tell).map_err(Failure::failed)?;
     Ok(EXIT_DONE)
 }
 
-fn ask(args: &AskArgs) -> Result<u8, Failure> {
+fn ask(args: &AskArgs) -> Outcome {
     let token = match (&args.token, &args.token_file) {
         (Some(token), _) => *token,
         (None, Some(file)) => {
             let named = |why: &dyn core::fmt::Display| format!("{}: {why}", file.display());
             let text = std::fs::read_to_string(file);
             // Without it the location is not this side's any more.
-            let text = text.map_err(|error| (EXIT_FINDINGS, named(&error)))?;
-            text.trim_end().parse().map_err(|why: &str| (EXIT_USAGE, named(&why)))?
+            let text = text.map_err(|error| Failure::refused(named(&error)))?;
+            text.trim_end().parse().map_err(|why: &str| Failure::usage(named(&why)))?
         }
         (None, None) => {
-            return Err((EXIT_USAGE, "no token given; pass --token or --token-file".into()));
+            return Err(Failure::usage("no token given; pass --token or --token-file"));
         }
     };
-    let key = GuardKey::read(&args.key_file).map_err(|why| (EXIT_USAGE, why))?;
+    let key = GuardKey::read(&args.key_file).map_err(Failure::usage)?;
     let patience = Duration::from_millis(args.wait_ms);
     let mut code = EXIT_DONE;
     for guard in &args.guards {
@@ -148,22 +142,21 @@ fn ask(args: &AskArgs) -> Result<u8, Failure> {
     Ok(code)
 }
 
-fn key(args: &KeyArgs) -> Result<u8, Failure> {
+fn key(args: &KeyArgs) -> Outcome {
     let to = args.to.display();
     if args.to.exists() {
-        return Err((EXIT_FINDINGS, format!("{to} already exists; nothing was written")));
+        return Err(Failure::refused(format!("{to} already exists; nothing was written")));
     }
     let (key, whose) = if let (Some(of), Some(location)) = (&args.of, &args.location) {
-        let id = RecordId::new(location).filter(is_id);
-        let id = id.ok_or_else(|| (EXIT_USAGE, format!("invalid location ID {location:?}")))?;
+        let id = parse_id("location ID", location)?;
         let key = GuardKey::read(of).and_then(|key| key.of(id));
         let text = format!("the edge and guards of location {id:?}");
-        (key.map_err(|why| (EXIT_USAGE, why))?, text)
+        (key.map_err(Failure::usage)?, text)
     } else {
-        let key = draw_guard_key().map_err(|error| (EXIT_FAILURE, error.to_string()))?;
+        let key = draw_guard_key().map_err(Failure::failed)?;
         (key, "all nodes of the cluster (`edge.guard_key`)".into())
     };
-    key.write(&args.to).map_err(|why| (EXIT_FAILURE, why))?;
+    key.write(&args.to).map_err(Failure::failed)?;
     Ok(with_stdout(|out| {
         writeln!(out, "{to}: guard key for {whose}")?;
         Ok(EXIT_DONE)

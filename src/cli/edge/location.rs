@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
+use quorate::runtime::config::units;
 use quorate::runtime::location_views::{Clients, EdgeStatus, Incidents, Window, view};
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::runtime::{
@@ -29,7 +30,7 @@ pub(crate) struct Args {
     #[command(subcommand)]
     act: LocationAct,
     /// Seconds to wait for a change to complete
-    #[arg(long, default_value_t = 10, global = true)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 10, global = true, value_parser = units::seconds)]
     wait: u64,
     /// Print the result as JSON
     #[arg(long, global = true)]
@@ -375,7 +376,7 @@ pub(crate) fn run(args: &Args) -> u8 {
             Ok(if is_open { EXIT_FINDINGS } else { EXIT_DONE })
         }),
         Err(LocationError::Refused(why) | LocationError::Unsure(why)) => {
-            complain(&why);
+            complain(&escape::text(&why));
             EXIT_FINDINGS
         }
         Err(LocationError::Unanswered(error)) => {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use clap::Subcommand;
 use quorate::edge::Act;
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
+use quorate::runtime::config::units;
 use quorate::runtime::location_views::{Module, ModuleReport, ModuleStatus, Stored, view};
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::runtime::{ClientEnd, LocationCaller, LocationError, LocationRequest, RequestEnd};
@@ -23,7 +24,7 @@ const LISTEN_INTERVAL: Duration = Duration::from_millis(200);
 pub(crate) struct Timeout {
     /// Timeout for the request, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 10_000,
-          value_parser = clap::value_parser!(u64).range(1..=3_600_000))]
+          value_parser = units::within(units::milliseconds, 1..=3_600_000))]
     within_ms: u64,
 }
 
@@ -296,7 +297,7 @@ fn listen(caller: &LocationCaller, module: &str, as_json: bool) -> u8 {
                 }
                 let print = |line: &String| {
                     let line = if as_json {
-                        json!(line).to_string()
+                        escape::json(&json!(line).to_string()).into_owned()
                     } else {
                         escape::text(line).to_string()
                     };

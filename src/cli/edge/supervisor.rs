@@ -1,9 +1,9 @@
 //! `quorate crew`: the module supervisor, which a node or an edge starts by itself.
 
+use crate::cli::failure::{Failure, Outcome};
 use std::path::PathBuf;
 
-use quorate::error::{EXIT_DONE, EXIT_FAILURE};
-use quorate::runtime::terminal::complain;
+use quorate::error::EXIT_DONE;
 use quorate::runtime::{CrewOptions, run_crew};
 
 /// Supervise module processes for a node or an edge (internal)
@@ -20,13 +20,8 @@ pub(crate) struct Args {
     guard_key: Option<PathBuf>,
 }
 
-pub(crate) fn run(args: Args) -> u8 {
+pub(crate) fn run(args: Args) -> Outcome {
     let Args { folder, drivers, guard_key } = args;
-    match run_crew(CrewOptions { folder, drivers, guard_key }) {
-        Ok(()) => EXIT_DONE,
-        Err(why) => {
-            complain(&why);
-            EXIT_FAILURE
-        }
-    }
+    run_crew(CrewOptions { folder, drivers, guard_key }).map_err(Failure::failed)?;
+    Ok(EXIT_DONE)
 }

@@ -4,7 +4,6 @@ mod host;
 mod in_memory;
 mod in_process;
 pub(crate) mod lane;
-pub(crate) mod log_source;
 
 use core::net::SocketAddr;
 use std::io;

@@ -184,8 +184,8 @@ fn every_subcommand_has_two_working_examples() {
     write_run(&folder.0.join("before"), 0.0, 26_000, &[]);
     write_run(&folder.0.join("after"), 5.0, 26_000, &[]);
     let help = out(&shell(&folder.0, "quorate-bench --help"));
-    let verbs = help.lines().skip_while(|line| *line != "Commands:").skip(1);
-    let verbs = verbs.take_while(|line| !line.is_empty());
+    let verbs = help.lines().skip_while(|line| !line.starts_with("Usage:"));
+    let verbs = verbs.take_while(|line| *line != "Options:");
     let verbs = verbs.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
     let verbs: Vec<_> = verbs.filter(|verb| !verb.is_empty() && *verb != "help").collect();
     assert!(verbs.len() > QUICK.len(), "{help}");

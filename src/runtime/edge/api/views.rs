@@ -2,6 +2,7 @@
 //!
 //! Field names and order are the JSON keys that scripts rely on. Readers ignore unknown keys and
 //! default missing ones, so they work with older and newer nodes.
+#![allow(missing_docs)] // not in the documented API; most fields are the flags of the same name
 
 use std::time::Duration;
 
@@ -396,7 +397,7 @@ fn ledger(record: &LedgerRecord) -> Ledger {
     Ledger { spans: spans.collect() }
 }
 
-fn ownership(assigned: &Assigned) -> Ownership {
+pub(crate) fn ownership(assigned: &Assigned) -> Ownership {
     let record = &assigned.record;
     let (alone, profile) = (record.alone == 1, Profile::numbered(record.profile.get()));
     Ownership {

@@ -121,7 +121,7 @@ impl LocationDesk {
                     }
                 }
                 Caller::Client(link, id) => {
-                    self.order(ListenerCommand::Answer(link, response(id, end)))
+                    self.order(ListenerCommand::Answer(link, response(id, end)));
                 }
             }
         }

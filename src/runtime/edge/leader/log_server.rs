@@ -15,7 +15,7 @@ use crate::journal::files::{LogFiles, Standing, first_segment};
 use crate::journal::{Disk, DurableFile, segment_name};
 use crate::link::{Purpose, Shared};
 use crate::runtime::edge::net::listener::{ListenerCommand, ListenerSender};
-use crate::runtime::environment::log_source::{Pace, read_range};
+use crate::runtime::transport::{Pace, read_range};
 use crate::types::{GroupId, Position};
 
 /// Questions that wait, at most: each edge has one. What finds no room is asked again.

@@ -32,7 +32,7 @@ use crate::frame::controls::Who;
 use crate::frame::locations::{Body, Kept, Ordered, Record, RecordId, RecordKind, is_id};
 use crate::link::{ControlLink, Wake};
 use crate::runtime::edge::api::views::{Fields, Lookup, Stored, locations_json, to_json};
-use crate::runtime::telemetry::event_sink::EventSink;
+use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::service::Service;
 use crate::session::{Locations, RecordRefusal, State};
 use crate::types::{Nanos, Position, Sequence};
@@ -335,7 +335,9 @@ impl LocationDesk {
                 (true, _) => "changed",
             };
             let (id, by, entry) = (head.id, kept.record.by(), kept.sequence);
-            events.line(1146, &format!("{by} {done} {what} {id:?}, entry {entry}"));
+            let text = format!("{by} {done} {what} {id:?}, entry {entry}");
+            let fields = json!({"kind": what, "id": id.as_str(), "change": done, "by": by.to_string(), "entry": entry.0});
+            events.emit(EventCode::LOCATION_CHANGED, text, fields);
         }
         if changed {
             self.spread(now);

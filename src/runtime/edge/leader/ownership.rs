@@ -14,10 +14,10 @@ use crate::frame::controls::Who;
 use crate::frame::locations::{Assigned, Body, Kept, LocationRecord, RecordId, RecordKind};
 use crate::io::clock::wall_time;
 use crate::link::ControlLink;
-use crate::runtime::edge::api::views::{EdgeStatus, LogProgress};
+use crate::runtime::edge::api::views::{EdgeStatus, LogProgress, ownership};
 use crate::runtime::edge::net::listener::{ListenerCommand, ListenerEvent, REJECTION_REASON};
 use crate::runtime::security::certificates::Credentials;
-use crate::runtime::telemetry::event_sink::EventSink;
+use crate::runtime::telemetry::event_sink::{EventCode, EventSink, Severity};
 use crate::types::{Leadership, Nanos};
 
 /// Shortest time between two looks at windows: each costs a search in time, ns.
@@ -90,9 +90,8 @@ impl LocationDesk {
         }
     }
 
-    /// Takes what comes from edges; returns what is to be written down.
-    fn poll_edges(&mut self, now: Nanos) -> Option<String> {
-        let mut told = None;
+    /// Handles events from the edge listener.
+    fn poll_edges(&mut self, now: Nanos, events: &mut EventSink) {
         while let Some(news) = self.door.as_ref().and_then(|door| door.news.try_recv().ok()) {
             match news {
                 ListenerEvent::Knocks(link, id, client) => {
@@ -119,10 +118,12 @@ impl LocationDesk {
                 ListenerEvent::Refused(from, id, as_what) => {
                     if self.refused_at == Nanos(0) || now.since(self.refused_at) >= REFUSED_NS {
                         self.refused_at = now;
-                        told = Some(format!(
+                        let text = format!(
                             "rejected {from}, claiming to be {as_what} of location {id:?}: \
                              {REJECTION_REASON}"
-                        ));
+                        );
+                        let fields = json!({"location": id.as_str(), "from": from});
+                        events.emit(EventCode::EDGE_REJECTED, text, fields);
                     }
                 }
                 ListenerEvent::Word(link, word) => self.masters.hear(now, link, word),
@@ -137,7 +138,7 @@ impl LocationDesk {
                 ListenerEvent::Served(link, place) => self.serves_clients(link, &place),
                 ListenerEvent::Ask(link, asked) => self.ask_from_client(now, link, *asked),
                 ListenerEvent::Change(link, of, change) => {
-                    self.change_module(now, (link, of), *change)
+                    self.change_module(now, (link, of), *change);
                 }
                 ListenerEvent::Copied(link, how_far) => drop(self.copied.insert(link, how_far)),
                 ListenerEvent::Ledger(link, told) => {
@@ -153,7 +154,6 @@ impl LocationDesk {
                 }
             }
         }
-        told
     }
 
     /// What finds no room is of an edge that waits, and comes again.
@@ -238,14 +238,12 @@ impl LocationDesk {
             self.masters.resign();
         }
         self.booted |= !core.leads && hears_leader;
-        if let Some(text) = self.poll_edges(now) {
-            events.line(1149, &text);
-        }
+        self.poll_edges(now, events);
         self.look_at_changes(now, core, events);
         self.keep_places(now, core);
         let crew = self.poll_supervisor(now);
         for text in crew {
-            events.line(1144, &text);
+            events.emit(EventCode::MODULE_REPORT, text, json!({}));
         }
         self.look_at_windows(now);
         self.look_at_tasks(now);
@@ -259,7 +257,12 @@ impl LocationDesk {
                 }
                 MastersOutput::Drive(place, token) => {
                     if let Some(text) = token.and_then(|_| self.lacks_drivers(place)) {
-                        events.line(1144, &text);
+                        events.emit_as(
+                            Severity::Warning,
+                            EventCode::MODULE_REPORT,
+                            text,
+                            json!({}),
+                        );
                     }
                     self.drive(now, place, token);
                 }
@@ -271,9 +274,11 @@ impl LocationDesk {
                     self.order(ListenerCommand::Close(link));
                 }
                 MastersOutput::Decided(place, verdict) => {
-                    let id = self.known.at(place).map(|kept| kept.record.head().id);
-                    let text = format!("location {:?}: {verdict}", id.unwrap_or_default());
-                    events.line(1143, &text);
+                    let id =
+                        self.known.at(place).map(|kept| kept.record.head().id).unwrap_or_default();
+                    let text = format!("location {id:?}: {verdict}");
+                    let fields = json!({"location": id.as_str(), "owner": verdict.owner.name()});
+                    events.emit(EventCode::EDGE_CONNECTED, text, fields);
                 }
                 MastersOutput::AskGuards(place, epoch, silence_ns) => {
                     self.ask_guards(place, epoch, silence_ns);
@@ -319,16 +324,18 @@ pub(super) fn report_ownership(before: &Kept, now: &Kept, events: &mut EventSink
     if now.record.kind() != Some(RecordKind::Location) || !now.is_there() {
         return;
     }
+    let id = now.record.head().id;
     if before.is_there() && has(before) != has(now) {
-        events.line(1147, &charge_text(now));
+        let fields = json!({"location": id.as_str(), "in_charge": ownership(&now.assigned)});
+        events.emit(EventCode::LOCATION_OWNER_CHANGED, charge_text(now), fields);
     }
     let incidents = now.assigned.record.incidents.get();
     if before.is_there() && incidents > before.assigned.record.incidents.get() {
-        let id = now.record.head().id;
         let text = format!(
             "location {id:?}: the edge and the cluster were both active ({incidents} \
                  open incidents); see `quorate location incidents`"
         );
-        events.line(1148, &text);
+        let fields = json!({"location": id.as_str(), "incidents": incidents});
+        events.emit(EventCode::LOCATION_CONFLICT, text, fields);
     }
 }

@@ -8,6 +8,7 @@ use std::path::Path;
 
 use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
 
+use crate::io::random::random_u64;
 use crate::runtime::security::key_file::read_secret;
 
 /// Generates a location secret and writes it to a new file with mode 0600. Returns its Ed25519
@@ -115,13 +116,13 @@ pub(crate) fn digits(bytes: &[u8]) -> String {
 /// Random bytes from the operating system.
 pub(crate) fn random_bytes<const N: usize>() -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
-    getrandom::getrandom(&mut bytes).map_err(|error| io::Error::other(error.to_string()))?;
+    getrandom::getrandom(&mut bytes)?;
     Ok(bytes)
 }
 
 /// A random non-zero ID for a command or task.
 pub(crate) fn random_id() -> u64 {
-    u64::from_ne_bytes(random_bytes().expect("the operating system provides random numbers")) | 1
+    random_u64() | 1
 }
 
 #[cfg(test)]

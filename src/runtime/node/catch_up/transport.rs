@@ -34,9 +34,9 @@ use crate::journal::incoming::{Incoming, IncomingSettings, read_piece};
 use crate::limits::{LANE_PIECE_BYTES, NODES_MAX};
 use crate::link::{Purpose, Shared, Wake};
 use crate::runtime::environment::lane::LaneNet;
-use crate::runtime::environment::log_source::{Pace, read_range};
 use crate::runtime::security::certificates::Credentials;
 pub(crate) use crate::runtime::security::tls::LaneFault;
+use crate::runtime::transport::{Pace, read_range};
 use crate::types::{Generation, GroupId, Nanos, NodeId, Position};
 
 const LISTENER: Token = Token(0);

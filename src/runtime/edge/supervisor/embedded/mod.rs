@@ -354,7 +354,7 @@ impl EmbeddedSupervisor {
     fn obey(&mut self, now: Nanos, order: SupervisorCommand) {
         match order {
             SupervisorCommand::Want(want) => {
-                self.places.entry(want.place).or_default().take(now, want)
+                self.places.entry(want.place).or_default().take(now, want);
             }
             SupervisorCommand::Task { place, number, act, target, method, text } => {
                 let owner = &self.common.owner;

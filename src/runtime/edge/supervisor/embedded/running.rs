@@ -75,7 +75,7 @@ impl Parent {
     fn answer(&self, asker: Requester, end: Answer) {
         match asker {
             Requester::Owner(number) => {
-                self.tell(SupervisorEvent::Answered { number, end: end.fitted() })
+                self.tell(SupervisorEvent::Answered { number, end: end.fitted() });
             }
             Requester::Module(to) => drop(to.try_send(end.fitted())), // it may have given up
         }
