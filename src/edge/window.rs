@@ -153,7 +153,7 @@ mod tests {
         assert_eq!(window("0 0 30 2 *", "UTC", 60).unwrap_err(), WindowError::Never);
         assert_eq!(
             window("0 2 * * *", "Europe/Lodnon", 60).unwrap_err().to_string(),
-            "no time zone is called \"Europe/Lodnon\""
+            "unknown time zone \"Europe/Lodnon\""
         );
         for minutes in [-1, 0, 32 * 24 * 60] {
             assert_eq!(window("0 2 * * *", "UTC", minutes).unwrap_err(), WindowError::Length);

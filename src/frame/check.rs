@@ -49,16 +49,16 @@ impl Predecessor {
 #[non_exhaustive]
 pub enum FrameError {
     /// The publish word is 0: nothing has been published here.
-    #[error("no entry has been written here (length 0)")]
+    #[error("nothing published here (length 0)")]
     Unpublished,
     /// The length is below a header, above the largest frame, or crosses the segment's end.
-    #[error("invalid frame length {length}")]
+    #[error("impossible length {length}")]
     Length {
         /// As found.
         length: u32,
     },
     /// Fewer bytes are here than the frame needs.
-    #[error("truncated frame: {needed} bytes needed")]
+    #[error("cut short: needs {needed} bytes")]
     Short {
         /// Bytes it needs.
         needed: u64,
@@ -107,7 +107,7 @@ pub enum FrameError {
     #[error("bytes after the payload are not zero")]
     Fill,
     /// The checksum does not chain to the frame before.
-    #[error("checksum mismatch: stored {:#010x}, computed {:#010x}", .found.0, .computed.0)]
+    #[error("checksum {:#010x} does not chain, computed {:#010x}", .found.0, .computed.0)]
     Chain {
         /// As found.
         found: Chain,
