@@ -65,8 +65,8 @@ fn tables(page: &str) -> BTreeMap<String, Vec<Vec<String>>> {
     let mut tables = BTreeMap::<_, Vec<_>>::new();
     let mut heading = String::new();
     for line in page.lines() {
-        if let Some(title) = line.strip_prefix("### ") {
-            title.trim_matches('`').clone_into(&mut heading);
+        if line.starts_with('#') {
+            line.trim_matches(['#', ' ', '`']).clone_into(&mut heading);
         } else if let Some(row) = line.strip_prefix("| ") {
             let row = row.trim_end_matches(" |").split(" | ");
             let cells = row.map(|cell| cell.trim().trim_matches('`').to_owned()).collect();
