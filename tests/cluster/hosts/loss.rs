@@ -47,7 +47,7 @@ fn promised_count_of_a_cut_comes_from_the_event_and_is_unknown_without_it() {
     assert_eq!(promised_by_file(&group), [Some(promised)]);
     let file = fs::read_dir(group.data(0).join("quarantine")).unwrap().next().unwrap().unwrap();
     let text = log_tool("loss", &file.path(), &[]);
-    assert!(text.contains(&format!("; {promised} had been promised")), "{text}");
+    assert!(text.contains(&format!("; {promised} had been acknowledged")), "{text}");
 
     fs::remove_file(group.data(0).join("events.jsonl")).unwrap();
     assert_eq!(promised_by_file(&group), [None]);

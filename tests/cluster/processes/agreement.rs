@@ -96,11 +96,11 @@ fn the_lead_is_handed_over_under_load_and_wrong_targets_are_refused_by_name() {
         assert_eq!(output.status.code(), Some(1), "{output:?}");
         err(&output)
     };
-    assert!(refused(&group, 0, "0").contains("leads already"));
+    assert!(refused(&group, 0, "0").contains("is already the leader"));
     assert!(refused(&group, 0, "2").contains("priority 0"));
     assert!(refused(&group, 0, "9").contains("not a member"));
     assert!(refused(&group, 0, "nobody").contains("nobody"));
-    assert!(refused(&group, 1, "0").contains("node 0 leads already"));
+    assert!(refused(&group, 1, "0").contains("node 0 is already the leader"));
     for (from, to) in [(0, 1), (1, 0), (0, 1)] {
         send_without_waiting(&mut caller, 60);
         caller.turn();

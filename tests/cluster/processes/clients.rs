@@ -92,7 +92,7 @@ fn a_client_finds_whoever_is_in_charge_and_hears_by_what_right() {
     // An edge that never had the location takes nothing by itself. It says so, and where the group is.
     site.cut(true);
     site.start_edge();
-    let said = format!("the edge is not in charge, and has not heard the group, at {wired}");
+    let said = format!("the edge is not the owner and has not heard from the cluster at {wired}");
     let offline = until(
         "it is cut off",
         || ask_by(site.at_edge(), &panel, "x", &[]),
@@ -111,7 +111,7 @@ fn a_client_finds_whoever_is_in_charge_and_hears_by_what_right() {
     let stranger = client(&site, "stranger", (&other, &at, &direct));
     let refused = ask(&stranger, "x", &[]);
     assert_eq!(refused["end"], "not_done", "{refused}");
-    assert!(refused["text"].as_str().unwrap().contains("does not let this client in"), "{refused}");
+    assert!(refused["text"].as_str().unwrap().contains("rejected this client"), "{refused}");
 
     // The group has it. A client that knows only the edge is told where that is, and another one is not sent there.
     let nobody = "0=127.0.0.1:1";
@@ -137,7 +137,7 @@ fn a_client_finds_whoever_is_in_charge_and_hears_by_what_right() {
     assert!(done("on the edge", "autonomous")(&alone), "{alone}");
     assert!(alone["age_ms"].as_u64() >= Some(3000), "so long it has not heard the group: {alone}");
     site.kill_edge();
-    let said = format!("the group is not in charge, and has not heard the edge, at {at}");
+    let said = format!("the cluster is not the owner and has not heard from the edge at {at}");
     let offline = ask(&far, "x", &[]);
     assert!(offline["text"].as_str().unwrap().contains(&said), "{offline}");
     assert_eq!(offline["end"], "offline");
@@ -167,7 +167,7 @@ fn one_client_is_revoked_alone_and_the_next_leader_knows_where_the_edge_is() {
     site.until("the edge has it", edge_has);
     let is_done = |told: &Value| told["end"] == "done";
     let is_kept_out = |told: &Value| {
-        told["end"] == "not_done" && told["text"].as_str().unwrap().contains("it was revoked")
+        told["end"] == "not_done" && told["text"].as_str().unwrap().contains("expired or been revoked")
     };
     until("the worker is up", || ask(&other, "1", &[]), is_done);
     let mut open = LocationClient::open(&panel).unwrap();
@@ -202,7 +202,7 @@ fn one_client_is_revoked_alone_and_the_next_leader_knows_where_the_edge_is() {
     site.kill_edge();
     site.group.kill(lead);
     let lost = client(&site, "lost", (&secret, "127.0.0.1:1", &wired));
-    let said = format!("the group is not in charge, and has not heard the edge, at {at}");
+    let said = format!("the cluster is not the owner and has not heard from the edge at {at}");
     until(
         "the next one leads",
         || ask(&lost, "x", &[]),
@@ -245,7 +245,7 @@ fn what_is_changed_where_nobody_hears_it_reaches_the_group_in_order_and_once() {
     // The lamp is in it, and the door too where the edge has not heard yet that the group has that.
     assert!((JOURNAL_MAX - 2..JOURNAL_MAX).contains(&taken), "{taken}");
     let full = change(9999);
-    assert!(matches!(&full, RequestEnd::NotDone(why) if why.contains("no more fit")), "{full:?}");
+    assert!(matches!(&full, RequestEnd::NotDone(why) if why.contains("offline changes is full")), "{full:?}");
     // What the edge has taken outlives it, and what somebody else wants at the group meanwhile holds there.
     site.kill_edge();
     site.done(lead, &["module", "edit", "lamp", "--address", "10.0.0.2:2"]);
@@ -266,8 +266,8 @@ fn what_is_changed_where_nobody_hears_it_reaches_the_group_in_order_and_once() {
     let changed = "panel at london changed module \\\"sign\\\"";
     assert_eq!(told(other, "Q-1146", changed), taken + 1, "each once");
     // Again, where the edge did not hear it the first time.
-    assert!(told(lead, "Q-1140", "changed meanwhile, by") >= 1);
+    assert!(told(lead, "Q-1140", "changed concurrently by") >= 1);
     let said = fs::read_to_string(site.log()).unwrap();
-    assert!(said.contains("the group refuses what panel made of lamp"), "{said}");
+    assert!(said.contains("the cluster rejected panel's change to lamp"), "{said}");
     site.until("nothing else has changed hands", edge_has);
 }

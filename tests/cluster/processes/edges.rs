@@ -59,14 +59,14 @@ fn a_window_that_went_while_the_edge_was_away_gives_it_nothing() {
     let lead = site.leader();
     site.done(lead, &["edit", "london", "--window-start", "0 * * * *", "--window-length", "1h"]);
     site.start_edge();
-    site.until_told("the edge gets it: the restore window is open", 1);
+    site.until_told("assigned to the edge: the restore window is open", 1);
     site.until("the edge has it", edge_has);
     site.kill_edge();
     site.until("it is gone", |shown| shown["edge"]["connected"] == false);
     site.done(lead, &["take-over", "london", "--void"]);
     site.done(lead, &["edit", "london", "--window-start", ""]);
     site.start_edge();
-    site.until_told("the group gets it: it has it already", 1);
+    site.until_told("assigned to the cluster: it is already the owner", 1);
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn an_edge_that_connects_while_its_group_starts_gets_the_location() {
     site.done(lead, &["take-over", "london"]);
     site.group.stop_all();
     (0..3).for_each(|node| site.start_node(node));
-    site.until_told("the edge gets it: the group is still loading", 1);
+    site.until_told("assigned to the edge: the cluster has just started", 1);
     assert_eq!(site.until("the edge has it", edge_has)["in_charge"]["incidents"], 0);
 }
 
@@ -102,7 +102,7 @@ fn a_secret_is_replaced_without_a_refusal_and_the_old_one_is_void_then() {
         .until("the edge has it", |shown| edge_has(shown) && shown["in_charge"]["offer"].is_null());
     fs::rename(&next, &site.secret).unwrap();
     site.done(lead, &["secret", "use", "london"]);
-    site.until_told("has a new secret", 1);
+    site.until_told("loaded a new secret", 1);
     site.until_told("its devices are connected", 1);
     let after = site.until("the edge has it", edge_has);
     assert_eq!((&after["verifier"], &after["next_secret"]), (&before["next_secret"], &Value::Null));
@@ -113,7 +113,7 @@ fn a_secret_is_replaced_without_a_refusal_and_the_old_one_is_void_then() {
 
     // One that was stolen is replaced at once: whoever is connected by it is so no more.
     site.done(lead, &["edit", "london", "--secret-file", third.to_str().unwrap()]);
-    site.until_told("refuses this edge", 1);
+    site.until_told("rejected this edge", 1);
 }
 
 #[test]
@@ -203,7 +203,7 @@ fn a_strict_edge_stops_before_the_group_takes_over() {
     );
     assert!(site.group.events_with(lead, "Q-1143") >= 1, "{}", site.group.events(lead));
     let told = fs::read_to_string(site.log()).unwrap();
-    assert!(told.contains("decided: the edge gets it: nobody has it"), "{told}");
+    assert!(told.contains("decided: assigned to the edge: the location had no owner"), "{told}");
 
     site.cut(true);
     let taken = site.until("the group has taken it", |shown| shown["in_charge"]["who"] == "group");
@@ -296,7 +296,7 @@ fn who_proves_nothing_is_refused() {
         let mut told = String::new();
         let mut stdout = edge.stdout.take().unwrap();
         let mut bytes = [0; 256];
-        while !told.contains("refuses this edge") {
+        while !told.contains("rejected this edge") {
             let count = stdout.read(&mut bytes).unwrap();
             assert!(count > 0, "{told}");
             told += std::str::from_utf8(&bytes[..count]).unwrap();

@@ -81,7 +81,7 @@ fn a_target_that_dies_or_is_late_and_orders_that_overlap_cost_nothing_and_the_le
         1,
         "{told:?}"
     );
-    let busy = "the lead is being handed to node 1";
+    let busy = "a leadership transfer to node 1 is in progress";
     assert_eq!(told.iter().filter(|told| told.contains(busy)).count(), 1, "{told:?}");
     group.signal(1, "CONT");
     assert_eq!(leader(&mut group), 0);

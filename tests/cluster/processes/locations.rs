@@ -113,17 +113,17 @@ fn what_makes_no_location_and_what_somebody_else_changed_is_refused() {
     let mut group = Group::start(2, "echo", &[SMALL, CALM].concat());
     let lead = leader(&mut group);
     for (args, why) in [
-        (&["--timeout", "9s"][..], "timeout takes from 10s"),
-        (&["--timeout", "soon"], "timeout takes a time such as"),
-        (&["--window-start", "0 24 * * *", "--window-length", "1h"], "no cron pattern"),
-        (&["--window-start", "0 0 30 2 *", "--window-length", "1h"], "that time never comes"),
-        (&["--window-start", "0 2 * * *"], "a window has a length"),
+        (&["--timeout", "9s"][..], "timeout must be between 10s and 24h"),
+        (&["--timeout", "soon"], "timeout must be a duration such as"),
+        (&["--window-start", "0 24 * * *", "--window-length", "1h"], "invalid cron pattern"),
+        (&["--window-start", "0 0 30 2 *", "--window-length", "1h"], "never matches a date"),
+        (&["--window-start", "0 2 * * *"], "requires window_length"),
         (
             &["--window-start", "0 2 * * *", "--window-length", "1h", "--window-zone", "Mars/Hill"],
-            "no time zone is called \"Mars/Hill\"",
+            "unknown time zone \"Mars/Hill\"",
         ),
-        (&["--guards", "10.0.0.1"], "guards takes addresses, IP:PORT: \"10.0.0.1\""),
-        (&["--admins", "two words"], "admins takes users"),
+        (&["--guards", "10.0.0.1"], "guards must be given as IP:PORT, not \"10.0.0.1\""),
+        (&["--admins", "two words"], "admins must be user names"),
         (&["--name", ""], "name is empty"),
     ] {
         let told = refused(&group, lead, &[&["create", "here"], args].concat());
@@ -137,7 +137,7 @@ fn what_makes_no_location_and_what_somebody_else_changed_is_refused() {
     let noted = group.run(lead, "location", &[&["create", "here"], &always[..]].concat());
     assert!(noted.status.success(), "{}", err(&noted));
     assert!(err(&noted).contains("the window never closes"), "{}", err(&noted));
-    assert!(err(&noted).contains("this host does not know \"nobody-here\""), "{}", err(&noted));
+    assert!(err(&noted).contains("\"nobody-here\" is not a user or group"), "{}", err(&noted));
     // Who is asked for it passes it on.
     assert!(refused(&group, 1 - lead, &["create", "here"]).contains("already"));
     let entry = done(&group, lead, &["show", "here"])["entry"].to_string();
@@ -147,7 +147,7 @@ fn what_makes_no_location_and_what_somebody_else_changed_is_refused() {
     assert_eq!(done(&group, lead, &["show", "here"])["name"], "first");
     assert_eq!(done(&group, lead, &["hold", "here"])["held"], true);
     assert_eq!(done(&group, lead, &["release", "here"])["held"], false);
-    assert!(refused(&group, lead, &["hold", "there"]).contains("there is no location"));
+    assert!(refused(&group, lead, &["hold", "there"]).contains("location \"there\" does not exist"));
 
     assert!(
         refused(&group, lead, &["system", "create", "s", "--location", "no"])
@@ -155,8 +155,8 @@ fn what_makes_no_location_and_what_somebody_else_changed_is_refused() {
     );
     done(&group, lead, &["system", "create", "s", "--location", "here"]);
     assert!(refused(&group, lead, &["remove", "here"]).contains("system \"s\" belongs to it"));
-    assert!(refused(&group, lead, &["module", "create", "m"]).contains("belongs to a system"));
-    assert!(refused(&group, lead, &["edit", "here"]).contains("name a field"));
+    assert!(refused(&group, lead, &["module", "create", "m"]).contains("needs a system"));
+    assert!(refused(&group, lead, &["edit", "here"]).contains("give at least one field"));
 }
 
 /// Nobody waits for a time-out here: an operator wants it at once.
@@ -198,5 +198,5 @@ fn what_a_group_has_taken_moves_with_its_lead() {
     group.settle();
     assert_eq!(group.events_with(next, "Q-1147"), 1, "nothing was taken over a second time");
     let shown = group.run(next, "location", &["show", "london"]);
-    assert!(out(&shown).contains("group, by itself, since"), "{}", out(&shown));
+    assert!(out(&shown).contains("group, acting alone, since"), "{}", out(&shown));
 }

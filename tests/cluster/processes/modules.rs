@@ -355,7 +355,7 @@ fn a_guard_is_asked_on_the_command_line() {
     }
     let lower = ask("7.failover.9");
     assert_eq!(lower.status.code(), Some(1), "{}", out(&lower));
-    assert!(err(&lower).contains("it has seen 7.autonomous.1"), "{}", err(&lower));
+    assert!(err(&lower).contains("it saw 7.autonomous.1"), "{}", err(&lower));
     post.end();
     assert_eq!(ask("8.granted.1").status.code(), Some(3), "nobody answers");
     assert_eq!(ask("8.granted").status.code(), Some(2));
@@ -447,7 +447,7 @@ fn a_thousand_tasks_are_done_once_though_the_link_is_cut_and_the_edge_dies() {
         (output.status.code().unwrap(), out(&output), err(&output))
     };
     let (code, _, why) = exec(&site, &["worker", "add", "x", "--within-ms", "100"]);
-    assert!(code == 1 && why.contains("nobody could be asked in time"), "{why}");
+    assert!(code == 1 && why.contains("was not reachable before the timeout"), "{why}");
     site.start_edge();
     site.until("the edge has it", edge_has);
     let deadline = Instant::now() + PATIENCE;
@@ -458,9 +458,9 @@ fn a_thousand_tasks_are_done_once_though_the_link_is_cut_and_the_edge_dies() {
     let (code, _, why) = exec(&site, &["worker", "refuse"]);
     assert!(code == 1 && why.contains("failed: not today"), "{why}");
     let (code, _, why) = exec(&site, &["worker", "sleep", "--within-ms", "300"]);
-    assert!(code == 3 && why.contains("it may have been done"), "{why}");
+    assert!(code == 3 && why.contains("may have been executed"), "{why}");
     let (code, _, why) = exec(&site, &["lamp", "add"]);
-    assert!(code == 1 && why.contains("its driver takes no tasks"), "{why}");
+    assert!(code == 1 && why.contains("does not set `tasks = true`"), "{why}");
     assert_eq!(exec(&site, &["nobody", "add"]).0, 1);
 
     let mut orders: Vec<_> = (1..=500).map(|number| order(&site, lead, number)).collect();

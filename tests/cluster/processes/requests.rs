@@ -119,12 +119,12 @@ fn new_files_and_new_commits_reach_the_modules_of_an_edge() {
     let long = "second".to_owned() + &"!".repeat(3000); // more than one part
     fs::write(&new, &long).unwrap();
     let (code, said) = order(&site, lead, &["reload", "lamp", "--file", new.to_str().unwrap()]);
-    assert_eq!((code, said.starts_with("it is up, as process")), (0, true), "{said}");
+    assert_eq!((code, said.starts_with("restarted as process")), (0, true), "{said}");
     assert_eq!(fs::read_to_string(folder.join("files/version")).unwrap(), long);
     assert!(last(&mut site, 0).starts_with("begins as second!!!"));
     let refused = order(&site, lead, &["reload", "rules", "--file", new.to_str().unwrap()]);
     assert_eq!(refused.0, 1);
-    assert!(refused.1.contains("no files that may be replaced"), "{}", refused.1);
+    assert!(refused.1.contains("has no `files` directory"), "{}", refused.1);
 
     // Where there is no repository yet, git says so.
     let (code, said) = order(&site, lead, &["pull", "london"]);
@@ -182,7 +182,7 @@ fn new_files_and_new_commits_reach_the_modules_of_an_edge() {
     site.done(lead, &["take-over", "london"]);
     wait_until(&mut site, "the group runs them again", |status| state(status) == ["up", "up"]);
     assert_eq!(last(&mut site, 1), "begins as fifth at");
-    let said = format!("is at commit {first}, and the repository here is at ");
+    let said = format!("expects commit {first}, but the local repository is at ");
     assert!(site.group.events(lead).contains(&said), "{}", site.group.events(lead));
 }
 
@@ -255,7 +255,7 @@ fn systems_stop_forget_and_are_listened_to_wherever_they_run() {
     let status = wait_until(&mut site, "they run here", |status| state(status) == ["up", "up"]);
     assert_eq!(status[0]["how"]["line"], "begins as first at 10.0.0.9:23");
     site.done(lead, &["module", "edit", "rules", "--always", "true"]);
-    assert_eq!(order(&site, lead, &["stop", "room"]), (0, "it has stopped\n".into()));
+    assert_eq!(order(&site, lead, &["stop", "room"]), (0, "stopped\n".into()));
     let status = site.done(lead, &["status", "london"]);
     assert_eq!(state(&status), ["stopped", "up"], "one always runs");
     site.done(lead, &["restore", "london"]);
@@ -301,14 +301,14 @@ fn modules_call_each_other_at_the_edge_and_across_the_link() {
     for (from, to, end) in [
         ("rules", call("room", "lamp", "dim"), "done by lamp"),
         ("rules", call("room", "lamp", "refuse"), "failed not today"),
-        ("rules", call("room", "lamp", "sleep"), "unknown it may have been done"),
+        ("rules", call("room", "lamp", "sleep"), "unknown the call may have been executed"),
         ("rules", call("office", "Big Ben", "ring"), "done by Big Ben"),
         ("rules", call("office", "Big Ben", "refuse"), "failed not today"),
-        ("rules", call("office", "Big Ben", "sleep"), "unknown it may have been done"),
+        ("rules", call("office", "Big Ben", "sleep"), "unknown the call may have been executed"),
         ("clock", call("room", "rules", "look"), "done by rules"),
-        ("clock", call("room", "lamp", "dim"), "not_done no other location may call it"),
+        ("clock", call("room", "lamp", "dim"), "not_done the module does not accept calls from other locations"),
         ("clock", call("room", "fan", "dim"), r#"not_done system "room" has no module "fan" 1"#),
-        ("rules", call("room", "lamp", "Dim it"), "not_done that is no call: method cannot be so"),
+        ("rules", call("room", "lamp", "Dim it"), "not_done invalid call: bad value for `method`"),
     ] {
         let (code, said) = order(&site, lead, &["exec", from, "call", &to]);
         assert_eq!((code, said.trim()), (0, end), "{from}: {to}");
@@ -343,9 +343,9 @@ fn a_module_reaches_its_own_location_while_the_link_is_down() {
             sleep(Duration::from_millis(20));
         }
     };
-    wait_for("edge.out", "the link is silent");
+    wait_for("edge.out", "the leader is not responding");
     fs::write(folder.join("code/go"), "").unwrap();
-    let ends = ["done by lamp", "not_done nobody could be asked in time"];
+    let ends = ["done by lamp", "not_done the owner of the location was not reachable before the timeout"];
     for end in ends {
         wait_for("edge-london/modules/rules.log", &format!("heard {end}\n"));
     }

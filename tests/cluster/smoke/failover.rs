@@ -311,15 +311,15 @@ fn wrong_targets_of_a_transfer_are_refused_by_name_and_nothing_changes() {
         err(&output)
     };
     for (node, to, why) in [
-        (0, "0", "node 0 leads already"),
-        (0, "node-0", "node 0 leads already"),
-        (0, "2", "node 2 has priority 0: it never leads"),
-        (0, "4", "node 4 is an observer: it never leads"),
-        (0, "node-4", "node 4 is an observer: it never leads"),
+        (0, "0", "node 0 is already the leader"),
+        (0, "node-0", "node 0 is already the leader"),
+        (0, "2", "node 2 has priority 0 and cannot become leader"),
+        (0, "4", "node 4 is an observer and cannot become leader"),
+        (0, "node-4", "node 4 is an observer and cannot become leader"),
         (0, "9", "node 9 is not a member"),
         (0, "nobody", "no member is named \"nobody\""),
         // By way of another node.
-        (1, "0", "node 0 leads already"),
+        (1, "0", "node 0 is already the leader"),
     ] {
         let told = refused(&group, node, to);
         assert!(told.contains(why), "{node} to {to}: {told}");
@@ -341,6 +341,6 @@ fn wrong_targets_of_a_transfer_are_refused_by_name_and_nothing_changes() {
     group.wait_until("it has left", |statuses| {
         statuses[0]["present"].as_array().unwrap().iter().all(|node| node != 3)
     });
-    assert!(refused(&group, 0, "3").contains("node 3 does not follow now"));
+    assert!(refused(&group, 0, "3").contains("node 3 is not following this leader"));
     caller.assert_all_applied();
 }
