@@ -1,13 +1,16 @@
-//! The services that come with the programs, as one type: which one runs is a setting, not a generic parameter of the node.
+//! The built-in services as one type, so that the configuration can choose among them.
 
 use core::fmt;
 use core::str::FromStr;
 use std::io::{self, Read, Write};
+use std::sync::Arc;
 
 use super::book::{Book, BookLimits, describe, text};
 use super::describe::{Description, Value};
+use super::feature_gate::FeatureGate;
 use super::line::LineError;
 use super::{CloseReason, Context, Echo, Rejection, Reply, Role, Sequencer, Service, book};
+use crate::text::escape::quoted;
 
 /// Which built-in service.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -20,20 +23,13 @@ pub enum ServiceKind {
     Sequencer,
 }
 
-/// A name that is none of theirs.
-#[derive(Clone, PartialEq, Eq, Debug)]
+/// The name is not that of a built-in service.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("unknown service {}; expected book, echo or sequencer", quoted(.name))]
 pub struct UnknownService {
-    /// As found.
+    /// The name as given.
     pub name: String,
 }
-
-impl fmt::Display for UnknownService {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "no service is called {:?}: book, echo or sequencer", self.name)
-    }
-}
-
-impl core::error::Error for UnknownService {}
 
 impl FromStr for ServiceKind {
     type Err = UnknownService;
@@ -51,10 +47,10 @@ impl fmt::Display for ServiceKind {
 }
 
 impl ServiceKind {
-    /// All of them.
+    /// Every built-in service.
     pub const ALL: [Self; 3] = [Self::Book, Self::Echo, Self::Sequencer];
 
-    /// Its name.
+    /// The value of `group.service` that selects this service.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -63,11 +59,12 @@ impl ServiceKind {
             Self::Sequencer => "sequencer",
         }
     }
-    /// Reads a line of text as a command and appends its bytes to `target`; `false` when the line is none. To `echo` and
-    /// `sequencer` every line is a command, without its line end; `book`'s are in [`book::text`].
+    /// Parses line `number` as a command and appends its bytes to `target`. Returns `false` for a
+    /// line without a command. `echo` and `sequencer` take every line, without its line end; see
+    /// [`book::text`] for `book`.
     ///
     /// # Errors
-    /// Where the line is wrong, and what would be right.
+    /// The column that is invalid, and what is expected there.
     pub fn encode(self, number: u64, line: &[u8], target: &mut Vec<u8>) -> Result<bool, LineError> {
         match self {
             Self::Book => text::encode_command(number, line, target),
@@ -77,10 +74,10 @@ impl ServiceKind {
             }
         }
     }
-    /// Reads a line of text as a question and appends its bytes to `target`.
+    /// Parses line `number` as a query and appends its bytes to `target`.
     ///
     /// # Errors
-    /// Where the line is wrong, and what would be right.
+    /// The column that is invalid, and what is expected there.
     pub fn encode_query(
         self,
         number: u64,
@@ -95,7 +92,7 @@ impl ServiceKind {
             }
         }
     }
-    /// A command in words.
+    /// Decodes a command for display.
     #[must_use]
     pub fn describe_command(self, bytes: &[u8]) -> Description {
         match self {
@@ -103,7 +100,7 @@ impl ServiceKind {
             Self::Echo | Self::Sequencer => Description::of_bytes(bytes),
         }
     }
-    /// The reply to a command that was applied, or to a question, in words.
+    /// Decodes the reply to an applied command, or to a query, for display.
     #[must_use]
     pub fn describe_reply(self, bytes: &[u8]) -> Description {
         match self {
@@ -119,7 +116,7 @@ impl ServiceKind {
             },
         }
     }
-    /// A rejection in words.
+    /// Explains a rejection code.
     #[must_use]
     pub fn describe_rejection(self, rejection: Rejection) -> String {
         let own = match self {
@@ -141,14 +138,14 @@ fn without_end(line: &[u8]) -> &[u8] {
 pub enum BuiltIn {
     /// The order book.
     Book(Box<Book>),
-    /// The echo.
+    /// Replies with the command.
     Echo(Echo),
-    /// The sequencer.
+    /// Replies with the command's sequence number.
     Sequencer(Sequencer),
 }
 
 impl BuiltIn {
-    /// A service of this kind, in its first state.
+    /// Creates a service in its initial state. Only the book uses `book`.
     #[must_use]
     pub fn new(kind: ServiceKind, book: BookLimits) -> Self {
         match kind {
@@ -157,7 +154,7 @@ impl BuiltIn {
             ServiceKind::Sequencer => Self::Sequencer(Sequencer::new()),
         }
     }
-    /// Which one it is.
+    /// The kind of this service.
     #[must_use]
     pub const fn kind(&self) -> ServiceKind {
         match self {
@@ -226,6 +223,9 @@ impl Service for BuiltIn {
     fn state_hash(&self) -> u64 {
         each!(self, service => service.state_hash())
     }
+    fn feature_gate(&self) -> Option<Arc<FeatureGate>> {
+        each!(self, service => service.feature_gate())
+    }
 }
 
 #[cfg(test)]
@@ -246,7 +246,10 @@ mod tests {
             assert_eq!((service.kind(), service.name()), (kind, kind.name()));
         }
         let error = "boook".parse::<ServiceKind>().expect_err("no such service");
-        assert_eq!(error.to_string(), "no service is called \"boook\": book, echo or sequencer");
+        assert_eq!(
+            error.to_string(),
+            "unknown service \"boook\"; expected book, echo or sequencer"
+        );
     }
 
     #[test]
@@ -264,6 +267,6 @@ mod tests {
         assert_eq!(words(ServiceKind::Book, 12), "the order would cross the book");
         assert_eq!(words(ServiceKind::Echo, 12), "rejection 12");
         let space = words(ServiceKind::Sequencer, Rejection::REPLY_SPACE.0);
-        assert_eq!(space, "the group has no room to keep the reply");
+        assert_eq!(Some(space.as_str()), Rejection::REPLY_SPACE.engine_text());
     }
 }

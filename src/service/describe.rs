@@ -1,13 +1,15 @@
-//! Commands and replies for people and for scripts: a line of text, and fields that become one JSON object.
+//! Decoded commands and replies: a line of text, and fields for one JSON object.
 
 use core::fmt::{self, Write};
 
-/// What bytes mean.
+use crate::text::escape;
+
+/// A decoded command or reply.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Description {
-    /// For people: one line. A command's is a line that gives the same command again.
+    /// One line that is safe to print. For a book command it is valid input for `quorate send`.
     pub text: String,
-    /// For scripts.
+    /// The same content as named values.
     pub fields: Fields,
 }
 
@@ -37,9 +39,9 @@ impl Description {
     pub fn to_json(&self) -> String {
         let mut json = String::new();
         write_object(&self.fields, &mut json).expect("a string takes everything");
-        json
+        escape::json(&json).into_owned()
     }
-    /// Bytes that mean nothing here: shown as text if they are UTF-8 without control characters, else in hex.
+    /// Describes opaque bytes: as text if they are UTF-8 without control characters, otherwise in hex.
     #[must_use]
     pub fn of_bytes(bytes: &[u8]) -> Self {
         let text = str::from_utf8(bytes).ok().filter(|text| !text.contains(char::is_control));
@@ -48,7 +50,8 @@ impl Description {
             None => ("hex", hex(bytes)),
         };
         let length = Value::Number(bytes.len() as u64);
-        Self { text: text.clone(), fields: vec![(name, Value::Text(text)), ("bytes", length)] }
+        let line = escape::text(&text).into_owned();
+        Self { text: line, fields: vec![(name, Value::Text(text)), ("bytes", length)] }
     }
 }
 
@@ -145,6 +148,9 @@ mod tests {
     #[test]
     fn bytes_are_text_or_hex() {
         assert_eq!(Description::of_bytes("buy é".as_bytes()).text, "buy é");
+        let reversed = Description::of_bytes("a\u{202e}b".as_bytes());
+        assert_eq!(reversed.text, r"a\u{202e}b");
+        assert_eq!(reversed.to_json(), r#"{"text": "a\u202eb", "bytes": 5}"#);
         assert_eq!(Description::of_bytes(b"a\n").text, "610a");
         assert_eq!(Description::of_bytes(&[0xFF, 1]).to_json(), r#"{"hex": "ff01", "bytes": 2}"#);
     }

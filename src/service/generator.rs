@@ -1,8 +1,8 @@
-//! Order flow for demonstrations and measurements: endless, and the same for the same seed.
+//! Endless synthetic order flow for demos and benchmarks. The same seed gives the same flow.
 //!
-//! Most orders come to rest near a fair price that walks at random, and most of those are deleted again; some are cut down
-//! or replaced; about one command in ten takes what rests. The generator keeps a book of its own, so that it speaks only of
-//! orders that exist: a book that is given its commands alone, in their order, rejects none.
+//! Most orders rest near a fair price that follows a random walk, and most of those are deleted again. Some are reduced or
+//! replaced, and about one command in ten crosses the spread. The generator keeps its own book, so a book that receives only
+//! these commands, in order, rejects none.
 
 use zerocopy::IntoBytes;
 
@@ -23,7 +23,7 @@ const FAIR_MAX: u64 = 20_000_000;
 /// Bytes of the longest reply that a command of the generator gets from its own book: one fill per resting order.
 const REPLY_BYTES: usize = 32 * (RESTING_MAX + 2);
 
-/// The generator.
+/// Generates book commands from a seed.
 #[derive(Clone, Debug)]
 pub struct Generator {
     random: Random,

@@ -1,8 +1,6 @@
-//! Reading a line of text field by field, with errors that say where, and what would be right there.
+//! Parses a line of text field by field. Errors give the column and what is expected there.
 
-use core::fmt;
-
-/// What would be right at a place of a line.
+/// What the parser expected at the place of an error.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
 pub enum Expected {
@@ -49,25 +47,23 @@ pub enum Expected {
 }
 
 impl Expected {
-    /// In words.
+    /// The phrase that follows "expected" in a message.
     #[must_use]
     pub const fn text(self) -> &'static str {
         match self {
-            Self::Seconds => "seconds after midnight, as 34200.004241176 (below 18446744073)",
+            Self::Seconds => "seconds after midnight, such as 34200.004241176 (below 18446744073)",
             Self::EventType => "the event type, 1 to 7",
             Self::OrderId => "an order id, 1 to 9223372036854775807",
             Self::Size => "a size, 1 to 4294967295",
-            Self::Price => "a price in units of 0.0001, as 5853300 (1 to 9999999998)",
+            Self::Price => "a price in units of 0.0001, such as 5853300 (1 to 9999999998)",
             Self::DecimalPrice => {
-                "a price of at most four decimals, as 585.33 (0.0001 to 999999.9998)"
+                "a price with at most four decimals, such as 585.33 (0.0001 to 999999.9998)"
             }
             Self::HaltPrice => "-1 (halted), 0 (quoting) or 1 (trading)",
             Self::Direction => "the direction, 1 (buy) or -1 (sell)",
             Self::LevelPrice => "a level's price in units of 0.0001, or 9999999999 for none",
             Self::LevelSize => "a level's size, 0 to 4294967295",
-            Self::WholeLevel => {
-                "a whole level: ask price, ask size, bid price, bid size, with commas between"
-            }
+            Self::WholeLevel => "four fields per level: ask price, ask size, bid price, bid size",
             Self::FewerLevels => "at most 100 levels",
             Self::Comma => "a comma and the next field",
             Self::End => "the end of the line",
@@ -81,25 +77,17 @@ impl Expected {
     }
 }
 
-/// A line that cannot be read.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+/// A line that cannot be parsed.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
+#[error("line {line}, column {column}: expected {}", .expected.text())]
 pub struct LineError {
-    /// Which line, from 1.
+    /// Line number, from 1.
     pub line: u64,
-    /// Which byte of it, from 1: where the field starts that is wrong, or missing.
+    /// Byte offset, from 1, of the invalid or missing field.
     pub column: usize,
-    /// What would be right there.
+    /// What is expected at that column.
     pub expected: Expected,
 }
-
-impl fmt::Display for LineError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { line, column, expected } = self;
-        write!(f, "line {line}, column {column}: expected {}", expected.text())
-    }
-}
-
-impl core::error::Error for LineError {}
 
 /// A line, and how far it has been read. What is read by one of its functions is only taken if it is what was asked for.
 #[derive(Clone, Debug)]
@@ -130,12 +118,12 @@ impl<'a> Line<'a> {
             self.at += 1;
         }
     }
-    /// Takes the next word and the blanks around it: bytes up to a blank. Empty at the end of the line.
+    /// Takes the next word and the blanks around it. `@` is a word of its own. Empty at the end of the line.
     pub(super) fn word(&mut self) -> &'a [u8] {
         self.skip_blanks();
         let rest = self.rest();
-        let length = rest.iter().position(|byte| matches!(byte, b' ' | b'\t'));
-        let word = &rest[..length.unwrap_or(rest.len())];
+        let length = rest.iter().position(|byte| matches!(byte, b' ' | b'\t' | b'@'));
+        let word = &rest[..length.map_or(rest.len(), |length| length.max(1))];
         self.at += word.len();
         self.skip_blanks();
         word
@@ -188,8 +176,8 @@ pub(super) fn number(field: &[u8]) -> Option<u64> {
     })
 }
 
-/// A decimal number times `10^decimals`, exactly. With more decimals than that it is `None`, unless `cut` says that they
-/// are dropped.
+/// A decimal number times `10^decimals`, exactly. Further decimals must be zeros, unless `cut` allows
+/// dropping them.
 pub(super) fn decimal(field: &[u8], decimals: u32, cut: bool) -> Option<u64> {
     let dot = field.iter().position(|&byte| byte == b'.');
     let (whole, fraction) = match dot {
@@ -200,7 +188,7 @@ pub(super) fn decimal(field: &[u8], decimals: u32, cut: bool) -> Option<u64> {
         return None;
     }
     let kept = fraction.len().min(decimals as usize);
-    if kept < fraction.len() && !(cut && fraction.iter().all(u8::is_ascii_digit)) {
+    if !fraction[kept..].iter().all(|digit| *digit == b'0' || (cut && digit.is_ascii_digit())) {
         return None;
     }
     let fraction = if kept == 0 { 0 } else { number(&fraction[..kept])? };
@@ -221,6 +209,7 @@ mod tests {
             ("34200", 9, true, Some(34_200_000_000_000)),
             ("0.000000001", 9, true, Some(1)),
             ("585.33", 4, false, Some(5_853_300)),
+            ("585.330000", 4, false, Some(5_853_300)),
             ("585.33001", 4, false, None),
             ("585.", 4, false, None),
             (".5", 4, false, None),

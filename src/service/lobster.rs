@@ -1,9 +1,9 @@
-//! LOBSTER files: what happened on NASDAQ, one event per line, and the book after it.
+//! LOBSTER files: NASDAQ order events, one per line, and the book after each event.
 //!
-//! A *message* line is `seconds,type,order id,size,price,direction`; the seconds after midnight have as many decimals as the
-//! file gives (digits below the nanosecond are dropped). A line of an *orderbook* file is, level by level,
-//! `ask price,ask size,bid price,bid size`; a level that does not exist has the price 9999999999 or -9999999999. Prices are
-//! in units of 0.0001.
+//! A *message* line is `seconds,type,order id,size,price,direction`. Seconds count from midnight; digits below a nanosecond are
+//! dropped. Recent files have a seventh column, the market participant's id or `null`, which is ignored. A line of an
+//! *orderbook* file is `ask price,ask size,bid price,bid size` for each level. An absent level has the price 9999999999 or
+//! -9999999999. Prices are in units of 0.0001.
 //!
 //! ```
 //! use quorate::service::lobster::parse_message;
@@ -24,10 +24,10 @@ use super::line::{Expected, Line, LineError, decimal, number};
 /// The price of a level that does not exist; with a minus sign on the bid side.
 const NO_LEVEL: u64 = 9_999_999_999;
 
-/// Reads one line of a message file as a command of the book. `line` is its number, for the error.
+/// Parses one line of a message file as a book command. `line` is its number, for the error.
 ///
 /// # Errors
-/// Where the line is wrong, and what would be right.
+/// The column that is invalid, and what is expected there.
 pub fn parse_message(line: u64, bytes: &[u8]) -> Result<Lobster, LineError> {
     let mut line = Line::new(line, bytes);
     let time_ns = line.field_as(Expected::Seconds, false, |field| decimal(field, 9, true))?;
@@ -49,11 +49,15 @@ pub fn parse_message(line: u64, bytes: &[u8]) -> Result<Lobster, LineError> {
         (7, _) => number(field).filter(|&price| price <= 1).map(u64::cast_signed),
         _ => number(field).filter(|price| (1..=PRICE_MAX).contains(price)).map(u64::cast_signed),
     })?;
-    let direction = line.field_as(Expected::Direction, true, |field| match field {
+    // A number in the seventh column would mean that the fields are shifted.
+    let seventh = line.rest().split(|&byte| byte == b',').nth(1);
+    let participant = seventh.is_some_and(|field| field.iter().any(u8::is_ascii_alphabetic));
+    let direction = line.field_as(Expected::Direction, !participant, |field| match field {
         b"1" => Some(1),
         b"-1" => Some(-1),
         _ => None,
     })?;
+    line.field_as(Expected::End, true, |_| Some(()))?;
     Ok(Lobster {
         kind: CommandKind::Lobster as u8,
         event,
@@ -66,10 +70,10 @@ pub fn parse_message(line: u64, bytes: &[u8]) -> Result<Lobster, LineError> {
     })
 }
 
-/// Reads one line of an orderbook file: the levels that exist, best first, bids and asks by turns, appended to `levels`.
+/// Parses one line of an orderbook file, and appends its levels to `levels`: best first, asks and bids alternating.
 ///
 /// # Errors
-/// Where the line is wrong, and what would be right.
+/// The column that is invalid, and what is expected there.
 pub fn parse_book_row(
     line: u64,
     bytes: &[u8],
@@ -105,7 +109,7 @@ pub(super) fn parse_row(mut line: Line<'_>, levels: &mut Vec<SeedLevel>) -> Resu
     }
 }
 
-/// Writes a message as the line it was read from, but for the zeros at the end of its decimals.
+/// Writes a message as a line of six columns, without trailing zeros in the seconds.
 ///
 /// # Errors
 /// The writer's.
@@ -157,6 +161,13 @@ mod tests {
     }
 
     #[test]
+    fn the_seventh_column_is_ignored() {
+        let six = parse_message(1, b"34200.5,1,11,100,1000000,-1").expect("ok");
+        assert_eq!(parse_message(1, b"34200.5,1,11,100,1000000,-1,null"), Ok(six));
+        assert_eq!(parse_message(1, b"34200.5,1,11,100,1000000,-1,UBSS\r\n"), Ok(six));
+    }
+
+    #[test]
     fn errors_say_where_and_what_would_be_right() {
         for (line, column, expected) in [
             ("", 1, Expected::Seconds),
@@ -173,6 +184,7 @@ mod tests {
             ("34200,1,1,1,1,2", 15, Expected::Direction),
             ("34200,1,1,1,1", 14, Expected::Comma),
             ("34200,1,1,1,1,1,1", 16, Expected::End),
+            ("34200,1,1,1,1,1,null,1", 21, Expected::End),
             ("34200,1, 1,1,1,1", 9, Expected::OrderId),
         ] {
             let error = LineError { line: 7, column, expected };

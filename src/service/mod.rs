@@ -15,6 +15,8 @@ pub mod describe;
 pub mod echo;
 #[doc(hidden)]
 pub mod effects;
+#[doc(hidden)]
+pub mod feature_gate;
 #[allow(clippy::similar_names)]
 #[doc(hidden)]
 pub mod generator;
@@ -144,6 +146,11 @@ pub trait Service: Send {
     ///
     /// It is called every few hundred entries, so maintain it incrementally; see [`Fingerprint`].
     fn state_hash(&self) -> u64;
+    /// The gate of a built-in service's new command form.
+    #[doc(hidden)]
+    fn feature_gate(&self) -> Option<std::sync::Arc<feature_gate::FeatureGate>> {
+        None
+    }
 }
 
 /// A node's role in the current term.

@@ -15,6 +15,11 @@ pub const ORDER_ID_MAX: u64 = (1 << 63) - 1;
 /// Levels in one [`Seed`], at most.
 pub const SEED_LEVELS_MAX: usize = 200;
 
+/// [`Lobster::kind`] of a message that first drops the stale orders it crosses. Other than that it
+/// is a [`CommandKind::Lobster`]. Members of an older release would diverge on it, so send it only
+/// after the leader has accepted [`Query::drops_stale`](super::Query::drops_stale).
+pub const KIND_LOBSTER_DROP_STALE: u8 = 7;
+
 /// [`New::flags`]: delete the order when the session that sent it closes.
 pub const FLAG_CANCEL_ON_CLOSE: u8 = 1;
 /// [`New::flags`]: what does not match at once does not rest.
@@ -79,37 +84,37 @@ macro_rules! rejections {
 
 rejections! {
     /// Not a command: wrong kind, length, or reserved bytes.
-    MALFORMED = 1, "not a command of the book";
+    MALFORMED = 1, "not a valid book command";
     /// Neither buy nor sell.
     BAD_SIDE = 2, "the side is neither buy nor sell";
     /// 0, or above [`PRICE_MAX`]; in a halt message none of -1, 0, 1.
     BAD_PRICE = 3, "the price is out of range";
     /// 0, or more than the order has.
-    BAD_SIZE = 4, "the size is 0, or more than the order has";
+    BAD_SIZE = 4, "the size is 0 or exceeds the order's remaining size";
     /// 0, or above [`ORDER_ID_MAX`].
     BAD_ORDER_ID = 5, "the order id is out of range";
     /// Unknown flags, or two that contradict each other.
-    BAD_FLAGS = 6, "unknown or contradicting flags";
+    BAD_FLAGS = 6, "unknown or conflicting flags";
     /// An order of this id rests in the book.
-    ORDER_EXISTS = 7, "an order of this id rests in the book";
+    ORDER_EXISTS = 7, "an order with this id is already in the book";
     /// No order of this id rests in the book.
     UNKNOWN_ORDER = 8, "no such order rests in the book";
     /// The order belongs to another session that is open.
     NOT_OWNER = 9, "the order belongs to another session";
     /// As many orders rest as there is room for.
-    ORDERS_FULL = 10, "no room for another order";
+    ORDERS_FULL = 10, "the book is full (group.book.orders_max)";
     /// As many price levels exist on that side as there is room for.
-    LEVELS_FULL = 11, "no room for another price level";
+    LEVELS_FULL = 11, "too many price levels (group.book.levels_max)";
     /// The order must not match, and would.
     WOULD_CROSS = 12, "the order would cross the book";
     /// Trading is halted.
     HALTED = 13, "trading is halted";
     /// A unit (a command, or a whole batch) changes more orders than can be undone.
-    UNIT_TOO_LARGE = 14, "changes more orders at once than the book allows";
+    UNIT_TOO_LARGE = 14, "too many orders changed at once (group.book.changes_max)";
     /// A message names an order with another price or side.
-    MISMATCH = 15, "the message contradicts the order it names";
+    MISMATCH = 15, "the message's side or price differs from the order's";
     /// As many orders of this session rest as one session may have.
-    SESSION_ORDERS_FULL = 16, "no room for another order of this session";
+    SESSION_ORDERS_FULL = 16, "the session has too many orders in the book";
 }
 
 /// What the first byte of a command says.
@@ -202,7 +207,7 @@ wire! {
     }
     /// One line of a LOBSTER message file: something that happened on the exchange.
     Lobster = 32 {
-        /// [`CommandKind::Lobster`].
+        /// [`CommandKind::Lobster`] or [`KIND_LOBSTER_DROP_STALE`].
         kind: u8,
         /// 1 new, 2 cancelled in part, 3 deleted, 4 executed, 5 executed hidden, 6 cross trade, 7 halt.
         event: u8,
@@ -269,7 +274,7 @@ impl<'a> Command<'a> {
             Some(2) => Self::Cancel(exact(bytes)?),
             Some(3) => Self::Replace(exact(bytes)?),
             Some(4) => Self::Delete(exact(bytes)?),
-            Some(5) => Self::Lobster(exact(bytes)?),
+            Some(5 | &KIND_LOBSTER_DROP_STALE) => Self::Lobster(exact(bytes)?),
             Some(6) => {
                 let (head, rest) = Seed::ref_from_prefix(bytes).map_err(|_| MALFORMED)?;
                 let levels = <[SeedLevel]>::ref_from_bytes(rest).map_err(|_| MALFORMED)?;
@@ -332,6 +337,14 @@ impl Delete {
     #[must_use]
     pub fn new(order: u64) -> Self {
         Self { kind: CommandKind::Delete as u8, reserved: [0; 7], order: U64::new(order) }
+    }
+}
+
+impl Lobster {
+    /// The message in `command`, if it submits an order. Only those can cross stale orders.
+    pub fn submission(command: &mut [u8]) -> Option<&mut Self> {
+        let message = Self::mut_from_bytes(command).ok()?;
+        (message.kind == CommandKind::Lobster as u8 && message.event == 1).then_some(message)
     }
 }
 

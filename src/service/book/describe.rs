@@ -1,9 +1,10 @@
-//! The book's commands and answers in words.
+//! Decodes the book's commands and replies for display.
 
 use core::fmt::Write;
 
 use super::command::{
-    Command, FLAG_CANCEL_ON_CLOSE, FLAG_IMMEDIATE, FLAG_POST_ONLY, Lobster, New, SeedLevel, Side,
+    Command, FLAG_CANCEL_ON_CLOSE, FLAG_IMMEDIATE, FLAG_POST_ONLY, KIND_LOBSTER_DROP_STALE,
+    Lobster, New, SeedLevel, Side,
 };
 use super::report::{
     Depth, DepthLevel, END_CANCELLED, Fill, OrderState, Placed, Reduced, Report, reports,
@@ -14,7 +15,7 @@ use crate::service::lobster::write_message;
 /// Names of the trading states.
 const TRADING: [&str; 3] = ["trading", "quoting", "halted"];
 
-/// A command in words: as [`super::text`] reads them.
+/// Decodes a command. The text has the syntax of [`super::text`].
 #[must_use]
 pub fn describe_command(bytes: &[u8]) -> Description {
     let Ok(command) = Command::parse(bytes) else { return Description::of_bytes(bytes) };
@@ -51,7 +52,7 @@ pub fn describe_command(bytes: &[u8]) -> Description {
     }
 }
 
-/// An answer in words.
+/// Decodes a reply.
 #[must_use]
 pub fn describe_reply(bytes: &[u8]) -> Description {
     let mut fills: Vec<&Fill> = Vec::new();
@@ -121,7 +122,7 @@ fn describe_message(message: &Lobster) -> Description {
         7 => "halt",
         _ => "unknown",
     };
-    let fields = vec![
+    let mut fields = vec![
         ("command", text("lobster")),
         ("event", text(event)),
         ("time_ns", Value::Number(message.time_ns.get())),
@@ -133,6 +134,9 @@ fn describe_message(message: &Lobster) -> Description {
         },
         ("direction", Value::Signed(message.direction.into())),
     ];
+    if message.kind == KIND_LOBSTER_DROP_STALE {
+        fields.push(("drops_stale", Value::Flag(true)));
+    }
     Description { text: line, fields }
 }
 
@@ -186,13 +190,16 @@ fn describe_placed(placed: &Placed, fills: &[&Fill]) -> Description {
             ("maker_left", Value::Number(fill.maker_left.get().into())),
         ]
     });
-    let fields = vec![
+    let mut fields = vec![
         ("order", Value::Number(placed.order.get())),
         ("filled", Value::Number(placed.filled.get().into())),
         ("resting", Value::Number(placed.resting.get().into())),
         ("cancelled", Value::Flag(placed.end == END_CANCELLED)),
         ("fills", Value::List(fills.collect())),
     ];
+    if placed.stale_dropped() > 0 {
+        fields.push(("stale_dropped", Value::Number(placed.stale_dropped().into())));
+    }
     Description { text: line, fields }
 }
 

@@ -1,30 +1,33 @@
-//! `book`: a price-time limit order book, the reference service.
+//! `book`: a limit order book with price-time priority, the reference service.
 //!
-//! # What it does
+//! # Commands
 //!
-//! * A **new** order matches what it crosses, best price first and first come first at a price, at the price of the order
-//!   that rests; what is left of it rests. **Cancel** takes part of an order away, **delete** all of it, **replace** gives it
-//!   another size and price. The reply says what was met and what rests ([`report`]).
-//! * Order ids are drawn by the client and are unique in the whole book. An order belongs to the session that placed it:
-//!   other sessions cannot change it while that one is open. When it closes, its orders are deleted if they were placed with
-//!   [`FLAG_CANCEL_ON_CLOSE`], and belong to nobody from then on if not. Nothing stops a
-//!   session from trading with itself.
-//! * A **LOBSTER message** is something that happened on an exchange: it is taken as a fact and matches nothing. Its orders
-//!   belong to nobody. Messages 1 to 4 change orders; 5 (hidden execution) and 6 (cross trade) change none; 7 halts trading
-//!   (new and replaced orders are rejected), lets quoting go on (they are rejected only if they would match), or trading.
-//! * A **seed** sets up levels as they stand elsewhere. Each becomes one order, in front of whatever comes later, which stands
-//!   for all orders of that level. A LOBSTER message about an order that the book never saw is taken to be about the
-//!   seeded order of its side and price: its size is what the seeded order loses. Without one, or with one that has less
-//!   than that, the message is rejected as [`UNKNOWN_ORDER`].
+//! * A **new** order matches the orders it crosses, by price and then by time, at the resting order's price. The remainder
+//!   rests. **Cancel** reduces an order, **delete** removes it, and **replace** changes its size and price. The reply lists
+//!   the fills and the resting size ([`report`]).
+//! * Clients choose order ids, which are unique in the book. An order belongs to the session that placed it, and other
+//!   sessions cannot change it. When the session closes, its orders are deleted if they have [`FLAG_CANCEL_ON_CLOSE`], and
+//!   otherwise have no owner. There is no self-trade prevention.
+//! * A **LOBSTER message** reports an event on an exchange. It matches nothing, and its orders have no owner. Types 1 to 4
+//!   change orders; 5 (hidden execution) and 6 (cross trade) change none. Type 7 halts trading (new and replaced orders are
+//!   rejected), resumes quoting (they are rejected only if they would match), or resumes trading.
+//! * A LOBSTER file of N levels omits events outside those levels, so the book keeps orders that the exchange has removed.
+//!   A submission of kind [`command::KIND_LOBSTER_DROP_STALE`] drops the ownerless orders that it crosses. One of kind
+//!   [`command::CommandKind::Lobster`] is rejected as [`command::WOULD_CROSS`].
+//! * A **seed** copies price levels from another book. Each level becomes one order that represents all orders at that price.
+//!   A LOBSTER message about an unknown order reduces the seeded order of its side and price. If there is none, or it is too
+//!   small, the message is rejected as [`UNKNOWN_ORDER`].
 //!
-//! # Bounds
+//! # Limits
 //!
-//! Everything is allocated at construction. A full book, or a command that changes more orders than can be undone, is a
-//! rejection; [`BookLimits`] are constants of the group, so it is one on every node. So is an order of a session that has
-//! as many as one may have: closing it changes them all in one step of the core.
+//! All memory is allocated at construction. A command that would exceed one of the [`BookLimits`] is rejected. The limits are
+//! the same on every node, and so is the rejection.
 
 pub mod command;
 pub mod describe;
+#[cfg(feature = "io")]
+#[doc(hidden)]
+pub mod file;
 pub mod report;
 mod rules;
 mod snapshot;
@@ -34,6 +37,7 @@ mod tests;
 pub mod text;
 
 use std::io::{self, Read, Write};
+use std::sync::Arc;
 
 use zerocopy::IntoBytes;
 use zerocopy::little_endian::{U32, U64};
@@ -44,19 +48,20 @@ use command::{FLAG_CANCEL_ON_CLOSE, MALFORMED, UNKNOWN_ORDER, wire};
 use report::{Depth, DepthLevel, OrderState, ReportKind};
 use store::Store;
 
+use super::feature_gate::FeatureGate;
 use super::{CloseReason, Context, Rejection, Reply, Service};
 
-/// Bounds of a book. Constants of the group.
+/// Capacity limits of a book. They must be the same on every node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct BookLimits {
-    /// Orders that rest at once.
+    /// Maximum number of resting orders.
     pub orders_max: usize,
-    /// Price levels of one side.
+    /// Maximum number of price levels on each side.
     pub levels_max: usize,
-    /// Orders that one unit (a command, or a whole batch) changes.
+    /// Maximum number of orders that one command or batch changes.
     pub changes_max: usize,
-    /// Orders of one session that rest at once. All of them leave the session, or the book, in the one step that closes it,
-    /// so this bounds how long that step takes. A client that needs more opens another session.
+    /// Maximum number of resting orders of one session. Closing a session updates them all in one step, so this bounds the
+    /// duration of that step. A client that needs more can open another session.
     pub session_orders_max: usize,
 }
 
@@ -75,31 +80,32 @@ impl Default for BookLimits {
 #[derive(Clone, Debug)]
 pub struct Book {
     store: Store,
+    gate: Arc<FeatureGate>,
 }
 
-/// A price level, as it is seen from outside.
+/// A copy of a price level.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LevelView {
-    /// Price.
+    /// Price in units of 0.0001.
     pub price: u64,
-    /// Size of all its orders.
+    /// Total size of the orders at this price.
     pub size: u64,
-    /// How many they are.
+    /// Number of orders at this price.
     pub orders: u32,
 }
 
-/// An order, as it is seen from outside.
+/// A copy of a resting order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct OrderView {
-    /// Its id.
+    /// Order id, chosen by the client.
     pub order: u64,
-    /// Session it belongs to; 0: none that is open.
+    /// The owning session, or 0 if there is none.
     pub owner: u64,
-    /// Its side.
+    /// Buy or sell.
     pub side: Side,
-    /// Limit.
+    /// Limit price in units of 0.0001.
     pub price: u64,
-    /// Size it has left.
+    /// Remaining size.
     pub size: u32,
 }
 
@@ -107,9 +113,11 @@ pub struct OrderView {
 pub const QUERY_DEPTH: u8 = 1;
 /// [`Query::kind`]: one order; the answer is an [`OrderState`].
 pub const QUERY_ORDER: u8 = 2;
+/// [`Query::kind`] of [`Query::drops_stale`].
+const QUERY_DROPS_STALE: u8 = 3;
 
 wire! {
-    /// A question to the book.
+    /// A read-only request to the book.
     Query = 16 {
         /// [`QUERY_DEPTH`] or [`QUERY_ORDER`].
         kind: u8,
@@ -117,7 +125,7 @@ wire! {
         reserved: [u8; 3],
         /// Levels per side.
         levels: U32,
-        /// Which order.
+        /// Order id, for [`QUERY_ORDER`].
         order: U64,
     }
 }
@@ -133,6 +141,12 @@ impl Query {
     pub fn order(order: u64) -> Self {
         Self { kind: QUERY_ORDER, reserved: [0; 3], levels: U32::new(0), order: U64::new(order) }
     }
+    /// Asks whether every member understands [`command::KIND_LOBSTER_DROP_STALE`]. An empty reply
+    /// means yes. A rejection means no, and is also what an older release answers.
+    #[must_use]
+    pub fn drops_stale() -> Self {
+        Self { kind: QUERY_DROPS_STALE, ..Self::depth(0) }
+    }
 }
 
 impl Book {
@@ -144,7 +158,7 @@ impl Book {
         assert!(range.contains(&orders_max) && range.contains(&(2 * levels_max)), "book limits");
         assert!(range.contains(&changes_max), "book limits");
         assert!(range.contains(&session_orders_max), "book limits");
-        Self { store: Store::new(limits) }
+        Self { store: Store::new(limits), gate: Arc::default() }
     }
     /// The best level of a side.
     #[must_use]
@@ -160,21 +174,21 @@ impl Book {
             orders: level.count,
         })
     }
-    /// The orders of a side in the order in which they would be met.
+    /// The orders of a side, in matching order.
     pub fn orders(&self, side: Side) -> impl Iterator<Item = OrderView> {
         self.store.levels(side).flat_map(|level| self.store.queue(level)).map(view)
     }
-    /// One order.
+    /// The resting order with this id.
     #[must_use]
     pub fn order(&self, order: u64) -> Option<OrderView> {
         self.store.find(order).map(|slot| view(self.store.order(slot)))
     }
-    /// Orders that rest.
+    /// Number of resting orders.
     #[must_use]
     pub fn order_count(&self) -> usize {
         self.store.count()
     }
-    /// Matches and reported executions so far, and the size of all of them.
+    /// Number and total size of all matches and reported executions.
     #[must_use]
     pub fn traded(&self) -> (u64, u64) {
         (self.store.scalars.trades, self.store.scalars.volume)
@@ -200,7 +214,7 @@ impl Service for Book {
         command: &[u8],
         reply: &mut Reply<'_>,
     ) -> Result<(), Rejection> {
-        rules::apply(&mut self.store, context.session.0, command, reply)
+        rules::apply(&mut self.store, &self.gate, context.session.0, command, reply)
     }
     /// Answers a [`Query`].
     fn query(&self, request: &[u8], reply: &mut Reply<'_>) -> Result<(), Rejection> {
@@ -208,6 +222,7 @@ impl Service for Book {
         match query.kind {
             QUERY_DEPTH => self.write_depth(query.levels.get() as usize, reply),
             QUERY_ORDER => self.write_order(query.order.get(), reply),
+            QUERY_DROPS_STALE if self.gate.is_open() => Ok(()),
             _ => Err(MALFORMED),
         }
     }
@@ -229,6 +244,9 @@ impl Service for Book {
     }
     fn state_hash(&self) -> u64 {
         self.store.hash()
+    }
+    fn feature_gate(&self) -> Option<Arc<FeatureGate>> {
+        Some(Arc::clone(&self.gate))
     }
 }
 

@@ -56,7 +56,7 @@ wire! {
         kind: u8,
         /// [`END_RESTS`], [`END_FILLED`] or [`END_CANCELLED`].
         end: u8,
-        /// Reserved, 0.
+        /// See [`Placed::stale_dropped`].
         reserved: [u8; 2],
         /// Size that rests now.
         resting: U32,
@@ -139,6 +139,23 @@ wire! {
         owner: U64,
         /// Orders in front of it at its price.
         ahead: U64,
+    }
+}
+
+impl Placed {
+    /// Stale orders that a LOBSTER message dropped, up to 65,535. 0 for other commands.
+    #[must_use]
+    pub const fn stale_dropped(&self) -> u16 {
+        u16::from_le_bytes(self.reserved)
+    }
+}
+
+/// Stale orders that the command with this reply dropped.
+#[must_use]
+pub fn stale_dropped(reply: &[u8]) -> u64 {
+    match split(reply) {
+        Some((Report::Placed(placed), _)) => placed.stale_dropped().into(),
+        _ => 0,
     }
 }
 

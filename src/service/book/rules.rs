@@ -5,13 +5,15 @@ use zerocopy::little_endian::{U32, U64};
 
 use super::command::{
     BAD_FLAGS, BAD_ORDER_ID, BAD_PRICE, BAD_SIDE, BAD_SIZE, Cancel, Command, FLAG_IMMEDIATE,
-    FLAG_POST_ONLY, FLAGS, HALTED, Lobster, MALFORMED, MISMATCH, NOT_OWNER, New, ORDER_EXISTS,
-    ORDER_ID_MAX, PRICE_MAX, Replace, SeedLevel, Side, UNKNOWN_ORDER, WOULD_CROSS,
+    FLAG_POST_ONLY, FLAGS, HALTED, KIND_LOBSTER_DROP_STALE, Lobster, MALFORMED, MISMATCH,
+    NOT_OWNER, New, ORDER_EXISTS, ORDER_ID_MAX, PRICE_MAX, Replace, SeedLevel, Side, UNKNOWN_ORDER,
+    WOULD_CROSS,
 };
 use super::report::{
     END_CANCELLED, END_FILLED, END_RESTS, Fill, Noted, Placed, Reduced, ReportKind,
 };
 use super::store::{FLAG_SEEDED, Order, Store};
+use crate::service::feature_gate::FeatureGate;
 use crate::service::{Rejection, Reply};
 
 /// Trading states.
@@ -22,6 +24,7 @@ pub(super) const STOPPED: u8 = 2;
 /// Applies one command of `session`.
 pub(super) fn apply(
     store: &mut Store,
+    gate: &FeatureGate,
     session: u64,
     command: &[u8],
     reply: &mut Reply<'_>,
@@ -34,7 +37,12 @@ pub(super) fn apply(
             let slot = find_own(store, session, delete.order.get())?;
             take(store, slot, store.order(slot).size, reply)
         }
-        Command::Lobster(message) => take_message(store, session, message, reply),
+        Command::Lobster(message) => {
+            if message.kind == KIND_LOBSTER_DROP_STALE {
+                gate.mark_used();
+            }
+            take_message(store, session, message, reply)
+        }
         Command::Seed(levels) => seed(store, levels, reply),
     }
 }
@@ -83,7 +91,7 @@ fn change(
         if size < before.size {
             store.resize(slot, size)?;
         }
-        return placed(reply, before.id, END_RESTS, size, (0, 0));
+        return reply.write(placed(before.id, END_RESTS, size, (0, 0)).as_bytes());
     }
     store.unlink(slot)?;
     enter(store, Order::new(before.id, session, before.side, price, size, before.flags), reply)
@@ -112,7 +120,7 @@ fn enter(store: &mut Store, order: Order, reply: &mut Reply<'_>) -> Result<(), R
         rest.size = left;
         store.link(rest)?;
     }
-    placed(reply, id, end, resting, (size - left, fills))
+    reply.write(placed(id, end, resting, (size - left, fills)).as_bytes())
 }
 
 /// Matches up to `size` against the other side, as far as `price` allows: the size left, and how many orders were met.
@@ -177,11 +185,8 @@ fn take_message(
     let (price, size) = (check_price(price)?, check_size(message.size.get())?);
     if message.event == 1 {
         let id = check_new_id(store, message.order.get())?;
-        if crosses(store, side, price) {
-            return Err(WOULD_CROSS);
-        }
-        store.link(Order::new(id, 0, side, price, size, 0))?;
-        return placed(reply, id, END_RESTS, size, (0, 0));
+        let drops_stale = message.kind == KIND_LOBSTER_DROP_STALE;
+        return submit(store, Order::new(id, 0, side, price, size, 0), drops_stale, reply);
     }
     let slot = match find_own(store, session, message.order.get()) {
         Err(UNKNOWN_ORDER) => {
@@ -205,6 +210,26 @@ fn take_message(
         note_trade(store, price, taken);
     }
     Ok(())
+}
+
+/// Adds an order that rests on the exchange. Whatever it crosses cannot be there any more, and is
+/// dropped if `drops_stale`. An open session's order is never stale.
+fn submit(
+    store: &mut Store,
+    order: Order,
+    drops_stale: bool,
+    reply: &mut Reply<'_>,
+) -> Result<(), Rejection> {
+    let mut dropped = 0u16;
+    while crosses(store, order.side, order.price) {
+        let best = store.best(order.side.opposite()).map(|level| level.first);
+        let stale = best.filter(|&slot| drops_stale && store.order(slot).owner == 0);
+        store.unlink(stale.ok_or(WOULD_CROSS)?)?;
+        dropped = dropped.saturating_add(1);
+    }
+    store.link(order)?;
+    let record = placed(order.id, END_RESTS, order.size, (0, 0));
+    reply.write(Placed { reserved: dropped.to_le_bytes(), ..record }.as_bytes())
 }
 
 fn seed(store: &mut Store, levels: &[SeedLevel], reply: &mut Reply<'_>) -> Result<(), Rejection> {
@@ -286,14 +311,8 @@ fn check_size(size: u32) -> Result<u32, Rejection> {
     if size > 0 { Ok(size) } else { Err(BAD_SIZE) }
 }
 
-fn placed(
-    reply: &mut Reply<'_>,
-    order: u64,
-    end: u8,
-    resting: u32,
-    (filled, fills): (u32, u32),
-) -> Result<(), Rejection> {
-    let record = Placed {
+fn placed(order: u64, end: u8, resting: u32, (filled, fills): (u32, u32)) -> Placed {
+    Placed {
         kind: ReportKind::Placed as u8,
         end,
         reserved: [0; 2],
@@ -301,8 +320,7 @@ fn placed(
         filled: U32::new(filled),
         fills: U32::new(fills),
         order: U64::new(order),
-    };
-    reply.write(record.as_bytes())
+    }
 }
 
 fn noted(store: &Store, added: u32, reply: &mut Reply<'_>) -> Result<(), Rejection> {

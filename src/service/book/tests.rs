@@ -19,7 +19,7 @@ enum Act {
     Cancel { id: u64, size: u32 },
     Replace { id: u64, size: u32, price: u64 },
     Delete { id: u64 },
-    Message { event: u8, id: u64, size: u32, price: i64, buy: bool },
+    Message { event: u8, id: u64, size: u32, price: i64, buy: bool, drops: bool },
     Seed { levels: Vec<(Side, u64, u32)> },
     Garbage(Vec<u8>),
 }
@@ -36,9 +36,9 @@ impl Act {
                 bytes.extend_from_slice(Replace::new(id, size, price).as_bytes());
             }
             Self::Delete { id } => bytes.extend_from_slice(Delete::new(id).as_bytes()),
-            Self::Message { event, id, size, price, buy } => bytes.extend_from_slice(
+            Self::Message { event, id, size, price, buy, drops } => bytes.extend_from_slice(
                 Lobster {
-                    kind: CommandKind::Lobster as u8,
+                    kind: if drops { KIND_LOBSTER_DROP_STALE } else { CommandKind::Lobster as u8 },
                     event,
                     direction: if buy { 1 } else { -1 },
                     reserved: 0,
@@ -207,14 +207,14 @@ impl Naive {
                 Ok(())
             }
             Act::Message { event: 5 | 6, .. } => Ok(()),
-            Act::Message { event, id, size, price, buy } => {
+            Act::Message { event, id, size, price, buy, drops } => {
                 if !(1..=4).contains(&event) {
                     return Err(MALFORMED);
                 }
                 let side = if buy { Side::Buy } else { Side::Sell };
                 self.message(
                     session,
-                    event,
+                    (event, drops),
                     OrderView {
                         order: id,
                         owner: 0,
@@ -246,7 +246,12 @@ impl Naive {
         // Post-only ids are those above 6 in these tests, so that the model need not keep flags.
         if id > 6 { FLAG_POST_ONLY } else { 0 }
     }
-    fn message(&mut self, session: u64, event: u8, told: OrderView) -> Result<(), Rejection> {
+    fn message(
+        &mut self,
+        session: u64,
+        (event, drops): (u8, bool),
+        told: OrderView,
+    ) -> Result<(), Rejection> {
         Self::check(told.price, told.size)?;
         if event == 1 {
             if told.order == 0 {
@@ -255,8 +260,12 @@ impl Naive {
             if self.find(told.order).is_some() {
                 return Err(ORDER_EXISTS);
             }
-            if self.crossing(told.side, told.price) {
-                return Err(WOULD_CROSS);
+            while self.crossing(told.side, told.price) {
+                let stale = self.sorted(told.side.opposite())[0];
+                if !drops || stale.owner != 0 {
+                    return Err(WOULD_CROSS);
+                }
+                self.set(stale.order, 0)?;
             }
             self.on_close.retain(|&one| one != told.order);
             return self.rest(told);
@@ -325,11 +334,13 @@ fn act() -> impl Strategy<Value = Act> {
         4 => (id(1..13), mostly(1..12), price())
             .prop_map(|(id, size, price)| Act::Replace { id, size, price }),
         2 => id(1..13).prop_map(|id| Act::Delete { id }),
-        5 => (0u8..7, id(1..7), mostly(1..6), -1i64..9, any::<bool>()).prop_map(
-            |(event, id, size, price, buy)| Act::Message { event, id, size, price, buy }
+        5 => (0u8..7, id(1..7), mostly(1..6), -1i64..9, any::<[bool; 2]>()).prop_map(
+            |(event, id, size, price, [buy, drops])| {
+                Act::Message { event, id, size, price, buy, drops }
+            }
         ),
         1 => prop_oneof![6 => Just(1i64), 1 => -1i64..3].prop_map(|price| {
-            Act::Message { event: 7, id: 0, size: 0, price, buy: true }
+            Act::Message { event: 7, id: 0, size: 0, price, buy: true, drops: false }
         }),
         2 => prop::collection::vec((side(), price(), mostly(1..6)), 0..3)
             .prop_map(|levels| Act::Seed { levels }),
@@ -556,6 +567,52 @@ fn messages_about_orders_from_before_reduce_the_seeded_level() {
     assert_eq!(book.best(Side::Buy).map(|best| (best.size, best.orders)), Some((6, 1)));
     assert_eq!(send(&mut book, 1, &["34200,3,97,6,10,-1"]), Err(MISMATCH));
     assert_eq!(send(&mut book, 1, &["34200,1,95,6,12,1"]), Err(WOULD_CROSS));
+}
+
+/// Applies a LOBSTER submission in the form that drops stale orders; returns how many it dropped.
+fn submit(book: &mut Book, line: &str) -> Result<u64, Rejection> {
+    let mut command = Vec::new();
+    text::encode_command(1, line.as_bytes(), &mut command).expect(line);
+    Lobster::submission(&mut command).expect(line).kind = KIND_LOBSTER_DROP_STALE;
+    let mut buffer = [0; 64];
+    let mut reply = Reply::new(&mut buffer);
+    book.begin();
+    book.apply(&context(1), &command, &mut reply).inspect_err(|_| book.roll_back())?;
+    book.keep();
+    Ok(report::stale_dropped(reply.written()))
+}
+
+#[test]
+fn a_submission_drops_the_stale_orders_it_crosses() {
+    let mut book = Book::new(BookLimits::default());
+    let stale = ["seed 20,5,12,7", "1,1,1,10,12,1", "1,1,2,10,11,1", "1,1,3,10,10,1"];
+    send(&mut book, 1, &stale).expect("accepted");
+    assert_eq!(submit(&mut book, "2,1,4,30,15,-1"), Ok(0));
+    assert_eq!(submit(&mut book, "2,1,5,1,11,-1"), Ok(3));
+    let best = |book: &Book, side| book.best(side).map(|level| (level.price, level.size));
+    assert_eq!((best(&book, Side::Buy), best(&book, Side::Sell)), (Some((10, 10)), Some((11, 1))));
+    assert_eq!(book.traded(), (0, 0), "dropping is not a trade");
+
+    send(&mut book, 2, &["new buy 1 @ 0.0009 id 6"]).expect("accepted");
+    let before = book.state_hash();
+    assert_eq!(submit(&mut book, "3,1,7,1,9,-1"), Err(WOULD_CROSS), "a session's order");
+    assert_eq!(book.state_hash(), before);
+    book.store.assert_sound();
+}
+
+#[test]
+fn the_new_form_is_offered_once_all_members_support_it_or_it_is_in_the_log() {
+    let offered =
+        |book: &Book| book.query(Query::drops_stale().as_bytes(), &mut Reply::new(&mut [])).is_ok();
+    let mut book = Book::new(BookLimits::default());
+    let gate = book.feature_gate().expect("the book has a gate");
+    send(&mut book, 1, &["1,1,1,10,12,1"]).expect("accepted");
+    assert!(!offered(&book) && !gate.is_used());
+    gate.set_open(true);
+    assert!(offered(&book) && !gate.is_used());
+    gate.set_open(false);
+    assert_eq!(submit(&mut book, "2,1,2,1,12,-1"), Ok(1), "applying never depends on the gate");
+    assert!(offered(&book) && gate.is_used());
 }
 
 #[test]

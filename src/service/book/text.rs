@@ -1,18 +1,17 @@
-//! The book's commands, questions and answers as text.
+//! The text syntax of the book's commands and queries.
 //!
-//! One command per line; blank lines and lines that start with `#` are none. Prices of commands are in currency units.
+//! A line holds one command. Keywords ignore letter case, and `#` starts a comment. Prices of orders are in currency units.
 //!
 //! ```text
-//! new buy 100 @ 585.33 id 7                       a new order; flags may follow:
-//! new sell 50 @ 585.40 id 8 post-only cancel-on-close        (and `immediate`)
-//! cancel 30 id 7                                  takes 30 away
-//! replace id 7 80 @ 585.35                        another size and price
+//! new buy 100 @ 585.33 id 7                    # flags may follow: post-only, immediate, cancel-on-close
+//! cancel 30 id 7                               # reduces the order by 30
+//! replace id 7 80 @ 585.35                     # sets a new size and price
 //! delete id 7
-//! 34200.004241176,1,16113575,18,5853300,1         a LOBSTER message, as it is in the file
-//! seed 5859400,200,5853300,18,…                   a row of a LOBSTER orderbook file
+//! 34200.004241176,1,16113575,18,5853300,1      # a LOBSTER message
+//! seed 5859400,200,5853300,18                  # a row of a LOBSTER orderbook file
 //! ```
 //!
-//! Questions: `best`, `depth 5`, `order 7`.
+//! Queries: `best`, `depth 5`, `order 7`.
 
 use zerocopy::IntoBytes;
 
@@ -23,22 +22,24 @@ use super::command::{
 };
 use crate::service::line::{Expected, Line, LineError, decimal, number};
 use crate::service::lobster::{parse_message, parse_row};
+use crate::text::comment;
 
-/// Reads a line as a command and appends its bytes to `target`; `false` when the line is blank or a comment. `number` is
-/// the line's, for the error.
+/// Parses line `number` as a command and appends its bytes to `target`. Returns `false` if the
+/// line is blank or a comment.
 ///
 /// # Errors
-/// Where the line is wrong, and what would be right. Nothing is appended then.
+/// The column that is invalid, and what is expected there. Nothing is appended.
 pub fn encode_command(number: u64, line: &[u8], target: &mut Vec<u8>) -> Result<bool, LineError> {
+    let line = comment::strip(line).trim_ascii_end();
     let mut words = Line::new(number, line);
     words.skip_blanks();
-    match words.rest().first() {
-        None | Some(b'#') => return Ok(false),
-        Some(b'0'..=b'9') => {
-            target.extend_from_slice(parse_message(number, line)?.as_bytes());
-            return Ok(true);
-        }
-        Some(_) => {}
+    let first = words.clone().word();
+    if first.is_empty() {
+        return Ok(false);
+    }
+    if first[0].is_ascii_digit() || first.contains(&b',') {
+        target.extend_from_slice(parse_message(number, line)?.as_bytes());
+        return Ok(true);
     }
     let verb = words.word_as(Expected::Verb, Verb::read)?;
     match verb {
@@ -70,19 +71,16 @@ pub fn encode_command(number: u64, line: &[u8], target: &mut Vec<u8>) -> Result<
     Ok(true)
 }
 
-/// Reads a line as a question and appends its bytes to `target`.
+/// Parses line `number` as a query and appends its bytes to `target`.
 ///
 /// # Errors
-/// Where the line is wrong, and what would be right.
+/// The column that is invalid, and what is expected there.
 pub fn encode_query(number: u64, line: &[u8], target: &mut Vec<u8>) -> Result<(), LineError> {
-    let mut words = Line::new(number, line);
-    let question = words.word_as(Expected::Question, |word| match word {
-        b"best" | b"depth" | b"order" => Some(word),
-        _ => None,
-    })?;
-    let query = match question {
-        b"best" => Query::depth(1),
-        b"depth" => Query::depth(words.word_as(Expected::Levels, size_of_order)?),
+    let mut words = Line::new(number, comment::strip(line));
+    let names = ["best", "depth", "order"].map(|name| (name, name));
+    let query = match words.word_as(Expected::Question, |word| keyword(word, names))? {
+        "best" => Query::depth(1),
+        "depth" => Query::depth(words.word_as(Expected::Levels, size_of_order)?),
         _ => Query::order(words.word_as(Expected::OrderId, order_id)?),
     };
     words.end(Expected::End)?;
@@ -90,7 +88,8 @@ pub fn encode_query(number: u64, line: &[u8], target: &mut Vec<u8>) -> Result<()
     Ok(())
 }
 
-enum Verb {
+/// The first word of a command.
+pub(super) enum Verb {
     New,
     Cancel,
     Replace,
@@ -99,35 +98,37 @@ enum Verb {
 }
 
 impl Verb {
-    fn read(word: &[u8]) -> Option<Self> {
-        Some(match word {
-            b"new" => Self::New,
-            b"cancel" => Self::Cancel,
-            b"replace" => Self::Replace,
-            b"delete" => Self::Delete,
-            b"seed" => Self::Seed,
-            _ => return None,
-        })
+    pub(super) fn read(word: &[u8]) -> Option<Self> {
+        let verbs = [
+            ("new", Self::New),
+            ("cancel", Self::Cancel),
+            ("replace", Self::Replace),
+            ("delete", Self::Delete),
+            ("seed", Self::Seed),
+        ];
+        keyword(word, verbs)
     }
 }
 
+fn keyword<T, const N: usize>(word: &[u8], keywords: [(&str, T); N]) -> Option<T> {
+    let mut keywords = keywords.into_iter();
+    keywords.find(|(name, _)| word.eq_ignore_ascii_case(name.as_bytes())).map(|(_, value)| value)
+}
+
 fn read_new(words: &mut Line<'_>) -> Result<New, LineError> {
-    let side = words.word_as(Expected::Side, |word| match word {
-        b"buy" => Some(Side::Buy),
-        b"sell" => Some(Side::Sell),
-        _ => None,
-    })?;
+    let sides = [("buy", Side::Buy), ("sell", Side::Sell)];
+    let side = words.word_as(Expected::Side, |word| keyword(word, sides))?;
     let size = words.word_as(Expected::Size, size_of_order)?;
     let price = limit(words)?;
     let order = id_of_order(words)?;
     let mut flags = 0;
     while !words.rest().is_empty() {
-        flags |= words.word_as(Expected::Flag, |word| match word {
-            b"cancel-on-close" => Some(FLAG_CANCEL_ON_CLOSE),
-            b"immediate" => Some(FLAG_IMMEDIATE),
-            b"post-only" => Some(FLAG_POST_ONLY),
-            _ => None,
-        })?;
+        let names = [
+            ("cancel-on-close", FLAG_CANCEL_ON_CLOSE),
+            ("immediate", FLAG_IMMEDIATE),
+            ("post-only", FLAG_POST_ONLY),
+        ];
+        flags |= words.word_as(Expected::Flag, |word| keyword(word, names))?;
     }
     Ok(New::order(side, size, price, order, flags))
 }
@@ -140,7 +141,7 @@ fn limit(words: &mut Line<'_>) -> Result<u64, LineError> {
 }
 
 fn id_of_order(words: &mut Line<'_>) -> Result<u64, LineError> {
-    words.word_as(Expected::Word("id and an order id"), |word| (word == b"id").then_some(()))?;
+    words.word_as(Expected::Word("id and an order id"), |word| keyword(word, [("id", ())]))?;
     words.word_as(Expected::OrderId, order_id)
 }
 
@@ -174,6 +175,10 @@ mod tests {
             encoded("\t new sell 1  @ 0.0001 id 8 post-only cancel-on-close \r\n"),
             new.as_bytes()
         );
+        for line in ["NEW Sell 1@0.000100 ID 8 Post-Only", "new sell 1 @0.0001 id 8 post-only # x"]
+        {
+            assert_eq!(encoded(line), New::order(Side::Sell, 1, 1, 8, FLAG_POST_ONLY).as_bytes());
+        }
         assert_eq!(encoded("cancel 30 id 7"), Cancel::new(7, 30).as_bytes());
         assert_eq!(encoded("replace id 7 80 @ 585.35"), Replace::new(7, 80, 5_853_500).as_bytes());
         assert_eq!(encoded("delete id 7"), Delete::new(7).as_bytes());
@@ -202,6 +207,7 @@ mod tests {
                 "new buy 1 @ 5 id 7 soon",
                 "column 20: expected cancel-on-close, immediate, post-only, or the end of the line",
             ),
+            ("#N/A", "column 1: expected new, cancel, replace, delete, seed, or a LOBSTER message"),
             ("delete id 7 now", "column 13: expected the end of the line"),
             ("34200.1,1", "column 10: expected a comma and the next field"),
         ] {
