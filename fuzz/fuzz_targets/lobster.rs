@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use quorate::service::book::command::Command;
+use quorate::service::book::command::{Command, KIND_LOBSTER_DROP_STALE, Lobster};
 use quorate::service::book::{BookLimits, Side};
 use quorate::service::lobster::{parse_book_row, parse_message};
 use quorate::service::{Book, Context, Reply, Service, ServiceKind};
@@ -36,6 +36,9 @@ fuzz_target!(|data: &[u8]| {
                 // A seed is shown with asks and bids by turns, whatever their order was: as long, if not the same.
                 assert_eq!(read, Ok(true), "{text}");
                 assert!(again == command || (command[0] == 6 && again.len() == command.len()));
+                if let Some(message) = Lobster::submission(&mut command).filter(|_| index % 2 == 1) {
+                    message.kind = KIND_LOBSTER_DROP_STALE;
+                }
                 apply(&mut book, number, &command, &mut buffer);
             }
             Err(error) => {

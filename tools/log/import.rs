@@ -1,11 +1,13 @@
-//! `quorate-log import`: the log that was exported as JSON lines, with the same bytes and checksums.
+//! `quorate-log import`: rebuilds a log from its JSON lines export, with the same bytes and checksums.
 
 use core::fmt::Display;
 use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader, Read, Write};
+use std::io::{self, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::json;
 use zerocopy::IntoBytes;
 
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_USAGE};
@@ -18,6 +20,7 @@ use quorate::limits::{
     FRAME_BYTES_MAX, FRAME_HEADER_BYTES, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, SEGMENT_HEADER_BYTES,
 };
 use quorate::runtime::terminal::{complain, with_stdout};
+use quorate::text::{Lines, escape};
 use quorate::types::{
     Chain, Commit, CutEpoch, Generation, GroupId, Position, Sequence, Term, Timestamp,
 };
@@ -25,201 +28,265 @@ use quorate::types::{
 use crate::export::EXPORT_VERSION;
 use crate::parse;
 
-/// Longest line that can be an entry: its payload in digits, the payload decoded, and the rest.
-const LINE_BYTES_MAX: u64 = 8 * FRAME_BYTES_MAX as u64;
+/// Longest line: an entry's payload in hexadecimal, the decoded payload, and the other fields.
+const LINE_BYTES_MAX: usize = 8 * FRAME_BYTES_MAX;
 
-/// Makes a log of what `export --format jsonl` wrote, in a directory of its own
+/// Rebuild a log from the output of `export --format jsonl`
 ///
-/// Every checksum is computed anew and must be the one that the line names. Nothing is left behind unless all of it is good.
+/// Every checksum is recomputed and must match. After an error, no files are left behind. An export that ends before its commit
+/// position is imported with a warning.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
   quorate-log export group/node-0 | quorate-log import - copy-of-log
   quorate-log export group/node-1 > log.jsonl; quorate-log import log.jsonl rebuilt --json")]
 pub(crate) struct Args {
-    /// JSON lines; `-`: stdin
+    /// Read the export from this file; - is standard input
     file: PathBuf,
-    /// Where the log is to be: nothing, or an empty directory
+    /// Create the log in this directory, which must be empty or absent
     directory: PathBuf,
-    /// One JSON object to a line
+    /// Print the summary as a JSON object
     #[arg(long)]
     json: bool,
 }
 
-/// What went wrong, and whose fault it is.
-struct Wrong {
+/// An error and its exit code.
+struct Failure {
     code: u8,
-    what: String,
+    message: String,
 }
 
-fn wrong(code: u8, what: &dyn Display) -> Wrong {
-    Wrong { code, what: what.to_string() }
-}
-
-impl From<io::Error> for Wrong {
-    fn from(error: io::Error) -> Self {
-        wrong(EXIT_FAILURE, &error)
-    }
+fn failure(code: u8, path: &Path, cause: &dyn Display) -> Failure {
+    Failure { code, message: format!("{}: {cause}", escape::path(path)) }
 }
 
 pub(crate) fn run(args: &Args) -> u8 {
-    let target = &args.directory;
-    let mut new = target.clone().into_os_string();
-    new.push(".new");
-    let new = PathBuf::from(new);
-    match import(args, &new).and_then(|made| {
-        File::open(&new)?.sync_all()?;
-        fs::rename(&new, target)?;
-        Ok(made)
-    }) {
-        Ok((entries, end)) => with_stdout(|out| {
-            let (position, chain) = (end.position.0, format!("{:08x}", end.chain.0));
-            if args.json {
-                let line = json!({ "entries": entries, "end_position": position,
-                    "end_sequence": end.sequence.0, "end_chain": chain });
-                writeln!(out, "{line}")?;
-            } else {
-                writeln!(out, "{entries} entries, up to position {position}, checksum {chain}")?;
-            }
-            Ok(EXIT_DONE)
-        }),
-        Err(wrong) => {
-            // Ours alone: it was made by this run, or the run ended before.
-            if wrong.code != EXIT_USAGE {
-                let _ = fs::remove_dir_all(&new);
-            }
-            complain(&wrong.what);
-            wrong.code
+    let log = match import(args) {
+        Ok(log) => log,
+        Err(failure) => {
+            complain(&failure.message);
+            return failure.code;
         }
+    };
+    let (entries, end, commit) = (log.entries, log.tail, log.commit.0);
+    let (position, chain) = (end.position.0, format!("{:08x}", end.chain.0));
+    let mut summary = json!({ "entries": entries, "end_position": position,
+        "end_sequence": end.sequence.0, "end_chain": chain });
+    if position < commit {
+        summary["missing_bytes"] = (commit - position).into();
+        complain(&format_args!(
+            "warning: the export ends at position {position}, but its first line says commit \
+             {commit}. It is truncated or partial, so the new log lacks committed entries"
+        ));
     }
+    with_stdout(|out| {
+        if args.json {
+            writeln!(out, "{summary}")?;
+        } else {
+            writeln!(out, "{entries} entries, up to position {position}, checksum {chain}")?;
+        }
+        Ok(EXIT_DONE)
+    })
 }
 
-fn import(args: &Args, new: &Path) -> Result<(u64, Predecessor), Wrong> {
-    let taken = |path: &Path| {
+/// Builds the log beside the target directory, and renames it when it is complete.
+fn import(args: &Args) -> Result<LogWriter, Failure> {
+    // Both forms drop a trailing slash, which would put `.new` inside the target.
+    let target = fs::canonicalize(&args.directory);
+    let target = target.unwrap_or_else(|_| args.directory.components().collect());
+    let mut staging = target.clone().into_os_string();
+    staging.push(".new");
+    let staging = PathBuf::from(staging);
+    for (path, shown) in [(&target, &args.directory), (&staging, &staging)] {
         let empty = fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none());
-        path.exists() && !empty
-    };
-    for path in [&*args.directory, new] {
-        if taken(path) {
-            return Err(wrong(EXIT_USAGE, &format_args!("{}: is there already", path.display())));
+        if path.exists() && !empty {
+            return Err(failure(
+                EXIT_USAGE,
+                shown,
+                &"already exists and is not an empty directory",
+            ));
         }
     }
-    let input: Box<dyn Read> = if args.file.as_os_str() == "-" {
-        Box::new(io::stdin())
+    let (name, input): (_, Box<dyn Read>) = if args.file.as_os_str() == "-" {
+        (Path::new("stdin"), Box::new(io::stdin()))
     } else {
-        let said = |error| wrong(EXIT_USAGE, &format_args!("{}: {error}", args.file.display()));
-        Box::new(File::open(&args.file).map_err(said)?)
+        let file = File::open(&args.file).map_err(|error| failure(EXIT_USAGE, &args.file, &error));
+        (&*args.file, Box::new(file?))
     };
-    let mut lines = Lines { input: BufReader::new(input), number: 0 };
-    let Some(first) = lines.next()? else { return Err(lines.bad(&"no line is there")) };
-    let mut making = Making::begin(&first, new).map_err(|what| lines.bad(&what))?;
-    fs::create_dir_all(new)?;
-    while let Some(line) = lines.next()? {
-        making.append(&line).map_err(|what| lines.bad(&what))?;
-        if making.is_full() {
-            making.write()?;
-        }
-    }
-    making.finish()?;
-    Ok((making.entries, making.tail))
+    let export = Export { name, lines: Lines::text(input, LINE_BYTES_MAX), number: 1 };
+    build(export, &staging, &target).inspect_err(|_| drop(fs::remove_dir_all(&staging)))
 }
 
-struct Lines {
-    input: BufReader<Box<dyn Read>>,
+fn build(mut export: Export<'_>, staging: &Path, target: &Path) -> Result<LogWriter, Failure> {
+    let unwritable = |error: io::Error| failure(EXIT_FAILURE, target, &error);
+    let first = export.next()?.ok_or_else(|| export.invalid(&"the input is empty"))?;
+    let mut log = LogWriter::new(&first, staging).map_err(|cause| export.invalid(&cause))?;
+    fs::create_dir_all(staging).map_err(unwritable)?;
+    while let Some(entry) = export.next()? {
+        let frame = log.frame(&entry).map_err(|cause| export.invalid(&cause))?;
+        log.write(&frame).map_err(unwritable)?;
+    }
+    log.finish().and_then(|()| fs::rename(staging, target)).map_err(unwritable)?;
+    Ok(log)
+}
+
+/// The first line of an export.
+#[derive(Deserialize)]
+struct FirstLine {
+    quorate_log: u64,
+    group: String,
+    segment_bytes: u64,
+    generation: String,
+    position: u64,
+    sequence: u64,
+    term: u32,
+    chain: String,
+    commit: Option<u64>,
+}
+
+/// Any further line. Its other keys only decode the payload.
+#[derive(Deserialize)]
+struct EntryLine {
+    position: u64,
+    sequence: u64,
+    term: u32,
+    time_ns: u64,
+    kind: String,
+    length: u32,
+    chain: String,
+    payload: Option<String>,
+}
+
+struct Export<'a> {
+    name: &'a Path,
+    lines: Lines<Box<dyn Read>>,
     number: u64,
 }
 
-impl Lines {
-    fn next(&mut self) -> Result<Option<Value>, Wrong> {
-        let mut line = Vec::new();
-        let read = (&mut self.input).take(LINE_BYTES_MAX).read_until(b'\n', &mut line)?;
-        self.number += 1;
-        if read == 0 {
-            return Ok(None);
+impl Export<'_> {
+    /// Parses the next line that is neither blank nor a Markdown fence.
+    fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, Failure> {
+        loop {
+            let next = self.lines.next_line();
+            let next = next.map_err(|error| failure(EXIT_FAILURE, self.name, &error))?;
+            let Some((number, line)) = next else { return Ok(None) };
+            let line = String::from_utf8_lossy(line);
+            let line = line.trim();
+            if !line.is_empty() && !line.starts_with("```") {
+                self.number = number;
+                let parsed = parse_line(line);
+                return parsed.map(Some).map_err(|cause| self.invalid(&cause));
+            }
         }
-        serde_json::from_slice(&line).map(Some).map_err(|error| self.bad(&error))
     }
 
-    fn bad(&self, what: &dyn Display) -> Wrong {
-        wrong(EXIT_FAILURE, &format_args!("line {}: {what}", self.number))
+    fn invalid(&self, cause: &dyn Display) -> Failure {
+        failure(EXIT_FAILURE, self.name, &format_args!("line {}: {cause}", self.number))
     }
 }
 
-/// A log in the making, a segment at a time.
-struct Making {
+fn parse_line<T: DeserializeOwned>(line: &str) -> Result<T, String> {
+    const EXPECTED: &str = "expected one JSON object per line, as `export --format jsonl` writes";
+    if !line.starts_with("{\"") && !line.starts_with("{ ") {
+        return Err(format!("{EXPECTED}; found {}", escape::quoted(line)));
+    }
+    serde_json::from_str(line).map_err(|error| {
+        let text = error.to_string();
+        let cause = text.rsplit_once(" at line ").map_or(&*text, |(cause, _)| cause);
+        let (cause, column) = (escape::excerpt(cause), error.column());
+        if error.is_eof() {
+            "the JSON object is incomplete; the export is probably truncated".to_owned()
+        } else if cause.starts_with("missing field") {
+            format!("{cause}; {EXPECTED}")
+        } else {
+            format!("column {column}: {cause}")
+        }
+    })
+}
+
+fn hex<T: TryFrom<u64>>(key: &str, digits: &str) -> Result<T, String> {
+    let value = u64::from_str_radix(digits, 16).ok().and_then(|value| value.try_into().ok());
+    value.ok_or_else(|| {
+        let (count, found) = (2 * size_of::<T>(), escape::quoted(digits));
+        format!("{key}: expected up to {count} hexadecimal digits; found {found}")
+    })
+}
+
+/// Writes a log, one segment file after the other.
+struct LogWriter {
     directory: PathBuf,
+    /// The header of the segment that is being written.
     header: SegmentHeader,
+    segment: Option<BufWriter<File>>,
+    /// The last complete segment.
+    written: Option<File>,
     commit: Position,
-    /// The payload of the segment until now.
-    bytes: Vec<u8>,
     tail: Predecessor,
     generation: Generation,
     entries: u64,
-    /// The last file that is whole.
-    written: Option<PathBuf>,
 }
 
-fn number(line: &Value, key: &str) -> Result<u64, String> {
-    line[key].as_u64().ok_or_else(|| format!("{key}: a number was expected"))
-}
-
-fn hex(line: &Value, key: &str) -> Result<u64, String> {
-    let digits = line[key].as_str().and_then(|text| u64::from_str_radix(text, 16).ok());
-    digits.ok_or_else(|| format!("{key}: hexadecimal digits were expected"))
-}
-
-fn small(line: &Value, key: &str) -> Result<u32, String> {
-    u32::try_from(number(line, key)?).map_err(|_| format!("{key}: too large"))
-}
-
-impl Making {
-    fn begin(line: &Value, directory: &Path) -> Result<Self, String> {
-        if line["quorate_log"] != json!(EXPORT_VERSION) {
-            return Err(format!("quorate_log: {EXPORT_VERSION} was expected, in the first line"));
+impl LogWriter {
+    fn new(line: &FirstLine, directory: &Path) -> Result<Self, String> {
+        let FirstLine { quorate_log, segment_bytes, .. } = *line;
+        if quorate_log != EXPORT_VERSION {
+            return Err(format!("quorate_log: expected {EXPORT_VERSION}; found {quorate_log}"));
         }
-        let segment_bytes = number(line, "segment_bytes")?;
         let sizes = SEGMENT_BYTES_MIN..=SEGMENT_BYTES_MAX;
         if !segment_bytes.is_power_of_two() || !sizes.contains(&segment_bytes) {
-            return Err("segment_bytes: no size of segments".to_owned());
+            return Err(format!(
+                "segment_bytes: expected a power of two from {SEGMENT_BYTES_MIN} to \
+                 {SEGMENT_BYTES_MAX}; found {segment_bytes}"
+            ));
         }
-        let chain = u32::try_from(hex(line, "chain")?).map_err(|_| "chain: too large")?;
         let before = Predecessor {
-            position: Position(number(line, "position")?),
-            sequence: Sequence(number(line, "sequence")?),
-            term: Term(small(line, "term")?),
-            chain: Chain(chain),
+            position: Position(line.position),
+            sequence: Sequence(line.sequence),
+            term: Term(line.term),
+            chain: Chain(hex("chain", &line.chain)?),
         };
         let last = u64::MAX - SEGMENT_BYTES_MAX;
         if !before.position.0.is_multiple_of(segment_bytes) || before.position.0 > last {
-            return Err("position: a log begins at the start of a segment".to_owned());
+            return Err(format!(
+                "position: expected the start of a segment; found {}. Export from the first entry",
+                line.position
+            ));
         }
-        let generation = Generation::from_u64(hex(line, "generation")?);
-        let group = GroupId(hex(line, "group")?);
-        let content = Content::Segment;
-        let cut_epoch = CutEpoch(0);
-        let header = SegmentHeader { content, group, generation, segment_bytes, before, cut_epoch };
-        let commit = Position(line["commit"].as_u64().unwrap_or(0));
-        let (directory, bytes) = (directory.to_owned(), Vec::new());
-        let (entries, written) = (0, None);
-        let tail = before;
-        Ok(Self { directory, header, commit, bytes, tail, generation, entries, written })
+        let generation = Generation::from_u64(hex("generation", &line.generation)?);
+        let group = GroupId(hex("group", &line.group)?);
+        let (content, cut_epoch) = (Content::Segment, CutEpoch(0));
+        Ok(Self {
+            directory: directory.to_owned(),
+            header: SegmentHeader { content, group, generation, segment_bytes, before, cut_epoch },
+            segment: None,
+            written: None,
+            commit: Position(line.commit.unwrap_or(0)),
+            tail: before,
+            generation,
+            entries: 0,
+        })
     }
 
-    fn append(&mut self, line: &Value) -> Result<(), String> {
-        if number(line, "position")? != self.tail.position.0 {
-            return Err(format!("position: {} follows", self.tail.position));
+    /// Checks the next entry and returns its frame, which must then be written.
+    fn frame(&mut self, line: &EntryLine) -> Result<Vec<u8>, String> {
+        let EntryLine { position, length, .. } = *line;
+        if position != self.tail.position.0 {
+            return Err(format!(
+                "position: expected {}; found {position}. A line is missing or out of order",
+                self.tail.position
+            ));
         }
-        let kind = line["kind"].as_str().and_then(|name| parse::kind(name).ok());
-        let kind = kind.ok_or_else(|| "kind: none of an entry".to_owned())?;
-        let payload = bytes(line["payload"].as_str().unwrap_or_default())?;
-        let (length, term) = (small(line, "length")?, Term(small(line, "term")?));
-        let (sequence, time) = (number(line, "sequence")?, number(line, "time_ns")?);
-        let mut header = FrameHeader::new(length, kind, term, Sequence(sequence), Timestamp(time));
-        let chain = u32::try_from(hex(line, "chain")?).map_err(|_| "chain: too large")?;
-        header.crc.set(chain);
-        let whole = if kind == Kind::Padding { FRAME_HEADER_BYTES } else { length as usize };
-        if whole != FRAME_HEADER_BYTES + payload.len() {
-            return Err("length: not that of the payload and a header".to_owned());
+        let kind = parse::kind(&line.kind).map_err(|expected| {
+            format!("kind: {expected}; found {}", escape::quoted(&line.kind))
+        })?;
+        let payload = bytes(line.payload.as_deref().unwrap_or_default())?;
+        let (sequence, time) = (Sequence(line.sequence), Timestamp(line.time_ns));
+        let mut header = FrameHeader::new(length, kind, Term(line.term), sequence, time);
+        header.crc.set(hex("chain", &line.chain)?);
+        let stated = if kind == Kind::Padding { FRAME_HEADER_BYTES } else { length as usize };
+        let actual = FRAME_HEADER_BYTES + payload.len();
+        if stated != actual {
+            return Err(format!("length: expected {actual} for this payload; found {length}"));
         }
         let mut frame = header.as_bytes().to_vec();
         frame.extend_from_slice(&payload);
@@ -232,36 +299,48 @@ impl Making {
             self.generation = Generation::from_u64(start.generation.get());
         }
         self.entries += u64::from(kind != Kind::Padding);
-        self.bytes.extend_from_slice(&frame);
         self.tail = self.tail.after(&header);
+        Ok(frame)
+    }
+
+    fn write(&mut self, frame: &[u8]) -> io::Result<()> {
+        let mut segment = self.take_segment()?;
+        segment.write_all(frame)?;
+        if self.tail.position.since(self.header.before.position) == self.header.segment_bytes {
+            return self.complete(segment);
+        }
+        self.segment = Some(segment);
         Ok(())
     }
 
-    fn is_full(&self) -> bool {
-        self.tail.position.since(self.header.before.position) == self.header.segment_bytes
+    /// The open segment file, or a new one.
+    fn take_segment(&mut self) -> io::Result<BufWriter<File>> {
+        if let Some(segment) = self.segment.take() {
+            return Ok(segment);
+        }
+        let path = self.directory.join(segment_name(self.header.before.position));
+        let mut segment = BufWriter::new(File::create_new(path)?);
+        segment.write_all(&self.header.encode())?;
+        Ok(segment)
     }
 
-    /// Writes the segment, and begins the next one.
-    fn write(&mut self) -> io::Result<()> {
-        let path = self.directory.join(segment_name(self.header.before.position));
-        let mut file = File::create_new(&path)?;
-        file.write_all(&self.header.encode())?;
-        file.write_all(&self.bytes)?;
+    fn complete(&mut self, segment: BufWriter<File>) -> io::Result<()> {
+        let file = segment.into_inner()?;
         file.set_len(SEGMENT_HEADER_BYTES as u64 + self.header.segment_bytes)?;
         file.sync_all()?;
-        self.bytes.clear();
         self.header.before = self.tail;
         self.header.generation = self.generation;
-        self.written = Some(path);
+        self.written = Some(file);
         Ok(())
     }
 
-    /// Writes what is left, and the seal, which says how far it is all there and committed.
+    /// Completes the last segment, and writes the seal: the durable and the committed position.
     fn finish(&mut self) -> io::Result<()> {
-        if !self.bytes.is_empty() || self.written.is_none() {
-            self.write()?;
+        if self.segment.is_some() || self.written.is_none() {
+            let segment = self.take_segment()?;
+            self.complete(segment)?;
         }
-        let Some(path) = &self.written else { return Ok(()) };
+        let Some(file) = &self.written else { return Ok(()) };
         let seal = Seal {
             number: 1,
             epoch: CutEpoch(0),
@@ -269,14 +348,14 @@ impl Making {
             claimed: self.tail,
             known_commit: Commit(self.commit.min(self.tail.position)),
         };
-        let file = File::options().write(true).open(path)?;
         let sector = seal.encode(self.header.group);
-        std::os::unix::fs::FileExt::write_all_at(&file, &sector, seal.offset() as u64)?;
-        file.sync_all()
+        std::os::unix::fs::FileExt::write_all_at(file, &sector, seal.offset() as u64)?;
+        file.sync_all()?;
+        File::open(&self.directory)?.sync_all()
     }
 }
 
-/// Bytes of hexadecimal digits.
+/// Decodes a payload.
 fn bytes(digits: &str) -> Result<Vec<u8>, String> {
     let value = |digit: u8| char::from(digit).to_digit(16).map(|value| value as u8);
     let (pairs, odd) = digits.as_bytes().as_chunks::<2>();
@@ -284,5 +363,5 @@ fn bytes(digits: &str) -> Result<Vec<u8>, String> {
     let bytes: Option<Vec<u8>> = pairs.iter().map(both).collect();
     bytes
         .filter(|_| odd.is_empty())
-        .ok_or_else(|| "payload: pairs of hexadecimal digits".to_owned())
+        .ok_or_else(|| "payload: expected pairs of hexadecimal digits".to_owned())
 }

@@ -1,16 +1,17 @@
-//! What people write on the command line: ranges, kinds, times, patterns.
+//! Parsers for command-line values: ranges, entry kinds, times and patterns.
 
 use core::ops::Range;
 use core::str::FromStr;
 use std::time::SystemTime;
 
-use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp as Time, civil, tz::TimeZone};
+use jiff::{SignedDuration, Timestamp as Time, civil, tz::TimeZone};
 use regex::bytes::{Regex, RegexBuilder};
 
 use quorate::frame::Kind;
+use quorate::runtime::config::units;
 use quorate::types::Timestamp;
 
-/// Memory of a compiled pattern: one that needs more is refused.
+/// Memory limit of a compiled pattern.
 const PATTERN_BYTES_MAX: usize = 8 << 20;
 
 /// A number, decimal or hexadecimal.
@@ -21,10 +22,9 @@ pub(crate) fn number(text: &str) -> Option<u64> {
     }
 }
 
-/// Numbers from A up to B.
+/// A half-open range, or a single number.
 pub(crate) fn range(text: &str) -> Result<Range<u64>, String> {
-    let wrong =
-        || "a number, or a range of numbers: A..B, A.., ..B (0x for hexadecimal)".to_owned();
+    let wrong = || "expected a number or a range: A..B, A.. or ..B (0x for hexadecimal)".to_owned();
     let part = |part: &str, absent: u64| match part {
         "" => Ok(absent),
         _ => number(part).ok_or_else(wrong),
@@ -35,16 +35,20 @@ pub(crate) fn range(text: &str) -> Result<Range<u64>, String> {
         let only = number(text).ok_or_else(wrong)?;
         only..only.checked_add(1).ok_or_else(wrong)?
     };
-    if range.is_empty() { Err("an empty range".to_owned()) } else { Ok(range) }
+    if range.is_empty() {
+        Err("the range is empty; its end is exclusive".to_owned())
+    } else {
+        Ok(range)
+    }
 }
 
 /// A kind by its name.
 pub(crate) fn kind(text: &str) -> Result<Kind, String> {
     let found = Kind::ALL.into_iter().find(|kind| kind.name() == text);
-    found.ok_or_else(|| format!("one of: {}", Kind::ALL.map(Kind::name).join(", ")))
+    found.ok_or_else(|| format!("expected one of: {}", Kind::ALL.map(Kind::name).join(", ")))
 }
 
-/// A time as people write it.
+/// An absolute or relative time. Without an offset it is UTC.
 pub(crate) fn time(text: &str) -> Result<Timestamp, String> {
     let now = || Time::try_from(SystemTime::now()).map_err(|error| error.to_string());
     let found = if let Ok(nanoseconds) = text.parse::<u64>() {
@@ -61,41 +65,27 @@ pub(crate) fn time(text: &str) -> Result<Timestamp, String> {
         let day = if text == "today" { Ok(today) } else { today.yesterday() };
         let day = day.map_err(|error| error.to_string())?;
         day.to_zoned(TimeZone::UTC).map_err(|error| error.to_string())?.timestamp()
-    } else if let Some(ago) = ago(text) {
+    } else if let Ok(ago) = units::age(text) {
         now()?.checked_sub(ago).map_err(|error| error.to_string())?
     } else {
         return Err(
-            "a time such as 2026-11-22T09:30:00Z, 09:30, yesterday, 5m or \"2 hours ago\", or nanoseconds"
+            "expected a time such as 2026-11-22T09:30:00Z, 09:30, yesterday, 5m or \"2 hours ago\", or nanoseconds"
                 .to_owned(),
         );
     };
     let nanoseconds = u64::try_from(found.as_nanosecond());
-    nanoseconds.map(Timestamp).map_err(|_| "a time from 1970 to 2554".to_owned())
+    nanoseconds.map(Timestamp).map_err(|_| "expected a time from 1970 to 2554".to_owned())
 }
 
-/// `5m`, `2 hours ago`, `1 day`: how long ago, whichever way it is said. A day has 24 hours.
-fn ago(text: &str) -> Option<SignedDuration> {
-    let span = Span::from_str(text).ok()?;
-    span.to_duration(SpanRelativeTo::days_are_24_hours()).ok().map(SignedDuration::abs)
-}
-
-/// A length of time.
+/// A length of time. A day has 24 hours.
 pub(crate) fn duration(text: &str) -> Result<SignedDuration, String> {
-    ago(text).ok_or_else(|| "a length of time such as 100ms, 5s, 2h".to_owned())
+    let duration = units::age(text).map_err(|error| error.to_string())?;
+    duration.try_into().map_err(|error: jiff::Error| error.to_string())
 }
 
-/// A number of bytes.
-pub(crate) fn size(text: &str) -> Result<u64, String> {
-    let units = [("KiB", 10), ("MiB", 20), ("GiB", 30), ("TiB", 40), ("", 0)];
-    let found = units.iter().find_map(|(unit, shift)| {
-        let number = text.strip_suffix(unit)?.trim_end();
-        Some((number.parse::<u64>().ok()?, *shift))
-    });
-    let bytes = found.and_then(|(number, shift)| number.checked_mul(1 << shift));
-    bytes.ok_or_else(|| "bytes, such as 4096, 64MiB, 10GiB".to_owned())
-}
+pub(crate) use units::size;
 
-/// A pattern that is looked for in bytes.
+/// A regular expression over bytes.
 pub(crate) fn pattern(text: &str) -> Result<Regex, String> {
     // The parser's own message is several lines with a picture; its last line says what is wrong.
     let told = |error: regex::Error| error.to_string().lines().last().unwrap_or("").to_owned();
@@ -114,16 +104,6 @@ mod tests {
         assert_eq!(range("5"), Ok(5..6));
         for bad in ["", "x", "7..3", "3-7", "1...2", "-1"] {
             assert!(range(bad).is_err(), "{bad}");
-        }
-    }
-
-    #[test]
-    fn sizes_have_units_of_1024() {
-        assert_eq!(size("4096"), Ok(4096));
-        assert_eq!(size("64KiB"), Ok(65_536));
-        assert_eq!(size("10 GiB"), Ok(10 << 30));
-        for bad in ["", "KiB", "1KB", "-1", "99999999999TiB"] {
-            assert!(size(bad).is_err(), "{bad}");
         }
     }
 

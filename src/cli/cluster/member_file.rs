@@ -1,12 +1,16 @@
 //! Reads a member list (`host,port` per line) for `init` and `readdress`.
 
-use std::fs;
+use std::fs::File;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use quorate::runtime::Endpoint;
-use quorate::runtime::config::{ConfigErrors, MemberLineError, line_error, read_members};
+use quorate::runtime::config::{ConfigErrors, MemberLine, read_members_with_notes};
+use quorate::runtime::terminal::complain;
+use quorate::text::{escape, read_to_string_lossy};
+
+/// Largest member list, in bytes.
+const FILE_BYTES_MAX: usize = 1 << 20;
 
 /// One line of the list.
 pub(crate) struct ListedNode {
@@ -31,21 +35,13 @@ pub(crate) enum MemberFileError {
 
 /// Reads the list. DNS names stay names.
 pub(crate) fn read(path: &Path) -> Result<Vec<ListedNode>, MemberFileError> {
-    let text = fs::read_to_string(path).map_err(MemberFileError::Unreadable)?;
-    let lines = read_members(path, &text).map_err(MemberFileError::Invalid)?;
-    let mut nodes = Vec::new();
-    for line in lines {
-        let (host, port) = (&line.host, line.port);
-        let data = match host.parse::<IpAddr>() {
-            Ok(ip) => Ok(SocketAddr::new(ip, port).into()),
-            Err(_) if host.contains(':') => format!("[{host}]:{port}").parse(),
-            Err(_) => format!("{host}:{port}").parse(),
-        };
-        let data = data.map_err(|_| {
-            let content = format!("{host},{port}");
-            MemberFileError::Invalid(line_error(path, line.line, &content, MemberLineError::Host))
-        })?;
-        nodes.push(ListedNode { data, observer: line.observer });
-    }
-    Ok(nodes)
+    let text = File::open(path).and_then(|file| read_to_string_lossy(file, FILE_BYTES_MAX));
+    let text = text.map_err(MemberFileError::Unreadable)?;
+    let note = |line, note| complain(&format_args!("{}:{line}: {note}", escape::path(path)));
+    let lines = read_members_with_notes(path, &text, note).map_err(MemberFileError::Invalid)?;
+    let listed = |line: MemberLine| ListedNode {
+        data: Endpoint::from_host_port(&line.host, line.port).expect("checked by the parser"),
+        observer: line.observer,
+    };
+    Ok(lines.into_iter().map(listed).collect())
 }

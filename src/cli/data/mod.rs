@@ -2,6 +2,8 @@
 
 pub(crate) mod backup;
 pub(crate) mod events;
+pub(crate) mod input;
+mod output;
 pub(crate) mod query;
 pub(crate) mod restore;
 pub(crate) mod send;

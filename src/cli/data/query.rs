@@ -1,45 +1,51 @@
-//! `quorate query`: one question per line in, one answer per line out, of one node, whoever leads.
+//! `quorate query`: asks one node a query per input line, and prints one answer per line.
 
-use std::fs::File;
-use std::io::{self, BufRead, BufReader, Write};
-use std::path::PathBuf;
+use std::io::{self, Write};
+use std::time::Duration;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use quorate::client::{Demand, Lag, ReadOutcome};
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
+use quorate::limits::LOCAL_QUESTION_BYTES_MAX;
+use quorate::runtime::config::units;
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::runtime::{ConnectOptions, HostReader, Read, ReadError};
 use quorate::service::{Rejection, ServiceKind};
+use quorate::text::escape;
 use quorate::types::{Nanos, NodeId, Sequence};
 
+use super::input::{Format, Input, InputFlags, Next};
+use super::send::reply_json;
+use crate::cli::failure::{Exit, Failure, Outcome};
 use crate::cli::flags::ConfigFlags;
 
-/// Asks one node of a running group, one question per line, and prints one answer per line
+/// Query one node's local state and print the answers
 ///
-/// The node answers from its own state, whoever leads, and says how old that may be. Exit code 1 if it refused one: it
-/// cannot tell that its state is fresh enough, or does not hold the entry that was asked for. Questions to the leader, whose
-/// answers hold everything: `quorate send --query`.
+/// Each input line is one query. Any node can answer, so an answer may be stale unless you set --within-ms or --at-least. To
+/// query the leader, use `quorate send --query`.
+///
+/// Exit code 1 if the node refused a query, 2 if the input is invalid, 3 if the node did not answer.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
     config: ConfigFlags,
-    /// File of questions, one per line, as the group's service reads them; - is stdin
-    #[arg(long, value_name = "FILE", default_value = "-")]
-    input: PathBuf,
-    /// Which node [default: the one of the configuration]
+    #[command(flatten)]
+    input: InputFlags,
+    /// Ask this node [default: the node of the configuration file]
     #[arg(long, value_name = "ID")]
     node: Option<u16>,
-    /// An answer must hold all that anybody was told up to so long before it was asked for; 0: all of it [default: any]
-    #[arg(long, value_name = "MILLISECONDS")]
+    /// Limit the staleness of an answer; 0 gives a linearizable read [default: no limit]
+    #[arg(long, value_name = "MILLISECONDS", value_parser = units::milliseconds)]
     within_ms: Option<u64>,
-    /// An answer must hold this entry of the log
+    /// Require that the node has applied this log entry
     #[arg(long, value_name = "SEQUENCE", default_value_t = 0)]
     at_least: u64,
-    /// How long the node may wait until it can say so
+    /// Let the node wait this long to meet --within-ms and --at-least
     #[arg(long, value_name = "MILLISECONDS", default_value_t = 1000)]
+    #[arg(value_parser = units::milliseconds)]
     wait_ms: u64,
-    /// One JSON object per answer, with its lag
+    /// Print one JSON object per answer, with the node's lag
     #[arg(long)]
     json: bool,
 }
@@ -53,48 +59,40 @@ impl Args {
             wait_ns: ns(self.wait_ms),
         }
     }
-
-    fn questions(&self) -> io::Result<Box<dyn BufRead>> {
-        if self.input.as_os_str() == "-" {
-            return Ok(Box::new(BufReader::new(io::stdin())));
-        }
-        Ok(Box::new(BufReader::new(File::open(&self.input)?)))
-    }
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
-    let settings = match args.config.settings() {
-        Ok(settings) => settings,
-        Err(code) => return code,
+pub(crate) fn run(args: &Args) -> Outcome {
+    let settings = args.config.settings()?;
+    let kind = settings.group.service;
+    let format = Format {
+        service: kind,
+        queries: true,
+        payload_bytes_max: LOCAL_QUESTION_BYTES_MAX,
+        too_long_code: EXIT_USAGE,
     };
-    let questions = match args.questions() {
-        Ok(questions) => questions,
-        Err(error) => {
-            complain(&format!("{}: {error}", args.input.display()));
-            return EXIT_USAGE;
-        }
-    };
+    if args.input.dry_run {
+        return Input::dry_run(&args.input.input, format, args.json);
+    }
+    let mut requests = Input::open(&args.input.input, format)?.start()?;
     let mut options = ConnectOptions::of(&settings, "quorate query");
     options.faults = None;
-    let mut reader = match HostReader::new(&options) {
-        Ok(reader) => reader,
-        Err(error) => {
-            complain(&error);
-            return EXIT_FAILURE;
-        }
-    };
+    let mut reader = HostReader::new(&options).map_err(Failure::failed)?;
     reader.configure(&settings);
     let node = args.node.map_or(settings.node.id, NodeId);
-    let kind = settings.group.service;
-    with_stdout(|out| {
+    Ok(with_stdout(|out| {
         let mut code = EXIT_DONE;
-        for (number, line) in (1..).zip(questions.split(b'\n')) {
-            let mut question = Vec::new();
-            if let Err(error) = kind.encode_query(number, &line?, &mut question) {
-                complain(&error);
-                return Ok(EXIT_USAGE);
-            }
-            match reader.ask(node, &question, args.demand()) {
+        loop {
+            out.flush()?;
+            // A reader has no session that could expire meanwhile.
+            let request = match requests.next(Duration::MAX) {
+                Ok(Next::Request(request)) => request,
+                Ok(Next::Pending) => continue,
+                Ok(Next::End) if requests.mistyped => return Ok(code.max(EXIT_USAGE)),
+                Ok(Next::End) => return Ok(code),
+                Err(failure) => return Ok(Err(failure).exit_code()),
+            };
+            let (name, number) = (&requests.name, request.line);
+            match reader.ask(node, &request.bytes, args.demand()) {
                 Ok(read) => print(out, kind, number, &read, args.json)?,
                 Err(ReadError::Unanswered(outcome, lag)) => {
                     code = code.max(code_of(outcome));
@@ -102,20 +100,19 @@ pub(crate) fn run(args: &Args) -> u8 {
                     if let Some(cause) =
                         reader.diagnosis().filter(|_| outcome == ReadOutcome::Silent)
                     {
-                        complain(&format!("line {number}: {cause}"));
+                        complain(&format!("{name}: line {number}: {cause}"));
                     }
                 }
                 Err(error) => {
-                    complain(&format!("line {number}: {error}"));
+                    complain(&format!("{name}: line {number}: {error}"));
                     return Ok(EXIT_USAGE);
                 }
             }
         }
-        Ok(code)
-    })
+    }))
 }
 
-/// A node that says nothing, or has stopped, has failed; else its answer is no.
+/// A node that is silent or stopping has failed. Any other refusal is a valid answer.
 fn code_of(outcome: ReadOutcome) -> u8 {
     match outcome {
         ReadOutcome::Silent | ReadOutcome::Stopping => EXIT_FAILURE,
@@ -134,11 +131,9 @@ fn print(
     if !as_json {
         return writeln!(out, "{}", described.text);
     }
-    let text = || json!(described.text);
-    let reply = serde_json::from_str(&described.to_json()).unwrap_or_else(|_| text());
-    let lag = lag_json(Some(read.lag));
+    let (reply, lag) = (reply_json(&described), lag_json(Some(read.lag)));
     let object = json!({ "request": number, "outcome": "answered", "reply": reply, "lag": lag });
-    writeln!(out, "{object}")
+    writeln!(out, "{}", escape::json(&object.to_string()))
 }
 
 fn refused(
@@ -164,7 +159,7 @@ fn refused(
     writeln!(out, "{object}")
 }
 
-fn lag_json(lag: Option<Lag>) -> serde_json::Value {
+fn lag_json(lag: Option<Lag>) -> Value {
     let Some(lag) = lag else { return json!(null) };
     json!({
         "node": lag.node.map(|node| node.0),

@@ -1,309 +1,338 @@
-//! `quorate send`: one command per line in, one reply per line out.
+//! `quorate send`: sends one command per input line, and prints one reply per line.
 
 use std::collections::VecDeque;
-use std::fs::File;
-use std::io::{self, BufRead, BufReader, Write};
 use std::path::PathBuf;
+use std::time::Duration;
 
-use serde_json::json;
+use serde_json::{Value, json};
+use zerocopy::IntoBytes;
 
 use quorate::client::{Answer, ClientState, Outcome, Refusal, Request};
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
-use quorate::runtime::config::Settings;
-use quorate::runtime::terminal::{complain, with_stdout};
+use quorate::runtime::config::{Settings, units};
+use quorate::runtime::terminal::complain;
 use quorate::runtime::{ConnectOptions, HostClient};
+use quorate::service::book::command::{KIND_LOBSTER_DROP_STALE, Lobster, WOULD_CROSS};
+use quorate::service::book::{Query, report};
+use quorate::service::describe::Description;
 use quorate::service::{Rejection, ServiceKind};
+use quorate::text::escape;
 use quorate::types::Nanos;
 
-use super::session_file::Kept;
+use super::input::{Format, Input, InputFlags, Next, Requests};
+use super::output::Output;
+use super::session_file::SavedSession;
+use crate::cli::failure::{Exit, Failure};
 use crate::cli::flags::ConfigFlags;
 
-/// Sends commands to a running group, one per line, and prints one reply per line
+/// How often an idle client is polled while it waits for input.
+const IDLE_POLL: Duration = Duration::from_millis(10);
+
+/// Send commands to a running group and print the replies
 ///
-/// Lines are what the group's service reads: for `book`, `new buy 100 @ 585.33 id 7` and the like, or LOBSTER messages; for
-/// `echo` and `sequencer`, anything. Exit code 1 if a command was rejected.
+/// Each input line is one command, and each output line is one reply. The `book` service takes orders such as
+/// `new buy 100 @ 585.33 id 7`, and LOBSTER messages. `echo` and `sequencer` take any bytes.
+///
+/// Exit code 1 if a command was rejected, 2 if the input is invalid, 3 if a command could not be sent or got no reply.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
     config: ConfigFlags,
-    /// File of lines; - is stdin
-    #[arg(long, value_name = "FILE", default_value = "-")]
-    input: PathBuf,
-    /// Lines are questions, answered by the leader without changing anything
+    #[command(flatten)]
+    input: InputFlags,
+    /// Send the lines as linearizable queries to the leader
     #[arg(long)]
     query: bool,
-    /// How long to look for a leader, and to wait for the last replies
-    #[arg(long, value_name = "SECONDS", default_value = "10")]
+    /// Wait this long for a leader, and for the last replies
+    #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = units::seconds)]
     timeout: u64,
-    /// Keeps a session with unanswered commands in this file, and takes it up from there: they are sent again first, and each
-    /// is answered as it was decided, once. The file is secret, and is removed when everything is answered
+    /// Save unanswered commands in this file, and resend those saved by an earlier run
+    ///
+    /// A resent command is applied at most once. The file holds the session's secret, and is removed when every command has a
+    /// reply.
     #[arg(long, value_name = "FILE", conflicts_with = "query")]
     session: Option<PathBuf>,
-    /// One JSON object per reply
+    /// Print one JSON object per reply
     #[arg(long)]
     json: bool,
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
-    let settings = match args.config.settings() {
-        Ok(settings) => settings,
-        Err(code) => return code,
+pub(crate) fn run(args: &Args) -> Result<u8, Failure> {
+    let settings = args.config.settings()?;
+    let format = Format {
+        service: settings.group.service,
+        queries: args.query,
+        payload_bytes_max: settings.group.command_bytes_max,
+        too_long_code: EXIT_FAILURE,
     };
-    let input: Box<dyn BufRead> = if args.input.as_os_str() == "-" {
-        Box::new(BufReader::new(io::stdin()))
-    } else {
-        match File::open(&args.input) {
-            Ok(file) => Box::new(BufReader::new(file)),
-            Err(error) => {
-                complain(&format!("{}: {error}", args.input.display()));
-                return EXIT_USAGE;
-            }
-        }
-    };
+    if args.input.dry_run {
+        return Input::dry_run(&args.input.input, format, args.json);
+    }
+    let input = Input::open(&args.input.input, format)?;
     let mut options = ConnectOptions::of(&settings, "quorate send");
     options.faults = None;
-    let mut kept = Kept::default();
+    let mut saved = SavedSession::default();
     if let Some(file) = &args.session {
-        // As long as the group allows: somebody is to come back.
-        options.session_timeout_ns = u64::MAX;
-        kept = match Kept::read(file) {
-            Ok(kept) => kept,
-            Err(error) => {
-                complain(&format!("{}: {error}", file.display()));
-                return EXIT_USAGE;
-            }
-        };
-        options.resume = kept.ticket;
+        let unreadable = |error| Failure::usage(format_args!("{}: {error}", escape::path(file)));
+        saved = SavedSession::read(file).map_err(unreadable)?;
+        // The longest timeout that the group allows, so that a later run can resume.
+        (options.session_timeout_ns, options.resume) = (u64::MAX, saved.ticket);
     }
     let timeout_ns = args.timeout.saturating_mul(Nanos::SECOND);
-    let mut client = match connect(options, &settings, timeout_ns) {
-        Ok(client) => client,
-        Err(error) => {
-            complain(&error);
-            return EXIT_FAILURE;
-        }
+    let client = connect(options, &settings, timeout_ns)?;
+    let (mut requests, output) = (input.start()?, Output::start());
+    let output = output.map_err(|e| Failure::failed(format_args!("cannot start a thread: {e}")))?;
+    let replies = Replies {
+        format,
+        json: args.json,
+        output,
+        unanswered: args.session.as_ref().map(|_| saved.commands.iter().cloned().collect()),
+        drops_stale: None,
+        counts: Counts::default(),
     };
-    let kind = settings.group.service;
-    with_stdout(|out| {
-        let mut sending = Sending {
-            kind,
-            json: args.json,
-            query: args.query,
-            rejected: 0,
-            unknown: 0,
-            unanswered: args.session.is_some().then(VecDeque::new),
-        };
-        let code = sending.all(kept.commands, input, &mut client, out, timeout_ns)?;
-        if let Some(bytes) = client.client.reduced_datagram_bytes() {
+    let mut sender = Sender { client, replies, timeout_ns };
+    let sent = sender.resend(&saved.commands).and_then(|()| sender.send_all(&mut requests));
+    let stopped = sent.map(|()| if requests.mistyped { EXIT_USAGE } else { EXIT_DONE }).exit_code();
+    let Sender { client, replies, .. } = sender.close();
+    replies.summarize();
+    let stored = match (&args.session, replies.unanswered) {
+        (Some(file), Some(commands)) => {
+            let saved = SavedSession { ticket: client.client.ticket(), commands: commands.into() };
+            saved.write(file).map_err(|error| Failure::file(file, error))
+        }
+        _ => Ok(()),
+    };
+    let written = replies.output.finish();
+    stored?;
+    let codes = [written, stopped, replies.counts.exit_code()];
+    Ok(codes.into_iter().find(|code| *code != EXIT_DONE).unwrap_or(EXIT_DONE))
+}
+
+/// Opens a session, or returns the most specific reason why that failed.
+fn connect(
+    options: ConnectOptions,
+    settings: &Settings,
+    timeout_ns: u64,
+) -> Result<HostClient, Failure> {
+    let mut client = HostClient::new(options).map_err(Failure::failed)?;
+    client.configure(settings);
+    let Err(error) = client.connect(timeout_ns) else { return Ok(client) };
+    let closed = matches!(client.client.state(), ClientState::Closed(_));
+    Err(Failure::failed(match client.diagnosis().filter(|_| !closed) {
+        Some(cause) => format!("no session after {} ms: {cause}", timeout_ns / Nanos::MILLISECOND),
+        None => error.to_string(),
+    }))
+}
+
+/// Submits requests, and keeps polling the session while the input or the output is slow.
+struct Sender {
+    client: HostClient,
+    replies: Replies,
+    timeout_ns: u64,
+}
+
+impl Sender {
+    fn resend(&mut self, commands: &[Vec<u8>]) -> Result<(), Failure> {
+        commands.iter().try_for_each(|command| self.submit(command, false)).map_err(|refusal| {
+            Failure::failed(format_args!("cannot resend a saved command: {refusal}"))
+        })
+    }
+
+    fn send_all(&mut self, requests: &mut Requests) -> Result<(), Failure> {
+        let Format { service, queries, .. } = self.replies.format;
+        while !self.replies.output.is_closed() {
+            let idle = self.client.client.unanswered() == 0;
+            let next = if self.replies.output.is_backed_up() {
+                Next::Pending
+            } else {
+                requests.next(if idle { IDLE_POLL } else { Duration::ZERO })?
+            };
+            let mut request = match next {
+                Next::Request(request) => request,
+                Next::Pending => {
+                    self.wait();
+                    continue;
+                }
+                Next::End => return Ok(()),
+            };
+            let unsent = |refusal| {
+                let (name, line) = (&requests.name, request.line);
+                Failure::failed(format_args!("{name}: line {line}: not sent: {refusal}"))
+            };
+            if service == ServiceKind::Book
+                && !queries
+                && let Some(message) = Lobster::submission(&mut request.bytes)
+                && self.drops_stale().map_err(unsent)?
+            {
+                message.kind = KIND_LOBSTER_DROP_STALE;
+            }
+            self.submit(&request.bytes, queries).map_err(unsent)?;
+            if let Some(unanswered) = &mut self.replies.unanswered {
+                unanswered.push_back(request.bytes);
+            }
+            self.client.poll(|answer| self.replies.take(&answer));
+            self.replies.output.flush();
+        }
+        Err(Failure::new(EXIT_DONE, "stdout was closed; any further input was not sent"))
+    }
+
+    /// Asks the leader, once, whether every member can drop stale orders.
+    fn drops_stale(&mut self) -> Result<bool, Refusal> {
+        if self.replies.drops_stale.is_none() {
+            self.submit(Query::drops_stale().as_bytes(), true)?;
+            self.wait_for_replies();
+        }
+        // Without an answer the two forms could end up mixed, so nothing more is sent.
+        self.replies.drops_stale.ok_or(Refusal::NotConnected)
+    }
+
+    /// Hands one request to the client, and takes replies while it has no room.
+    fn submit(&mut self, bytes: &[u8], query: bool) -> Result<(), Refusal> {
+        let deadline = self.client.now().plus(self.timeout_ns);
+        loop {
+            let client = &mut self.client.client;
+            match if query { client.query(bytes).map(drop) } else { client.send(bytes).map(drop) } {
+                Ok(()) => return Ok(()),
+                Err(refusal @ (Refusal::TooLong { .. } | Refusal::Closed)) => return Err(refusal),
+                Err(refusal) if self.client.now() >= deadline => return Err(refusal),
+                Err(_) => self.wait(),
+            }
+        }
+    }
+
+    /// Prints the replies so far, and waits briefly for more.
+    fn wait(&mut self) {
+        self.client.turn_within(Nanos::MILLISECOND, |answer| self.replies.take(&answer));
+        self.replies.output.flush();
+    }
+
+    fn wait_for_replies(&mut self) {
+        let deadline = self.client.now().plus(self.timeout_ns);
+        while self.client.client.unanswered() > 0 && self.client.now() < deadline {
+            self.wait();
+        }
+    }
+
+    fn close(mut self) -> Self {
+        self.wait_for_replies();
+        // Giving up leaves the session open in the group, so that it can be resumed.
+        if self.client.client.unanswered() > 0 {
+            self.client.client.give_up(|answer| self.replies.take(&answer));
+        }
+        if let Some(bytes) = self.client.client.reduced_datagram_bytes() {
             complain(&format!(
                 "the path to the node drops large datagrams (small MTU); sent at most {bytes} bytes. \
                  Correct the MTU, or set transport.datagram_bytes = {bytes}"
             ));
         }
-        client.close(Nanos::SECOND);
-        if let (Some(file), Some(commands)) = (&args.session, sending.unanswered) {
-            let kept = Kept { ticket: client.client.ticket(), commands: commands.into() };
-            if let Err(error) = kept.write(file) {
-                complain(&format!("{}: {error}", file.display()));
-                return Ok(EXIT_FAILURE);
-            }
-        }
-        Ok(code)
-    })
+        self.client.close(Nanos::SECOND);
+        self
+    }
 }
 
-/// A client with an open session, or the most specific reason why there is none.
-fn connect(
-    options: ConnectOptions,
-    settings: &Settings,
-    timeout_ns: u64,
-) -> Result<HostClient, String> {
-    let mut client = HostClient::new(options).map_err(|error| error.to_string())?;
-    client.configure(settings);
-    let Err(error) = client.connect(timeout_ns) else { return Ok(client) };
-    let closed = matches!(client.client.state(), ClientState::Closed(_));
-    Err(match client.diagnosis().filter(|_| !closed) {
-        Some(cause) => format!("no session after {} ms: {cause}", timeout_ns / Nanos::MILLISECOND),
-        None => error.to_string(),
-    })
-}
-
-struct Sending {
-    kind: ServiceKind,
-    json: bool,
-    query: bool,
+#[derive(Default)]
+struct Counts {
     rejected: u64,
     unknown: u64,
-    /// The commands without an answer, oldest first, where they are to be kept.
-    unanswered: Option<VecDeque<Vec<u8>>>,
+    /// Book commands rejected because they would cross.
+    crossing: u64,
+    stale_dropped: u64,
 }
 
-impl Sending {
-    fn all(
-        &mut self,
-        again: Vec<Vec<u8>>,
-        input: Box<dyn BufRead>,
-        client: &mut HostClient,
-        out: &mut dyn Write,
-        timeout_ns: u64,
-    ) -> io::Result<u8> {
-        for bytes in again {
-            if let Err(why) = self.one(&bytes, client, out, timeout_ns)? {
-                complain(&format!("a command of before: {why}"));
-                self.drain(client, out, timeout_ns)?;
-                return Ok(EXIT_FAILURE);
-            }
-        }
-        let mut bytes = Vec::new();
-        for (number, line) in (1..).zip(input.split(b'\n')) {
-            bytes.clear();
-            let encoded = if self.query {
-                self.kind.encode_query(number, &line?, &mut bytes).map(|()| true)
-            } else {
-                self.kind.encode(number, &line?, &mut bytes)
-            };
-            match encoded {
-                Ok(true) => {}
-                Ok(false) => continue,
-                Err(error) => {
-                    complain(&error);
-                    self.drain(client, out, timeout_ns)?;
-                    return Ok(EXIT_USAGE);
-                }
-            }
-            if let Err(why) = self.one(&bytes, client, out, timeout_ns)? {
-                complain(&format!("line {number}: {why}"));
-                self.drain(client, out, timeout_ns)?;
-                return Ok(EXIT_FAILURE);
-            }
-        }
-        self.drain(client, out, timeout_ns)?;
-        Ok(match (self.unknown, self.rejected) {
+impl Counts {
+    fn exit_code(&self) -> u8 {
+        match (self.unknown, self.rejected) {
             (0, 0) => EXIT_DONE,
             (0, _) => EXIT_FINDINGS,
             _ => EXIT_FAILURE,
-        })
-    }
-
-    /// Sends one line, taking replies while there is no room for it.
-    fn one(
-        &mut self,
-        bytes: &[u8],
-        client: &mut HostClient,
-        out: &mut dyn Write,
-        timeout_ns: u64,
-    ) -> io::Result<Result<(), String>> {
-        let deadline = client.now().plus(timeout_ns);
-        loop {
-            let sent = if self.query {
-                client.client.query(bytes).map(drop)
-            } else {
-                client.client.send(bytes).map(drop)
-            };
-            match sent {
-                Ok(()) => {
-                    if let Some(unanswered) = &mut self.unanswered {
-                        unanswered.push_back(bytes.to_vec());
-                    }
-                    self.take(client, out, false)?;
-                    return Ok(Ok(()));
-                }
-                Err(Refusal::TooLong { bytes, bytes_max }) => {
-                    return Ok(Err(format!("{bytes} bytes, at most {bytes_max} are taken")));
-                }
-                Err(Refusal::Closed) => return Ok(Err("the session has ended".into())),
-                Err(refusal) if client.now() >= deadline => {
-                    return Ok(Err(format!("not taken in time: {refusal:?}")));
-                }
-                Err(_) => self.take(client, out, true)?,
-            }
         }
     }
+}
 
-    fn drain(
-        &mut self,
-        client: &mut HostClient,
-        out: &mut dyn Write,
-        timeout_ns: u64,
-    ) -> io::Result<()> {
-        let deadline = client.now().plus(timeout_ns);
-        while client.client.unanswered() > 0 && client.now() < deadline {
-            self.take(client, out, true)?;
-        }
-        let mut written = Ok(());
-        // Giving up ends the client at once, and leaves its session to the time-out.
-        if client.client.unanswered() > 0 {
-            client.client.give_up(|answer| {
-                if written.is_ok() {
-                    written = self.print(out, &answer);
-                }
-            });
-        }
-        written
-    }
+/// Prints and counts replies.
+struct Replies {
+    format: Format,
+    json: bool,
+    output: Output,
+    /// With `--session`: the commands without a reply, oldest first.
+    unanswered: Option<VecDeque<Vec<u8>>>,
+    /// The leader's answer to [`Query::drops_stale`].
+    drops_stale: Option<bool>,
+    counts: Counts,
+}
 
-    fn take(&mut self, client: &mut HostClient, out: &mut dyn Write, idle: bool) -> io::Result<()> {
-        let mut written = Ok(());
-        let handler = |answer: Answer<'_>| {
-            if written.is_ok() {
-                written = self.print(out, &answer);
-            }
-        };
-        if idle {
-            client.turn_within(Nanos::MILLISECOND, handler)
-        } else {
-            client.poll(handler)
-        };
-        written
-    }
-
-    fn print(&mut self, out: &mut dyn Write, answer: &Answer<'_>) -> io::Result<()> {
-        if let Some(unanswered) = &mut self.unanswered
-            && answer.outcome != Outcome::Unknown
-        {
-            unanswered.pop_front(); // they are answered in their order
-        }
-        let (word, text) = match answer.outcome {
-            Outcome::Applied => ("applied", self.kind.describe_reply(answer.reply).text),
-            Outcome::Rejected { code } => {
-                self.rejected += 1;
-                ("rejected", self.kind.describe_rejection(Rejection(code)))
-            }
-            Outcome::Forgotten => {
-                ("forgotten", "decided earlier, the reply is no longer kept".into())
-            }
-            Outcome::TooLong => {
-                self.rejected += 1;
-                ("rejected", "too long".into())
-            }
-            Outcome::Unknown => {
-                self.unknown += 1;
-                ("unknown", "no answer in time: ask again later".into())
-            }
-        };
+impl Replies {
+    fn take(&mut self, answer: &Answer<'_>) {
+        let known = answer.outcome != Outcome::Unknown;
         let number = match answer.request {
             Request::Command(command) => command.0,
-            Request::Query(query) => query,
+            Request::Query(query) if self.format.queries => query,
+            Request::Query(_) => {
+                self.drops_stale = known.then_some(answer.outcome == Outcome::Applied);
+                return;
+            }
         };
-        if self.json {
-            let reply = match answer.outcome {
-                Outcome::Applied => {
-                    serde_json::from_str(&self.kind.describe_reply(answer.reply).to_json())
-                        .unwrap_or_else(|_| json!(text))
-                }
-                _ => json!(text),
-            };
-            writeln!(
-                out,
-                "{}",
-                json!({
-                    "request": number, "outcome": word, "sequence": answer.sequence.0, "reply": reply,
-                })
-            )
-        } else if answer.outcome == Outcome::Applied {
-            writeln!(out, "{text}")
+        if let Some(unanswered) = self.unanswered.as_mut().filter(|_| known) {
+            unanswered.pop_front(); // replies arrive in order
+        }
+        self.count(answer);
+        let service = self.format.service;
+        let (outcome, text) = match answer.outcome {
+            Outcome::Applied => ("applied", None),
+            Outcome::Rejected { code } => {
+                ("rejected", Some(service.describe_rejection(Rejection(code))))
+            }
+            Outcome::TooLong => ("rejected", Some("too long".into())),
+            Outcome::Forgotten => {
+                ("forgotten", Some("processed earlier; the reply is no longer stored".into()))
+            }
+            Outcome::Unknown => {
+                ("unknown", Some("no reply in time; it may or may not have been applied".into()))
+            }
+        };
+        let applied = || service.describe_reply(answer.reply);
+        let line = if self.json {
+            let reply = text.map_or_else(|| reply_json(&applied()), Value::from);
+            let sequence = answer.sequence.0;
+            let object = json!({ "request": number, "outcome": outcome, "sequence": sequence, "reply": reply });
+            escape::json(&object.to_string()).into_owned()
         } else {
-            writeln!(out, "{word}: {text}")
+            text.map_or_else(|| applied().text, |text| format!("{outcome}: {text}"))
+        };
+        self.output.line(&line);
+    }
+
+    fn count(&mut self, answer: &Answer<'_>) {
+        let counts = &mut self.counts;
+        match answer.outcome {
+            Outcome::Applied if self.format.service == ServiceKind::Book => {
+                counts.stale_dropped += report::stale_dropped(answer.reply);
+            }
+            Outcome::Applied | Outcome::Forgotten => {}
+            Outcome::Rejected { code } => {
+                counts.rejected += 1;
+                counts.crossing += u64::from(Rejection(code) == WOULD_CROSS);
+            }
+            Outcome::TooLong => counts.rejected += 1,
+            Outcome::Unknown => counts.unknown += 1,
         }
     }
+
+    fn summarize(&self) {
+        let Counts { crossing, stale_dropped, .. } = self.counts;
+        if stale_dropped > 0 {
+            complain(&format_args!("stale orders dropped by LOBSTER messages: {stale_dropped}"));
+        }
+        if crossing > 0 && self.drops_stale == Some(false) {
+            complain(&format_args!(
+                "commands rejected as crossing: {crossing}. LOBSTER messages drop stale orders only \
+                 once every member has reported feature level 2; start or upgrade all members"
+            ));
+        }
+    }
+}
+
+/// The `reply` value of a JSON line.
+pub(super) fn reply_json(reply: &Description) -> Value {
+    serde_json::from_str(&reply.to_json()).unwrap_or_else(|_| reply.text.as_str().into())
 }

@@ -1,36 +1,47 @@
-//! A session with unanswered commands, in a file: the ticket on the first line, then one command on each, in hexadecimal digits.
+//! The file of `send --session`: a session ticket on the first line, then one unanswered command per line in hexadecimal.
 
-use std::fmt::Write as _;
-use std::fs;
-use std::io::{self, Write as _};
+use std::fs::{self, File};
+use std::io::{self, Write};
 use std::path::Path;
 
 use quorate::client::SessionTicket;
 use quorate::io::ownership::create_replacement;
+use quorate::service::describe::hex;
+use quorate::text::read_to_string;
 
-/// What is kept; nothing for the first time.
+/// Largest file, in bytes. A client holds at most 4 MiB of unanswered commands.
+const FILE_BYTES_MAX: usize = 16 << 20;
+
+/// A session that a later run can resume.
 #[derive(Default)]
-pub(crate) struct Kept {
-    pub(crate) ticket: Option<SessionTicket>,
-    pub(crate) commands: Vec<Vec<u8>>,
+pub(super) struct SavedSession {
+    pub(super) ticket: Option<SessionTicket>,
+    pub(super) commands: Vec<Vec<u8>>,
 }
 
-impl Kept {
-    /// What `file` keeps; nothing if there is none.
-    pub(crate) fn read(file: &Path) -> io::Result<Self> {
-        let text = match fs::read_to_string(file) {
+impl SavedSession {
+    /// Reads `file`. A missing file means a new session.
+    pub(super) fn read(file: &Path) -> io::Result<Self> {
+        let text = match File::open(file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
-            read => read?,
+            opened => read_to_string(opened?, FILE_BYTES_MAX)?,
         };
-        let bad = || io::Error::other("this is no session kept by `quorate send`");
+        // The content is secret, so errors do not quote it.
+        let bad = |line: usize, expected: &str| {
+            io::Error::other(format!(
+                "line {line}: expected {expected}, as `send --session` writes"
+            ))
+        };
         let mut lines = text.lines();
-        let ticket = lines.next().and_then(|line| line.parse().ok()).ok_or_else(bad)?;
-        let commands = lines.map(from_hex).collect::<Option<_>>().ok_or_else(bad)?;
+        let ticket = lines.next().and_then(|line| line.parse().ok());
+        let ticket = ticket.ok_or_else(|| bad(1, "a session ticket"))?;
+        let command = |(number, line)| from_hex(line).ok_or_else(|| bad(number, "hex digits"));
+        let commands = (2..).zip(lines).map(command).collect::<Result<_, _>>()?;
         Ok(Self { ticket: Some(ticket), commands })
     }
 
-    /// Keeps it in `file`, whole or not at all; removes the file when there is nothing to be asked any more.
-    pub(crate) fn write(&self, file: &Path) -> io::Result<()> {
+    /// Replaces `file` atomically, or removes it if no command is unanswered.
+    pub(super) fn write(&self, file: &Path) -> io::Result<()> {
         let Some(ticket) = self.ticket.filter(|_| !self.commands.is_empty()) else {
             return match fs::remove_file(file) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -39,10 +50,7 @@ impl Kept {
         };
         let mut text = format!("{ticket}\n");
         for command in &self.commands {
-            for byte in command {
-                // Writing to a string never fails.
-                let _ = write!(text, "{byte:02x}");
-            }
+            text += &hex(command);
             text.push('\n');
         }
         let new = file.with_extension("new");

@@ -1,4 +1,4 @@
-//! `quorate tail`: the committed log as it grows.
+//! `quorate tail`: prints the committed log as it grows.
 
 use std::io::Write;
 use std::time::Duration;
@@ -11,49 +11,44 @@ use quorate::frame::{FrameHeader, Kind};
 use quorate::io::log_reader::{LogReader, ReadOptions};
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::service::ServiceKind;
+use quorate::text::escape;
 use quorate::types::{Position, Sequence};
 use zerocopy::FromBytes;
 
+use crate::cli::failure::{Failure, Outcome};
 use crate::cli::flags::ConfigFlags;
 
-/// How often a log that stands still is looked at.
-const LOOK_INTERVAL: Duration = Duration::from_millis(5);
+/// How often an idle log is checked for new entries.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Prints the committed log as it grows, beside the node that writes it
+/// Print the committed log and follow it as it grows
+///
+/// Reads the node's data directory, so run it on the node's host. The node may be running or stopped.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
     config: ConfigFlags,
-    /// First entry; the first of the log unless given
+    /// Start at this entry [default: the oldest entry in the log]
     #[arg(long, value_name = "SEQUENCE")]
     from: Option<u64>,
-    /// Ends after so many entries
+    /// Exit after this many entries
     #[arg(short = 'n', long, value_name = "N")]
     count: Option<u64>,
-    /// Ends at the end of the committed log
+    /// Exit at the end of the committed log
     #[arg(long)]
     no_follow: bool,
-    /// One JSON object per entry
+    /// Print one JSON object per entry
     #[arg(long)]
     json: bool,
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
-    let settings = match args.config.settings() {
-        Ok(settings) => settings,
-        Err(code) => return code,
-    };
+pub(crate) fn run(args: &Args) -> Outcome {
+    let settings = args.config.settings()?;
     let directory = &settings.node.data_dir;
-    let mut reader = match LogReader::open(directory, ReadOptions::default()) {
-        Ok(reader) => reader,
-        Err(error) => {
-            complain(&error);
-            return EXIT_FAILURE;
-        }
-    };
+    let mut reader = LogReader::open(directory, ReadOptions::default()).map_err(Failure::failed)?;
     let kind = settings.group.service;
     let mut repeats = reader.repeats();
-    with_stdout(|out| {
+    Ok(with_stdout(|out| {
         let mut left = args.count.unwrap_or(u64::MAX);
         let mut sought = args.from.is_none();
         while left > 0 {
@@ -71,8 +66,8 @@ pub(crate) fn run(args: &Args) -> u8 {
                     match repeats.original(&found) {
                         Ok(None) => {}
                         Ok(Some(_)) => continue,
-                        Err(trouble) => complain(&format!(
-                            "{}: cannot check term {} for repeated commands: {trouble}",
+                        Err(error) => complain(&format!(
+                            "{}: cannot check term {} for repeated commands: {error}",
                             directory.display(),
                             found.header.term()
                         )),
@@ -83,21 +78,21 @@ pub(crate) fn run(args: &Args) -> u8 {
                 Ok(None) if args.no_follow => break,
                 Ok(None) => {
                     out.flush()?;
-                    std::thread::sleep(LOOK_INTERVAL);
+                    std::thread::sleep(POLL_INTERVAL);
                     if let Err(error) = reader.refresh() {
                         complain(&error);
                         return Ok(EXIT_FAILURE);
                     }
                 }
-                Err(trouble) => {
+                Err(error) => {
                     out.flush()?;
-                    complain(&format!("{}: {trouble}", directory.display()));
+                    complain(&format!("{}: {error}", directory.display()));
                     return Ok(EXIT_FAILURE);
                 }
             }
         }
         Ok(EXIT_DONE)
-    })
+    }))
 }
 
 fn print(
@@ -122,7 +117,7 @@ fn print(
             "client_sequence": command.map(|(prefix, _)| prefix.client_sequence.get()),
             "command": text,
         });
-        return writeln!(out, "{object}");
+        return writeln!(out, "{}", escape::json(&object.to_string()));
     }
     let sequence = header.sequence().0;
     match (command, text) {

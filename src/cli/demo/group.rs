@@ -1,4 +1,4 @@
-//! The nodes of a demo: processes of this very program, in folders that are gone afterwards.
+//! The demo's nodes: child processes of this program, in temporary directories.
 
 use std::fs;
 use std::io;
@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use quorate::io::hot_tier::MEMORY_DIRECTORY;
 use quorate::runtime::config::{Layers, Settings, VARIABLE_PREFIX};
+use quorate::text::escape;
 
 use super::{Args, DemoError, check};
 use crate::cli::cluster::init::free_doors;
@@ -70,7 +71,7 @@ impl Group {
         fs::create_dir_all(&hot).map_err(|error| failed(&hot.display().to_string(), &error))?;
         let keep = args.keep.is_some();
         let group = Self { nodes: Vec::new(), folder, hot, keep, edges: None };
-        group.found(args, seed)?;
+        group.write_configuration(args, seed)?;
         Ok(group)
     }
 
@@ -91,7 +92,7 @@ impl Group {
         self.nodes.iter().map(|node| &node.settings)
     }
 
-    /// Says so if a node has ended.
+    /// Fails if a node has exited.
     pub(super) fn check(&mut self) -> Result<(), DemoError> {
         for (number, node) in self.nodes.iter_mut().enumerate() {
             if let Some(process) = &mut node.process
@@ -99,16 +100,17 @@ impl Group {
             {
                 let events = node.settings.node.data_dir.join("events.jsonl");
                 let last = fs::read_to_string(events).unwrap_or_default();
-                let last = last.lines().last().unwrap_or("it left no events").to_owned();
+                let last = last.lines().last().unwrap_or("no events were logged");
+                let last = escape::text(last);
                 return Err(DemoError::Failed(format!(
-                    "node {number} has ended ({status}): {last}"
+                    "node {number} exited unexpectedly ({status}): {last}"
                 )));
             }
         }
         Ok(())
     }
 
-    /// What the running nodes say of themselves.
+    /// The status of each running node.
     pub(super) fn statuses(&self) -> Vec<Value> {
         let running = self.nodes.iter().filter(|node| node.process.is_some());
         running
@@ -116,7 +118,7 @@ impl Group {
             .collect()
     }
 
-    /// What a power switch does to a process.
+    /// Sends SIGKILL to a node, and waits for it to exit.
     pub(super) fn kill(&mut self, number: usize) -> Result<(), DemoError> {
         if let Some(mut process) = self.nodes[number].process.take() {
             process.kill().map_err(|error| failed("killing a node", &error))?;
@@ -132,7 +134,7 @@ impl Group {
         Ok(())
     }
 
-    /// Waits until all nodes have applied the same entries, and returns what they say of themselves.
+    /// Waits until all nodes have applied the same entries, and returns their statuses.
     pub(super) fn settle(&mut self, stop: &AtomicBool) -> Result<Vec<Value>, DemoError> {
         let deadline = Instant::now() + PATIENCE;
         loop {
@@ -151,7 +153,7 @@ impl Group {
         }
     }
 
-    /// Stops all nodes in order.
+    /// Shuts down all nodes cleanly.
     pub(super) fn stop(&mut self) -> Result<(), DemoError> {
         for (number, node) in self.nodes.iter().enumerate() {
             if let Err(error) = request(&node.settings.node.admin_socket, "stop") {
@@ -167,12 +169,14 @@ impl Group {
                     Ok(Some(status)) if status.success() => break,
                     Ok(Some(status)) => {
                         return Err(DemoError::Failed(format!(
-                            "node {number} ended with {status}"
+                            "node {number} failed while stopping ({status})"
                         )));
                     }
                     Ok(None) if Instant::now() < deadline => std::thread::sleep(ASK_INTERVAL),
                     Ok(None) => {
-                        return Err(DemoError::Failed(format!("node {number} does not stop")));
+                        return Err(DemoError::Failed(format!(
+                            "node {number} did not stop in time"
+                        )));
                     }
                     Err(error) => return Err(failed("waiting for a node", &error)),
                 }
@@ -182,7 +186,7 @@ impl Group {
     }
 
     /// Writes the configurations, by the same command that an operator would use.
-    fn found(&self, args: &Args, seed: u64) -> Result<(), DemoError> {
+    fn write_configuration(&self, args: &Args, seed: u64) -> Result<(), DemoError> {
         let mut command = this_program()?;
         command.args(["init", "--nodes", &args.nodes.to_string()]);
         command.args(["--observers", &args.observers.to_string()]);
@@ -211,7 +215,9 @@ impl Group {
         if output.status.success() {
             return Ok(());
         }
-        Err(DemoError::Usage(String::from_utf8_lossy(&output.stderr).trim().to_owned()))
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        let lines: Vec<_> = stderr.lines().map(escape::text).collect();
+        Err(DemoError::Usage(lines.join("\n")))
     }
 
     fn start_node(&self, number: usize) -> Result<Node, DemoError> {

@@ -1,4 +1,4 @@
-//! `--kill-leader`: while the client sends, the leader's process is killed, again and again, and started anew each time.
+//! `--kill-leader`: kills and restarts the leader's process repeatedly while the client sends.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::{self, ScopedJoinHandle};
@@ -12,22 +12,21 @@ use super::group::{ASK_INTERVAL, Group, PATIENCE};
 use super::load::{Load, Source};
 use super::{Args, DemoError, check};
 
-/// The group is left in peace for this long between two kills, and up to as long again, so that they come at any phase of
-/// its heartbeats.
-const PEACE: Duration = Duration::from_millis(200);
+/// Minimum pause between kills. A random time up to as long is added, so that kills hit every phase of the heartbeat.
+const PAUSE: Duration = Duration::from_millis(200);
 /// Fewer voters than this have no leader while one is dead.
 const VOTERS_TO_FAIL_OVER: usize = 3;
 
-/// What the two threads of a demo tell each other: one sends, the other watches the nodes.
+/// State shared by the sending thread and the thread that watches the nodes.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
-    /// The group has let the client in, or has answered it since the last kill.
+    /// The client has connected, or has had a reply since the last kill.
     connected: AtomicBool,
     /// Kills so far.
     kills: AtomicUsize,
-    /// Nobody is killed any more.
-    peace: AtomicBool,
-    /// The watcher gave up: sending is of no use.
+    /// The last kill is over.
+    kills_done: AtomicBool,
+    /// The watcher has failed.
     over: AtomicBool,
 }
 
@@ -40,9 +39,9 @@ impl Progress {
     pub(super) fn kills(&self) -> usize {
         self.kills.load(Ordering::Acquire)
     }
-    /// Whether nobody is killed any more.
-    pub(super) fn is_peace(&self) -> bool {
-        self.peace.load(Ordering::Acquire)
+    /// Whether the last kill is over.
+    pub(super) fn kills_done(&self) -> bool {
+        self.kills_done.load(Ordering::Acquire)
     }
     /// Whether sending must end early.
     pub(super) fn is_over(&self) -> bool {
@@ -50,7 +49,7 @@ impl Progress {
     }
 }
 
-/// Sends everything that `source` gives while watching the nodes, and killing those that lead if that is asked for.
+/// Sends all commands of `source`, watches the nodes, and kills leaders if requested.
 pub(super) fn run(
     args: &Args,
     seed: u64,
@@ -83,16 +82,16 @@ impl Watcher<'_, '_> {
     fn run(&mut self, kills: usize, seed: u64) -> Result<(), DemoError> {
         let mut random = Prng::new(seed);
         while self.progress.kills() < kills && !self.sender.is_finished() {
-            let extra = PEACE.mul_f64(random.next_u64() as f64 / u64::MAX as f64);
-            self.watch(PEACE + extra)?;
+            let extra = PAUSE.mul_f64(random.next_u64() as f64 / u64::MAX as f64);
+            self.watch(PAUSE + extra)?;
             if self.progress.connected.load(Ordering::Acquire) && !self.sender.is_finished() {
                 self.kill_leader()?;
             }
         }
         if kills > 0 {
-            self.watch(PEACE)?; // the last outage too is seen to its end
+            self.watch(PAUSE)?; // the last outage too is seen to its end
         }
-        self.progress.peace.store(true, Ordering::Release);
+        self.progress.kills_done.store(true, Ordering::Release);
         while !self.sender.is_finished() {
             self.watch(ASK_INTERVAL)?;
         }
@@ -132,16 +131,16 @@ impl Watcher<'_, '_> {
             settings.members.iter().filter(|member| !member.observer).count()
         });
         if voters >= VOTERS_TO_FAIL_OVER {
-            self.wait_for("another leader", |statuses| leader(statuses).is_some())?;
+            self.wait_for("a new leader", |statuses| leader(statuses).is_some())?;
         }
         let reached = reached(&self.group.statuses());
         self.group.start_again(dead)?;
-        self.wait_for("the node that was killed", |statuses| {
+        self.wait_for("the restarted node to catch up", |statuses| {
             statuses.len() == nodes && is_whole(statuses, reached)
         })?;
         // A kill before the client is back would make one outage of two.
         self.progress.connected.store(false, Ordering::Release);
-        eprintln!("quorate: kill {kill}: node {dead} led, is started again and follows");
+        eprintln!("quorate: kill {kill}: killed leader {dead}; it has restarted and caught up");
         Ok(())
     }
 
@@ -149,7 +148,9 @@ impl Watcher<'_, '_> {
         let deadline = Instant::now() + PATIENCE;
         while !wanted(&self.group.statuses()) {
             if Instant::now() > deadline {
-                let text = format!("waited in vain for {what}: see --keep for the events");
+                let text = format!(
+                    "timed out waiting for {what}; rerun with --keep DIR and read the events"
+                );
                 return Err(DemoError::Failed(text));
             }
             self.look()?;
@@ -159,7 +160,7 @@ impl Watcher<'_, '_> {
     }
 }
 
-/// Who leads with a quorum behind it.
+/// The leader, if it has a quorum.
 pub(super) fn leader(statuses: &[Value]) -> Option<usize> {
     let leads = statuses.iter().filter(|status| status["role"] == "leader");
     let leads = leads.filter(|status| status["quorum"] == true);

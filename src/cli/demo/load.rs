@@ -1,76 +1,85 @@
-//! The client of a demo: sends commands, at a rate or as fast as they are answered, and keeps what became of each.
+//! The demo's client: sends commands, at a fixed rate or unthrottled, and records each outcome.
 
 use std::collections::HashMap;
-use std::fs::File;
-use std::io::{self, BufRead, BufReader, IsTerminal};
+use std::io::{self, IsTerminal};
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
 
 use hdrhistogram::Histogram;
 
 use quorate::client::{Answer, ClientState, Outcome, Refusal, Request};
+use quorate::error::EXIT_USAGE;
 use quorate::limits::COMMAND_BYTES_MAX;
 use quorate::runtime::config::Settings;
 use quorate::runtime::{ConnectOptions, HostClient};
 use quorate::service::ServiceKind;
+use quorate::service::book::command::{KIND_LOBSTER_DROP_STALE, Lobster};
+use quorate::service::book::report::stale_dropped;
 use quorate::service::generator::Generator;
 use quorate::stream::prng::Prng;
 use quorate::types::{ClientSequence, Nanos, SessionId};
 
+use super::acknowledged::Acknowledged;
+use super::group::failed;
 use super::kill::Progress;
 use super::{Args, DemoError, check};
+use crate::cli::data::input::{Format, Input, Next, Requests};
+use crate::cli::failure::Failure;
 
-/// Commands that are unanswered at once when no rate is given: enough to keep batches full.
+/// Commands in flight when no rate is given: enough to keep batches full.
 const OUTSTANDING_MAX: usize = 64;
-/// How long a leader is looked for, ns.
+/// How long to look for a leader.
 const CONNECT_NS: u64 = 30 * Nanos::SECOND;
-/// How long the last answers are waited for, ns.
+/// How long to wait for the last replies.
 const DRAIN_NS: u64 = 30 * Nanos::SECOND;
-/// How often progress is shown, ns.
+/// How often progress is printed.
 const PROGRESS_NS: u64 = 500 * Nanos::MILLISECOND;
-/// Longest latency that is told apart, ns.
+/// Upper bound of the latency histogram.
 const LATENCY_MAX_NS: u64 = 60 * Nanos::SECOND;
 
 /// Where commands come from.
 pub(super) enum Source {
     /// Lines of a file or of stdin.
-    Lines {
-        name: String,
-        kind: ServiceKind,
-        lines: Box<dyn Iterator<Item = io::Result<Vec<u8>>> + Send>,
-        number: u64,
-    },
+    Lines { requests: Requests, book: bool },
     /// Generated orders.
     Orders { generator: Box<Generator>, left: u64 },
     /// Random bytes.
     Bytes { random: Prng, bytes: Vec<u8>, left: u64 },
 }
 
+/// Whether [`Source::next`] has produced a command.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Supply {
+    Ready,
+    Pending,
+    End,
+}
+
 impl Source {
-    pub(super) fn open(args: &Args, seed: u64) -> Result<Self, DemoError> {
-        if args.payload > COMMAND_BYTES_MAX {
-            let text = format!("--payload {}: at most {COMMAND_BYTES_MAX} bytes", args.payload);
-            return Err(DemoError::Usage(text));
+    pub(super) fn open(args: &Args, seed: u64) -> Result<Self, Failure> {
+        let (payload, book) = (args.payload as usize, args.service == ServiceKind::Book);
+        if payload > COMMAND_BYTES_MAX {
+            let text = format!("--payload {payload}: the limit is {COMMAND_BYTES_MAX} bytes");
+            return Err(Failure::usage(text));
         }
         let Some(path) = &args.input else {
             let left = args.commands();
-            return Ok(if args.service == ServiceKind::Book {
+            return Ok(if book {
                 Self::Orders { generator: Box::new(Generator::new(seed)), left }
             } else {
-                Self::Bytes { random: Prng::new(seed), bytes: vec![0; args.payload], left }
+                Self::Bytes { random: Prng::new(seed), bytes: vec![0; payload], left }
             });
         };
-        let name = path.display().to_string();
-        let reader: Box<dyn BufRead + Send> = if name == "-" {
-            Box::new(BufReader::new(io::stdin()))
-        } else {
-            let file = File::open(path);
-            Box::new(BufReader::new(file.map_err(|e| DemoError::Usage(format!("{name}: {e}")))?))
+        let format = Format {
+            service: args.service,
+            queries: false,
+            payload_bytes_max: COMMAND_BYTES_MAX,
+            too_long_code: EXIT_USAGE,
         };
-        let lines = Box::new(reader.split(b'\n'));
-        Ok(Self::Lines { name, kind: args.service, lines, number: 0 })
+        Ok(Self::Lines { requests: Input::open(path, format)?.start()?, book })
     }
 
-    /// How many there will be, if that is known.
+    /// The number of commands, if it is known.
     fn total(&self) -> Option<u64> {
         match self {
             Self::Lines { .. } => None,
@@ -78,27 +87,27 @@ impl Source {
         }
     }
 
-    /// The next command's bytes; false at the end. Where they are generated, `go_on` has more made than were asked for.
-    fn next(&mut self, target: &mut Vec<u8>, go_on: bool) -> Result<bool, DemoError> {
+    /// Puts the next command into `target`. With `go_on`, a generator continues past its count.
+    fn next(&mut self, target: &mut Vec<u8>, go_on: bool) -> Result<Supply, DemoError> {
         target.clear();
         match self {
-            Self::Lines { name, kind, lines, number } => {
-                for line in lines {
-                    *number += 1;
-                    let line =
-                        line.map_err(|error| DemoError::Usage(format!("{name}: {error}")))?;
-                    let encoded = kind.encode(*number, &line, target);
-                    if encoded.map_err(|error| DemoError::Usage(format!("{name}: {error}")))? {
-                        return Ok(true);
-                    }
+            Self::Lines { requests, book } => {
+                match requests.next(Duration::ZERO).map_err(DemoError::Input)? {
+                    Next::Request(request) => *target = request.bytes,
+                    Next::Pending => return Ok(Supply::Pending),
+                    Next::End => return Ok(Supply::End),
                 }
-                Ok(false)
+                // Every node runs this program, so all of them know this form.
+                if let Some(message) = Lobster::submission(target).filter(|_| *book) {
+                    message.kind = KIND_LOBSTER_DROP_STALE;
+                }
+                Ok(Supply::Ready)
             }
-            Self::Orders { left: 0, .. } | Self::Bytes { left: 0, .. } if !go_on => Ok(false),
+            Self::Orders { left: 0, .. } | Self::Bytes { left: 0, .. } if !go_on => Ok(Supply::End),
             Self::Orders { generator, left } => {
                 *left = left.saturating_sub(1);
                 target.extend_from_slice(generator.command());
-                Ok(true)
+                Ok(Supply::Ready)
             }
             Self::Bytes { random, bytes, left } => {
                 *left = left.saturating_sub(1);
@@ -106,29 +115,29 @@ impl Source {
                     chunk.copy_from_slice(&random.next_u64().to_le_bytes()[..chunk.len()]);
                 }
                 target.extend_from_slice(bytes);
-                Ok(true)
+                Ok(Supply::Ready)
             }
         }
     }
 }
 
-/// What a client saw.
+/// The client's measurements.
 pub(super) struct Load {
     pub(super) session: Option<SessionId>,
-    /// By the client's number of each command: the entry that decided it, 0 if none is known.
-    pub(super) acknowledged: HashMap<ClientSequence, u64>,
+    pub(super) acknowledged: Acknowledged,
     pub(super) sent: u64,
     pub(super) rejected: u64,
     pub(super) unknown: u64,
+    pub(super) stale_dropped: u64,
     pub(super) bytes: u64,
     pub(super) elapsed_ns: u64,
     pub(super) latency_ns: Histogram<u64>,
-    /// For each kill, the longest time until the next one without an answer, although a command should have been sent.
+    /// For each kill, the longest wait for a reply while a command was due.
     pub(super) outages_ns: Vec<u64>,
 }
 
 impl Load {
-    /// Sends everything that `source` gives, and waits for every answer.
+    /// Sends all commands of `source`, and waits for every reply.
     pub(super) fn run(
         args: &Args,
         settings: &Settings,
@@ -148,29 +157,35 @@ impl Load {
             client.turn_within(20 * Nanos::MILLISECOND, |_| {});
             if client.now() > deadline {
                 return Err(DemoError::Failed(
-                    "no leader answered: see --keep for the events".into(),
+                    "no leader answered; rerun with --keep DIR and read the nodes' events".into(),
                 ));
             }
         }
         progress.connect();
         let total = source.total().filter(|_| args.kills() == 0);
-        let mut sending = Sending::new(total, client.now());
+        let mut sending = Sending::new(args.service, total, client.now())?;
         let mut command = Vec::new();
-        let kills_left = || args.kills() > 0 && !progress.is_peace();
-        let mut more = source.next(&mut command, kills_left())?;
-        while more {
+        let kills_left = || args.kills() > 0 && !progress.kills_done();
+        let mut supply = Supply::Pending;
+        loop {
+            if supply == Supply::Pending {
+                supply = source.next(&mut command, kills_left())?;
+            }
+            if supply == Supply::End {
+                break;
+            }
             let due = sending.due(rate);
-            if client.now() >= due && client.client.unanswered() < in_flight_max {
+            let has_room = client.client.unanswered() < in_flight_max;
+            if supply == Supply::Ready && client.now() >= due && has_room {
                 match client.client.send(&command) {
                     Ok(number) => {
                         sending.sent(number, due.max(sending.start), command.len(), client.now());
-                        more = source.next(&mut command, kills_left())?;
+                        supply = Supply::Pending;
                         client.client.flush(client.now());
                         continue;
                     }
                     Err(Refusal::TooLong { bytes, bytes_max }) => {
-                        let text =
-                            format!("a command of {bytes} bytes, at most {bytes_max} are taken");
+                        let text = format!("a command has {bytes} bytes; the limit is {bytes_max}");
                         return Err(DemoError::Usage(text));
                     }
                     Err(Refusal::Closed) => {
@@ -195,14 +210,19 @@ impl Load {
     }
 }
 
-/// Ends sending if somebody asked for it, or the watcher of the nodes has given up.
+/// Ends sending after a signal, or when the watcher of the nodes has failed.
 fn go_on(stop: &AtomicBool, progress: &Progress) -> Result<(), DemoError> {
     check(stop)?;
     if progress.is_over() { Err(DemoError::Stopped) } else { Ok(()) }
 }
 
+fn unrecorded(error: &io::Error) -> DemoError {
+    failed("recording the replies in a temporary file", error)
+}
+
 struct Sending {
     load: Load,
+    service: ServiceKind,
     start: Nanos,
     last_answer: Nanos,
     due_from: HashMap<ClientSequence, Nanos>,
@@ -213,16 +233,18 @@ struct Sending {
 }
 
 impl Sending {
-    fn new(total: Option<u64>, start: Nanos) -> Self {
+    fn new(service: ServiceKind, total: Option<u64>, start: Nanos) -> Result<Self, DemoError> {
         let latency_ns = Histogram::new_with_bounds(1, LATENCY_MAX_NS, 3)
             .expect("these bounds are what the library allows");
-        Self {
+        Ok(Self {
+            service,
             load: Load {
                 session: None,
-                acknowledged: HashMap::new(),
+                acknowledged: Acknowledged::new().map_err(|error| unrecorded(&error))?,
                 sent: 0,
                 rejected: 0,
                 unknown: 0,
+                stale_dropped: 0,
                 bytes: 0,
                 elapsed_ns: 0,
                 latency_ns,
@@ -235,7 +257,7 @@ impl Sending {
             shown: start,
             shown_count: 0,
             terminal: io::stderr().is_terminal(),
-        }
+        })
     }
 
     /// When the next command is to be sent: at its intended time, or now.
@@ -262,10 +284,14 @@ impl Sending {
         stop: &AtomicBool,
     ) -> Result<(), DemoError> {
         let (now, kills) = (client.now(), progress.kills());
+        let mut recorded = Ok(());
         client.turn_within(100 * Nanos::MICROSECOND, |answer| {
-            self.answered(now, kills, &answer);
+            if recorded.is_ok() {
+                recorded = self.answered(now, kills, &answer);
+            }
             progress.connect();
         });
+        recorded.map_err(|error| unrecorded(&error))?;
         let now = client.now();
         if now.since(self.shown) >= PROGRESS_NS {
             go_on(stop, progress)?;
@@ -274,19 +300,22 @@ impl Sending {
         Ok(())
     }
 
-    fn answered(&mut self, now: Nanos, kills: usize, answer: &Answer<'_>) {
-        let Request::Command(number) = answer.request else { return };
+    fn answered(&mut self, now: Nanos, kills: usize, answer: &Answer<'_>) -> io::Result<()> {
+        let Request::Command(number) = answer.request else { return Ok(()) };
+        let due = self.due_from.remove(&number);
         match answer.outcome {
+            Outcome::Applied if self.service == ServiceKind::Book => {
+                self.load.stale_dropped += stale_dropped(answer.reply);
+            }
             Outcome::Applied => {}
             Outcome::Rejected { .. } => self.load.rejected += 1,
             Outcome::TooLong | Outcome::Forgotten | Outcome::Unknown => {
                 self.load.unknown += 1;
-                return;
+                return Ok(());
             }
         }
         let before = core::mem::replace(&mut self.last_answer, now);
-        self.load.acknowledged.insert(number, answer.sequence.0);
-        if let Some(from) = self.due_from.remove(&number) {
+        if let Some(from) = due {
             let waited_ns = now.since(from).max(1);
             self.load.latency_ns.saturating_record(waited_ns);
             self.load.outages_ns.resize(kills, 0);
@@ -294,10 +323,11 @@ impl Sending {
                 *outage_ns = now.since(from.max(before)).max(*outage_ns);
             }
         }
+        self.load.acknowledged.push(number.0, answer.sequence.0)
     }
 
     fn show(&mut self, now: Nanos, last: bool) {
-        let done = self.load.acknowledged.len() as u64;
+        let done = self.load.acknowledged.count();
         let passed = now.since(self.shown).max(1);
         let rate = (done - self.shown_count) * Nanos::SECOND / passed;
         let of = self.total.map(|total| format!(" of {total}")).unwrap_or_default();

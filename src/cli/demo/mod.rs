@@ -1,5 +1,6 @@
-//! `quorate demo`: a whole group on this machine, real orders through it, and a check that reads its three logs.
+//! `quorate demo`: runs a group on this machine, sends it commands, and verifies the nodes' logs.
 
+mod acknowledged;
 mod edge;
 mod group;
 mod kill;
@@ -13,88 +14,90 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use signal_hook::consts::{SIGINT, SIGTERM};
 
-use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
-use quorate::runtime::terminal::{complain, with_stdout};
+use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
+use quorate::runtime::config::units;
+use quorate::runtime::terminal::with_stdout;
 use quorate::service::ServiceKind;
 
 use self::group::Group;
 use self::load::Source;
 use self::report::Report;
+use crate::cli::failure::{Failure, Outcome};
 
-/// Commands of a demo, unless it is told.
+/// The default of `--commands`.
 const COMMANDS: u64 = 100_000;
-/// Commands a second while leaders are killed: at a rate, each has a time when it was to be sent, and waits from then.
+/// The default of `--rate` with `--kill-leader`. At a fixed rate, an outage is measured from when a command was due.
 const KILLING_RATE: u64 = 1000;
 
-/// Runs a group of nodes as processes on loopback, sends it orders, and checks that all logs and states agree
+/// Run a temporary group on this machine, send it orders and verify the logs
 ///
-/// Needs no configuration and no privilege, and cleans up after itself. Exit code 0 only if the logs of all nodes agree and
-/// no acknowledged command was lost or applied twice, as read from the logs themselves.
+/// Needs no configuration or privileges, and removes its files afterwards.
+///
+/// Exit code 0 only if all logs agree and no acknowledged command was lost or applied twice.
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct Args {
-    /// Nodes
+    /// Start this many nodes
     #[arg(long, value_name = "N", default_value = "3",
           value_parser = clap::value_parser!(u16).range(1..=7))]
     nodes: u16,
-    /// So many of them, the last ones, are observers: they get the whole log, but neither vote nor lead
+    /// Make the last N nodes non-voting observers
     #[arg(long, value_name = "N", default_value = "0")]
     observers: u16,
-    /// How the leader's bytes reach the others
+    /// Replicate the log over this transport
     #[arg(long, value_name = "KIND", default_value = "auto",
           value_parser = ["auto", "multicast", "unicast"])]
     transport: String,
-    /// State machine: book, echo or sequencer
+    /// Run this state machine: book, echo or sequencer
     #[arg(long, value_name = "NAME", default_value = "book")]
     service: ServiceKind,
-    /// File of commands, one per line (for book: LOBSTER messages or orders); - is stdin. Without it, generated orders
+    /// Read commands from this file, as `quorate send` does; - is standard input [default: generate them]
     #[arg(long, value_name = "FILE")]
     input: Option<PathBuf>,
-    /// Commands to send, when they are generated; with --kill-leader more if that takes longer [default: 100000, or 0]
+    /// Generate this many commands [default: 100000; with --kill-leader, until the last kill]
     #[arg(long, value_name = "N")]
     commands: Option<u64>,
-    /// Commands per second; 0 is as fast as they are answered [default: 0, with --kill-leader 1000]
+    /// Send this many commands per second; 0 is unthrottled [default: 0; with --kill-leader, 1000]
     #[arg(long, value_name = "R")]
     rate: Option<u64>,
-    /// Kills the leader's process under load, again and again, starts it anew, and says how long the client had to wait
+    /// Kill and restart the leader repeatedly under load, and report each outage
     #[arg(long)]
     kill_leader: bool,
-    /// Shows instead who is in charge of a remote location: its link is cut, its edge dies, and each time it comes back. Takes
-    /// about a minute
+    /// Show edge failover instead: cut a remote location's link, kill its edge, and recover (about a minute)
     #[arg(long, conflicts_with_all = ["kill_leader", "input", "commands", "rate"])]
     edge: bool,
-    /// How often the leader is killed
+    /// Kill the leader this many times
     #[arg(long, value_name = "N", default_value = "5", requires = "kill_leader",
           value_parser = clap::value_parser!(u16).range(1..=1000))]
     kills: u16,
-    /// Bytes of each generated command (echo and sequencer)
-    #[arg(long, value_name = "BYTES", default_value = "32")]
-    payload: usize,
-    /// What the leader waits for before it commits
-    #[arg(long, value_name = "RUNG", default_value = "disk", value_parser = ["memory", "disk"])]
+    /// Set the size of each generated command (echo and sequencer)
+    #[arg(long, value_name = "BYTES", default_value = "32", value_parser = units::size)]
+    payload: u64,
+    /// Set the leader's durability level; followers use memory
+    #[arg(long, value_name = "LEVEL", default_value = "disk", value_parser = ["memory", "disk"])]
     durability: String,
-    /// Share of datagrams that every node and the client lose, 0 to 1
-    #[arg(long, value_name = "SHARE", default_value = "0", value_parser = share)]
+    /// Drop this fraction of the datagrams at every node and at the client, 0 to 1
+    #[arg(long, value_name = "FRACTION", default_value = "0", value_parser = fraction)]
     loss: f64,
-    /// Share of datagrams that arrive twice, 0 to 1
-    #[arg(long, value_name = "SHARE", default_value = "0", value_parser = share)]
+    /// Duplicate this fraction of the datagrams, 0 to 1
+    #[arg(long, value_name = "FRACTION", default_value = "0", value_parser = fraction)]
     duplicate: f64,
-    /// Datagrams are held back for a random time up to this
-    #[arg(long, value_name = "MS", default_value = "0")]
+    /// Delay each datagram by a random time up to this
+    #[arg(long, value_name = "MS", default_value = "0", value_parser = units::milliseconds)]
     reorder_ms: u64,
-    /// Keeps configuration, logs and events of the nodes in this folder
+    /// Keep the nodes' configuration, logs and events in this directory
     #[arg(long, value_name = "DIR")]
     keep: Option<PathBuf>,
-    /// Seed of orders and faults; drawn and printed unless given
+    /// Seed the orders and faults [default: random, and printed]
     #[arg(long, value_name = "S")]
     seed: Option<u64>,
-    /// The report as one JSON object on the last line
+    /// Print the report as one JSON object on the last line
     #[arg(long)]
     json: bool,
 }
 
-fn share(text: &str) -> Result<f64, String> {
-    let share: f64 = text.parse().map_err(|_| "a number from 0 to 1".to_owned())?;
-    if (0.0..=1.0).contains(&share) { Ok(share) } else { Err("from 0 to 1".to_owned()) }
+fn fraction(text: &str) -> Result<f64, &'static str> {
+    let fraction = text.parse().ok().filter(|fraction| (0.0..=1.0).contains(fraction));
+    fraction.ok_or("expected a number from 0 to 1")
 }
 
 impl Args {
@@ -112,43 +115,36 @@ impl Args {
 /// Why a demo ends early.
 #[derive(Debug)]
 pub(crate) enum DemoError {
-    /// Wrong use.
+    /// An argument is invalid.
     Usage(String),
-    /// The host, or a node, failed.
+    /// The host or a node failed.
     Failed(String),
-    /// Somebody pressed Ctrl-C.
+    /// The input cannot be read.
+    Input(Failure),
+    /// SIGINT or SIGTERM arrived.
     Stopped,
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
+pub(crate) fn run(args: &Args) -> Outcome {
+    let seed = args.seed.unwrap_or_else(|| quorate::io::random::random_u64() >> 16);
+    // Before the signal handlers, so that Ctrl-C also ends the validation of a long file.
+    let source = Source::open(args, seed)?;
     let stop = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {
-        if let Err(error) = signal_hook::flag::register(signal, Arc::clone(&stop)) {
-            complain(&format!("signals: {error}"));
-            return EXIT_FAILURE;
-        }
+        signal_hook::flag::register(signal, Arc::clone(&stop))
+            .map_err(|error| Failure::failed(format_args!("cannot handle signals: {error}")))?;
     }
-    let seed = args.seed.unwrap_or_else(draw_seed);
     let ended = if args.edge {
         edge::run(args, seed, &stop)
     } else {
-        demo(args, seed, &stop).map(|report| show(args, &report))
+        demo(args, seed, source, &stop).map(|report| show(args, &report))
     };
-    match ended {
-        Ok(code) => code,
-        Err(DemoError::Usage(text)) => {
-            complain(&text);
-            EXIT_USAGE
-        }
-        Err(DemoError::Failed(text)) => {
-            complain(&text);
-            EXIT_FAILURE
-        }
-        Err(DemoError::Stopped) => {
-            complain(&"stopped; everything it started has ended");
-            EXIT_FAILURE
-        }
-    }
+    ended.map_err(|error| match error {
+        DemoError::Usage(text) => Failure::usage(text),
+        DemoError::Failed(text) => Failure::failed(text),
+        DemoError::Input(failure) => failure,
+        DemoError::Stopped => Failure::failed("stopped by a signal; all demo processes have ended"),
+    })
 }
 
 fn show(args: &Args, report: &Report) -> u8 {
@@ -162,8 +158,7 @@ fn show(args: &Args, report: &Report) -> u8 {
     })
 }
 
-fn demo(args: &Args, seed: u64, stop: &AtomicBool) -> Result<Report, DemoError> {
-    let source = Source::open(args, seed)?;
+fn demo(args: &Args, seed: u64, source: Source, stop: &AtomicBool) -> Result<Report, DemoError> {
     let mut group = Group::start(args, seed)?;
     eprintln!(
         "quorate: {} nodes, service {}, durability {}, seed {seed}, in {}",
@@ -172,20 +167,15 @@ fn demo(args: &Args, seed: u64, stop: &AtomicBool) -> Result<Report, DemoError> 
         args.durability,
         group.folder().display()
     );
-    let load = kill::run(args, seed, &mut group, source, stop)?;
+    let mut load = kill::run(args, seed, &mut group, source, stop)?;
     let statuses = group.settle(stop)?;
     group.stop()?;
     eprintln!("quorate: reading the logs of all nodes");
-    let verified = verify::verify(args, &group, &load)?;
+    let verified = verify::verify(&group, &mut load)?;
     Ok(Report::new(args, seed, &load, &statuses, verified))
 }
 
-fn draw_seed() -> u64 {
-    use std::hash::BuildHasher;
-    std::collections::hash_map::RandomState::new().hash_one(1_u8) >> 16
-}
-
-/// Ends the demo if somebody asked for it.
+/// Ends the demo if a signal has arrived.
 fn check(stop: &AtomicBool) -> Result<(), DemoError> {
     if stop.load(Ordering::Relaxed) { Err(DemoError::Stopped) } else { Ok(()) }
 }

@@ -1,20 +1,55 @@
-//! What a demo ends with.
+//! The demo's final report.
 
 use std::io::{self, Write};
 
 use hdrhistogram::Histogram;
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::Value;
+
+use quorate::types::Nanos;
 
 use super::Args;
 use super::load::Load;
 use super::verify::Verified;
-use quorate::types::Nanos;
 
-/// The end of a demo.
+/// The fields are the keys of `--json`.
+#[derive(Serialize)]
 pub(super) struct Report {
-    object: Value,
-    good: bool,
+    nodes: u16,
+    observers: u16,
+    transport: Option<String>,
+    service: &'static str,
+    durability: String,
+    commands: u64,
+    acknowledged: u64,
+    rejected: u64,
+    unknown: u64,
+    stale_dropped: u64,
+    lost: u64,
+    duplicated: u64,
+    agree: bool,
+    sequence: u64,
+    state_hash: String,
+    per_second: u64,
+    latency_us: Latency,
+    bytes: u64,
+    repairs: u64,
+    naks: u64,
+    outages_ms: Vec<f64>,
+    seed: u64,
+    #[serde(skip)]
     differences: Vec<String>,
+}
+
+/// A percentile is absent unless ten samples lie above it.
+#[derive(Serialize)]
+struct Latency {
+    count: u64,
+    p50: Option<f64>,
+    p90: Option<f64>,
+    p99: Option<f64>,
+    p99_9: Option<f64>,
+    max: Option<f64>,
 }
 
 impl Report {
@@ -25,100 +60,85 @@ impl Report {
         statuses: &[Value],
         verified: Verified,
     ) -> Self {
-        let word = |name: &str| -> u64 {
+        let counter = |name: &str| -> u64 {
             statuses.iter().filter_map(|status| status["words"][name].as_u64()).sum()
         };
-        let transport = statuses.first().map_or(Value::Null, |status| status["transport"].clone());
-        let acknowledged = load.acknowledged.len() as u64;
-        let per_second = acknowledged.saturating_mul(Nanos::SECOND) / load.elapsed_ns;
-        let good = verified.agree && verified.lost == 0 && verified.duplicated == 0;
-        let object = json!({
-            "nodes": args.nodes,
-            "observers": args.observers,
-            "transport": transport,
-            "service": args.service.name(),
-            "durability": args.durability,
-            "commands": load.sent,
-            "acknowledged": acknowledged,
-            "rejected": load.rejected,
-            "unknown": load.unknown,
-            "lost": verified.lost,
-            "duplicated": verified.duplicated,
-            "agree": verified.agree,
-            "sequence": verified.sequence.0,
-            "state_hash": format!("{:016x}", verified.state_hash),
-            "per_second": per_second,
-            "latency_us": latency(&load.latency_ns),
-            "bytes": load.bytes,
-            "repairs": word("repairs_sent"),
-            "naks": word("naks_sent"),
-            "outages_ms": load.outages_ns.iter().copied().map(ms).collect::<Vec<_>>(),
-            "seed": seed,
-        });
-        Self { object, good, differences: verified.differences }
+        let transport = statuses.first().and_then(|status| status["transport"].as_str());
+        let acknowledged = load.acknowledged.count();
+        Self {
+            nodes: args.nodes,
+            observers: args.observers,
+            transport: transport.map(str::to_owned),
+            service: args.service.name(),
+            durability: args.durability.clone(),
+            commands: load.sent,
+            acknowledged,
+            rejected: load.rejected,
+            unknown: load.unknown,
+            stale_dropped: load.stale_dropped,
+            lost: verified.lost,
+            duplicated: verified.duplicated,
+            agree: verified.agree,
+            sequence: verified.sequence.0,
+            state_hash: format!("{:016x}", verified.state_hash),
+            per_second: acknowledged.saturating_mul(Nanos::SECOND) / load.elapsed_ns,
+            latency_us: Latency::of(&load.latency_ns),
+            bytes: load.bytes,
+            repairs: counter("repairs_sent"),
+            naks: counter("naks_sent"),
+            outages_ms: load.outages_ns.iter().copied().map(ms).collect(),
+            seed,
+            differences: verified.differences,
+        }
     }
 
-    /// All logs agree, nothing acknowledged is missing, nothing took effect twice.
+    /// Whether all logs agree, and no acknowledged command is missing or was applied twice.
     pub(super) fn is_good(&self) -> bool {
-        self.good
+        self.agree && self.lost == 0 && self.duplicated == 0
     }
 
     pub(super) fn json(&self, out: &mut dyn Write) -> io::Result<()> {
-        writeln!(out, "{}", self.object)
+        serde_json::to_writer(&mut *out, self)?;
+        writeln!(out)
     }
 
     pub(super) fn human(&self, out: &mut dyn Write) -> io::Result<()> {
-        let o = &self.object;
-        let text = |key: &str| match &o[key] {
-            Value::String(text) => text.clone(),
-            other => other.to_string(),
-        };
+        let Self { nodes, service, durability, commands, acknowledged, rejected, unknown, .. } =
+            self;
+        let transport = self.transport.as_deref().unwrap_or("an unknown transport");
         writeln!(
             out,
-            "{} nodes by {}, service {}, durability {}",
-            text("nodes"),
-            text("transport"),
-            text("service"),
-            text("durability")
+            "{nodes} nodes over {transport}, service {service}, durability {durability}"
         )?;
         writeln!(
             out,
-            "commands     {} sent, {} acknowledged ({} of them rejected by the service), {} unknown",
-            text("commands"),
-            text("acknowledged"),
-            text("rejected"),
-            text("unknown")
+            "commands     {commands} sent, {acknowledged} acknowledged \
+             ({rejected} of them rejected by the service), {unknown} unknown"
         )?;
+        if self.stale_dropped > 0 {
+            writeln!(
+                out,
+                "stale        {} orders dropped by LOBSTER messages",
+                self.stale_dropped
+            )?;
+        }
         writeln!(
             out,
-            "rate         {} per second, {} bytes in all",
-            text("per_second"),
-            text("bytes")
+            "rate         {} per second, {} bytes in total",
+            self.per_second, self.bytes
         )?;
-        let latency = &o["latency_us"];
-        let us = |key: &str| latency[key].as_f64().map_or("-".into(), |us| format!("{us:.1}"));
-        writeln!(
-            out,
-            "latency      p50 {} us, p90 {}, p99 {}, p99.9 {}, max {}",
-            us("p50"),
-            us("p90"),
-            us("p99"),
-            us("p99_9"),
-            us("max")
-        )?;
-        if let Some(outages) = outages(&o["outages_ms"]) {
+        let Latency { p50, p90, p99, p99_9, max, .. } = self.latency_us;
+        let [p50, p90, p99, top, max] =
+            [p50, p90, p99, p99_9, max].map(|us| us.map_or("-".into(), |us| format!("{us:.1}")));
+        writeln!(out, "latency      p50 {p50} us, p90 {p90}, p99 {p99}, p99.9 {top}, max {max}")?;
+        if let Some(outages) = outages(&self.outages_ms) {
             writeln!(out, "outages      {outages}")?;
         }
-        writeln!(out, "repairs      {} sent for {} NAKs", text("repairs"), text("naks"))?;
-        writeln!(
-            out,
-            "logs         {} at entry {}, state {}",
-            if o["agree"] == true { "all agree" } else { "DIFFER" },
-            text("sequence"),
-            text("state_hash")
-        )?;
-        writeln!(out, "lost         {} acknowledged commands", text("lost"))?;
-        writeln!(out, "duplicated   {}", text("duplicated"))?;
+        writeln!(out, "repairs      {} sent for {} NAKs", self.repairs, self.naks)?;
+        let logs = if self.agree { "all agree" } else { "DIFFER" };
+        writeln!(out, "logs         {logs} at entry {}, state {}", self.sequence, self.state_hash)?;
+        writeln!(out, "lost         {} acknowledged commands", self.lost)?;
+        writeln!(out, "duplicated   {}", self.duplicated)?;
         for difference in &self.differences {
             writeln!(out, "difference   {difference}")?;
         }
@@ -126,15 +146,14 @@ impl Report {
     }
 }
 
-/// Milliseconds, to the tenth: more would only look exact.
+/// Milliseconds, rounded to one decimal.
 fn ms(ns: u64) -> f64 {
     (ns as f64 / 100_000.0).round() / 10.0
 }
 
-/// One for each kill, for people.
-fn outages(list: &Value) -> Option<String> {
-    let list: Vec<f64> = list.as_array()?.iter().filter_map(Value::as_f64).collect();
-    let mut sorted = list.clone();
+/// Summarises the outages, one per kill.
+fn outages(list: &[f64]) -> Option<String> {
+    let mut sorted = list.to_vec();
     sorted.sort_by(f64::total_cmp);
     let (worst, count) = (sorted.last()?, sorted.len());
     let median = f64::midpoint(sorted[count / 2], sorted[(count - 1) / 2]);
@@ -143,18 +162,19 @@ fn outages(list: &Value) -> Option<String> {
     Some(format!("{count} kills, median {median:.1} ms, worst {worst} ms: {each}"))
 }
 
-/// Percentiles, as far as the count supports them: ten samples must lie beyond one.
-fn latency(histogram: &Histogram<u64>) -> Value {
-    let count = histogram.len();
-    let at = |quantile: f64, beyond: u64| {
-        (count >= 10 * beyond).then(|| histogram.value_at_quantile(quantile) as f64 / 1000.0)
-    };
-    json!({
-        "count": count,
-        "p50": at(0.5, 2),
-        "p90": at(0.9, 10),
-        "p99": at(0.99, 100),
-        "p99_9": at(0.999, 1000),
-        "max": (count > 0).then(|| histogram.max() as f64 / 1000.0),
-    })
+impl Latency {
+    fn of(histogram: &Histogram<u64>) -> Self {
+        let count = histogram.len();
+        let at = |quantile: f64, one_in: u64| {
+            (count >= 10 * one_in).then(|| histogram.value_at_quantile(quantile) as f64 / 1000.0)
+        };
+        Self {
+            count,
+            p50: at(0.5, 2),
+            p90: at(0.9, 10),
+            p99: at(0.99, 100),
+            p99_9: at(0.999, 1000),
+            max: (count > 0).then(|| histogram.max() as f64 / 1000.0),
+        }
+    }
 }

@@ -1,11 +1,9 @@
-//! Do all logs and states agree, and is every acknowledged command in them once? Read from the logs, not asked of the nodes.
-
-use std::collections::HashMap;
+//! Replays the nodes' logs, and checks that they agree and hold every acknowledged command exactly once.
 
 use zerocopy::FromBytes;
 
+use quorate::frame::Kind;
 use quorate::frame::payload::CommandPrefix;
-use quorate::frame::{FrameHeader, Kind};
 use quorate::io::log_reader::{LogReader, ReadOptions};
 use quorate::runtime::config::Settings;
 use quorate::runtime::state_limits;
@@ -13,22 +11,22 @@ use quorate::service::BuiltIn;
 use quorate::session::{Outcome, State};
 use quorate::types::{ClientSequence, Sequence, SessionId};
 
+use super::DemoError;
 use super::group::Group;
 use super::load::Load;
-use super::{Args, DemoError};
 
-/// What the logs say.
+/// The result for all logs.
 pub(super) struct Verified {
     pub(super) agree: bool,
     pub(super) lost: u64,
     pub(super) duplicated: u64,
     pub(super) sequence: Sequence,
     pub(super) state_hash: u64,
-    /// What differs, for people.
+    /// One line for each difference between logs.
     pub(super) differences: Vec<String>,
 }
 
-/// What one node's log says.
+/// The result for one log.
 struct LogSummary {
     sequence: Sequence,
     chain: u32,
@@ -38,8 +36,7 @@ struct LogSummary {
     duplicated: u64,
 }
 
-pub(super) fn verify(args: &Args, group: &Group, load: &Load) -> Result<Verified, DemoError> {
-    let _ = args;
+pub(super) fn verify(group: &Group, load: &mut Load) -> Result<Verified, DemoError> {
     let mut summaries = Vec::new();
     for settings in group.settings() {
         summaries.push(summarize(settings, load)?);
@@ -55,7 +52,7 @@ pub(super) fn verify(args: &Args, group: &Group, load: &Load) -> Result<Verified
         ];
         for (what, ours, theirs) in pairs {
             if ours != theirs {
-                let text = format!("{what}: node 0 has {ours:#x}, node {number} {theirs:#x}");
+                let text = format!("{what}: node 0 has {ours:#x}, node {number} has {theirs:#x}");
                 differences.push(text);
             }
         }
@@ -71,7 +68,7 @@ pub(super) fn verify(args: &Args, group: &Group, load: &Load) -> Result<Verified
 }
 
 /// Replays one log into a fresh state and looks for every acknowledged command.
-fn summarize(settings: &Settings, load: &Load) -> Result<LogSummary, DemoError> {
+fn summarize(settings: &Settings, load: &mut Load) -> Result<LogSummary, DemoError> {
     let directory = &settings.node.data_dir;
     let fail = |error: &dyn core::fmt::Display| {
         DemoError::Failed(format!("{}: {error}", directory.display()))
@@ -80,13 +77,13 @@ fn summarize(settings: &Settings, load: &Load) -> Result<LogSummary, DemoError> 
     let mut reader = LogReader::open(directory, options).map_err(|error| fail(&error))?;
     let service = BuiltIn::new(settings.group.service, settings.group.book);
     let mut state = State::new(service, state_limits(settings));
-    let mut applied: HashMap<ClientSequence, u64> = HashMap::new();
-    let (mut frames, mut duplicated, mut chain) = (0, 0, 0);
+    let mut audit = load.acknowledged.audit().map_err(|error| fail(&error))?;
+    let (mut frames, mut chain) = (0, 0);
     loop {
         let found = match reader.next_frame() {
             Ok(Some(found)) => found,
             Ok(None) => break,
-            // Zeroes where the next frame would stand: the end of a log that was stopped in order.
+            // Zeroes where the next frame would stand: the end of the log after a clean shutdown.
             Err(trouble) if trouble.may_be_end() => break,
             Err(trouble) => return Err(fail(&trouble)),
         };
@@ -94,37 +91,24 @@ fn summarize(settings: &Settings, load: &Load) -> Result<LogSummary, DemoError> 
         chain = found.header.chain().0;
         let kind = found.header.kind().expect("the reader lets only known kinds pass");
         let outcome = state.apply_frame(kind, &found.header, found.payload).outcome;
-        if let Some(command) = ours(kind, &found.header, found.payload, load.session)
+        if let Some(command) = own_command(kind, found.payload, load.session)
             && matches!(outcome, Outcome::Replied { .. })
-            && applied.insert(command, found.header.sequence().0).is_some()
         {
-            duplicated += 1;
+            audit.applied(command.0, found.header.sequence().0).map_err(|error| fail(&error))?;
         }
     }
-    let lost = load
-        .acknowledged
-        .iter()
-        .filter(|(command, sequence)| {
-            applied.get(command).is_none_or(|at| **sequence != 0 && at != *sequence)
-        })
-        .count() as u64;
     Ok(LogSummary {
         sequence: state.sequence(),
         chain,
         state_hash: state.state_hash(),
         frames,
-        lost,
-        duplicated,
+        lost: audit.lost,
+        duplicated: audit.duplicated,
     })
 }
 
-/// The client's number of a command, if it is one of our session.
-fn ours(
-    kind: Kind,
-    _header: &FrameHeader,
-    payload: &[u8],
-    session: Option<SessionId>,
-) -> Option<ClientSequence> {
+/// The client sequence number, if the entry is a command of the demo's session.
+fn own_command(kind: Kind, payload: &[u8], session: Option<SessionId>) -> Option<ClientSequence> {
     if !matches!(kind, Kind::Command | Kind::CommandBatch) {
         return None;
     }

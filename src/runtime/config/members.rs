@@ -1,115 +1,143 @@
-//! `failover.csv`: the member list as `host,port`, one node to a line, in the order of leadership; observers say so in a third
-//! field.
+//! Member lists such as `failover.csv`: one `host,port` per node, in order of leader priority. An
+//! observer has a third field.
 
-use core::fmt::{self, Write};
+use core::fmt::Write;
 use std::path::Path;
 
 use super::error::{ConfigError, ConfigErrors, Origin, Rule};
 use crate::limits::NODES_MAX;
+use crate::runtime::names::{BadEndpoint, Endpoint};
+use crate::text::escape::{excerpt, quoted};
+use crate::text::table::{Column, TITLE_ROWS_MAX, Table, clean, plain_number};
 
-/// One line of the list.
+/// One member in the list.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MemberLine {
-    /// Where it stands, from 1.
+    /// Line number, from 1.
     pub line: usize,
-    /// An IP address, or a name that the host resolves.
+    /// An IP address or a DNS name.
     pub host: String,
-    /// Port of the data address; control takes the next one.
+    /// Port of the data address. The control address has the next port.
     pub port: u16,
-    /// It only observes.
+    /// Whether the member is a non-voting observer.
     pub observer: bool,
 }
 
 /// The third field of an observer's line.
 const OBSERVER: &str = "observer";
 
-/// What a line broke.
-#[derive(Clone, PartialEq, Eq, Debug)]
+const COLUMNS: &[Column] = &[
+    &["host", "hostname", "address", "addr", "ip", "ipaddress", "server"],
+    &["port", "dataport"],
+    &["role", "type", "kind", OBSERVER],
+];
+
+/// What is wrong with a line of a member list.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum MemberLineError {
-    /// Two fields to a line, three for an observer.
+    /// A line has two fields, or three for an observer.
+    #[error("expected `host,port` or `host,port,{OBSERVER}`; found {count} field{}",
+        if *.count == 1 { "" } else { "s" })]
     Fields {
-        /// As found.
+        /// The number of fields found.
         count: usize,
     },
-    /// The third field, where there is one, says that the node is an observer.
+    /// The role is not known.
+    #[error("the role must be `{OBSERVER}`, `voter` or empty")]
     Third,
-    /// The host has letters, digits, `-`, `.` and `:` only.
+    /// The host is empty or has an invalid character.
+    #[error("expected an IP address or a DNS name as the host")]
     Host,
-    /// The port leaves room for the next one.
+    /// The host is malformed or ambiguous.
+    #[error(transparent)]
+    Address(BadEndpoint),
+    /// The port is invalid, or leaves no room for the control port.
+    #[error("expected a port from 1 to 65534 (the control port is the next one)")]
     Port,
-    /// Each pair of ports belongs to one node.
+    /// Two members would share a port.
+    #[error("the ports overlap those of line {line}; a node uses its port and the next one")]
     Twice {
-        /// Line of the other.
+        /// The line of the other member.
         line: usize,
     },
-    /// A group has so many nodes at most.
+    /// The list has more members than a group can.
+    #[error("a group has at most {NODES_MAX} nodes")]
     TooMany,
-    /// At least one line.
+    /// The list has no members.
+    #[error("no members found; expected one `host,port` per line")]
     Empty,
-    /// The name must resolve.
+    /// A DNS name does not resolve.
+    #[error("cannot resolve the host: {host}")]
     Unresolved {
-        /// What the host says.
+        /// The resolver's message.
         host: String,
     },
+    /// The quoting or the header row is invalid.
+    #[error("{0}")]
+    Syntax(String),
 }
 
-impl fmt::Display for MemberLineError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Fields { count } => {
-                write!(f, "{count} fields where `host,port` are two")
-            }
-            Self::Third => write!(f, "the third field can only be `{OBSERVER}`"),
-            Self::Host => write!(f, "host is neither an address nor a name"),
-            Self::Port => write!(
-                f,
-                "port is not a number from 1 to {} (control takes the one after it)",
-                u16::MAX - 1
-            ),
-            Self::Twice { line } => write!(f, "overlaps the ports of line {line} on the same host"),
-            Self::TooMany => write!(f, "a group has at most {NODES_MAX} nodes"),
-            Self::Empty => write!(f, "no member in it; one `host,port` to a line"),
-            Self::Unresolved { host } => write!(f, "host cannot be resolved: {host}"),
-        }
-    }
-}
-
-/// Reads a member list. Empty lines and lines that start with `#` are skipped; a first line `host,port` is a heading.
+/// Parses a member list in any of the forms of `docs/reference/input-files.md`. `path` is only used
+/// in errors.
 ///
 /// # Errors
-/// The first line that is wrong.
+/// The first invalid line.
 pub fn read_members(path: &Path, text: &str) -> Result<Vec<MemberLine>, ConfigErrors> {
+    read_members_with_notes(path, text, |_, _| {})
+}
+
+/// As [`read_members`]. Calls `note` with a line number and a message for text that is ignored.
+///
+/// # Errors
+/// The first invalid line.
+#[doc(hidden)]
+pub fn read_members_with_notes(
+    path: &Path,
+    text: &str,
+    mut note: impl FnMut(usize, String),
+) -> Result<Vec<MemberLine>, ConfigErrors> {
+    let text = text.replace("\r\n", "\n");
+    let lines = || (1..).zip(text.split(['\n', '\r']));
+    let header = lines().take(TITLE_ROWS_MAX + 1).find(|(_, content)| is_header(content));
+    let header_line = header.map_or(0, |(line, _)| line);
+    let mut table = Table::new(COLUMNS, 2);
     let mut members: Vec<MemberLine> = Vec::new();
-    for (index, content) in text.lines().enumerate() {
-        let line = index + 1;
-        let content = content.trim();
-        let heading = members.is_empty() && content.eq_ignore_ascii_case("host,port");
-        if content.is_empty() || content.starts_with('#') || heading {
+    for (line, content) in lines() {
+        let wrong = |error| line_error(path, line, content.trim(), error);
+        let syntax = |error| wrong(MemberLineError::Syntax(format!("{error}")));
+        let fields = table.split(&clean(content)).map_err(syntax)?;
+        if fields.is_empty() {
             continue;
         }
-        let wrong = |error| line_error(path, line, content, error);
-        let fields: Vec<_> = content.split(',').map(str::trim).collect();
-        let (host, port, observer) = match fields[..] {
-            [host, port] => (host, port, false),
-            [host, port, OBSERVER] => (host, port, true),
-            [_, _, _] => return Err(wrong(MemberLineError::Third)),
-            _ => return Err(wrong(MemberLineError::Fields { count: fields.len() })),
-        };
-        let plain = |c: char| c.is_ascii_alphanumeric() || "-.:_%".contains(c);
-        if host.is_empty() || !host.chars().all(plain) {
-            return Err(wrong(MemberLineError::Host));
+        if let Some(unknown) = table.read_header(&fields).map_err(syntax)? {
+            for name in unknown.iter().filter(|name| !name.is_empty()) {
+                note(line, format!("ignoring the column {}", quoted(name)));
+            }
+            continue;
         }
-        let port = port.parse().ok().filter(|port| (1..u16::MAX).contains(port));
-        let port: u16 = port.ok_or_else(|| wrong(MemberLineError::Port))?;
-        let overlaps = |other: &&MemberLine| other.host == host && other.port.abs_diff(port) < 2;
+        let member = parse_member(line, &table.arrange(&fields));
+        if line < header_line && member.is_ok() {
+            let why = format!("a member above the header row in line {header_line}; move it down");
+            return Err(wrong(MemberLineError::Syntax(why)));
+        }
+        if member.is_err() && members.is_empty() && is_title(&fields, line < header_line) {
+            note(line, format!("skipping the title {}", quoted(content.trim())));
+            continue;
+        }
+        let mut member = member.map_err(wrong)?;
+        // The role may be in a column whose name is not known.
+        member.observer |= fields.iter().any(|it| *it != member.host && is_word(it, OBSERVER));
+        let overlaps = |other: &&MemberLine| {
+            is_word(&other.host, &member.host) && other.port.abs_diff(member.port) < 2
+        };
         if let Some(other) = members.iter().find(overlaps) {
             return Err(wrong(MemberLineError::Twice { line: other.line }));
         }
         if members.len() == NODES_MAX {
             return Err(wrong(MemberLineError::TooMany));
         }
-        members.push(MemberLine { line, host: host.into(), port, observer });
+        members.push(member);
     }
     if members.is_empty() {
         Err(line_error(path, 0, "", MemberLineError::Empty))
@@ -118,13 +146,69 @@ pub fn read_members(path: &Path, text: &str) -> Result<Vec<MemberLine>, ConfigEr
     }
 }
 
-/// The error of one line.
+fn is_word(field: &str, word: &str) -> bool {
+    field.eq_ignore_ascii_case(word)
+}
+
+fn is_header(line: &str) -> bool {
+    let mut table = Table::new(COLUMNS, 2);
+    let fields = table.split(&clean(line));
+    fields.and_then(|fields| table.read_header(&fields)).is_ok_and(|header| header.is_some())
+}
+
+/// Whether an invalid first row cannot be a mistyped member. Without a header below it, only a
+/// phrase qualifies: a single word could be a host without its port.
+fn is_title(fields: &[String], above_header: bool) -> bool {
+    let mut words = fields[0].split_whitespace();
+    let first = words.next().unwrap_or_default();
+    let second_is_word = words.next().is_some_and(|word| word.starts_with(char::is_alphabetic));
+    !looks_like_host(first) && (above_header || (fields.len() == 1 && second_is_word))
+}
+
+fn looks_like_host(word: &str) -> bool {
+    let word = word.trim_end_matches([':', '.']);
+    word == "localhost" || word.contains(|it: char| it.is_ascii_digit() || ".:".contains(it))
+}
+
+fn parse_member(line: usize, row: &[&str]) -> Result<MemberLine, MemberLineError> {
+    let mut row = row.to_vec();
+    if let [only] = row[..]
+        && only.split(' ').next().is_some_and(looks_like_host)
+    {
+        row = only.split_whitespace().collect();
+    }
+    // `host:port`. An IPv6 address needs brackets there, and is a whole field otherwise.
+    if let Some((host, port)) = row.first().and_then(|first| first.rsplit_once(':')) {
+        if !host.contains(':') || host.ends_with(']') {
+            row.splice(..1, [host, port]);
+        } else if row.len() == 1 {
+            return Err(MemberLineError::Address(BadEndpoint::Ipv6));
+        }
+    }
+    let (host, port, observer) = match row[..] {
+        [host, port] => (host, port, false),
+        [host, port, role] if is_word(role, "voter") => (host, port, false),
+        [host, port, role] if is_word(role, OBSERVER) => (host, port, true),
+        [_, _, _] => return Err(MemberLineError::Third),
+        _ => return Err(MemberLineError::Fields { count: row.len() }),
+    };
+    let plain = |c: char| c.is_ascii_alphanumeric() || "-.:_%[]".contains(c);
+    if host.is_empty() || !host.chars().all(plain) {
+        return Err(MemberLineError::Host);
+    }
+    let port = plain_number(port).parse().ok().filter(|port| (1..u16::MAX).contains(port));
+    let port: u16 = port.ok_or(MemberLineError::Port)?;
+    Endpoint::from_host_port(host, port).map_err(MemberLineError::Address)?;
+    Ok(MemberLine { line, host: host.trim_matches(['[', ']']).into(), port, observer })
+}
+
+/// Builds the error for one line of a member list. It quotes an excerpt of `content`.
 #[must_use]
 pub fn line_error(path: &Path, line: usize, content: &str, error: MemberLineError) -> ConfigErrors {
     ConfigErrors(vec![ConfigError {
         origin: Origin::File { path: path.into(), line },
         key: String::new(),
-        found: (!content.is_empty()).then(|| content.to_owned()),
+        found: (!content.is_empty()).then(|| excerpt(content)),
         rule: Rule::MemberLine(error),
     }])
 }
@@ -132,7 +216,7 @@ pub fn line_error(path: &Path, line: usize, content: &str, error: MemberLineErro
 /// Writes a member list that [`read_members`] reads.
 #[must_use]
 pub fn write_members<'a>(members: impl IntoIterator<Item = (&'a str, u16, bool)>) -> String {
-    let mut text = String::from("# host,port of each node in the order of leadership\n");
+    let mut text = String::from("# host,port of each node, in order of leader priority\n");
     for (host, port, observer) in members {
         let third = if observer { format!(",{OBSERVER}") } else { String::new() };
         writeln!(text, "{host},{port}{third}").expect("writes to text");
@@ -149,22 +233,64 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_line_is_refused_with_its_number() {
+    fn a_bad_line_is_refused_with_its_number_and_cause() {
         let cases = [
-            ("a,1\nb,2\n\nc\n", "failover.csv:4: `c`: 1 fields where `host,port` are two"),
-            ("a,1\nb,2,3\n", "failover.csv:2: `b,2,3`: the third field can only be `observer`"),
-            ("a,1\nb,2,observer,3\n", "failover.csv:2: `b,2,observer,3`: 4 fields where"),
-            ("a,1\n,2\n", "failover.csv:2: `,2`: host is neither"),
-            ("a b,1\n", "failover.csv:1: `a b,1`: host is neither"),
-            ("# x\na,0\n", "failover.csv:2: `a,0`: port is not"),
-            ("a,65535\n", "failover.csv:1: `a,65535`: port is not"),
-            ("a,7000\nb,7000\na,7001\n", "failover.csv:3: `a,7001`: overlaps the ports of line 1"),
-            ("# nobody\n", "failover.csv: no member"),
+            ("a,1\nb,2\n\nc\n", "4: `c`: expected `host,port` or", "found 1 field"),
+            ("c\na,1\n", "1: `c`", "found 1 field"),
+            ("a,1\nb,2,3\n", "2: `b,2,3`", "the role must be"),
+            ("a,1\nb,2,observer,3\n", "2: `b,2,observer,3`", "found 4 fields"),
+            ("a,1\n,2\n", "2: `,2`", "an IP address or a DNS name"),
+            ("a b,1\n", "1: `a b,1`", "an IP address or a DNS name"),
+            ("a,1\r#N/A,2\r", "2: `#N/A,2`", "an IP address or a DNS name"),
+            ("a,1,#REF!\n", "1: `a,1,#REF!`", "the role must be"),
+            ("# x\na,0\n", "2: `a,0`", "expected a port"),
+            ("a,65535\n", "1: `a,65535`", "expected a port"),
+            ("a;5.000\n", "1: `a;5.000`", "expected a port"),
+            ("a,7000\nb,7000\nA,7001\n", "3: `A,7001`", "overlap those of line 1"),
+            ("010.006.000.001,7000\n", "1: `010.006.000.001,7000`", "leading zeros"),
+            ("1,7000\n", "1: `1,7000`", "four decimal numbers"),
+            ("10.0.1,7000\n", "1: `10.0.1,7000`", "four decimal numbers"),
+            ("fd00::1:7000\n", "1: `fd00::1:7000`", "brackets"),
+            ("a,\"1\n", "1: `a,\"1`", "quote is not closed"),
+            ("Members 2026\na,1\n", "1: `Members 2026`", "found 1 field"),
+            ("Year,2026\nhost,port\na,1\n", "1: `Year,2026`", "above the header row"),
+            ("# nobody\n", " no members found", ""),
         ];
-        for (text, message) in cases {
+        for (text, place, cause) in cases {
             let error = read(text).expect_err(text);
-            assert!(error.starts_with(message), "{text:?} gave {error}");
+            let named =
+                error.starts_with(&format!("failover.csv:{place}")) && error.contains(cause);
+            assert!(named, "{text:?} gave {error}");
         }
+        assert!(read(&"x".repeat(10_000)).unwrap_err().len() < 200, "only an excerpt is quoted");
+    }
+
+    #[test]
+    fn every_form_of_a_list_gives_the_same_members() {
+        for text in [
+            "\u{FEFF}10.0.0.1,7000,\r\nfd00::2,7002,observer\r\n,,\r\n",
+            "10.0.0.1;7000;Voter\rfd00::2;7002;Observer\r",
+            "10.0.0.1\t7000 # primary\n[fd00::2]\t7002.0\tOBSERVER",
+            "10.0.0.1:7000\n[fd00::2]:7002,observer",
+            "10.0.0.1 7000\nfd00::2  7002  observer",
+            "Our cluster\n\"10.0.0.1\",\"7000\"\n\"fd00::2\", \"7002\", \"observer\"",
+            "Host, Port\n10.0.0.1, 7000\nfd00::2, 7002, observer",
+            "Members\nOwner,ops\n\nRole,Port,IP address\n,7000,10.0.0.1\nobserver,7002,fd00::2",
+            "name,hostname,port,duty\na,10.0.0.1,7000,\nb,fd00::2,7002,observer",
+        ] {
+            let members = read(text).expect(text);
+            let found: Vec<_> =
+                members.iter().map(|it| (&*it.host, it.port, it.observer)).collect();
+            assert_eq!(found, [("10.0.0.1", 7000, false), ("fd00::2", 7002, true)], "{text}");
+        }
+    }
+
+    #[test]
+    fn ignored_titles_and_columns_are_reported() {
+        let (text, mut notes) = ("Members\nhost,port,rack\na,1,r7\n", Vec::new());
+        let note = |line, text| notes.push(format!("{line}: {text}"));
+        read_members_with_notes(Path::new("list"), text, note).unwrap();
+        assert_eq!(notes, ["1: skipping the title \"Members\"", "2: ignoring the column \"rack\""]);
     }
 
     #[test]

@@ -22,7 +22,9 @@ pub use self::enums::{Idle, RungName, Scheduling, TransportKind};
 pub use error::{ConfigError, ConfigErrors, NoFile, Origin, Rule};
 pub use keys::{Default, KEYS, Key, SERVICES, Takes, VARIABLE_PREFIX, nearest, variable};
 pub use layers::{Assigned, Layers, default_file};
-pub use members::{MemberLine, MemberLineError, line_error, read_members, write_members};
+pub use members::{
+    MemberLine, MemberLineError, line_error, read_members, read_members_with_notes, write_members,
+};
 pub use settings::{
     AccessSettings, CatchUpSettings, EdgeSettings, GroupSettings, KeySettings, MemberSettings,
     NodeSettings, RetentionSettings, ScrubbingSettings, Settings, SnapshotSettings, SyncSettings,

@@ -150,10 +150,10 @@ fn init_reads_a_member_list_and_refuses_a_bad_line_with_its_number() {
     assert!(text.contains("data = \"10.0.0.3:7000\"\ncontrol = \"10.0.0.3:7001\""), "{text}");
     assert!(text.contains("kind = \"multicast\"\ngroup = \"239.255."), "{text}");
 
-    folder.write("bad.csv", "10.0.0.1,7000\n10.0.0.2:7000\n");
+    folder.write("bad.csv", "10.0.0.1,7000\n10.0.0.2\n");
     let output = quorate(&folder, &["init", "--members", "bad.csv", "--dir", "h"]);
     assert_eq!(code(&output), 2);
-    let expected = "quorate: bad.csv:2: `10.0.0.2:7000`: 1 fields where `host,port` are two\n";
+    let expected = "quorate: bad.csv:2: `10.0.0.2`: expected `host,port` or `host,port,observer`; found 1 field\n";
     assert_eq!(err(&output), expected);
     assert!(!folder.0.join("h").exists());
 }

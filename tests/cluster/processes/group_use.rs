@@ -210,7 +210,7 @@ fn book_by_hand_and_a_bad_line_is_named() {
     fs::write(input, "new buy 100 @ 585.33 id 17\nnew buy many @ 585.33 id 18\n").unwrap();
     let bad = group.run(0, "send", &["--input", input]);
     assert_eq!(bad.status.code(), Some(2), "{text}");
-    assert_eq!(out(&bad).lines().count(), 1, "the line before it was sent and answered");
+    assert_eq!(out(&bad), "", "a file is validated before its first line is sent");
     assert!(err(&bad).contains("line 2, column 9: expected a size"), "{}", err(&bad));
     let best = group.path().join("question");
     fs::write(&best, "best\n").unwrap();

@@ -87,7 +87,10 @@ fn one_of_two_goes_on_as_agreed_and_the_other_one_only_when_a_person_says_so() {
     group.stop(1);
     let refused = group.run(1, "recover", &["--yes"]);
     let why = err(&refused);
-    assert!(refused.status.code() == Some(1) && why.contains("node 0 is the designated primary"), "{why}");
+    assert!(
+        refused.status.code() == Some(1) && why.contains("node 0 is the designated primary"),
+        "{why}"
+    );
     let moved = group.run(1, "recover", &["--overwrite", "--yes"]);
     assert!(moved.status.success(), "{}", err(&moved));
     group.start_node(1);

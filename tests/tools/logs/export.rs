@@ -68,7 +68,7 @@ fn lines_that_are_changed_make_no_log() {
     let lines: Vec<_> = lines.lines().map(str::to_owned).collect();
     assert_eq!(lines.len(), 23);
     let cases: [Case<'_>; 9] = [
-        (&|lines| drop(lines.remove(0)), "line 1: quorate_log: 1 was expected"),
+        (&|lines| drop(lines.remove(0)), "line 1: missing field `quorate_log`"),
         (&|lines| drop(lines.remove(5)), "line 6: position: "),
         (&|lines| lines.swap(7, 8), "line 8: position: "),
         (&|lines| lines[9] = lines[9].replace("636f6d", "636f6e"), "line 10: checksum "),
@@ -77,9 +77,12 @@ fn lines_that_are_changed_make_no_log() {
             "line 10: checksum ",
         ),
         (&|lines| lines[9].truncate(30), "line 10: "),
-        (&|lines| lines[9] = lines[9].replace("636f6d", "63zz6d"), "line 10: payload: pairs"),
+        (
+            &|lines| lines[9] = lines[9].replace("636f6d", "63zz6d"),
+            "line 10: payload: expected pairs",
+        ),
         (&|lines| lines[0] = lines[0].replace("65536", "65537"), "line 1: segment_bytes: "),
-        (&|lines| lines.clear(), "line 1: no line is there"),
+        (&|lines| lines.clear(), "line 1: the input is empty"),
     ];
     for (number, (change, said)) in cases.iter().enumerate() {
         let mut lines = lines.clone();
@@ -87,7 +90,8 @@ fn lines_that_are_changed_make_no_log() {
         fs::write(folder.0.join("lines"), lines.join("\n")).unwrap();
         let output = log(&["import", &folder.file("lines"), &folder.file("made")]);
         let found = err(&output);
-        assert!(found.starts_with(&format!("quorate-log: {said}")), "case {number}: {found}");
+        let expected = format!("quorate-log: {}: {said}", folder.file("lines"));
+        assert!(found.starts_with(&expected), "case {number}: {found}");
         assert_eq!(code(&output), 3, "case {number}");
         assert!(!folder.0.join("made").exists() && !folder.0.join("made.new").exists());
     }

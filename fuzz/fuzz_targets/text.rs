@@ -1,0 +1,74 @@
+//! Arbitrary bytes as a text file: nothing panics, limits hold, and errors are short and printable.
+#![no_main]
+
+use std::io::{self, Read};
+use std::path::Path;
+
+use libfuzzer_sys::fuzz_target;
+use quorate::runtime::config::{read_members, write_members};
+use quorate::service::book::command::Command;
+use quorate::service::book::file::{OrderFile, Row};
+use quorate::text::{Lines, escape, read_to_string_lossy};
+
+const LINE_BYTES_MAX: usize = 512;
+
+/// Delivers one byte at a time.
+struct Trickle<'a>(&'a [u8]);
+
+impl Read for Trickle<'_> {
+    fn read(&mut self, target: &mut [u8]) -> io::Result<usize> {
+        self.0.read(&mut target[..1])
+    }
+}
+
+fuzz_target!(|data: &[u8]| {
+    let opaque = all(Lines::opaque(data, LINE_BYTES_MAX));
+    assert_eq!(opaque, all(Lines::opaque(Trickle(data), LINE_BYTES_MAX)));
+    let lines = all(Lines::text(data, LINE_BYTES_MAX));
+    // UTF-16 without a mark is not detected if a line end arrives before the fourth byte.
+    if !data.iter().take(3).any(|byte| *byte == b'\n') {
+        assert_eq!(lines, all(Lines::text(Trickle(data), LINE_BYTES_MAX)));
+    }
+    let (mut orders, mut queries) = (OrderFile::new(true), OrderFile::new(false));
+    for (number, line) in (1..).zip(&lines) {
+        let mut command = Vec::new();
+        match orders.command(number, line, &mut command) {
+            Ok(Row::Request) => assert!(Command::parse(&command).is_ok()),
+            Ok(_) => assert!(command.is_empty()),
+            Err(error) => check_message(&error.to_string(), &format!("line {number}")),
+        }
+        if let Err(error) = queries.query(number, line, &mut Vec::new()) {
+            check_message(&error.to_string(), &format!("line {number}"));
+        }
+    }
+    if let Ok(text) = read_to_string_lossy(data, 4096) {
+        check_members(&text);
+    }
+});
+
+/// The lines up to the end or the first error.
+fn all(mut lines: Lines<impl Read>) -> Vec<Vec<u8>> {
+    let mut all = Vec::new();
+    while let Ok(Some((_, line))) = lines.next_line() {
+        assert!(line.len() <= LINE_BYTES_MAX && !line.contains(&b'\n'));
+        all.push(line.to_vec());
+    }
+    all
+}
+
+fn check_members(text: &str) {
+    let read = |text: &str| {
+        let members = read_members(Path::new("list"), text)?;
+        Ok(write_members(members.iter().map(|it| (it.host.as_str(), it.port, it.observer))))
+    };
+    let written: Result<_, quorate::runtime::config::ConfigErrors> = read(text);
+    match written {
+        Ok(written) => assert_eq!(read(&written).as_ref(), Ok(&written)),
+        Err(error) => check_message(&error.to_string(), "list"),
+    }
+}
+
+fn check_message(message: &str, start: &str) {
+    assert!(message.starts_with(start) && message.len() < 1000, "{message}");
+    assert!(escape::printable(message).is_some(), "{message:?}");
+}

@@ -1,0 +1,280 @@
+//! Reads commands or queries, one per line, for `send`, `query` and `demo`.
+
+use std::fs::File;
+use std::io::{self, IsTerminal, Read, Seek, SeekFrom};
+use std::os::fd::AsFd;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
+use std::time::Duration;
+use std::{mem, thread, vec};
+
+use serde_json::json;
+
+use quorate::error::EXIT_DONE;
+use quorate::runtime::terminal::{complain, with_stdout};
+use quorate::service::ServiceKind;
+use quorate::service::book::file::{FileError, LINE_BYTES_MAX, OrderFile, Row};
+use quorate::text::{Lines, ReadError, editor_artifact, escape};
+
+use crate::cli::failure::Failure;
+
+/// Validation stops after this many invalid lines.
+const ERRORS_MAX: usize = 10;
+/// The reading thread hands over at most this many requests at a time.
+const BATCH_REQUESTS_MAX: usize = 256;
+
+/// The flags that choose the input.
+#[derive(clap::Args)]
+pub(crate) struct InputFlags {
+    /// Read lines from this file; - is standard input
+    ///
+    /// A regular file is validated before its first line is sent.
+    #[arg(long, value_name = "FILE", default_value = "-")]
+    pub(super) input: PathBuf,
+    /// Validate the input and exit, without contacting the group
+    #[arg(long)]
+    pub(super) dry_run: bool,
+}
+
+/// What the lines of an input mean.
+#[derive(Clone, Copy)]
+pub(crate) struct Format {
+    pub(crate) service: ServiceKind,
+    pub(crate) queries: bool,
+    /// Largest request, in bytes. For an opaque service it is also the longest line.
+    pub(crate) payload_bytes_max: usize,
+    /// The exit code for a larger request.
+    pub(crate) too_long_code: u8,
+}
+
+impl Format {
+    fn noun(self) -> &'static str {
+        if self.queries { "queries" } else { "commands" }
+    }
+}
+
+/// An encoded command or query.
+pub(crate) struct Request {
+    pub(crate) line: u64,
+    pub(crate) bytes: Vec<u8>,
+}
+
+/// An open file, pipe or terminal.
+pub(crate) struct Input {
+    name: String,
+    file: File,
+    format: Format,
+    /// For a validated file, its length then. Lines that are appended later are not read.
+    validated_bytes: Option<u64>,
+}
+
+impl Input {
+    /// Opens `path`, and validates it if it is a regular file.
+    pub(crate) fn open(path: &Path, format: Format) -> Result<Self, Failure> {
+        let mut input = Self::new(path, format)?;
+        let fail = |error: io::Error| Failure::usage(format_args!("{}: {error}", input.name));
+        if input.file.metadata().map_err(fail)?.is_file() {
+            let mut file = &input.file;
+            let start = file.stream_position().map_err(fail)?;
+            if input.validate()? == 0 {
+                complain(&format_args!("{}: no {} found", input.name, format.noun()));
+            }
+            let end = file.stream_position().map_err(fail)?;
+            file.seek(SeekFrom::Start(start)).map_err(fail)?;
+            input.validated_bytes = Some(end - start);
+        }
+        Ok(input)
+    }
+
+    /// Validates `path` to its end, and prints the number of requests.
+    pub(super) fn dry_run(path: &Path, format: Format, as_json: bool) -> Result<u8, Failure> {
+        let input = Self::new(path, format)?;
+        let count = input.validate()?;
+        Ok(with_stdout(|out| {
+            if as_json {
+                writeln!(out, "{}", json!({ format.noun(): count }))?;
+            } else {
+                writeln!(out, "{}: valid; {}: {count}", input.name, format.noun())?;
+            }
+            Ok(EXIT_DONE)
+        }))
+    }
+
+    fn new(path: &Path, format: Format) -> Result<Self, Failure> {
+        let (name, file) = if path.as_os_str() == "-" {
+            ("stdin".to_owned(), io::stdin().as_fd().try_clone_to_owned().map(File::from))
+        } else {
+            (escape::path(path).into_owned(), File::open(path))
+        };
+        let file = file.map_err(|error| Failure::usage(format_args!("{name}: {error}")))?;
+        Ok(Self { name, file, format, validated_bytes: None })
+    }
+
+    /// Reads to the end, and returns the number of requests.
+    fn validate(&self) -> Result<u64, Failure> {
+        let mut parser = Parser::new(self.name.clone(), &self.file, self.format, true);
+        let (mut count, mut errors) = (0, 0);
+        while errors < ERRORS_MAX {
+            match parser.step()? {
+                Step::Request(_) => count += 1,
+                Step::Skipped => {}
+                Step::Invalid(message) => {
+                    complain(&message);
+                    errors += 1;
+                }
+                Step::End if errors == 0 => return Ok(count),
+                Step::End => break,
+            }
+        }
+        let rest = if errors == ERRORS_MAX { "; stopped at the tenth error" } else { "" };
+        Err(Failure::usage(format_args!("{}: invalid input, nothing was sent{rest}", self.name)))
+    }
+
+    /// Starts reading on another thread, so that the caller can serve its session meanwhile.
+    pub(crate) fn start(self) -> Result<Requests, Failure> {
+        let Self { name, file, format, validated_bytes } = self;
+        let typed = file.is_terminal();
+        let file = file.take(validated_bytes.unwrap_or(u64::MAX));
+        let mut parser = Parser::new(name.clone(), file, format, !typed);
+        parser.warns = validated_bytes.is_none();
+        let (sender, batches) = sync_channel(1);
+        // Not joined: it may be blocked on a terminal when the program ends.
+        let reading = thread::Builder::new().name("quorate-input".into()).spawn(move || {
+            let (mut batch, mut ended) = (Vec::new(), false);
+            while !ended {
+                match parser.step() {
+                    Ok(Step::Skipped) => {}
+                    Ok(Step::End) => ended = true,
+                    step => {
+                        ended = step.is_err();
+                        batch.push(step);
+                    }
+                }
+                let due = ended || batch.len() == BATCH_REQUESTS_MAX || !parser.lines.is_ready();
+                if due && !batch.is_empty() && sender.send(mem::take(&mut batch)).is_err() {
+                    return;
+                }
+            }
+        });
+        reading.map_err(|error| Failure::failed(format_args!("cannot start a thread: {error}")))?;
+        Ok(Requests { name, batches, batch: Vec::new().into_iter(), typed, mistyped: false })
+    }
+}
+
+/// What [`Requests::next`] found.
+pub(crate) enum Next {
+    Request(Request),
+    /// No line has arrived yet.
+    Pending,
+    End,
+}
+
+/// The requests of an input, as they arrive.
+pub(crate) struct Requests {
+    pub(crate) name: String,
+    batches: Receiver<Vec<Result<Step, Failure>>>,
+    batch: vec::IntoIter<Result<Step, Failure>>,
+    typed: bool,
+    /// An invalid line was typed on a terminal. It was reported and skipped.
+    pub(crate) mistyped: bool,
+}
+
+impl Requests {
+    /// Waits at most `wait` for a request. An invalid line ends the input, except on a terminal.
+    pub(crate) fn next(&mut self, wait: Duration) -> Result<Next, Failure> {
+        loop {
+            match self.batch.next().transpose()? {
+                Some(Step::Request(request)) => return Ok(Next::Request(request)),
+                Some(Step::Invalid(message)) if self.typed => {
+                    complain(&message);
+                    self.mistyped = true;
+                }
+                Some(Step::Invalid(message)) => return Err(Failure::usage(message)),
+                Some(Step::Skipped | Step::End) => {}
+                None => match self.batches.recv_timeout(wait) {
+                    Ok(batch) => self.batch = batch.into_iter(),
+                    Err(RecvTimeoutError::Timeout) => return Ok(Next::Pending),
+                    Err(RecvTimeoutError::Disconnected) => return Ok(Next::End),
+                },
+            }
+        }
+    }
+}
+
+/// The result of reading one line.
+enum Step {
+    Request(Request),
+    Skipped,
+    Invalid(String),
+    End,
+}
+
+/// Turns lines into requests.
+struct Parser<R> {
+    name: String,
+    lines: Lines<R>,
+    format: Format,
+    /// `None` for a service whose payloads are opaque.
+    orders: Option<OrderFile>,
+    /// False on the second pass over a file.
+    warns: bool,
+}
+
+impl<R: Read> Parser<R> {
+    fn new(name: String, reader: R, format: Format, titles: bool) -> Self {
+        let orders = (format.service == ServiceKind::Book).then(|| OrderFile::new(titles));
+        let lines = match orders {
+            Some(_) => Lines::text(reader, LINE_BYTES_MAX),
+            None => Lines::opaque(reader, format.payload_bytes_max),
+        };
+        Self { name, lines, format, orders, warns: true }
+    }
+
+    /// Reads one line. An error means that reading cannot continue.
+    fn step(&mut self) -> Result<Step, Failure> {
+        let Self { name, lines, format, orders, warns } = self;
+        let invalid = |error: FileError| Step::Invalid(format!("{name}: {error}"));
+        let next = lines.next_line().map_err(|error| match error {
+            ReadError::LineTooLong { .. } if orders.is_none() => {
+                Failure::new(format.too_long_code, format_args!("{name}: {error}"))
+            }
+            _ => Failure::usage(format_args!("{name}: {error}")),
+        })?;
+        let Some((line, text)) = next else {
+            let finished = orders.as_mut().map_or(Ok(()), OrderFile::finish);
+            return Ok(finished.map_or_else(invalid, |()| Step::End));
+        };
+        let Some(orders) = orders else {
+            if let Some(artifact) = (line == 1 && *warns).then(|| editor_artifact(text)).flatten() {
+                complain(&format_args!(
+                    "warning: {name} {artifact}; lines for {} are sent byte for byte. \
+                     If this is text, save it as UTF-8 with LF line ends and no byte order mark",
+                    format.service
+                ));
+            }
+            return Ok(Step::Request(Request { line, bytes: text.to_vec() }));
+        };
+        let mut bytes = Vec::new();
+        let row = if format.queries {
+            orders.query(line, text, &mut bytes)
+        } else {
+            orders.command(line, text, &mut bytes)
+        };
+        Ok(match row {
+            Ok(Row::Request) if bytes.len() > format.payload_bytes_max => {
+                let (size, limit) = (bytes.len(), format.payload_bytes_max);
+                let message =
+                    format!("{name}: line {line}: encodes to {size} bytes; the limit is {limit}");
+                return Err(Failure::new(format.too_long_code, message));
+            }
+            Ok(Row::Request) => Step::Request(Request { line, bytes }),
+            Ok(Row::Title) if *warns => {
+                let title = escape::quoted(text);
+                complain(&format_args!("{name}: line {line}: skipping the title {title}"));
+                Step::Skipped
+            }
+            Ok(_) => Step::Skipped,
+            Err(error) => invalid(error),
+        })
+    }
+}
