@@ -1,30 +1,30 @@
-//! What every verb is told: which log, how much of it, and for whom the answer is.
+//! The arguments that all subcommands share: which log to read, how far, and the output format.
 
 use core::sync::atomic::{AtomicBool, Ordering};
 use std::fs;
-use std::io::{self, IsTerminal};
+use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
-use quorate::error::{EXIT_FAILURE, EXIT_USAGE};
+use crate::failure::{Exit, Failure, with_output};
 use quorate::io::background;
 use quorate::io::hot_tier::told_tier;
 use quorate::io::log_reader::{LogReader, OpenError, ReadOptions, Target, Tiers};
 use quorate::io::shared_page::SharedReader;
-use quorate::runtime::terminal::complain;
+use quorate::text::escape;
 
-/// Which log, and for whom.
+/// The log to read.
 #[derive(clap::Args)]
 pub(crate) struct Source {
-    /// Data directory, directory of segments, segment file, or quarantine file
+    /// Data directory, directory of segments, backup, or a single .qlog file
     path: PathBuf,
-    /// Read on above the commit position: what is there may still be cut
+    /// Read past the commit position; a new leader may still truncate those entries
     #[arg(long)]
     uncommitted: bool,
-    /// Read the durable files alone, not the hot ones
+    /// Read only the segments on disk, not the hot segments in memory
     #[arg(long)]
     durable: bool,
-    /// One JSON object to a line
+    /// Print one JSON object per line
     #[arg(long)]
     pub(crate) json: bool,
 }
@@ -46,13 +46,22 @@ impl Source {
         ReadOptions { uncommitted: self.uncommitted, tiers }
     }
 
-    /// Opens it as far as it goes now, or says why not and with which exit code to end.
-    pub(crate) fn open(&self) -> Result<LogReader, u8> {
+    /// Opens the log and runs `body` with it and a buffered stdout.
+    pub(crate) fn read(
+        &self,
+        body: impl FnOnce(&mut dyn Write, &mut LogReader) -> io::Result<u8>,
+    ) -> Exit {
+        let mut reader = self.open()?;
+        with_output(|out| body(out, &mut reader))
+    }
+
+    /// Opens the log up to its current end.
+    pub(crate) fn open(&self) -> Result<LogReader, Failure> {
         self.open_with(self.options())
     }
 
     /// As [`Source::open`], whatever the flags say.
-    pub(crate) fn open_with(&self, options: ReadOptions) -> Result<LogReader, u8> {
+    pub(crate) fn open_with(&self, options: ReadOptions) -> Result<LogReader, Failure> {
         // Before it is opened: that reads a page of every file.
         stand_back_if(|| {
             let tier = told_tier(&self.path).ok();
@@ -65,7 +74,7 @@ impl Source {
     }
 
     /// As [`Source::open`], for one place of it.
-    pub(crate) fn open_for(&self, target: Target) -> Result<LogReader, u8> {
+    pub(crate) fn open_for(&self, target: Target) -> Result<LogReader, Failure> {
         LogReader::open_for(&self.path, self.options(), target).map_err(|error| refused(&error))
     }
 }
@@ -81,22 +90,23 @@ pub(crate) fn stand_back_if(node_runs: impl FnOnce() -> bool) {
     }
 }
 
-/// Says why a log cannot be opened, and with which exit code to end.
-pub(crate) fn refused(error: &OpenError) -> u8 {
-    complain(error);
-    if let OpenError::NoSegments { path } = error
-        && let Some(below) = below(path)
-    {
-        complain(&format_args!("there is one in {}", below.display()));
-    }
+/// Explains why a log cannot be opened.
+pub(crate) fn refused(error: &OpenError) -> Failure {
     match error {
-        OpenError::Host { error, .. } if error.kind() == io::ErrorKind::NotFound => EXIT_USAGE,
-        OpenError::NoSegments { .. } => EXIT_USAGE,
-        _ => EXIT_FAILURE,
+        OpenError::Host { error: cause, .. } if cause.kind() == io::ErrorKind::NotFound => {
+            Failure::usage(error)
+        }
+        OpenError::NoSegments { path } => match below(path) {
+            Some(below) => {
+                Failure::usage(error).hint(format_args!("did you mean {}?", escape::path(&below)))
+            }
+            None => Failure::usage(error),
+        },
+        _ => Failure::failed(error),
     }
 }
 
-/// The first folder of a folder with a log: who names a group's may mean one of its nodes'.
+/// The first subdirectory that holds a log, for a user who named the cluster's directory instead of a node's.
 fn below(path: &Path) -> Option<PathBuf> {
     let folders = fs::read_dir(path).ok()?.flatten().map(|entry| entry.path());
     folders.filter(|path| LogReader::open(path, EVERYTHING).is_ok() && path.is_dir()).min()

@@ -1,13 +1,15 @@
-//! `quorate-log verify` of a backup: its manifest, and all that the manifest vouches for.
+//! `quorate-log verify` for a backup: checks the manifest and every file that it lists.
 
 use std::path::Path;
 
 use serde_json::json;
 
+use crate::failure::{Exit, Failure, with_output};
+use crate::render::json_line;
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate::io::beside::BesideDisk;
 use quorate::journal::backup::{Checked, MANIFEST_NAME, check};
-use quorate::runtime::terminal::{complain, with_stdout};
+use quorate::text::escape;
 
 /// Whether this is a backup: a manifest is there.
 pub(crate) fn is_one(path: &Path) -> bool {
@@ -15,27 +17,22 @@ pub(crate) fn is_one(path: &Path) -> bool {
 }
 
 /// Reads all of it, and names what is wrong.
-pub(crate) fn verify(path: &Path, json: bool) -> u8 {
-    let checked = match check(&BesideDisk::new(path), &mut |_| Ok(())) {
-        Ok(checked) => checked,
-        Err(error) => {
-            complain(&format_args!("{}: {error}", path.display()));
-            return EXIT_FAILURE;
-        }
-    };
+pub(crate) fn verify(path: &Path, json: bool) -> Exit {
+    let checked = check(&BesideDisk::new(path), &mut |_| Ok(()))
+        .map_err(|error| Failure::failed(error).at(path))?;
     let (code, verdict) = match (checked.flaws.is_empty(), checked.strays.is_empty()) {
         (true, true) => (EXIT_DONE, "good"),
         (true, false) => (EXIT_FINDINGS, "findings"),
         (false, _) => (EXIT_FAILURE, "damage"),
     };
-    with_stdout(|out| {
+    with_output(|out| {
         let strays = checked.strays.iter().map(|name| (name.as_str(), "not part of the backup"));
         let flaws = checked.flaws.iter().map(|flaw| (flaw.file.as_str(), flaw.what.as_str()));
         for (file, what) in flaws.chain(strays) {
             if json {
-                writeln!(out, "{}", json!({"file": file, "problem": what}))?;
+                json_line(out, &json!({"file": file, "problem": what}))?;
             } else {
-                writeln!(out, "{}: {what}", path.join(file).display())?;
+                writeln!(out, "{}: {}", escape::path(&path.join(file)), escape::text(what))?;
             }
         }
         if json {

@@ -1,14 +1,15 @@
-//! `quorate-log repair`, `index` and `truncate`: the only verbs that write to a log that is there. Only when no node runs on it,
-//! only with --apply, and all the writing is the node's own recovery.
+//! `quorate-log repair`, `index` and `truncate`: the only subcommands that modify a log.
+//!
+//! They write only with --apply, only while the node is stopped, and only through the node's own recovery code.
 
 use std::fs;
-use std::io::{self, Write};
+
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
-use serde_json::{Map, Value, json};
+use serde_json::json;
 
-use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
+use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate::frame::Predecessor;
 use quorate::io::beside::BesideDisk;
 use quorate::io::files::{DiskError, HostDisk, HostFile, boot_id};
@@ -23,31 +24,33 @@ use quorate::journal::recovery::{
 use quorate::journal::recovery_table::Finding;
 use quorate::journal::{HeapHotTier, HotTier, segment_name};
 use quorate::runtime::node::{MARKER_NAMES, OWN_NAMES};
-use quorate::runtime::terminal::{complain, with_stdout};
+use quorate::runtime::terminal::complain;
 use quorate::types::{Commit, Incarnation, NodeId, Position, Sequence};
 
 use crate::args::{EVERYTHING, refused};
+use crate::decode::Fields;
+use crate::failure::{Exit, Failure, with_output};
 use crate::get::wanted;
 use crate::info::node_state;
-use crate::render::print_fields;
+use crate::render::print_record;
 
 /// Whose log, and whether it is written to.
 #[derive(clap::Args)]
 pub(crate) struct Target {
-    /// Data directory of a node that does not run
+    /// Data directory of a stopped node
     path: PathBuf,
-    /// Do it; without this nothing is changed
+    /// Make the changes; without this flag, only report them
     #[arg(long)]
     apply: bool,
-    /// One JSON object to a line
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
 }
 
-/// Brings the log of a node that does not run in order, as its next start would
+/// Run startup recovery on a stopped node's log
 ///
-/// Without --apply it says what a start would find, cut and keep, and changes nothing; exit code 1: there is something to do.
-/// What was promised and is damaged is never cut: a start has it back from the other nodes.
+/// Without --apply, reports what recovery would truncate or rewrite, and exits with 1 if there is work to do. Corrupt entries
+/// that were synced to disk are never truncated: start the node to fetch them from the other members.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -58,13 +61,16 @@ pub(crate) struct Repair {
     target: Target,
 }
 
-/// The header pages of the segments, by which entries are found: a log has no other index
+/// Rebuild the corrupt segment headers of a stopped node
+///
+/// Segment headers are the log's only index.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
   quorate-log index rebuild group/node-0
   quorate-log index rebuild group/node-0 --apply --json")]
 pub(crate) struct Index {
+    /// Action to perform
     action: IndexAction,
     #[command(flatten)]
     target: Target,
@@ -72,14 +78,14 @@ pub(crate) struct Index {
 
 #[derive(Clone, Copy, clap::ValueEnum)]
 enum IndexAction {
-    /// Write damaged ones anew, from the entries around them. Unlike `repair` it never cuts; exit code 1: something is left to do
+    /// Rewrite corrupt headers from the entries around them. Never truncates. Exits with 1 if work remains
     Rebuild,
 }
 
-/// Cuts the log of a node that does not run behind an entry
+/// Truncate a stopped node's log after an entry
 ///
-/// What is cut is kept in quarantine/. The node may have promised it: it is provisional from then on, and neither votes nor
-/// counts until a leader has admitted it again.
+/// The removed entries are saved in quarantine/. The node may have acknowledged them, so it cannot vote or count towards a
+/// quorum until it has caught up with a leader.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -88,19 +94,17 @@ Examples:
 pub(crate) struct Truncate {
     #[command(flatten)]
     target: Target,
-    /// The last entry that stays
+    /// Sequence number of the last entry to keep
     #[arg(long, value_name = "NUMBER", value_parser = wanted)]
     #[arg(required_unless_present = "position", conflicts_with = "position")]
     after: Option<u64>,
-    /// Where the log is to end: an entry must end there
+    /// Byte position at which the log should end; it must be the end of an entry
     #[arg(long, value_name = "POSITION", value_parser = wanted)]
     position: Option<u64>,
-    /// Cut also what is known as committed: the group has decided it, and this node forgets it
+    /// Allow removing committed entries
     #[arg(long)]
     below_commit: bool,
 }
-
-type Fields = Vec<(&'static str, Value)>;
 
 /// A log, and what its node's next start is told.
 struct Dead {
@@ -126,12 +130,8 @@ trait Work {
     ) -> Result<Self::Done, CutError>;
 }
 
-pub(crate) fn repair(args: &Repair) -> u8 {
-    let done = Dead::open(&args.target).and_then(|dead| dead.work(&Repairing));
-    let (report, state) = match done {
-        Ok(done) => done,
-        Err(code) => return code,
-    };
+pub(crate) fn repair(args: &Repair) -> Exit {
+    let (report, state) = Dead::open(&args.target)?.work(&Repairing)?;
     let anything = cuts(&report) || !report.rewritten.is_empty();
     let code = if anything && !args.target.apply { EXIT_FINDINGS } else { EXIT_DONE };
     let mut fields = vec![
@@ -159,21 +159,15 @@ pub(crate) fn repair(args: &Repair) -> u8 {
     say(&args.target, fields, provisional, code)
 }
 
-pub(crate) fn index(Index { action: IndexAction::Rebuild, target }: &Index) -> u8 {
-    let done = Dead::open(target).and_then(|dead| {
-        let (foreseen, _) = dead.foresee(&Repairing)?;
-        if cuts(&foreseen) {
-            complain(
-                &"the end of the log is not in order: `quorate-log repair` says what would be cut",
-            );
-            return Err(EXIT_FINDINGS);
-        }
-        if target.apply { Ok(dead.work(&Repairing)?.0) } else { Ok(foreseen) }
-    });
-    let report = match done {
-        Ok(report) => report,
-        Err(code) => return code,
-    };
+pub(crate) fn index(Index { action: IndexAction::Rebuild, target }: &Index) -> Exit {
+    let dead = Dead::open(target)?;
+    let (foreseen, _) = dead.foresee(&Repairing)?;
+    if cuts(&foreseen) {
+        return Err(Failure::finding(
+            "the end of the log needs truncating; run `quorate-log repair` to see what would be removed",
+        ));
+    }
+    let report = if target.apply { dead.work(&Repairing)?.0 } else { foreseen };
     let names: Vec<_> = report.rewritten.iter().copied().map(segment_name).collect();
     let code = if names.is_empty() || target.apply { EXIT_DONE } else { EXIT_FINDINGS };
     let fields = vec![("applied", json!(target.apply)), ("rewritten", json!(names))];
@@ -185,15 +179,10 @@ fn cuts(report: &RecoveryReport) -> bool {
     report.cut.is_some() || !report.moved.is_empty() || report.finished_cut
 }
 
-pub(crate) fn truncate(args: &Truncate) -> u8 {
-    let done = Dead::open(&args.target).and_then(|mut dead| {
-        let at = dead.place(args)?;
-        dead.work(&Cutting(at))
-    });
-    let taken = match done {
-        Ok(taken) => taken,
-        Err(code) => return code,
-    };
+pub(crate) fn truncate(args: &Truncate) -> Exit {
+    let mut dead = Dead::open(&args.target)?;
+    let at = dead.place(args)?;
+    let taken = dead.work(&Cutting(at))?;
     let fields = vec![
         ("applied", json!(args.target.apply)),
         ("end_position", json!(taken.at.position.0)),
@@ -205,28 +194,19 @@ pub(crate) fn truncate(args: &Truncate) -> u8 {
     say(&args.target, fields, true, EXIT_DONE)
 }
 
-fn say(target: &Target, mut fields: Fields, provisional: bool, code: u8) -> u8 {
+fn say(target: &Target, mut fields: Fields, provisional: bool, code: u8) -> Exit {
     let next = if provisional { "provisional" } else { "ordinary" };
     fields.push(("next_start", json!(next)));
-    let code = with_stdout(|out| print(out, target.json, &fields).map(|()| code));
+    let code = with_output(|out| print_record(out, target.json, fields).map(|()| code));
     if provisional {
         complain(
-            &"at its next start the node may have forgotten what it promised: it neither votes nor counts until it is admitted again",
+            &"the node may have lost acknowledged entries; after its next start it cannot vote or count towards a quorum until it has caught up with a leader",
         );
     }
     if !target.apply {
-        complain(&"nothing was changed; --apply does it");
+        complain(&"nothing was changed; add --apply to make the changes");
     }
     code
-}
-
-fn print(out: &mut dyn Write, json: bool, fields: &[(&str, Value)]) -> io::Result<()> {
-    if !json {
-        return print_fields(out, fields);
-    }
-    let object: Map<_, _> =
-        fields.iter().map(|(key, value)| ((*key).to_owned(), value.clone())).collect();
-    writeln!(out, "{}", Value::Object(object))
 }
 
 struct Repairing;
@@ -276,15 +256,11 @@ impl Work for Cutting {
 }
 
 impl Dead {
-    fn open(target: &Target) -> Result<Self, u8> {
+    fn open(target: &Target) -> Result<Self, Failure> {
         let path = &target.path;
         let mut reader = LogReader::open(path, EVERYTHING).map_err(|error| refused(&error))?;
         if !path.is_dir() {
-            complain(&format_args!(
-                "{}: the data directory of a node was expected",
-                path.display()
-            ));
-            return Err(EXIT_USAGE);
+            return Err(Failure::usage("expected a node's data directory").at(path));
         }
         let disk = if target.apply {
             // Not even a lock is left where no node has run: in a backup it would be a stray file.
@@ -297,7 +273,9 @@ impl Dead {
             Some(disk)
         } else {
             if reader.is_live() {
-                complain(&"a node runs on this log: what is said here is of one moment");
+                complain(
+                    &"a node is running on this log, so this report may already be out of date",
+                );
             }
             None
         };
@@ -316,7 +294,7 @@ impl Dead {
     }
 
     /// Where the log is to end.
-    fn place(&mut self, args: &Truncate) -> Result<Predecessor, u8> {
+    fn place(&mut self, args: &Truncate) -> Result<Predecessor, Failure> {
         // Damage right behind the place is no hindrance, but the reason.
         let found = match (args.after, args.position) {
             (Some(after), _) => {
@@ -331,25 +309,22 @@ impl Dead {
         };
         let at = self.reader.before();
         if !found {
-            complain(&format_args!(
+            return Err(Failure::finding(format_args!(
                 "no entry ends there; the nearest is entry {}, which ends at position {}",
                 at.sequence, at.position
-            ));
-            return Err(EXIT_FINDINGS);
+            )));
         }
         let commit = self.reader.commit().map_or(Position(0), Commit::position);
         if at.position < commit && !args.below_commit {
-            complain(&format_args!(
-                "the log is known as committed up to position {commit}, and {} is below: this node would forget what the \
-                 group has decided; --below-commit cuts it all the same",
+            return Err(Failure::usage(format_args!(
+                "truncating at position {} would remove committed entries (the commit position is {commit}); add --below-commit to do it anyway",
                 at.position
-            ));
-            return Err(EXIT_USAGE);
+            )));
         }
         Ok(at)
     }
 
-    fn work<W: Work>(&self, work: &W) -> Result<W::Done, u8> {
+    fn work<W: Work>(&self, work: &W) -> Result<W::Done, Failure> {
         let Some(disk) = &self.disk else { return self.foresee(work) };
         let store = NodeStateStore::open(disk, self.settings.group, self.settings.node)
             .map_err(|error| failed(&self.path, &error))?;
@@ -361,14 +336,14 @@ impl Dead {
         done.map_err(|error| refused_by(&self.path, &error))
     }
 
-    fn foresee<W: Work>(&self, work: &W) -> Result<W::Done, u8> {
+    fn foresee<W: Work>(&self, work: &W) -> Result<W::Done, Failure> {
         let copied = copy_tier(&self.path, self.settings.segment_bytes);
         let done = work.foresee(self, &mut copied.map_err(|error| failed(&self.path, &error))?);
         done.map_err(|error| refused_by(&self.path, &error))
     }
 
     /// The hot tier that the node has left, if it is there.
-    fn hot_tier(&self) -> Result<Option<HostHotTier>, u8> {
+    fn hot_tier(&self) -> Result<Option<HostHotTier>, Failure> {
         let Some(directory) = told_tier(&self.path).ok().filter(|tier| tier.is_dir()) else {
             return Ok(None);
         };
@@ -383,39 +358,28 @@ impl Dead {
     }
 }
 
-/// Says why nothing was done, and what helps; returns the exit code.
-fn refused_by(path: &Path, error: &CutError) -> u8 {
-    complain(&format_args!("{}: {error}", path.display()));
-    if let CutError::Recovery(RecoveryError::Damage { ranges, .. }) = error
-        && let Some(first) = ranges.first()
-    {
-        match first.finding {
-            Finding::SealsLost | Finding::NotTheSealedLog => complain(
-                &"no bytes of another node help here; with its data directory emptied the node takes everything from the group",
-            ),
-            _ => complain(&format_args!(
-                "a start of the node has it back from the others; where nobody has it, `quorate-log truncate --position {} \
-                 --below-commit` gives up all that is behind",
-                first.from
-            )),
-        }
-    }
-    match error {
-        CutError::NoEntry { .. } | CutError::NoState | CutError::NoSnapshot { .. } => EXIT_USAGE,
-        CutError::Recovery(_) => EXIT_FAILURE,
-    }
+/// Explains why recovery changed nothing, and what to do instead.
+fn refused_by(path: &Path, error: &CutError) -> Failure {
+    let CutError::Recovery(cause) = error else { return Failure::usage(error).at(path) };
+    let failure = failed(path, error);
+    let RecoveryError::Damage { ranges, .. } = cause else { return failure };
+    match ranges.first() {
+None => failure,
+Some(first) if matches!(first.finding, Finding::SealsLost | Finding::NotTheSealedLog) => {
+failure.hint("this log cannot be repaired from another member; empty the data directory and start the node to copy the whole log")
+}
+Some(first) => failure.hint(format_args!("start the node to fetch this range from the other members; if none has it, `quorate-log truncate --position {} --below-commit` discards the log from there on", first.from)),
+}
 }
 
-fn failed(path: &Path, error: &dyn core::fmt::Display) -> u8 {
-    complain(&format_args!("{}: {error}", path.display()));
-    EXIT_FAILURE
+fn failed(path: &Path, error: &dyn core::fmt::Display) -> Failure {
+    Failure::failed(error).at(path)
 }
 
-fn in_use(error: &DiskError) -> u8 {
-    complain(error);
+fn in_use(error: &DiskError) -> Failure {
     match error {
-        DiskError::InUse { .. } => EXIT_USAGE,
-        DiskError::Host { .. } => EXIT_FAILURE,
+        DiskError::InUse { .. } => Failure::usage(error),
+        DiskError::Host { .. } => Failure::failed(error),
     }
 }
 

@@ -1,20 +1,21 @@
-//! `quorate-log counters`: what a node counts and how far it is, read from the page that it shares, without asking it.
+//! `quorate-log counters`: reads a node's counters from its shared memory page.
 
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use serde_json::{Map, Value, json};
 
+use crate::render::print_record;
 use quorate::error::{EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
 use quorate::io::hot_tier::told_tier;
 use quorate::io::shared_page::{SHARED_WORDS_FILE, SharedPageError, SharedReader};
 use quorate::runtime::counters::{Trouble, describe, show};
+use quorate::text::escape;
 
-use crate::render::print_fields;
-
-/// Shows positions, followers, threads, events and counters of a node, or what a dead one said last
+/// Show a node's positions, followers, threads and counters
 ///
-/// The node is not asked: it stores them where others can read them. They outlive it until the machine is started again.
+/// Reads the node's shared memory without contacting it. The last values of a stopped node remain readable until the host
+/// reboots.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -24,10 +25,10 @@ pub(crate) struct Args {
     /// Data directory, or a directory with a copy of `shared.words`
     #[arg(default_value = ".")]
     path: PathBuf,
-    /// Look again every second, and tell rates
+    /// Refresh every second and show rates
     #[arg(long)]
     watch: bool,
-    /// One JSON object to a line
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
 }
@@ -47,7 +48,7 @@ fn look(args: &Args) -> Result<Map<String, Value>, Trouble> {
 
 /// The page of the node whose data directory, or copy of the page, this is.
 pub(crate) fn page(path: &Path) -> Result<SharedReader, Trouble> {
-    let shown = path.display();
+    let shown = escape::path(path);
     if !path.is_dir() {
         return Err(Trouble { text: format!("{shown}: not a directory"), code: EXIT_USAGE });
     }
@@ -56,7 +57,7 @@ pub(crate) fn page(path: &Path) -> Result<SharedReader, Trouble> {
     let shared = tier.map_err(SharedPageError::Host).and_then(|tier| SharedReader::open(&tier));
     shared.map_err(|error| match error {
         SharedPageError::Host(error) if error.kind() == io::ErrorKind::NotFound => Trouble {
-            text: format!("{shown}: no node has run here since the machine was started"),
+            text: format!("{shown}: no counters found; no node has run here since the host booted"),
             code: EXIT_FINDINGS,
         },
         error => Trouble { text: format!("{shown}: {error}"), code: EXIT_FAILURE },
@@ -71,7 +72,7 @@ fn head(out: &mut dyn Write, all: &Map<String, Value>) -> io::Result<()> {
         _ => "none",
     };
     let leader = word("leader").checked_sub(1);
-    let fields = [
+    let fields = vec![
         ("process", all["process"].clone()),
         ("running", all["running"].clone()),
         ("started", all["started"].clone()),
@@ -80,6 +81,6 @@ fn head(out: &mut dyn Write, all: &Map<String, Value>) -> io::Result<()> {
         ("leader", json!(leader)),
         ("term", json!(word("term"))),
     ];
-    print_fields(out, &fields)?;
+    print_record(out, false, fields)?;
     writeln!(out)
 }

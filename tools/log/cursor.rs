@@ -1,21 +1,23 @@
-//! A place in a log that a pipeline goes on from: `--show-cursor`, `--after`, `--cursor-file`.
+//! Cursors let a pipeline resume reading: `--show-cursor`, `--after` and `--cursor-file`.
 
 use core::fmt;
 use core::str::FromStr;
-use std::fs;
-use std::io::{self, ErrorKind, Write};
+use std::fs::{self, File};
+use std::io::{ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 
 use zerocopy::FromBytes;
 
-use quorate::error::{EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
+use crate::failure::Failure;
 use quorate::frame::{FrameHeader, Predecessor};
 use quorate::io::log_reader::LogReader;
 use quorate::io::ownership::create_replacement;
 use quorate::journal::reader::Found;
 use quorate::limits::{FRAME_BYTES_MAX, FRAME_HEADER_BYTES};
-use quorate::runtime::terminal::complain;
 use quorate::types::{Chain, GroupId, Position};
+
+/// The largest cursor file. A cursor takes at most 42 bytes.
+const FILE_BYTES_MAX: u64 = 4096;
 
 /// The last entry that was looked at: its place and its checksum, which say whether it is still the same one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -25,17 +27,9 @@ pub(crate) struct Cursor {
     chain: Chain,
 }
 
-/// A text that is no cursor.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("not a cursor; expected GROUP-POSITION-CHECKSUM, as printed by --show-cursor")]
 pub(crate) struct NoCursor;
-
-impl fmt::Display for NoCursor {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "no cursor: GROUP-POSITION-CHECKSUM, as --show-cursor prints it")
-    }
-}
-
-impl core::error::Error for NoCursor {}
 
 impl fmt::Display for Cursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -82,13 +76,13 @@ impl Cursor {
 /// From where, and what is left behind for the next time.
 #[derive(clap::Args, Clone, Default)]
 pub(crate) struct Cursors {
-    /// Only entries behind this cursor
+    /// Start after this cursor
     #[arg(long, value_name = "CURSOR", conflicts_with = "cursor_file")]
     after: Option<Cursor>,
-    /// At the end, print the cursor of the last entry that was looked at
+    /// Print the cursor of the last entry read
     #[arg(long)]
     pub(crate) show_cursor: bool,
-    /// Go on behind the cursor in this file, if it is there, and leave the new one in it
+    /// Start after the cursor in this file, if it exists, and save the new cursor there
     #[arg(long, value_name = "FILE")]
     cursor_file: Option<PathBuf>,
 }
@@ -100,45 +94,49 @@ impl Cursors {
     }
 
     /// Goes to the cursor that was given, if one was, and returns it.
-    pub(crate) fn start(&self, reader: &mut LogReader) -> Result<Option<Cursor>, u8> {
+    pub(crate) fn start(&self, reader: &mut LogReader) -> Result<Option<Cursor>, Failure> {
         let cursor = match (&self.after, &self.cursor_file) {
             (Some(cursor), _) => Some(*cursor),
-            (None, Some(file)) => read(file)?,
+            (None, Some(file)) => read(file).map_err(|failure| failure.at(file))?,
             (None, None) => None,
         };
         let Some(cursor) = cursor else { return Ok(None) };
         let Some(before) = cursor.place(reader) else {
-            complain(&format_args!(
-                "the entry of cursor {cursor} is not in this log: it was cut, has left, or is of another log"
-            ));
-            return Err(EXIT_FINDINGS);
+            return Err(Failure::finding(format_args!(
+                "the entry of cursor {cursor} is not in this log: it was truncated, was deleted by retention, or belongs to another log"
+            )));
         };
         reader.restart(before);
         Ok(Some(cursor))
     }
 
     /// Leaves the cursor in the file that was named for it: the old one stays whole until the new one is.
-    pub(crate) fn keep(&self, cursor: Option<Cursor>) -> io::Result<()> {
+    pub(crate) fn keep(&self, cursor: Option<Cursor>) -> Result<(), Failure> {
         let (Some(file), Some(cursor)) = (&self.cursor_file, cursor) else { return Ok(()) };
         let mut new = file.clone().into_os_string();
         new.push(".new");
-        create_replacement(new.as_ref(), file, 0o666)?
-            .write_all(format!("{cursor}\n").as_bytes())?;
-        fs::rename(&new, file)
+        create_replacement(new.as_ref(), file, 0o666)
+            .and_then(|mut new| new.write_all(format!("{cursor}\n").as_bytes()))
+            .and_then(|()| fs::rename(&new, file))
+            .map_err(|error| {
+                Failure::failed(format_args!("cannot save the cursor: {error}")).at(file)
+            })
     }
 }
 
-fn read(file: &Path) -> Result<Option<Cursor>, u8> {
-    match fs::read_to_string(file) {
-        Ok(text) => text.parse().map(Some).map_err(|error| {
-            complain(&format_args!("{}: {error}", file.display()));
-            EXIT_USAGE
-        }),
+fn read(file: &Path) -> Result<Option<Cursor>, Failure> {
+    let mut bytes = Vec::new();
+    match File::open(file).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)) {
+        Ok(length) if length as u64 > FILE_BYTES_MAX => Err(Failure::usage(format_args!(
+            "not a cursor file: it is larger than {FILE_BYTES_MAX} bytes"
+        ))),
+        Ok(_) => String::from_utf8_lossy(&bytes)
+            .trim_start_matches('\u{feff}')
+            .parse()
+            .map(Some)
+            .map_err(Failure::usage),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        Err(error) => {
-            complain(&format_args!("{}: {error}", file.display()));
-            Err(EXIT_FAILURE)
-        }
+        Err(error) => Err(Failure::failed(error)),
     }
 }
 

@@ -1,4 +1,4 @@
-//! What an entry says, field by field.
+//! Decodes an entry's payload into named fields.
 
 use serde_json::{Value, json};
 use zerocopy::FromBytes;
@@ -14,10 +14,11 @@ use quorate::frame::payload::{
 use quorate::journal::reader::Found;
 use quorate::runtime::{members_json, record_json};
 use quorate::service::{CloseReason, ServiceKind};
+use quorate::text::escape;
 use quorate::types::Generation;
 
 use crate::decoder::Decoder;
-use crate::select::digits;
+use crate::render::hex;
 
 /// Bytes of a command that are shown unless all are wanted.
 const SHOWN_BYTES: usize = 32;
@@ -41,20 +42,59 @@ impl Commands<'_> {
     /// As bytes, for people, without colours.
     pub(crate) const PLAIN: Self =
         Self { service: None, whole: false, hexdump: false, json: false, decoder: None };
+
+    /// Whether a service, schema or program decodes commands.
+    pub(crate) fn decodes(self) -> bool {
+        self.service.is_some() || self.decoder.is_some()
+    }
+
+    /// A command's decoded text. `None` if nothing decodes commands, or the decoder program has failed.
+    ///
+    /// Call it once per command, because a decoder program may keep state.
+    pub(crate) fn text(self, command: &[u8]) -> Option<String> {
+        match self.decoder {
+            Some(decoder) => decoder.text(command),
+            None => Some(self.service?.describe_command(command).text),
+        }
+    }
+
+    /// The value to print for a command, given its [`Commands::text`].
+    pub(crate) fn value(self, command: &[u8], text: Option<String>) -> Value {
+        let Some(text) = text else { return bytes(command, self.whole) };
+        let fields = match (self.decoder, self.service) {
+            _ if !self.json => None,
+            (Some(Decoder::Schema(schema)), _) => Some(schema.json(command)),
+            (None, Some(service)) => {
+                serde_json::from_str(&service.describe_command(command).to_json()).ok()
+            }
+            _ => serde_json::from_str(&text).ok(),
+        };
+        fields.unwrap_or(Value::String(text))
+    }
 }
 
-type Fields = Vec<(&'static str, Value)>;
+/// Names and values, in output order.
+pub(crate) type Fields = Vec<(&'static str, Value)>;
 
-/// The fields of an entry's payload, in order. What does not fit its kind is said so and shown as bytes.
+/// The fields of an entry's payload. A payload that does not fit its kind is shown as bytes.
 pub(crate) fn fields(found: &Found<'_>, show: Commands<'_>) -> Fields {
+    fields_with(found, show, |command| show.value(command, show.text(command)))
+}
+
+/// As [`fields`], with `decode` giving the value of each command.
+pub(crate) fn fields_with(
+    found: &Found<'_>,
+    show: Commands<'_>,
+    decode: impl FnMut(&[u8]) -> Value,
+) -> Fields {
     let payload = found.payload;
     let fields = match found.header.kind() {
         Some(Kind::Padding) => Some(Vec::new()),
         Some(Kind::TermStart) => term_start(payload),
         Some(Kind::SessionOpen) => session_open(found),
         Some(Kind::SessionClose) => session_close(payload),
-        Some(Kind::Command) => command(payload, show),
-        Some(Kind::CommandBatch) => batch(payload, show),
+        Some(Kind::Command) => command(payload, decode),
+        Some(Kind::CommandBatch) => batch(payload, decode),
         Some(Kind::Timer) => timer(payload),
         Some(Kind::EventCursor) => event_cursor(payload),
         Some(Kind::Membership) => Some(membership(payload)),
@@ -118,32 +158,19 @@ fn prefix(payload: &[u8]) -> Option<(Fields, &[u8])> {
     Some((fields, rest))
 }
 
-fn command(payload: &[u8], show: Commands<'_>) -> Option<Fields> {
+fn command(payload: &[u8], mut decode: impl FnMut(&[u8]) -> Value) -> Option<Fields> {
     let (mut fields, command) = prefix(payload)?;
-    fields.push(("command", one(command, show)));
+    fields.push(("command", decode(command)));
     Some(fields)
 }
 
-fn batch(payload: &[u8], show: Commands<'_>) -> Option<Fields> {
+fn batch(payload: &[u8], mut decode: impl FnMut(&[u8]) -> Value) -> Option<Fields> {
     let (mut fields, commands) = prefix(payload)?;
     let commands: Vec<_> = batch_items(commands)
-        .map(|item| item.map_or_else(|_| json!("malformed"), |item| one(item, show)))
+        .map(|item| item.map_or_else(|_| json!("malformed"), &mut decode))
         .collect();
     fields.push(("commands", json!(commands)));
     Some(fields)
-}
-
-fn one(command: &[u8], show: Commands<'_>) -> Value {
-    if let Some(value) = show.decoder.and_then(|decoder| decoder.read(command, show.json)) {
-        return value;
-    }
-    let Some(service) = show.service else { return bytes(command, show.whole) };
-    let description = service.describe_command(command);
-    if show.json {
-        serde_json::from_str(&description.to_json()).unwrap_or(Value::String(description.text))
-    } else {
-        Value::String(description.text)
-    }
 }
 
 fn membership(payload: &[u8]) -> Fields {
@@ -184,12 +211,10 @@ fn bytes(bytes: &[u8], whole: bool) -> Value {
         0 => String::new(),
         more => format!("…(+{more} bytes)"),
     };
-    let printable = |text: &&str| !text.is_empty() && !text.chars().any(char::is_control);
-    if let Some(text) = core::str::from_utf8(&bytes[..shown]).ok().filter(printable) {
+    if let Some(text) = escape::printable(&bytes[..shown]).filter(|text| !text.is_empty()) {
         return json!(format!("{text:?}{more}"));
     }
-    let digits = String::from_utf8_lossy(&digits(&bytes[..shown])).into_owned();
-    json!(format!("{digits}{more}"))
+    json!(format!("{}{more}", hex(&bytes[..shown])))
 }
 
 #[cfg(test)]
@@ -201,7 +226,10 @@ mod tests {
         let mut command = Vec::new();
         let line = b"new buy 100 @ 585.33 id 7";
         assert_eq!(ServiceKind::Book.encode(1, line, &mut command), Ok(true));
-        let show = |service, json| one(&command, Commands { service, json, ..Commands::PLAIN });
+        let show = |service, json| {
+            let show = Commands { service, json, ..Commands::PLAIN };
+            show.value(&command, show.text(&command))
+        };
         assert_eq!(show(Some(ServiceKind::Book), false), json!("new buy 100 @ 585.33 id 7"));
         assert_eq!(show(Some(ServiceKind::Book), true)["order"], 7);
         assert!(show(None, true).as_str().is_some_and(|text| text.starts_with("0101")));

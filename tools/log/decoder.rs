@@ -1,128 +1,133 @@
-//! What reads commands in place of a service: a program of the user's, which gets one line of hexadecimal digits and answers
-//! with one line of text; or an SBE schema.
+//! Decodes the commands of a user's service, with an SBE schema or with an external program.
 
 use core::cell::RefCell;
 use core::time::Duration;
 use std::io::{BufRead, BufReader, Read, Write};
-use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
-use std::sync::mpsc::{Receiver, sync_channel};
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
 use std::thread;
+use std::time::Instant;
 
-use serde_json::Value;
-
-use quorate::error::EXIT_FAILURE;
 use quorate::runtime::terminal::complain;
 
+use crate::failure::Failure;
 use crate::sbe::Schema;
 use crate::select::digits;
 
-/// How long an answer may take. A decoder that keeps its output back until it has a buffer full never answers.
-const ANSWER: Duration = Duration::from_secs(10);
-/// Longest line that is taken from it.
-const LINE_BYTES_MAX: u64 = 4 << 20;
+/// How long the program may take to read a command and reply.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The longest reply, including its line end.
+const LINE_BYTES_MAX: usize = 4 << 20;
 
-/// What reads commands.
 pub(crate) enum Decoder {
     Program(Program),
     Schema(Schema),
 }
 
 impl Decoder {
-    /// A command, for programs or for people. None: it failed, now or before.
-    pub(crate) fn read(&self, command: &[u8], json: bool) -> Option<Value> {
+    /// A command's decoded text. `None` once the program has failed.
+    pub(crate) fn text(&self, command: &[u8]) -> Option<String> {
         match self {
-            Self::Program(program) => {
-                let line = program.decode(command)?;
-                let fields = serde_json::from_str(&line).ok().filter(|_| json);
-                Some(fields.unwrap_or(Value::String(line)))
-            }
-            Self::Schema(schema) if json => Some(schema.json(command)),
-            Self::Schema(schema) => Some(Value::String(schema.text(command))),
+            Self::Program(program) => program.decode(command),
+            Self::Schema(schema) => Some(schema.text(command)),
         }
     }
 
-    /// The schema, if it is one.
-    pub(crate) fn schema(&self) -> Option<&Schema> {
-        if let Self::Schema(schema) = self { Some(schema) } else { None }
-    }
-
-    /// Whether it failed.
     pub(crate) fn failed(&self) -> bool {
-        matches!(self, Self::Program(program) if program.running.borrow().input.is_none())
+        matches!(self, Self::Program(program) if program.requests.borrow().is_none())
     }
 }
 
-/// The program, running; ended when this goes.
+/// A child process that reads one line of hexadecimal digits per command and replies with one line. It is killed on drop.
+///
+/// Threads serve both pipes, so that one timeout covers a program that stops reading and one that stops writing.
 pub(crate) struct Program {
-    running: RefCell<Running>,
+    child: Child,
+    /// `None` after a failure, which is reported once.
+    requests: RefCell<Option<SyncSender<Vec<u8>>>>,
+    replies: Receiver<Vec<u8>>,
 }
 
-struct Running {
-    child: Child,
-    /// None: it failed, which was said once.
-    input: Option<ChildStdin>,
-    lines: Receiver<String>,
+#[derive(Debug, thiserror::Error)]
+enum ProgramError {
+    #[error("did not reply within {} s; it must flush its output after each line", REPLY_TIMEOUT.as_secs())]
+    Timeout,
+    #[error("exited before it replied; it must print one line for each line that it reads")]
+    Exited,
+    #[error("printed a line longer than {} MiB", LINE_BYTES_MAX >> 20)]
+    LineTooLong,
 }
 
 impl Program {
-    /// Starts it, or says why not and with which exit code to end.
-    pub(crate) fn start(command: &str) -> Result<Self, u8> {
-        let spawned = Command::new("sh")
+    /// Starts a shell command.
+    pub(crate) fn start(command: &str) -> Result<Self, Failure> {
+        let mut child = Command::new("sh")
             .args(["-c", command])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
-            .spawn();
-        let failed = |error: &dyn core::fmt::Display| {
-            complain(&format_args!("--decoder {command:?}: {error}"));
-            EXIT_FAILURE
-        };
-        let mut child = spawned.map_err(|error| failed(&error))?;
-        let pipes = child.stdin.take().zip(child.stdout.take());
-        let (input, output) = pipes.ok_or_else(|| failed(&"no pipes"))?;
-        // One question at a time, so one answer.
-        let (sender, lines) = sync_channel(1);
+            .spawn()
+            .map_err(|error| Failure::failed(format_args!("cannot start the decoder: {error}")))?;
+        let mut input = child.stdin.take().expect("stdin is piped");
+        let mut output = BufReader::new(child.stdout.take().expect("stdout is piped"));
+        let (requests, pending) = sync_channel::<Vec<u8>>(1);
+        let (reader, replies) = sync_channel(1);
+        thread::spawn(move || pending.iter().try_for_each(|line| input.write_all(&line)));
         thread::spawn(move || {
-            let mut output = BufReader::new(output);
-            while let Some(line) = next_line(&mut output) {
-                if sender.send(line).is_err() {
+            loop {
+                let mut line = Vec::new();
+                let read = output.by_ref().take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut line);
+                if !matches!(read, Ok(1..)) || reader.send(line).is_err() {
                     break;
                 }
             }
         });
-        Ok(Self { running: RefCell::new(Running { child, input: Some(input), lines }) })
+        Ok(Self { child, requests: RefCell::new(Some(requests)), replies })
     }
 
-    /// What it says of a command. None: it failed, now or before.
     fn decode(&self, command: &[u8]) -> Option<String> {
-        let mut running = self.running.borrow_mut();
-        let mut line = digits(command);
-        line.push(b'\n');
-        let sent = running.input.as_mut()?.write_all(&line);
-        let answer = sent.ok().and_then(|()| running.lines.recv_timeout(ANSWER).ok());
-        if answer.is_none() {
-            running.input = None;
+        let mut requests = self.requests.borrow_mut();
+        let reply = self.exchange(requests.as_ref()?, command);
+        if let Err(error) = &reply {
+            *requests = None;
             complain(&format_args!(
-                "the decoder gave no line within {} s for one it was given (does it end, or buffer its output?); commands are shown as bytes from here on",
-                ANSWER.as_secs()
+                "the decoder {error}\ntreating the remaining commands as raw bytes"
             ));
         }
-        answer
+        reply.ok()
+    }
+
+    fn exchange(
+        &self,
+        requests: &SyncSender<Vec<u8>>,
+        command: &[u8],
+    ) -> Result<String, ProgramError> {
+        let mut request = digits(command);
+        request.push(b'\n');
+        let deadline = Instant::now() + REPLY_TIMEOUT;
+        // The queue stays full only if the program prints lines without reading its input.
+        while let Err(error) = requests.try_send(request) {
+            request = match error {
+                TrySendError::Full(request) if Instant::now() < deadline => request,
+                TrySendError::Full(_) => return Err(ProgramError::Timeout),
+                TrySendError::Disconnected(_) => return Err(ProgramError::Exited),
+            };
+            thread::sleep(Duration::from_millis(1));
+        }
+        match self.replies.recv_timeout(REPLY_TIMEOUT) {
+            Ok(line) if line.ends_with(b"\n") => {
+                Ok(String::from_utf8_lossy(&line).trim_end().into())
+            }
+            Ok(line) if line.len() == LINE_BYTES_MAX => Err(ProgramError::LineTooLong),
+            Ok(_) | Err(RecvTimeoutError::Disconnected) => Err(ProgramError::Exited),
+            Err(RecvTimeoutError::Timeout) => Err(ProgramError::Timeout),
+        }
     }
 }
 
 impl Drop for Program {
     fn drop(&mut self) {
-        let running = self.running.get_mut();
-        running.input = None;
-        // It may have ended by itself; nobody waits for one that does not.
-        let _ = running.child.kill();
-        let _ = running.child.wait();
+        // Both fail only if the program has already exited.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
     }
-}
-
-fn next_line(output: &mut BufReader<ChildStdout>) -> Option<String> {
-    let mut line = Vec::new();
-    let read = output.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line).ok()?;
-    let whole = read > 0 && line.last() == Some(&b'\n');
-    whole.then(|| String::from_utf8_lossy(&line).trim_end().to_owned())
 }

@@ -1,7 +1,7 @@
-//! `quorate-log diff`: where two logs part.
+//! `quorate-log diff`: finds where two logs diverge.
 //!
-//! Each header page names the running checksum of all before it. So the last segment up to which two logs are the same is
-//! found by bisection over header pages, and only that segment is read.
+//! Each segment header holds the running checksum of everything before it. A binary search over the headers finds the last
+//! segment that both logs share, and only that segment is read.
 
 use core::ops::ControlFlow;
 use std::collections::BTreeMap;
@@ -14,23 +14,26 @@ use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate::frame::{FrameHeader, Predecessor};
 use quorate::io::log_reader::LogReader;
 use quorate::journal::reader::Found;
-use quorate::runtime::terminal::{complain, with_stdout};
+use quorate::runtime::terminal::complain;
+use quorate::text::escape;
 use quorate::types::Position;
 
 use crate::args::Source;
 use crate::decode::Commands;
-use crate::dump::{Look, decoder_code};
+use crate::dump::Look;
+use crate::failure::Exit;
 use crate::list::starts;
 use crate::peer::Peer;
 use crate::problem::{Problem, What};
-use crate::render;
+use crate::render::{self, json_line};
 use crate::walk::{damage, newer, start_at, walk};
 
-/// Says where two logs part; exit code 1: they do. One that is behind the other is no difference
+/// Find where two logs diverge
 ///
-/// Reads header pages, and the one segment in which they part or end. Whether the bytes below are as they were written is
-/// for `verify` to say, or for --deep, which reads all of both. With --node the other log is that of a node that runs
-/// elsewhere: the one in the first directory, which must run, asks it for a few dozen checksums.
+/// Exits with 1 if they diverge. A log that is only shorter does not count as different.
+///
+/// Reads the segment headers and the one segment in which the logs diverge or end. Use --deep or `verify` to detect
+/// corruption in earlier segments.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -40,13 +43,13 @@ Examples:
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,
-    /// The other log
+    /// The log to compare with
     #[arg(required_unless_present = "node")]
     other: Option<PathBuf>,
-    /// The other log is that of this node of the group
+    /// Compare with this member's log over the network; the node at PATH must be running
     #[arg(long, value_name = "NUMBER", conflicts_with_all = ["other", "deep"])]
     node: Option<u16>,
-    /// Read all of both
+    /// Read both logs completely
     #[arg(long)]
     deep: bool,
     #[command(flatten)]
@@ -67,26 +70,15 @@ enum Verdict {
     Same(Predecessor),
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
-    let opened = args.source.open().and_then(|first| Ok((first, args.look.decoder()?)));
-    let (mut first, decoder) = match opened {
-        Ok(opened) => opened,
-        Err(code) => return code,
-    };
-    with_stdout(|out| {
-        let show = args.look.commands(args.source.json, decoder.as_ref());
+pub(crate) fn run(args: &Args) -> Exit {
+    args.look.read(&args.source, |out, show, first| {
         let path = args.source.path();
-        let code = match (&args.other, args.node) {
-            (None, node) => Peer::new(path, node.unwrap_or(0)).diff(out, show, &mut first, path)?,
-            (Some(other), _) => match args.source.beside(other).open() {
-                Ok(mut second) => {
-                    let names = [path, other].map(|path| path.display().to_string());
-                    diff(out, args.deep, show, &names, &mut first, &mut second)?
-                }
-                Err(code) => return Ok(code),
-            },
+        let Some(other) = &args.other else {
+            return Peer::new(path, args.node.unwrap_or(0)).diff(out, show, first, path);
         };
-        Ok(code.max(decoder_code(decoder.as_ref())))
+        let mut second = args.source.beside(other).open()?;
+        let names = [path, other].map(|path| path.display().to_string());
+        diff(out, args.deep, show, &names, first, &mut second)
     })
 }
 
@@ -110,7 +102,7 @@ fn diff(
         }
     };
     if show.json {
-        writeln!(out, "{}", object(&verdict, names, first, second)?)?;
+        json_line(out, &object(&verdict, names, first, second)?)?;
     } else {
         say(out, &verdict, names, first, second)?;
     }
@@ -191,23 +183,27 @@ fn say(
     second: &mut LogReader,
 ) -> io::Result<()> {
     match verdict {
-        Verdict::Groups => writeln!(out, "logs of two groups, or of segments of two sizes"),
-        Verdict::Apart => writeln!(out, "no segment is in both: nothing to compare"),
+        Verdict::Groups => {
+            writeln!(out, "the logs belong to different clusters or have different segment sizes")
+        }
+        Verdict::Apart => {
+            writeln!(out, "the logs have no segment in common, so they cannot be compared")
+        }
         Verdict::Below(one, other) => writeln!(
             out,
-            "they part below position {}, where the first segment begins that both have: checksum {:08x} and {:08x}",
+            "the logs diverge before position {}, the start of their first common segment: checksums {:08x} and {:08x}",
             one.position, one.chain.0, other.chain.0
         ),
         Verdict::Part(before) => {
-            writeln!(out, "the same up to position {}, entry {}", before.position, before.sequence)
+            writeln!(out, "identical up to position {}, entry {}", before.position, before.sequence)
         }
         Verdict::Same(at) => {
             let ends = [end_of(first)?, end_of(second)?];
-            writeln!(out, "the same up to position {}, entry {}", at.position, at.sequence)?;
-            for (name, end) in names.iter().zip(ends) {
+            writeln!(out, "identical up to position {}, entry {}", at.position, at.sequence)?;
+            for (name, end) in names.iter().map(escape::text).zip(ends) {
                 match end.sequence.0.saturating_sub(at.sequence.0) {
                     0 => writeln!(out, "{name} ends there")?,
-                    more => writeln!(out, "{name} has {more} entries more")?,
+                    more => writeln!(out, "{name} has {more} more entries")?,
                 }
             }
             Ok(())
@@ -260,7 +256,7 @@ mod tests {
         }
         let (mut out, names) = (Vec::new(), ["one", "other"].map(String::from));
         let code = diff(&mut out, true, Commands::PLAIN, &names, &mut first, &mut second).unwrap();
-        let same = format!("the same up to position {}, entry 4002\n", made.tail.position);
+        let same = format!("identical up to position {}, entry 4002\n", made.tail.position);
         assert!(code == EXIT_DONE && out.starts_with(same.as_bytes()), "{code}");
     }
 }

@@ -46,7 +46,7 @@ define("local_query", "question", "bytes")
 define("local_answer", "reply", "bytes")
 quorate.fields = list
 
-local odd = ProtoExpert.new("quorate.odd", "Not as the protocol says", expert.group.MALFORMED, expert.severity.ERROR)
+local odd = ProtoExpert.new("quorate.odd", "Protocol violation", expert.group.MALFORMED, expert.severity.ERROR)
 quorate.experts = { odd }
 
 -- An integer of the bytes, exact up to 2^53: positions, lengths, numbers of kinds.
@@ -175,7 +175,7 @@ function log.show(tree, tvb, at, position)
   if show then
     show(sub, tvb, at + log.header, at + length)
   elseif kind == "unknown" then
-    sub:add_proto_expert_info(odd, "an entry of no known kind")
+    sub:add_proto_expert_info(odd, "unknown entry kind")
   else
     add_bytes(sub, "frame.body", tvb, at + log.header, at + length)
   end
@@ -195,7 +195,7 @@ local function lane(layout, kind)
     local what = names[layout .. "." .. kind][value(tvb, layout, kind, at)]
     local sub = tree:add(quorate, tvb(at, length), layout .. ": " .. (what or "unknown"))
     add(sub, layout, tvb, at)
-    if not what then sub:add_proto_expert_info(odd, "a message of no known kind") end
+    if not what then sub:add_proto_expert_info(odd, "unknown message kind") end
     add_bytes(sub, layout .. ".payload", tvb, at + one.header, at + length)
   end
   return one
@@ -261,7 +261,7 @@ local function records(what, key, tvb, at, position, pinfo, tree)
   while at < to do
     local need = at + what.header <= to and what.span(tvb, at) or nil
     if need and need < what.header then
-      tree:add_proto_expert_info(odd, "a length of " .. need .. " bytes")
+      tree:add_proto_expert_info(odd, "invalid length: " .. need .. " bytes")
       return count
     end
     if not need or at + need > to then
@@ -329,13 +329,13 @@ local function datagram(tvb, pinfo, tree)
   local flags = value(tvb, "datagram", "flags", 0)
   sub:append_text(", " .. (kind or "unknown"))
   if not kind then
-    sub:add_proto_expert_info(odd, "a datagram of no known kind")
+    sub:add_proto_expert_info(odd, "unknown datagram kind")
     return "unknown"
   end
   if value(tvb, "datagram", "key_id", 0) ~= 0 then
     local body = tvb:len() - constants.tag_bytes
     if body < at then
-      sub:add_proto_expert_info(odd, "too short for its tag")
+      sub:add_proto_expert_info(odd, "too short for its MAC")
       return kind
     end
     sub:add_le(fields["datagram.tag"], tvb(body, constants.tag_bytes))
@@ -378,7 +378,7 @@ function quorate.dissector(tvb, pinfo, tree)
     local behind = add(sub, "control", tvb, 0)
     if behind < tvb:len() then add(sub, "control_tag", tvb, behind) end
     local kind = names["control.kind"][value(tvb, "control", "kind", 0)]
-    if not kind then sub:add_proto_expert_info(odd, "a control datagram of no known kind") end
+    if not kind then sub:add_proto_expert_info(odd, "unknown control datagram kind") end
     sub:append_text(", " .. (kind or "unknown"))
     pinfo.cols.protocol, pinfo.cols.info = "Quorate", "Control " .. (kind or "unknown")
     return tvb:len()

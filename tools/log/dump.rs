@@ -1,25 +1,28 @@
-//! `quorate-log dump`: entries, decoded.
+//! `quorate-log dump`: prints decoded entries. Also holds the decoding flags that other subcommands share.
 
 use std::io::{self, Write};
 use std::path::PathBuf;
 
-use quorate::error::{EXIT_FAILURE, EXIT_USAGE};
+use quorate::error::EXIT_FAILURE;
 use quorate::io::log_reader::{LogReader, Repeats};
 use quorate::journal::reader::Found;
-use quorate::runtime::terminal::{complain, with_stdout};
+use quorate::runtime::terminal::complain;
 use quorate::service::ServiceKind;
 use quorate::types::Sequence;
 
 use crate::args::Source;
 use crate::decode::{Commands, fields};
 use crate::decoder::{Decoder, Program};
+use crate::failure::{Exit, Failure, with_output};
 use crate::list::{Entry, Listing, Visit};
 use crate::problem::Problem;
 use crate::render;
 use crate::sbe::Schema;
 use crate::walk::{End, Why};
 
-/// Shows entries, decoded; says in their place what cannot be decoded
+/// Print decoded entries
+///
+/// A range that cannot be decoded is reported in its place, and reading continues after it.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -34,38 +37,55 @@ pub(crate) struct Args {
     look: Look,
 }
 
-/// How commands are shown.
+/// How to decode and show commands.
 #[derive(clap::Args)]
 pub(crate) struct Look {
-    /// Whose commands they are (book, echo, sequencer): shown as that service reads them
+    /// Decode commands with a built-in service: book, echo or sequencer
     #[arg(long, value_name = "NAME")]
     pub(crate) service: Option<ServiceKind>,
-    /// A command line that reads commands: one in hexadecimal digits to a line in, one line (text or JSON) out for each
+    /// Decode commands with a shell command
+    ///
+    /// It reads one line of hexadecimal digits per command, and must reply with one line of text or JSON (at most 4 MiB)
+    /// within 10 s.
     #[arg(long, value_name = "CMD", conflicts_with = "service")]
     decoder: Option<String>,
-    /// Commands are messages of this SBE schema (XML): their fields are shown
+    /// Decode commands with an SBE 1.0 schema
+    ///
+    /// The schema may include local files with xi:include, up to 8 levels deep and 64 MiB in total.
     #[arg(long, value_name = "SCHEMA.xml", conflicts_with_all = ["service", "decoder"])]
     sbe: Option<PathBuf>,
-    /// Show all bytes of each command
+    /// Show all bytes of each command, not only the first 32
     #[arg(long)]
     whole: bool,
-    /// Show the bytes below each entry, in hexadecimal digits and as text
+    /// Show a hex dump of the payload below each entry
     #[arg(short = 'x', long, conflicts_with = "json")]
     hexdump: bool,
 }
 
 impl Look {
-    /// Starts the decoder or reads the schema, if there is one.
-    pub(crate) fn decoder(&self) -> Result<Option<Decoder>, u8> {
-        if let Some(file) = &self.sbe {
-            let schema = Schema::read(file).map_err(|error| {
-                complain(&error);
-                EXIT_USAGE
-            })?;
-            return Ok(Some(Decoder::Schema(schema)));
-        }
-        let program = self.decoder.as_deref().map(Program::start).transpose()?;
-        Ok(program.map(Decoder::Program))
+    /// Opens the log, starts the decoder, and runs `body` with both and a buffered stdout.
+    pub(crate) fn read(
+        &self,
+        source: &Source,
+        body: impl FnOnce(&mut dyn Write, Commands<'_>, &mut LogReader) -> io::Result<u8>,
+    ) -> Exit {
+        let mut reader = source.open()?;
+        self.decode(source.json, |show| with_output(|out| body(out, show, &mut reader)))
+    }
+
+    /// Starts the decoder or loads the schema, and runs `body`. If the decoder fails, the exit code is 3.
+    pub(crate) fn decode(&self, json: bool, body: impl FnOnce(Commands<'_>) -> Exit) -> Exit {
+        let decoder = if let Some(file) = &self.sbe {
+            let schema = Schema::read(file).map_err(Failure::usage)?;
+            for warning in &schema.warnings {
+                complain(warning);
+            }
+            Some(Decoder::Schema(schema))
+        } else {
+            self.decoder.as_deref().map(Program::start).transpose()?.map(Decoder::Program)
+        };
+        let code = body(self.commands(json, decoder.as_ref()))?;
+        Ok(if decoder.as_ref().is_some_and(Decoder::failed) { EXIT_FAILURE } else { code })
     }
 
     pub(crate) fn commands<'a>(&self, json: bool, decoder: Option<&'a Decoder>) -> Commands<'a> {
@@ -94,23 +114,16 @@ impl Visit for Print<'_> {
     }
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
-    let opened = args.source.open().and_then(|reader| Ok((reader, args.look.decoder()?)));
-    match opened {
-        Ok((mut reader, decoder)) => {
-            with_stdout(|out| dump(out, args, decoder.as_ref(), &mut reader))
-        }
-        Err(code) => code,
-    }
+pub(crate) fn run(args: &Args) -> Exit {
+    args.look.read(&args.source, |out, show, reader| dump(out, args, show, reader))
 }
 
 fn dump(
     out: &mut dyn Write,
     args: &Args,
-    decoder: Option<&Decoder>,
+    show: Commands<'_>,
     reader: &mut LogReader,
 ) -> io::Result<u8> {
-    let show = args.look.commands(args.source.json, decoder);
     render::heading(out, show)?;
     let mut print = Print { show, repeats: reader.repeats() };
     let listed = args.listing.list(out, show.json, reader, &mut print)?;
@@ -119,7 +132,7 @@ fn dump(
     if let Some(end) = listed.end {
         say_end(reader, end);
     }
-    Ok(listed.code.max(decoder_code(decoder)))
+    Ok(listed.code)
 }
 
 /// The earlier entry whose command `found` repeats. Warns if damage prevents the check.
@@ -129,11 +142,6 @@ pub(crate) fn original(repeats: &mut Repeats, found: &Found<'_>) -> Option<Seque
         complain(&format_args!("cannot check term {term} for repeated commands: {trouble}"));
         None
     })
-}
-
-/// The exit code that a decoder earned.
-pub(crate) fn decoder_code(decoder: Option<&Decoder>) -> u8 {
-    if decoder.is_some_and(Decoder::failed) { EXIT_FAILURE } else { 0 }
 }
 
 /// Says that there is more than was shown, if so.
@@ -146,7 +154,7 @@ pub(crate) fn say_end(reader: &LogReader, end: End) {
     };
     if end.why == Why::Limit && more {
         complain(&format_args!(
-            "read up to the commit position, {limit} (sequence {}); --uncommitted reads on",
+            "stopped at the commit position {limit} (sequence {}); use --uncommitted to read further",
             end.at.sequence
         ));
     }

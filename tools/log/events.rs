@@ -1,4 +1,4 @@
-//! `quorate-log events`: what a node told its operators, alone or among the entries of its log.
+//! `quorate-log events`: prints a node's events, alone or interleaved with its log entries.
 
 use core::ops::ControlFlow;
 use core::time::Duration;
@@ -8,11 +8,12 @@ use std::path::PathBuf;
 use std::thread;
 
 use jiff::Timestamp as Time;
-use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
+use quorate::error::{EXIT_DONE, EXIT_FAILURE};
 use quorate::frame::Kind;
 use quorate::io::log_reader::{LogReader, ReadOptions};
 use quorate::runtime::EventReader;
-use quorate::runtime::terminal::{complain, with_stdout};
+use quorate::runtime::terminal::complain;
+use quorate::text::escape;
 use quorate::types::Timestamp;
 use regex::bytes::Regex;
 use serde_json::Value;
@@ -20,6 +21,7 @@ use serde_json::Value;
 use crate::args::refused;
 use crate::decode::Commands;
 use crate::dump::say_end;
+use crate::failure::{Exit, Failure, with_output};
 use crate::parse::{kind, pattern, time};
 use crate::render::{self, paint, time_text};
 use crate::select::Selection;
@@ -30,9 +32,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// What a terminal is told for the codes: yellow.
 const CODE_COLOUR: &str = "33";
 
-/// Shows what a node told its operators: `events.1.jsonl`, then `events.jsonl`
+/// Show a node's events, optionally interleaved with its log entries
 ///
-/// With --entries each stands among the entries of the log, by time.
+/// Reads `events.1.jsonl`, then `events.jsonl`. Exits with 1 if there is no event file, and with 3 if a line is not an event.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -41,58 +43,54 @@ Examples:
 pub(crate) struct Args {
     /// Data directory
     path: PathBuf,
-    /// Only events from then on: a time as for the other verbs
+    /// Show events at or after this time: 2026-11-22T09:30:00Z, 09:30 (today, UTC), 5m, "2 hours ago", or nanoseconds since
+    /// 1970
     #[arg(long, value_name = "TIME", value_parser = time)]
     since: Option<Timestamp>,
-    /// Only events before then
+    /// Show events before this time
     #[arg(long, value_name = "TIME", value_parser = time)]
     until: Option<Timestamp>,
-    /// Only events of these codes
+    /// Show only these event codes
     #[arg(long, value_name = "Q-…,…", value_delimiter = ',', value_parser = code)]
     code: Vec<u16>,
-    /// Only events whose text holds this pattern
+    /// Show events whose text matches this regular expression
     #[arg(long, value_name = "REGEX", value_parser = pattern)]
     text: Option<Regex>,
-    /// End after so many
+    /// Stop after N events
     #[arg(short = 'n', value_name = "N")]
     count: Option<usize>,
-    /// The newest first
+    /// Show the newest events first
     #[arg(short, long)]
     reverse: bool,
-    /// Go on as more are written
+    /// Keep printing events as they are written
     #[arg(short, long, conflicts_with_all = ["reverse", "entries"])]
     follow: bool,
-    /// Among the entries of the log (or only those of some kinds: --entries=term-start,membership), by time
+    /// Interleave log entries by time: all, or some kinds, as in --entries=term-start,membership
     #[arg(long, value_name = "KIND,…", value_delimiter = ',', value_parser = kind)]
     #[arg(num_args = 0.., require_equals = true, conflicts_with_all = ["reverse", "count"])]
     entries: Option<Vec<Kind>>,
-    /// One JSON object to a line, as in the files
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
 }
 
 fn code(text: &str) -> Result<u16, String> {
     let number = text.strip_prefix("Q-").unwrap_or(text).parse();
-    number.map_err(|_| "a code such as Q-1010".to_owned())
+    number.map_err(|_| "expected an event code such as Q-1010".to_owned())
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
-    let files = match EventReader::open(&args.path) {
-        Ok(files) => files,
-        Err(error) => {
-            let path = args.path.display();
-            let (text, code) = match error.kind() {
-                ErrorKind::NotFound if args.path.is_dir() => {
-                    ("no node has written events here".to_owned(), EXIT_FINDINGS)
-                }
-                ErrorKind::NotFound | ErrorKind::NotADirectory => (error.to_string(), EXIT_USAGE),
-                _ => (error.to_string(), EXIT_FAILURE),
-            };
-            complain(&format_args!("{path}: {text}"));
-            return code;
-        }
-    };
-    with_stdout(|out| match &args.entries {
+pub(crate) fn run(args: &Args) -> Exit {
+    let files = EventReader::open(&args.path).map_err(|error| {
+        let failure = match error.kind() {
+            ErrorKind::NotFound if args.path.is_dir() => Failure::finding(
+                "no events.jsonl here; expected the data directory of a node that has run",
+            ),
+            ErrorKind::NotFound | ErrorKind::NotADirectory => Failure::usage(error),
+            _ => Failure::failed(error),
+        };
+        failure.at(&args.path)
+    })?;
+    with_output(|out| match &args.entries {
         Some(kinds) => among(out, args, kinds, files),
         None => alone(out, args, files),
     })
@@ -136,12 +134,17 @@ impl Args {
 
     /// The next one that is wanted; a line that is no event is said, and passed over.
     fn next(&self, files: &mut EventReader, code: &mut u8) -> io::Result<Option<Written>> {
-        while let Some(line) = files.next_line()? {
+        let unreadable =
+            |error| Failure::failed(format_args!("cannot read the events: {error}")).at(&self.path);
+        while let Some(line) = files.next_line().map_err(unreadable)? {
             match Written::parse(line) {
                 Ok(event) if self.wants(&event) => return Ok(Some(event)),
                 Ok(_) => {}
                 Err(line) => {
-                    complain(&format_args!("no event: {line}"));
+                    complain(&format_args!(
+                        "skipping a line that is not an event: {}",
+                        escape::excerpt(&line)
+                    ));
                     *code = EXIT_FAILURE;
                 }
             }
@@ -151,11 +154,11 @@ impl Args {
 
     fn show(&self, out: &mut dyn Write, event: &Written) -> io::Result<()> {
         if self.json {
-            return writeln!(out, "{}", event.line);
+            return writeln!(out, "{}", escape::json(&event.line));
         }
         let Written { time, node, code, text, .. } = event;
         let code = paint(CODE_COLOUR, &format!("Q-{code}"));
-        writeln!(out, "{} node {node} {code} {text}", time_text(*time))
+        writeln!(out, "{} node {node} {code} {}", time_text(*time), escape::text(text))
     }
 }
 
@@ -190,10 +193,8 @@ fn among(
     kinds: &[Kind],
     mut files: EventReader,
 ) -> io::Result<u8> {
-    let mut reader = match LogReader::open(&args.path, ReadOptions::default()) {
-        Ok(reader) => reader,
-        Err(error) => return Ok(refused(&error)),
-    };
+    let mut reader =
+        LogReader::open(&args.path, ReadOptions::default()).map_err(|error| refused(&error))?;
     let selection = Selection::between(args.since, args.until, kinds);
     reader.end_here();
     selection.stretch().start(&mut reader);

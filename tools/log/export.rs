@@ -1,4 +1,4 @@
-//! `quorate-log export`: entries for other programs.
+//! `quorate-log export`: writes entries as JSON lines, CSV or a packet capture.
 
 use std::io::{self, Write};
 
@@ -7,26 +7,23 @@ use serde_json::{Map, Value, json};
 
 use quorate::frame::{Kind, Predecessor};
 use quorate::io::log_reader::LogReader;
-use quorate::runtime::terminal::with_stdout;
+use quorate::text::escape;
 use quorate::types::{Generation, GroupId};
 
 use crate::args::Source;
 use crate::decode::{Commands, fields};
-use crate::decoder::Decoder;
-use crate::dump::{Look, decoder_code, say_end};
+use crate::dump::{Look, say_end};
+use crate::failure::Exit;
 use crate::list::{Entry, Listing, Visit};
 use crate::pcap;
 use crate::problem::Problem;
-use crate::render::time_text;
-use crate::select::{client_sequence_of, digits, session_of};
+use crate::render::{hex, json_line, pair, time_text};
+use crate::select::{client_sequence_of, session_of};
 
 /// Version of the lines of `--format jsonl`.
 pub(crate) const EXPORT_VERSION: u64 = 1;
 
-/// Writes entries to stdout for other programs: JSON lines, CSV, or a capture of datagrams
-///
-/// `jsonl` begins with a line about the log and holds every byte: `import` makes the same log of it. `pcap` shows each frame as
-/// the datagrams that would carry it, at the time of its stamp.
+/// Export entries as JSON lines, CSV or a packet capture
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -35,7 +32,7 @@ Examples:
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,
-    /// For which programs
+    /// Output format
     #[arg(long, short, value_name = "FORMAT", default_value = "jsonl")]
     format: Format,
     #[command(flatten)]
@@ -44,32 +41,28 @@ pub(crate) struct Args {
     look: Look,
 }
 
-/// What is written.
+/// The output format.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Format {
+    /// A header line, then one line per entry with every byte; `import` rebuilds the log from it
     Jsonl,
+    /// One row per entry, with text escaped for spreadsheets
     Csv,
+    /// The UDP datagrams that would carry each entry, at the entry's timestamp
     Pcap,
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
-    let opened = args.source.open().and_then(|reader| Ok((reader, args.look.decoder()?)));
-    match opened {
-        Ok((mut reader, decoder)) => {
-            with_stdout(|out| export(out, args, decoder.as_ref(), &mut reader))
-        }
-        Err(code) => code,
-    }
+pub(crate) fn run(args: &Args) -> Exit {
+    args.look.read(&args.source, |out, show, reader| export(out, args, show, reader))
 }
 
 fn export(
     out: &mut dyn Write,
     args: &Args,
-    decoder: Option<&Decoder>,
+    show: Commands<'_>,
     reader: &mut LogReader,
 ) -> io::Result<u8> {
-    let mut show = args.look.commands(true, decoder);
-    show.whole = true;
+    let show = Commands { json: true, whole: true, ..show };
     let listing = match args.format {
         Format::Csv => args.listing.clone(),
         Format::Jsonl | Format::Pcap => args.listing.with_padding(),
@@ -85,7 +78,7 @@ fn export(
     if let Some(end) = listed.end {
         say_end(reader, end);
     }
-    Ok(listed.code.max(decoder_code(decoder)))
+    Ok(listed.code)
 }
 
 /// What entries do not say of their log.
@@ -144,7 +137,7 @@ impl Visit for Writer<'_> {
         }
         self.begun = true;
         match self.format {
-            Format::Jsonl => json_line(out, self.show, &entry)?,
+            Format::Jsonl => jsonl_line(out, self.show, &entry)?,
             Format::Csv => csv_line(out, self.show, &entry)?,
             Format::Pcap => {
                 let position = entry.found.position.0;
@@ -161,11 +154,11 @@ impl Visit for Writer<'_> {
 
     /// On a line of its own, where lines are what is written; import refuses it. The exit code tells the others.
     fn problem(&mut self, out: &mut dyn Write, problem: &Problem) -> io::Result<()> {
-        if self.format == Format::Jsonl { writeln!(out, "{}", problem.json()) } else { Ok(()) }
+        if self.format == Format::Jsonl { json_line(out, &problem.json()) } else { Ok(()) }
     }
 }
 
-fn json_line(out: &mut dyn Write, show: Commands<'_>, entry: &Entry<'_>) -> io::Result<()> {
+fn jsonl_line(out: &mut dyn Write, show: Commands<'_>, entry: &Entry<'_>) -> io::Result<()> {
     let found = &entry.found;
     let header = &found.header;
     let detail: Map<_, _> =
@@ -179,10 +172,10 @@ fn json_line(out: &mut dyn Write, show: Commands<'_>, entry: &Entry<'_>) -> io::
         "kind": header.kind().map_or("unknown", Kind::name),
         "length": header.length(),
         "chain": format!("{:08x}", header.chain().0),
-        "payload": String::from_utf8_lossy(&digits(found.payload)),
+        "payload": hex(found.payload),
         "detail": detail,
     });
-    writeln!(out, "{line}")
+    json_line(out, &line)
 }
 
 const CSV_HEADING: &str =
@@ -195,10 +188,7 @@ fn csv_line(out: &mut dyn Write, show: Commands<'_>, entry: &Entry<'_>) -> io::R
     let detail = fields(found, Commands { json: false, ..show }).into_iter();
     let detail: Vec<_> = detail
         .filter(|(key, _)| !matches!(*key, "session" | "client_sequence"))
-        .map(|(key, value)| match value {
-            Value::String(text) => format!("{key}={text}"),
-            other => format!("{key}={other}"),
-        })
+        .map(|(key, value)| pair(key, &value))
         .collect();
     let cells = [
         found.position.to_string(),
@@ -211,15 +201,15 @@ fn csv_line(out: &mut dyn Write, show: Commands<'_>, entry: &Entry<'_>) -> io::R
         format!("{:08x}", header.chain().0),
         optional(session_of(found)),
         optional(client_sequence_of(found)),
-        quoted(&detail.join(" ")),
-        String::from_utf8_lossy(&digits(found.payload)).into_owned(),
+        quoted(&escape::cell(&detail.join(" "))),
+        hex(found.payload),
     ];
     writeln!(out, "{}", cells.join(","))
 }
 
-/// A cell of text as RFC 4180 has it.
+/// Quotes an escaped cell as RFC 4180 requires.
 fn quoted(text: &str) -> String {
-    if text.contains(['"', ',', '\n', '\r']) {
+    if text.contains(['"', ',']) {
         return format!("\"{}\"", text.replace('"', "\"\""));
     }
     text.to_owned()

@@ -1,24 +1,24 @@
-//! `quorate-log find`: where in the log, and in which file, a time, an entry or a position is.
+//! `quorate-log find`: locates an entry by time, sequence number or position.
 
 use std::io::{self, Write};
 
-use serde_json::{Map, Value, json};
+use serde_json::json;
 
-use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
+use quorate::error::EXIT_DONE;
 use quorate::frame::Kind;
 use quorate::io::log_reader::{LogReader, Target};
 use quorate::journal::reader::Trouble;
-use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::types::{Position, Sequence, Timestamp};
 
 use crate::args::Source;
+use crate::failure::{Exit, Failure, with_output};
 use crate::get::{gone, wanted};
 use crate::parse::time;
-use crate::render::{head, print_fields};
+use crate::render::{head, print_record};
 
-/// Says where the first entry at or after a time, or a number, or a position stands; exit code 1: there is none
+/// Locate an entry by time, sequence number or position
 ///
-/// However long the log is, a handful of its pages are read.
+/// Reads only a few pages, whatever the size of the log. Exits with 1 if there is no such entry.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -34,27 +34,26 @@ pub(crate) struct Args {
 #[derive(clap::Args)]
 #[group(required = true, multiple = false)]
 struct What {
-    /// The first entry at or after it: 2026-11-22T09:30:00Z, 09:30 today (UTC), nanoseconds since 1970, `5m`, `2 hours ago`
+    /// Find the first entry at or after this time: 2026-11-22T09:30:00Z, 09:30 (today, UTC), 5m, "2 hours ago", or
+    /// nanoseconds since 1970
     #[arg(long, value_name = "TIME", value_parser = time)]
     time: Option<Timestamp>,
-    /// The entry of this number
+    /// Find the entry with this sequence number
     #[arg(long, value_name = "NUMBER", value_parser = wanted)]
     sequence: Option<u64>,
-    /// The entry that holds this position
+    /// Find the entry that contains this byte position
     #[arg(long, value_name = "POSITION", value_parser = wanted)]
     position: Option<u64>,
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
+pub(crate) fn run(args: &Args) -> Exit {
     let target = match (args.what.time, args.what.sequence, args.what.position) {
         (Some(time), ..) => Target::Time(time),
         (_, Some(sequence), _) => Target::Sequence(Sequence(sequence)),
         (.., position) => Target::Position(Position(position.unwrap_or(0))),
     };
-    match args.source.open_for(target) {
-        Ok(mut reader) => with_stdout(|out| find(out, args, target, &mut reader)),
-        Err(code) => code,
-    }
+    let mut reader = args.source.open_for(target)?;
+    with_output(|out| find(out, args, target, &mut reader))
 }
 
 /// Goes to it; padding in front of an entry has its time and its sequence is passed.
@@ -89,21 +88,16 @@ fn find(
     match found {
         Ok(Some(found)) => {
             let (file, offset) = place.unzip();
-            let mut fields: Vec<(&str, Value)> = head(&found).to_vec();
+            let mut fields = head(&found).to_vec();
             fields.extend([("file", json!(file)), ("offset", json!(offset))]);
-            if args.source.json {
-                let object: Map<_, _> =
-                    fields.into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
-                writeln!(out, "{}", Value::Object(object))?;
-            } else {
-                print_fields(out, &fields)?;
-            }
+            print_record(out, args.source.json, fields)?;
             Ok(EXIT_DONE)
         }
-        Ok(None) => {
-            complain(&format_args!("the log ends below it, at {}", reader.before().position));
-            Ok(EXIT_FINDINGS)
-        }
-        Err(trouble) => Ok(gone(reader, &trouble)),
+        Ok(None) => Err(Failure::finding(format_args!(
+            "no such entry; the log ends at position {}",
+            reader.before().position
+        ))
+        .into()),
+        Err(trouble) => Err(gone(reader, &trouble).into()),
     }
 }

@@ -1,4 +1,4 @@
-//! `quorate-log gaps`: what is not there: silences, times that go backwards, numbers that clients left out, lost ranges.
+//! `quorate-log gaps`: finds pauses, backward time steps, skipped client sequence numbers and unreadable ranges.
 
 use core::ops::ControlFlow;
 use std::collections::BTreeMap;
@@ -12,20 +12,21 @@ use quorate::frame::Kind;
 use quorate::frame::payload::SessionClose;
 use quorate::io::log_reader::LogReader;
 use quorate::journal::reader::Found;
-use quorate::runtime::terminal::with_stdout;
 use quorate::types::Timestamp;
 use zerocopy::FromBytes;
 
 use crate::args::Source;
 use crate::dump::say_end;
+use crate::failure::Exit;
 use crate::parse::duration;
 use crate::render::{self, time_text};
 use crate::select::{Selection, client_sequence_of, session_of};
 use crate::walk::{Step, walk};
 
-/// Lists silences, times that go backwards, clients' numbers that are not there, and lost ranges; exit code 1: there are some
+/// Find pauses, backward time steps and missing entries
 ///
-/// A number that a client left out is no loss: a command that was refused, or given up, is never in the log.
+/// Also reports skipped client sequence numbers. Those are not lost data: a command that was refused or abandoned never
+/// enters the log. Exits with 1 if it finds a gap.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -36,7 +37,7 @@ pub(crate) struct Args {
     source: Source,
     #[command(flatten)]
     selection: Selection,
-    /// A silence is longer than this
+    /// Report pauses longer than this
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = duration)]
     over: SignedDuration,
 }
@@ -56,11 +57,8 @@ struct Seen {
     numbers: BTreeMap<u64, u64>,
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
-    match args.source.open() {
-        Ok(mut reader) => with_stdout(|out| gaps(out, args, &mut reader)),
-        Err(code) => code,
-    }
+pub(crate) fn run(args: &Args) -> Exit {
+    args.source.read(|out, reader| gaps(out, args, reader))
 }
 
 fn gaps(out: &mut dyn Write, args: &Args, reader: &mut LogReader) -> io::Result<u8> {
@@ -141,13 +139,13 @@ fn line(out: &mut dyn Write, json: bool, gap: &Gap, found: &Found<'_>) -> io::Re
     write!(out, "{time}  before entry {sequence}: ")?;
     match gap {
         Gap::Silence { nanoseconds } => {
-            writeln!(out, "silence of {:.6} s", *nanoseconds as f64 / 1e9)
+            writeln!(out, "pause of {:.6} s", *nanoseconds as f64 / 1e9)
         }
         Gap::Backwards { nanoseconds } => {
             writeln!(out, "cluster time goes back by {:.6} s", *nanoseconds as f64 / 1e9)
         }
         Gap::Numbers { session, from, to } => {
-            writeln!(out, "session {session}: numbers {from} to {to} are not there")
+            writeln!(out, "session {session}: client sequence numbers {from} to {to} are missing")
         }
     }
 }

@@ -1,29 +1,27 @@
-//! `quorate-log get`: one entry, all of it.
+//! `quorate-log get`: prints one entry in full.
 
 use std::io::{self, Write};
 
-use serde_json::{Map, Value, json};
+use serde_json::json;
 
-use quorate::error::{EXIT_FAILURE, EXIT_FINDINGS};
+use quorate::error::EXIT_DONE;
 use quorate::io::log_reader::{LogReader, Target};
 use quorate::journal::reader::{Found, Trouble};
-use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::types::{Position, Sequence};
 
 use crate::args::Source;
 use crate::decode::{Commands, fields};
-use crate::decoder::Decoder;
-use crate::dump::{Look, decoder_code};
+use crate::dump::Look;
+use crate::failure::{Exit, Failure, with_output};
 use crate::find::arrive;
 use crate::parse::number;
 use crate::problem::What;
-use crate::render::{self, head, print_fields};
-use crate::select::digits;
+use crate::render::{self, head, hex, print_record};
 use crate::walk::damage;
 
-/// Shows one entry, all of it: fields, bytes, and where it stands; exit code 1: there is none
+/// Show one entry in full: fields, payload, file and offset
 ///
-/// However long the log is, a handful of its pages are read.
+/// Reads only a few pages, whatever the size of the log. Exits with 1 if there is no such entry.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -32,44 +30,39 @@ Examples:
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,
-    /// Its number
+    /// Sequence number of the entry
     #[arg(value_parser = wanted, required_unless_present = "position", conflicts_with = "position")]
     sequence: Option<u64>,
-    /// The entry that holds this position
+    /// Show the entry that contains this byte position
     #[arg(long, value_name = "POSITION", value_parser = wanted)]
     position: Option<u64>,
     #[command(flatten)]
     look: Look,
 }
 
-/// A number, said what it should be where it is none.
+/// Parses a numeric argument.
 pub(crate) fn wanted(text: &str) -> Result<u64, String> {
-    number(text).ok_or_else(|| "a number (0x for hexadecimal)".to_owned())
+    number(text)
+        .ok_or_else(|| "expected a decimal number, or a hexadecimal number with 0x".to_owned())
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
+pub(crate) fn run(args: &Args) -> Exit {
     let target = match (args.sequence, args.position) {
         (Some(sequence), _) => Target::Sequence(Sequence(sequence)),
         (None, position) => Target::Position(Position(position.unwrap_or(0))),
     };
-    let opened = args.source.open_for(target).and_then(|reader| Ok((reader, args.look.decoder()?)));
-    match opened {
-        Ok((mut reader, decoder)) => {
-            with_stdout(|out| get(out, args, target, decoder.as_ref(), &mut reader))
-        }
-        Err(code) => code,
-    }
+    let mut reader = args.source.open_for(target)?;
+    args.look.decode(args.source.json, |show| {
+        with_output(|out| get(out, Commands { whole: true, ..show }, target, &mut reader))
+    })
 }
 
 fn get(
     out: &mut dyn Write,
-    args: &Args,
+    show: Commands<'_>,
     target: Target,
-    decoder: Option<&Decoder>,
     reader: &mut LogReader,
 ) -> io::Result<u8> {
-    let mut show = args.look.commands(args.source.json, decoder);
-    show.whole = true;
     let arrived = arrive(reader, target);
     let (limit, stops_at_commit) = (reader.limit(), reader.stops_at_commit());
     let place = reader.place_of(reader.before().position);
@@ -82,28 +75,27 @@ fn get(
         Ok(Some(found)) if is_it(target, &found) => {
             let place = place.map(|(path, offset)| (path.display().to_string(), offset));
             whole(out, show, &found, place)?;
-            Ok(decoder_code(decoder))
+            Ok(EXIT_DONE)
         }
-        Ok(_) => {
-            if stops_at_commit {
-                complain(&format_args!("not in this log, up to the commit position {limit}"));
-            } else {
-                complain(&"not in this log");
-            }
-            Ok(EXIT_FINDINGS)
-        }
-        Err(trouble) => Ok(gone(reader, &trouble)),
+        Ok(_) if stops_at_commit => Err(Failure::finding(format_args!(
+            "the entry is not in this log up to the commit position {limit}"
+        ))
+        .into()),
+        Ok(_) => Err(Failure::finding("the entry is not in this log").into()),
+        Err(trouble) => Err(gone(reader, &trouble).into()),
     }
 }
 
-/// Says that what is looked for is not there, and whether that is damage.
-pub(crate) fn gone(reader: &mut LogReader, trouble: &Trouble) -> u8 {
-    if let Some(problem) = damage(reader, trouble) {
-        complain(&problem);
-        return if problem.what == What::Left { EXIT_FINDINGS } else { EXIT_FAILURE };
+/// Explains why a lookup stopped before its target: corruption, retention, or the end of the log.
+pub(crate) fn gone(reader: &mut LogReader, trouble: &Trouble) -> Failure {
+    match damage(reader, trouble) {
+        Some(problem) if problem.what == What::Left => Failure::finding(problem),
+        Some(problem) => Failure::failed(problem),
+        None => Failure::finding(format_args!(
+            "the entry is not in this log, which ends at position {}",
+            trouble.position
+        )),
     }
-    complain(&format_args!("not in this log, which ends at {}", trouble.position));
-    EXIT_FINDINGS
 }
 
 fn is_it(target: Target, found: &Found<'_>) -> bool {
@@ -124,13 +116,11 @@ pub(crate) fn whole(
     let (file, offset) = place.unzip();
     let place = [("file", json!(file)), ("offset", json!(offset))];
     let all = head(found).into_iter().chain(place).chain(fields(found, show));
-    let mut all: Vec<(&str, Value)> = all.collect();
+    let mut all: Vec<_> = all.collect();
     if show.json {
-        all.push(("payload", json!(String::from_utf8_lossy(&digits(found.payload)))));
-        let object: Map<_, _> =
-            all.into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
-        return writeln!(out, "{}", Value::Object(object));
+        all.push(("payload", json!(hex(found.payload))));
+        return print_record(out, true, all);
     }
-    print_fields(out, &all)?;
+    print_record(out, false, all)?;
     render::hexdump(out, found.payload)
 }

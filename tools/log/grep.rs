@@ -1,4 +1,4 @@
-//! `quorate-log grep`: entries whose bytes, or what a service reads in them, match a pattern.
+//! `quorate-log grep`: prints the entries whose payload or decoded text matches a pattern.
 
 use core::ops::ControlFlow;
 use std::io::{self, Write};
@@ -14,13 +14,12 @@ use quorate::frame::payload::batch_items;
 use quorate::frame::{Kind, Predecessor};
 use quorate::io::log_reader::LogReader;
 use quorate::journal::reader::Found;
-use quorate::runtime::terminal::with_stdout;
 use quorate::types::Position;
 
 use crate::args::Source;
-use crate::decode::Commands;
-use crate::decoder::Decoder;
-use crate::dump::{Look, decoder_code, say_end};
+use crate::decode::{Commands, fields_with};
+use crate::dump::{Look, say_end};
+use crate::failure::Exit;
 use crate::list::{Entry, Listed, Listing, Visit};
 use crate::parallel::{Jobs, Pieces, each};
 use crate::parse::pattern;
@@ -29,10 +28,10 @@ use crate::render;
 use crate::select::{digits, own_bytes};
 use crate::walk::{End, Step};
 
-/// Shows entries that match a pattern; exit code 1: none does
+/// Print the entries that match a regular expression
 ///
-/// The pattern is looked for in the bytes of an entry (of a command: its own), or, with --service or --sbe, in the command as
-/// that service or schema reads it.
+/// Searches the payload bytes. With --service, --sbe or --decoder, searches the decoded text of each command instead. Exits
+/// with 1 if nothing matches.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -41,16 +40,16 @@ Examples:
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,
-    /// A regular expression; (?i) in front ignores case
+    /// Regular expression; start it with (?i) to ignore case
     #[arg(value_parser = pattern)]
     pattern: Regex,
-    /// Look in the hexadecimal digits of the bytes
+    /// Search the payload's hexadecimal digits
     #[arg(long = "digits", conflicts_with = "service")]
     digits: bool,
-    /// Entries that do not match
+    /// Print the entries that do not match
     #[arg(short = 'v', long)]
     invert: bool,
-    /// Say only how many there are
+    /// Print only the number of matching entries
     #[arg(short, long)]
     count: bool,
     #[command(flatten)]
@@ -61,27 +60,20 @@ pub(crate) struct Args {
     jobs: Jobs,
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
-    let opened = args.source.open().and_then(|reader| Ok((reader, args.look.decoder()?)));
-    match opened {
-        Ok((mut reader, decoder)) => {
-            with_stdout(|out| grep(out, args, decoder.as_ref(), &mut reader))
-        }
-        Err(code) => code,
-    }
+pub(crate) fn run(args: &Args) -> Exit {
+    args.look.read(&args.source, |out, show, reader| grep(out, args, show, reader))
 }
 
 fn grep(
     out: &mut dyn Write,
     args: &Args,
-    decoder: Option<&Decoder>,
+    show: Commands<'_>,
     reader: &mut LogReader,
 ) -> io::Result<u8> {
-    let show = args.look.commands(args.source.json, decoder);
     if !args.count {
         render::heading(out, show)?;
     }
-    let listed = if decoder.is_none() && args.listing.is_plain() {
+    let listed = if show.decoder.is_none() && args.listing.is_plain() {
         side_by_side(out, args, show.json, reader)?
     } else {
         args.listing.list(
@@ -101,7 +93,7 @@ fn grep(
         say_end(reader, end);
     }
     let found = if listed.entries == 0 { EXIT_FINDINGS } else { EXIT_DONE };
-    Ok(found.max(listed.code).max(decoder_code(decoder)))
+    Ok(found.max(listed.code))
 }
 
 /// On all cores: in order, from one end to the other.
@@ -224,34 +216,38 @@ struct Matching<'a> {
 }
 
 impl Matching<'_> {
-    fn matches(&self, found: &Found<'_>) -> bool {
-        let bytes = own_bytes(found);
-        let pattern = self.pattern;
-        let schema = self.show.decoder.and_then(Decoder::schema);
-        let has_reader = self.args.look.service.is_some() || schema.is_some();
-        let decoded = |command: &[u8]| {
-            let text = match (self.args.look.service, schema) {
-                (Some(service), _) => service.describe_command(command).text,
-                (None, Some(schema)) => schema.text(command),
-                (None, None) => return false,
-            };
-            pattern.is_match(text.as_bytes())
-        };
-        match found.header.kind() {
-            Some(Kind::Command) if has_reader => decoded(bytes),
-            Some(Kind::CommandBatch) if has_reader => batch_items(bytes).flatten().any(decoded),
-            _ if self.args.digits => pattern.is_match(&digits(bytes)),
-            _ => pattern.is_match(bytes),
+    /// The commands of an entry, if their decoded text is to be searched.
+    fn commands<'a>(&self, found: &Found<'a>) -> Option<Vec<&'a [u8]>> {
+        match found.header.kind().filter(|_| self.show.decodes() && !self.args.digits)? {
+            Kind::Command => Some(vec![own_bytes(found)]),
+            Kind::CommandBatch => Some(batch_items(own_bytes(found)).flatten().collect()),
+            _ => None,
         }
     }
 }
 
 impl Visit for Matching<'_> {
     fn entry(&mut self, out: &mut dyn Write, entry: Entry<'_>) -> io::Result<bool> {
-        let found = entry.found;
-        let wanted = self.matches(&found) != self.args.invert;
+        let (found, show) = (entry.found, self.show);
+        // The texts are kept for printing, so that a decoder program sees each command once.
+        let mut texts = Vec::new();
+        let matches = match self.commands(&found) {
+            Some(commands) => {
+                texts.extend(commands.iter().map(|command| show.text(command)));
+                commands.iter().zip(&texts).any(|(command, text)| {
+                    self.pattern.is_match(text.as_ref().map_or(command, String::as_bytes))
+                })
+            }
+            None if self.args.digits => self.pattern.is_match(&digits(own_bytes(&found))),
+            None => self.pattern.is_match(own_bytes(&found)),
+        };
+        let wanted = matches != self.args.invert;
         if wanted && !self.args.count {
-            render::entry(out, self.show, &found)?;
+            let mut texts = texts.into_iter();
+            let details = fields_with(&found, show, |command| {
+                show.value(command, texts.next().unwrap_or_else(|| show.text(command)))
+            });
+            render::with_details(out, show, &found, details)?;
         }
         Ok(wanted)
     }

@@ -1,4 +1,4 @@
-//! `quorate-log hash`: the running checksum at places of the log, to be compared with another node's by whatever compares text.
+//! `quorate-log hash`: prints running checksums, for comparing logs as text.
 
 use core::ops::ControlFlow;
 use std::io::{self, Write};
@@ -8,17 +8,18 @@ use serde_json::json;
 use quorate::error::EXIT_DONE;
 use quorate::frame::{Kind, Predecessor};
 use quorate::io::log_reader::LogReader;
-use quorate::runtime::terminal::with_stdout;
 
 use crate::args::Source;
 use crate::dump::say_end;
+use crate::failure::Exit;
 use crate::list::starts;
 use crate::render;
 use crate::walk::{Step, start_at, walk};
 
-/// Prints the running checksum, which covers all before it, at the start of each segment and at the end
+/// Print the running checksum at each segment start and at the end
 ///
-/// Two logs with the same line are the same up to there. Without --every only header pages and the last segment are read.
+/// Each checksum covers everything before it, so two logs that print the same line are identical up to that position. Without
+/// --every, reads only the segment headers and the last segment.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -27,16 +28,13 @@ Examples:
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,
-    /// After each entry whose number is a multiple of N: reads all of it
+    /// Print the checksum after every Nth entry instead; reads the whole log
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     every: Option<u64>,
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
-    match args.source.open() {
-        Ok(mut reader) => with_stdout(|out| hash(out, args, &mut reader)),
-        Err(code) => code,
-    }
+pub(crate) fn run(args: &Args) -> Exit {
+    args.source.read(|out, reader| hash(out, args, reader))
 }
 
 fn hash(out: &mut dyn Write, args: &Args, reader: &mut LogReader) -> io::Result<u8> {

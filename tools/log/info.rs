@@ -1,7 +1,7 @@
-//! `quorate-log info`: whose log this is, how far it goes, and what the node says of itself.
+//! `quorate-log info`: summarizes a log and its node's state.
 
-use std::fs;
-use std::io::{self, Write};
+use std::fs::File;
+use std::io::{self, Read, Write};
 use std::path::Path;
 
 use serde_json::{Map, Value, json};
@@ -12,15 +12,16 @@ use quorate::journal::node_state::{
     NODE_STATE_COPY_BYTES, NODE_STATE_NAME, NodeState, decode_node_state,
 };
 use quorate::journal::segment_header::Content;
-use quorate::runtime::terminal::with_stdout;
 use quorate::types::Generation;
 
 use crate::args::Source;
+use crate::decode::Fields;
+use crate::failure::Exit;
 use crate::ls::saved;
-use crate::render::print_fields;
+use crate::render::print_record;
 use crate::walk::{End, lowest, start_at, walk};
 
-/// Says whose log it is, how far it goes, and what the node says of itself
+/// Summarize a log: cluster, range, commit position and node state
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -31,11 +32,8 @@ pub(crate) struct Args {
     source: Source,
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
-    match args.source.open() {
-        Ok(mut reader) => with_stdout(|out| info(out, args, &mut reader)),
-        Err(code) => code,
-    }
+pub(crate) fn run(args: &Args) -> Exit {
+    args.source.read(|out, reader| info(out, args, reader))
 }
 
 fn info(out: &mut dyn Write, args: &Args, reader: &mut LogReader) -> io::Result<u8> {
@@ -48,17 +46,9 @@ fn info(out: &mut dyn Write, args: &Args, reader: &mut LogReader) -> io::Result<
         Some(Err(error)) => fields.push(("node_state", json!(error))),
         None => {}
     }
-    if args.source.json {
-        let object: Map<_, _> =
-            fields.into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
-        writeln!(out, "{}", Value::Object(object))?;
-        return Ok(code);
-    }
-    print_fields(out, &fields)?;
+    print_record(out, args.source.json, fields)?;
     Ok(code)
 }
-
-type Fields = Vec<(&'static str, Value)>;
 
 fn log_fields(args: &Args, reader: &mut LogReader) -> io::Result<Fields> {
     // Only the last segment is walked: what lies before it is `verify`'s.
@@ -138,18 +128,21 @@ fn live_fields(reader: &LogReader) -> Fields {
 /// The newest valid copy of the node state, or what is wrong with it; none where there is no such file.
 pub(crate) fn node_state(data: &Path) -> Option<Result<(NodeState, u64), String>> {
     let path = data.join(NODE_STATE_NAME);
-    let bytes = match fs::read(&path) {
-        Ok(bytes) => bytes,
+    let mut bytes = Vec::new();
+    // The file starts with two copies of the state.
+    let length = 2 * NODE_STATE_COPY_BYTES as u64;
+    match File::open(&path).and_then(|file| file.take(length).read_to_end(&mut bytes)) {
+        Ok(_) => {}
         // Also below a file: a segment has no node state beside it.
         Err(error) if !path.exists() || error.kind() == io::ErrorKind::NotFound => return None,
         Err(error) => return Some(Err(error.to_string())),
-    };
+    }
     let copies = bytes.chunks(NODE_STATE_COPY_BYTES).map(decode_node_state);
     let (good, bad): (Vec<_>, Vec<_>) = copies.partition(Result::is_ok);
     let newest = good.into_iter().flatten().max_by_key(|&(_, number)| number);
     Some(newest.ok_or_else(|| match bad.into_iter().next() {
         Some(Err(error)) => error.to_string(),
-        _ => "empty".to_owned(),
+        _ => "the node state file is empty".to_owned(),
     }))
 }
 

@@ -1,4 +1,4 @@
-//! `quorate-log latency`: what the stamps of entries say about time.
+//! `quorate-log latency`: distributions of the intervals between entry timestamps.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Write};
@@ -12,10 +12,10 @@ use quorate::frame::Kind;
 use quorate::frame::payload::{CommandPrefix, SessionClose};
 use quorate::io::log_reader::LogReader;
 use quorate::journal::reader::Found;
-use quorate::runtime::terminal::with_stdout;
 use quorate::types::Timestamp;
 
 use crate::args::Source;
+use crate::failure::Exit;
 use crate::pass::pass;
 use crate::render::table;
 use crate::select::Selection;
@@ -27,10 +27,9 @@ const LONGEST_NS: u64 = 3_600_000_000_000;
 /// Lines of a `.hgrm` file for each halving of what is left.
 const TICKS_PER_HALF: u32 = 5;
 
-/// Distributions of times between stamps of entries
+/// Show percentiles of entry intervals and client round trips
 ///
-/// `between`: from one entry to the next. `replied`: from a command to the next command of its client that says that the reply
-/// has arrived, which is the client's round trip and what it did before it went on.
+/// Both come from the timestamps in the log. A round trip includes the time that the client took to send its next command.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -41,15 +40,17 @@ pub(crate) struct Args {
     source: Source,
     #[command(flatten)]
     selection: Selection,
-    /// Print this one as an .hgrm file, in microseconds
-    #[arg(long, value_name = "WHICH", conflicts_with = "json")]
+    /// Print one distribution as an HDR histogram (.hgrm), in microseconds
+    #[arg(long, value_name = "DISTRIBUTION", conflicts_with = "json")]
     hgrm: Option<Which>,
 }
 
 /// Which distribution.
 #[derive(Clone, Copy, ValueEnum)]
 enum Which {
+    /// From one entry to the next
     Between,
+    /// From a command to the client's next command that acknowledges its reply
     Replied,
 }
 
@@ -61,11 +62,8 @@ struct Times {
     waiting: BTreeMap<u64, VecDeque<(u64, Timestamp)>>,
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
-    match args.source.open() {
-        Ok(mut reader) => with_stdout(|out| latency(out, args, &mut reader)),
-        Err(code) => code,
-    }
+pub(crate) fn run(args: &Args) -> Exit {
+    args.source.read(|out, reader| latency(out, args, reader))
 }
 
 fn latency(out: &mut dyn Write, args: &Args, reader: &mut LogReader) -> io::Result<u8> {

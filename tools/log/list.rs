@@ -1,5 +1,4 @@
-//! Going through the entries that are wanted, in either direction, from where the last time ended: what `dump`, `grep` and
-//! `export` have in common.
+//! Iterates over the selected entries, in either direction or from a cursor, for `dump`, `grep` and `export`.
 
 use core::ops::ControlFlow;
 use std::collections::VecDeque;
@@ -7,13 +6,13 @@ use std::io::{self, Write};
 
 use serde_json::json;
 
-use quorate::error::{EXIT_DONE, EXIT_USAGE};
+use quorate::error::EXIT_DONE;
 use quorate::frame::{Kind, Predecessor};
 use quorate::io::log_reader::LogReader;
 use quorate::journal::reader::Found;
-use quorate::runtime::terminal::complain;
 
 use crate::cursor::{Cursor, Cursors};
+use crate::failure::Failure;
 use crate::problem::Problem;
 use crate::select::Selection;
 use crate::walk::{End, Step, walk};
@@ -23,10 +22,10 @@ use crate::walk::{End, Step, walk};
 pub(crate) struct Listing {
     #[command(flatten)]
     selection: Selection,
-    /// At most so many entries
+    /// Stop after N entries
     #[arg(short = 'n', value_name = "N")]
     most: Option<u64>,
-    /// Newest first
+    /// Show the newest entries first
     #[arg(short, long)]
     reverse: bool,
     #[command(flatten)]
@@ -90,23 +89,18 @@ impl Listing {
         reader: &mut LogReader,
         visit: &mut dyn Visit,
     ) -> io::Result<Listed> {
-        let refused = |code| Ok(Listed { code, entries: 0, end: None });
         if self.reverse && self.cursors.are_used() {
-            complain(&"-r goes backward, and cursors forward: use one of them");
-            return refused(EXIT_USAGE);
+            return Err(Failure::usage("--reverse cannot be combined with a cursor").into());
         }
         if self.most == Some(0) {
-            return refused(EXIT_DONE);
+            return Ok(Listed { code: EXIT_DONE, entries: 0, end: None });
         }
         if self.reverse {
             return self.backward(out, reader, visit);
         }
         self.selection.stretch().start(reader);
         let started = reader.before();
-        let cursor = match self.cursors.start(reader) {
-            Ok(cursor) => cursor,
-            Err(code) => return refused(code),
-        };
+        let cursor = self.cursors.start(reader)?;
         if cursor.is_some() && reader.before().position < started.position {
             reader.restart(started);
         }

@@ -1,32 +1,35 @@
-//! `quorate-log locations`: which locations, systems and modules there were at a place of the log, and who was in charge.
+//! `quorate-log locations`: shows the edge locations, systems and modules at a point in the log.
 
 use core::ops::ControlFlow;
 use std::io::{self, Write};
 
 use serde_json::json;
 
-use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
+use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate::frame::locations::Record;
 use quorate::frame::{Kind, Predecessor};
 use quorate::io::beside::BesideDisk;
 use quorate::io::log_reader::LogReader;
 use quorate::journal::reader::Found;
 use quorate::journal::snapshot::{SnapshotReader, Stamp, snapshots};
-use quorate::runtime::terminal::{complain, with_stdout};
+use quorate::runtime::terminal::complain;
 use quorate::runtime::{locations_json, write_locations};
 use quorate::session::{Locations, read_locations};
 use quorate::types::{Position, Timestamp};
 
 use crate::args::Source;
 use crate::dump::say_end;
+use crate::failure::{Exit, Failure};
 use crate::get::wanted;
 use crate::parse::time;
-use crate::render;
-use crate::walk::{Step, lowest, walk};
+use crate::render::{self, json_line};
+use crate::replay::require_whole_log;
+use crate::walk::{Step, walk};
 
-/// Shows locations, systems, modules and who was in charge, at any place of the log; exit code 1: there were none
+/// Show edge locations, their modules and their active side
 ///
-/// Begins with the newest snapshot below that place, whatever service it is of, and reads the log from there on.
+/// Starts from the newest snapshot before the chosen point and reads the log from there. Exits with 1 if there are no
+/// locations.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -43,13 +46,13 @@ pub(crate) struct Args {
 #[derive(clap::Args)]
 #[group(multiple = false)]
 struct Place {
-    /// As of this time: 2026-11-22T09:30:00Z, 09:30 today (UTC), nanoseconds since 1970, `5m`, `2 hours ago`
+    /// Show the state at this time: 2026-11-22T09:30:00Z, 09:30 (today, UTC), 5m, "2 hours ago", or nanoseconds since 1970
     #[arg(long, value_name = "TIME", value_parser = time)]
     time: Option<Timestamp>,
-    /// As this entry left them
+    /// Show the state after this entry
     #[arg(long, value_name = "NUMBER", value_parser = wanted)]
     sequence: Option<u64>,
-    /// As the entries left them that end there or below
+    /// Show the state at this byte position
     #[arg(long, value_name = "POSITION", value_parser = wanted)]
     position: Option<u64>,
 }
@@ -69,15 +72,12 @@ impl Place {
     }
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
-    match args.source.open() {
-        Ok(mut reader) => with_stdout(|out| locations(out, args, &mut reader)),
-        Err(code) => code,
-    }
+pub(crate) fn run(args: &Args) -> Exit {
+    args.source.read(|out, reader| locations(out, args, reader))
 }
 
 fn locations(out: &mut dyn Write, args: &Args, reader: &mut LogReader) -> io::Result<u8> {
-    let Some(mut table) = begin(args, reader) else { return Ok(EXIT_FAILURE) };
+    let mut table = begin(args, reader)?;
     let (mut code, mut at) = (EXIT_DONE, reader.before());
     let end = walk(reader, |step| match step {
         Step::Frame(before, found) if args.place.holds_entry(&found) => {
@@ -105,7 +105,7 @@ fn locations(out: &mut dyn Write, args: &Args, reader: &mut LogReader) -> io::Re
 }
 
 /// The table of the newest snapshot that can be used, behind which the reader stands then, or of nothing.
-fn begin(args: &Args, reader: &mut LogReader) -> Option<Locations> {
+fn begin(args: &Args, reader: &mut LogReader) -> Result<Locations, Failure> {
     let (path, group, limit) = (args.source.path(), reader.group(), reader.limit());
     let disk = BesideDisk::new(path);
     let there = if path.is_dir() { snapshots(&disk).unwrap_or_default() } else { Vec::new() };
@@ -122,22 +122,15 @@ fn begin(args: &Args, reader: &mut LogReader) -> Option<Locations> {
         match read {
             Ok(Some((before, table))) => {
                 reader.restart(before);
-                return Some(table);
+                return Ok(table);
             }
             Ok(None) => {}
             Err(error) => {
-                complain(&format_args!("the snapshot at {position} is of no use: {error}"));
+                complain(&format_args!("cannot use the snapshot at position {position}: {error}"));
             }
         }
     }
-    let first = lowest(reader);
-    if first == Position(0) {
-        return Some(Locations::default());
-    }
-    complain(&format_args!(
-        "the log begins at {first}, and no snapshot that can be used covers what was before"
-    ));
-    None
+    require_whole_log(reader).map(|()| Locations::default())
 }
 
 fn say(out: &mut dyn Write, args: &Args, table: &Locations, at: Predecessor) -> io::Result<()> {
@@ -145,7 +138,7 @@ fn say(out: &mut dyn Write, args: &Args, table: &Locations, at: Predecessor) -> 
     if args.source.json {
         all["position"] = json!(at.position.0);
         all["sequence"] = json!(at.sequence.0);
-        return writeln!(out, "{all}");
+        return json_line(out, &all);
     }
     write_locations(out, &all)?;
     if table.all().next().is_none() {

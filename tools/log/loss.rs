@@ -1,4 +1,4 @@
-//! `quorate-log loss`: what was cut from a log, counted as the node's own report (Q-1122) counts it.
+//! `quorate-log loss`: counts the entries that were truncated from a log, as event Q-1122 does.
 
 use core::cell::OnceCell;
 use core::ops::ControlFlow;
@@ -7,20 +7,25 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
-use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
+use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate::frame::loss::Loss;
 use quorate::io::log_reader::{LogReader, SegmentFile};
 use quorate::journal::parse_segment_name;
 use quorate::runtime::events::loss_json;
-use quorate::runtime::terminal::{complain, with_stdout};
+use quorate::runtime::terminal::complain;
+use quorate::text::escape;
 use quorate::types::Position;
 
 use crate::args::{EVERYTHING, Source, refused};
+use crate::failure::{Exit, Failure, with_output};
 use crate::loss_reports::{self, promised_in_cut, promised_in_segment};
 use crate::ls::{QUARANTINE, saved};
+use crate::render::json_line;
 use crate::walk::{Step, walk};
 
-/// Counts what was cut: entries, sessions and bytes, for each file of quarantine/; exit code 1: some cannot be read
+/// Count the truncated entries that are saved in quarantine/
+///
+/// Prints entries, sessions and bytes for each file. Exits with 1 if part of a file cannot be decoded.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -29,16 +34,15 @@ Examples:
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,
-    /// Count entries below this position as promised (acknowledged) [default: the count in the node's Q-1122 event]
+    /// Count entries before this position as acknowledged [default: the count in the node's Q-1122 event]
     #[arg(long, value_name = "POSITION")]
     promised: Option<u64>,
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
+pub(crate) fn run(args: &Args) -> Exit {
     let path = args.source.path();
     if !path.exists() {
-        complain(&format!("{}: there is no such file", path.display()));
-        return quorate::error::EXIT_USAGE;
+        return Err(Failure::usage("no such file or directory").at(path));
     }
     let directory = if path.is_file() { data_directory(path) } else { Some(path.to_owned()) };
     let reports = directory.as_deref().map(loss_reports::read).unwrap_or_default();
@@ -48,7 +52,7 @@ pub(crate) fn run(args: &Args) -> u8 {
     } else {
         quarantined.iter().map(|file| file.path.as_path()).collect()
     };
-    with_stdout(|out| {
+    with_output(|out| {
         let mut code = EXIT_DONE;
         let segments = OnceCell::new();
         for path in paths {
@@ -57,8 +61,8 @@ pub(crate) fn run(args: &Args) -> u8 {
                     code = code.max(found);
                     loss
                 }
-                Err(refused) => {
-                    code = code.max(refused);
+                Err(failure) => {
+                    code = code.max(failure.report());
                     continue;
                 }
             };
@@ -99,8 +103,8 @@ fn moved_segments(quarantined: &[SegmentFile]) -> Vec<Loss> {
     losses
 }
 
-/// Counts the entries of a file, and prints its problems if `verbose`. Both results carry an exit code.
-fn count(path: &Path, promised: u64, verbose: bool) -> Result<(Loss, u8), u8> {
+/// Counts the entries of a file, and prints its problems if `verbose`. Also returns the exit code for those problems.
+fn count(path: &Path, promised: u64, verbose: bool) -> Result<(Loss, u8), Failure> {
     let mut reader = LogReader::open(path, EVERYTHING).map_err(|error| refused(&error))?;
     let mut loss = Loss::default();
     let mut code = EXIT_DONE;
@@ -119,10 +123,7 @@ fn count(path: &Path, promised: u64, verbose: bool) -> Result<(Loss, u8), u8> {
         }
         Ok(ControlFlow::Continue(()))
     });
-    walked.map_err(|error| {
-        complain(&format_args!("{}: {error}", path.display()));
-        EXIT_FAILURE
-    })?;
+    walked.map_err(|error| Failure::failed(error).at(path))?;
     Ok((loss, code))
 }
 
@@ -133,16 +134,16 @@ fn print(
     loss: Loss,
     promised: Option<u64>,
 ) -> io::Result<()> {
-    let path = path.display();
+    let (file, path) = (path.display(), escape::path(path));
     if json {
         let mut object = loss_json(&loss);
         object["promised_entries"] = json!(promised);
-        object["file"] = json!(path.to_string());
-        writeln!(out, "{object}")
+        object["file"] = json!(file.to_string());
+        json_line(out, &object)
     } else if let Some(promised_entries) = promised {
         writeln!(out, "{path}: {}", Loss { promised_entries, ..loss })
     } else {
         let totals = loss.totals();
-        writeln!(out, "{path}: {totals}; unknown how many had been promised (no Q-1122 event)")
+        writeln!(out, "{path}: {totals}; unknown how many were acknowledged (no Q-1122 event)")
     }
 }

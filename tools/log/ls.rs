@@ -1,4 +1,4 @@
-//! `quorate-log ls`: the files of a log.
+//! `quorate-log ls`: lists the files of a log.
 
 use std::fs;
 use std::io::{self, Write};
@@ -9,16 +9,20 @@ use serde_json::{Value, json};
 use quorate::error::{EXIT_DONE, EXIT_FAILURE};
 use quorate::io::log_reader::{LogReader, SegmentFile, Tier};
 use quorate::journal::segment_header::{Content, HeaderError};
-use quorate::runtime::terminal::with_stdout;
+use quorate::text::escape;
 use quorate::types::Position;
 
 use crate::args::Source;
-use crate::render::table;
+use crate::failure::Exit;
+use crate::render::{json_line, table};
 
 /// Folder of saved bytes in a data directory.
 pub(crate) const QUARANTINE: &str = "quarantine";
 
-/// Lists the files of a log, hot and durable, and what was cut from it
+/// List the segment files and quarantined files of a log
+///
+/// BASE and SEQUENCE are the file's first position and sequence number. CERTAIN is the position known to be synced to disk.
+/// CLAIMED is the position up to which a sync was started.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -29,11 +33,8 @@ pub(crate) struct Args {
     source: Source,
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
-    match args.source.open() {
-        Ok(reader) => with_stdout(|out| list(out, args, &reader)),
-        Err(code) => code,
-    }
+pub(crate) fn run(args: &Args) -> Exit {
+    args.source.read(|out, reader| list(out, args, reader))
 }
 
 fn list(out: &mut dyn Write, args: &Args, reader: &LogReader) -> io::Result<u8> {
@@ -52,7 +53,7 @@ fn list(out: &mut dyn Write, args: &Args, reader: &LogReader) -> io::Result<u8> 
             code = EXIT_FAILURE;
         }
         if args.source.json {
-            writeln!(out, "{}", object(file))?;
+            json_line(out, &object(file))?;
         } else {
             rows.push(row(file));
         }
@@ -62,7 +63,7 @@ fn list(out: &mut dyn Write, args: &Args, reader: &LogReader) -> io::Result<u8> 
         for file in &files {
             match file.header {
                 Ok(_) | Err(HeaderError::Blank) => {}
-                Err(error) => writeln!(out, "! {}: {error}", file.path.display())?,
+                Err(error) => writeln!(out, "! {}: {error}", escape::path(&file.path))?,
             }
         }
     }

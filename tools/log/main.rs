@@ -1,9 +1,5 @@
-//! `quorate-log`: looks into the log of a node, live or dead, and never writes to it.
-//!
-//! Every verb takes a node's data directory, a directory of copied segments, one segment file, or a file of `quarantine/`.
-//! What cannot be read is said exactly (file, offset, position, the rule that is broken), and the rest is decoded.
+//! `quorate-log` inspects, exports and repairs the log of a running or stopped node.
 
-mod about;
 mod args;
 mod backup;
 mod by_hand;
@@ -16,6 +12,7 @@ mod dissector;
 mod dump;
 mod events;
 mod export;
+mod failure;
 mod find;
 mod gaps;
 mod get;
@@ -59,28 +56,44 @@ mod walk;
 use core::sync::atomic::Ordering;
 use std::process::ExitCode;
 
-use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{Parser, Subcommand};
 
-/// Looks into the log of a node, live or dead. Only `repair`, `index` and `truncate` write to it, with --apply.
+use quorate::runtime::terminal::help::{self, Completions, Groups, Manual};
+
+const GROUPS: Groups = &[
+    ("Read entries", &["dump", "tail", "get", "find", "grep", "tui"]),
+    (
+        "Summarize",
+        &["info", "ls", "stats", "terms", "sessions", "members", "locations", "snapshots"],
+    ),
+    ("Check", &["verify", "diff", "hash", "gaps", "loss", "retention"]),
+    ("Diagnose", &["events", "counters", "trace", "latency", "replay"]),
+    ("Copy", &["export", "import", "slice"]),
+    ("Repair a stopped node", &["repair", "index", "truncate"]),
+    ("Integrate", &["plugin", "completions", "man"]),
+];
+
+/// Inspect, export and repair the log of a running or stopped Quorate node
 ///
-/// PATH is a node's data directory, a directory of copied segments, a backup, one segment file (.qlog), or a file of
-/// quarantine/. On a directory, reading stops at the commit position as far as it is known; --uncommitted reads on.
+/// PATH is a node's data directory, a directory of copied segments, a backup, or a single .qlog file. Reading a directory stops
+/// at the last known commit position; --uncommitted reads further. Only `repair`, `index` and `truncate` modify a log, and only
+/// with --apply.
 ///
-/// Exit codes: 0 done, 1 findings, 2 wrong use, 3 damage or failure.
+/// Exit codes: 0 success, 1 finding (such as no match, or logs that differ), 2 usage error, 3 corruption or I/O error.
 #[derive(Parser)]
 #[command(name = "quorate-log", version, max_term_width = 100)]
 struct Cli {
     #[command(subcommand)]
-    verb: Verb,
-    /// Do not give way to a node that runs: much faster on a CPU shared with it, at its clients' cost
+    action: Action,
+    /// Do not yield the CPU to a running node: faster on a shared CPU, but raises client latency
     #[arg(long, global = true, display_order = 900)]
     hurry: bool,
 }
 
-// The flags of all verbs take a millisecond to build, before it is known whether a node is to be given way to.
+// Building every subcommand takes a millisecond, during which the process would not yet yield to a running node.
 #[derive(Subcommand)]
 #[command(defer = true)]
-enum Verb {
+enum Action {
     Info(info::Args),
     Ls(ls::Args),
     Dump(dump::Args),
@@ -113,62 +126,62 @@ enum Verb {
     Index(by_hand::Index),
     Truncate(by_hand::Truncate),
     Plugin(plugin::Args),
-    Completions(about::Completions),
-    Man(about::Manual),
+    #[command(after_help = "\
+Examples:
+  quorate-log completions bash > quorate-log.bash
+  quorate-log completions fish")]
+    Completions(Completions),
+    #[command(after_help = "\
+Examples:
+  quorate-log man > quorate-log.1
+  quorate-log man grep")]
+    Man(Manual),
 }
 
 fn main() -> ExitCode {
-    // Help, and what is said of a mistake, speak of all verbs.
-    let cli = Cli::try_parse().or_else(|_| Cli::from_arg_matches(&whole_command().get_matches()));
-    ExitCode::from(run(cli.unwrap_or_else(|error| error.exit())))
+    ExitCode::from(run(help::parse(GROUPS)))
 }
 
-/// The command line with the flags and texts of all verbs.
-fn whole_command() -> clap::Command {
-    let mut command = Cli::command();
-    command.build();
-    command
-}
-
-/// Does what was asked; returns the exit code.
+/// Runs the subcommand and returns the exit code.
 fn run(cli: Cli) -> u8 {
     args::HURRY.store(cli.hurry, Ordering::Relaxed);
-    match cli.verb {
-        Verb::Info(args) => info::run(&args),
-        Verb::Ls(args) => ls::run(&args),
-        Verb::Dump(args) => dump::run(&args),
-        Verb::Tail(args) => tail::run(&args),
-        Verb::Get(args) => get::run(&args),
-        Verb::Find(args) => find::run(&args),
-        Verb::Grep(args) => grep::run(&args),
-        Verb::Stats(args) => stats::run(&args),
-        Verb::Gaps(args) => gaps::run(&args),
-        Verb::Verify(args) => verify::run(&args),
-        Verb::Diff(args) => diff::run(&args),
-        Verb::Hash(args) => hash::run(&args),
-        Verb::Trace(args) => trace::run(&args),
-        Verb::Latency(args) => latency::run(&args),
-        Verb::Terms(args) => terms::run(&args),
-        Verb::Sessions(args) => sessions::run(&args),
-        Verb::Members(args) => members::run(&args),
-        Verb::Locations(args) => locations::run(&args),
-        Verb::Snapshots(args) => snapshots::run(&args),
-        Verb::Counters(args) => counters::run(&args),
-        Verb::Events(args) => events::run(&args),
-        Verb::Loss(args) => loss::run(&args),
-        Verb::Retention(args) => retention::run(&args),
-        Verb::Export(args) => export::run(&args),
-        Verb::Import(args) => import::run(&args),
-        Verb::Slice(args) => slice::run(&args),
-        Verb::Replay(args) => replay::run(&args),
-        Verb::Tui(args) => tui::run(&args),
-        Verb::Repair(args) => by_hand::repair(&args),
-        Verb::Index(args) => by_hand::index(&args),
-        Verb::Truncate(args) => by_hand::truncate(&args),
-        Verb::Plugin(args) => plugin::run(&args),
-        Verb::Completions(args) => about::completions(&args, whole_command()),
-        Verb::Man(args) => about::manual(&args, &whole_command()),
-    }
+    let exit = match cli.action {
+        Action::Info(args) => info::run(&args),
+        Action::Ls(args) => ls::run(&args),
+        Action::Dump(args) => dump::run(&args),
+        Action::Tail(args) => tail::run(&args),
+        Action::Get(args) => get::run(&args),
+        Action::Find(args) => find::run(&args),
+        Action::Grep(args) => grep::run(&args),
+        Action::Stats(args) => stats::run(&args),
+        Action::Gaps(args) => gaps::run(&args),
+        Action::Verify(args) => verify::run(&args),
+        Action::Diff(args) => diff::run(&args),
+        Action::Hash(args) => hash::run(&args),
+        Action::Trace(args) => trace::run(&args),
+        Action::Latency(args) => latency::run(&args),
+        Action::Terms(args) => terms::run(&args),
+        Action::Sessions(args) => sessions::run(&args),
+        Action::Members(args) => members::run(&args),
+        Action::Locations(args) => locations::run(&args),
+        Action::Snapshots(args) => snapshots::run(&args),
+        Action::Counters(args) => Ok(counters::run(&args)),
+        Action::Events(args) => events::run(&args),
+        Action::Loss(args) => loss::run(&args),
+        Action::Retention(args) => retention::run(&args),
+        Action::Export(args) => export::run(&args),
+        Action::Import(args) => Ok(import::run(&args)),
+        Action::Slice(args) => slice::run(&args),
+        Action::Replay(args) => replay::run(&args),
+        Action::Tui(args) => tui::run(&args),
+        Action::Repair(args) => by_hand::repair(&args),
+        Action::Index(args) => by_hand::index(&args),
+        Action::Truncate(args) => by_hand::truncate(&args),
+        Action::Plugin(args) => plugin::run(&args),
+        Action::Completions(args) => Ok(args.run::<Cli>()),
+        Action::Man(args) => Ok(args.run::<Cli>(GROUPS)),
+    };
+    exit.unwrap_or_else(failure::Failure::report)
 }
 
 #[cfg(test)]
@@ -177,7 +190,7 @@ mod log_files;
 
 #[cfg(test)]
 mod tests {
-    use super::CommandFactory;
+    use clap::CommandFactory;
 
     #[test]
     fn the_command_line_is_consistent() {

@@ -1,21 +1,24 @@
-//! `quorate-log members`: who was in the group, as its log says.
+//! `quorate-log members`: shows the member lists in a log.
 
 use std::io::{self, Write};
 
 use quorate::error::EXIT_FINDINGS;
 use quorate::frame::Kind;
 use quorate::io::log_reader::LogReader;
-use quorate::runtime::terminal::{complain, with_stdout};
+use quorate::runtime::terminal::complain;
 
 use crate::args::Source;
 use crate::decode::Commands;
 use crate::dump::say_end;
+use crate::failure::Exit;
 use crate::list::{Entry, Listing, Visit};
 use crate::problem::Problem;
 use crate::render;
 use crate::select::Selection;
 
-/// Shows the last list of members that is in the log; exit code 1: none is
+/// Show the latest member list in the log
+///
+/// Exits with 1 if the log has no member list.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -24,7 +27,7 @@ Examples:
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,
-    /// Every list, newest first
+    /// Show every member list, newest first
     #[arg(long)]
     all: bool,
 }
@@ -43,11 +46,8 @@ impl Visit for Lists {
     }
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
-    match args.source.open() {
-        Ok(mut reader) => with_stdout(|out| members(out, args, &mut reader)),
-        Err(code) => code,
-    }
+pub(crate) fn run(args: &Args) -> Exit {
+    args.source.read(|out, reader| members(out, args, reader))
 }
 
 fn members(out: &mut dyn Write, args: &Args, reader: &mut LogReader) -> io::Result<u8> {
@@ -63,6 +63,8 @@ fn members(out: &mut dyn Write, args: &Args, reader: &mut LogReader) -> io::Resu
     if listed.entries > 0 {
         return Ok(listed.code);
     }
-    complain(&"no list of members is in this log: they are as the nodes' configuration says");
+    complain(
+        &"this log has no member list; see `[[members]]` in the configuration, or run `quorate members`",
+    );
     Ok(listed.code.max(EXIT_FINDINGS))
 }

@@ -26,7 +26,7 @@ const SAY_EVERY: Duration = Duration::from_millis(250);
 /// On how many cores.
 #[derive(clap::Args, Clone, Copy)]
 pub(crate) struct Jobs {
-    /// Read on N cores; unless given on all, and on one beside a node that runs, to which it gives way
+    /// Read with N threads [default: one per core, or 1 while the node is running]
     #[arg(long, short, value_name = "N")]
     jobs: Option<NonZeroUsize>,
 }

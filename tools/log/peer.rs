@@ -1,34 +1,38 @@
-//! Nodes that run elsewhere: the one whose data directory this is asks them which frame stands at a position, and no more. A
-//! frame's checksum covers all before it, so that a few dozen questions find where two logs part, however long they are.
+//! Compares a log with a remote member's. The local node relays requests for the entry header at a position.
+//!
+//! An entry's checksum covers everything before it, so a few dozen requests find the divergence point in a log of any length.
 
 use core::ops::ControlFlow;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::{Map, Value, json};
 use zerocopy::FromBytes;
 
-use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
+use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate::frame::{FrameHeader, Predecessor};
 use quorate::io::log_reader::LogReader;
 use quorate::journal::reader::Found;
 use quorate::limits::FRAME_HEADER_BYTES;
 use quorate::runtime::ask;
-use quorate::runtime::terminal::complain;
+use quorate::text::escape;
 use quorate::types::{Position, Sequence, Term, Timestamp};
 
 use crate::decode::Commands;
+use crate::failure::Failure;
 use crate::list::starts;
 use crate::parse::kind;
-use crate::render;
+use crate::render::{self, json_line};
 use crate::walk::{Step, walk};
 
 /// Name of a node's admin socket in its data directory, unless its configuration says otherwise.
 const SOCKET_NAME: &str = "admin.sock";
 /// How long an answer is left alone before it is asked for again.
 const PAUSE: Duration = Duration::from_millis(1);
+/// How long to wait for a relayed answer. The local node normally reports a timeout much sooner.
+const RELAY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A node that is asked by way of another.
 pub(crate) struct Peer {
@@ -82,13 +86,7 @@ impl Peer {
         reader: &mut LogReader,
         path: &Path,
     ) -> io::Result<u8> {
-        let parting = match self.compare(reader) {
-            Ok(parting) => parting,
-            Err(error) => {
-                complain(&error);
-                return Ok(EXIT_FAILURE);
-            }
-        };
+        let parting = self.compare(reader).map_err(Failure::failed)?;
         let (word, at) = match &parting {
             Parting::Apart => ("apart", None),
             Parting::Below(at) => ("different below", Some(at)),
@@ -99,23 +97,23 @@ impl Peer {
             let (position, sequence) = (at.map(|at| at.position.0), at.map(|at| at.sequence.0));
             let logs = [path.display().to_string(), format!("node {}", self.node)];
             let line = json!({ "verdict": word, "logs": logs, "position": position, "sequence": sequence });
-            writeln!(out, "{line}")?;
+            json_line(out, &line)?;
         } else {
             match &parting {
                 Parting::Apart => {
-                    writeln!(out, "nothing is in both logs: there is nothing to compare")?;
+                    writeln!(out, "the logs have no entry in common, so they cannot be compared")?;
                 }
                 Parting::Below(at) => {
                     writeln!(
                         out,
-                        "they part below entry {}, the first that both have",
+                        "the logs diverge before entry {}, the first that both have",
                         at.sequence.next()
                     )?;
                 }
                 Parting::At(at, _) | Parting::Nowhere(at) => {
                     writeln!(
                         out,
-                        "the same up to position {}, entry {}",
+                        "identical up to position {}, entry {}",
                         at.position, at.sequence
                     )?;
                 }
@@ -205,23 +203,31 @@ impl Peer {
     /// What the other node answers.
     fn relayed(&self, order: &str) -> io::Result<Value> {
         let asked = self.request(order)?;
-        loop {
+        let deadline = Instant::now() + RELAY_TIMEOUT;
+        while Instant::now() < deadline {
             let answer = self.request(&format!("relayed {}", asked["relayed"]))?;
             if answer["waits"] != true {
                 return Ok(answer);
             }
             thread::sleep(PAUSE);
         }
+        Err(io::Error::other(format!(
+            "node {} did not answer within {} s",
+            self.node,
+            RELAY_TIMEOUT.as_secs()
+        )))
     }
 
     fn request(&self, order: &str) -> io::Result<Value> {
         let said = ask(&self.socket, order).map_err(|error| {
             let socket = self.socket.display();
-            io::Error::other(format!("{socket}: {error}; a running node has to ask the other one"))
+            io::Error::other(format!(
+                "{socket}: {error}; the local node must be running to query other members"
+            ))
         })?;
         let answer: Value = serde_json::from_str(&said)?;
         match answer["error"].as_str() {
-            Some(why) => Err(io::Error::other(why.to_owned())),
+            Some(why) => Err(io::Error::other(escape::text(why).into_owned())),
             None => Ok(answer),
         }
     }

@@ -1,33 +1,33 @@
-//! `quorate-log plugin`: what other programs need to read what Quorate sends and writes.
+//! `quorate-log plugin`: prints the Wireshark dissector or the lnav formats.
 
 use quorate::error::EXIT_DONE;
-use quorate::runtime::terminal::with_stdout;
 
 use crate::dissector;
+use crate::failure::{Exit, with_output};
 
-/// Prints a plugin for Wireshark (datagrams, and the entries in them) or for lnav (events, and entries as JSON lines)
+/// Print a plugin for Wireshark or lnav
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
   quorate-log plugin wireshark > quorate.lua
   quorate-log plugin lnav > quorate.json")]
 pub(crate) struct Args {
-    /// For which program
+    /// Program to print the plugin for
     program: Program,
 }
 
 #[derive(Clone, Copy, clap::ValueEnum)]
 enum Program {
-    /// A dissector, also for tshark: `wireshark -X lua_script:quorate.lua`
+    /// A dissector for Quorate's datagrams; load it with `wireshark -X lua_script:quorate.lua`
     Wireshark,
-    /// Formats: `lnav -i quorate.json` installs them
+    /// Log formats for events and JSON entries; install them with `lnav -i quorate.json`
     Lnav,
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
+pub(crate) fn run(args: &Args) -> Exit {
     let text = match args.program {
         Program::Wireshark => dissector::text(),
         Program::Lnav => include_str!("lnav.json").to_owned(),
     };
-    with_stdout(|out| out.write_all(text.as_bytes()).map(|()| EXIT_DONE))
+    with_output(|out| out.write_all(text.as_bytes()).map(|()| EXIT_DONE))
 }

@@ -1,4 +1,4 @@
-//! What is wrong at a place of a log, and how bad that is.
+//! A range of a log that cannot be decoded, and its severity.
 
 use core::fmt;
 
@@ -8,6 +8,7 @@ use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate::frame::{FrameError, Predecessor};
 use quorate::journal::reader::{Cause, Trouble};
 use quorate::journal::seal::Seal;
+use quorate::text::escape;
 use quorate::types::Position;
 
 /// A range of a log that could not be decoded.
@@ -108,16 +109,13 @@ impl Problem {
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { file, offset, from, what, rule, .. } = self;
+        let (file, rule) = (escape::text(file), escape::text(rule));
         write!(f, "{} at {from} ({file} at byte {offset}): {rule}; ", what.name())?;
-        match self.to {
-            Some(to) if *what == What::Stray => {
-                write!(f, "{} bytes, of no entry", to.since(*from))
-            }
-            Some(to) if *what == What::Cut => write!(f, "what was read up to {to} is void"),
-            Some(to) => {
-                write!(f, "goes on at {to}, {} bytes are not decoded", to.since(*from))
-            }
-            None => write!(f, "nothing behind it can be decoded"),
+        match (self.to, what) {
+            (Some(to), What::Stray) => write!(f, "{} bytes, no entry is affected", to.since(*from)),
+            (Some(to), What::Cut) => write!(f, "discard the entries read up to {to}"),
+            (Some(to), _) => write!(f, "skipped {} bytes, continuing at {to}", to.since(*from)),
+            (None, _) => write!(f, "nothing after it can be decoded"),
         }
     }
 }
@@ -127,5 +125,5 @@ pub(crate) fn contradiction(what: &str, says: Predecessor, frames: Predecessor) 
     let show = |at: Predecessor| {
         format!("sequence {}, term {}, checksum {:08x}", at.sequence, at.term, at.chain.0)
     };
-    format!("{what} says {}, the frames {}", show(says), show(frames))
+    format!("{what} records {}, but the entries give {}", show(says), show(frames))
 }

@@ -1,17 +1,20 @@
-//! Entries and problems as lines for people and for programs.
+//! Prints entries, problems and tables as text or JSON. All text from a log is escaped here.
 
+use std::borrow::Cow;
 use std::io::{self, Write};
 
 use jiff::Timestamp as Time;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use quorate::frame::Kind;
 use quorate::journal::reader::Found;
+use quorate::text::escape;
 use quorate::types::Timestamp;
 
 use crate::args::colour;
-use crate::decode::{Commands, fields};
+use crate::decode::{Commands, Fields, fields};
 use crate::problem::Problem;
+use crate::select::digits;
 
 /// What a terminal is told for colours: cyan, faint, red.
 const KIND_COLOUR: &str = "36";
@@ -47,17 +50,37 @@ pub(crate) fn head(found: &Found<'_>) -> [(&'static str, Value); 8] {
     ]
 }
 
-/// Names and values, one below the other.
-pub(crate) fn print_fields(out: &mut dyn Write, fields: &[(&str, Value)]) -> io::Result<()> {
+/// One line of JSON.
+pub(crate) fn json_line(out: &mut dyn Write, value: &Value) -> io::Result<()> {
+    writeln!(out, "{}", escape::json(&value.to_string()))
+}
+
+/// A value as unescaped text: a string without quotes, anything else as JSON.
+pub(crate) fn plain(value: &Value) -> Cow<'_, str> {
+    value.as_str().map_or_else(|| value.to_string().into(), Cow::Borrowed)
+}
+
+/// `key=value`, not yet escaped.
+pub(crate) fn pair(key: &str, value: &Value) -> String {
+    format!("{key}={}", plain(value))
+}
+
+/// Fields as one JSON object, or as one `key value` line each.
+pub(crate) fn print_record(out: &mut dyn Write, json: bool, fields: Fields) -> io::Result<()> {
+    if json {
+        return json_line(out, &fields.into_iter().collect());
+    }
     let width = fields.iter().map(|(key, _)| key.len()).max().unwrap_or(0);
-    for (key, value) in fields {
-        match value {
-            Value::String(text) => writeln!(out, "{key:<width$}  {text}")?,
-            Value::Null => writeln!(out, "{key:<width$}  -")?,
-            other => writeln!(out, "{key:<width$}  {other}")?,
-        }
+    for (key, value) in &fields {
+        let text = if value.is_null() { "-".into() } else { plain(value) };
+        writeln!(out, "{key:<width$}  {}", escape::text(&*text))?;
     }
     Ok(())
+}
+
+/// Bytes as hexadecimal digits.
+pub(crate) fn hex(bytes: &[u8]) -> String {
+    String::from_utf8(digits(bytes)).expect("digits are ASCII")
 }
 
 /// One entry.
@@ -70,15 +93,12 @@ pub(crate) fn with_details(
     out: &mut dyn Write,
     show: Commands<'_>,
     found: &Found<'_>,
-    details: Vec<(&'static str, Value)>,
+    details: Fields,
 ) -> io::Result<()> {
     let header = &found.header;
     let kind = header.kind().map_or("unknown", Kind::name);
     if show.json {
-        let mut object = Map::new();
-        let all = head(found).into_iter().chain(details);
-        object.extend(all.map(|(key, value)| (key.to_owned(), value)));
-        return writeln!(out, "{}", Value::Object(object));
+        return print_record(out, true, head(found).into_iter().chain(details).collect());
     }
     write!(
         out,
@@ -91,11 +111,7 @@ pub(crate) fn with_details(
         header.length(),
     )?;
     for (key, value) in details {
-        let key = paint(KEY_COLOUR, key);
-        match value {
-            Value::String(text) => write!(out, " {key}={text}")?,
-            other => write!(out, " {key}={other}")?,
-        }
+        write!(out, " {}={}", paint(KEY_COLOUR, key), escape::text(&*plain(&value)))?;
     }
     writeln!(out)?;
     if show.hexdump { hexdump(out, found.payload) } else { Ok(()) }
@@ -129,7 +145,7 @@ pub(crate) fn paint(code: &str, text: &str) -> String {
 /// One range that cannot be decoded, in its place among the entries.
 pub(crate) fn problem(out: &mut dyn Write, json: bool, problem: &Problem) -> io::Result<()> {
     if json {
-        return writeln!(out, "{}", problem.json());
+        return json_line(out, &problem.json());
     }
     writeln!(out, "{}", paint(PROBLEM_COLOUR, &format!("! {problem}")))
 }
@@ -141,10 +157,12 @@ pub(crate) fn time_text(time: Timestamp) -> String {
 
 /// Columns under their headings: those of `left` start at the left, the others, numbers, end at the right.
 pub(crate) fn table(out: &mut dyn Write, rows: &[Vec<String>], left: &[&str]) -> io::Result<()> {
+    let escaped = |row: &Vec<String>| row.iter().map(|cell| escape::text(cell).into()).collect();
+    let rows: Vec<Vec<String>> = rows.iter().map(escaped).collect();
     let titles = rows.first().map_or(&[][..], Vec::as_slice);
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max();
     let widths: Vec<_> = (0..titles.len()).map(|column| width(column).unwrap_or(0)).collect();
-    for row in rows {
+    for row in &rows {
         let mut line = String::new();
         for ((cell, title), &width) in row.iter().zip(titles).zip(&widths) {
             if !line.is_empty() {

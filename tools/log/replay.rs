@@ -1,4 +1,4 @@
-//! `quorate-log replay`: a log as it happened, into a service of one's own or onto the screen, up to any place of it.
+//! `quorate-log replay`: applies a log to a built-in service, or prints it at its original pace.
 
 use core::ops::ControlFlow;
 use core::time::Duration;
@@ -10,7 +10,7 @@ use std::time::Instant;
 
 use serde_json::{Value, json};
 
-use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
+use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate::frame::payload::batch_items;
 use quorate::frame::{Kind, Predecessor};
 use quorate::io::beside::BesideDisk;
@@ -21,26 +21,29 @@ use quorate::limits::REPLY_BYTES_MAX;
 use quorate::replica::ReplayLog;
 use quorate::runtime::config::Layers;
 use quorate::runtime::node::state_limits;
-use quorate::runtime::terminal::{complain, with_stdout};
+use quorate::runtime::terminal::complain;
 use quorate::service::book::BookLimits;
 use quorate::service::{BuiltIn, Reply, ServiceKind};
 use quorate::session::{Answer, Outcome, State, StateLimits};
+use quorate::text::escape;
 use quorate::types::{Position, Timestamp};
 
 use crate::args::Source;
 use crate::decode::Commands;
 use crate::dump::{original, say_end};
-use crate::render::{self, print_fields, time_text};
+use crate::failure::{Exit, Failure, with_output};
+use crate::render::{self, json_line, plain, print_record, time_text};
 use crate::select::Stretch;
 use crate::walk::{Step, lowest, walk};
 
 /// Levels of a book that are shown when nothing else is asked.
 const BOOK_QUESTION: &str = "depth 5";
 
-/// Plays a log again: into a service, whose state and answers at any place it tells, or onto the screen
+/// Replay a log into a built-in service and query its past state
 ///
-/// It goes up to the end of the stretch that is named: --sequence ..500, --until 09:30 (time travel). The state is made of the
-/// newest snapshot that helps, and the log from there on; where it passes another snapshot the two states are compared.
+/// Replays up to the end of the selected range, such as --sequence ..500 or --until 09:30, starting from the newest usable
+/// snapshot. The state is compared with each later snapshot on the way; a mismatch exits with 1. Without --service, prints
+/// the entries.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -52,22 +55,22 @@ pub(crate) struct Args {
     source: Source,
     #[command(flatten)]
     stretch: Stretch,
-    /// Apply the log to this service (book, echo, sequencer)
+    /// Apply the log to this built-in service: book, echo or sequencer
     #[arg(long, value_name = "NAME")]
     service: Option<ServiceKind>,
-    /// Show what each command of the stretch was answered
+    /// Show the reply to each selected command
     #[arg(long, requires = "service")]
     replies: bool,
-    /// Ask the service at the end, as `quorate query` does (repeatable)
-    #[arg(long, value_name = "QUESTION", requires = "service")]
+    /// Query the final state, as `quorate query` does; can be repeated
+    #[arg(long, value_name = "QUERY", requires = "service")]
     ask: Vec<String>,
-    /// The group's configuration, if its limits of sessions are not the usual ones
+    /// Take the session limits from this configuration file instead of the defaults
     #[arg(long, value_name = "FILE", requires = "service")]
     config: Option<PathBuf>,
-    /// 1x: as it happened; 10x: ten times as fast; max
+    /// Replay speed: 1x for the original pace, 10x, 0.5x, or max
     #[arg(long, value_name = "SPEED", default_value = "max", value_parser = speed)]
     speed: Speed,
-    /// At most so many entries of the stretch
+    /// Stop after N selected entries
     #[arg(short = 'n', value_name = "N")]
     most: Option<u64>,
 }
@@ -81,7 +84,7 @@ fn speed(text: &str) -> Result<Speed, String> {
     match factor.filter(|factor| factor.is_finite() && *factor > 0.0) {
         _ if text == "max" => Ok(Speed(None)),
         Some(factor) => Ok(Speed(Some(factor))),
-        None => Err("1x, 10x, 0.5x, or max".to_owned()),
+        None => Err("expected a speed such as 1x, 10x, 0.5x or max".to_owned()),
     }
 }
 
@@ -102,38 +105,35 @@ impl Pace {
     }
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
-    let mut reader = match args.source.open() {
-        Ok(reader) => reader,
-        Err(code) => return code,
-    };
+pub(crate) fn run(args: &Args) -> Exit {
+    let mut reader = args.source.open()?;
     let Some(kind) = args.service else {
         args.stretch.start(&mut reader);
-        return with_stdout(|out| play(out, args, &mut reader, None));
+        return with_output(|out| play(out, args, &mut reader, None));
     };
-    let limits = match limits(args) {
-        Ok(limits) => limits,
-        Err(code) => return code,
-    };
-    let state = State::new(BuiltIn::new(kind, BookLimits::default()), limits);
-    let mut player = match Player::begin(args, kind, state, &mut reader) {
-        Ok(player) => player,
-        Err(code) => return code,
-    };
-    with_stdout(|out| {
+    let state = State::new(BuiltIn::new(kind, BookLimits::default()), limits(args)?);
+    let mut player = Player::begin(args, kind, state, &mut reader)?;
+    with_output(|out| {
         let code = play(out, args, &mut reader, Some(&mut player))?;
         player.tell(out, args)?;
         Ok(if player.differs { code.max(EXIT_FINDINGS) } else { code })
     })
 }
 
-fn limits(args: &Args) -> Result<StateLimits, u8> {
+fn limits(args: &Args) -> Result<StateLimits, Failure> {
     let Some(file) = &args.config else { return Ok(StateLimits::default()) };
-    let settings = Layers::new().file(file).check().map_err(|errors| {
-        complain(&errors);
-        EXIT_USAGE
-    })?;
+    let settings = Layers::new().file(file).check().map_err(Failure::usage)?;
     Ok(state_limits(&settings))
+}
+
+/// Fails if retention has deleted the start of the log. Without a snapshot, no state can then be rebuilt.
+pub(crate) fn require_whole_log(reader: &LogReader) -> Result<(), Failure> {
+    match lowest(reader) {
+        Position(0) => Ok(()),
+        first => Err(Failure::failed(format_args!(
+            "the log starts at position {first}, and no usable snapshot covers the entries before it"
+        ))),
+    }
 }
 
 /// Goes through the log from where the reader stands.
@@ -215,7 +215,7 @@ impl Player {
         kind: ServiceKind,
         mut state: State<BuiltIn>,
         reader: &mut LogReader,
-    ) -> Result<Self, u8> {
+    ) -> Result<Self, Failure> {
         let path = args.source.path();
         let disk = BesideDisk::new(path);
         let group = reader.group();
@@ -233,18 +233,14 @@ impl Player {
             let log = ReplayLog { disk: &disk, group, segment_bytes: reader.segment_bytes() };
             let (begun, refused) = log.restore(stamp.before.position, &mut state);
             for (position, error) in refused {
-                complain(&format_args!("the snapshot at {position} is of no use: {error}"));
+                complain(&format_args!("cannot use the snapshot at position {position}: {error}"));
             }
             begun
         });
-        let first = lowest(reader);
         if let Some(stamp) = &begun {
             reader.restart(stamp.before);
-        } else if first > Position(0) {
-            complain(&format_args!(
-                "the log begins at {first}, and no snapshot that can be used covers what was before"
-            ));
-            return Err(EXIT_FAILURE);
+        } else {
+            require_whole_log(reader)?;
         }
         let known = stamps.iter().map(|stamp| (stamp.before.position, stamp.state_hash)).collect();
         let at = reader.before();
@@ -267,7 +263,7 @@ impl Player {
             if hash != self.state.state_hash() {
                 self.differs = true;
                 complain(&format_args!(
-                    "at position {} the node's snapshot is of another state: {hash:016x}, not {:016x}; is this its service, and are these its limits?",
+                    "state mismatch at position {}: the snapshot has hash {hash:016x}, the replay {:016x}; check --service and --config",
                     self.at.position,
                     self.state.state_hash()
                 ));
@@ -287,10 +283,14 @@ impl Player {
         if json {
             let line = json!({ "sequence": sequence.0, "session": session.0,
                 "client_sequence": number.0, "applied": answer == Answer::Applied, "reply": reply });
-            return writeln!(out, "{line}");
+            return json_line(out, &line);
         }
-        let text = reply.as_str().map_or_else(|| reply.to_string(), str::to_owned);
-        writeln!(out, "{sequence:>10}  session {session} command {number}: {text}")
+
+        writeln!(
+            out,
+            "{sequence:>10}  session {session} command {number}: {}",
+            escape::text(&*plain(&reply))
+        )
     }
 
     fn describe(&self, kind: Kind, answer: Answer, bytes: &[u8], json: bool) -> Value {
@@ -326,13 +326,11 @@ impl Player {
         if args.source.json {
             let answers = answers.iter().map(|(line, answer)| ((*line).clone(), answer.clone()));
             fields.push(("answers", Value::Object(answers.collect())));
-            let object = fields.into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
-            return writeln!(out, "{}", Value::Object(object));
+            return print_record(out, true, fields);
         }
-        print_fields(out, &fields)?;
+        print_record(out, false, fields)?;
         for (line, answer) in answers {
-            let text = answer.as_str().map_or_else(|| answer.to_string(), str::to_owned);
-            writeln!(out, "{line}: {text}")?;
+            writeln!(out, "{}: {}", escape::text(line), escape::text(&*plain(&answer)))?;
         }
         Ok(())
     }

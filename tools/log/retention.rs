@@ -1,4 +1,4 @@
-//! `quorate-log retention`: what would leave a log under which limits, and why the rest stays. Nothing is removed.
+//! `quorate-log retention`: previews which segments a retention policy would delete.
 
 use std::io::{self, Write};
 use std::time::SystemTime;
@@ -6,23 +6,24 @@ use std::time::SystemTime;
 use jiff::SignedDuration;
 use serde_json::json;
 
-use quorate::error::{EXIT_DONE, EXIT_USAGE};
+use quorate::error::EXIT_DONE;
 use quorate::io::beside::BesideDisk;
 use quorate::io::log_reader::{LogReader, Tier};
 use quorate::journal::retention::{Pin, Retention, RetentionLimits, SegmentHeld};
-use quorate::journal::snapshot::{SnapshotReader, snapshots};
-use quorate::runtime::terminal::{complain, with_stdout};
+use quorate::journal::snapshot::SnapshotReader;
 use quorate::types::{Commit, NodeId, Position, Timestamp};
 
 use crate::args::Source;
+use crate::failure::{Exit, Failure};
 use crate::list::starts;
 use crate::parse::{duration, size, time};
 use crate::render::table;
+use crate::snapshots::positions;
 
-/// Says which segments would leave under these limits, and why the others stay; nothing is removed
+/// Preview which segments a retention policy would delete
 ///
-/// A node decides the same, but with the members that it knows of: name with --member how far each of the others is. Snapshots
-/// count whose stamp is good.
+/// Deletes nothing. A node applies the same rules, and also keeps segments that other members still need: give their
+/// positions with --member. Only snapshots with a valid header count.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -31,46 +32,42 @@ Examples:
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,
-    /// Bytes of the log that may stay (KiB, MiB, GiB, TiB)
+    /// Maximum size of the log, such as 64MiB or 10GiB
     #[arg(long, value_name = "BYTES", value_parser = size)]
     size: Option<u64>,
-    /// Age that segments may have
+    /// Maximum age of a segment, such as 12h or 7d
     #[arg(long, value_name = "TIME", value_parser = duration)]
     age: Option<SignedDuration>,
-    /// Bytes that stay, at most, for a member that lacks them
+    /// Maximum size of the log kept for a lagging member
     #[arg(long, value_name = "BYTES", value_parser = size, default_value = "64GiB")]
     member_size: u64,
-    /// Another member, and where the log on its disk ends
+    /// A member's id and the end of its log on disk; can be repeated
     #[arg(long, value_name = "NODE=POSITION", value_parser = member)]
     member: Vec<(NodeId, Option<Position>)>,
-    /// By the clock of then, not of now
+    /// Compute ages at this time instead of now
     #[arg(long, value_name = "TIME", value_parser = time)]
     at: Option<Timestamp>,
 }
 
 fn member(text: &str) -> Result<(NodeId, Option<Position>), String> {
-    let wrong = || "a node's number and a position: 1=4096".to_owned();
+    let wrong = || "expected NODE=POSITION, such as 1=4096".to_owned();
     let (node, position) = text.split_once('=').ok_or_else(wrong)?;
     let node = node.parse().map_err(|_| wrong())?;
     let position = position.parse().map_err(|_| wrong())?;
     Ok((NodeId(node), Some(Position(position))))
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
+pub(crate) fn run(args: &Args) -> Exit {
     if args.size.is_none() && args.age.is_none() {
-        complain(&"no limit: --size, --age or both");
-        return EXIT_USAGE;
+        return Err(Failure::usage("give a limit: --size, --age or both"));
     }
-    match args.source.open() {
-        Ok(reader) => with_stdout(|out| retention(out, args, &reader)),
-        Err(code) => code,
-    }
+    args.source.read(|out, reader| retention(out, args, reader))
 }
 
 fn retention(out: &mut dyn Write, args: &Args, reader: &LogReader) -> io::Result<u8> {
     let end = reader.commit().map_or(Position(0), Commit::position);
     let disk = BesideDisk::new(args.source.path());
-    let kept = if args.source.path().is_dir() { snapshots(&disk)? } else { Vec::new() };
+    let kept = positions(args.source.path())?;
     let good = |&at: &Position| SnapshotReader::open(&disk, reader.group(), at).is_ok();
     let kept: Vec<_> = kept.into_iter().filter(good).collect();
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
@@ -85,19 +82,27 @@ fn retention(out: &mut dyn Write, args: &Args, reader: &LogReader) -> io::Result
         snapshots: &kept,
         members: &args.member,
     };
-    let mut rows = vec![["BASE", "BYTES", "LEAVES", "WHY"].map(str::to_owned).to_vec()];
+    let mut rows = vec![["BASE", "BYTES", "DELETE", "REASON"].map(str::to_owned).to_vec()];
     let (mut leaving, mut bytes, mut stayed) = (0_u64, 0_u64, false);
     for segment in segments(reader) {
         let (base, length, held) = segment;
         // One after the other: behind one that stays, all do. The newest is being written.
         let pin = held.map_or(Some(Pin::Limits), |held| retention.pin(&held));
         let leaves = !stayed && pin.is_none();
-        let why = match pin {
-            None if stayed => "an older one stays".to_owned(),
-            None => "not needed any more".to_owned(),
-            Some(Pin::Limits) => "within the limits".to_owned(),
-            Some(Pin::Snapshots) => "too few good snapshots lie above it".to_owned(),
-            Some(Pin::Member(node)) => format!("node {} lacks some of it", node.0),
+        // Scripts match on the first text, which is the value in JSON.
+        let same = |text: &str| (text.to_owned(), text.to_owned());
+        let (why, reason) = match pin {
+            None if stayed => ("an older one stays".into(), "an older segment is kept".into()),
+            None => same("not needed any more"),
+            Some(Pin::Limits) => same("within the limits"),
+            Some(Pin::Snapshots) => (
+                "too few good snapshots lie above it".into(),
+                "too few valid snapshots cover it".into(),
+            ),
+            Some(Pin::Member(node)) => (
+                format!("node {} lacks some of it", node.0),
+                format!("node {} still needs it", node.0),
+            ),
         };
         stayed |= !leaves;
         leaving += u64::from(leaves);
@@ -107,12 +112,12 @@ fn retention(out: &mut dyn Write, args: &Args, reader: &LogReader) -> io::Result
             writeln!(out, "{line}")?;
         } else {
             let word = if leaves { "yes" } else { "no" };
-            rows.push(vec![base.to_string(), length.to_string(), word.to_owned(), why]);
+            rows.push(vec![base.to_string(), length.to_string(), word.to_owned(), reason]);
         }
     }
     if !args.source.json {
-        table(out, &rows, &["LEAVES", "WHY"])?;
-        writeln!(out, "{leaving} segments of {bytes} bytes would leave")?;
+        table(out, &rows, &["DELETE", "REASON"])?;
+        writeln!(out, "{leaving} segments ({bytes} bytes) would be deleted")?;
     }
     Ok(EXIT_DONE)
 }

@@ -1,4 +1,4 @@
-//! Which entries: by position, sequence, term, kind, session, client's number, time and bytes.
+//! The flags that select entries by position, sequence number, term, time, kind, session or content.
 
 use core::ops::Range;
 
@@ -21,19 +21,20 @@ const TIME_SLACK_NS: u64 = 60_000_000_000;
 /// One stretch of the log; what is left out does not bound it.
 #[derive(clap::Args, Clone, Default)]
 pub(crate) struct Stretch {
-    /// Only entries that stand in this range: `A..B`, `A..`, `..B`, or `A` for the one that holds it
+    /// Select by byte position: `A..B` (B is excluded), `A..`, `..B` or `A`
     #[arg(long, value_name = "RANGE", value_parser = range, help_heading = SELECTION)]
     position: Option<Range<u64>>,
-    /// Only these entry numbers: `A..B` (B not included), `A..`, `..B`, or `A`
+    /// Select by sequence number
     #[arg(long, value_name = "RANGE", value_parser = range, help_heading = SELECTION)]
     sequence: Option<Range<u64>>,
-    /// Only entries of these terms
+    /// Select by term
     #[arg(long, value_name = "RANGE", value_parser = range, help_heading = SELECTION)]
     term: Option<Range<u64>>,
-    /// Only entries from then on: 2026-11-22T09:30:00Z, 09:30 today (UTC), nanoseconds since 1970, `5m` or `2 hours ago`
+    /// Select entries at or after this time: 2026-11-22T09:30:00Z, 09:30 (today, UTC), 5m, "2 hours ago", or nanoseconds
+    /// since 1970
     #[arg(long, value_name = "TIME", value_parser = time, help_heading = SELECTION)]
     since: Option<Timestamp>,
-    /// Only entries before then
+    /// Select entries before this time
     #[arg(long, value_name = "TIME", value_parser = time, help_heading = SELECTION)]
     until: Option<Timestamp>,
 }
@@ -43,20 +44,20 @@ pub(crate) struct Stretch {
 pub(crate) struct Selection {
     #[command(flatten)]
     stretch: Stretch,
-    /// Only entries of these kinds; padding is shown only when it is named
+    /// Select by entry kind; padding is shown only if it is listed
     #[arg(long, value_name = "KIND,…", value_delimiter = ',', value_parser = kind)]
     #[arg(help_heading = SELECTION)]
     kind: Vec<Kind>,
-    /// Only entries of this client's session
+    /// Select the entries of one client session
     #[arg(long, value_name = "ID", help_heading = SELECTION)]
     session: Option<u64>,
-    /// Only commands that their clients gave these numbers
+    /// Select commands by the client's sequence number
     #[arg(long, value_name = "RANGE", value_parser = range, help_heading = SELECTION)]
     client_sequence: Option<Range<u64>>,
-    /// Only entries whose bytes (of a command: the command's own) hold this pattern
+    /// Select entries whose payload matches this regular expression
     #[arg(long, value_name = "REGEX", value_parser = pattern, help_heading = SELECTION)]
     text: Option<Regex>,
-    /// The same, looked for in the bytes' hexadecimal digits
+    /// Select entries whose payload, in hexadecimal, matches this regular expression
     #[arg(long, value_name = "REGEX", value_parser = pattern, help_heading = SELECTION)]
     hex: Option<Regex>,
     /// Padding, too, where no kinds are named.
@@ -65,7 +66,7 @@ pub(crate) struct Selection {
 }
 
 /// Heading over these flags in `--help`.
-const SELECTION: &str = "Which entries";
+const SELECTION: &str = "Selection";
 
 impl Stretch {
     /// Whether an entry stands in it.

@@ -1,4 +1,4 @@
-//! `quorate-log sessions`: the clients of a log, and what each of them sent.
+//! `quorate-log sessions`: lists client sessions and their command counts.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -8,16 +8,19 @@ use serde_json::{Value, json};
 use quorate::frame::Kind;
 use quorate::io::log_reader::LogReader;
 use quorate::journal::reader::Found;
-use quorate::runtime::terminal::with_stdout;
 use quorate::types::Timestamp;
 
 use crate::args::Source;
 use crate::decode::{Commands, fields};
+use crate::failure::Exit;
 use crate::pass::pass;
-use crate::render::{table, time_text};
+use crate::render::{json_line, plain, table, time_text};
 use crate::select::{Selection, client_sequence_of, own_bytes, session_of};
 
-/// Lists sessions: whose, since when, closed why, commands and the last of their numbers
+/// List client sessions and their command counts
+///
+/// CLOSED is the reason why the session ended, LAST is the client's highest sequence number, and SEEN is the time of the
+/// session's last entry.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -42,11 +45,8 @@ struct Session {
     last: Timestamp,
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
-    match args.source.open() {
-        Ok(mut reader) => with_stdout(|out| list(out, args, &mut reader)),
-        Err(code) => code,
-    }
+pub(crate) fn run(args: &Args) -> Exit {
+    args.source.read(|out, reader| list(out, args, reader))
 }
 
 fn list(out: &mut dyn Write, args: &Args, reader: &mut LogReader) -> io::Result<u8> {
@@ -58,7 +58,7 @@ fn list(out: &mut dyn Write, args: &Args, reader: &mut LogReader) -> io::Result<
     })?;
     if args.source.json {
         for (id, session) in &sessions {
-            writeln!(out, "{}", session.object(*id))?;
+            json_line(out, &session.object(*id))?;
         }
     } else {
         let titles = ["SESSION", "NAME", "OPENED", "CLOSED", "COMMANDS", "BYTES", "LAST", "SEEN"];
@@ -76,7 +76,7 @@ impl Session {
         let field = |name: &str| {
             let all = fields(found, Commands::PLAIN);
             let value = all.into_iter().find(|(key, _)| *key == name)?.1;
-            Some(value.as_str().map_or_else(|| value.to_string(), str::to_owned))
+            Some(plain(&value).into_owned())
         };
         match found.header.kind() {
             Some(Kind::SessionOpen) => {

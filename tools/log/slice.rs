@@ -1,4 +1,4 @@
-//! `quorate-log slice`: one stretch of a log in a file of its own.
+//! `quorate-log slice`: copies a range of a log into one file.
 
 use core::ops::ControlFlow;
 use std::fs::{self, File};
@@ -7,26 +7,29 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
-use quorate::error::{EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
+use quorate::error::EXIT_FINDINGS;
 use quorate::frame::Predecessor;
 use quorate::io::log_reader::LogReader;
 use quorate::journal::segment_header::{Content, SegmentHeader};
 use quorate::limits::SEGMENT_HEADER_BYTES;
-use quorate::runtime::terminal::{complain, with_stdout};
+use quorate::runtime::terminal::complain;
+use quorate::text::escape;
 use quorate::types::{CutEpoch, Generation, Position};
 
 use crate::args::{EVERYTHING, Source};
+use crate::failure::{Exit, Failure};
 use crate::info::header_generation;
 use crate::pass::{Passed, pass};
+use crate::render::json_line;
 use crate::select::{Selection, Stretch};
 use crate::walk::{Step, start_at, walk};
 
 /// Bytes copied at a time.
 const PIECE_BYTES: u64 = 1024 * 1024;
 
-/// Copies a stretch of a log into a file of its own, which every verb reads
+/// Copy a range of the log into one file
 ///
-/// The bytes are copied as they are, damaged ones too: what is wrong in the log is wrong in the file, at the same position.
+/// The other subcommands can read the file. Bytes are copied unchanged, so corruption stays at the same position.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -35,7 +38,7 @@ Examples:
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,
-    /// The new file; there must be none
+    /// File to create; it must not exist
     file: PathBuf,
     #[command(flatten)]
     stretch: Stretch,
@@ -51,28 +54,21 @@ struct Piece {
     entries: u64,
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
+pub(crate) fn run(args: &Args) -> Exit {
     if args.file.exists() {
-        complain(&format_args!("{}: is there already", args.file.display()));
-        return EXIT_USAGE;
+        return Err(Failure::usage("already exists; choose another name").at(&args.file));
     }
-    match args.source.open() {
-        Ok(mut reader) => with_stdout(|out| slice(out, args, &mut reader)),
-        Err(code) => code,
-    }
+    args.source.read(|out, reader| slice(out, args, reader))
 }
 
 fn slice(out: &mut dyn Write, args: &Args, reader: &mut LogReader) -> io::Result<u8> {
     let (piece, passed) = find(args, reader)?;
     let Some(piece) = piece else {
-        complain(&"no entry is in that stretch of the log");
+        complain(&"the selected range has no entries");
         passed.say(out, args.source.json, reader)?;
         return Ok(passed.code.max(EXIT_FINDINGS));
     };
-    if let Err(error) = write(&args.file, reader, &piece) {
-        complain(&format_args!("{}: {error}", args.file.display()));
-        return Ok(EXIT_FAILURE);
-    }
+    write(&args.file, reader, &piece).map_err(|error| Failure::failed(error).at(&args.file))?;
     let (from, to) = (piece.before, piece.end);
     if args.source.json {
         let line = json!({
@@ -83,12 +79,12 @@ fn slice(out: &mut dyn Write, args: &Args, reader: &mut LogReader) -> io::Result
             "first_sequence": from.sequence.next().0,
             "last_sequence": to.sequence.0,
         });
-        writeln!(out, "{line}")?;
+        json_line(out, &line)?;
     } else {
         writeln!(
             out,
-            "{}: {} entries, {} to {}, positions {} to {}",
-            args.file.display(),
+            "{}: {} entries, sequences {} to {}, positions {} to {}",
+            escape::path(&args.file),
             piece.entries,
             from.sequence.next(),
             to.sequence,
@@ -182,5 +178,7 @@ fn reads_back(path: &Path, piece: &Piece) -> io::Result<()> {
     let mut reader = LogReader::open(path, EVERYTHING).map_err(io::Error::other)?;
     let end = walk(&mut reader, |_| Ok(ControlFlow::Continue(())))?;
     let whole = end.at == piece.end;
-    whole.then_some(()).ok_or_else(|| io::Error::other("the log changed while it was copied"))
+    whole.then_some(()).ok_or_else(|| {
+        io::Error::other("the log was truncated or trimmed during the copy; try again")
+    })
 }

@@ -1,4 +1,4 @@
-//! `quorate-log snapshots`: the states that are kept beside a log.
+//! `quorate-log snapshots`: lists and checks snapshots.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -11,12 +11,16 @@ use quorate::io::log_reader::LogReader;
 use quorate::journal::snapshot::{
     SnapshotError, SnapshotReader, Stamp, snapshot_name, snapshots, verify,
 };
-use quorate::runtime::terminal::with_stdout;
+use quorate::text::escape;
+use quorate::types::Position;
 
 use crate::args::Source;
-use crate::render::{table, time_text};
+use crate::failure::{Exit, Failure};
+use crate::render::{json_line, table, time_text};
 
-/// Lists the snapshots of a data directory or a backup; exit code 3: one of them is damaged
+/// List the snapshots of a data directory or backup
+///
+/// Exits with 3 if a snapshot is corrupt.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -25,16 +29,13 @@ Examples:
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,
-    /// Read every block of each
+    /// Verify every block of each snapshot
     #[arg(long)]
     deep: bool,
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
-    match args.source.open() {
-        Ok(reader) => with_stdout(|out| list(out, args, &reader)),
-        Err(code) => code,
-    }
+pub(crate) fn run(args: &Args) -> Exit {
+    args.source.read(|out, reader| list(out, args, reader))
 }
 
 fn list(out: &mut dyn Write, args: &Args, reader: &LogReader) -> io::Result<u8> {
@@ -45,12 +46,12 @@ fn list(out: &mut dyn Write, args: &Args, reader: &LogReader) -> io::Result<u8> 
     let mut wrong = Vec::new();
     for (name, stamp) in read_all(args.source.path(), reader, args.deep)? {
         match stamp {
-            Ok(stamp) if args.source.json => writeln!(out, "{}", object(&name, &stamp))?,
+            Ok(stamp) if args.source.json => json_line(out, &object(&name, &stamp))?,
             Ok(stamp) => rows.push(row(&name, &stamp)),
             Err(error) => {
                 code = EXIT_FAILURE;
                 if args.source.json {
-                    writeln!(out, "{}", json!({ "file": name, "problem": error.to_string() }))?;
+                    json_line(out, &json!({ "file": name, "problem": error.to_string() }))?;
                 } else {
                     wrong.push(format!("! {name}: {error}"));
                 }
@@ -61,9 +62,17 @@ fn list(out: &mut dyn Write, args: &Args, reader: &LogReader) -> io::Result<u8> 
         table(out, &rows, &["FILE", "GENERATION", "SERVICE", "STATE_HASH", "TIME"])?;
     }
     for line in wrong {
-        writeln!(out, "{line}")?;
+        writeln!(out, "{}", escape::text(&line))?;
     }
     Ok(code)
+}
+
+/// The positions of the snapshots in a directory. A single file has none.
+pub(crate) fn positions(path: &Path) -> Result<Vec<Position>, Failure> {
+    let found = if path.is_dir() { snapshots(&BesideDisk::new(path)) } else { Ok(Vec::new()) };
+    found.map_err(|error| {
+        Failure::failed(format_args!("cannot list the snapshots: {error}")).at(path)
+    })
 }
 
 /// Names and stamps of the snapshots beside a log. Deep: of those of which every block is good.
@@ -73,8 +82,6 @@ fn read_all(
     deep: bool,
 ) -> io::Result<Vec<(String, Result<Stamp, SnapshotError>)>> {
     let disk = BesideDisk::new(path);
-    // Beside a single file there are none.
-    let found = if path.is_dir() { snapshots(&disk)? } else { Vec::new() };
     let read = |position| {
         let stamp = if deep {
             verify(&disk, reader.group(), position, &mut |_| Ok(()))
@@ -83,7 +90,7 @@ fn read_all(
         };
         (snapshot_name(position), stamp)
     };
-    Ok(found.into_iter().map(read).collect())
+    Ok(positions(path)?.into_iter().map(read).collect())
 }
 
 /// What `verify --deep` says of the snapshots beside a log, of which it reads every block.
@@ -98,9 +105,9 @@ pub(crate) fn verify_all(
         let Err(error) = stamp else { continue };
         problems += 1;
         if source.json {
-            writeln!(out, "{}", json!({ "file": name, "problem": error.to_string() }))?;
+            json_line(out, &json!({ "file": name, "problem": error.to_string() }))?;
         } else {
-            writeln!(out, "! {name}: {error}")?;
+            writeln!(out, "! {name}: {}", escape::text(&error.to_string()))?;
         }
     }
     let verdict = if problems == 0 { "good" } else { "damage" };

@@ -1,4 +1,4 @@
-//! `quorate-log stats`: what a log is made of.
+//! `quorate-log stats`: counts entries, bytes, terms and sessions.
 
 use core::ops::ControlFlow;
 use std::collections::BTreeMap;
@@ -12,11 +12,11 @@ use quorate::frame::{Kind, Predecessor};
 use quorate::io::log_reader::LogReader;
 use quorate::journal::reader::Found;
 use quorate::limits::{COMMAND_PREFIX_BYTES, FRAME_BYTES_MAX, FRAME_HEADER_BYTES};
-use quorate::runtime::terminal::with_stdout;
 use quorate::types::Timestamp;
 
 use crate::args::Source;
 use crate::dump::say_end;
+use crate::failure::Exit;
 use crate::parallel::{Jobs, Pieces, each};
 use crate::problem::Problem;
 use crate::render::{self, table, time_text};
@@ -26,7 +26,7 @@ use crate::walk::{End, Step};
 /// Sessions that are named, busiest first.
 const SESSIONS_SHOWN: usize = 5;
 
-/// Counts entries and bytes by kind, terms, sessions, sizes and rates
+/// Count entries and bytes by kind, term and session
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -41,11 +41,8 @@ pub(crate) struct Args {
     jobs: Jobs,
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
-    match args.source.open() {
-        Ok(mut reader) => with_stdout(|out| stats(out, args, &mut reader)),
-        Err(code) => code,
-    }
+pub(crate) fn run(args: &Args) -> Exit {
+    args.source.read(|out, reader| stats(out, args, reader))
 }
 
 /// What was counted.

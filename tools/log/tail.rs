@@ -1,4 +1,4 @@
-//! `quorate-log tail`: the last entries, and those to come.
+//! `quorate-log tail`: prints the last entries and follows the log.
 
 use core::ops::ControlFlow;
 use core::time::Duration;
@@ -11,12 +11,12 @@ use quorate::error::{EXIT_DONE, EXIT_FAILURE};
 use quorate::frame::Predecessor;
 use quorate::io::background;
 use quorate::io::log_reader::{LogReader, OpenError, Repeats, Target};
-use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::types::Sequence;
 
 use crate::args::Source;
 use crate::decode::Commands;
-use crate::dump::{Look, decoder_code, original, say_end};
+use crate::dump::{Look, original, say_end};
+use crate::failure::{Exit, Failure};
 use crate::render;
 use crate::select::Selection;
 use crate::walk::{End, Step, Why, lowest, skim, start_at, walk};
@@ -28,7 +28,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// That reads every header page, of which a long log has many: so many times as long as it took nobody looks again.
 pub(crate) const REST_PER_LOOK: u32 = 50;
 
-/// Shows the last entries, and with -f those to come
+/// Print the last entries, and optionally follow the log
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -41,24 +41,16 @@ pub(crate) struct Args {
     selection: Selection,
     #[command(flatten)]
     look: Look,
-    /// So many entries
+    /// Number of entries to print
     #[arg(short = 'n', value_name = "N", default_value_t = 10)]
     count: usize,
-    /// Follow the log as it grows
+    /// Keep printing entries as they are appended
     #[arg(short, long)]
     follow: bool,
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
-    let opened = args.source.open().and_then(|reader| Ok((reader, args.look.decoder()?)));
-    match opened {
-        Ok((mut reader, decoder)) => with_stdout(|out| {
-            let show = args.look.commands(args.source.json, decoder.as_ref());
-            let code = tail(out, args, show, &mut reader)?;
-            Ok(code.max(decoder_code(decoder.as_ref())))
-        }),
-        Err(code) => code,
-    }
+pub(crate) fn run(args: &Args) -> Exit {
+    args.look.read(&args.source, |out, show, reader| tail(out, args, show, reader))
 }
 
 fn tail(
@@ -92,10 +84,7 @@ fn tail(
             return Ok(code);
         }
         thread::sleep(PAUSE);
-        if let Err(error) = looks.now_and_then(reader) {
-            complain(&error);
-            return Ok(EXIT_FAILURE);
-        }
+        looks.now_and_then(reader).map_err(Failure::failed)?;
         end = walk(reader, |step| print(out, args, show, &mut repeats, &mut code, step))?;
         background::give_way();
         out.flush()?;

@@ -1,4 +1,4 @@
-//! `quorate-log terms`: who led, from where to where, and how long.
+//! `quorate-log terms`: lists leadership terms.
 
 use std::io::{self, Write};
 
@@ -9,15 +9,15 @@ use quorate::frame::Kind;
 use quorate::frame::payload::TermStart;
 use quorate::io::log_reader::LogReader;
 use quorate::journal::reader::Found;
-use quorate::runtime::terminal::with_stdout;
 use quorate::types::{Generation, Timestamp};
 
 use crate::args::Source;
+use crate::failure::Exit;
 use crate::pass::pass;
 use crate::render::{table, time_text};
 use crate::select::Selection;
 
-/// Lists leaderships: term, leader, generation, entries, and how long each lasted
+/// List leadership terms with their leader, entries and duration
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -41,11 +41,8 @@ struct Leadership {
     times: (Timestamp, Timestamp),
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
-    match args.source.open() {
-        Ok(mut reader) => with_stdout(|out| list(out, args, &mut reader)),
-        Err(code) => code,
-    }
+pub(crate) fn run(args: &Args) -> Exit {
+    args.source.read(|out, reader| list(out, args, reader))
 }
 
 fn list(out: &mut dyn Write, args: &Args, reader: &mut LogReader) -> io::Result<u8> {

@@ -1,4 +1,4 @@
-//! `quorate-log trace`: the life of one command, as far as the log and what is kept beside it tell it.
+//! `quorate-log trace`: follows one command from its session to its reply.
 
 use core::ops::ControlFlow;
 use std::io::{self, Write};
@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use serde_json::{Map, Value, json};
 use zerocopy::FromBytes;
 
-use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
+use quorate::error::EXIT_DONE;
 use quorate::frame::payload::{CommandPrefix, SessionOpen, TermStart};
 use quorate::frame::{FrameHeader, Kind};
 use quorate::io::beside::BesideDisk;
@@ -16,29 +16,28 @@ use quorate::io::shared_page::SharedReader;
 use quorate::journal::reader::{Found, Trouble};
 use quorate::journal::snapshot::snapshots;
 use quorate::runtime::stages::{TIME_KEY, told};
-use quorate::runtime::terminal::{complain, with_stdout};
+use quorate::runtime::terminal::complain;
 use quorate::types::{Position, Sequence, Timestamp};
 
 use crate::args::Source;
 use crate::counters::page;
 use crate::dump::original;
+use crate::failure::{Exit, Failure};
 use crate::find::arrive;
 use crate::get::{gone, wanted};
 use crate::peer::{Peer, others};
-use crate::render::{table, time_text};
+use crate::render::{json_line, pair, table, time_text};
 use crate::select::session_of;
 use crate::walk::{Step, walk};
 
-/// Tells the life of one command: its client, its leader, its place, when its reply was in the client's hands, and how long
-/// nodes took over each stage of it; exit code 1: it is not in the log
+/// Trace one command from its session to its reply
 ///
-/// Times are the cluster's, as leaders stamped entries. That a reply arrived is known from the client's next command, which
-/// says so.
+/// Shows the command's session, term, position and commit status. Times are the leader's timestamps. The time at which the
+/// reply arrived comes from the client's next command. Exits with 1 if the command is not in the log.
 ///
-/// The stages are kept of every 64th entry (`node.stages_every`), and of the newest of these: when a node received it, by the
-/// clock of that node's host, and how long after that it was appended to the log, sent, on the disk, acknowledged to the leader,
-/// held by a quorum as far as that node knows, applied, and its reply sent. Only times of one node are comparable to the
-/// microsecond.
+/// Nodes also record per-stage latencies for one entry in 64 (`node.stages_every`) and keep the newest 1,024 samples. Each
+/// `stages` row gives the time at which a node received the entry, and the nanoseconds until it was appended, sent, durable,
+/// acknowledged, stored by a quorum, applied and replied to. Each row uses that node's clock.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -48,19 +47,19 @@ Examples:
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,
-    /// Number of its entry
+    /// Sequence number of the command's entry
     #[arg(value_parser = wanted, required_unless_present = "session", conflicts_with = "session")]
     sequence: Option<u64>,
-    /// Whose command
+    /// Find the command by its session id, with --client-sequence
     #[arg(long, value_name = "ID", requires = "client_sequence")]
     session: Option<u64>,
-    /// The number that its client gave it
+    /// The client's sequence number of the command
     #[arg(long, value_name = "NUMBER", requires = "session")]
     client_sequence: Option<u64>,
-    /// Tell of each other node whether it has it, too, and when: the one of this directory asks them, so it must run
+    /// Also query the other members; the node at PATH must be running
     #[arg(long)]
     nodes: bool,
-    /// Tell also when the node of this data directory had it, which need not run; several times for several
+    /// Also show the stages from this data directory, whose node may be stopped; can be repeated
     #[arg(long, value_name = "DIR")]
     also: Vec<PathBuf>,
 }
@@ -81,18 +80,12 @@ struct Command {
     prefix: CommandPrefix,
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
-    match args.source.open() {
-        Ok(mut reader) => with_stdout(|out| match trace(args, &mut reader) {
-            Ok(Some(events)) => print(out, args.source.json, &events),
-            Ok(None) => {
-                complain(&"no such command in this log");
-                Ok(EXIT_FINDINGS)
-            }
-            Err(trouble) => Ok(gone(&mut reader, &trouble)),
-        }),
-        Err(code) => code,
-    }
+pub(crate) fn run(args: &Args) -> Exit {
+    args.source.read(|out, reader| {
+        let events = trace(args, reader).map_err(|trouble| gone(reader, &trouble))?;
+        let events = events.ok_or_else(|| Failure::finding("no such command in this log"))?;
+        print(out, args.source.json, &events)
+    })
 }
 
 fn trace(args: &Args, reader: &mut LogReader) -> Result<Option<Vec<Event>>, Trouble> {
@@ -302,13 +295,10 @@ fn print(out: &mut dyn Write, json: bool, events: &[Event]) -> io::Result<u8> {
             for (key, value) in detail.as_object().into_iter().flatten() {
                 object[key] = value.clone();
             }
-            writeln!(out, "{object}")?;
+            json_line(out, &object)?;
             continue;
         }
-        let detail = detail.as_object().into_iter().flatten().map(|(key, value)| match value {
-            Value::String(text) => format!("{key}={text}"),
-            other => format!("{key}={other}"),
-        });
+        let detail = detail.as_object().into_iter().flatten().map(|(key, value)| pair(key, value));
         let detail = detail.collect::<Vec<_>>().join(" ");
         rows.push(vec![(*what).to_owned(), time.map_or("-".to_owned(), time_text), detail]);
     }

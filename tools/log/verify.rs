@@ -1,4 +1,4 @@
-//! `quorate-log verify`: is every byte that was promised there, and does everything chain?
+//! `quorate-log verify`: checks that all synced bytes are present and that every checksum matches.
 
 use core::ops::{Bound, ControlFlow};
 use std::collections::BTreeMap;
@@ -11,18 +11,21 @@ use quorate::frame::{Kind, Predecessor};
 use quorate::io::log_reader::{LogReader, ReadOptions, Tier, Tiers};
 use quorate::journal::segment_header::HeaderError;
 use quorate::limits::FRAME_HEADER_BYTES;
-use quorate::runtime::terminal::with_stdout;
 use quorate::types::Position;
 
 use crate::args::Source;
 use crate::backup;
+use crate::failure::{Exit, with_output};
 use crate::parallel::{Jobs, Pieces, each};
 use crate::problem::{Problem, What, contradiction};
 use crate::render;
 use crate::snapshots;
 use crate::walk::{End, Step, Why};
 
-/// Checks every frame, header page and seal, of a backup every file; exit code 1 for a torn tail or stray bytes, 3 for damage
+/// Check a log or backup for corruption
+///
+/// Checks every entry, segment header and seal (sync marker) of a log, or every file of a backup. Exits with 1 for a torn
+/// tail or stray bytes, and with 3 for corrupt or missing data.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -31,21 +34,18 @@ Examples:
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,
-    /// Read every block of the snapshots beside the log, too
+    /// Also verify every block of the snapshots
     #[arg(long)]
     deep: bool,
     #[command(flatten)]
     jobs: Jobs,
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
+pub(crate) fn run(args: &Args) -> Exit {
     if backup::is_one(args.source.path()) {
         return backup::verify(args.source.path(), args.source.json);
     }
-    let reader = match args.source.open() {
-        Ok(reader) => reader,
-        Err(code) => return code,
-    };
+    let reader = args.source.open()?;
     // Above the commit position a running node is still writing; a dead one is looked at to the end.
     let uncommitted = args.source.options().uncommitted || !reader.is_live();
     let has_hot = reader.tier().is_some() && args.source.options().tiers == Tiers::Both;
@@ -56,12 +56,9 @@ pub(crate) fn run(args: &Args) -> u8 {
     let mut opened = Vec::new();
     for (name, tiers) in passes {
         let options = ReadOptions { uncommitted, tiers };
-        match args.source.open_with(options) {
-            Ok(reader) => opened.push((name, reader, options)),
-            Err(code) => return code,
-        }
+        opened.push((name, args.source.open_with(options)?, options));
     }
-    with_stdout(|out| {
+    with_output(|out| {
         let mut code = EXIT_DONE;
         for (name, reader, options) in &mut opened {
             code = code.max(verify(out, args, name, reader, *options)?);
@@ -192,14 +189,17 @@ fn verify(
         end.at.position,
         first.sequence.next(),
         end.at.sequence,
-        match stopped(end) {
-            Value::String(text) => format!("stopped at {text}"),
-            _ => format!("{} problems", problems.len()),
+        match end.why {
+            Why::Limit => "stopped at the commit position".to_owned(),
+            Why::Undecodable => "stopped at undecodable data".to_owned(),
+            Why::Cut => "stopped at a truncation".to_owned(),
+            Why::Nothing | Why::Enough => format!("{} problems", problems.len()),
         }
     )?;
     Ok(code)
 }
 
+/// The value of `stopped_at` in JSON.
 fn stopped(end: End) -> Value {
     match end.why {
         Why::Limit => json!("the commit position"),
@@ -234,7 +234,7 @@ fn stray(reader: &LogReader, padding: Position, span: u64) -> Option<Problem> {
         from,
         to: Some(to),
         what: What::Stray,
-        rule: "the body of padding is not zero".to_owned(),
+        rule: "padding contains non-zero bytes".to_owned(),
     })
 }
 
@@ -250,7 +250,7 @@ impl Marks {
                 marks.entry(at.position).or_default().push((file, what, offset, at));
             };
             if let Ok(header) = segment.header {
-                add("header page", 0, header.before);
+                add("segment header", 0, header.before);
             }
             if let Some(seal) = segment.seal {
                 add("seal (certain)", seal.offset() as u64, seal.certain);
@@ -303,7 +303,7 @@ fn bad_headers(reader: &mut LogReader, end: End) -> Vec<Problem> {
         from: segment.base,
         to: Some(segment.base),
         what: What::Damaged,
-        rule: format!("header page: {error}"),
+        rule: format!("segment header: {error}"),
     })
     .collect()
 }

@@ -153,7 +153,7 @@ fn cut(reader: &mut LogReader, is_stuck: bool) -> Option<Problem> {
     let is_other = is_shorter || go_to(before.position).is_some_and(|now| now != before);
     let settled = is_other.then(|| go_to(from)).flatten();
     reader.restart(settled.unwrap_or(before));
-    let rule = "the node has cut entries from here on that were not committed";
+    let rule = "the node truncated its uncommitted entries from this position";
     Some(between(reader, settled?.position, before.position, What::Cut, rule))
 }
 
@@ -164,7 +164,7 @@ fn left(reader: &mut LogReader, from: Position) -> Option<(Problem, Predecessor)
     }
     reader.refresh().ok()?;
     let first = reader.segments().first()?.header.ok()?.before;
-    let rule = "retention has removed it since reading began";
+    let rule = "retention deleted this range during the read";
     let problem = between(reader, from, first.position, What::Left, rule);
     (first.position > from).then_some((problem, first))
 }
@@ -246,11 +246,11 @@ fn describe(reader: &LogReader, trouble: &Trouble, resumed: Option<Predecessor>)
             format!("segment file {} is missing", segment_name(base))
         }
         (Cause::Frame(error), _) => error.to_string(),
-        (Cause::Gone(first), _) => format!("it has left: the log begins at {first}"),
-        (Cause::Host(error), _) => format!("cannot be read: {error}"),
+        (Cause::Gone(first), _) => format!("deleted by retention; the log starts at {first}"),
+        (Cause::Host(error), _) => format!("read error: {error}"),
     };
     let rule = match header.and_then(|segment| segment.header.err()) {
-        Some(error) => format!("{rule}; header page: {error}"),
+        Some(error) => format!("{rule}; segment header: {error}"),
         None => rule,
     };
     let (file, offset) = place.map_or_else(

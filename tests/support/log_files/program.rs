@@ -53,8 +53,8 @@ pub fn sequences(args: &[&str]) -> Vec<u64> {
 /// All verbs, as its help lists them.
 pub fn verbs() -> Vec<String> {
     let help = out(&log(&["--help"]));
-    let lines = help.lines().skip_while(|line| *line != "Commands:").skip(1);
-    let lines = lines.take_while(|line| !line.is_empty());
+    let lines = help.lines().skip_while(|line| !line.starts_with("Usage:"));
+    let lines = lines.take_while(|line| *line != "Options:");
     let names = lines.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
     names.filter(|name| !name.is_empty() && *name != "help").map(str::to_owned).collect()
 }

@@ -77,7 +77,7 @@ fn files(folder: &Path) -> BTreeMap<String, (SystemTime, Vec<u8>)> {
 }
 
 #[test]
-fn every_verb_copes_with_every_directory_and_changes_nothing() {
+fn subcommands_handle_any_directory_without_writing() {
     let folder = Folder::new();
     for name in ["empty", "one", "torn", "rotten", "live", "foreign"] {
         fs::create_dir(folder.0.join(name)).unwrap();
@@ -143,7 +143,7 @@ fn every_verb_copes_with_every_directory_and_changes_nothing() {
 }
 
 #[test]
-fn every_verb_shows_two_examples_that_work() {
+fn help_examples_run() {
     let folder = Folder::new();
     for name in ["group/node-0", "group/node-1"] {
         fs::create_dir_all(folder.0.join(name)).unwrap();
@@ -173,7 +173,29 @@ fn every_verb_shows_two_examples_that_work() {
 }
 
 #[test]
-fn shells_and_manuals_know_every_verb() {
+fn help_lists_every_subcommand_under_a_task() {
+    let help = out(&log(&["--help"]));
+    assert!(help.contains("\nRead entries:\n  dump ") && !help.contains("\nOther:"), "{help}");
+    assert_eq!(verbs().len(), CALLS.len() + WITHOUT_A_LOG.len());
+}
+
+#[test]
+fn reference_page_matches_the_help() {
+    const BLESS: &str = "QUORATE_BLESS=1 cargo test --test logs reference_page";
+    let page = format!(
+        "# `quorate-log` reference\n\n<!-- Generated from the command-line definitions by: {BLESS} -->\n\n\
+         [Inspect a log](../how-to/inspect-a-log.md) shows these subcommands in use.\n\n{}",
+        out(&log(&["man", "--markdown"]))
+    );
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/quorate-log.md");
+    if std::env::var_os("QUORATE_BLESS").is_some() {
+        fs::write(path, &page).unwrap();
+    }
+    assert!(fs::read_to_string(path).unwrap() == page, "{path} is out of date; run {BLESS}");
+}
+
+#[test]
+fn completions_and_man_pages_cover_every_subcommand() {
     let bash = out(&log(&["completions", "bash"]));
     let page = out(&log(&["man"]));
     assert!(page.starts_with(".ie") && page.contains(".TH quorate-log 1"), "{page}");
@@ -187,7 +209,7 @@ fn shells_and_manuals_know_every_verb() {
 }
 
 #[test]
-fn no_verb_minds_a_reader_that_goes_away() {
+fn no_subcommand_reports_a_closed_pipe() {
     let folder = Folder::new();
     let made = Log::with_commands(3000);
     made.write(&folder.0, made.tail.position);

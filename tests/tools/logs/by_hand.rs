@@ -21,7 +21,7 @@ fn one(args: &[&str]) -> (Value, i32) {
 }
 
 #[test]
-fn what_is_truncated_is_kept_and_the_node_knows_that_it_may_have_forgotten() {
+fn truncate_quarantines_entries_and_suspends_voting() {
     let (folder, made) = (Folder::new(), Log::with_commands(1200));
     made.write(&folder.0, made.tail.position);
     write_state(&folder.0);
@@ -149,7 +149,11 @@ fn nothing_is_written_while_a_node_has_the_directory() {
     let before = fs::read(folder.0.join(FIRST)).unwrap();
     for call in [&["repair", path][..], &["truncate", path, "--after", "9", "--below-commit"]] {
         let refused = log(&[call, &["--apply"]].concat());
-        assert!(code(&refused) == 2 && err(&refused).contains("runs a node"), "{}", err(&refused));
+        assert!(
+            code(&refused) == 2 && err(&refused).contains("directory is in use"),
+            "{}",
+            err(&refused)
+        );
     }
     drop(node);
     assert_eq!(fs::read(folder.0.join(FIRST)).unwrap(), before);
@@ -207,7 +211,7 @@ fn entries_that_end_with_zeroes_are_whole_in_what_a_start_has_cut() {
 
 /// What a damaged frame says of itself is no number to go on with.
 #[test]
-fn a_number_at_the_end_of_all_numbers_is_damage_like_any_other() {
+fn maximum_integer_in_a_header_is_reported_as_corruption() {
     let (folder, made) = (Folder::new(), Log::with_commands(100));
     made.write(&folder.0, made.tail.position);
     write_state(&folder.0);
@@ -218,7 +222,7 @@ fn a_number_at_the_end_of_all_numbers_is_damage_like_any_other() {
 }
 
 #[test]
-fn what_was_promised_and_is_damaged_is_given_up_only_by_name() {
+fn corrupt_synced_entries_are_discarded_only_by_truncate() {
     let (folder, made) = (Folder::new(), Log::with_commands(100));
     made.write(&folder.0, made.tail.position);
     write_state(&folder.0);
@@ -240,7 +244,7 @@ fn what_was_promised_and_is_damaged_is_given_up_only_by_name() {
 }
 
 #[test]
-fn the_index_is_made_anew_from_the_entries_and_nothing_is_cut_for_it() {
+fn index_rebuild_rewrites_headers_without_truncating() {
     let (folder, made) = (Folder::new(), Log::with_commands(1200));
     made.write(&folder.0, made.tail.position);
     write_state(&folder.0);

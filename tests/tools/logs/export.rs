@@ -167,7 +167,7 @@ fn a_slice_is_a_log_of_its_own_damage_included() {
     assert_eq!(code(&log(&["verify", &piece])), 0);
     assert_eq!(json(&["terms", &piece]).0[0]["entries"], 200);
     let again = log(&["slice", log_path, &piece]);
-    assert!(code(&again) == 2 && err(&again).contains("is there already"), "{}", err(&again));
+    assert!(code(&again) == 2 && err(&again).contains("already exists"), "{}", err(&again));
 
     let rot = made.position_of(650);
     folder.change(&segment_name(rot.segment_base(SEGMENT)), |file| file[offset(rot) + 40] ^= 1);

@@ -67,7 +67,7 @@ type Row<'a> = (&'a str, &'a dyn Fn(&Folder));
 const FOR_PROGRAMS: &[&str] = &["plugin", "completions", "man"];
 
 #[test]
-fn every_verb_has_its_output_written_down() {
+fn every_subcommand_has_golden_output() {
     let calls: Vec<_> = WHOLE.iter().chain(BESIDE).map(|call| call[0]).collect();
     for verb in verbs().iter().map(|verb| &**verb).filter(|verb| !FOR_PROGRAMS.contains(verb)) {
         assert!(calls.contains(&verb), "{verb}");
@@ -140,7 +140,7 @@ fn compare(name: &str, text: &str) {
 }
 
 #[test]
-fn every_verb_prints_what_it_printed() {
+fn intact_log_matches_golden_output() {
     let (folder, made) = (Folder::new(), Log::with_commands(700));
     made.write(&folder.0, made.tail.position);
     let mut text = String::new();
@@ -201,7 +201,7 @@ fn put_locations(made: &mut Log) {
 }
 
 #[test]
-fn what_stands_beside_a_log_and_locations_in_it_are_printed_as_they_were() {
+fn side_files_and_locations_match_golden_output() {
     let (folder, mut made) = (Folder::new(), Log::with_commands(3));
     put_locations(&mut made);
     let page = live(&folder.0, &made, made.tail.position);
@@ -279,7 +279,7 @@ fn put_tier(folder: &Folder, made: &Log) -> PathBuf {
 }
 
 #[test]
-fn every_row_of_the_recovery_table_is_told_as_it_was() {
+fn recovery_cases_match_golden_output() {
     // The log ends in its second segment; `more` is the same log, further on.
     let (made, more) = (Log::with_commands(690), Log::with_commands(700));
     let end = made.tail;

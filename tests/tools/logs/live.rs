@@ -22,7 +22,7 @@ const PROCESS: std::ops::Range<usize> = 40..48;
 
 /// Whoever reads beside a node that runs hands the CPU back again and again; beside a dead one there is nobody to hand it to.
 #[test]
-fn work_beside_a_node_that_runs_gives_way() {
+fn reader_yields_the_cpu_to_a_running_node() {
     if !crate::programs::installed("strace") {
         return;
     }
@@ -81,13 +81,13 @@ fn an_entry_that_a_node_is_writing_is_not_torn_until_the_node_is_dead() {
     assert_eq!(passes[1]["stopped_at"], Value::Null);
     assert_eq!(sequences(&["tail", "-n", "2", "--uncommitted", &path]), [11, 12]);
     let lacking = log(&["get", "--uncommitted", &path, "13"]);
-    assert_eq!(err(&lacking), "quorate-log: not in this log\n");
+    assert_eq!(err(&lacking), "quorate-log: the entry is not in this log\n");
     drop(words);
     assert!((0..100).any(|_| verify().0[0]["problem"] == "torn"));
 }
 
 #[test]
-fn a_verb_that_is_slower_than_the_node_ends_where_the_log_did_when_it_began() {
+fn slow_reader_stops_at_the_initial_end_of_the_log() {
     let (folder, made) = (Folder::new(), Log::with_commands(20_000));
     let words = live(&folder.0, &made, made.position_of(10_001));
     let mut dump = Command::new(env!("CARGO_BIN_EXE_quorate-log"));
@@ -141,11 +141,11 @@ fn follow_through_a_cut(commands: u64) {
 }
 
 #[test]
-fn who_follows_what_is_not_committed_hears_of_a_cut_that_leaves_the_log_shorter() {
+fn following_reports_a_truncation() {
     follow_through_a_cut(0);
 }
 
 #[test]
-fn who_follows_what_is_not_committed_hears_of_a_cut_although_the_log_is_longer_again() {
+fn following_reports_a_truncation_after_the_log_has_regrown() {
     follow_through_a_cut(30);
 }

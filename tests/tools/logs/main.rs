@@ -9,6 +9,7 @@ mod programs;
 
 mod all;
 mod by_hand;
+mod escaping;
 mod export;
 mod golden;
 mod live;

@@ -81,7 +81,7 @@ fn two_running_nodes_are_compared_by_a_few_dozen_checksums() {
     let lines: Vec<_> = out(&part).lines().map(str::to_owned).collect();
     let at = made.position_of(2003);
     assert_eq!(code(&part), 1, "{}", err(&part));
-    assert_eq!(lines[0], format!("the same up to position {at}, entry 2002"));
+    assert_eq!(lines[0], format!("identical up to position {at}, entry 2002"));
     assert!(lines[1].starts_with("- ") && lines[1].ends_with("command=\"AAAA\""), "{lines:?}");
     assert!(lines[2].starts_with("+ ") && lines[2].contains(" 2003 "), "{lines:?}");
     // Bisection: over 5 segments, and over 1,000 frames of one.
@@ -95,7 +95,7 @@ fn two_running_nodes_are_compared_by_a_few_dozen_checksums() {
 }
 
 #[test]
-fn a_node_that_is_behind_or_has_let_go_of_its_beginning_is_no_other() {
+fn lagging_or_trimmed_peer_does_not_differ() {
     let made = forked(b"AAAA", 2500);
     let begins = made.starts[2].position.0;
     for (there, begins, last) in
@@ -113,5 +113,9 @@ fn a_node_that_is_behind_or_has_let_go_of_its_beginning_is_no_other() {
     assert_eq!((&lines[0]["verdict"], status), (&"different below".into(), 1));
     fs::remove_file(folder.0.join("admin.sock")).unwrap();
     let dead = log(&["diff", &folder.file(""), "--node", "1"]);
-    assert!(code(&dead) == 3 && err(&dead).contains("a running node has to ask"), "{}", err(&dead));
+    assert!(
+        code(&dead) == 3 && err(&dead).contains("the local node must be running"),
+        "{}",
+        err(&dead)
+    );
 }

@@ -54,7 +54,7 @@ fn newest_first_is_the_same_list_from_its_other_end() {
 }
 
 #[test]
-fn a_pipeline_goes_on_where_it_was() {
+fn cursor_resumes_after_the_last_entry_read() {
     let (folder, mut made) = (Folder::new(), Log::with_commands(100));
     made.write(&folder.0, made.tail.position);
     let (path, file) = (folder.file(""), folder.file("seen"));
@@ -81,7 +81,7 @@ fn a_pipeline_goes_on_where_it_was() {
     other.write(&folder.0, other.tail.position);
     let refused = log(&["dump", &path, "--after", &cursor]);
     assert_eq!(code(&refused), 1);
-    assert!(err(&refused).contains("is not in this log: it was cut"), "{}", err(&refused));
+    assert!(err(&refused).contains("is not in this log: it was truncated"), "{}", err(&refused));
     for wrong in [&["--after", "x"][..], &["-r", "--show-cursor"]] {
         assert_eq!(code(&log(&[&["dump", &path], wrong].concat())), 2, "{wrong:?}");
     }
@@ -179,7 +179,7 @@ fn find_says_where_a_time_or_an_entry_stands() {
     }
     let none = log(&["find", &path, "--time", "2026-11-22T10:00:00Z"]);
     assert_eq!(code(&none), 1);
-    assert!(err(&none).contains("the log ends below it, at"), "{}", err(&none));
+    assert!(err(&none).contains("no such entry; the log ends at"), "{}", err(&none));
     assert_eq!(code(&log(&["find", &path])), 2);
 }
 
@@ -197,8 +197,51 @@ fn commands_are_read_by_a_program_of_the_users() {
     let ended = log(&["dump", &path, "--kind", "command", "--decoder", "head -n 0"]);
     assert_eq!(code(&ended), 3);
     assert_eq!(out(&ended).lines().count(), 4);
-    assert!(err(&ended).contains("the decoder gave no line"), "{}", err(&ended));
+    assert!(err(&ended).contains("the decoder exited before it replied"), "{}", err(&ended));
     assert!(out(&ended).ends_with("command=\"command 3\"\n"));
+}
+
+#[test]
+fn cursor_file_errors_name_the_file() {
+    let (folder, _, path) = long();
+    let huge = folder.file("huge");
+    fs::File::create(&huge).unwrap().set_len(2 << 30).unwrap();
+    for (file, status, reason) in [
+        (huge, 2, "not a cursor file"),
+        (folder.file("absent/cursor"), 3, "cannot save the cursor"),
+    ] {
+        let output = log(&["dump", &path, "-n", "1", "--cursor-file", &file]);
+        assert!(err(&output).contains(&format!("{file}: {reason}")), "{}", err(&output));
+        assert_eq!(code(&output), status);
+    }
+}
+
+#[test]
+fn grep_searches_the_decoders_text_and_decodes_each_command_once() {
+    use zerocopy::IntoBytes;
+    let (folder, mut made) = (Folder::new(), Log::with_commands(3));
+    let batch = [Log::prefix(2, 4).as_bytes(), b"\x01\0\0\0x\x01\0\0\0y"].concat();
+    made.append(quorate::frame::Kind::CommandBatch, &batch);
+    made.write(&folder.0, made.tail.position);
+    let path = folder.file("");
+    let counting = r#"n=0; while read -r _; do n=$((n+1)); echo "{\"order\": $n}"; done"#;
+    let grep = |args: &[&str]| json(&[&["grep", &path, "--decoder", counting], args].concat());
+    let (lines, status) = grep(&["\"order\": [25]"]);
+    assert_eq!((lines.len(), status), (2, 0));
+    assert_eq!(lines[0]["command"].to_string(), r#"{"order":2}"#);
+    assert_eq!(lines[1]["commands"].to_string(), r#"[{"order":4},{"order":5}]"#);
+    assert_eq!(grep(&["command"]), (vec![], 1), "the raw bytes are not searched");
+    assert_eq!(grep(&["order", "-v", "--count"]).0[0]["count"], 2);
+    assert_eq!(grep(&["^636f.*33$", "--digits"]).0[0]["sequence"], 5);
+    let (lines, status) = json(&["grep", &path, "command 2", "--decoder", "true"]);
+    assert_eq!((&lines[0]["sequence"], status), (&4.into(), 3), "raw bytes after a failure");
+}
+
+#[test]
+fn decoder_line_is_limited() {
+    let (_folder, _, path) = long();
+    let output = log(&["get", &path, "3", "--decoder", "head -c 5000000 /dev/zero"]);
+    assert!(code(&output) == 3 && err(&output).contains("longer than 4 MiB"), "{}", err(&output));
 }
 
 #[test]

@@ -81,7 +81,7 @@ fn a_replay_tells_the_state_at_any_place_with_and_without_snapshots() {
     let (differs, exit) = at("..701");
     assert_eq!((exit, &differs["sequence"]), (1, &json!(700)));
     let said = err(&log(&["replay", path, "--service", "echo", "--sequence", "..701"]));
-    assert!(said.contains("another state") && said.contains("of no use"), "{said}");
+    assert!(said.contains("state mismatch") && said.contains("cannot use the snapshot"), "{said}");
 }
 
 #[test]

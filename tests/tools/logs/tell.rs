@@ -24,7 +24,7 @@ fn forked(folder: &Folder, name: &str, own: &[u8], more: u64) -> (String, Log) {
 }
 
 #[test]
-fn diff_says_where_two_logs_part() {
+fn diff_finds_the_divergence_point() {
     let folder = Folder::new();
     let (one, made) = forked(&folder, "one", b"AAAA", 2500);
     let (other, _) = forked(&folder, "other", b"BBBB", 2600);
@@ -33,7 +33,7 @@ fn diff_says_where_two_logs_part() {
     let at = made.position_of(2003);
     let lines: Vec<_> = out(&part).lines().map(str::to_owned).collect();
     assert_eq!(code(&part), 1);
-    assert_eq!(lines[0], format!("the same up to position {at}, entry 2002"));
+    assert_eq!(lines[0], format!("identical up to position {at}, entry 2002"));
     assert!(lines[1].starts_with("- ") && lines[1].ends_with("command=\"AAAA\""), "{lines:?}");
     assert!(lines[2].starts_with("+ ") && lines[2].ends_with("command=\"BBBB\""), "{lines:?}");
     let (lines, status) = json(&["diff", &one, &other]);
@@ -43,7 +43,7 @@ fn diff_says_where_two_logs_part() {
     let same = log(&["diff", &one, &behind]);
     let end = short.tail;
     let expected = format!(
-        "the same up to position {}, entry 2009\n{one} has 2493 entries more\n{behind} ends there\n",
+        "identical up to position {}, entry 2009\n{one} has 2493 more entries\n{behind} ends there\n",
         end.position
     );
     assert_eq!((out(&same), code(&same)), (expected, 0));
@@ -53,7 +53,7 @@ fn diff_says_where_two_logs_part() {
 }
 
 #[test]
-fn diff_reads_only_the_segment_in_which_logs_part_unless_told_otherwise() {
+fn diff_reads_one_segment_unless_deep() {
     let folder = Folder::new();
     let (one, made) = forked(&folder, "one", b"AAAA", 2500);
     let (other, _) = forked(&folder, "other", b"AAAA", 2500);
@@ -165,7 +165,7 @@ fn gaps_are_named_one_to_a_line() {
     assert_eq!(code(&shown), 1);
     assert_eq!(
         out(&shown),
-        "2026-11-22T09:00:00.010000000Z  before entry 10: session 8: numbers 2 to 3 are not there\n"
+        "2026-11-22T09:00:00.010000000Z  before entry 10: session 8: client sequence numbers 2 to 3 are missing\n"
     );
     let (lines, status) = json(&["gaps", &path, "--kind", "command", "--over", "1500us"]);
     let silent: Vec<_> = lines
@@ -182,7 +182,7 @@ fn gaps_are_named_one_to_a_line() {
 }
 
 #[test]
-fn trace_tells_the_life_of_a_command() {
+fn trace_follows_a_command_from_session_to_reply() {
     let (folder, made) = (Folder::new(), eventful());
     made.write(&folder.0, made.tail.position);
     let path = folder.file("");
@@ -244,7 +244,7 @@ fn members_are_those_of_the_last_list() {
     let path = folder.file("");
     let none = log(&["members", &path]);
     assert_eq!(code(&none), 1);
-    assert!(err(&none).contains("no list of members"), "{}", err(&none));
+    assert!(err(&none).contains("no member list"), "{}", err(&none));
     for name in ["a", "bb"] {
         let member = ListedMember::new(NodeId(0), MemberRole::Voter, 1, name);
         made.append(Kind::Membership, member.as_bytes());
@@ -286,7 +286,7 @@ fn snapshots_are_listed_and_read() {
 }
 
 #[test]
-fn retention_says_what_would_leave_and_why_the_rest_stays() {
+fn retention_previews_deletions_with_reasons() {
     let (folder, made) = (Folder::new(), Log::with_commands(5000));
     made.write(&folder.0, made.tail.position);
     let path = folder.file("");
@@ -315,7 +315,7 @@ fn retention_says_what_would_leave_and_why_the_rest_stays() {
     assert_eq!(leaves(&["--age", day, "--at", at]).0, old);
     let text = out(&log(&["retention", &path, "--size", "1"]));
     let bytes = 3 * (crate::log_files::SEGMENT + 4096);
-    assert!(text.ends_with(&format!("3 segments of {bytes} bytes would leave\n")), "{text}");
+    assert!(text.ends_with(&format!("3 segments ({bytes} bytes) would be deleted\n")), "{text}");
     assert_eq!(code(&log(&["retention", &path])), 2, "no limit");
 }
 
@@ -354,7 +354,7 @@ fn diff_of_two_equal_logs_of_10_gib_reads_their_header_pages() {
     // What a child read is counted to its parent once it has ended.
     let output = shell(&folder.0, "quorate-log diff one other && cat /proc/$$/io");
     let text = out(&output);
-    assert!(text.starts_with("the same up to position 10737418240, entry 1920\n"), "{text}");
+    assert!(text.starts_with("identical up to position 10737418240, entry 1920\n"), "{text}");
     let Some(read) = text.lines().find_map(|line| line.strip_prefix("rchar: ")) else {
         eprintln!("SKIPPED the count: this kernel keeps none");
         return;

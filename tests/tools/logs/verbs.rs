@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::net::SocketAddr;
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::atomic::Ordering;
 use std::sync::mpsc;
 use std::time::Duration;
@@ -23,39 +23,11 @@ use quorate::journal::segment_name;
 use quorate::link::SharedPage;
 use quorate::types::{Commit, Durable, NodeId, Position};
 
+use crate::log_files::program::{code, err, json, log, out, sequences};
 use crate::log_files::{FIRST_COMMAND, Folder, GROUP, Log, SEGMENT, live, offset};
 
 const FIRST: &str = "0000000000000000.qlog";
 const SECOND: &str = "0000000000010000.qlog";
-
-fn log(args: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_quorate-log")).args(args).output().unwrap()
-}
-
-fn out(output: &Output) -> String {
-    String::from_utf8(output.stdout.clone()).unwrap()
-}
-
-fn err(output: &Output) -> String {
-    String::from_utf8(output.stderr.clone()).unwrap()
-}
-
-fn code(output: &Output) -> i32 {
-    output.status.code().unwrap()
-}
-
-/// Runs a verb with `--json` and reads its lines.
-fn json(args: &[&str]) -> (Vec<Value>, i32) {
-    let output = log(&[args, &["--json"]].concat());
-    let lines = out(&output);
-    let lines = lines.lines().map(|line| serde_json::from_str(line).unwrap());
-    (lines.collect(), code(&output))
-}
-
-fn sequences(args: &[&str]) -> Vec<u64> {
-    let (lines, _) = json(args);
-    lines.iter().filter_map(|line| line["sequence"].as_u64()).collect()
-}
 
 /// A log with one entry of each kind that is written.
 fn every_kind() -> Log {
@@ -147,7 +119,7 @@ fn reading_stops_at_the_commit_position_and_says_so() {
     assert_eq!(
         said,
         format!(
-            "quorate-log: read up to the commit position, {} (sequence 10); --uncommitted reads on\n",
+            "quorate-log: stopped at the commit position {} (sequence 10); use --uncommitted to read further\n",
             made.position_of(11)
         )
     );
@@ -230,11 +202,11 @@ fn a_torn_tail_is_named_with_file_offset_position_and_rule() {
         )),
         "{last}"
     );
-    assert!(last.ends_with("; nothing behind it can be decoded"), "{last}");
+    assert!(last.ends_with("; nothing after it can be decoded"), "{last}");
     assert_eq!(code(&dump), 0, "nothing that was promised is gone");
     let verify = log(&["verify", &path]);
     assert_eq!(code(&verify), 1);
-    assert!(out(&verify).ends_with("stopped at what cannot be decoded\n"), "{}", out(&verify));
+    assert!(out(&verify).ends_with("stopped at undecodable data\n"), "{}", out(&verify));
     assert_eq!(sequences(&["dump", &path]).len(), 12, "up to the commit position nothing is wrong");
 
     // Claimed, and not certain: a sync may have returned.
@@ -297,7 +269,7 @@ fn garbage_in_the_body_of_padding_is_a_finding_and_costs_nothing() {
     assert_eq!((&stray["to"], &stray["file"]), (&(body + 21).into(), &folder.file(FIRST).into()));
     assert_eq!((&summary["verdict"], &summary["entries"]), (&"findings".into(), &402.into()));
     let text = out(&log(&["verify", &path]));
-    assert!(text.contains("the body of padding is not zero; 16 bytes, of no entry"));
+    assert!(text.contains("padding contains non-zero bytes; 16 bytes, no entry is affected"));
     // No other verb minds: every entry is whole.
     assert_eq!(code(&log(&["dump", &path])), 0);
     assert_eq!(sequences(&["dump", &path]).len(), 402);
@@ -374,7 +346,10 @@ fn header_pages_and_seals_that_lie_are_found_by_verify() {
     assert_eq!(code(&output), 3);
     let text = out(&output);
     assert!(
-        text.contains(&format!("({} at byte 0): header page says sequence", folder.file(SECOND))),
+        text.contains(&format!(
+            "({} at byte 0): segment header records sequence",
+            folder.file(SECOND)
+        )),
         "{text}"
     );
 
@@ -384,7 +359,7 @@ fn header_pages_and_seals_that_lie_are_found_by_verify() {
     wrong.chain.0 ^= 1;
     made.write_sealed(&folder.0, wrong, made.tail, made.tail.position);
     let text = out(&log(&["verify", &folder.file("")]));
-    assert!(text.contains("seal (certain) says sequence 8, term 1, checksum"), "{text}");
+    assert!(text.contains("seal (certain) records sequence 8, term 1, checksum"), "{text}");
 
     made.write(&folder.0, made.tail.position);
     folder.change(SECOND, |file| file[20] ^= 1);
@@ -392,7 +367,7 @@ fn header_pages_and_seals_that_lie_are_found_by_verify() {
     assert_eq!(status, 3);
     assert!(lines[1]["header"].as_str().unwrap().contains("checksum"), "{}", lines[1]);
     let output = log(&["verify", &folder.file("")]);
-    assert!(out(&output).contains("header page: "), "{}", out(&output));
+    assert!(out(&output).contains("segment header: "), "{}", out(&output));
     assert_eq!(code(&output), 3);
 }
 
@@ -506,7 +481,7 @@ fn tail_shows_the_last_entries_and_follows() {
 
 /// Segments leave while somebody who is slow follows: he hears what he missed, and goes on.
 #[test]
-fn who_follows_too_slowly_is_told_what_has_left_and_goes_on() {
+fn following_reports_deleted_segments_and_continues() {
     let (folder, mut made) = (Folder::new(), Log::with_commands(100));
     made.write(&folder.0, made.tail.position);
     let mut child = Command::new(env!("CARGO_BIN_EXE_quorate-log"))
@@ -541,7 +516,7 @@ fn who_follows_too_slowly_is_told_what_has_left_and_goes_on() {
 
 /// A pipe that nobody reads holds the program up within the first segments that it reads.
 #[test]
-fn an_answer_that_retention_has_torn_a_hole_into_says_so_once_and_is_a_finding() {
+fn range_deleted_during_a_read_is_reported_once_as_a_finding() {
     let made = Log::with_commands(12_000);
     let first = made.starts[made.starts.len() - 4];
     for verb in [&["dump"][..], &["dump", "-r"]] {
@@ -636,7 +611,7 @@ fn any_damage_leaves_every_entry_decoded_or_in_a_named_range() {
 }
 
 #[test]
-fn what_is_no_log_is_said_in_one_line() {
+fn path_without_a_log_is_a_usage_error() {
     let folder = Folder::new();
     let line = |args: &[&str]| {
         let output = log(args);
@@ -644,10 +619,14 @@ fn what_is_no_log_is_said_in_one_line() {
         (err(&output), code(&output))
     };
     let path = folder.file("");
-    assert_eq!(line(&["info", &path]), (format!("quorate-log: {path}: no log is here\n"), 2));
+    assert_eq!(
+        line(&["info", &path]),
+        (format!("quorate-log: {path}: no log segments found\n"), 2)
+    );
     fs::create_dir(folder.0.join("node-1")).unwrap();
     Log::with_commands(1).write(&folder.0.join("node-1"), Position(0));
-    let expected = format!("{path}: no log is here\nquorate-log: there is one in {path}node-1\n");
+    let expected =
+        format!("{path}: no log segments found\nquorate-log: did you mean {path}node-1?\n");
     assert_eq!(line(&["info", &path]), (format!("quorate-log: {expected}"), 2));
     let none = folder.file("none");
     let (said, status) = line(&["dump", &none]);

@@ -1,230 +1,240 @@
-//! Commands that are SBE messages, read by a schema that is given at run time.
+//! Decodes commands as Simple Binary Encoding (SBE) messages, using a schema that is loaded at run time.
 
-mod kinds;
+mod charset;
+mod primitive;
 mod schema;
 #[cfg(test)]
 mod tests;
-
-use core::fmt;
+mod xml;
 
 use serde_json::{Map, Value, json};
 
-use self::kinds::{Constant, Primitive};
+use quorate::text::escape;
+
+use self::charset::Charset;
+use self::primitive::{Primitive, Scalar};
 pub(crate) use self::schema::Schema;
-use self::schema::{Body, Field, Group, Type, What};
-use crate::select::digits;
+use self::schema::{Body, Field, Group, Shape, Type};
+use crate::render::{hex, pair};
 
-/// Why a command is no message of a schema.
-#[derive(PartialEq, Eq, Debug)]
-pub(crate) enum Misfit {
-    /// It ends before something that must be there.
-    Short { what: String, at: usize, needed: usize, left: usize },
-    /// Of another schema.
+/// The most fields and group entries in one message. Constants take no bytes, so the message's size is no bound.
+const VALUES_MAX: usize = 1 << 20;
+/// The JSON key of the message's name.
+const NAME_KEY: &str = "message";
+/// The JSON key of the number of bytes after the last known field.
+const TRAILING_KEY: &str = "more_bytes";
+
+/// Why a command is not a message of the schema.
+#[derive(PartialEq, Eq, Debug, thiserror::Error)]
+enum DecodeError {
+    #[error("{what} at byte {at} needs {needed} bytes, but only {left} remain")]
+    Truncated { what: String, at: usize, needed: usize, left: usize },
+    #[error("the schema id is {found}, expected {expected}")]
     Schema { found: u64, expected: u64 },
-    /// The schema has no message of that id.
-    Template { found: u64 },
-    /// A group says that it has many entries, and they take no bytes.
-    Endless { what: String, at: usize },
-}
-
-impl fmt::Display for Misfit {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Short { what, at, needed, left } => {
-                write!(f, "{what} at byte {at} needs {needed} bytes, {left} are left")
-            }
-            Self::Schema { found, expected } => write!(f, "schema id {found}, not {expected}"),
-            Self::Template { found } => write!(f, "no message has the template id {found}"),
-            Self::Endless { what, at } => write!(f, "entries of {what} at byte {at} have no bytes"),
-        }
-    }
+    #[error("no message has the template id {0}")]
+    Template(u64),
+    #[error("the message has more than {VALUES_MAX} values")]
+    TooManyValues,
 }
 
 type Object = Map<String, Value>;
-type Result<T> = core::result::Result<T, Misfit>;
+type Result<T> = core::result::Result<T, DecodeError>;
+
+/// A decoded message.
+struct Decoded<'a> {
+    name: &'a str,
+    fields: Object,
+    trailing_bytes: usize,
+}
 
 impl Schema {
-    /// The fields of a command, or why it has none: in either case what a line of JSON shows.
+    /// Decodes a command into a JSON object. If it is not a message of this schema, the object has the reason and the bytes.
     pub(crate) fn json(&self, command: &[u8]) -> Value {
-        self.decode(command).map_or_else(
-            |misfit| {
-                let bytes = String::from_utf8_lossy(&digits(command)).into_owned();
-                json!({ "misfit": misfit.to_string(), "bytes": bytes })
-            },
-            Value::Object,
-        )
+        let Decoded { name, fields, trailing_bytes } = match self.decode(command) {
+            Ok(decoded) => decoded,
+            Err(error) => return json!({ "misfit": error.to_string(), "bytes": hex(command) }),
+        };
+        // An SBE name cannot contain a dot, so the new key is free.
+        let fields = fields.into_iter().map(|(key, value)| match key.as_str() {
+            NAME_KEY | TRAILING_KEY => (format!("field.{key}"), value),
+            _ => (key, value),
+        });
+        let trailing = (trailing_bytes > 0).then(|| (TRAILING_KEY.into(), json!(trailing_bytes)));
+        [(NAME_KEY.into(), json!(name))]
+            .into_iter()
+            .chain(fields)
+            .chain(trailing)
+            .collect::<Object>()
+            .into()
     }
 
-    /// The same in one line for people.
+    /// Decodes a command into `Name field=value ...`. The text is not yet escaped for a terminal.
     pub(crate) fn text(&self, command: &[u8]) -> String {
         match self.decode(command) {
-            Ok(fields) => {
-                let words = fields.iter().map(|(key, value)| match (key.as_str(), value) {
-                    ("message", Value::String(name)) => name.clone(),
-                    (_, Value::String(text)) => format!("{key}={text}"),
-                    _ => format!("{key}={value}"),
-                });
-                words.collect::<Vec<_>>().join(" ")
+            Ok(Decoded { name, fields, trailing_bytes }) => {
+                let mut words = vec![name.to_owned()];
+                words.extend(fields.iter().map(|(key, value)| pair(key, value)));
+                words.extend(
+                    (trailing_bytes > 0).then(|| format!("{TRAILING_KEY}={trailing_bytes}")),
+                );
+                words.join(" ")
             }
-            Err(misfit) => {
-                format!("({misfit}) {}", String::from_utf8_lossy(&digits(command)))
-            }
+            Err(error) => format!("({error}) {}", hex(command)),
         }
     }
 
-    fn decode(&self, bytes: &[u8]) -> Result<Object> {
-        let mut reading = Reading { bytes, at: 0, big_endian: self.big_endian, version: u64::MAX };
-        let header = reading.at;
-        reading.take("the message header", self.header.bytes)?;
-        let word = |name| reading.count(&self.header, name, header);
-        let (block, template, schema) = (word("blockLength"), word("templateId"), word("schemaId"));
-        let version = word("version") as u64;
-        if schema as u64 != self.id {
-            return Err(Misfit::Schema { found: schema as u64, expected: self.id });
+    fn decode(&self, bytes: &[u8]) -> Result<Decoded<'_>> {
+        let big_endian = self.big_endian;
+        let mut reader = Reader { bytes, at: 0, big_endian, version: 0, values_left: VALUES_MAX };
+        let header = reader.take("the message header", self.header.bytes)?;
+        let [block_length, template, schema, version] =
+            ["blockLength", "templateId", "schemaId", "version"]
+                .map(|name| reader.counter(&self.header, name, header));
+        if schema != self.id {
+            return Err(DecodeError::Schema { found: schema, expected: self.id });
         }
-        let found = template as u64;
-        let message = self.messages.get(&found).ok_or(Misfit::Template { found })?;
-        reading.version = version;
-        let mut object = Object::new();
-        object.insert("message".to_owned(), json!(message.name));
-        reading.body(&message.name, &message.body, block, &mut object)?;
-        match bytes.len() - reading.at {
-            0 => {}
-            more => drop(object.insert("more_bytes".to_owned(), json!(more))),
-        }
-        Ok(object)
+        let message = self.messages.get(&template).ok_or(DecodeError::Template(template))?;
+        reader.version = version;
+        let fields = reader.body(&message.name, &message.body, block_length as usize)?;
+        Ok(Decoded { name: &message.name, fields, trailing_bytes: bytes.len() - reader.at })
     }
 }
 
-/// A message, and how far it was read.
-struct Reading<'a> {
+/// A cursor over one message.
+struct Reader<'a> {
     bytes: &'a [u8],
     at: usize,
     big_endian: bool,
-    /// Of the schema that it was written by.
+    /// The schema version that encoded the message.
     version: u64,
+    values_left: usize,
 }
 
-impl Reading<'_> {
-    /// Passes so many bytes, if they are there.
-    fn take(&mut self, what: &str, needed: usize) -> Result<()> {
-        let left = self.bytes.len() - self.at;
-        if needed > left {
-            return Err(Misfit::Short { what: what.to_owned(), at: self.at, needed, left });
-        }
+impl<'a> Reader<'a> {
+    fn take(&mut self, what: &str, needed: usize) -> Result<&'a [u8]> {
+        let (at, rest) = (self.at, &self.bytes[self.at..]);
+        let truncated =
+            || DecodeError::Truncated { what: what.into(), at, needed, left: rest.len() };
+        let taken = rest.get(..needed).ok_or_else(truncated)?;
         self.at += needed;
-        Ok(())
+        Ok(taken)
     }
 
-    fn body(&mut self, name: &str, body: &Body, block: usize, object: &mut Object) -> Result<()> {
-        let version = self.version;
-        let start = self.at;
-        self.take(name, block)?;
-        for field in &body.fields {
-            object.insert(field.name.clone(), self.field(field, start, self.at));
+    fn body(&mut self, name: &str, body: &Body, block_length: usize) -> Result<Object> {
+        let values = 1 + body.fields.iter().map(|field| field.of.values).sum::<usize>();
+        self.values_left =
+            self.values_left.checked_sub(values).ok_or(DecodeError::TooManyValues)?;
+        let (block, version) = (self.take(name, block_length)?, self.version);
+        let mut object = self.fields(&body.fields, block);
+        for group in body.groups.iter().filter(|group| group.since_version <= version) {
+            object.insert(group.name.clone(), self.group(group)?);
         }
-        for group in body.groups.iter().filter(|group| group.since <= version) {
-            let entries = self.group(group)?;
-            object.insert(group.name.clone(), Value::Array(entries));
+        for data in body.data.iter().filter(|data| data.since_version <= version) {
+            object.insert(data.name.clone(), self.data(data)?);
         }
-        for data in body.data.iter().filter(|data| data.since <= version) {
-            let front = self.at;
-            self.take(&data.name, data.of.bytes)?;
-            let length = self.count(&data.of, "length", front);
-            let start = self.at;
-            self.take(&data.name, length)?;
-            object.insert(data.name.clone(), readable(&self.bytes[start..self.at]));
-        }
-        Ok(())
+        Ok(object)
     }
 
-    fn group(&mut self, group: &Group) -> Result<Vec<Value>> {
-        let front = self.at;
-        self.take(&group.name, group.dimension.bytes)?;
-        let block = self.count(&group.dimension, "blockLength", front);
-        let entries = self.count(&group.dimension, "numInGroup", front);
-        let mut found = Vec::new();
-        for _ in 0..entries {
-            let (at, mut entry) = (self.at, Object::new());
-            self.body(&group.name, &group.body, block, &mut entry)?;
-            if self.at == at {
-                return Err(Misfit::Endless { what: group.name.clone(), at });
-            }
-            found.push(Value::Object(entry));
-        }
-        Ok(found)
+    fn group(&mut self, group: &Group) -> Result<Value> {
+        let dimension = self.take(&group.name, group.dimension.bytes)?;
+        let [block_length, entries] = ["blockLength", "numInGroup"]
+            .map(|name| self.counter(&group.dimension, name, dimension));
+        (0..entries).map(|_| self.body(&group.name, &group.body, block_length as usize)).collect()
     }
 
-    /// A number in a composite that is there.
-    fn count(&self, composite: &Type, name: &str, start: usize) -> usize {
-        let Some(member) = composite.member(name) else { return 0 };
-        let What::Plain { primitive, constant, .. } = &member.of.what else { return 0 };
-        let read = || self.read(*primitive, start + member.offset, start + composite.bytes);
-        let value = constant.clone().or_else(read);
-        value.and_then(|value| value.count()).unwrap_or(usize::MAX)
-    }
-
-    /// The number that stands at `at`, if it ends at or below `end`.
-    fn read(&self, primitive: Primitive, at: usize, end: usize) -> Option<Constant> {
-        let bytes = self.bytes.get(at..at.checked_add(primitive.bytes())?.min(end))?;
-        (bytes.len() == primitive.bytes()).then(|| primitive.read(bytes, self.big_endian))
-    }
-
-    /// A field of the block from `start` to `end`. An older message lacks the newer ones.
-    fn field(&self, field: &Field, start: usize, end: usize) -> Value {
-        if let Some(constant) = &field.constant {
-            return constant.json();
-        }
-        let at = start.saturating_add(field.offset);
-        let behind = at.checked_add(field.of.bytes);
-        if field.since > self.version || behind.is_none_or(|behind| behind > end) {
-            return Value::Null;
-        }
-        let one = |primitive, null: &Option<Constant>| {
-            self.read(primitive, at, end).filter(|value| Some(value) != null.as_ref())
+    fn data(&mut self, data: &Field) -> Result<Value> {
+        let content = data.of.member("varData").expect("checked when the schema was read");
+        let prefix = self.take(&data.name, content.offset)?;
+        let bytes = self.take(&data.name, self.counter(&data.of, "length", prefix) as usize)?;
+        let charset = match content.of.shape {
+            Shape::Simple { charset, .. } => charset,
+            _ => None,
         };
-        match &field.of.what {
-            What::Plain { constant: Some(constant), .. } => constant.json(),
-            What::Plain { primitive: Primitive::Char, length, .. } => {
-                let text = &self.bytes[at..at + length];
-                let length = text.iter().position(|&byte| byte == 0).unwrap_or(text.len());
-                readable(&text[..length])
+        Ok(string(bytes, charset))
+    }
+
+    /// Reads a length, count or id from a composite. A negative one becomes `u64::MAX`, which fits no message.
+    fn counter(&self, composite: &Type, name: &str, bytes: &[u8]) -> u64 {
+        let value = composite.member(name).and_then(|member| match &member.of.shape {
+            Shape::Constant(value) => value.as_u64(),
+            Shape::Simple { primitive, .. } | Shape::Enum { primitive, .. } => {
+                primitive.read(&bytes[member.offset..], self.big_endian).json().as_u64()
             }
-            What::Plain { primitive, length: 1, null, .. } => {
-                one(*primitive, null).map_or(Value::Null, |value| value.json())
+            _ => None,
+        });
+        value.unwrap_or(u64::MAX)
+    }
+
+    /// The fields of a block or composite. Those that an older message lacks are null.
+    fn fields(&self, fields: &[Field], block: &[u8]) -> Object {
+        let value = |field: &Field| {
+            // A constant takes no bytes, so its offset may lie past the block.
+            let start = if field.of.bytes == 0 { 0 } else { field.offset };
+            match block.get(start..start + field.of.bytes) {
+                Some(bytes) if field.since_version <= self.version => self.value(&field.of, bytes),
+                _ => Value::Null,
             }
-            What::Plain { primitive, length, .. } => {
-                let places = (0..*length).map(|number| at + number * primitive.bytes());
-                places.filter_map(|at| Some(self.read(*primitive, at, end)?.json())).collect()
+        };
+        fields.iter().map(|field| (field.name.clone(), value(field))).collect()
+    }
+
+    fn value(&self, of: &Type, bytes: &[u8]) -> Value {
+        let read = |primitive: Primitive, bytes| primitive.read(bytes, self.big_endian);
+        // Schemas write `nullValue="0"` for a char whose null is NUL, so NUL is always null in an optional char.
+        let is_null = |primitive, value| {
+            of.null.is_some_and(|null| {
+                value == null || (primitive == Primitive::Char && value == Scalar::Unsigned(0))
+            })
+        };
+        let number = |primitive, value: Scalar| {
+            if is_null(primitive, value) { Value::Null } else { value.json() }
+        };
+        match of.shape {
+            Shape::Constant(ref value) => value.clone(),
+            Shape::Simple { primitive, length, charset }
+                if primitive == Primitive::Char
+                    || (primitive == Primitive::Uint8 && charset.is_some() && length > 1) =>
+            {
+                let absent = match bytes {
+                    [_] => is_null(primitive, read(primitive, bytes)),
+                    _ => of.null.is_some() && bytes.iter().all(|&byte| byte == 0),
+                };
+                if absent {
+                    return Value::Null;
+                }
+                let unit = charset.map_or(1, Charset::unit_bytes);
+                let nul = bytes.chunks(unit).position(|unit| unit.iter().all(|&byte| byte == 0));
+                string(&bytes[..nul.map_or(bytes.len(), |units| units * unit)], charset)
             }
-            What::Enum { primitive, names, null } => {
-                let Some(value) = one(*primitive, null) else { return Value::Null };
+            Shape::Simple { primitive, length: 1, .. } => number(primitive, read(primitive, bytes)),
+            Shape::Simple { primitive, .. } => {
+                let elements = bytes.chunks(primitive.bytes());
+                elements.map(|element| number(primitive, read(primitive, element))).collect()
+            }
+            Shape::Enum { primitive, ref names } => {
+                let value = read(primitive, bytes);
                 let name = names.iter().find(|(known, _)| *known == value);
-                name.map_or_else(|| value.json(), |(_, name)| json!(name))
+                name.map_or_else(|| number(primitive, value), |(_, name)| json!(name))
             }
-            What::Set { primitive, names } => {
-                let bits = match self.read(*primitive, at, end) {
-                    Some(Constant::Unsigned(bits)) => bits,
-                    Some(Constant::Signed(bits)) => bits.cast_unsigned(),
-                    _ => 0,
+            Shape::Set { primitive, ref names } => {
+                let bits = match read(primitive, bytes) {
+                    Scalar::Unsigned(bits) => bits,
+                    Scalar::Signed(bits) => bits.cast_unsigned(),
+                    Scalar::Float(_) | Scalar::Double(_) => 0,
                 };
                 let set = names.iter().filter(|(bit, _)| bits >> bit & 1 == 1);
                 set.map(|(_, name)| json!(name)).collect()
             }
-            What::Composite(members) => {
-                let members = members.iter().map(|member| {
-                    (member.name.clone(), self.field(member, at, at + field.of.bytes))
-                });
-                Value::Object(members.collect())
-            }
+            Shape::Composite(ref members) => self.fields(members, bytes).into(),
         }
     }
 }
 
-/// Bytes as text, if they are that, else as hexadecimal digits.
-fn readable(bytes: &[u8]) -> Value {
-    match core::str::from_utf8(bytes) {
-        Ok(text) if !text.chars().any(char::is_control) => json!(text),
-        _ => json!(format!("0x{}", String::from_utf8_lossy(&digits(bytes)))),
-    }
+/// Text in its declared encoding, or printable UTF-8 if none is declared. Anything else becomes `0x` and hexadecimal digits.
+fn string(bytes: &[u8], charset: Option<Charset>) -> Value {
+    let text = match charset {
+        Some(charset) => charset.decode(bytes),
+        None => escape::printable(bytes).map(str::to_owned),
+    };
+    text.unwrap_or_else(|| format!("0x{}", hex(bytes))).into()
 }

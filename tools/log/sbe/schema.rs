@@ -1,30 +1,31 @@
-//! An SBE message schema (Simple Binary Encoding 1.0), read from its XML: which bytes of a message mean what.
+//! Builds the message layouts of a Simple Binary Encoding (SBE) 1.0 schema from its XML.
 
-use core::fmt;
-use core::str::FromStr;
-use std::collections::BTreeMap;
-use std::fs;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::rc::Rc;
 
-use roxmltree::{Document, Node};
+use serde_json::{Value, json};
 
-use super::kinds::{Constant, Primitive};
+use quorate::text::escape::quoted;
 
-/// Composites in composites, and groups in groups, at most.
+use super::charset::Charset;
+use super::primitive::{Primitive, Scalar};
+use super::xml::{self, Element, Result, SchemaError};
+
+/// The deepest nesting of types, and of groups.
 const DEPTH_MAX: usize = 16;
-/// Values in one type, those of its members counted in: what refers to itself again and again ends here.
+/// The most values in one type, counting those of its members. A few nested references could otherwise describe billions.
 const VALUES_MAX: usize = 4096;
-/// Longest schema, bytes.
-const FILE_BYTES_MAX: u64 = 64 << 20;
 
-/// The messages of a schema, by their template ids.
 #[derive(Debug)]
 pub(crate) struct Schema {
     pub(super) id: u64,
     pub(super) big_endian: bool,
     pub(super) header: Rc<Type>,
+    /// By template id.
     pub(super) messages: BTreeMap<u64, Message>,
+    /// Faults that do not prevent decoding.
+    pub(crate) warnings: Vec<SchemaError>,
 }
 
 #[derive(Debug)]
@@ -33,7 +34,7 @@ pub(super) struct Message {
     pub(super) body: Body,
 }
 
-/// What stands in a message or in one entry of a group: a block of fields, then groups, then data of any length.
+/// The content of a message or group entry: a block of fields, then groups, then variable-length data.
 #[derive(Debug, Default)]
 pub(super) struct Body {
     pub(super) fields: Vec<Field>,
@@ -44,7 +45,7 @@ pub(super) struct Body {
 #[derive(Debug)]
 pub(super) struct Group {
     pub(super) name: String,
-    pub(super) since: u64,
+    pub(super) since_version: u64,
     pub(super) dimension: Rc<Type>,
     pub(super) body: Body,
 }
@@ -54,338 +55,377 @@ pub(super) struct Group {
 pub(super) struct Field {
     pub(super) name: String,
     pub(super) offset: usize,
-    /// First version of the schema that has it.
-    pub(super) since: u64,
-    /// It is in the schema, not in the message.
-    pub(super) constant: Option<Constant>,
+    pub(super) since_version: u64,
     pub(super) of: Rc<Type>,
 }
 
-/// What some bytes are.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Type {
-    /// Bytes that it takes.
+    /// Its encoded size.
     pub(super) bytes: usize,
-    /// Values in it.
-    values: usize,
-    pub(super) what: What,
+    /// The number of values in it, counting those of its members.
+    pub(super) values: usize,
+    /// The encoded value that means "absent", if the type is optional.
+    pub(super) null: Option<Scalar>,
+    pub(super) shape: Shape,
 }
 
-#[derive(Debug)]
-pub(super) enum What {
-    /// One value, or so many in a row; of `char` a text.
-    Plain {
+#[derive(Clone, Debug)]
+pub(super) enum Shape {
+    /// A value that is stored in the schema and takes no bytes.
+    Constant(Value),
+    /// One value, an array, or a string.
+    Simple {
         primitive: Primitive,
         length: usize,
-        null: Option<Constant>,
-        constant: Option<Constant>,
+        charset: Option<Charset>,
     },
-    /// One of some names.
     Enum {
         primitive: Primitive,
-        names: Vec<(Constant, String)>,
-        null: Option<Constant>,
+        names: Rc<[(Scalar, String)]>,
     },
-    /// Names by bit.
+    /// Names by bit number.
     Set {
         primitive: Primitive,
-        names: Vec<(u32, String)>,
+        names: Rc<[(u32, String)]>,
     },
     Composite(Vec<Field>),
 }
 
-/// What is wrong with a schema, and in which line.
-#[derive(Debug)]
-pub(crate) struct SchemaError {
-    line: u32,
-    element: String,
-    what: String,
-}
-
-impl fmt::Display for SchemaError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &*self.element {
-            "" => write!(f, "line {}: {}", self.line, self.what),
-            element => write!(f, "line {}: {element}: {}", self.line, self.what),
-        }
-    }
-}
-
-type Result<T> = core::result::Result<T, SchemaError>;
-
-/// Says where something is wrong.
-fn wrong<T>(node: Node<'_, '_>, what: &dyn fmt::Display) -> Result<T> {
-    let line = node.document().text_pos_at(node.range().start).row;
-    let name = node.attribute("name").map_or(String::new(), |name| format!(" name={name:?}"));
-    let element = format!("<{}{name}>", node.tag_name().name());
-    Err(SchemaError { line, element, what: what.to_string() })
-}
-
-fn needed<'a>(node: Node<'a, '_>, key: &str) -> Result<&'a str> {
-    node.attribute(key).map_or_else(|| wrong(node, &format_args!("no {key:?}")), Ok)
-}
-
-fn number<T: FromStr>(node: Node<'_, '_>, key: &str) -> Result<Option<T>> {
-    let Some(text) = node.attribute(key) else { return Ok(None) };
-    let found = text.trim().parse().ok();
-    found.map_or_else(|| wrong(node, &format_args!("{key}={text:?} is no number")), |n| Ok(Some(n)))
-}
-
-fn elements<'a, 'i>(node: Node<'a, 'i>) -> impl Iterator<Item = Node<'a, 'i>> {
-    node.children().filter(Node::is_element)
-}
-
 impl Schema {
-    /// Reads a file.
-    pub(crate) fn read(path: &Path) -> core::result::Result<Self, String> {
-        let said = |error: &dyn fmt::Display| format!("{}: {error}", path.display());
-        let bytes = fs::metadata(path).map_err(|error| said(&error))?.len();
-        if bytes > FILE_BYTES_MAX {
-            return Err(said(&format_args!("{bytes} bytes are no schema")));
-        }
-        let text = fs::read_to_string(path).map_err(|error| said(&error))?;
-        Self::parse(&text).map_err(|error| said(&error))
-    }
-
-    /// Reads the text of a schema.
-    pub(crate) fn parse(text: &str) -> Result<Self> {
-        let document = Document::parse(text).map_err(|error| SchemaError {
-            line: error.pos().row,
-            element: String::new(),
-            what: error.to_string(),
-        })?;
-        let root = document.root_element();
-        if root.tag_name().name() != "messageSchema" {
-            return wrong(root, &"a <messageSchema> was expected");
+    /// Reads a schema file and the files that it includes.
+    pub(crate) fn read(path: &Path) -> Result<Self> {
+        let root = xml::load(path)?;
+        if root.tag != "messageSchema" {
+            return Err(root.error("expected <messageSchema> as the root element"));
         }
         let big_endian = match root.attribute("byteOrder") {
             None | Some("littleEndian") => false,
             Some("bigEndian") => true,
-            Some(other) => return wrong(root, &format_args!("byteOrder={other:?} is none")),
+            Some(other) => {
+                let other = quoted(other);
+                return Err(
+                    root.error(format!("byteOrder={other} is not littleEndian or bigEndian"))
+                );
+            }
         };
-        let mut types = Types::new();
-        let sections = elements(root).filter(|node| node.tag_name().name() == "types");
-        for node in sections.flat_map(elements) {
-            types.waiting.insert(needed(node, "name")?.to_owned(), node);
-        }
+        let (mut types, mut definitions) = (Types::default(), Vec::new());
+        types.collect(&root, &mut definitions)?;
+        let name = root.attribute("headerType").unwrap_or("messageHeader");
         let header =
-            types.named(root, root.attribute("headerType").unwrap_or("messageHeader"), 0)?;
-        for field in ["blockLength", "templateId", "schemaId", "version"] {
-            if header.member(field).is_none() {
-                return wrong(root, &format_args!("the message header has no {field}"));
-            }
-        }
+            types.counters(&root, name, &["blockLength", "templateId", "schemaId", "version"])?;
         let mut messages = BTreeMap::new();
-        for node in elements(root).filter(|node| node.tag_name().name() == "message") {
-            let Some(id) = number(node, "id")? else { return wrong(node, &"no \"id\"") };
-            let name = needed(node, "name")?.to_owned();
-            let message = Message { name, body: types.body(node, 0)? };
-            if messages.insert(id, message).is_some() {
-                return wrong(node, &format_args!("another message has the id {id}"));
+        for element in definitions {
+            element.required("id")?;
+            let id = element.number("id")?.unwrap_or(0);
+            let name = element.required("name")?.to_owned();
+            if messages.insert(id, Message { name, body: types.body(element, 0)? }).is_some() {
+                return Err(element.error(format!("another message has the id {id}")));
             }
         }
-        let id = number(root, "id")?.unwrap_or(0);
-        Ok(Self { id, big_endian, header, messages })
+        let id = root.number("id")?.unwrap_or(0);
+        Ok(Self { id, big_endian, header, messages, warnings: types.warnings })
     }
 }
 
 impl Type {
+    fn new(bytes: usize, shape: Shape) -> Self {
+        Self { bytes, values: 1, null: None, shape }
+    }
+
+    fn constant(value: Value) -> Self {
+        Self::new(0, Shape::Constant(value))
+    }
+
     pub(super) fn member(&self, name: &str) -> Option<&Field> {
-        let What::Composite(members) = &self.what else { return None };
+        let Shape::Composite(members) = &self.shape else { return None };
         members.iter().find(|member| member.name == name)
     }
+
+    /// Whether it can hold a length, a count or an id.
+    fn is_integer(&self) -> bool {
+        match &self.shape {
+            Shape::Constant(value) => value.is_u64(),
+            Shape::Simple { primitive, length: 1, .. } | Shape::Enum { primitive, .. } => {
+                !matches!(primitive, Primitive::Float | Primitive::Double)
+            }
+            _ => false,
+        }
+    }
+
+    /// Makes it optional, with the `nullValue` of `element` if there is one. A composite is absent if its first member is.
+    fn make_optional(&mut self, element: &Element) -> Result<()> {
+        match &mut self.shape {
+            Shape::Simple { primitive, .. } | Shape::Enum { primitive, .. } => {
+                let declared = element.attribute("nullValue");
+                let declared =
+                    declared.map(|text| scalar(element, *primitive, text)).transpose()?;
+                self.null = declared.or(self.null).or(Some(primitive.null()));
+            }
+            Shape::Composite(members) => {
+                if let Some(first) = members.iter_mut().find(|member| member.of.bytes > 0) {
+                    Rc::make_mut(&mut first.of).make_optional(element)?;
+                }
+            }
+            Shape::Constant(_) | Shape::Set { .. } => {}
+        }
+        Ok(())
+    }
 }
 
-/// The types of a schema: read when they are first needed, in whatever order they stand.
-struct Types<'a, 'i> {
-    waiting: BTreeMap<String, Node<'a, 'i>>,
-    known: BTreeMap<String, Rc<Type>>,
+/// The named types of a schema. Each is built on first use, so definitions can come in any order.
+#[derive(Default)]
+struct Types<'a> {
+    definitions: BTreeMap<&'a str, &'a Element>,
+    built: BTreeMap<&'a str, Rc<Type>>,
+    warnings: Vec<SchemaError>,
 }
 
-impl<'a, 'i> Types<'a, 'i> {
-    fn new() -> Self {
-        let plain = |primitive: Primitive| {
-            let what = What::Plain { primitive, length: 1, null: None, constant: None };
-            Rc::new(Type { bytes: primitive.bytes(), values: 1, what })
-        };
-        let known = Primitive::ALL.map(|primitive| (primitive.name().to_owned(), plain(primitive)));
-        Self { waiting: BTreeMap::new(), known: known.into() }
-    }
-
-    /// The type of a name; `at` needs it.
-    fn named(&mut self, at: Node<'_, '_>, name: &str, depth: usize) -> Result<Rc<Type>> {
-        if let Some(known) = self.known.get(name) {
-            return Ok(Rc::clone(known));
-        }
-        let Some(&node) = self.waiting.get(name) else {
-            return wrong(at, &format_args!("no type is called {name:?}"));
-        };
-        let read = Rc::new(self.read(node, depth)?);
-        self.known.insert(name.to_owned(), Rc::clone(&read));
-        Ok(read)
-    }
-
-    fn read(&mut self, node: Node<'a, 'i>, depth: usize) -> Result<Type> {
-        if depth > DEPTH_MAX {
-            return wrong(node, &format_args!("more than {DEPTH_MAX} types in each other"));
-        }
-        match node.tag_name().name() {
-            "type" => plain(node),
-            "enum" | "set" => self.names(node, depth),
-            "composite" => self.composite(node, depth),
-            _ => wrong(node, &"a <type>, <enum>, <set> or <composite> was expected"),
-        }
-    }
-
-    /// An enum or a set.
-    fn names(&mut self, node: Node<'a, 'i>, depth: usize) -> Result<Type> {
-        let encoding = self.named(node, needed(node, "encodingType")?, depth + 1)?;
-        let What::Plain { primitive, length: 1, null, .. } = &encoding.what else {
-            return wrong(node, &"its encodingType is no single number");
-        };
-        let (primitive, null) = (*primitive, null.clone());
-        let (mut names, mut bits) = (Vec::new(), Vec::new());
-        for choice in elements(node) {
-            let name = needed(choice, "name")?.to_owned();
-            let text = choice.text().unwrap_or_default().trim();
-            match choice.tag_name().name() {
-                "validValue" => match primitive.constant(text) {
-                    Some(value) => names.push((value, name)),
-                    None => {
-                        return wrong(choice, &format_args!("{text:?} is no {}", primitive.name()));
-                    }
-                },
-                "choice" => match text.parse() {
-                    Ok(bit) if bit < 8 * primitive.bytes() as u32 => bits.push((bit, name)),
-                    _ => return wrong(choice, &format_args!("{text:?} is no bit of it")),
-                },
-                _ => return wrong(choice, &"a <validValue> or <choice> was expected"),
+impl<'a> Types<'a> {
+    /// Finds the type and message definitions. An include can nest one `<types>` or `<messages>` section in another.
+    fn collect(&mut self, section: &'a Element, messages: &mut Vec<&'a Element>) -> Result<()> {
+        for child in &section.children {
+            match child.tag.as_str() {
+                "types" | "messages" | "messageSchema" => self.collect(child, messages)?,
+                "message" => messages.push(child),
+                "type" | "enum" | "set" | "composite" => {
+                    self.definitions.insert(child.required("name")?, child);
+                }
+                _ => {}
             }
         }
-        let what = if node.tag_name().name() == "set" {
-            What::Set { primitive, names: bits }
-        } else {
-            What::Enum { primitive, names, null }
-        };
-        Ok(Type { bytes: primitive.bytes(), values: 1, what })
+        Ok(())
     }
 
-    fn composite(&mut self, node: Node<'a, 'i>, depth: usize) -> Result<Type> {
-        let mut members = Vec::new();
-        let (mut end, mut values) = (0, 1);
-        for member in elements(node) {
-            let of = match member.tag_name().name() {
-                "ref" => self.named(member, needed(member, "type")?, depth + 1)?,
-                _ => Rc::new(self.read(member, depth + 1)?),
+    /// The type that `user` refers to by name.
+    fn named(&mut self, user: &Element, name: &'a str, depth: usize) -> Result<Rc<Type>> {
+        if let Some(built) = self.built.get(name) {
+            return Ok(Rc::clone(built));
+        }
+        let built = match (self.definitions.get(name), Primitive::named(name)) {
+            (Some(&element), _) => self.build(element, depth)?,
+            (None, Some(primitive)) => {
+                let shape = Shape::Simple { primitive, length: 1, charset: None };
+                Rc::new(Type::new(primitive.bytes(), shape))
+            }
+            (None, None) => return Err(user.error(format!("unknown type {}", quoted(name)))),
+        };
+        self.built.insert(name, Rc::clone(&built));
+        Ok(built)
+    }
+
+    /// A composite that must have these integer members.
+    fn counters(&mut self, user: &Element, name: &'a str, members: &[&str]) -> Result<Rc<Type>> {
+        let found = self.named(user, name, 0)?;
+        for member in members {
+            if !found.member(member).is_some_and(|member| member.of.is_integer()) {
+                let name = quoted(name);
+                return Err(user.error(format!("type {name} needs an integer member \"{member}\"")));
+            }
+        }
+        Ok(found)
+    }
+
+    fn build(&mut self, element: &'a Element, depth: usize) -> Result<Rc<Type>> {
+        if depth > DEPTH_MAX {
+            return Err(element.error(format!(
+                "types are nested more than {DEPTH_MAX} deep; does this one refer to itself?"
+            )));
+        }
+        let built = match element.tag.as_str() {
+            "type" => self.simple(element)?,
+            "enum" | "set" => self.enum_or_set(element, depth)?,
+            "composite" => self.composite(element, depth)?,
+            _ => return Err(element.error("expected <type>, <enum>, <set> or <composite>")),
+        };
+        self.with_presence(element, Rc::new(built), depth)
+    }
+
+    /// Applies the `presence`, `nullValue` and `valueRef` of a type or field.
+    fn with_presence(
+        &mut self,
+        element: &'a Element,
+        mut of: Rc<Type>,
+        depth: usize,
+    ) -> Result<Rc<Type>> {
+        match element.attribute("presence").unwrap_or("required") {
+            "required" if element.attribute("nullValue").is_none() => {}
+            "required" | "optional" => Rc::make_mut(&mut of).make_optional(element)?,
+            "constant" => of = Rc::new(Type::constant(self.constant(element, &of, depth)?)),
+            other => {
+                let other = quoted(other);
+                return Err(element
+                    .error(format!("presence={other} is not required, optional or constant")));
+            }
+        }
+        Ok(of)
+    }
+
+    /// The value of a constant: the name in `valueRef="Side.BUY"`, the constant of its type, or the element's text.
+    fn constant(&mut self, element: &'a Element, of: &Type, depth: usize) -> Result<Value> {
+        if let Some(reference) = element.attribute("valueRef") {
+            let (type_name, name) = reference.split_once('.').unwrap_or((reference, ""));
+            return match &self.named(element, type_name, depth + 1)?.shape {
+                Shape::Enum { names, .. } if names.iter().any(|(_, known)| known == name) => {
+                    Ok(json!(name))
+                }
+                _ => Err(element.error(format!(
+                    "valueRef={} does not name a value of an enum",
+                    quoted(reference)
+                ))),
+            };
+        }
+        let text = element.text.trim();
+        match of.shape {
+            Shape::Constant(ref value) => Ok(value.clone()),
+            Shape::Simple { primitive: Primitive::Char, .. } => Ok(json!(text)),
+            Shape::Simple { primitive, .. } if !text.is_empty() => {
+                Ok(scalar(element, primitive, text)?.json())
+            }
+            _ => Err(element.error("a constant needs a value or a valueRef")),
+        }
+    }
+
+    fn simple(&mut self, element: &Element) -> Result<Type> {
+        let name = element.required("primitiveType")?;
+        let unknown = || element.error(format!("unknown primitiveType {}", quoted(name)));
+        let primitive = Primitive::named(name).ok_or_else(unknown)?;
+        let length: usize = element.number("length")?.unwrap_or(1);
+        let bytes = length.checked_mul(primitive.bytes());
+        let bytes = bytes.ok_or_else(|| element.error("the length is too large"))?;
+        let encoding = element.attribute("characterEncoding");
+        let charset = encoding.map(Charset::named);
+        if let (Some(name), Some(Charset::Unsupported)) = (encoding, charset) {
+            self.warnings.push(element.error(format!(
+                "characterEncoding={} is not supported; this text is shown in hexadecimal",
+                quoted(name)
+            )));
+        }
+        Ok(Type::new(bytes, Shape::Simple { primitive, length, charset }))
+    }
+
+    fn enum_or_set(&mut self, element: &'a Element, depth: usize) -> Result<Type> {
+        let encoding = self.named(element, element.required("encodingType")?, depth + 1)?;
+        let Shape::Simple { primitive, length: 1, .. } = encoding.shape else {
+            return Err(element.error("encodingType must be a single char or integer"));
+        };
+        let (mut values, mut bits) = (Vec::new(), Vec::new());
+        let (is_set, width) = (element.tag == "set", 8 * primitive.bytes() as u32);
+        for child in &element.children {
+            let name = child.required("name")?.to_owned();
+            match (child.tag.as_str(), is_set) {
+                ("validValue", false) => {
+                    values.push((scalar(child, primitive, &child.text)?, name));
+                }
+                ("choice", true) => match child.text.trim().parse() {
+                    Ok(bit) if bit < width => bits.push((bit, name)),
+                    _ => {
+                        let text = quoted(&child.text);
+                        return Err(
+                            child.error(format!("{text} is not a bit number below {width}"))
+                        );
+                    }
+                },
+                (_, false) => return Err(child.error("expected <validValue>")),
+                (_, true) => return Err(child.error("expected <choice>")),
+            }
+        }
+        if is_set {
+            return Ok(Type::new(encoding.bytes, Shape::Set { primitive, names: bits.into() }));
+        }
+        // Every enum has a null value, whatever its presence.
+        let null = encoding.null.or(Some(primitive.null()));
+        Ok(Type {
+            null,
+            ..Type::new(encoding.bytes, Shape::Enum { primitive, names: values.into() })
+        })
+    }
+
+    fn composite(&mut self, element: &'a Element, depth: usize) -> Result<Type> {
+        check_unique_names(element)?;
+        let (mut members, mut bytes, mut values) = (Vec::new(), 0, 1);
+        for child in &element.children {
+            let of = if child.tag == "ref" {
+                self.referenced(child, depth + 1)?
+            } else {
+                self.build(child, depth + 1)?
             };
             values += of.values;
             if values > VALUES_MAX {
-                return wrong(member, &format_args!("more than {VALUES_MAX} values in one type"));
+                return Err(child.error(format!("more than {VALUES_MAX} values in one type")));
             }
-            members.push(field(member, of, &mut end)?);
+            members.push(place(child, of, &mut bytes)?);
         }
-        Ok(Type { bytes: end, values, what: What::Composite(members) })
+        Ok(Type { values, ..Type::new(bytes, Shape::Composite(members)) })
     }
 
-    /// The content of a message or of a group.
-    fn body(&mut self, node: Node<'a, 'i>, depth: usize) -> Result<Body> {
+    /// The type of a `<field>` or `<ref>`.
+    fn referenced(&mut self, element: &'a Element, depth: usize) -> Result<Rc<Type>> {
+        let of = self.named(element, element.required("type")?, depth)?;
+        self.with_presence(element, of, depth)
+    }
+
+    fn body(&mut self, element: &'a Element, depth: usize) -> Result<Body> {
         if depth > DEPTH_MAX {
-            return wrong(node, &format_args!("more than {DEPTH_MAX} groups in each other"));
+            return Err(element.error(format!("groups are nested more than {DEPTH_MAX} deep")));
         }
-        let mut body = Body::default();
-        let mut end = 0;
-        for part in elements(node) {
-            match part.tag_name().name() {
-                "field" => {
-                    let of = self.named(part, needed(part, "type")?, 0)?;
-                    let mut field = field(part, of, &mut end)?;
-                    if let Some(value) = part.attribute("valueRef") {
-                        field.constant = Some(self.referred(part, value)?);
-                    }
-                    body.fields.push(field);
-                }
+        check_unique_names(element)?;
+        let (mut body, mut end) = (Body::default(), 0);
+        for child in &element.children {
+            match child.tag.as_str() {
+                "field" => body.fields.push(place(child, self.referenced(child, 0)?, &mut end)?),
                 "group" => {
-                    let name = part.attribute("dimensionType").unwrap_or("groupSizeEncoding");
-                    let dimension = self.named(part, name, 0)?;
-                    if dimension.member("blockLength").and(dimension.member("numInGroup")).is_none()
-                    {
-                        return wrong(
-                            part,
-                            &format_args!("{name:?} has no blockLength and numInGroup"),
-                        );
-                    }
-                    let name = needed(part, "name")?.to_owned();
-                    let since = number(part, "sinceVersion")?.unwrap_or(0);
-                    let inner = self.body(part, depth + 1)?;
-                    body.groups.push(Group { name, since, dimension, body: inner });
+                    let name = child.attribute("dimensionType").unwrap_or("groupSizeEncoding");
+                    body.groups.push(Group {
+                        name: child.required("name")?.to_owned(),
+                        since_version: child.number("sinceVersion")?.unwrap_or(0),
+                        dimension: self.counters(child, name, &["blockLength", "numInGroup"])?,
+                        body: self.body(child, depth + 1)?,
+                    });
                 }
                 "data" => {
-                    let of = self.named(part, needed(part, "type")?, 0)?;
-                    if of.member("length").and(of.member("varData")).is_none() {
-                        return wrong(part, &"its type has no length and varData");
+                    let of = self.counters(child, child.required("type")?, &["length"])?;
+                    if of
+                        .member("varData")
+                        .zip(of.member("length"))
+                        .is_none_or(|(data, length)| data.offset < length.offset + length.of.bytes)
+                    {
+                        return Err(
+                            child.error("its type needs a member \"varData\" after \"length\"")
+                        );
                     }
-                    body.data.push(field(part, of, &mut 0)?);
+                    body.data.push(place(child, of, &mut 0)?);
                 }
-                _ => return wrong(part, &"a <field>, <group> or <data> was expected"),
+                _ => return Err(child.error("expected <field>, <group> or <data>")),
             }
         }
         Ok(body)
     }
-
-    /// `Side.BUY`: the value of a name.
-    fn referred(&mut self, node: Node<'_, '_>, reference: &str) -> Result<Constant> {
-        let (of, name) = reference.split_once('.').unwrap_or((reference, ""));
-        let found = self.named(node, of, 0)?;
-        let What::Enum { names, .. } = &found.what else {
-            return wrong(node, &format_args!("{of:?} is no enum"));
-        };
-        if names.iter().any(|(_, known)| known == name) {
-            Ok(Constant::Text(name.to_owned()))
-        } else {
-            wrong(node, &format_args!("{of:?} has no value {name:?}"))
-        }
-    }
 }
 
-/// A field or member at its place, behind the one before it unless it says where.
-fn field(node: Node<'_, '_>, of: Rc<Type>, end: &mut usize) -> Result<Field> {
-    let name = needed(node, "name")?.to_owned();
-    let offset = number(node, "offset")?.unwrap_or(*end);
+/// Refuses two fields of one name, because the second would hide the first.
+fn check_unique_names(parent: &Element) -> Result<()> {
+    let mut seen = BTreeSet::new();
+    let is_repeat = |child: &&Element| {
+        child.attribute("name").is_some_and(|name| !seen.insert(name.to_owned()))
+    };
+    let repeated = parent.children.iter().find(is_repeat);
+    repeated.map_or(Ok(()), |child| Err(child.error("another field has the same name")))
+}
+
+/// Places a field at its `offset`, or else at `end`, and moves `end` past it.
+fn place(element: &Element, of: Rc<Type>, end: &mut usize) -> Result<Field> {
+    let name = element.required("name")?.to_owned();
+    let offset = element.number("offset")?.unwrap_or(*end);
     if offset < *end {
-        return wrong(node, &format_args!("offset {offset} is within what stands before it"));
+        return Err(element
+            .error(format!("offset {offset} overlaps the previous field, which ends at {end}")));
     }
-    let since = number(node, "sinceVersion")?.unwrap_or(0);
-    let is_constant = node.attribute("valueRef").is_some();
-    let bytes = if is_constant { 0 } else { of.bytes };
-    let Some(behind) = offset.checked_add(bytes) else {
-        return wrong(node, &"too long for any message");
-    };
-    *end = behind;
-    Ok(Field { name, offset, since, constant: None, of })
+    *end = offset.checked_add(of.bytes).ok_or_else(|| element.error("the offset is too large"))?;
+    Ok(Field { name, offset, since_version: element.number("sinceVersion")?.unwrap_or(0), of })
 }
 
-fn plain(node: Node<'_, '_>) -> Result<Type> {
-    let name = needed(node, "primitiveType")?;
-    let Some(primitive) = Primitive::named(name) else {
-        return wrong(node, &format_args!("primitiveType={name:?} is none"));
-    };
-    let value = |text: &str| {
-        let found = primitive.constant(text);
-        found.map_or_else(|| wrong(node, &format_args!("{text:?} is no {name}")), Ok)
-    };
-    let null = match (node.attribute("presence"), node.attribute("nullValue")) {
-        (_, Some(text)) => Some(value(text)?),
-        (Some("optional"), None) => primitive.null(),
-        _ => None,
-    };
-    let text = node.text().unwrap_or_default().trim();
-    let constant = match node.attribute("presence") {
-        Some("constant") if primitive == Primitive::Char => Some(Constant::Text(text.to_owned())),
-        Some("constant") => Some(value(text)?),
-        _ => None,
-    };
-    let length: usize = number(node, "length")?.unwrap_or(1);
-    let bytes = if constant.is_some() { Some(0) } else { length.checked_mul(primitive.bytes()) };
-    let Some(bytes) = bytes else { return wrong(node, &"too long for any message") };
-    Ok(Type { bytes, values: 1, what: What::Plain { primitive, length, null, constant } })
+fn scalar(element: &Element, primitive: Primitive, text: &str) -> Result<Scalar> {
+    let invalid = || element.error(format!("{} is not a valid {}", quoted(text), primitive.name()));
+    primitive.parse(text).ok_or_else(invalid)
 }

@@ -13,6 +13,7 @@ use quorate::frame::{Kind, Predecessor};
 use quorate::io::background;
 use quorate::io::log_reader::{LogReader, Target};
 use quorate::journal::reader::Found;
+use quorate::text::escape;
 use quorate::types::{Position, Sequence};
 
 use super::view::{self, Line};
@@ -375,7 +376,7 @@ impl<'a> Browser<'a> {
                         let text = String::from_utf8_lossy(&text);
                         text.lines().map(|line| line.trim_start().to_owned()).collect()
                     }
-                    _ => vec!["it has left the log, or was cut".to_owned()],
+                    _ => vec![view::GONE.to_owned()],
                 }
             }
         };
@@ -409,7 +410,7 @@ impl<'a> Browser<'a> {
     /// Does what was typed.
     fn enter(&mut self, prompt: Prompt, text: &str) {
         self.follow = false;
-        let wrong = |what: &str| format!("{text:?}: {what}");
+        let wrong = |what: &str| format!("{}: {what}", escape::quoted(text));
         match prompt {
             Prompt::Filter => match pattern(text) {
                 Ok(filter) => {
@@ -421,7 +422,7 @@ impl<'a> Browser<'a> {
             },
             Prompt::Sequence | Prompt::Position => {
                 let Some(number) = number(text) else {
-                    self.message = wrong("a number was expected");
+                    self.message = wrong("expected a number");
                     return;
                 };
                 if prompt == Prompt::Sequence {

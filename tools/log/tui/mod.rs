@@ -1,4 +1,4 @@
-//! `quorate-log tui`: a log to look around in, on any terminal, also over ssh.
+//! `quorate-log tui`: an interactive log browser for the terminal.
 
 mod browser;
 mod terminal;
@@ -20,13 +20,15 @@ use ratatui::{TerminalOptions, Viewport};
 use serde_json::json;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
-use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_USAGE};
-use quorate::runtime::terminal::{complain, with_stdout};
+use quorate::error::{EXIT_DONE, EXIT_FAILURE};
+use quorate::text::escape;
 
 use self::browser::Browser;
 use self::terminal::Terminal;
 use crate::args::Source;
 use crate::dump::Look;
+use crate::failure::{Exit, Failure, with_output};
+use crate::render::json_line;
 use crate::tail::REST_PER_LOOK;
 
 /// How long the end of a log is left alone before it is looked at again.
@@ -36,7 +38,9 @@ const SHOW_EVERY: Duration = Duration::from_millis(200);
 /// How long the screen has to end by itself, once it is to.
 const FAREWELL: Duration = Duration::from_secs(1);
 
-/// Shows a log on the whole screen: browse, filter, follow, jump, and look at all of an entry
+/// Browse, filter and follow a log interactively
+///
+/// Press ? for the list of keys.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -48,10 +52,10 @@ pub(crate) struct Args {
     #[command(flatten)]
     look: Look,
     #[allow(rustdoc::invalid_html_tags)] // keys, as they are typed
-    /// Press these keys, print the screen, and end: letters, <enter>, <esc>, <up>, <down>, <pgup>, <pgdn>, <home>, <end>
+    /// Press these keys, print the screen and exit: characters, <enter>, <esc>, <up>, <down>, <pgup>, <pgdn>, <home>, <end>
     #[arg(long, value_name = "KEYS", value_parser = keys)]
     keys: Option<Keys>,
-    /// Columns and lines of a screen that is printed
+    /// Screen size for --keys
     #[arg(long, value_name = "COLUMNSxLINES", default_value = "80x24", value_parser = size)]
     size: Rect,
 }
@@ -75,7 +79,7 @@ fn keys(text: &str) -> Result<Keys, String> {
     while let Some(letter) = rest.chars().next() {
         let special = names.iter().find_map(|(name, key)| Some((rest.strip_prefix(name)?, *key)));
         if special.is_none() && letter == '<' && rest.contains('>') {
-            return Err(format!("no key is called {rest:?}"));
+            return Err(format!("unknown key name at {}", escape::quoted(rest)));
         }
         let (left, key) = special.unwrap_or((&rest[letter.len_utf8()..], KeyCode::Char(letter)));
         keys.push(key);
@@ -91,43 +95,31 @@ fn size(text: &str) -> Result<Rect, String> {
     });
     let possible =
         |area: &Rect| (1..=1000).contains(&area.width) && (1..=1000).contains(&area.height);
-    found.filter(possible).ok_or_else(|| "columns and lines, such as 80x24".to_owned())
+    found
+        .filter(possible)
+        .ok_or_else(|| "expected COLUMNSxLINES, such as 80x24, each from 1 to 1000".to_owned())
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
-    let opened = args.source.open().and_then(|reader| Ok((reader, args.look.decoder()?)));
-    let (reader, decoder) = match opened {
-        Ok(opened) => opened,
-        Err(code) => return code,
-    };
-    let show = args.look.commands(false, decoder.as_ref());
-    let path = args.source.path().display().to_string();
-    let mut browser = Browser::new(reader, path, show);
-    if let Some(Keys(keys)) = &args.keys {
-        let json = args.source.json;
-        return with_stdout(|out| {
-            let lines = screen(&mut browser, keys, args.size)?;
-            if json {
-                writeln!(out, "{}", json!({ "screen": lines }))?;
-            } else {
-                writeln!(out, "{}", lines.join("\n"))?;
-            }
-            Ok(EXIT_DONE)
-        });
-    }
-    if args.source.json || !io::stdout().is_terminal() || !io::stdin().is_terminal() {
-        complain(
-            &"this verb needs a terminal; `dump` and `tail -f` write text and JSON, --keys prints a screen",
-        );
-        return EXIT_USAGE;
-    }
-    match browse(&mut browser) {
-        Ok(()) => EXIT_DONE,
-        Err(error) => {
-            complain(&error);
-            EXIT_FAILURE
-        }
-    }
+pub(crate) fn run(args: &Args) -> Exit {
+    let (reader, json) = (args.source.open()?, args.source.json);
+    args.look.decode(false, |show| {
+let mut browser = Browser::new(reader, escape::path(args.source.path()).into(), show);
+if let Some(Keys(keys)) = &args.keys {
+return with_output(|out| {
+let lines = screen(&mut browser, keys, args.size)?;
+if json {
+json_line(out, &json!({ "screen": lines }))?;
+} else {
+writeln!(out, "{}", lines.join("\n"))?;
+}
+Ok(EXIT_DONE)
+});
+}
+if json || !io::stdout().is_terminal() || !io::stdin().is_terminal() {
+return Err(Failure::usage("tui needs a terminal; use `dump` or `tail -f` for text or JSON, or --keys to print one screen"));
+}
+browse(&mut browser).map(|()| EXIT_DONE).map_err(Failure::failed)
+})
 }
 
 /// On the terminal, which is left as it was, also after a panic or a signal.

@@ -11,24 +11,26 @@ use serde_json::Value;
 use quorate::frame::Kind;
 use quorate::io::background;
 use quorate::journal::reader::Found;
+use quorate::text::escape;
 
 use super::browser::{Browser, Item, Prompt, Screen};
 use crate::args::colour;
 use crate::decode::{Commands, fields};
 use crate::problem::Problem;
-use crate::render::time_text;
+use crate::render::{pair, time_text};
 
 /// Lines that are not the list's: title, heading, and what can be done.
 pub(super) const FRAME_LINES: u16 = 3;
-const KEYS: &str = "q quit  ? help  arrows  enter all of it  / filter  s number  t time  f follow";
+pub(super) const GONE: &str = "the entry was truncated or deleted by retention";
+const KEYS: &str = "q quit  ? help  arrows move  enter details  / filter  s seq  t time  f follow";
 const HELP: &[&str] = &[
-    "up down, k j          one entry up, down",
-    "PgUp PgDn, b space    a screen up, down",
-    "g G, Home End         the first entry, the last one",
-    "enter                 all of an entry: fields, bytes in digits and as text",
-    "/                     only entries whose line matches a regular expression; empty: all",
-    "s  t  p               to an entry number, a time (09:30, '5m ago'), a position",
-    "f                     go with the log as it grows, until the next move",
+    "up down, k j          move by one entry",
+    "PgUp PgDn, b space    move by one screen",
+    "g G, Home End         go to the first or last entry",
+    "enter                 show the entry's fields and a hex dump",
+    "/                     filter by a regular expression; an empty one shows all",
+    "s  t  p               go to a sequence number, time (09:30, 5m) or position",
+    "f                     follow the log until the next move",
     "q, Esc, Ctrl-C        quit",
 ];
 
@@ -58,7 +60,7 @@ impl Line {
     }
 
     pub(super) fn gone() -> Self {
-        let detail = "it has left the log, or was cut".to_owned();
+        let detail = GONE.to_owned();
         Self { sequence: "-".to_owned(), time: String::new(), kind: "gone", detail }
     }
 }
@@ -69,10 +71,9 @@ fn details(found: &Found<'_>, show: Commands<'_>) -> String {
     fields.sort_by_key(|(key, _)| !matches!(*key, "command" | "commands"));
     let words = fields.into_iter().map(|(key, value)| match (key, value) {
         ("command", Value::String(text)) => text,
-        (_, Value::String(text)) => format!("{key}={text}"),
-        (_, other) => format!("{key}={other}"),
+        (_, value) => pair(key, &value),
     });
-    words.collect::<Vec<_>>().join(" ")
+    escape::text(&words.collect::<Vec<_>>().join(" ")).into_owned()
 }
 
 /// What a filter looks at.
@@ -110,7 +111,7 @@ fn rows(browser: &mut Browser<'_>, area: Rect) -> Vec<Row<'static>> {
         }
     };
     let bar = Style::new().add_modifier(Modifier::REVERSED);
-    put(0, Row::styled(fill(&title(browser), area.width), bar));
+    put(0, Row::styled(fill(&escape::text(&title(browser)), area.width), bar));
     match &browser.screen {
         Screen::Help => {
             for (line, text) in (2..).zip(HELP) {
@@ -134,7 +135,7 @@ fn rows(browser: &mut Browser<'_>, area: Rect) -> Vec<Row<'static>> {
             }
         }
     }
-    put(area.height.saturating_sub(1), Row::raw(foot(browser)));
+    put(area.height.saturating_sub(1), Row::raw(escape::text(&foot(browser)).into_owned()));
     rows
 }
 
@@ -143,8 +144,7 @@ fn row(line: &Line) -> Row<'static> {
     Row::from(vec![
         Span::raw(format!("{:>10} {:<15} ", line.sequence, line.time)),
         Span::styled(format!("{:<13} ", line.kind), style(kind)),
-        // A name may hold anything; a terminal is told nothing by it.
-        Span::raw(line.detail.replace(char::is_control, "·")),
+        Span::raw(line.detail.clone()),
     ])
 }
 
@@ -166,10 +166,10 @@ fn foot(browser: &Browser<'_>) -> String {
         return if quiet { KEYS.to_owned() } else { browser.message.clone() };
     };
     let what = match prompt {
-        Prompt::Filter => "only lines that match",
-        Prompt::Sequence => "to entry number",
-        Prompt::Position => "to position",
-        Prompt::Time => "to time",
+        Prompt::Filter => "filter",
+        Prompt::Sequence => "go to sequence",
+        Prompt::Position => "go to position",
+        Prompt::Time => "go to time",
     };
     format!("{what}: {text}_")
 }
