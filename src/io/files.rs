@@ -21,7 +21,8 @@ const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
 /// A memory file system gets each page that is reserved: background work takes so many bytes of it at a time.
 const RESERVE_BYTES: u64 = 4096;
 
-/// A data directory, locked. Clones share the lock, which ends with the last of them.
+/// The default [`Disk`]: a data directory, locked against other processes until the last clone is
+/// dropped.
 #[derive(Clone, Debug)]
 pub struct HostDisk {
     directory: PathBuf,
@@ -39,20 +40,22 @@ impl Drop for Held {
     }
 }
 
-/// Why a data directory cannot be used.
+/// Why a data directory cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum DiskError {
-    /// Another process has it.
+    /// Another process holds the lock.
     #[error(
-        "{}: the data directory is in use by {}; stop that node first", directory.display(), holder.map_or("another process".to_owned(), |id| format!("process {id}"))
+        "{}: the data directory is in use by {}; stop that node first",
+        directory.display(),
+        holder.map_or("another process".to_owned(), |id| format!("process {id}"))
     )]
     InUse {
         /// The directory.
         directory: PathBuf,
-        /// The process id that the other one left, if it did.
+        /// The process id in the lock file, if it has one.
         holder: Option<u32>,
     },
-    /// The host refused.
+    /// A system call failed.
     #[error("{}: {error}", path.display())]
     Host {
         /// What was being worked on.
@@ -64,10 +67,10 @@ pub enum DiskError {
 }
 
 impl HostDisk {
-    /// Makes the directory if it is not there, and locks it.
+    /// Creates the directory if it is missing, and locks it.
     ///
     /// # Errors
-    /// [`DiskError`].
+    /// The directory is in use, or cannot be created or written.
     pub fn open(directory: &Path) -> Result<Self, DiskError> {
         Self::open_as(directory, Owner::default())
     }
@@ -108,15 +111,15 @@ impl HostDisk {
         Ok(Self { directory: directory.to_owned(), owner, _lock: Arc::new(Held(lock)) })
     }
 
-    /// Bytes that may still be written to new files.
+    /// The free space of its file system, in bytes.
     ///
     /// # Errors
-    /// The host's.
+    /// Any I/O error.
     pub fn free_bytes(&self) -> io::Result<u64> {
         super::hot_tier::free_bytes(&self.directory)
     }
 
-    /// Where it is.
+    /// The path of the directory.
     #[must_use]
     pub fn directory(&self) -> &Path {
         &self.directory
@@ -226,7 +229,7 @@ fn list_folder(path: &Path, folder: &str, names: &mut Vec<String>) -> io::Result
     Ok(())
 }
 
-/// One file of it.
+/// An open file of a [`HostDisk`].
 #[derive(Debug)]
 pub struct HostFile {
     file: File,

@@ -117,7 +117,10 @@ pub enum HotTierError {
         directory: PathBuf,
     },
     /// It belongs to another user.
-    #[error("{}: belongs to another user, or is not a directory; remove it, or change node.hot_dir", directory.display())]
+    #[error(
+        "{}: belongs to another user, or is not a directory; remove it, or change node.hot_dir",
+        directory.display()
+    )]
     Foreign {
         /// Which directory.
         directory: PathBuf,
@@ -139,7 +142,8 @@ pub enum HotTierError {
     },
 }
 
-/// The hot tier of a node on this host. Locked against other nodes as long as it lives.
+/// The default [`HotTier`]: memory-mapped files, normally under `/dev/shm`. It is locked against
+/// other nodes until it is dropped.
 #[derive(Debug)]
 pub struct HostHotTier {
     directory: PathBuf,
@@ -159,10 +163,11 @@ pub struct HostHotTier {
 }
 
 impl HostHotTier {
-    /// Opens the tier of a data directory, or makes it, and leaves [`HOT_PATH_FILE`] behind for tools.
+    /// Opens or creates the hot tier of a data directory, and records its path in [`HOT_PATH_FILE`].
+    /// A warning says that the tier is on a disk instead of in memory.
     ///
     /// # Errors
-    /// [`HotTierError`].
+    /// The tier is in use, belongs to another user, or cannot be created.
     pub fn open(
         settings: &HotTierSettings,
     ) -> Result<(Self, Option<HotTierWarning>), HotTierError> {
@@ -189,13 +194,13 @@ impl HostHotTier {
         Ok((tier, warning))
     }
 
-    /// Where it is.
+    /// The directory that holds the segments.
     #[must_use]
     pub fn directory(&self) -> &Path {
         &self.directory
     }
 
-    /// It was made just now: its identity is not one that anybody remembers.
+    /// Whether this call to [`open`](Self::open) created the tier.
     #[must_use]
     pub fn is_new(&self) -> bool {
         self.new

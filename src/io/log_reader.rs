@@ -92,7 +92,10 @@ pub enum OpenError {
     },
     /// The directory has segments of two groups.
     #[error(
-        "{}: belongs to group {:016x}, but the earlier segments belong to group {:016x}", path.display(), found.0, expected.0
+        "{}: belongs to group {:016x}, but the earlier segments belong to group {:016x}",
+        path.display(),
+        found.0,
+        expected.0
     )]
     Groups {
         /// The first file of the second group.

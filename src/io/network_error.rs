@@ -34,7 +34,9 @@ impl fmt::Display for SocketOwner {
 pub enum NetworkError {
     /// Another socket has the port.
     #[error(
-        "port {} is in use by {}: cannot bind {owner} to {address}", address.port(), holder.as_ref().map_or("another process".to_owned(), Holder::to_string)
+        "port {} is taken: cannot bind {owner} to {address}, which {} is using",
+        address.port(),
+        holder.as_ref().map_or("another process".to_owned(), Holder::to_string)
     )]
     PortTaken {
         /// Who wanted it.
@@ -148,7 +150,10 @@ pub enum NetworkError {
         interface: String,
     },
     /// The interface has no address of the group's family.
-    #[error("interface {interface} has no IPv{} address for multicast group {group}", if group.is_ipv4() { 4 } else { 6 })]
+    #[error(
+        "interface {interface} has no IPv{} address for multicast group {group}",
+        if group.is_ipv4() { 4 } else { 6 }
+    )]
     InterfaceFamily {
         /// Its name.
         interface: String,
@@ -156,7 +161,10 @@ pub enum NetworkError {
         group: SocketAddr,
     },
     /// The host refuses to join the group.
-    #[error("cannot join multicast group {group} on interface {interface}{}", join_failure(*r#source, *code))]
+    #[error(
+        "cannot join multicast group {group} on interface {interface}{}",
+        join_failure(*r#source, *code)
+    )]
     JoinRefused {
         /// The group.
         group: SocketAddr,

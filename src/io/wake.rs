@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use crate::types::Nanos;
 
-/// Descriptors that a thread can wait for besides its own bell.
+/// The most file descriptors that a transport may ask the core thread to wait on.
 pub const WAITS_MAX: usize = 7;
 
 /// The sleeping side; one thread has it.

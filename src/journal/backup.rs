@@ -80,7 +80,9 @@ pub enum BackupError {
     /// It is of another group than the configuration's.
     #[error(
         "the backup is from group {:016x}, but the configuration is for group {:016x}; pass \
-         --as-new-group to restore into a different group", found.0, expected.0
+         --as-new-group to restore into a different group",
+        found.0,
+        expected.0
     )]
     Group {
         /// The backup's.
@@ -89,7 +91,10 @@ pub enum BackupError {
         expected: GroupId,
     },
     /// A new group with the identity of the old one.
-    #[error("the backup is already from group {:016x}; a new group needs a different group.id", group.0)]
+    #[error(
+        "the backup is already from group {:016x}; a new group needs a different group.id",
+        group.0
+    )]
     SameGroup {
         /// The identity.
         group: GroupId,

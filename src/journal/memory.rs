@@ -1,67 +1,71 @@
-//! What the journal needs of memory and of disks: small traits that `io` implements on the host and tests in memory.
+//! The storage traits of the log. `io` implements them on the host, and the simulator in memory.
 
 use std::io;
 
 use crate::limits::LOG_MAX;
 use crate::types::Position;
 
-/// The hot memory of one segment, owned by the core: a header page and a zero-filled payload.
+/// The writable memory of one hot segment: a 4,096-byte header page and a zero-filled payload.
 ///
-/// The owner writes above the published frames only. Other threads and processes read through views of their own, below
-/// the positions that the core has shared with release ordering.
+/// The core thread owns it, so no method may block or allocate. It writes only after the published
+/// frames. Other threads read published frames through a [`SegmentView`].
 pub trait SegmentMemory: Send {
-    /// Bytes of the payload.
+    /// The payload size in bytes, which is `group.segment_bytes`.
     fn payload_bytes(&self) -> u64;
     /// The header page.
     fn header_mut(&mut self) -> &mut [u8];
-    /// Payload bytes at `offset..offset + length`. Panics when they are not all inside.
+    /// Payload bytes at `offset..offset + length`. Panics if the range is out of bounds.
     fn bytes(&self, offset: u64, length: usize) -> &[u8];
-    /// As [`SegmentMemory::bytes`], to be written.
+    /// Like [`bytes`](Self::bytes), for writing.
     fn bytes_mut(&mut self, offset: u64, length: usize) -> &mut [u8];
-    /// Stores the publish word at `offset` with release ordering.
+    /// Stores a frame's length at `offset` with release ordering, which makes the frame visible.
     fn publish(&mut self, offset: u64, word: u32);
-    /// Loads the publish word at `offset` with acquire ordering.
+    /// Loads the frame length at `offset` with acquire ordering. 0 means that no frame is published.
     fn published(&self, offset: u64) -> u32;
 }
 
-/// A reader's view of the hot memory of one segment: for the sync thread, the keeper and readers on other threads.
+/// Read access to a hot segment from another thread than the core.
 pub trait SegmentView: Send {
-    /// Payload bytes at `offset..offset + length`, which the caller knows to be below a position shared by the core.
+    /// Payload bytes at `offset..offset + length`, which the core has already published.
     fn bytes(&self, offset: u64, length: usize) -> &[u8];
 }
 
-/// Where hot segments live: a memory file system, or the data directory where there is none.
+/// Allocates the in-memory segments at the end of the log. `base` is the log position at which a
+/// segment starts.
+///
+/// If the segments survive a process crash, so do entries acknowledged with `memory` durability.
 pub trait HotTier {
-    /// The core's memory of a segment.
+    /// The core's handle to a segment.
     type Memory: SegmentMemory;
-    /// A reader's view of it.
+    /// Another thread's handle to the same memory.
     type View: SegmentView;
-    /// Creates an empty segment file: header page and payload, sparse.
+    /// Creates a segment without allocating its memory yet.
     ///
     /// # Errors
-    /// The host's; `AlreadyExists` when there is one.
+    /// `AlreadyExists` if the segment exists, or any I/O error.
     fn create(&mut self, base: Position) -> io::Result<()>;
-    /// Zero-fills and populates `length` bytes of the file from `offset` (of the file) on: one paced piece of preparing it.
+    /// Allocates and zeroes `length` bytes from `offset`, which counts the header page.
     ///
     /// # Errors
-    /// `StorageFull` when there is no space: here, never as a signal in the core.
+    /// `StorageFull` if there is no space. Later writes to this range must not fail.
     fn populate(&mut self, base: Position, offset: u64, length: u64) -> io::Result<()>;
-    /// Maps a segment that was created here, or found by [`HotTier::list`], for the core and for readers.
+    /// Opens a segment that was just created, or that [`list`](Self::list) returned.
     ///
     /// # Errors
-    /// The host's, or `InvalidData` for a file of another size.
+    /// `InvalidData` if it has the wrong size, or any I/O error.
     fn open(&mut self, base: Position) -> io::Result<(Self::Memory, Self::View)>;
-    /// Bases of the segment files that exist, sorted.
+    /// The bases of all segments, sorted.
     ///
     /// # Errors
-    /// The host's.
+    /// Any I/O error.
     fn list(&self) -> io::Result<Vec<Position>>;
-    /// Unlinks a segment file.
+    /// Deletes a segment.
     ///
     /// # Errors
-    /// The host's.
+    /// Any I/O error.
     fn remove(&mut self, base: Position) -> io::Result<()>;
-    /// A random number kept in the tier itself and made when the tier is new: tells whether it is the one of last time.
+    /// A random number that is stored with the segments, and changes whenever they are lost. Recovery
+    /// uses it to tell whether the tier survived.
     fn id(&self) -> u64;
     /// Whether the tier has no room for another segment, but holds enough for the log to advance. The next segment is then
     /// created after an old one has been removed, and the lack of room is not an error.
@@ -74,35 +78,35 @@ pub trait HotTier {
     }
 }
 
-/// A file that the sync thread or the keeper writes explicitly. One owner, one descriptor.
+/// An open file of a [`Disk`]. Its methods may block: the core thread never calls them.
 pub trait DurableFile {
-    /// Writes all of `bytes` at `offset`.
+    /// Writes all of `bytes` at `offset`. They need not be durable before [`sync`](Self::sync).
     ///
     /// # Errors
-    /// The host's; the file is then not written again.
+    /// Any I/O error.
     fn write_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()>;
-    /// Reads until `bytes` is full or the file ends; returns how many were read.
+    /// Reads until `bytes` is full or the file ends, and returns the number of bytes read.
     ///
     /// # Errors
-    /// The host's.
+    /// Any I/O error.
     fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<usize>;
-    /// Makes what was written durable.
+    /// Makes all earlier writes survive a power loss, like `fdatasync`.
     ///
     /// # Errors
-    /// The host's. A sync that failed is never tried again on this file.
+    /// Any I/O error. The node never retries a failed sync on the same file.
     fn sync(&mut self) -> io::Result<()>;
-    /// Bytes of the file.
+    /// The file size in bytes.
     ///
     /// # Errors
-    /// The host's.
+    /// Any I/O error.
     fn length(&self) -> io::Result<u64>;
-    /// Cuts or extends (with zeros) the file.
+    /// Truncates the file, or extends it with zeros.
     ///
     /// # Errors
-    /// The host's.
+    /// Any I/O error.
     fn set_length(&mut self, length: u64) -> io::Result<()>;
-    /// Extends the file to `length` bytes with zeroes that have their room on the disk, without writing them. False: that cannot
-    /// be done here, and they must be written.
+    /// Extends the file to `length` bytes of allocated zeros, like `fallocate`. Returns false, the
+    /// default, if that is unsupported; the node then writes the zeros.
     fn reserve(&mut self, _length: u64) -> bool {
         false
     }
@@ -114,44 +118,44 @@ pub trait DurableFile {
     }
 }
 
-/// The data directory of a node. Names are relative to it and may hold one level of folders (`quarantine/x`).
+/// A node's durable storage. File names are relative, with at most one folder (`quarantine/x`).
 pub trait Disk {
     /// An open file.
     type File: DurableFile;
-    /// Opens an existing file, to be read and written.
+    /// Opens an existing file for reading and writing.
     ///
     /// # Errors
-    /// The host's.
+    /// `NotFound` if it does not exist, or any I/O error.
     fn open(&self, name: &str) -> io::Result<Self::File>;
-    /// Creates a file that must not exist yet.
+    /// Creates an empty file, and its folder if needed.
     ///
     /// # Errors
-    /// The host's.
+    /// `AlreadyExists` if the file exists, or any I/O error.
     fn create(&self, name: &str) -> io::Result<Self::File>;
-    /// Names of the files, sorted.
+    /// The names of all files, including those in folders, sorted.
     ///
     /// # Errors
-    /// The host's.
+    /// Any I/O error.
     fn list(&self) -> io::Result<Vec<String>>;
-    /// Renames over whatever has the new name.
+    /// Renames a file, atomically replacing any file named `to`.
     ///
     /// # Errors
-    /// The host's.
+    /// Any I/O error.
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
-    /// Removes a file.
+    /// Deletes a file.
     ///
     /// # Errors
-    /// The host's.
+    /// Any I/O error.
     fn remove(&self, name: &str) -> io::Result<()>;
-    /// Makes creations, renames and removals durable.
+    /// Makes all earlier creations, renames and deletions survive a power loss.
     ///
     /// # Errors
-    /// The host's.
+    /// Any I/O error.
     fn sync_directory(&self) -> io::Result<()>;
-    /// Bytes that new files may still take. None, which is the default: it cannot tell.
+    /// The free space in bytes. The default, `None`, means unknown.
     ///
     /// # Errors
-    /// The host's.
+    /// Any I/O error.
     fn space_left(&self) -> io::Result<Option<u64>> {
         Ok(None)
     }

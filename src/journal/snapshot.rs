@@ -117,7 +117,11 @@ pub enum SnapshotError {
         expected: GroupId,
     },
     /// Its position is not the one in its name: it has been renamed.
-    #[error("the header says position {:016x}, but the file name says {:016x}", found.0, expected.0)]
+    #[error(
+        "the header says position {:016x}, but the file name says {:016x}",
+        found.0,
+        expected.0
+    )]
     Position {
         /// As found.
         found: Position,
@@ -127,7 +131,11 @@ pub enum SnapshotError {
     /// It is not a state of this log: the log's chain is another one there.
     #[error(
         "not a snapshot of this log: it ends with entry {} (chain {:08x}) at position {}, where \
-         the log has {}", stamped.sequence, stamped.chain.0, stamped.position, describe_entry(*log)
+         the log has {}",
+        stamped.sequence,
+        stamped.chain.0,
+        stamped.position,
+        describe_entry(*log)
     )]
     OtherLog {
         /// In the stamp.
@@ -136,7 +144,10 @@ pub enum SnapshotError {
         log: Option<Predecessor>,
     },
     /// The log does not say whether it is a state of this log: what stands below it there has left, or is damaged.
-    #[error("cannot verify the snapshot: the log is unreadable up to position {}", stamped.position)]
+    #[error(
+        "cannot verify the snapshot: the log is unreadable up to position {}",
+        stamped.position
+    )]
     Unconfirmed {
         /// In the stamp.
         stamped: Predecessor,

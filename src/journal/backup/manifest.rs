@@ -65,7 +65,10 @@ pub enum ManifestError {
     #[error("{MANIFEST_NAME}: not written by Quorate")]
     Foreign,
     /// Another version of the format.
-    #[error("{MANIFEST_NAME}: backup format {}, this program reads {MANIFEST_VERSION}", found.escape_debug())]
+    #[error(
+        "{MANIFEST_NAME}: backup format {}, this program reads {MANIFEST_VERSION}",
+        found.escape_debug()
+    )]
     Version {
         /// As found.
         found: String,

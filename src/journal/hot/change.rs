@@ -78,7 +78,8 @@ pub enum CutError {
     },
     /// The frame before that position is not the one named, or no frame starts there.
     #[error(
-        "cannot truncate: {}", own.map_or("no frame starts there".to_owned(), |own| format!("a different frame, of term {}, ends there", own.term))
+        "cannot truncate: {}",
+        own.map_or("no frame starts there".to_owned(), |own| format!("a different frame, of term {}, ends there", own.term))
     )]
     OtherLog {
         /// What stands before it here, if a frame starts there.

@@ -73,7 +73,9 @@ pub enum NodeStateError {
     /// The state of another group.
     #[error(
         "{NODE_STATE_NAME}: belongs to group {:016x}, but group.id is {:016x}; check \
-         node.data_dir", found.0, expected.0
+         node.data_dir",
+        found.0,
+        expected.0
     )]
     Group {
         /// As found.

@@ -104,7 +104,7 @@ fn what_all_have_let_go_is_covered_by_an_own_snapshot_or_by_one_that_a_node_give
     repairs.handle(Nanos(10), report);
     let [RepairOutput::Event(event)] = &outputs(&mut repairs)[..] else { panic!("it is told") };
     assert_eq!(event.code(), 1176);
-    assert!(event.to_string().contains("taken from node 2"), "{event}");
+    assert!(event.to_string().contains("from node 2 supersedes it"), "{event}");
     assert_eq!(repairs.damaged_segments().count(), 0, "what left with it is no case any more");
     assert_eq!(repairs.deadline(), Nanos(u64::MAX));
 }
