@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use self::cover::Instead;
+use super::event_code::EventCode;
 use super::lane::{LaneAnswer, LaneInput, LaneRequest, RangeRequest};
 use crate::link::{Purpose, RepairOrder, RepairReport};
 use crate::types::{Nanos, NodeId, Position};
@@ -498,13 +499,14 @@ impl RepairEvent {
     /// The stable code.
     #[must_use]
     pub const fn code(&self) -> u16 {
-        match self {
-            Self::Repaired { .. } => 1171,
-            Self::NotRepaired { .. } => 1172,
-            Self::Waits { .. } => 1173,
-            Self::Unfit { .. } => 1174,
-            Self::Covered { .. } => 1176,
-        }
+        let code = match self {
+            Self::Repaired { .. } => EventCode::SEGMENT_REPAIRED,
+            Self::NotRepaired { .. } => EventCode::REPAIR_FAILED,
+            Self::Waits { .. } => EventCode::REPAIR_DEFERRED,
+            Self::Unfit { .. } => EventCode::REPAIR_DATA_MISMATCH,
+            Self::Covered { .. } => EventCode::SEGMENT_SUPERSEDED,
+        };
+        code.number()
     }
 }
 

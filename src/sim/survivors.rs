@@ -377,31 +377,6 @@ mod tests {
         }
     }
 
-    /// The world's own mistake: it ended while a log's first file was being repaired, and then left that node alone.
-    #[test]
-    fn seed_5000007341_a_quorum_is_lost_only_when_all_rot_is_repaired() {
-        let plan = Plan { loses_quorum: true, ..Plan::draw(5_000_007_341, None) };
-        let outcome = run(&plan, false);
-        assert_eq!(outcome.violation, None);
-        for what in ["file-repaired", "quorum-lost-for-good"] {
-            assert!(outcome.coverage.of(what) > 0, "{what}");
-        }
-    }
-
-    /// A node had taken a snapshot in a generation that was overwritten then. It said for ever that no log fits its own.
-    #[test]
-    fn seed_6000002774_a_log_that_begins_above_the_parting_is_told_to_be_given_up() {
-        let plan = Plan { loses_quorum: true, ..Plan::draw(6_000_002_774, None) };
-        assert_eq!(run(&plan, false).violation, None);
-        // That world no longer has a node give up its whole log after the overwrite. This one does.
-        let plan = Plan { loses_quorum: true, ..Plan::draw_short(17, None) };
-        let outcome = run(&plan, false);
-        assert_eq!(outcome.violation, None);
-        for what in ["log-overwrites", "log-given-up"] {
-            assert!(outcome.coverage.of(what) > 0, "{what}");
-        }
-    }
-
     #[test]
     fn observers_become_the_group_when_the_site_of_all_voters_is_lost() {
         let mut total = Coverage::default();

@@ -23,7 +23,7 @@ fn cut_and_grown() -> Rig {
     rig
 }
 
-/// Seed 9002036 of the simulator, when its rot crossed sectors: the record of a cut was taken for one that was not finished.
+/// Without its seals, a finished truncation must not be mistaken for an unfinished one.
 #[test]
 fn what_was_durable_after_a_cut_is_not_cut_when_both_seals_rot() {
     let mut rig = cut_and_grown();
@@ -44,7 +44,7 @@ fn what_was_durable_after_a_cut_is_not_cut_when_both_seals_rot() {
     assert_eq!(rig.tail(), tail);
 }
 
-/// Short seed 800017854 of the simulator: the cut was done again, and took what had been acknowledged from memory since.
+/// Repeating the truncation would remove entries that were acknowledged from memory since.
 #[test]
 fn one_seal_that_rots_behind_a_cut_does_not_have_it_done_again() {
     let mut rig = written(5000);

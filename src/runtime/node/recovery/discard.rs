@@ -3,6 +3,8 @@
 //! The node keeps its term and vote. It becomes provisional, because it may discard entries that
 //! it acknowledged.
 
+use serde_json::json;
+
 use super::force_new_cluster::{StoppedNode, SurvivorError, ask_peers};
 use crate::control::event::Event;
 use crate::control::rejoin::{OverrideRefusal, may_give_up};
@@ -16,7 +18,7 @@ use crate::runtime::config::Settings;
 use crate::runtime::node::open::{Opened, boot, recovery};
 use crate::runtime::node::settings::election_settings;
 use crate::runtime::node::{NodeError, host};
-use crate::runtime::telemetry::event_sink::EventSink;
+use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::service::Service;
 use crate::types::{NodeId, Position};
 
@@ -53,7 +55,7 @@ pub fn look<S: Service>(
     let promised = election_settings(settings, &recovered.state, recovered.stateless).promised;
     let (tail, commit) = (recovered.tail, recovered.known_commit);
     let parting = Parting::noted(&stopped.opened.disk)
-        .map_err(host("reading the recorded divergence point"))?;
+        .map_err(host("cannot read the recorded divergence point"))?;
     let list = stopped.list;
     stopped.close()?;
     let (from, bound) = match parting {
@@ -135,13 +137,15 @@ pub fn give_up<S: Service>(
         let cut = cut_by_hand(disk, hot, &recovery, store, boot, surplus.at);
         cut.map_err(|error| SurvivorError::Log(advised(&error).into()))?.0.kept_at
     };
-    Parting::forget(disk).map_err(host("removing the recorded divergence point"))?;
+    Parting::forget(disk).map_err(host("cannot remove the recorded divergence point"))?;
     let (data_dir, node) = (&settings.node.data_dir, settings.node.id);
     let events = EventSink::open(data_dir, node, true);
-    let mut events = events.map_err(host("opening the file of events"))?;
+    let mut events = events.map_err(host("cannot open events.jsonl"))?;
     let what = if surplus.all { "the whole log" } else { "the divergent entries" };
     let behind = surplus.at.sequence;
-    events.line(1184, &format!("{by} discarded {what} of this node, after entry {behind}"));
+    let text = format!("{by} discarded {what} of this node, after entry {behind}");
+    let fields = json!({ "by": by, "all": surplus.all, "entry": behind.0 });
+    events.emit(EventCode::LOG_DISCARDED, text, fields);
     if surplus.promised_bytes > 0 {
         events.event(&Event::PossiblyCommitted { bytes: surplus.promised_bytes });
     }

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use serde_json::json;
 use zerocopy::IntoBytes;
 
 use crate::control::disk::DiskState;
@@ -35,7 +36,7 @@ use crate::runtime::node::settings::{
 };
 use crate::runtime::node::{NodeError, NodeOptions, bring_up, host, own_address};
 use crate::runtime::security::key_reload::KeyDesk;
-use crate::runtime::telemetry::event_sink::EventSink;
+use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::service::Service;
 use crate::session::State;
 use crate::types::{Commit, Generation, Leadership, NodeId, Position, Tail, Term, Timestamp};
@@ -157,12 +158,14 @@ pub fn go_on_alone<S: Service>(
     stopped.append(settings, leadership, version, &list)?;
     let generation = leadership.generation;
     let mut events = EventSink::open(&settings.node.data_dir, settings.node.id, true)
-        .map_err(host("opening the file of events"))?;
+        .map_err(host("cannot open events.jsonl"))?;
     let text = format!(
         "{by} forced a new cluster: this node is the only voter of generation {generation}, which continues after entry {}",
         survey.tail.sequence
     );
-    events.line(1180, &text);
+    let fields =
+        json!({ "by": by, "generation": generation.to_string(), "entry": survey.tail.sequence.0 });
+    events.emit(EventCode::NEW_CLUSTER_FORCED, text, fields);
     Ok(generation)
 }
 
@@ -178,10 +181,10 @@ pub fn go_on_as_agreed<S: Service>(settings: &Settings, service: S) -> Result<bo
     let (node_state, last) = (&recovered.state, recovered.last);
     let able = node_state.founded && !node_state.provisional;
     let events = EventSink::open(&settings.node.data_dir, settings.node.id, true);
-    let mut events = events.map_err(host("opening the file of events"))?;
+    let mut events = events.map_err(host("cannot open events.jsonl"))?;
     let Some(alone) = stopped.agreed.filter(|_| able) else {
         let text = "this node does not continue alone: its log no longer shows it as the designated primary, or it is provisional";
-        events.line(1186, text);
+        events.emit(EventCode::SOLO_REFUSED, text, json!({}));
         stopped.close()?;
         return Ok(false);
     };
@@ -192,7 +195,8 @@ pub fn go_on_as_agreed<S: Service>(settings: &Settings, service: S) -> Result<bo
     let text = format!(
         "the other voter is unreachable: this node, the designated primary, continues alone after entry {behind} in generation {generation}"
     );
-    events.line(1185, &text);
+    let fields = json!({ "generation": generation.to_string(), "entry": behind.0 });
+    events.emit(EventCode::SOLO_STARTED, text, fields);
     Ok(true)
 }
 
@@ -237,7 +241,7 @@ impl StoppedNode {
         let options = NodeOptions { quiet: true, ..NodeOptions::default() };
         let mut opened = Opened::open(&Host, settings, &options)?;
         let mut events = EventSink::open(&settings.node.data_dir, own, true)
-            .map_err(host("opening the file of events"))?;
+            .map_err(host("cannot open events.jsonl"))?;
         let mut state = State::new(service, state_limits(settings));
         let applied = bring_up(settings, &opened, &mut state, &mut events)?.at.before.position;
         let recovered = &mut opened.recovered;
@@ -293,7 +297,7 @@ pub(in crate::runtime::node) fn ask_peers(
     let settings = &own_address::resolve(settings, &NodeOptions::default())?;
     // A member that cannot be asked must not be taken for dead.
     let (list, resolved) = reachable(settings, list);
-    resolved.map_err(host("asking the other members"))?;
+    resolved.map_err(host("cannot poll the other members"))?;
     let bell = Bell::new().map_err(NodeError::Control)?;
     let mut network = Host.control(settings, bell.waker())?;
     let (mut keys, _) = KeyDesk::open(settings, &Arc::default())?;

@@ -11,6 +11,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use serde_json::json;
+
 use crate::control::lane::LaneRequest;
 use crate::control::repair::RepairOutput;
 use crate::control::repair::startup::{Progress, StartupRepair, peers};
@@ -30,7 +32,7 @@ use crate::runtime::node::catch_up::transport::{
 use crate::runtime::node::open::recovery;
 use crate::runtime::node::settings::{carrier_settings, mender, repairs_machine};
 use crate::runtime::node::{NodeError, NodeOptions, host};
-use crate::runtime::telemetry::event_sink::{EventSink, Outputs};
+use crate::runtime::telemetry::event_sink::{EventCode, EventSink, Outputs};
 use crate::types::{Generation, NodeId};
 
 /// Sleep when there is nothing to do.
@@ -62,7 +64,11 @@ pub(crate) fn mend<E: Environment>(
     let Some(mut net) = environment.catch_up(settings)? else { return Ok(false) };
     let mut events = outputs.open(settings).map_err(host("cannot open events.jsonl"))?;
     for range in ranges {
-        events.line(1170, &format!("damage: {range}"));
+        let segment = range.from.segment_base(settings.group.segment_bytes);
+        let fields = json!({
+            "file": range.file, "offset": range.offset, "segment": segment.0, "position": range.from.0,
+        });
+        events.emit(EventCode::CORRUPTION_FOUND, format!("corruption found: {range}"), fields);
     }
     let logged =
         readable_members(disk, &recovery(settings), certain.position).map_err(|error| {
@@ -89,10 +95,10 @@ pub(crate) fn mend<E: Environment>(
     let ended = Arc::<AtomicBool>::default();
     let (transport, link) =
         Carrier::new(config, disk.clone(), net, served, Arc::clone(&ended), Arc::new(NoWake))
-            .map_err(host("opening the catch-up transport"))?;
+            .map_err(host("cannot open the catch-up transport"))?;
     let builder = thread::Builder::new().name("quorate-repair".to_owned());
     let thread =
-        builder.spawn(move || transport.run()).map_err(host("starting the repair thread"))?;
+        builder.spawn(move || transport.run()).map_err(host("cannot start the repair thread"))?;
 
     let repaired = drive(machine, worker, &link, &mut events, &options.stop);
     ended.store(true, Ordering::Release);
@@ -134,7 +140,8 @@ fn drive<D: Disk + Clone>(
         }
         for (who, fault) in link.unproven.try_iter() {
             if reported.insert((who.clone(), discriminant(&fault))) {
-                events.line(1196, &format!("no catch-up connection: {who} {fault}"));
+                let text = format!("no catch-up connection: {who} {fault}");
+                events.emit(EventCode::CERTIFICATE_PROBLEM, text, json!({ "peer": who }));
             }
         }
         let progress = machine.tick(now);
