@@ -3,12 +3,17 @@
 use core::fmt::Display;
 use std::path::Path;
 
-use quorate::error::{EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
+use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
 use quorate::runtime::config::ConfigErrors;
-use quorate::runtime::terminal::complain;
+use quorate::runtime::terminal::{complain, with_stdout};
 
 /// The result of a subcommand's `run`. `Ok` holds the exit code.
 pub(crate) type Outcome = Result<u8, Failure>;
+
+/// Prints the result of a successful subcommand, and returns the exit code.
+pub(crate) fn print_line(result: impl Display) -> u8 {
+    with_stdout(|out| writeln!(out, "{result}").map(|()| EXIT_DONE))
+}
 
 /// An error that ends a subcommand.
 #[derive(Debug)]

@@ -1,5 +1,6 @@
 //! The `quorate` command line. Each subcommand has a file with its `Args` and its `run`.
 
+mod admin;
 mod cluster;
 mod data;
 mod demo;
@@ -36,8 +37,7 @@ const GROUPS: Groups = &[
 
 /// Run and operate a Quorate group: a cluster of nodes that replicate a state machine
 ///
-/// Exit codes: 0 success; 1 refused, or the answer is no; 2 invalid arguments or configuration;
-/// 3 corrupt data, an I/O error or an unreachable node.
+/// Exit codes: 0 success, 1 refused or the answer is no, 2 usage or configuration error, 3 failure.
 #[derive(Parser)]
 #[command(name = "quorate", version, max_term_width = 100)]
 struct Cli {

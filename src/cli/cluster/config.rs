@@ -1,4 +1,4 @@
-//! `quorate config check|show|reference`.
+//! `quorate config`: validates a configuration, shows it, or describes all keys.
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -14,41 +14,43 @@ use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::runtime::{Credentials, read_keys};
 use quorate::stream::keys::KeyKind;
 
+use crate::cli::failure::Outcome;
 use crate::cli::flags::ConfigFlags;
 
-/// Looks at a configuration, or explains it
+/// Check or show a configuration, or describe all keys
 #[derive(clap::Subcommand)]
 pub(crate) enum Args {
-    /// Says what is wrong with a file, with line and key; exit code 1 if anything is
+    /// Validate a configuration, its key file and its certificate
+    ///
+    /// Prints each error with its line and key, and exits with 1 if there is one.
     Check(FileArgs),
-    /// Says what is in force, and where each value comes from
+    /// Print the effective value of every key, and its origin
     Show(FileArgs),
-    /// Explains every key: type, unit, range, default, variable, meaning
+    /// Describe every key, with its values and default
     Reference {
-        /// One JSON object for each key
+        /// Print one JSON object per key
         #[arg(long)]
         json: bool,
     },
 }
 
-/// A file and what to change in it.
 #[derive(clap::Args)]
 pub(crate) struct FileArgs {
-    /// The same as --config FILE
+    /// Configuration file; same as --config
     #[arg(conflicts_with = "config")]
     file: Option<PathBuf>,
     #[command(flatten)]
     config: ConfigFlags,
-    /// One JSON object
+    /// Print one JSON object
     #[arg(long)]
     json: bool,
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
+pub(crate) fn run(args: &Args) -> Outcome {
     match args {
-        Args::Check(args) => check(args),
+        Args::Check(args) => Ok(check(args)),
         Args::Show(args) => show(args),
-        Args::Reference { json } => with_stdout(|out| reference(out, *json)),
+        Args::Reference { json } => Ok(with_stdout(|out| reference(out, *json))),
     }
 }
 
@@ -100,18 +102,25 @@ fn good(out: &mut dyn Write, settings: &Settings) -> io::Result<()> {
         settings.transport.kind.name(),
     )?;
     match &settings.keys.file {
-        Some(path) => writeln!(out, "datagrams have tags: the keys are in {}", path.display())?,
+        Some(path) => {
+            writeln!(out, "datagrams are authenticated with the keys in {}", path.display())?
+        }
         None => {
-            writeln!(out, "datagrams have no tags: whoever reaches the nodes can speak as one")?;
+            writeln!(
+                out,
+                "datagrams are not authenticated: anyone on the network can pose as a node"
+            )?;
         }
     }
     match &settings.keys.certificate {
-        Some(path) => writeln!(out, "connections have TLS: the certificate is {}", path.display()),
-        None => writeln!(out, "connections are plain: whoever reaches the network can read them"),
+        Some(path) => {
+            writeln!(out, "connections use TLS with the certificate in {}", path.display())
+        }
+        None => writeln!(out, "connections are not encrypted: anyone on the network can read them"),
     }
 }
 
-/// Looks at the keys and the certificate that a node would start with, as far as it has any.
+/// Validates the key file and the certificate, if they are configured.
 fn keys(settings: &Settings) -> Result<(), String> {
     if let Some(path) = &settings.keys.file {
         read_keys(path, &KeyKind::ALL).map_err(|error| error.to_string())?;
@@ -124,21 +133,16 @@ fn keys(settings: &Settings) -> Result<(), String> {
     Ok(())
 }
 
-fn show(args: &FileArgs) -> u8 {
-    match args.config.load(args.file.as_deref()) {
-        Ok(settings) => with_stdout(|out| {
-            if args.json {
-                writeln!(out, "{}", settings_json(&settings))?;
-            } else {
-                write!(out, "{}", settings_toml(&settings))?;
-            }
-            Ok(EXIT_DONE)
-        }),
-        Err(errors) => {
-            complain(&errors);
-            EXIT_USAGE
+fn show(args: &FileArgs) -> Outcome {
+    let settings = args.config.load(args.file.as_deref())?;
+    Ok(with_stdout(|out| {
+        if args.json {
+            writeln!(out, "{}", settings_json(&settings))?;
+        } else {
+            write!(out, "{}", settings_toml(&settings))?;
         }
-    }
+        Ok(EXIT_DONE)
+    }))
 }
 
 fn reference(out: &mut dyn Write, json: bool) -> io::Result<u8> {

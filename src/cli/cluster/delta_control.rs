@@ -1,14 +1,14 @@
-//! Variables that a host may still have from Delta Control. What they ask for has another place here, so a node that finds one
-//! says where that is, and does not go on as if nothing had been said.
+//! Environment variables left over from Delta Control. A node refuses to start if it would ignore
+//! one, and names the replacement.
 
-/// This node is never to lead. Both spellings mean the same.
+/// Two spellings of "this node never becomes leader".
 const ALWAYS: [&str; 2] = ["DELTACONTROL_ALWAYS_SLAVE", "DELTACONTROL_ALWAYS_FOLLOWER"];
-/// Its log is to take the place of the others'.
+/// Two spellings of "this node's log replaces the other logs".
 const OVERWRITE: [&str; 2] =
     ["DELTACONTROL_SLAVE_STARTUPOVERWRITE", "DELTACONTROL_FOLLOWER_STARTUPOVERWRITE"];
 
-/// What one of them wants and this node does not do: why it does not start. `observes`: its configuration says that it never
-/// leads.
+/// The reason not to start, if a variable asks for something that the node would not do.
+/// `observes` is whether the configuration already keeps the node from leading.
 pub(crate) fn contradiction(
     variable: impl Fn(&str) -> Option<String>,
     observes: bool,
@@ -20,12 +20,12 @@ pub(crate) fn contradiction(
                 if observes {
                     return None;
                 }
-                "is YES, and the member list says that this node may lead: set `observer` there, or use `quorate member demote`"
+                "is YES, but the member list lets this node become leader; set `observer` in the list, or run `quorate member demote`"
             }
             "YES" => {
-                "is YES, and no start overwrites what others have: `quorate recover --overwrite` does, once, and says first what is lost"
+                "is YES, but starting a node never overwrites other logs; unset the variable and run `quorate recover --overwrite` once"
             }
-            _ => "takes YES or NO",
+            _ => "must be YES or NO",
         };
         Some(format!("{name} {why}"))
     })
@@ -35,25 +35,25 @@ pub(crate) fn contradiction(
 mod tests {
     use super::*;
 
-    fn told(name: &str, value: &str, observes: bool) -> Option<String> {
+    fn refusal(name: &str, value: &str, observes: bool) -> Option<String> {
         contradiction(|asked| (asked == name).then(|| value.to_owned()), observes)
     }
 
     #[test]
-    fn both_spellings_are_heard_and_take_yes_or_no() {
+    fn both_spellings_are_checked() {
         assert_eq!(contradiction(|_| None, false), None);
         for name in ALWAYS {
-            let why = told(name, "YES", false).expect("it may lead");
+            let why = refusal(name, "YES", false).expect("it may lead");
             assert!(why.starts_with(name) && why.contains("`observer`"), "{why}");
-            assert_eq!(told(name, "YES", true), None, "as it is");
+            assert_eq!(refusal(name, "YES", true), None, "as it is");
         }
         for name in OVERWRITE {
-            let why = told(name, "YES", true).expect("it never does");
+            let why = refusal(name, "YES", true).expect("it never does");
             assert!(why.starts_with(name) && why.contains("recover --overwrite"), "{why}");
         }
         for name in ALWAYS.into_iter().chain(OVERWRITE) {
-            assert_eq!(told(name, "NO", false), None);
-            assert_eq!(told(name, "yes", true), Some(format!("{name} takes YES or NO")));
+            assert_eq!(refusal(name, "NO", false), None);
+            assert_eq!(refusal(name, "yes", true), Some(format!("{name} must be YES or NO")));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `quorate recover --discard`: a node gives up what its group has not.
+//! `quorate recover --discard`: discards a node's divergent entries so that it can rejoin its group.
 
 use std::io::{self, Write};
 
@@ -7,32 +7,20 @@ use quorate::io::peer::Peer;
 use quorate::runtime::config::Settings;
 use quorate::runtime::events::loss_json;
 use quorate::runtime::node::giving_up::{Surplus, give_up, look};
-use quorate::runtime::terminal::{complain, with_stdout};
+use quorate::runtime::terminal::with_stdout;
 use quorate::service::BuiltIn;
 
-use super::recover::{Args, confirmed, refuse};
+use super::recover::{Args, confirm};
+use crate::cli::failure::Outcome;
 
-pub(crate) fn run(settings: &Settings, args: &Args) -> u8 {
+pub(super) fn run(settings: &Settings, args: &Args) -> Outcome {
     let service = || BuiltIn::new(settings.group.service, settings.group.book);
-    let found = match look(settings, service(), args.all) {
-        Ok(found) => found,
-        Err(error) => return refuse(&error),
-    };
-    if !args.json {
-        let shown = with_stdout(|out| show(out, settings, &found).map(|()| EXIT_DONE));
-        if shown != EXIT_DONE {
-            return shown;
-        }
-    }
-    let done = args.yes || (!args.json && confirmed(settings));
+    let found = look(settings, service(), args.all)?;
+    let done = confirm(args, settings, |out| show(out, settings, &found))?;
     if done {
-        if let Err(error) = give_up(settings, service(), &found, &Peer::own().name()) {
-            return refuse(&error);
-        }
-    } else {
-        complain(&"nothing was changed; --yes does it");
+        give_up(settings, service(), &found, &Peer::own().name())?;
     }
-    with_stdout(|out| {
+    Ok(with_stdout(|out| {
         if args.json {
             let mut object = loss_json(&found.loss);
             object["behind"] = found.at.sequence.0.into();
@@ -40,23 +28,29 @@ pub(crate) fn run(settings: &Settings, args: &Args) -> u8 {
             object["done"] = done.into();
             writeln!(out, "{object}")?;
         } else if done {
-            writeln!(out, "done: start this node now, it follows; quarantine/ keeps what it had")?;
+            writeln!(
+                out,
+                "done; start this node to rejoin. The discarded entries are in quarantine/"
+            )?;
         }
         Ok(if done { EXIT_DONE } else { EXIT_FINDINGS })
-    })
+    }))
 }
 
 fn show(out: &mut dyn Write, settings: &Settings, found: &Surplus) -> io::Result<()> {
     let (node, entry) = (settings.node.id, found.at.sequence);
-    writeln!(out, "The group goes on: node {} hears its leader.\n", found.by)?;
+    writeln!(out, "The group is running: node {} is in contact with the leader.\n", found.by)?;
     if found.all {
-        writeln!(out, "kept      nothing: node {node} takes everything from the group")?;
+        writeln!(out, "kept      nothing: node {node} fetches the whole log from the group")?;
     } else {
-        writeln!(out, "kept      the log of node {node} up to entry {entry}, which both have")?;
+        writeln!(
+            out,
+            "kept      the log of node {node} up to entry {entry}, which the group also has"
+        )?;
     }
-    writeln!(out, "given up  {}\n", found.loss)?;
+    writeln!(out, "discarded {}\n", found.loss)?;
     writeln!(
         out,
-        "What is given up is moved to quarantine/. The node observes, or has no vote, until a leader has admitted it."
+        "Discarded entries are moved to quarantine/. The node cannot vote until a leader has readmitted it."
     )
 }

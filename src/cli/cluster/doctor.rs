@@ -1,25 +1,27 @@
-//! `quorate doctor`.
+//! `quorate doctor`: checks this host and its connections to the other members.
 
 use std::time::Duration;
 
-use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
+use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
+use quorate::runtime::config::units;
 use quorate::runtime::doctor::{DoctorOptions, examine};
-use quorate::runtime::terminal::{complain, with_stdout};
+use quorate::runtime::terminal::with_stdout;
 
+use crate::cli::failure::{Failure, Outcome};
 use crate::cli::flags::ConfigFlags;
 
-/// Check this host against each running member: ports, multicast, path MTU, clocks, keys and
-/// certificates
+/// Check this host and its connections to the other members
 ///
-/// Prints each problem with its fix, and exits with 1 if there is one. The local node need not
-/// run. The checks do not disturb a running group.
+/// Tests ports, multicast, path MTU, clocks, keys and certificates. Prints each problem with its
+/// fix, and exits with 1 if there is one. The local node need not run. The checks do not disturb a
+/// running group.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
     config: ConfigFlags,
     /// Wait this many milliseconds for each answer
     #[arg(long, value_name = "MS", default_value_t = 2000,
-          value_parser = clap::value_parser!(u64).range(100..=60_000))]
+          value_parser = units::within(units::milliseconds, 100..=60_000))]
     timeout_ms: u64,
     /// Also report host settings that only affect latency, such as CPU isolation
     #[arg(long)]
@@ -29,26 +31,19 @@ pub(crate) struct Args {
     json: bool,
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
-    let settings = match args.config.settings() {
-        Ok(settings) => settings,
-        Err(code) => return code,
-    };
+pub(crate) fn run(args: &Args) -> Outcome {
+    let settings = args.config.settings()?;
     let mut options = DoctorOptions::default();
     options.timeout = Duration::from_millis(args.timeout_ms);
     options.tuning = args.tuning;
-    match examine(&settings, &options) {
-        Ok(report) => with_stdout(|out| {
-            if args.json {
-                writeln!(out, "{}", report.to_json())?;
-            } else {
-                write!(out, "{report}")?;
-            }
-            Ok(if report.findings() == 0 { EXIT_DONE } else { EXIT_FINDINGS })
-        }),
-        Err(error) => {
-            complain(&format!("cannot run the checks: {error}"));
-            EXIT_FAILURE
+    let report = examine(&settings, &options)
+        .map_err(|error| Failure::failed(format!("cannot run the checks: {error}")))?;
+    Ok(with_stdout(|out| {
+        if args.json {
+            writeln!(out, "{}", report.to_json())?;
+        } else {
+            write!(out, "{report}")?;
         }
-    }
+        Ok(if report.findings() == 0 { EXIT_DONE } else { EXIT_FINDINGS })
+    }))
 }

@@ -1,8 +1,6 @@
-//! `quorate init`: founds a group by writing one configuration for each of its nodes.
+//! `quorate init`: writes the configuration, keys and certificates of a new group.
 
-use std::collections::hash_map::RandomState;
 use std::fs::{self, OpenOptions};
-use std::hash::BuildHasher;
 use std::io::{self, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
 use std::ops::Range;
@@ -10,7 +8,8 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_USAGE};
+use quorate::error::EXIT_DONE;
+use quorate::io::random::random_u64;
 use quorate::limits::NODES_MAX;
 use quorate::runtime::config::{
     Founding, FoundingMember, SERVICES, TransportKind, certificate_name, write_members,
@@ -21,100 +20,94 @@ use quorate::stream::keys::{KeyKind, Keyring};
 use quorate::types::{GroupId, NodeId};
 
 use super::member_file::{self, ListedNode, MemberFileError};
+use crate::cli::failure::{Failure, Outcome};
 use crate::cli::flags::SetFlags;
 use crate::cli::security::cert::DAYS;
 
-/// Pairs of neighbouring ports that are tried before the host is held to have none.
+/// Port pairs to try before giving up.
 const PORT_TRIES: usize = 200;
-/// Ports of new groups on loopback: below those that the host gives to whoever asks for any (Linux: from 32,768 on), or some
-/// socket may have one of them when a node starts.
+/// Ports for loopback groups. They lie below Linux's ephemeral range (32,768 and up), so that no
+/// outgoing connection holds one when a node starts.
 const PORTS: Range<u16> = 20_000..32_000;
-/// As [`PORTS`], for doors that are opened to edges later: a group that was made and does not run yet has none of these.
-const DOOR_PORTS: Range<u16> = 16_000..20_000;
+/// Ports for edge listeners, apart from [`PORTS`], which a group that is not running yet may use.
+const EDGE_PORTS: Range<u16> = 16_000..20_000;
 
-/// Founds a group: draws its identity and writes one configuration for each node
+/// Create the configuration files, keys and certificates of a new group
+///
+/// Writes one configuration per node, and prints the paths of all files. Never overwrites a file.
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// So many nodes on this host, on loopback
+    /// Number of nodes, all on this host's loopback address
     #[arg(long, value_name = "N", required_unless_present = "members",
           value_parser = clap::value_parser!(u16).range(1..=NODES_MAX as i64))]
     nodes: Option<u16>,
-    /// So many of them, the last ones, are observers: they get the whole log, but neither vote nor lead
+    /// Make the last N nodes observers (non-voting members)
     #[arg(long, value_name = "N", default_value = "0", conflicts_with = "members")]
     observers: u16,
-    /// The nodes of this list: `host,port` to a line (`host,port,observer` for one that never votes), in the order of
-    /// leadership; control takes port + 1
+    /// Read the nodes from a file with `host,port` or `host,port,observer` per line, preferred
+    /// leader first; each node also uses port + 1
     #[arg(long, value_name = "FILE", conflicts_with_all = ["nodes", "base_port"])]
     members: Option<PathBuf>,
-    /// Folder to write to; made when absent
+    /// Directory to write to; created if necessary
     #[arg(long, value_name = "DIR", env = "QUORATE_CONFIG")]
     dir: PathBuf,
-    /// How the leader's bytes reach the others
+    /// How the leader replicates the log; auto uses multicast where it works
     #[arg(long, value_name = "KIND", default_value = "auto",
           value_parser = clap::builder::PossibleValuesParser::new(TransportKind::NAMES))]
     transport: String,
-    /// The state machine that the group runs
+    /// Built-in state machine to run
     #[arg(long, value_name = "NAME", default_value = "echo",
           value_parser = clap::builder::PossibleValuesParser::new(SERVICES))]
     service: String,
-    /// First of the ports, two for each node and one for multicast [default: free ones]
+    /// First port of a range with two ports per node and one for multicast [default: free ports]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     base_port: Option<u16>,
-    /// Makes no keys and no certificates: whoever reaches the nodes can speak as one, and read what they send each other
+    /// Create no keys or certificates; anyone on the network can then pose as a node
     #[arg(long)]
     no_keys: bool,
     #[command(flatten)]
     set: SetFlags,
 }
 
-/// The group's keys, beside the configurations.
 const KEY_FILE: &str = "group.key";
-/// What makes the certificates of its nodes.
 const AUTHORITY_FILE: &str = "authority.pem";
 
-pub(crate) fn run(args: &Args) -> u8 {
-    let written = members(args).and_then(|Listed { members, named, observers, multicast_port }| {
-        let mut settings = vec![("group.service".to_owned(), args.service.clone())];
-        settings.extend(named);
-        settings.extend(observers.into_iter().map(observer));
-        if !args.no_keys {
-            settings.push(("keys.file".to_owned(), key_file(args)?.to_string_lossy().into_owned()));
-        }
-        settings.extend_from_slice(args.set.pairs());
-        let founding = Founding {
-            group: draw_group(),
-            transport: TransportKind::from_name(&args.transport).expect("clap knows the words"),
-            multicast_port,
-            members,
-            settings,
-        };
-        write_all(args, &founding)
-    });
-    match written {
-        Ok(paths) => with_stdout(|out| {
-            for path in paths {
-                writeln!(out, "{}", path.display())?;
-            }
-            Ok(EXIT_DONE)
-        }),
-        Err(Failure { message, code }) => {
-            complain(&message);
-            code
-        }
+pub(crate) fn run(args: &Args) -> Outcome {
+    let dir = std::path::absolute(&args.dir).map_err(|error| Failure::file(&args.dir, error))?;
+    let Listed { members, named, observers, multicast_port } = members(args)?;
+    let mut settings = vec![("group.service".to_owned(), args.service.clone())];
+    settings.extend(named);
+    settings.extend(observers.into_iter().map(observer));
+    if !args.no_keys {
+        settings.push(path_setting("keys.file", &dir.join(KEY_FILE)));
     }
+    settings.extend_from_slice(args.set.pairs());
+    let founding = Founding {
+        group: GroupId(random_u64().max(1)),
+        transport: TransportKind::from_name(&args.transport).expect("validated by clap"),
+        multicast_port,
+        members,
+        settings,
+    };
+    let paths = write_all(args, &dir, &founding)?;
+    Ok(with_stdout(|out| {
+        for path in paths {
+            writeln!(out, "{}", path.display())?;
+        }
+        Ok(EXIT_DONE)
+    }))
 }
 
-/// Where the keys go.
-fn key_file(args: &Args) -> Result<PathBuf, Failure> {
-    let dir = std::path::absolute(&args.dir).map_err(|error| Failure::host(&args.dir, &error))?;
-    Ok(dir.join(KEY_FILE))
+/// A setting for a literal path, in which `$` does not start a variable.
+fn path_setting(key: &str, path: &Path) -> (String, String) {
+    (key.to_owned(), path.to_string_lossy().replace('$', "$$"))
 }
 
 /// The text of a key file with one key of each kind.
 fn new_keys() -> Result<String, Failure> {
     let mut keys = Keyring::default();
     for kind in KeyKind::ALL {
-        let key = draw_key(kind, 1).map_err(|error| Failure::host(Path::new(KEY_FILE), &error))?;
+        let key = draw_key(kind, 1).map_err(|error| Failure::file(Path::new(KEY_FILE), error))?;
         keys.add(key).expect("the first of its kind");
     }
     Ok(keys.text(&KeyKind::ALL))
@@ -123,8 +116,7 @@ fn new_keys() -> Result<String, Failure> {
 /// The files of an authority, and of a certificate for each node.
 fn new_certificates(dir: &Path, founding: &Founding) -> Result<Vec<(PathBuf, String)>, Failure> {
     let path = dir.join(AUTHORITY_FILE);
-    let failed =
-        |why| Failure { message: format!("{}: {why}", path.display()), code: EXIT_FAILURE };
+    let failed = |why| Failure::file(&path, why);
     let authority = Authority::new(founding.group).map_err(failed)?;
     let mut files = vec![(path.clone(), authority.text())];
     for node in (0..founding.members.len()).map(|node| NodeId(node as u16)) {
@@ -132,26 +124,6 @@ fn new_certificates(dir: &Path, founding: &Founding) -> Result<Vec<(PathBuf, Str
         files.push((dir.join(certificate_name(node)), text));
     }
     Ok(files)
-}
-
-/// Why nothing was founded.
-struct Failure {
-    message: String,
-    code: u8,
-}
-
-impl Failure {
-    fn usage(message: &impl ToString) -> Self {
-        Self { message: message.to_string(), code: EXIT_USAGE }
-    }
-    fn host(path: &Path, error: &io::Error) -> Self {
-        Self { message: format!("{}: {error}", path.display()), code: EXIT_FAILURE }
-    }
-}
-
-/// A group's identity: 64 random bits of the host, which is where a new hasher gets its keys from. Never 0.
-fn draw_group() -> GroupId {
-    GroupId(RandomState::new().hash_one(std::process::id()).max(1))
 }
 
 /// The setting that makes a member an observer.
@@ -175,9 +147,10 @@ fn members(args: &Args) -> Result<Listed, Failure> {
     let (members, multicast_port) = on_loopback(args)?;
     let voters = members.len().saturating_sub(args.observers.into());
     if voters == 0 {
-        let text =
-            format!("--observers {}: {} nodes would have no voter", args.observers, members.len());
-        return Err(Failure::usage(&text));
+        let (observers, nodes) = (args.observers, members.len());
+        return Err(Failure::usage(format!(
+            "--observers {observers} leaves no voter among {nodes} nodes"
+        )));
     }
     let observers = (voters..members.len()).collect();
     Ok(Listed { members, named: Vec::new(), observers, multicast_port })
@@ -189,10 +162,10 @@ fn on_loopback(args: &Args) -> Result<(Vec<FoundingMember>, u16), Failure> {
             let nodes = args.nodes.expect("clap requires it");
             if u32::from(base) + 2 * u32::from(nodes) > u32::from(u16::MAX) {
                 let message = format!(
-                    "--base-port {base}: {nodes} nodes need {} ports from there on",
+                    "--base-port {base}: {nodes} nodes need {} ports, and the last port is 65535",
                     2 * nodes + 1
                 );
-                return Err(Failure::usage(&message));
+                return Err(Failure::usage(message));
             }
             let at = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
             let member = |node| FoundingMember {
@@ -205,29 +178,26 @@ fn on_loopback(args: &Args) -> Result<(Vec<FoundingMember>, u16), Failure> {
     }
 }
 
-/// Where to begin: groups that are made at the same time do so at places of their own.
-fn draw(ports: &Range<u16>) -> u16 {
-    let drawn = RandomState::new().hash_one(());
-    ports.start + (drawn % u64::from(ports.end - ports.start)) as u16 / 2 * 2
+/// A random even port, so that groups created at the same time rarely collide.
+fn first_port(ports: &Range<u16>) -> u16 {
+    ports.start + (random_u64() % u64::from(ports.end - ports.start)) as u16 / 2 * 2
 }
 
-/// Where nodes on loopback can let edges in.
-///
-/// # Errors
-/// The host's, of the last port that was tried.
+/// Finds a free loopback address for the edge listener of each node.
 pub(crate) fn free_doors(nodes: u16) -> io::Result<Vec<SocketAddr>> {
-    let mut next = draw(&DOOR_PORTS);
+    let mut next = first_port(&EDGE_PORTS);
     let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
     // All are held until the last one is known, so that they differ.
-    let held = (0..nodes).map(|_| hold(&mut next, &DOOR_PORTS, bind));
+    let held = (0..nodes).map(|_| hold(&mut next, &EDGE_PORTS, bind));
     let held: Vec<_> = held.collect::<io::Result<_>>()?;
     held.iter().map(TcpListener::local_addr).collect()
 }
 
 /// Ports that are free now on loopback. All are held until the last one is known, so that they differ.
 fn free_ports(nodes: u16) -> Result<(Vec<FoundingMember>, u16), Failure> {
-    let fail = |error| Failure::host(Path::new("free ports on loopback"), &error);
-    let mut next = draw(&PORTS);
+    let fail =
+        |error: io::Error| Failure::failed(format!("cannot find free ports on loopback: {error}"));
+    let mut next = first_port(&PORTS);
     let mut held = Vec::new();
     let mut members = Vec::new();
     let at = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
@@ -247,7 +217,7 @@ fn free_ports(nodes: u16) -> Result<(Vec<FoundingMember>, u16), Failure> {
     Ok((members, multicast.local_addr().map_err(fail)?.port()))
 }
 
-/// What `bind` gets at the first even port from `next` on where it gets anything.
+/// Tries `bind` on even ports from `next` until it succeeds.
 fn hold<T>(
     next: &mut u16,
     ports: &Range<u16>,
@@ -265,11 +235,11 @@ fn hold<T>(
     Err(last)
 }
 
-/// The nodes of a list. Multicast takes the port behind the highest one in it.
+/// Reads a member list. Multicast uses the port after the highest listed one.
 fn listed(path: &Path) -> Result<Listed, Failure> {
     let nodes = member_file::read(path).map_err(|error| match error {
-        MemberFileError::Unreadable(error) => Failure::host(path, &error),
-        MemberFileError::Invalid(errors) => Failure::usage(&errors),
+        MemberFileError::Unreadable(error) => Failure::file(path, error),
+        MemberFileError::Invalid(errors) => errors.into(),
     })?;
     let (mut members, mut named) = (Vec::new(), Vec::new());
     let stand_in = stand_in(&nodes);
@@ -309,22 +279,20 @@ fn stand_in(nodes: &[ListedNode]) -> IpAddr {
     if is_v6 == Some(true) { Ipv6Addr::LOCALHOST.into() } else { Ipv4Addr::LOCALHOST.into() }
 }
 
-/// Writes all files, or none: everything is looked at before anything is written.
-fn write_all(args: &Args, founding: &Founding) -> Result<Vec<PathBuf>, Failure> {
-    let dir = &std::path::absolute(&args.dir).map_err(|error| Failure::host(&args.dir, &error))?;
+/// Writes all files, or none.
+fn write_all(args: &Args, dir: &Path, founding: &Founding) -> Result<Vec<PathBuf>, Failure> {
     let mut files = Vec::new();
     for node in 0..founding.members.len() {
         let mut own = founding.clone();
         if !args.no_keys {
             let certificate = dir.join(certificate_name(NodeId(node as u16)));
-            let set = ("keys.certificate".to_owned(), certificate.to_string_lossy().into_owned());
-            own.settings.insert(0, set);
+            own.settings.insert(0, path_setting("keys.certificate", &certificate));
         }
-        let text = own.file(dir, node).map_err(|errors| Failure::usage(&errors))?;
+        let text = own.file(dir, node)?;
         files.push((dir.join(Founding::file_name(node)), text));
     }
     if !args.no_keys {
-        files.push((key_file(args)?, new_keys()?));
+        files.push((dir.join(KEY_FILE), new_keys()?));
         files.extend(new_certificates(dir, founding)?);
     }
     let list = dir.join("failover.csv");
@@ -332,21 +300,21 @@ fn write_all(args: &Args, founding: &Founding) -> Result<Vec<PathBuf>, Failure> 
         files.push((list, list_text(founding)));
     }
     if let Some((path, _)) = files.iter().find(|(path, _)| path.exists()) {
-        let message = format!("{}: exists already; nothing was written", path.display());
-        return Err(Failure::usage(&message));
+        let message = format!("{} already exists; nothing was written", path.display());
+        return Err(Failure::usage(message));
     }
-    fs::create_dir_all(dir).map_err(|error| Failure::host(dir, &error))?;
+    fs::create_dir_all(dir).map_err(|error| Failure::file(dir, error))?;
     for (index, (path, text)) in files.iter().enumerate() {
         let is_secret = path.extension().is_some_and(|kind| kind == "key" || kind == "pem");
         let permissions = if is_secret { 0o600 } else { 0o666 };
         let file = OpenOptions::new().write(true).create_new(true).mode(permissions).open(path);
         if let Err(error) = file.and_then(|mut file| file.write_all(text.as_bytes())) {
-            // Half a group would be worse than none; these files were made just now, by this very loop.
+            // Remove only the files that this loop has created.
             let made = index + usize::from(error.kind() != io::ErrorKind::AlreadyExists);
             for (path, _) in &files[..made] {
                 let _ = fs::remove_file(path);
             }
-            return Err(Failure::host(path, &error));
+            return Err(Failure::file(path, error));
         }
     }
     Ok(files.into_iter().map(|(path, _)| path).collect())
@@ -359,7 +327,7 @@ fn same_file(one: &Path, other: &Path) -> bool {
     }
 }
 
-/// The member list of the group: data addresses, for each control address is the next port.
+/// The member list. It holds only data addresses: each control port is the next port.
 fn list_text(founding: &Founding) -> String {
     let host = |(place, member): (usize, &FoundingMember)| {
         let set = founding.settings.iter().rfind(|(key, _)| *key == address_key(place, "data"));

@@ -4,13 +4,14 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_USAGE};
+use quorate::error::EXIT_DONE;
 use quorate::io::ownership::create_replacement;
 use quorate::runtime::config::{Layers, Origin, Settings};
 use quorate::runtime::node::readdress;
-use quorate::runtime::terminal::{complain, with_stdout};
+use quorate::runtime::terminal::with_stdout;
 
 use super::member_file::{self, MemberFileError};
+use crate::cli::failure::{Failure, Outcome};
 use crate::cli::flags::ConfigFlags;
 
 /// Change the addresses of all members while the group is stopped
@@ -35,26 +36,14 @@ struct Edit {
     settings: Settings,
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
-    let mut settings = match args.config.settings() {
-        Ok(settings) => settings,
-        Err(code) => return code,
-    };
+pub(crate) fn run(args: &Args) -> Outcome {
+    let mut settings = args.config.settings()?;
     let edit = args.members.as_ref().map(|list| edit(&args.config, &settings, list));
-    let edit = match edit.transpose() {
-        Ok(edit) => edit,
-        Err(why) => {
-            complain(&format!("{why}; nothing was changed"));
-            return EXIT_USAGE;
-        }
-    };
+    let edit = edit.transpose().map_err(|why| Failure::usage(why + "; nothing was changed"))?;
     let write = || edit.as_ref().map_or(Ok(()), |edit| replace(&edit.path, &edit.text));
-    if let Err(error) = readdress(&settings, write) {
-        complain(&error);
-        return EXIT_FAILURE;
-    }
+    readdress(&settings, write).map_err(Failure::failed)?;
     settings = edit.map_or(settings, |edit| edit.settings);
-    with_stdout(|out| {
+    Ok(with_stdout(|out| {
         writeln!(out, "From its next start, node {} uses these addresses:", settings.node.id)?;
         for member in &settings.members {
             let [data, control, catch_up] = settings.endpoints(member);
@@ -65,7 +54,7 @@ pub(crate) fn run(args: &Args) -> u8 {
             )?;
         }
         Ok(EXIT_DONE)
-    })
+    }))
 }
 
 /// Replaces each member address on its own line, which keeps the file's comments and layout.
@@ -94,8 +83,8 @@ fn edit(config: &ConfigFlags, settings: &Settings, list: &Path) -> Result<Edit, 
             };
             let Origin::File { path, line } = &assigned.origin else { return Err(by_hand()) };
             if file.is_none() {
-                let text = fs::read_to_string(path)
-                    .map_err(|error| format!("{}: {error}", path.display()))?;
+                let text =
+                    editable_text(path).map_err(|error| format!("{}: {error}", path.display()))?;
                 file =
                     Some((path.clone(), text.split_inclusive('\n').map(str::to_owned).collect()));
             }
@@ -108,6 +97,18 @@ fn edit(config: &ConfigFlags, settings: &Settings, list: &Path) -> Result<Edit, 
     let settings = new.check().map_err(|errors| errors.to_string())?;
     let (path, lines) = file.ok_or("the configuration has no members")?;
     Ok(Edit { path, text: lines.concat(), settings })
+}
+
+/// The text of a valid configuration file. UTF-8 with LF or CRLF stays byte-exact; anything else is
+/// converted to UTF-8 with LF.
+fn editable_text(path: &Path) -> io::Result<String> {
+    let bytes = fs::read(path)?;
+    let decoded = quorate::text::read_to_string(&bytes[..], bytes.len())?;
+    let same_lines = |raw: &String| raw.lines().count() == decoded.lines().count();
+    Ok(String::from_utf8(bytes)
+        .ok()
+        .filter(|raw| !raw.contains('\0') && same_lines(raw))
+        .unwrap_or(decoded))
 }
 
 /// A line `field = "…"` with another string between the quotes.
@@ -132,7 +133,18 @@ fn replace(path: &Path, text: &str) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::with_value;
+    use super::{editable_text, with_value};
+
+    #[test]
+    fn crlf_is_kept_and_other_encodings_are_converted() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let cases: [(&[u8], &str); 3] =
+            [(b"a\r\nb\r\n", "a\r\nb\r\n"), (b"a\rb\r", "a\nb\n"), (b"\xff\xfea\0\n\0", "a\n")];
+        for (bytes, text) in cases {
+            std::fs::write(file.path(), bytes).unwrap();
+            assert_eq!(editable_text(file.path()).unwrap(), text);
+        }
+    }
 
     #[test]
     fn only_the_value_of_a_plain_assignment_is_replaced() {

@@ -1,10 +1,10 @@
-//! `quorate recover`: a person decides which log goes on, where no quorum can.
+//! `quorate recover`: forces a new cluster from one node after the quorum is lost.
 
-use std::io::{self, BufRead, IsTerminal, Write};
+use std::io::{self, BufRead, IsTerminal, Read, Write};
 
 use jiff::Timestamp;
 use quorate::control::message::Opinion;
-use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
+use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate::io::files::DiskError;
 use quorate::io::peer::Peer;
 use quorate::link::Recency;
@@ -13,86 +13,105 @@ use quorate::runtime::config::Settings;
 use quorate::runtime::node::survivor::{Survey, SurvivorError, go_on_alone, survey};
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::service::BuiltIn;
+use quorate::text::escape;
 use serde_json::json;
 
-use super::discard as give_up;
+use super::discard;
+use crate::cli::failure::{Failure, Outcome};
 use crate::cli::flags::ConfigFlags;
 
-/// Lets a node that does not run go on alone, for a group that has lost its quorum for good: what only the others had is lost
+/// Force a new cluster from this stopped node after permanent quorum loss
 ///
-/// Says first what there is and what would be lost. Exit code 1: nothing was changed, because another node could go on without
-/// this one, has the better log, or because nobody said yes. With --overwrite this log is made the group's even where another
-/// one is more recent; with --discard this node gives up what the group has not, and follows it.
+/// Entries that only the other nodes hold are lost, even if they were acknowledged. The command
+/// shows what would be kept and lost, and asks for confirmation. It exits with 1 and changes
+/// nothing if the other nodes can form a quorum, if one of them has a newer log, or if you do not
+/// confirm.
 #[derive(clap::Args)]
 #[allow(clippy::struct_excessive_bools)] // each is a flag of its own
 pub(crate) struct Args {
     #[command(flatten)]
     config: ConfigFlags,
-    /// This log wins, whatever the others have: they give up what contradicts it (nobody may lead meanwhile)
+    /// Keep this node's log even if another is newer; refused while the group has a leader
     #[arg(long, conflicts_with = "discard")]
     overwrite: bool,
-    /// This node gives up what it alone has, and follows the group that went on without that
+    /// Instead, discard this node's divergent entries so that it can rejoin the running group
     #[arg(long)]
     discard: bool,
-    /// With --discard: its whole log, which it then takes from the group
+    /// With --discard: discard the whole log, and fetch it again from the group
     #[arg(long, requires = "discard")]
     pub(crate) all: bool,
-    /// Does it without asking
+    /// Do not ask for confirmation
     #[arg(long)]
-    pub(crate) yes: bool,
-    /// One JSON object
+    yes: bool,
+    /// Print one JSON object
     #[arg(long)]
     pub(crate) json: bool,
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
-    let settings = match args.config.settings() {
-        Ok(settings) => settings,
-        Err(code) => return code,
-    };
+pub(crate) fn run(args: &Args) -> Outcome {
+    let settings = args.config.settings()?;
     if args.discard {
-        return give_up::run(&settings, args);
+        return discard::run(&settings, args);
     }
     let service = || BuiltIn::new(settings.group.service, settings.group.book);
-    let found = match survey(&settings, service(), args.overwrite) {
-        Ok(found) => found,
-        Err(error) => return refuse(&error),
-    };
-    if !args.json {
-        let shown = with_stdout(|out| show(out, &settings, &found).map(|()| EXIT_DONE));
-        if shown != EXIT_DONE {
-            return shown;
-        }
-    }
-    let opened = if args.yes || (!args.json && confirmed(&settings)) {
-        match go_on_alone(&settings, service(), &found, &Peer::own().name()) {
-            Ok(generation) => Some(generation),
-            Err(error) => return refuse(&error),
-        }
+    let found = survey(&settings, service(), args.overwrite)?;
+    let generation = if confirm(args, &settings, |out| show(out, &settings, &found))? {
+        Some(go_on_alone(&settings, service(), &found, &Peer::own().name())?.to_string())
     } else {
-        complain(&"nothing was changed; --yes does it");
         None
     };
-    with_stdout(|out| {
+    Ok(with_stdout(|out| {
         if args.json {
-            let opened = opened.map(|generation| generation.to_string());
-            writeln!(out, "{}", object(&found, opened.as_deref()))?;
-        } else if let Some(generation) = opened {
-            writeln!(out, "generation {generation} is open: start this node now, it leads")?;
+            writeln!(out, "{}", object(&found, generation.as_deref()))?;
+        } else if let Some(generation) = &generation {
+            writeln!(
+                out,
+                "created generation {generation}; start this node, and it becomes leader"
+            )?;
         }
-        Ok(if opened.is_some() { EXIT_DONE } else { EXIT_FINDINGS })
-    })
+        Ok(if generation.is_some() { EXIT_DONE } else { EXIT_FINDINGS })
+    }))
 }
 
-pub(crate) fn refuse(error: &SurvivorError) -> u8 {
-    complain(error);
-    match error {
-        SurvivorError::Node(error) => match &**error {
-            NodeError::Disk(DiskError::InUse { .. }) => EXIT_USAGE,
-            _ => EXIT_FAILURE,
-        },
-        _ => EXIT_FINDINGS,
+impl From<SurvivorError> for Failure {
+    fn from(error: SurvivorError) -> Self {
+        match &error {
+            SurvivorError::Node(cause) => match &**cause {
+                NodeError::Disk(DiskError::InUse { .. }) => Self::usage(error),
+                _ => Self::failed(error),
+            },
+            _ => Self::refused(error),
+        }
     }
+}
+
+/// Prints the plan and returns whether the operator agrees, by `--yes` or at the terminal.
+pub(super) fn confirm(
+    args: &Args,
+    settings: &Settings,
+    plan: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+) -> Result<bool, Failure> {
+    if !args.json {
+        match with_stdout(|out| plan(out).map(|()| EXIT_DONE)) {
+            EXIT_DONE => {}
+            code => return Err(code.into()),
+        }
+    }
+    let agreed = args.yes || (!args.json && typed_name(&settings.own().name));
+    if !agreed {
+        complain(&"nothing was changed; add --yes to proceed");
+    }
+    Ok(agreed)
+}
+
+fn typed_name(name: &str) -> bool {
+    const LINE_BYTES_MAX: u64 = 4096;
+    if !io::stdin().is_terminal() {
+        return false;
+    }
+    complain(&format_args!("to proceed, type the name of this node ({name}):"));
+    let mut line = String::new();
+    io::stdin().lock().take(LINE_BYTES_MAX).read_line(&mut line).is_ok() && line.trim() == name
 }
 
 fn written(found: &Survey) -> String {
@@ -103,44 +122,41 @@ fn written(found: &Survey) -> String {
 fn show(out: &mut dyn Write, settings: &Settings, found: &Survey) -> io::Result<()> {
     let (node, tail) = (settings.node.id, found.tail);
     let (entry, position, time) = (tail.sequence, tail.position, written(found));
-    writeln!(out, "Node {node} would go on alone.\n")?;
+    writeln!(out, "Node {node} would form a new cluster alone.\n")?;
     writeln!(out, "kept      its log up to entry {entry} at position {position}, written {time}")?;
-    writeln!(out, "committed known up to position {}; the rest of it will be, too", found.commit)?;
     writeln!(
         out,
-        "lost      all that the others decided behind entry {entry}: whatever clients were told since {time}, at worst\n"
+        "committed up to position {}; the rest of the log will commit too",
+        found.commit
     )?;
-    for (member, said) in &found.members {
-        let (name, said) = (member.name(), answer(said.as_ref(), found.recency));
-        let said = if member.node() == node { "this node: votes alone, and leads" } else { &said };
-        writeln!(out, "node {:<4} {name:<16} {said}", member.node())?;
+    writeln!(
+        out,
+        "lost      entries that other nodes committed after entry {entry}: at worst, everything \
+         acknowledged since {time}\n"
+    )?;
+    for (member, reply) in &found.members {
+        let state = if member.node() == node {
+            "this node: becomes the only voter and the leader".to_owned()
+        } else {
+            describe(reply.as_ref(), found.recency)
+        };
+        writeln!(out, "node {:<4} {:<16} {state}", member.node(), escape::text(member.name()))?;
     }
     writeln!(
         out,
-        "\nThe others observe when they come back, until `quorate member promote`. Those that do not answer must be down: whoever \
-         runs on without this node makes another history."
+        "\nThe other nodes return as observers until you run `quorate member promote`.\n\
+         Make sure that the nodes that do not answer are down. If they still run, the logs diverge."
     )
 }
 
-fn answer(said: Option<&Opinion>, own: Recency) -> String {
-    match said {
-        Some(said) if said.recency > own => {
-            format!("answers; it has MORE, up to position {}: that is given up", said.recency.tail)
+fn describe(reply: Option<&Opinion>, own: Recency) -> String {
+    match reply.map(|reply| reply.recency) {
+        Some(log) if log > own => {
+            format!("answers; its NEWER log, up to position {}, will be overwritten", log.tail)
         }
-        Some(said) => format!("answers; its log ends at position {}", said.recency.tail),
+        Some(log) => format!("answers; its log ends at position {}", log.tail),
         None => "no answer".to_owned(),
     }
-}
-
-/// Asks the person at the terminal, if there is one.
-pub(crate) fn confirmed(settings: &Settings) -> bool {
-    if !io::stdin().is_terminal() {
-        return false;
-    }
-    let name = &settings.own().name;
-    complain(&format_args!("to do it, type the name of this node ({name}):"));
-    let mut line = String::new();
-    io::stdin().lock().read_line(&mut line).is_ok() && line.trim() == name
 }
 
 fn object(found: &Survey, opened: Option<&str>) -> serde_json::Value {

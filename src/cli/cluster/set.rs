@@ -1,138 +1,114 @@
-//! `quorate set`: the controls of a whole group, told or changed while it runs.
+//! `quorate set`: shows or changes the dynamic settings, which are replicated through the log.
 
 use std::io::Write;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
-use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
+use quorate::error::EXIT_DONE;
 use quorate::frame::controls::GroupControl;
-use quorate::runtime::terminal::{complain, with_stdout};
-use quorate::runtime::with_the_leader;
+use quorate::runtime::config::units;
+use quorate::runtime::terminal::with_stdout;
+use quorate::text::escape;
 use serde_json::Value;
 
-use super::status::{Unanswered, request, request_leader};
+use crate::cli::admin::Admin;
+use crate::cli::failure::{Failure, Outcome};
 use crate::cli::flags::ConfigFlags;
 
-const LOOK_INTERVAL: Duration = Duration::from_millis(5);
-/// A leader without room, or without a quorum, does not keep the order: it is given again.
-const ORDER_INTERVAL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// A leader without log space or without a quorum drops the command, so it is sent again.
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Tells the group's controls, or asks the leader to change one and waits until that is in force; exit code 1 when it refuses
+/// Show or change the group's dynamic settings
 ///
-/// durability LEADER/FOLLOWERS: how far an entry must have come before it counts, memory or disk.
-/// takeover manual|automatic: whether a node of higher priority takes the lead over once it has caught up.
-/// start-wait TIME: how long the first election of a group that starts waits for all voters.
+/// A change is replicated through the log. The command waits until the change takes effect, and
+/// exits with 1 if it is refused or times out. The settings are:
+///
+///   durability LEADER/FOLLOWERS  Where entries are stored before they commit: memory or disk
+///   takeover manual|automatic    Whether a caught-up node of higher priority becomes leader
+///   start-wait DURATION          How long the first election after a start waits for all voters
 #[derive(clap::Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Args {
-    /// Which control; none: tells all of them
-    #[arg(requires = "value")]
+    /// Setting to change [default: show all settings]
+    #[arg(requires = "value", value_name = "SETTING")]
     control: Option<String>,
-    /// Its new value
+    /// New value
     value: Option<String>,
     #[command(flatten)]
     config: ConfigFlags,
-    /// How long to wait until it is in force, in seconds
-    #[arg(long, default_value_t = 10)]
+    /// Wait this long for the change to take effect
+    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = units::seconds)]
     wait: u64,
-    /// One JSON object
+    /// Print one JSON object
     #[arg(long)]
     json: bool,
 }
 
-/// Why nothing was changed.
-enum Failure {
-    Refused(String),
-    Unanswered(Unanswered),
-}
-
-impl From<Unanswered> for Failure {
-    fn from(error: Unanswered) -> Self {
-        Self::Unanswered(error)
-    }
-}
-
-pub(crate) fn run(args: &Args) -> u8 {
-    let order = match (&args.control, &args.value) {
-        (Some(control), Some(value)) => {
-            let known = GroupControl::of_name(control);
-            match known.and_then(|control| control.parse(value).map(|value| (control, value))) {
-                Ok(order) => Some(order),
-                Err(error) => {
-                    complain(&format!("{control} {value}: {error}"));
-                    return EXIT_USAGE;
-                }
-            }
-        }
-        _ => None,
+pub(crate) fn run(args: &Args) -> Outcome {
+    let wanted = args.control.as_ref().zip(args.value.as_ref());
+    let wanted = wanted.map(|(name, value)| parse(name, value)).transpose()?;
+    let settings = args.config.settings()?;
+    let node = Admin(&settings.node.admin_socket);
+    let controls = match wanted {
+        Some((control, value)) => change(node, control, value, Duration::from_secs(args.wait))?,
+        None => node.accepted(node.ask("status")?)?["controls"].take(),
     };
-    let settings = match args.config.settings() {
-        Ok(settings) => settings,
-        Err(code) => return code,
-    };
-    let socket = &settings.node.admin_socket;
-    match change(socket, order, Duration::from_secs(args.wait)) {
-        Ok(controls) => with_stdout(|out| {
-            if args.json {
-                writeln!(out, "{controls}")?;
-            } else {
-                human(out, &controls)?;
-            }
-            Ok(EXIT_DONE)
-        }),
-        Err(Failure::Refused(why)) => {
-            complain(&why);
-            EXIT_FINDINGS
+    Ok(with_stdout(|out| {
+        if args.json {
+            writeln!(out, "{controls}")?;
+        } else {
+            human(out, &controls)?;
         }
-        Err(Failure::Unanswered(error)) => {
-            complain(&error.text(socket));
-            EXIT_FAILURE
-        }
-    }
+        Ok(EXIT_DONE)
+    }))
 }
 
-/// Asks where something is to change, and waits; returns what is in force.
+fn parse(name: &str, value: &str) -> Result<(GroupControl, u64), Failure> {
+    let invalid = |error| {
+        Failure::usage(format!("{} {}: {error}", escape::excerpt(name), escape::excerpt(value)))
+    };
+    let control = GroupControl::of_name(name).map_err(invalid)?;
+    // The admin protocol knows only `s` and `ms`. A bare number has no unit here.
+    let ms = units::duration(value).and_then(|_| units::milliseconds(value)).ok();
+    let ms = ms.filter(|_| control == GroupControl::StartWait).map(|ms| format!("{ms}ms"));
+    Ok((control, control.parse(ms.as_deref().unwrap_or(value)).map_err(invalid)?))
+}
+
+/// Changes one setting, waits until the node has applied the change, and returns all settings.
 fn change(
-    socket: &Path,
-    order: Option<(GroupControl, u64)>,
-    patience: Duration,
+    node: Admin<'_>,
+    control: GroupControl,
+    value: u64,
+    timeout: Duration,
 ) -> Result<Value, Failure> {
+    let (name, wanted) = (control.name(), control.text(value));
     let begin = Instant::now();
-    let mut order_at = begin;
+    let mut send_at = begin;
     loop {
-        let Some((control, value)) = order else {
-            let status = request(socket, "status")?;
-            return match status["error"].as_str() {
-                Some(why) => Err(Failure::Refused(why.to_owned())),
-                None => Ok(status["controls"].clone()),
-            };
-        };
-        let (name, wanted) = (control.name(), control.text(value));
-        if Instant::now() >= order_at {
-            order_at = Instant::now() + ORDER_INTERVAL;
-            let answer = request_leader(socket, &format!("set {name} {wanted}"))?;
-            if let Some(why) = answer["error"].as_str() {
-                return Err(Failure::Refused(with_the_leader(socket, why)));
-            }
+        if Instant::now() >= send_at {
+            send_at = Instant::now() + RETRY_INTERVAL;
+            node.accepted(node.ask_leader(&format!("set {name} {wanted}"))?)?;
         }
-        let controls = request(socket, "status")?["controls"].clone();
+        let controls = node.ask("status")?["controls"].take();
         if controls[name]["value"] == wanted {
             return Ok(controls);
         }
-        if begin.elapsed() >= patience {
-            let text = format!("{name} is not {wanted} yet: no quorum, or no room; ask again");
-            return Err(Failure::Refused(text));
+        if begin.elapsed() >= timeout {
+            return Err(Failure::refused(format!(
+                "{name} is not {wanted} yet: the leader has no quorum or no log space; check \
+                 `quorate status` and try again"
+            )));
         }
-        std::thread::sleep(LOOK_INTERVAL);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
-/// One line to a control: name, value, and where that is from.
+/// Prints one line per setting: name, value and origin.
 pub(crate) fn human(out: &mut dyn Write, controls: &Value) -> std::io::Result<()> {
     for (name, control) in controls.as_object().into_iter().flatten() {
-        let text = |key: &str| control[key].as_str().unwrap_or_default();
+        let text = |key: &str| escape::text(control[key].as_str().unwrap_or_default());
         write!(out, "{name:<12} {:<14} ", text("value"))?;
-        match text("from") {
+        match &*text("from") {
             "log" => {
                 let (by, since) = (text("by"), text("since"));
                 writeln!(out, "{by}, {since}, entry {}", control["entry"])?;
@@ -141,4 +117,16 @@ pub(crate) fn human(out: &mut dyn Write, controls: &Value) -> std::io::Result<()
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn start_wait_takes_any_duration_with_a_unit() {
+        let value = |text| parse("start-wait", text).ok().map(|(_, ms)| ms);
+        assert_eq!([value("5s"), value("1.5s"), value("2m")], [5000, 1500, 120_000].map(Some));
+        assert_eq!([value("5"), value("11m"), value("1us")], [None; 3]);
+    }
 }

@@ -1,91 +1,73 @@
-//! `quorate stop`: ends a node, or its whole group at one position.
+//! `quorate stop`: stops one node, or the whole group at one log position.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate::runtime::EventReader;
-use quorate::runtime::terminal::{complain, with_stdout};
-use quorate::runtime::with_the_leader;
 use serde_json::{Value, json};
 
-use super::status::{Unanswered, request, request_leader};
+use crate::cli::admin::Admin;
+use crate::cli::failure::{Failure, Outcome, print_line};
 use crate::cli::flags::ConfigFlags;
 
-const LOOK_INTERVAL: Duration = Duration::from_millis(5);
-/// How long the node may take to end. The disk has 10 s, and so have the others of a group.
-const PATIENCE: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// A stopping node waits up to 10 s for its disk, and as long for the other nodes.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Stops a node in order; with --group all of its group, each with the same log on its disk
+/// Stop a node cleanly, or the whole group
+///
+/// Waits until the node has stopped. Exits with 1 if the request is refused, or if the node still
+/// runs after 30 s.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
     config: ConfigFlags,
-    /// The whole group, at one position, with all nodes there
+    /// Stop all nodes, each with the same log on disk; all nodes must be running
     #[arg(long)]
     group: bool,
-    /// One JSON object
+    /// Print one JSON object
     #[arg(long)]
     json: bool,
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
-    let settings = match args.config.settings() {
-        Ok(settings) => settings,
-        Err(code) => return code,
-    };
-    let socket = &settings.node.admin_socket;
-    match stop(socket, args.group) {
-        Ok(Ok(())) => {}
-        Ok(Err(why)) => {
-            complain(&why);
-            return EXIT_FINDINGS;
-        }
-        Err(error) => {
-            complain(&error.text(socket));
-            return EXIT_FAILURE;
-        }
-    }
+pub(crate) fn run(args: &Args) -> Outcome {
+    let settings = args.config.settings()?;
+    stop(Admin(&settings.node.admin_socket), args.group)?;
     let end = if args.group { last_entry(&settings.node.data_dir) } else { Value::Null };
-    with_stdout(|out| {
-        match (args.json, end.is_object()) {
-            (true, _) => writeln!(out, "{}", json!({"stopped": true, "group": end}))?,
-            (false, true) => {
-                let (position, entry) = (&end["position"], &end["entry"]);
-                writeln!(out, "the group stopped at position {position}, entry {entry}")?;
-            }
-            (false, false) => writeln!(out, "stopped")?,
-        }
-        Ok(EXIT_DONE)
+    Ok(if args.json {
+        print_line(json!({"stopped": true, "group": end}))
+    } else if end.is_object() {
+        let (position, entry) = (&end["position"], &end["entry"]);
+        print_line(format_args!("the group stopped at position {position}, entry {entry}"))
+    } else {
+        print_line("stopped")
     })
 }
 
-/// Gives the order, and waits until nothing answers any more; or says why the node goes on.
-fn stop(socket: &Path, group: bool) -> Result<Result<(), String>, Unanswered> {
+/// Sends the stop command and waits until the node no longer answers.
+fn stop(node: Admin<'_>, group: bool) -> Result<(), Failure> {
     let begin = Instant::now();
-    request(socket, "status")?;
-    // Once it runs, no answer means that it has ended, at once or while it was asked.
-    let order = if group { request_leader(socket, "stop group") } else { request(socket, "stop") };
-    if let Ok(answer) = order
-        && let Some(why) = answer["error"].as_str()
-    {
-        return Ok(Err(with_the_leader(socket, why)));
+    // The leader coordinates a group stop, and knows why one failed.
+    let ask = if group { Admin::ask_leader } else { Admin::ask };
+    node.ask("status")?;
+    // The node was running, so from here on no reply means that it has stopped.
+    if let Ok(reply) = ask(node, if group { "stop group" } else { "stop" }) {
+        node.accepted(reply)?;
     }
-    while begin.elapsed() < PATIENCE {
-        // Who leads knows why a group goes on.
-        let asked = if group { request_leader } else { request };
-        let Ok(status) = asked(socket, "status") else { return Ok(Ok(())) };
-        if let Some(why) = status["group_stop"]["failure"].as_str().filter(|_| group) {
-            return Ok(Err(why.to_owned()));
+    while begin.elapsed() < TIMEOUT {
+        let Ok(status) = ask(node, "status") else { return Ok(()) };
+        if let Some(reason) = status["group_stop"]["failure"].as_str().filter(|_| group) {
+            return Err(Failure::refused(reason));
         }
-        std::thread::sleep(LOOK_INTERVAL);
+        std::thread::sleep(POLL_INTERVAL);
     }
-    Ok(Err(format!("it still runs after {} s: see its events", PATIENCE.as_secs())))
+    let seconds = TIMEOUT.as_secs();
+    Err(Failure::refused(format!("the node still runs after {seconds} s; see `quorate events`")))
 }
 
-/// Where the group ended, as the node wrote it down.
-fn last_entry(data: &Path) -> Value {
-    let Ok(mut reader) = EventReader::open(data) else { return Value::Null };
+/// The position and entry of the last group stop, from the node's event file.
+fn last_entry(data_dir: &Path) -> Value {
+    let Ok(mut reader) = EventReader::open(data_dir) else { return Value::Null };
     let mut last = Value::Null;
     while let Ok(Some(line)) = reader.next_line() {
         if let Ok(event) = serde_json::from_str::<Value>(&line)

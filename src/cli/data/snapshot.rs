@@ -1,85 +1,68 @@
-//! `quorate snapshot`: a snapshot of the state, now.
+//! `quorate snapshot`: makes a running node take a snapshot.
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
+use quorate::runtime::config::units;
 use serde_json::Value;
 
-use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
-use quorate::runtime::terminal::{complain, with_stdout};
-
-use crate::cli::cluster::status::{Unanswered, request};
+use crate::cli::admin::Admin;
+use crate::cli::failure::{Failure, Outcome, print_line};
 use crate::cli::flags::ConfigFlags;
 
-const ASK_INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Has a running node take a snapshot of its state, and waits until it is on the disk; exit code 1 when none could be taken
+/// Take a snapshot of a running node's state
+///
+/// Waits until the snapshot is on disk. Exits with 1 if no snapshot was taken.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
     config: ConfigFlags,
-    /// How long to wait for it, in seconds: large states and long logs take their time
-    #[arg(long, default_value_t = 600)]
+    /// Wait this long for the snapshot
+    #[arg(long, value_name = "SECONDS", default_value_t = 600, value_parser = units::seconds)]
     wait: u64,
-    /// One JSON object
+    /// Print one JSON object
     #[arg(long)]
     json: bool,
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
-    let settings = match args.config.settings() {
-        Ok(settings) => settings,
-        Err(code) => return code,
-    };
-    let socket = &settings.node.admin_socket;
-    match take(socket, Duration::from_secs(args.wait)) {
-        Ok(Ok(snapshot)) => with_stdout(|out| {
-            if args.json {
-                writeln!(out, "{snapshot}")?;
-            } else {
-                let field = |name: &str| snapshot[name].to_string();
-                writeln!(
-                    out,
-                    "snapshot at entry {}, position {}: {} bytes, state hash {}",
-                    field("sequence"),
-                    field("position"),
-                    field("bytes"),
-                    snapshot["state_hash"].as_str().unwrap_or_default()
-                )?;
-            }
-            Ok(EXIT_DONE)
-        }),
-        Ok(Err(why)) => {
-            complain(&why);
-            EXIT_FINDINGS
-        }
-        Err(error) => {
-            complain(&error.text(socket));
-            EXIT_FAILURE
-        }
+pub(crate) fn run(args: &Args) -> Outcome {
+    let settings = args.config.settings()?;
+    let snapshot = take(Admin(&settings.node.admin_socket), Duration::from_secs(args.wait))?;
+    if args.json {
+        return Ok(print_line(snapshot));
     }
+    Ok(print_line(format_args!(
+        "snapshot at entry {}, position {}: {} bytes, state hash {}",
+        snapshot["sequence"],
+        snapshot["position"],
+        snapshot["bytes"],
+        snapshot["state_hash"].as_str().unwrap_or_default()
+    )))
 }
 
-/// Asks, and waits for the answer: the snapshot, or why there is none.
-fn take(socket: &Path, patience: Duration) -> Result<Result<Value, String>, Unanswered> {
+/// Requests a snapshot, waits for it, and returns its description.
+fn take(node: Admin<'_>, timeout: Duration) -> Result<Value, Failure> {
     let begin = Instant::now();
-    let Some(number) = request(socket, "snapshot")?["request"].as_u64() else {
-        return Ok(Err("the node does not know snapshots: it is of another version".to_owned()));
+    let Some(request) = node.accepted(node.ask("snapshot")?)?["request"].as_u64() else {
+        return Err(Failure::refused("the node's version does not support snapshots"));
     };
     loop {
-        let status = request(socket, "status")?;
-        let snapshot = &status["snapshot"];
-        if snapshot["answered"].as_u64() >= Some(number) {
-            return Ok(match (&snapshot["failure"], &snapshot["newest"]) {
-                (Value::String(why), _) => Err(format!("no snapshot was taken: {why}")),
-                (_, Value::Null) => Err("nothing is committed yet".to_owned()),
-                (_, newest) => Ok(newest.clone()),
-            });
+        let snapshot = node.ask("status")?["snapshot"].take();
+        if snapshot["answered"].as_u64() >= Some(request) {
+            let reason = match (snapshot["failure"].as_str(), &snapshot["newest"]) {
+                (Some(reason), _) => reason,
+                (None, Value::Null) => "nothing is committed yet",
+                (None, newest) => return Ok(newest.clone()),
+            };
+            return Err(Failure::refused(format!("no snapshot was taken: {reason}")));
         }
-        if begin.elapsed() >= patience {
-            let seconds = patience.as_secs();
-            return Ok(Err(format!("not taken within {seconds} s: the node goes on with it")));
+        if begin.elapsed() >= timeout {
+            return Err(Failure::refused(format!(
+                "the snapshot is not finished after {} s; the node continues to write it",
+                timeout.as_secs()
+            )));
         }
-        std::thread::sleep(ASK_INTERVAL);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }

@@ -1,37 +1,36 @@
-//! `quorate cert`: makes the certificates by which the nodes of a group know each other on their connections.
+//! `quorate cert`: issues the TLS certificates of nodes, and the credentials of edges.
 
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use quorate::error::{EXIT_DONE, EXIT_FINDINGS, EXIT_USAGE};
 use quorate::frame::locations::{RecordId, is_id};
 use quorate::runtime::config::Settings;
-use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::runtime::{
     Authority, GuardKey, LocationCaller, Trust, location_order, trusted, write_certificates,
 };
+use quorate::text::escape;
 use serde_json::Map;
 
+use crate::cli::failure::{Failure, Outcome, print_line};
 use crate::cli::flags::ConfigFlags;
 
-/// Days that a certificate is good for.
+/// The default validity of a node certificate, in days.
 pub(crate) const DAYS: u32 = 3650;
-/// How long the group may take to know a new site.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// How long the group may take to register a location.
+const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Makes the certificates by which nodes know each other on TCP connections: an `authority` for the group, and one for each
-/// `node`
+/// Issue TLS certificates for nodes and credentials for edges
 #[derive(clap::Subcommand)]
 pub(crate) enum Args {
-    /// Makes a new authority: a private key that no node needs, and its certificate
+    /// Create a certificate authority for the group, in a new file
     Authority(AuthorityArgs),
-    /// Writes the file `keys.certificate` of this configuration's node: a new key, and a certificate for it
+    /// Write a new private key and certificate to this node's keys.certificate file
     Node(NodeArgs),
-    /// Writes a file by which edges of locations know the nodes of this group; there is no secret in it
+    /// Write the trust file with which edges verify the group's nodes; it holds no secret
     Trust(AuthorityArgs),
-    /// Writes all that the edge of a new location needs into a new folder, and has the running group know its secret
+    /// Create the credentials of a location's edge, and register them with the running group
     Site(SiteArgs),
 }
 
@@ -39,9 +38,9 @@ pub(crate) enum Args {
 pub(crate) struct SiteArgs {
     #[command(flatten)]
     config: ConfigFlags,
-    /// Id of the location; it is created unless it is there, without a secret
+    /// Id of the location; it is created if necessary, and must not have a secret yet
     location: String,
-    /// Folder to make; it must not exist
+    /// Directory to create; must not exist
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
 }
@@ -50,7 +49,7 @@ pub(crate) struct SiteArgs {
 pub(crate) struct AuthorityArgs {
     #[command(flatten)]
     config: ConfigFlags,
-    /// File to write; it must not exist
+    /// File to write
     #[arg(long, value_name = "FILE")]
     to: PathBuf,
 }
@@ -59,78 +58,70 @@ pub(crate) struct AuthorityArgs {
 pub(crate) struct NodeArgs {
     #[command(flatten)]
     config: ConfigFlags,
-    /// File of the authority that vouches for the node
+    /// Certificate authority that signs the certificate
     #[arg(long, value_name = "FILE")]
     authority: PathBuf,
-    /// File of another authority that the node is to trust, while certificates of both are in use
+    /// Also trust this authority, during a change of authority (repeatable)
     #[arg(long, value_name = "FILE")]
     trust: Vec<PathBuf>,
-    /// Days that the certificate is good for
+    /// Validity of the certificate, in days
     #[arg(long, value_name = "N", default_value_t = DAYS,
           value_parser = clap::value_parser!(u32).range(1..=36500))]
     days: u32,
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
+pub(crate) fn run(args: &Args) -> Outcome {
     let config = match args {
         Args::Authority(AuthorityArgs { config, .. })
         | Args::Trust(AuthorityArgs { config, .. })
         | Args::Site(SiteArgs { config, .. })
         | Args::Node(NodeArgs { config, .. }) => config,
     };
-    let settings = match config.settings() {
-        Ok(settings) => settings,
-        Err(code) => return code,
-    };
+    let settings = config.settings()?;
     let written = match args {
         Args::Authority(AuthorityArgs { to, .. }) => authority(&settings, to),
         Args::Trust(AuthorityArgs { to, .. }) => trust(&settings, to),
         Args::Site(args) => site(args, &settings),
         Args::Node(args) => {
             let Some(path) = &settings.keys.certificate else {
-                complain(&"keys.certificate is not set: it names the file that is to be written");
-                return EXIT_USAGE;
+                return Err(Failure::usage(
+                    "keys.certificate is not set; set it to the file to write",
+                ));
             };
             node(args, &settings, path)
         }
     };
-    match written {
-        Ok(text) => with_stdout(|out| {
-            writeln!(out, "{text}")?;
-            Ok(EXIT_DONE)
-        }),
-        Err(why) => {
-            complain(&why);
-            EXIT_FINDINGS
-        }
-    }
+    written.map(print_line).map_err(Failure::refused)
 }
 
 fn authority(settings: &Settings, to: &Path) -> Result<String, String> {
     if to.exists() {
-        return Err(format!("{}: exists already; nothing was written", to.display()));
+        return Err(format!("{} already exists; nothing was written", to.display()));
     }
     let made = Authority::new(settings.group.id)?;
     write_certificates(to, &made.text()).map_err(|error| error.to_string())?;
-    Ok(format!("{} is an authority; keep it where no node is", to.display()))
+    Ok(format!("wrote the certificate authority to {}; store it away from the nodes", to.display()))
 }
 
 fn trust(settings: &Settings, to: &Path) -> Result<String, String> {
     let own = settings.keys.certificate.as_ref();
-    let own = own.ok_or("keys.certificate is not set: it names the file with the authorities")?;
+    let own = own.ok_or("keys.certificate is not set; the trusted authorities are read from it")?;
     let text = Trust::text_with_members(own, settings).map_err(|error| error.to_string())?;
     write_certificates(to, &text).map_err(|error| error.to_string())?;
-    Ok(format!("{}: for the edges of this group's locations", to.display()))
+    Ok(format!("wrote {}; copy it to each edge", to.display()))
 }
 
 fn site(args: &SiteArgs, settings: &Settings) -> Result<String, String> {
     let SiteArgs { location, to, .. } = args;
     let id = RecordId::new(location).filter(is_id);
-    let id = id.ok_or_else(|| format!("{location:?} is no id of a location"))?;
-    let caller = LocationCaller::new(&settings.node.admin_socket, PATIENCE);
+    let id =
+        id.ok_or_else(|| format!("{} is not a valid location id", escape::quoted(location)))?;
+    let caller = LocationCaller::new(&settings.node.admin_socket, TIMEOUT);
     let found = caller.find("location", location).map_err(|error| error.to_string())?;
     if !found["verifier"].is_null() {
-        return Err(format!("location {id:?} has a secret: `quorate location secret` replaces it"));
+        return Err(format!(
+            "location {id:?} already has a secret; replace it with `quorate location secret`"
+        ));
     }
     let made = DirBuilder::new().mode(0o700).create(to);
     made.map_err(|error| format!("{}: {error}; nothing was written", to.display()))?;
@@ -153,7 +144,7 @@ fn site(args: &SiteArgs, settings: &Settings) -> Result<String, String> {
         }
     })?;
     let run = format!("quorate edge {id} {flags} --data-dir DIR --nodes NODE=IP:PORT,…");
-    Ok(format!("take {} to the edge, and there:\n  {run}", to.display()))
+    Ok(format!("copy {} to the edge host, and run there:\n  {run}", to.display()))
 }
 
 fn node(args: &NodeArgs, settings: &Settings, path: &Path) -> Result<String, String> {
@@ -166,7 +157,7 @@ fn node(args: &NodeArgs, settings: &Settings, path: &Path) -> Result<String, Str
     }
     write_certificates(path, &text).map_err(failed)?;
     Ok(format!(
-        "{}: node {node} for {} days, from its next start or reload on",
+        "wrote {}: certificate of node {node} for {} days; restart the node or run `quorate key reload`",
         path.display(),
         args.days
     ))

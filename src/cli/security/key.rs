@@ -1,134 +1,116 @@
-//! `quorate key`: changes the keys of a group while it runs.
+//! `quorate key`: rotates the keys that authenticate datagrams.
 
 use std::path::Path;
 
-use quorate::error::{EXIT_DONE, EXIT_FINDINGS, EXIT_USAGE};
 use quorate::runtime::config::Settings;
-use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::runtime::{draw_key, read_keys, write_keys};
 use quorate::stream::keys::{KeyKind, Keyring};
 
+use crate::cli::admin::Admin;
 use crate::cli::cluster::status::request;
+use crate::cli::failure::{Failure, Outcome, print_line};
 use crate::cli::flags::ConfigFlags;
 
-/// Changes the keys that vouch for datagrams, without a stop: `add` a key and have all nodes `reload`, `use` it and reload,
-/// `remove` the old one and reload
+/// Rotate the keys that authenticate datagrams
+///
+/// To rotate without downtime, `add` a key, `use` it, and `remove` the old one. After each step,
+/// copy the key file to every node and run `reload` on each.
 #[derive(clap::Subcommand)]
 pub(crate) enum Args {
-    /// Puts a new key into the key file, behind the others: accepted, not used yet
+    /// Add a new key to the key file; it is accepted, but does not sign yet
     Add(KindArgs),
-    /// Has datagrams signed with this key of the key file from the next reload on
+    /// Sign with this key after the next reload
     Use(KeyArgs),
-    /// Takes a key that does not sign out of the key file
+    /// Remove a key that no longer signs from the key file
     Remove(KeyArgs),
-    /// Has the running node read its key file and its certificate again, as SIGHUP does
+    /// Make the running node reload its key file and certificate, as SIGHUP does
     Reload(ConfigFlags),
-    /// Prints what clients elsewhere need: a key file with the keys of clients only
+    /// Print a key file for clients, with only the client keys
     Clients(ConfigFlags),
 }
 
-/// Which file, and which kind of key.
 #[derive(clap::Args)]
 pub(crate) struct KindArgs {
     #[command(flatten)]
     config: ConfigFlags,
-    /// A key that clients have too, not one among the nodes
+    /// Change the keys shared with clients, instead of those used between nodes
     #[arg(long)]
     client: bool,
 }
 
-/// Which key.
 #[derive(clap::Args)]
 pub(crate) struct KeyArgs {
-    /// Its number
+    /// Id of the key, as listed in the key file
     id: u8,
     #[command(flatten)]
     of: KindArgs,
 }
 
-impl KindArgs {
-    fn kind(&self) -> KeyKind {
-        if self.client { KeyKind::Client } else { KeyKind::Group }
-    }
-}
-
-pub(crate) fn run(args: &Args) -> u8 {
+pub(crate) fn run(args: &Args) -> Outcome {
+    let missing =
+        |kind: KeyKind, id| Failure::refused(format!("there is no {} key {id}", kind.name()));
     match args {
         Args::Add(args) => change(args, |keys, kind| {
             let id = (1..=u8::MAX).find(|&id| keys.find(kind, id).is_none()).unwrap_or(1);
-            let key = draw_key(kind, id).map_err(|error| error.to_string())?;
-            keys.add(key).map_err(|fault| fault.to_string())?;
-            Ok(format!("{} key {id} is new", kind.name()))
+            keys.add(draw_key(kind, id).map_err(Failure::refused)?).map_err(Failure::refused)?;
+            Ok(format!("added {} key {id}", kind.name()))
         }),
         Args::Use(KeyArgs { id, of }) => change(of, |keys, kind| {
             if !keys.put_first(kind, *id) {
-                return Err(format!("there is no {} key {id}", kind.name()));
+                return Err(missing(kind, id));
             }
-            Ok(format!("{} key {id} signs", kind.name()))
+            Ok(format!("{} key {id} is now the signing key", kind.name()))
         }),
         Args::Remove(KeyArgs { id, of }) => change(of, |keys, kind| {
             if keys.signer(kind).is_some_and(|key| key.id == *id) {
-                return Err(format!("{} key {id} signs: use another one first", kind.name()));
+                return Err(Failure::refused(format!(
+                    "{} key {id} is the signing key; select another with `quorate key use` first",
+                    kind.name()
+                )));
             }
             if !keys.remove(kind, *id) {
-                return Err(format!("there is no {} key {id}", kind.name()));
+                return Err(missing(kind, id));
             }
-            Ok(format!("{} key {id} is gone", kind.name()))
+            Ok(format!("removed {} key {id}", kind.name()))
         }),
-        Args::Reload(config) => with_file(config, |settings, _| reload(settings)),
-        Args::Clients(config) => with_file(config, |_, path| {
-            let keys = read_keys(path, &[KeyKind::Client]).map_err(|error| error.to_string())?;
-            Ok(keys.text(&[KeyKind::Client]).trim_end().to_owned())
-        }),
-    }
-}
-
-/// Changes the key file, and says what it is like now.
-fn change(
-    args: &KindArgs,
-    edit: impl FnOnce(&mut Keyring, KeyKind) -> Result<String, String>,
-) -> u8 {
-    with_file(&args.config, |_, path| {
-        let mut keys = read_keys(path, &[]).map_err(|error| error.to_string())?;
-        let done = edit(&mut keys, args.kind())?;
-        write_keys(path, &keys).map_err(|error| error.to_string())?;
-        Ok(format!("{done}; {} is to be on every node before they reload it", path.display()))
-    })
-}
-
-/// Does something with the key file of a configuration, and prints what came of it.
-fn with_file(
-    config: &ConfigFlags,
-    act: impl FnOnce(&Settings, &Path) -> Result<String, String>,
-) -> u8 {
-    let settings = match config.settings() {
-        Ok(settings) => settings,
-        Err(code) => return code,
-    };
-    let Some(path) = settings.keys.file.clone() else {
-        complain(&"keys.file is not set: the datagrams of this group have no tags");
-        return EXIT_USAGE;
-    };
-    match act(&settings, &path) {
-        Ok(text) => with_stdout(|out| {
-            writeln!(out, "{text}")?;
-            Ok(EXIT_DONE)
-        }),
-        Err(why) => {
-            complain(&why);
-            EXIT_FINDINGS
+        Args::Reload(config) => reload(&config.settings()?),
+        Args::Clients(config) => {
+            let keys = read_keys(key_file(&config.settings()?)?, &[KeyKind::Client]);
+            Ok(print_line(keys.map_err(Failure::refused)?.text(&[KeyKind::Client]).trim_end()))
         }
     }
 }
 
-fn reload(settings: &Settings) -> Result<String, String> {
+/// Rewrites the key file. `edit` returns a description of its change.
+fn change(
+    args: &KindArgs,
+    edit: impl FnOnce(&mut Keyring, KeyKind) -> Result<String, Failure>,
+) -> Outcome {
+    let settings = args.config.settings()?;
+    let path = key_file(&settings)?;
+    let mut keys = read_keys(path, &[]).map_err(Failure::refused)?;
+    let done = edit(&mut keys, if args.client { KeyKind::Client } else { KeyKind::Group })?;
+    write_keys(path, &keys).map_err(Failure::refused)?;
+    Ok(print_line(format_args!(
+        "{done}; copy {} to every node, then run `quorate key reload` on each",
+        path.display()
+    )))
+}
+
+fn key_file(settings: &Settings) -> Result<&Path, Failure> {
+    let unset =
+        || Failure::usage("keys.file is not set: this group does not authenticate datagrams");
+    settings.keys.file.as_deref().ok_or_else(unset)
+}
+
+fn reload(settings: &Settings) -> Outcome {
+    key_file(settings)?;
     let socket = &settings.node.admin_socket;
-    let answer = request(socket, "reload-keys").map_err(|error| error.text(socket))?;
-    match answer["error"].as_str() {
-        Some(why) => Err(why.to_owned()),
-        None => Ok(format!(
-            "keys in use: group {}, client {}; certificate until {}",
-            answer["group"], answer["client"], answer["certificate_until"]
-        )),
-    }
+    let reply =
+        request(socket, "reload-keys").map_err(|error| Failure::refused(error.text(socket)));
+    let reply = Admin(socket).accepted(reply?)?;
+    Ok(print_line(format_args!(
+        "keys in use: group {}, client {}; certificate until {}",
+        reply["group"], reply["client"], reply["certificate_until"]
+    )))
 }

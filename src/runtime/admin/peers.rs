@@ -1,6 +1,7 @@
 //! The member list as a command-line tool sees it: from the running node, or from the settings.
 
 use core::net::SocketAddr;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
@@ -9,6 +10,7 @@ use super::socket::ask_value;
 use crate::frame::members::MemberRole;
 use crate::runtime::config::{MemberSettings, Settings};
 use crate::runtime::names::{Endpoint, Names};
+use crate::runtime::security::certificates::{CertificateFileError, Trust};
 use crate::types::NodeId;
 
 /// How long [`resolve`] starts new waits for slow DNS lookups.
@@ -77,5 +79,20 @@ pub(crate) fn resolve(settings: &Settings, members: &mut [Peer]) {
         for address in [data, control, catch_up] {
             *address = names.locate(*node, *address);
         }
+    }
+}
+
+impl Trust {
+    /// As [`Trust::text`], with the members' DNS names: those of the running node's member list,
+    /// or else those in `settings`.
+    ///
+    /// # Errors
+    /// [`CertificateFileError`].
+    pub fn text_with_members(
+        path: &Path,
+        settings: &Settings,
+    ) -> Result<String, CertificateFileError> {
+        let members = of_running_node(settings).unwrap_or_else(|| configured(settings));
+        Self::text_with_hosts(path, settings.group.id, &Peer::hosts(&members))
     }
 }

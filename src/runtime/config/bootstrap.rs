@@ -1,4 +1,4 @@
-//! Founding a group: one configuration file for each of its nodes, which say the same about the group.
+//! Generates the configuration files of a new group, and of a node that joins a running group.
 
 use core::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -12,45 +12,45 @@ use super::settings::Settings;
 use super::show::chosen_toml;
 use crate::types::{GroupId, NodeId};
 
-/// A group to be founded.
+/// The description of a new group, from which each node's configuration is derived.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Founding {
-    /// Its identity.
+    /// The group id: random, and not 0.
     pub group: GroupId,
-    /// How its bytes travel.
+    /// The value of `transport.kind`.
     pub transport: TransportKind,
-    /// Port of the multicast group.
+    /// The port of the multicast address; unused with unicast.
     pub multicast_port: u16,
-    /// Its nodes, in the order of leadership.
+    /// The nodes, preferred leader first. A node's id is its index.
     pub members: Vec<FoundingMember>,
-    /// What else is to stand in each file: keys, and their values as text.
+    /// Further keys and values for every node, as for `--set`.
     pub settings: Vec<(String, String)>,
 }
 
-/// The name of the file with a node's certificate, beside its configuration.
+/// The file name of a node's certificate: `node-<id>.pem`.
 #[must_use]
 pub fn certificate_name(node: NodeId) -> String {
     format!("node-{node}.pem")
 }
 
-/// One of its nodes.
+/// The addresses of one node of a new group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FoundingMember {
-    /// Where it takes datagrams.
+    /// The UDP address for replication and clients.
     pub data: SocketAddr,
-    /// Where its control thread is reached.
+    /// The address for control messages (UDP) and catch-up (TCP).
     pub control: SocketAddr,
 }
 
 impl Founding {
-    /// The name of a node's file.
+    /// The file name of a node's configuration: `node-<id>.toml`.
     #[must_use]
     pub fn file_name(node: usize) -> String {
         format!("node-{node}.toml")
     }
 
-    /// The multicast group, drawn from the identity so that two groups on one network most likely differ: one of the
-    /// addresses set aside for local use (239.255.0.0/16; `ff15::/16` for IPv6).
+    /// The multicast address, in 239.255.0.0/16 or `ff15::/16`. It is derived from the group id, so
+    /// that two groups on one network rarely share it.
     #[must_use]
     pub fn multicast(&self) -> SocketAddr {
         let [.., a, b] = self.group.0.to_be_bytes();
@@ -63,10 +63,10 @@ impl Founding {
         SocketAddr::new(ip, self.multicast_port)
     }
 
-    /// The settings of one node whose file will lie in `folder`, an absolute path. Its data folder is `node-<id>` there.
+    /// The settings of one node. Its data directory is `node-<id>` in `folder`, an absolute path.
     ///
     /// # Errors
-    /// What is wrong with what was asked for.
+    /// An address or an entry of `settings` is invalid.
     pub fn settings(&self, folder: &Path, node: usize) -> Result<Settings, ConfigErrors> {
         let data_dir = folder.join(format!("node-{node}"));
         let mut layers = Layers::new()
@@ -90,25 +90,26 @@ impl Founding {
         layers.check()
     }
 
-    /// The text of one node's file: what was chosen; the defaults are left to the program.
+    /// The text of one node's configuration file, to be stored in `folder`. Defaults are omitted.
     ///
     /// # Errors
-    /// What is wrong with what was asked for.
+    /// As for [`Founding::settings`].
     pub fn file(&self, folder: &Path, node: usize) -> Result<String, ConfigErrors> {
         let settings = self.settings(folder, node)?;
         let head = format!(
-            "# Node {node} of {}. `quorate config reference` explains every key, `quorate config show` says what is in force.\n\n",
+            "# Node {node} of {}. `quorate config reference` describes all keys; `quorate config show` prints their values.\n\n",
             self.members.len(),
         );
         Ok(head + &chosen_toml(&settings, folder))
     }
 }
 
-/// The text of the file of a node that joins a running group: as `like`, one of another node, but for the node itself and its
-/// `members`, as a node tells them. The file is to lie in `folder`, an absolute path, and the data folder beside it.
+/// The configuration file of a node that joins a running group. `like` is the configuration of an
+/// existing node, and `list` is the JSON of `quorate members`. The file and the data directory
+/// belong in `folder`, an absolute path.
 ///
 /// # Errors
-/// What does not fit together.
+/// The resulting configuration is invalid.
 pub fn joining_file(
     like: Layers,
     folder: &Path,
@@ -128,7 +129,7 @@ pub fn joining_file(
     let mut members: Vec<_> = members.filter(|member| member["role"] != "removed").collect();
     members.sort_by_key(|member| member["node"].as_u64());
     for (place, member) in members.into_iter().enumerate() {
-        // Who votes is told by the log, which it has not got yet.
+        // Roles are omitted: the node learns them from the log.
         let keys = [("id", "node"), ("name", "name"), ("priority", "priority")];
         let addresses = ["data", "control", "catch_up"].map(|key| (key, key));
         for (key, told) in keys.into_iter().chain(addresses) {
@@ -138,7 +139,8 @@ pub fn joining_file(
         }
     }
     let settings = layers.check()?;
-    let head =
-        format!("# Node {node}, which joined while the group ran: its log says who is in it.\n\n");
+    let head = format!(
+        "# Node {node}, added to a running group. The member list in its log overrides the one below.\n\n"
+    );
     Ok(head + &chosen_toml(&settings, folder))
 }

@@ -1,4 +1,4 @@
-//! From what was typed to what cannot be wrong: required keys, then how the values fit together.
+//! Validates a configuration: first the required keys, then the constraints between keys.
 
 use core::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -23,10 +23,10 @@ use crate::runtime::names::Endpoint;
 use crate::service::book::BookLimits;
 use crate::types::{GroupId, Nanos, NodeId};
 
-/// Bytes of a Unix socket's path that the host takes.
+/// The longest path that fits in `sockaddr_un`.
 const SOCKET_PATH_BYTES_MAX: usize = 107;
 
-/// Looks at everything, and names everything that is wrong.
+/// Returns the settings, or every error.
 pub(super) fn check(mut layers: Layers) -> Result<Settings, ConfigErrors> {
     let (mut errors, readable) = layers.take_errors();
     if !readable {
@@ -95,7 +95,7 @@ const fn frame_bytes(command_bytes: u64) -> u64 {
         .next_multiple_of(FRAME_ALIGNMENT as u64)
 }
 
-/// How the values fit together.
+/// Checks the constraints between keys.
 fn fit(layers: &Layers, values: &Values, errors: &mut Vec<ConfigError>) {
     let mut wrong = |name: &str, rule: Rule| refuse(layers, name, rule, errors);
     let group = &values.group;
@@ -159,7 +159,7 @@ fn fit(layers: &Layers, values: &Values, errors: &mut Vec<ConfigError>) {
     }
 }
 
-/// What is wrong with the member list.
+/// Checks the ids, names and roles of the members.
 fn member_rules(values: &Values) -> Vec<(String, Rule)> {
     let mut wrong = Vec::new();
     let members = &values.members;
@@ -444,7 +444,7 @@ impl Reader<'_> {
         from_name(&self.text(name)).expect("the words of a key are those of its type")
     }
 
-    /// What stands between the commas of a text; nothing where it is absent.
+    /// Splits a comma-separated value; empty if the key is not set.
     fn list(&self, name: &str) -> Vec<String> {
         let Some(Value::Text(text)) = self.value(name) else { return Vec::new() };
         let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());

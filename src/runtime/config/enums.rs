@@ -1,4 +1,4 @@
-//! Settings that are one of a few words.
+//! Keys whose value is one of a few names.
 
 use crate::link::Rung;
 
@@ -9,14 +9,14 @@ macro_rules! words {
         pub enum $type { $($(#[$about])* $variant,)* }
 
         impl $type {
-            /// The words for them, in order.
+            /// The names of all variants, as written in a configuration.
             pub const NAMES: &'static [&'static str] = &[$($word),*];
-            /// The word for it.
+            /// The name of this variant in a configuration.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$variant => $word,)* }
             }
-            /// What the word stands for.
+            /// The variant with this name.
             #[must_use]
             pub fn from_name(name: &str) -> Option<Self> {
                 match name { $($word => Some(Self::$variant),)* _ => None }
@@ -25,40 +25,40 @@ macro_rules! words {
     };
 }
 
-words!(/// How the leader's bytes reach the others.
+words!(/// How the leader replicates the log: `transport.kind`.
 TransportKind {
-    /// Multicast where a probe of it comes back, else unicast.
+    /// Multicast to each member that confirms receiving it, and unicast to the others.
     Auto = "auto",
-    /// One datagram for all.
+    /// One multicast datagram for all followers, with no fallback.
     Multicast = "multicast",
-    /// The same bytes to each.
+    /// One datagram per follower.
     Unicast = "unicast",
 });
-words!(/// What the core thread does when there is nothing to do.
+words!(/// The core thread's idle strategy: `threads.idle`.
 Idle {
     /// Spins or yields while there is traffic, parks after silence.
     Adaptive = "adaptive",
-    /// Looks again at once.
+    /// Busy-waits.
     Spin = "spin",
-    /// Gives its CPU away for a moment.
+    /// Yields the CPU between polls.
     Yield = "yield",
     /// Spins, then yields, then sleeps longer and longer.
     Backoff = "backoff",
-    /// Sleeps until something arrives.
+    /// Sleeps until input arrives.
     Park = "park",
 });
-words!(/// Scheduling class of the core thread.
+words!(/// The core thread's scheduling policy: `threads.scheduling`.
 Scheduling {
-    /// As everything else.
+    /// The default time-sharing policy.
     Normal = "normal",
-    /// Before everything else.
+    /// Real-time scheduling (`SCHED_FIFO`).
     Fifo = "fifo",
 });
-words!(/// The rungs of the durability ladder by name.
+words!(/// A durability level, as named in `group.durability`.
 RungName {
-    /// In the hot tier.
+    /// Stored in a memory-mapped segment.
     Memory = "memory",
-    /// On the disk.
+    /// Synced to disk.
     Disk = "disk",
 });
 

@@ -1,4 +1,4 @@
-//! What can be wrong with a configuration: where, which key, which rule, and what would be right.
+//! Configuration errors: the place, the key, the value and the rule that it breaks.
 
 use core::fmt;
 use core::net::SocketAddr;
@@ -6,22 +6,24 @@ use std::path::PathBuf;
 
 use super::keys::Takes;
 use super::members::MemberLineError;
+use crate::runtime::names::BadEndpoint;
+use crate::text::escape;
 
-/// Where a value comes from.
+/// The source of a value.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Origin {
-    /// Nobody set it.
+    /// The key's default.
     Default,
-    /// A file.
+    /// A configuration file.
     File {
-        /// Which.
+        /// The path as it was given.
         path: PathBuf,
-        /// Line, from 1; 0 where it is the file as a whole.
+        /// The line number, from 1; 0 for the file as a whole.
         line: usize,
     },
     /// An environment variable of this name.
     Variable(String),
-    /// This flag of the command line.
+    /// The command-line flag of this name.
     Flag(String),
     /// The program that embeds the library.
     Program,
@@ -40,43 +42,43 @@ impl fmt::Display for Origin {
     }
 }
 
-/// One thing that is wrong.
+/// One error in a configuration. It displays as `file:line: key = value: rule`, with long text cut.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ConfigError {
-    /// Where it stands.
+    /// Where the value was set, or should have been.
     pub origin: Origin,
-    /// The key it is about; empty where it is the file as a whole.
+    /// The key; empty for an error about the whole file.
     pub key: String,
-    /// What stands there, as typed; none where something is missing.
+    /// The offending value; `None` if it is missing.
     pub found: Option<String>,
     /// The rule that is broken.
     pub rule: Rule,
 }
 
-/// The rules.
+/// A rule that a configuration must satisfy.
 #[derive(Clone, PartialEq, Debug)]
 #[non_exhaustive]
 pub enum Rule {
-    /// A line of a member list must be right.
+    /// Each line of a member list must be valid.
     MemberLine(MemberLineError),
     /// There must be a file to read.
     NoFile {
         /// Why none was found.
         why: NoFile,
     },
-    /// The file must be readable.
+    /// The file must be readable, and within the size limit.
     Readable {
-        /// What the host says.
+        /// The I/O error.
         host: String,
     },
     /// The text must be TOML.
     Syntax {
-        /// What is wrong, and what would be right.
+        /// The parser's message.
         message: String,
     },
-    /// Only keys of the reference.
+    /// The key must be one of [`KEYS`](super::KEYS).
     Known {
-        /// What was meant, most likely.
+        /// A known key with a similar name.
         nearest: Option<String>,
     },
     /// A section holds keys.
@@ -85,45 +87,45 @@ pub enum Rule {
     MemberTables,
     /// Text must be UTF-8.
     Utf8,
-    /// It must be set.
+    /// The key must be set.
     Required {
-        /// What it takes.
+        /// Its valid values.
         takes: Takes,
     },
-    /// It must be a value that the key takes.
+    /// The value must have the key's type and be in its range.
     Takes {
-        /// What it takes.
+        /// The valid values.
         takes: Takes,
     },
     /// A group has 1 to this many members.
     MemberCount {
-        /// Most.
+        /// The maximum number of members.
         max: usize,
     },
-    /// Members stand in the order of their ids.
+    /// Members must be listed in ascending order of id.
     MemberNumber {
-        /// Place of one whose id is not lower.
+        /// The index of an earlier member whose id is not lower.
         other: usize,
     },
-    /// Somebody may lead.
+    /// At least one voter must have a priority above 0.
     NobodyLeads,
-    /// Somebody votes.
+    /// At least one member must be a voter.
     NobodyVotes,
     /// Member names are unique.
     MemberName {
-        /// Place of the other one.
+        /// The index of the member with the same name.
         other: usize,
     },
     /// Addresses of members are unique.
     MemberAddress {
-        /// The key that has the same.
+        /// The key with the same address.
         other: String,
     },
-    /// Addresses that talk to each other are of one family.
+    /// All addresses must be IPv4, or all IPv6.
     Family {
         /// The key it must agree with.
         other: String,
-        /// And what that is.
+        /// The value of that key.
         address: SocketAddr,
     },
     /// All addresses of a member that use a DNS name use the same one.
@@ -133,37 +135,48 @@ pub enum Rule {
     },
     /// The key takes one specific IP address: neither a DNS name nor a wildcard.
     SpecificIp,
-    /// The node is one of the members.
+    /// `node.id` must be the id of a member.
     Member {
-        /// How many there are.
+        /// The number of members.
         members: usize,
     },
-    /// Two of the largest frames fit in the window.
+    /// The replication window must hold two frames of the maximum size.
     Window {
-        /// At least.
+        /// The minimum window size.
         bytes: u64,
-        /// Largest command.
+        /// The value of `group.command_bytes_max`.
         command_bytes_max: u64,
     },
-    /// Two windows fit in a segment.
+    /// A segment must hold two replication windows.
     Segment {
-        /// At least.
+        /// The minimum segment size.
         bytes: u64,
-        /// The window.
+        /// The value of `group.window_bytes`.
         window_bytes: u64,
     },
-    /// The path of a socket fits in a socket's address.
+    /// The admin socket's path must fit in a Unix socket address.
     SocketPath {
-        /// At most.
+        /// The maximum length.
         bytes_max: usize,
     },
-    /// Multicast needs a group.
+    /// Multicast requires `transport.group`.
     MulticastGroup,
-    /// Edges come over TLS.
+    /// A host must be an unambiguous IP address, or a DNS name.
+    Address(BadEndpoint),
+    /// A variable in a path must be set and not empty.
+    UnsetVariable {
+        /// The name of the variable.
+        name: String,
+    },
+    /// A path may use only `~/`, `$NAME`, `${NAME}` and `$$`.
+    PathSyntax,
+    /// Reading stops after a limited number of errors.
+    ErrorLimit,
+    /// `edge.listen` requires `keys.certificate`.
     EdgeCertificate,
-    /// At least this much, because of another key.
+    /// Another key sets a lower bound on this one.
     AtLeast {
-        /// Smallest.
+        /// The lower bound, in this key's unit.
         min: u64,
         /// The other key.
         because: &'static str,
@@ -173,13 +186,13 @@ pub enum Rule {
 /// Why there is no configuration file to read.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum NoFile {
-    /// Neither a flag nor the variable names one.
+    /// Neither `--config` nor `QUORATE_CONFIG` is set.
     NotNamed,
-    /// The folder that the variable names holds none.
+    /// The directory in `QUORATE_CONFIG` has no node configuration.
     Empty,
-    /// It holds several, and the node's id does not choose one.
+    /// The directory has several, and `QUORATE_NODE_ID` selects none of them.
     Several {
-        /// Their names.
+        /// The file names.
         names: Vec<String>,
     },
 }
@@ -189,14 +202,17 @@ impl fmt::Display for NoFile {
         match self {
             Self::NotNamed => write!(
                 f,
-                "no configuration: give --config FILE, or name a file or folder in QUORATE_CONFIG"
+                "no configuration: pass --config FILE, or set QUORATE_CONFIG to a file or directory"
             ),
             Self::Empty => {
-                write!(f, "holds no node.toml or node-<id>.toml; `quorate init` makes them")
+                write!(
+                    f,
+                    "contains no node.toml or node-<id>.toml; create them with `quorate init`"
+                )
             }
             Self::Several { names } => write!(
                 f,
-                "holds {}: choose one with --config FILE, or by its id in QUORATE_NODE_ID",
+                "contains {}; choose one with --config FILE or QUORATE_NODE_ID",
                 names.join(", ")
             ),
         }
@@ -222,60 +238,55 @@ impl fmt::Display for Rule {
             Self::Known { nearest: None } => {
                 write!(f, "no such key; `quorate config reference` lists them")
             }
-            Self::Section => write!(f, "is a section and takes keys, not a value"),
-            Self::MemberTables => write!(f, "members are tables: [[members]] before each"),
-            Self::Utf8 => write!(f, "is not UTF-8"),
+            Self::Section => write!(f, "is a section; expected keys, not a value"),
+            Self::MemberTables => write!(f, "expected a [[members]] table for each member"),
+            Self::Utf8 => write!(f, "is not valid UTF-8"),
             Self::Required { takes } => write!(f, "must be set: {takes}"),
-            Self::Takes { takes } => write!(f, "takes {takes}"),
+            Self::Takes { takes } => write!(f, "expected {takes}"),
             Self::MemberCount { max } => write!(f, "a group has 1 to {max} members"),
             Self::MemberNumber { other } => {
-                write!(
-                    f,
-                    "must be above that of members.{other}: members stand in the order of ids"
-                )
+                write!(f, "must be greater than members.{other}.id; list members by ascending id")
             }
             Self::NobodyLeads => {
-                write!(
-                    f,
-                    "nobody could lead: at least one member that is no observer has a priority above 0"
-                )
+                write!(f, "no member can become leader; give a voter a priority above 0")
             }
-            Self::NobodyVotes => {
-                write!(f, "nobody would vote: at least one member is no observer")
-            }
-            Self::MemberName { other } => write!(f, "is the name of member {other} too"),
-            Self::MemberAddress { other } => {
-                write!(f, "is the address of {other} too: each takes one of its own")
-            }
+            Self::NobodyVotes => write!(f, "all members are observers; at least one must vote"),
+            Self::MemberName { other } => write!(f, "members.{other} has the same name"),
+            Self::MemberAddress { other } => write!(f, "{other} has the same address"),
             Self::Family { other, address } => {
-                write!(f, "must be of the same family as {other} ({address})")
+                write!(f, "must have the same IP version as {other} ({address})")
             }
             Self::OneHost { host } => {
                 write!(f, "a member has one DNS name: use {host} or an IP address")
             }
             Self::SpecificIp => write!(f, "must be a specific IP address of this host"),
-            Self::Member { members } => {
-                write!(f, "is not in the member list: 0 to {}", members.saturating_sub(1))
-            }
+            Self::Member { members } => write!(f, "none of the {members} members has this id"),
             Self::Window { bytes, command_bytes_max } => write!(
                 f,
-                "too small: at least {bytes}, two of the largest frames with group.command_bytes_max = {command_bytes_max}"
+                "must be at least {bytes}, to hold two commands of group.command_bytes_max = {command_bytes_max}"
             ),
-            Self::Segment { bytes, window_bytes } => write!(
-                f,
-                "too small: at least {bytes}, two windows with group.window_bytes = {window_bytes}"
-            ),
+            Self::Segment { bytes, window_bytes } => {
+                write!(f, "must be at least {bytes}, twice group.window_bytes = {window_bytes}")
+            }
             Self::SocketPath { bytes_max } => {
-                write!(f, "too long for a socket: at most {bytes_max} bytes")
+                write!(f, "a Unix socket's path has at most {bytes_max} bytes; set a shorter one")
             }
             Self::MulticastGroup => {
-                write!(f, "multicast needs transport.group: \"ip:port\" of a multicast group")
+                write!(f, "must be set to a multicast \"ip:port\" if transport.kind is multicast")
             }
-            Self::EdgeCertificate => {
-                write!(f, "edge.listen needs it: edges of locations come over TLS alone")
-            }
+            Self::Address(error) => write!(f, "{error}"),
+            Self::UnsetVariable { name } => write!(
+                f,
+                "environment variable {name} is unset or empty; set it, or write $$ for a literal $"
+            ),
+            Self::PathSyntax => write!(
+                f,
+                "only ~/, $NAME and ${{NAME}} are expanded; write ./~ or $$ for a literal ~ or $"
+            ),
+            Self::ErrorLimit => write!(f, "too many errors; the rest of the file was not checked"),
+            Self::EdgeCertificate => write!(f, "must be set if edge.listen is: edges require TLS"),
             Self::AtLeast { min, because } => {
-                write!(f, "too small: at least {min}, because of {because}")
+                write!(f, "must be at least {min}, because of {because}")
             }
         }
     }
@@ -286,7 +297,7 @@ impl fmt::Display for ConfigError {
         if self.origin != Origin::Default {
             write!(f, "{}: ", self.origin)?;
         }
-        match (&*self.key, &self.found) {
+        match (&*escape::excerpt(&self.key), self.found.as_ref().map(escape::excerpt)) {
             ("", None) => {}
             ("", Some(found)) => write!(f, "`{found}`: ")?,
             (key, None) => write!(f, "{key}: ")?,
@@ -298,7 +309,7 @@ impl fmt::Display for ConfigError {
 
 impl core::error::Error for ConfigError {}
 
-/// Everything that is wrong, never empty: by file and line, then variables, then flags.
+/// All errors in a configuration; never empty. It displays one error per line.
 #[derive(Clone, PartialEq, Debug)]
 pub struct ConfigErrors(pub Vec<ConfigError>);
 

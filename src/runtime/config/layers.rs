@@ -1,10 +1,10 @@
-//! The raw layer: what was typed, where, and which of it counts. A later layer wins over an earlier one, key by key.
-//!
-//! Nothing stops at the first mistake: all of them are collected, so that one run of `quorate config check` names them all.
+//! Collects values from files, variables and flags, with their origins. Errors are collected too, so
+//! that one run of `quorate config check` reports them all.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::fs;
+use std::fs::{self, File};
+use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use toml::de::{DeTable, DeValue};
@@ -12,64 +12,65 @@ use toml::de::{DeTable, DeValue};
 use super::check::check;
 use super::error::{ConfigError, ConfigErrors, NoFile, Origin, Rule};
 use super::keys::{self, Default, KEYS, Key, VARIABLE_PREFIX, find, is_section, member_place};
+use super::paths;
 use super::settings::Settings;
 use super::value::{Value, from_file, from_text};
 use crate::limits::NODES_MAX;
+use crate::text;
 
-/// A value and where it comes from.
+/// The maximum size of a configuration file.
+pub(super) const FILE_BYTES_MAX: usize = 1 << 20;
+/// Reading a file stops after this many errors.
+const ERRORS_MAX: usize = 50;
+
+/// A value and its origin.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Assigned {
-    /// The value.
+    /// The parsed value. A path is absolute.
     pub value: Value,
-    /// Where it comes from.
+    /// The file and line, variable or flag that set it.
     pub origin: Origin,
 }
 
-/// Settings as typed, layer over layer.
+/// A configuration builder. Each method overrides earlier values key by key, and errors are
+/// reported by [`Layers::check`].
 #[derive(Clone, Default, Debug)]
 pub struct Layers {
     values: BTreeMap<String, Assigned>,
-    /// Where each member of the list is opened.
+    /// Where each member's table starts.
     members: BTreeMap<usize, Origin>,
-    /// The last file read: where a missing key should have been.
+    /// The last file read, in which a missing key is reported.
     file: Option<PathBuf>,
-    /// A file could not be read at all: what it lacks says nothing.
+    /// A file was not read completely, so missing keys are not reported.
     unread: bool,
     errors: Vec<ConfigError>,
 }
 
 impl Layers {
-    /// Defaults only.
+    /// Starts with the defaults.
     #[must_use]
     pub fn new() -> Self {
         <Self as core::default::Default>::default()
     }
 
-    /// Lays a TOML file over what is there.
+    /// Adds a TOML file of at most 1 MiB, in UTF-8 or UTF-16.
+    ///
+    /// In its paths, a leading `~/`, `$NAME` and `${NAME}` are expanded from the process's
+    /// environment. Relative paths start at the file's directory.
     #[must_use]
     pub fn file(mut self, path: &Path) -> Self {
-        match fs::read(path) {
-            Ok(bytes) => match String::from_utf8(bytes) {
-                Ok(text) => self.text(path, &text),
-                Err(error) => {
-                    let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
-                    let line = line_of(&String::from_utf8_lossy(valid), valid.len());
-                    self.unread = true;
-                    self.refuse(Origin::File { path: path.into(), line }, "", None, Rule::Utf8);
-                    self
-                }
-            },
-            Err(error) => {
-                self.unread = true;
-                let rule = Rule::Readable { host: error.to_string() };
-                self.refuse(Origin::File { path: path.into(), line: 0 }, "", None, rule);
-                self
+        match read_file(path) {
+            Ok(text) => return self.text(path, &text),
+            Err((line, rule)) => {
+                self.refuse(Origin::File { path: path.into(), line }, "", None, rule);
             }
         }
+        self.unread = true;
+        self
     }
 
-    /// Lays the text of a TOML file over what is there. `path` names it in errors, and relative paths in it start from the
-    /// folder that holds it.
+    /// Adds the text of a TOML file, like [`Layers::file`]. `path` names the file in errors and
+    /// anchors relative paths.
     #[must_use]
     pub fn text(mut self, path: &Path, text: &str) -> Self {
         self.file = Some(path.into());
@@ -79,16 +80,18 @@ impl Layers {
                 self.unread = true;
                 let at = error.span().map_or(0, |span| span.start);
                 let origin = Origin::File { path: path.into(), line: line_of(text, at) };
-                let message = format!("not TOML: {}", error.message().replace('\n', "; "));
+                let message = format!("invalid TOML: {}", error.message().replace('\n', "; "));
                 self.refuse(origin, "", None, Rule::Syntax { message });
             }
         }
         self
     }
 
-    /// Lays the environment over what is there: `QUORATE_NODE_DATA_DIR` sets `node.data_dir`, `QUORATE_MEMBERS_0_DATA` the
-    /// first member's `data`. Empty variables count as absent, and other names that start with `QUORATE_` are left alone
-    /// unless they name a section, for then they were meant to be a key.
+    /// Adds environment variables, usually `std::env::vars_os()`. `QUORATE_NODE_DATA_DIR` sets
+    /// `node.data_dir`, and `QUORATE_MEMBERS_0_DATA` the first member's `data`.
+    ///
+    /// Empty variables are ignored. An unknown variable is an error only if it starts with a
+    /// section's name, such as `QUORATE_NODE_`.
     #[must_use]
     pub fn environment(
         mut self,
@@ -117,21 +120,21 @@ impl Layers {
         self
     }
 
-    /// Lays one flag of the command line over what is there. `flag` names it in errors.
+    /// Adds a value from the command line. `flag` names the flag in errors.
     #[must_use]
     pub fn flag(mut self, flag: &str, key: &str, text: &str) -> Self {
         self.assign_text(key, text, Origin::Flag(flag.into()));
         self
     }
 
-    /// Lays one value over what is there, as text, on behalf of the program that embeds the library.
+    /// Sets a key, such as `set("timing.heartbeat_ms", "5")`. A path is taken literally.
     #[must_use]
     pub fn set(mut self, key: &str, text: &str) -> Self {
         self.assign_text(key, text, Origin::Program);
         self
     }
 
-    /// What is there but for the node itself and its members: of another node of the same group.
+    /// Removes the `node` and `members` keys, to derive another node's configuration.
     #[must_use]
     pub(super) fn without_node(mut self) -> Self {
         self.values.retain(|name, _| !name.starts_with("node.") && !name.starts_with("members."));
@@ -139,21 +142,21 @@ impl Layers {
         self
     }
 
-    /// The settings, if nothing is wrong with them.
+    /// Validates each value and the constraints between keys.
     ///
     /// # Errors
-    /// Everything that is wrong.
+    /// Every invalid, unknown or missing key.
     pub fn check(self) -> Result<Settings, ConfigErrors> {
         check(self)
     }
 
-    /// The value of a key that somebody set.
+    /// The value of a key that was set explicitly; `None` for a default.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&Assigned> {
         self.values.get(name)
     }
 
-    /// How long the member list is: one more than the highest place that somebody mentioned.
+    /// The length of the member list: the highest index that was set, plus one.
     #[must_use]
     pub fn member_count(&self) -> usize {
         self.members.last_key_value().map_or(0, |(&place, _)| place + 1)
@@ -170,7 +173,7 @@ impl Layers {
             .unwrap_or(Origin::Default)
     }
 
-    /// What counts for `name`: what somebody set, else the default; none where both are absent.
+    /// The explicit value of `name`, or else its default.
     pub(super) fn effective(&self, name: &str) -> Option<Assigned> {
         if let Some(assigned) = self.values.get(name) {
             return Some(assigned.clone());
@@ -185,7 +188,7 @@ impl Layers {
         Some(Assigned { value, origin: Origin::Default })
     }
 
-    /// What is wrong so far, and whether more can be said.
+    /// The errors so far, and whether every file was read completely.
     pub(super) fn take_errors(&mut self) -> (Vec<ConfigError>, bool) {
         (core::mem::take(&mut self.errors), !self.unread)
     }
@@ -194,7 +197,9 @@ impl Layers {
         let Some(key) = find(name) else {
             return self.unknown(name, origin);
         };
-        match from_text(key.takes, text) {
+        // A program passes paths that are already resolved.
+        let base = (origin != Origin::Program).then_some(Path::new(""));
+        match from_text(key.takes, text).and_then(|value| resolve_path(value, base)) {
             Ok(value) => self.assign(name, value, origin),
             Err(rule) => self.refuse(origin, name, Some(format!("{text:?}")), rule),
         }
@@ -209,7 +214,7 @@ impl Layers {
             self.members.entry(place).or_insert_with(|| origin.clone());
         }
         let value = match value {
-            // What a relative path means must not change when the process changes its folder.
+            // The path must stay valid if the process changes its working directory.
             Value::Path(path) if !is_auto(&path) => {
                 Value::Path(std::path::absolute(&path).unwrap_or(path))
             }
@@ -251,6 +256,13 @@ impl FileReader<'_> {
     /// Takes all keys of a table; `prefix` is empty or ends with a dot.
     fn table(&mut self, prefix: &str, table: &DeTable<'_>) {
         for (word, value) in table {
+            if self.layers.errors.len() >= ERRORS_MAX {
+                if !core::mem::replace(&mut self.layers.unread, true) {
+                    let origin = Origin::File { path: self.path.into(), line: 0 };
+                    self.layers.refuse(origin, "", None, Rule::ErrorLimit);
+                }
+                return;
+            }
             let name = format!("{prefix}{}", word.get_ref());
             let origin = self.origin(word.span().start);
             match value.get_ref() {
@@ -291,18 +303,39 @@ impl FileReader<'_> {
 
     fn value(&mut self, name: &str, value: &DeValue<'_>, origin: Origin) {
         let takes = find(name).expect("the caller found it").takes;
-        match from_file(takes, value) {
-            Ok(Value::Path(path)) if !is_auto(&path) => {
-                let folder = self.path.parent().unwrap_or(Path::new(""));
-                self.layers.assign(name, Value::Path(folder.join(path)), origin);
-            }
+        let directory = self.path.parent().unwrap_or(Path::new(""));
+        match from_file(takes, value).and_then(|value| resolve_path(value, Some(directory))) {
             Ok(value) => self.layers.assign(name, value, origin),
             Err(rule) => self.layers.refuse(origin, name, Some(as_typed(value)), rule),
         }
     }
 }
 
-/// A value of the wrong sort, short enough for a message.
+/// Reads and decodes a configuration file. The error has a line number, or 0.
+fn read_file(path: &Path) -> Result<String, (usize, Rule)> {
+    let unreadable = |error: std::io::Error| (0, Rule::Readable { host: error.to_string() });
+    let mut bytes = Vec::new();
+    let file = File::open(path).map_err(unreadable)?;
+    file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes).map_err(unreadable)?;
+    text::read_to_string(&bytes[..], FILE_BYTES_MAX).map_err(|error| match str::from_utf8(&bytes) {
+        _ if bytes.len() > FILE_BYTES_MAX => unreadable(error),
+        Ok(_) => (0, Rule::Syntax { message: error.to_string() }),
+        Err(invalid) => (bytes[..invalid.valid_up_to()].split(|&b| b == b'\n').count(), Rule::Utf8),
+    })
+}
+
+/// Expands a path and resolves it against `base`, if there is one. Other values pass through.
+fn resolve_path(value: Value, base: Option<&Path>) -> Result<Value, Rule> {
+    match (value, base) {
+        (Value::Path(path), Some(base)) if !is_auto(&path) => {
+            let variable = |name: &str| std::env::var_os(name);
+            paths::resolve(base, &path.to_string_lossy(), variable).map(Value::Path)
+        }
+        (value, _) => Ok(value),
+    }
+}
+
+/// An invalid value, for an error message.
 fn as_typed(value: &DeValue<'_>) -> String {
     match value {
         DeValue::String(text) => format!("{text:?}"),
@@ -343,11 +376,12 @@ fn names_a_section(variable: &str) -> bool {
     })
 }
 
-/// The file to read when no flag names one: what `QUORATE_CONFIG` names. In a folder that is its only `node.toml` or
-/// `node-<id>.toml`, or the one that `QUORATE_NODE_ID` chooses.
+/// The configuration file that `QUORATE_CONFIG` names. If that is a directory, the file is its only
+/// `node.toml` or `node-<id>.toml`, or the one that `QUORATE_NODE_ID` selects. `variable` looks up
+/// an environment variable.
 ///
 /// # Errors
-/// Why there is none.
+/// [`Rule::NoFile`].
 pub fn default_file(variable: impl Fn(&str) -> Option<OsString>) -> Result<PathBuf, ConfigErrors> {
     let no_file = |origin, why| {
         let rule = Rule::NoFile { why };
@@ -386,7 +420,7 @@ fn is_node_file(name: &str) -> bool {
         .is_some_and(|rest| rest.is_empty() || id(rest))
 }
 
-/// Whether a path is the word that stands for a choice of the program's own.
+/// Whether a path is the keyword `auto`.
 pub(super) fn is_auto(path: &Path) -> bool {
     path == Path::new("auto")
 }

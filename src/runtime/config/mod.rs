@@ -1,7 +1,20 @@
-//! Configuration in two layers: [`Layers`] is what was typed and where (flags beat `QUORATE_*` variables beat the file beat
-//! the defaults); [`Settings`] is what came out of checking it, once, and cannot be wrong.
+//! Loads and validates a node's configuration.
 //!
-//! [`KEYS`] is the one table that both are made from. Every error says where, which key, and what would be right.
+//! [`Layers`] collects values from files, the environment and the program; a later value overrides
+//! an earlier one. [`Layers::check`] validates them and returns read-only [`Settings`], or every
+//! error with its file, line and key. [`KEYS`] describes all keys.
+//!
+//! ```no_run
+//! use quorate::runtime::config::Layers;
+//!
+//! let settings = Layers::new()
+//!     .file("node-0.toml".as_ref())
+//!     .environment(std::env::vars_os())
+//!     .set("timing.heartbeat_ms", "5")
+//!     .check()?;
+//! println!("node {} stores its log in {}", settings.node.id, settings.node.data_dir.display());
+//! # Ok::<(), quorate::runtime::config::ConfigErrors>(())
+//! ```
 
 mod addresses;
 mod bootstrap;
@@ -11,6 +24,7 @@ mod error;
 mod keys;
 mod layers;
 mod members;
+mod paths;
 mod settings;
 mod show;
 #[doc(hidden)]

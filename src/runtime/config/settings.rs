@@ -1,5 +1,4 @@
-//! The checked layer: settings that cannot be wrong. They are made only by [`Layers::check`](super::Layers::check), which
-//! has looked at each value and at how they fit together, and are read only.
+//! Validated, read-only settings. Only [`Layers::check`](super::Layers::check) creates them.
 
 use core::net::{IpAddr, SocketAddr};
 use core::ops::Deref;
@@ -15,11 +14,12 @@ use crate::service::ServiceKind;
 use crate::service::book::BookLimits;
 use crate::types::{GroupId, NodeId};
 
-/// All settings of a node, checked. Read them through [`Values`].
+/// The validated configuration of a node. It dereferences to [`Values`], so `settings.node.id` is
+/// the key `node.id`. `quorate config reference` describes each key in full.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Settings {
     pub(super) values: Values,
-    /// What each key came from, for `config show`.
+    /// The value and origin of each key, for `config show`.
     pub(super) effective: Vec<(String, Option<Assigned>)>,
 }
 
@@ -31,152 +31,152 @@ impl Deref for Settings {
     }
 }
 
-/// All settings of a node.
+/// The settings of a node, with one field per configuration section.
 #[derive(Clone, PartialEq, Debug)]
 #[non_exhaustive]
 pub struct Values {
-    /// The same on all nodes.
+    /// Constants that all nodes share.
     pub group: GroupSettings,
-    /// The group's nodes, in the order of their ids.
+    /// The configured members, in ascending order of id.
     pub members: Vec<MemberSettings>,
-    /// This node.
+    /// This node's id and directories.
     pub node: NodeSettings,
-    /// The keys of datagrams.
+    /// The key file and the certificate.
     pub keys: KeySettings,
-    /// Datagrams.
+    /// UDP and multicast options.
     pub transport: TransportSettings,
-    /// Placement and idling.
+    /// CPU pinning and the idle strategy.
     pub threads: ThreadSettings,
-    /// Intervals and time-outs.
+    /// Heartbeat interval and timeouts.
     pub timing: TimingSettings,
-    /// The sync thread.
+    /// Batching of disk syncs.
     pub sync: SyncSettings,
-    /// Nodes that catch up.
+    /// The rate limit for serving lagging nodes.
     pub catch_up: CatchUpSettings,
-    /// Edges of locations.
+    /// The listener and files for edge locations.
     pub edge: EdgeSettings,
-    /// Snapshots.
+    /// When snapshots are taken, and how many are kept.
     pub snapshot: SnapshotSettings,
-    /// How much of the log stays.
+    /// When old log segments are deleted.
     pub retention: RetentionSettings,
-    /// The disk.
+    /// Thresholds for free space and stalls.
     pub disk: DiskSettings,
-    /// The scrub of the durable files.
+    /// The background check for corruption.
     pub scrub: ScrubbingSettings,
-    /// Who may order what.
+    /// Who may use the admin socket.
     pub access: AccessSettings,
-    /// Planted faults; none where no key asks for any.
+    /// Injected network faults; `None` if no fault is configured.
     pub faults: Option<FaultSettings>,
 }
 
-/// `[group]`.
+/// The `[group]` section.
 #[derive(Clone, PartialEq, Debug)]
 #[non_exhaustive]
 pub struct GroupSettings {
-    /// Identity.
+    /// The id that all nodes and clients of the group share.
     pub id: GroupId,
-    /// Name.
+    /// The display name.
     pub name: String,
-    /// Service.
+    /// The built-in state machine that `quorate node` runs.
     pub service: ServiceKind,
-    /// Bounds of the book, if it is the service.
+    /// The limits of the `book` service.
     pub book: BookLimits,
-    /// Payload of a segment.
+    /// The payload size of a log segment.
     pub segment_bytes: u64,
-    /// Window of the replication stream.
+    /// How far the leader may send ahead of what a quorum has acknowledged.
     pub window_bytes: u64,
-    /// Largest command.
+    /// The maximum size of a command or batch.
     pub command_bytes_max: usize,
-    /// Durability ladder at founding.
+    /// The initial durability policy. A change in the log overrides it.
     pub durability: Durability,
     /// Entries between two comparisons of state hashes.
     pub state_hash_interval: u64,
-    /// Sessions open at once.
+    /// The maximum number of open sessions.
     pub sessions_max: usize,
-    /// Commands of a session unanswered at once.
+    /// The maximum number of unanswered commands per session.
     pub session_in_flight_max: usize,
-    /// Room for kept replies.
+    /// Memory for unacknowledged replies, across all sessions.
     pub reply_bytes_total: usize,
-    /// Room for those of one session.
+    /// The part of that memory that one session may use.
     pub session_reply_bytes: usize,
 }
 
-/// One of `[[members]]`.
+/// One `[[members]]` table.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct MemberSettings {
-    /// Its number.
+    /// The node id; by default the index in the list.
     pub id: NodeId,
-    /// Name.
+    /// The display name; by default `node-<id>`.
     pub name: String,
     /// Its DNS name, if one of its addresses uses a name. The IP of such an address is
     /// unspecified until [`Settings::resolved`] fills it in.
     pub host: Option<String>,
-    /// Where it takes datagrams.
+    /// The UDP address for replication and clients.
     pub data: SocketAddr,
-    /// Where its control thread is reached.
+    /// The UDP address for elections and other control messages.
     pub control: SocketAddr,
-    /// Where others take what they lack from its files.
+    /// The TCP address that serves log segments and snapshots.
     pub catch_up: SocketAddr,
-    /// Election priority.
+    /// The election priority; 0 never leads.
     pub priority: u8,
-    /// It gets the log, and neither votes nor leads.
+    /// Whether the member receives the log without voting or leading.
     pub observer: bool,
 }
 
-/// `[node]`.
+/// The `[node]` section.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct NodeSettings {
-    /// Which member.
+    /// This node's id in the member list.
     pub id: NodeId,
-    /// Durable log and node state.
+    /// The directory of the durable log, snapshots and node state.
     pub data_dir: PathBuf,
-    /// Hot segments; none: the program chooses.
+    /// The directory of the in-memory segments; `None` is `auto`.
     pub hot_dir: Option<PathBuf>,
     /// Local address of its sockets; `None`: the advertised addresses.
     pub bind: Option<IpAddr>,
-    /// Admin socket.
+    /// The Unix socket for admin commands.
     pub admin_socket: PathBuf,
-    /// Of every so many-th entry it is shown when it reached its stages; 0: of none.
+    /// One entry in this many gets latency timestamps; 0 disables.
     pub stages_every: u64,
 }
 
-/// `[keys]`.
+/// The `[keys]` section.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct KeySettings {
-    /// Where they are; none: datagrams have no tag.
+    /// The key file; `None` if datagrams are not authenticated.
     pub file: Option<PathBuf>,
-    /// Where this node's certificate is; none: its connections are plain.
+    /// This node's certificate file; `None` if connections do not use TLS.
     pub certificate: Option<PathBuf>,
 }
 
-/// `[transport]`.
+/// The `[transport]` section.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct TransportSettings {
-    /// How bytes reach the others.
+    /// Multicast, unicast, or a choice per member.
     pub kind: TransportKind,
     /// Multicast group; present if `kind` is [`TransportKind::Multicast`].
     pub group: Option<SocketAddr>,
-    /// Join for each member's address only.
+    /// Whether to use source-specific multicast.
     pub source_specific: bool,
     /// Address of the interface that multicast uses.
     pub interface: IpAddr,
-    /// Hops of multicast datagrams.
+    /// The time to live of multicast datagrams.
     pub ttl: u8,
     /// Largest UDP payload sent.
     pub datagram_bytes: usize,
-    /// Size asked for the data socket's buffers.
+    /// The requested size of the data socket's buffers.
     pub socket_buffer_bytes: usize,
-    /// Room for client traffic on its way.
+    /// Memory for client commands and replies in transit.
     pub client_pool_bytes: usize,
-    /// Segmentation offload where the host has it.
+    /// Whether to use UDP segmentation offload where the kernel supports it.
     pub gso: bool,
 }
 
-/// `[threads]`.
+/// The `[threads]` section. A CPU of `None` leaves the thread unpinned.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct ThreadSettings {
@@ -186,105 +186,105 @@ pub struct ThreadSettings {
     pub control_cpu: Option<usize>,
     /// CPU of the sync thread.
     pub sync_cpu: Option<usize>,
-    /// What the core does when idle.
+    /// The core thread's idle strategy.
     pub idle: Idle,
-    /// Keep memory in RAM.
+    /// Whether to lock the process's memory in RAM.
     pub lock_memory: bool,
-    /// Busy polling of the network card in a receive call, us; 0 none.
+    /// How long the kernel busy-polls in a receive call, in microseconds; 0 disables.
     pub busy_poll_us: u32,
-    /// Duty cycles of the core are counted without the time it waited for its CPU.
+    /// Whether cycle times exclude time spent waiting for the CPU.
     pub own_cycles: bool,
     /// Scheduling class of the core thread.
     pub scheduling: Scheduling,
 }
 
-/// `[timing]`.
+/// The `[timing]` section, in nanoseconds.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct TimingSettings {
-    /// Between heartbeats, ns.
+    /// The heartbeat interval of an idle leader.
     pub heartbeat_ns: u64,
-    /// Silence after which a leader is held for dead, ns.
+    /// The silence after which followers start an election.
     pub leader_timeout_ns: u64,
-    /// Shortest and longest silence a client may ask its session to be closed after, ns.
+    /// The shortest and longest session timeout that a client may request.
     pub session_timeout_ns: (u64, u64),
 }
 
-/// `[sync]`.
+/// The `[sync]` section.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct SyncSettings {
-    /// Wait for more before a batch is synced, ns.
+    /// How long to wait for more entries before a sync, in nanoseconds.
     pub group_delay_ns: u64,
-    /// Most bytes of a batch.
+    /// The maximum amount of log per sync.
     pub batch_bytes_max: u64,
 }
 
-/// `[catch_up]`.
+/// The `[catch_up]` section.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct CatchUpSettings {
-    /// What is sent to them in a second, at most.
+    /// The rate limit for all lagging nodes together.
     pub bytes_per_second: u64,
 }
 
-/// `[edge]`.
+/// The `[edge]` section.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct EdgeSettings {
-    /// Where they connect; none: they cannot.
+    /// The address on which edges connect; `None` disables the listener.
     pub listen: Option<SocketAddr>,
-    /// The file with this host's programs for modules; none: there are none.
+    /// The file that maps driver names to programs; `None` if this node runs no modules.
     pub drivers: Option<PathBuf>,
-    /// The file with the key by which guards are asked; none: they are not.
+    /// The key file for fencing guards; `None` if guards are not used.
     pub guard_key: Option<PathBuf>,
 }
 
-/// `[snapshot]`.
+/// The `[snapshot]` section.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct SnapshotSettings {
-    /// Growth of the log between two, in bytes; 0: only when asked.
+    /// The log growth between snapshots; 0 takes them only on request.
     pub interval_bytes: u64,
-    /// How many are kept.
+    /// The number of snapshots to keep.
     pub kept: usize,
-    /// Bytes read and written in a second, at most.
+    /// The rate limit for reading the log and writing a snapshot.
     pub bytes_per_second: u64,
 }
 
-/// `[retention]`.
+/// The `[retention]` section.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct RetentionSettings {
-    /// Size and age of the log.
+    /// The size and age beyond which segments are deleted.
     pub limits: RetentionLimits,
-    /// Where segments are copied before they leave.
+    /// The directory to which segments are copied before deletion.
     pub archive: Option<PathBuf>,
 }
 
-/// `[scrub]`.
+/// The `[scrub]` section.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct ScrubbingSettings {
-    /// From one round to the next, ns; 0: none.
+    /// The interval between scrubs, in nanoseconds; 0 disables.
     pub interval_ns: u64,
-    /// Bytes read in a second, at most.
+    /// The rate limit for reads.
     pub bytes_per_second: u64,
 }
 
-/// `[access]`: users and, with an `@`, groups.
+/// The `[access]` section. Each entry is a user, or a group with the prefix `@`.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct AccessSettings {
-    /// Who may ask.
+    /// Who may run read-only admin commands.
     pub view: Vec<String>,
-    /// Who may also give orders that lose nothing.
+    /// Who may also run commands that lose no data.
     pub operate: Vec<String>,
-    /// Who may give all orders: `access.unsafe`.
+    /// Who may run all commands: `access.unsafe`.
     pub all: Vec<String>,
 }
 
 impl AccessSettings {
-    /// Whether anybody else than the node's own user may anything.
+    /// Whether any list has an entry.
     #[must_use]
     pub fn names_somebody(&self) -> bool {
         [&self.view, &self.operate, &self.all].into_iter().any(|list| !list.is_empty())
@@ -292,13 +292,13 @@ impl AccessSettings {
 }
 
 impl Settings {
-    /// Every key in order, with its value and where that comes from; none where it is absent.
+    /// Every key in order, with its value and origin; `None` for an unset key without a default.
     #[must_use]
     pub fn effective(&self) -> &[(String, Option<Assigned>)] {
         &self.effective
     }
 
-    /// The member that this node is.
+    /// This node's entry in the member list.
     #[must_use]
     pub fn own(&self) -> &MemberSettings {
         let own = self.values.members.iter().find(|member| member.id == self.values.node.id);

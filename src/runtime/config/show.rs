@@ -1,4 +1,4 @@
-//! Settings and keys as people and programs read them.
+//! Prints settings and the key reference as TOML, JSON and Markdown.
 
 use core::fmt::Write;
 use std::path::Path;
@@ -6,17 +6,52 @@ use std::path::Path;
 use serde_json::{Map, Number, Value as Json, json};
 
 use super::error::Origin;
-use super::keys::{Default, KEYS, Key};
+use super::keys::{Default, KEYS, Key, Takes};
+use super::layers::FILE_BYTES_MAX;
 use super::settings::Settings;
-use super::value::Value;
+use super::value::{Bytes, Value};
 
-/// The settings as a TOML file: every key, with where its value comes from.
+/// The start of the reference page.
+const INTRODUCTION: &str = r#"# Configuration
+
+This page is the output of `quorate config reference`.
+
+A node reads one TOML file, which `quorate init` generates. `quorate config check` validates the file, and
+`quorate config show` prints the effective value and origin of every key.
+
+| Precedence | Source | Example |
+|---|---|---|
+| 1 | Flag | `--set node.data_dir=/srv/q` |
+| 2 | Environment variable; ignored if empty | `QUORATE_NODE_DATA_DIR=/srv/q` |
+| 3 | The file given by `--config`, or else by `QUORATE_CONFIG` | `data_dir = "/srv/q"` under `[node]` |
+| 4 | Default | |
+
+A key's variable is `QUORATE_` plus its name in upper case, with `_` for each dot. In member keys, `*` is the index in the
+list, from 0: `QUORATE_MEMBERS_0_DATA`. `QUORATE_CONFIG` may also name a directory; if that has several `node-<id>.toml`
+files, `QUORATE_NODE_ID` selects one.
+
+The keys of `[group]`, except `name`, must be equal on all nodes. So must `[[members]]`, except for names, until the log has
+a member list, which then takes precedence. A node rejects a peer whose values differ, and names the key in event Q-1008.
+
+## Syntax
+
+| Item | Rule |
+|---|---|
+| File | At most {limit} of UTF-8 or UTF-16, with or without a byte order mark, with any line ending. Key and certificate files may have 64 KiB. |
+| Size | Bytes, or a whole number with `KiB`, `MiB`, `GiB` or `TiB`: `"16 MiB"`. `MB` is refused as ambiguous. |
+| Duration | A number in the key's unit, or text with a unit: `"500ms"`, `"1.5s"`, `"2h"`, `"7d"`. |
+| Address | `"10.0.0.1:7000"`, `"[fd00::1]:7000"` or, for members, a DNS name and port. `010.0.0.1` and `10.1` are refused. |
+| Relative path | Starts at the file's directory; in a flag or variable, at the working directory. |
+| `~/`, `$NAME`, `${NAME}` | Expanded in paths. An unset or empty variable is an error, and `$$` is a literal `$`. If a directory literally named `~` or `${NAME}` exists there, the path is used as written. |
+"#;
+
+/// The output of `quorate config show`: every key as TOML, with its origin in a comment.
 #[must_use]
 pub fn settings_toml(settings: &Settings) -> String {
     write_toml(settings, true, None)
 }
 
-/// The settings as a TOML file that will lie in `folder`: only what somebody set, paths below it relative to it.
+/// Only the keys that were set explicitly, as a file in `folder`. Paths below it become relative.
 pub(super) fn chosen_toml(settings: &Settings, folder: &Path) -> String {
     write_toml(settings, false, Some(folder))
 }
@@ -69,7 +104,7 @@ fn relative(value: &Value, folder: Option<&Path>) -> Value {
     }
 }
 
-/// Splits a name into what its section is told apart by, and the rest: `members.3` and `data`, `group` and `durability.leader`.
+/// Splits a key into table and field: `members.3` and `data`, or `group` and `durability.leader`.
 fn place(name: &str) -> (&str, &str) {
     let dot = match name.strip_prefix("members.") {
         Some(rest) => rest.find('.').map(|dot| dot + "members.".len()),
@@ -78,7 +113,8 @@ fn place(name: &str) -> (&str, &str) {
     dot.map_or((name, ""), |dot| (&name[..dot], &name[dot + 1..]))
 }
 
-/// The settings as one object: name to value and origin.
+/// The output of `quorate config show --json`: an object that maps each key to `value` and
+/// `origin`.
 #[must_use]
 pub fn settings_json(settings: &Settings) -> Json {
     let mut all = Map::new();
@@ -127,35 +163,35 @@ fn absent(key: &Key) -> Option<&'static str> {
     }
 }
 
-/// The reference of all keys as a page.
+/// The reference page of all keys, in Markdown.
 #[must_use]
 pub fn reference_markdown() -> String {
-    let mut text = String::from(
-        "# Configuration\n\n\
-         This page is the output of `quorate config reference`; a test keeps the two equal.\n\n\
-         A node reads one TOML file. Flags of the command line beat environment variables, which beat the file, which beats the\n\
-         defaults. Every key can be set by `--set key=value` and by the variable given below; in the names of the members' keys `*`\n\
-         stands for the place in the list, from 0 (`QUORATE_MEMBERS_0_DATA`). An empty variable counts as absent. Sizes may be\n\
-         written as text with a unit: `\"16 MiB\"`.\n\n\
-         Keys of `[group]` and `[[members]]` are the same on all nodes, names apart: nodes compare them whenever they speak to each\n\
-         other, and refuse one that has others (Q-1008, which names the key).\n",
-    );
+    let mut text = INTRODUCTION.replace("{limit}", &Bytes(FILE_BYTES_MAX as u64).to_string());
     let mut open = "";
     for key in KEYS {
         if key.section() != open {
             open = key.section();
             let title = if open == "members" { "[[members]]" } else { &format!("[{open}]") };
-            writeln!(text, "\n## {title}").expect("writes to text");
+            writeln!(text, "\n## `{title}`\n\n| Key | Default | Description |\n|---|---|---|")
+                .expect("writes to text");
         }
-        writeln!(text, "\n### `{}`\n\n{}\n", key.name, key.meaning).expect("writes to text");
-        writeln!(text, "* takes: {}", key.takes).expect("writes to text");
-        writeln!(text, "* default: {}", default_text(key)).expect("writes to text");
-        writeln!(text, "* variable: `{}`", key.variable()).expect("writes to text");
+        let default = match (key.default, key.takes) {
+            (Default::Required, _) => "required".to_owned(),
+            (Default::Absent(effect), _) => format!("unset: {effect}"),
+            (Default::Number(bytes), Takes::Bytes { .. }) => format!("`{}`", Bytes(bytes)),
+            _ => format!("`{}`", default_text(key)),
+        };
+        let values = match key.takes {
+            Takes::Flag | Takes::Path => String::new(),
+            takes => format!(" Values: {takes}."),
+        };
+        writeln!(text, "| `{}` | {default} | {}{values} |", key.name, key.meaning)
+            .expect("writes to text");
     }
     text
 }
 
-/// The reference as one object for each key.
+/// The reference as one JSON object per key.
 pub fn reference_json() -> impl Iterator<Item = Json> {
     KEYS.iter().map(|key| {
         json!({

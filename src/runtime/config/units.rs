@@ -25,6 +25,9 @@ pub enum UnitError {
     Range(u64, u64),
 }
 
+/// [`seconds`], [`milliseconds`], [`microseconds`] or [`size`].
+pub type Parser = fn(&str) -> Result<u64, UnitError>;
+
 /// Parses `500ms`, `1.5s`, `1h 30m`, `2 days` or `PT5S`. A day has 24 hours. Only `0` needs no unit.
 ///
 /// # Errors
@@ -107,7 +110,7 @@ pub fn size(text: &str) -> Result<u64, UnitError> {
 
 /// Restricts one of the parsers to a range: `within(milliseconds, 100..=60_000)`.
 pub fn within(
-    parse: fn(&str) -> Result<u64, UnitError>,
+    parse: Parser,
     range: RangeInclusive<u64>,
 ) -> impl Fn(&str) -> Result<u64, UnitError> + Clone {
     move |text| match parse(text)? {

@@ -1,4 +1,4 @@
-//! One value: from a file or from text to something that is known to be in range.
+//! Parses, range-checks and prints single values.
 
 use core::fmt;
 use core::net::{IpAddr, SocketAddr};
@@ -8,10 +8,12 @@ use toml::de::DeValue;
 
 use super::error::Rule;
 use super::keys::Takes;
+use super::paths;
+use super::units;
 use crate::limits::HOST_NAME_BYTES_MAX;
-use crate::runtime::names::Endpoint;
+use crate::runtime::names::{BadEndpoint, Endpoint};
 
-/// A value that its key takes.
+/// A valid value of a key.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Value {
     /// Of [`Takes::Flag`].
@@ -28,16 +30,16 @@ pub enum Value {
     Path(PathBuf),
     /// Of [`Takes::Address`] and [`Takes::MulticastAddress`].
     Address(SocketAddr),
-    /// Of [`Takes::Interface`]; none is `auto`.
+    /// Of [`Takes::Interface`]; `None` is `auto`.
     Interface(Option<IpAddr>),
-    /// Of [`Takes::Cpu`]; none is `any`.
+    /// Of [`Takes::Cpu`]; `None` is `any`.
     Cpu(Option<usize>),
 }
 
-/// Largest number of a CPU that the host's interfaces know.
+/// The highest CPU number in the kernel's affinity mask.
 const CPU_MAX: u64 = 1023;
 
-/// Reads a value as a file gives it. The error is the rule that it broke.
+/// Converts a TOML value.
 pub(super) fn from_file(takes: Takes, value: &DeValue<'_>) -> Result<Value, Rule> {
     match (takes, value) {
         (Takes::Flag, DeValue::Boolean(flag)) => Ok(Value::Flag(*flag)),
@@ -47,33 +49,34 @@ pub(super) fn from_file(takes: Takes, value: &DeValue<'_>) -> Result<Value, Rule
         }
         (Takes::Probability, DeValue::Integer(integer)) => from_text(takes, integer.as_str()),
         (Takes::Probability, DeValue::Float(float)) => from_text(takes, float.as_str()),
-        (Takes::Flag | Takes::Number { .. } | Takes::Probability, _) => Err(Rule::takes(takes)),
         (_, DeValue::String(text)) => from_text(takes, text),
         _ => Err(Rule::takes(takes)),
     }
 }
 
-/// Reads a value as a variable, a flag or a program gives it. The error is the rule that it broke.
+/// Parses the text of a variable, a flag or a value set by the program.
 pub(super) fn from_text(takes: Takes, text: &str) -> Result<Value, Rule> {
     let wrong = || Rule::takes(takes);
     match takes {
-        Takes::Flag => match text {
+        Takes::Flag => match text.to_ascii_lowercase().as_str() {
             "true" | "yes" | "on" | "1" => Ok(Value::Flag(true)),
             "false" | "no" | "off" | "0" => Ok(Value::Flag(false)),
             _ => Err(wrong()),
         },
-        Takes::Number { .. } => number_in_range(takes, text.parse().map_err(|_| wrong())?),
-        Takes::Bytes { .. } => number_in_range(takes, bytes(text).ok_or_else(wrong)?),
+        Takes::Number { unit, .. } => {
+            let number = text.parse().ok().or_else(|| Some(time_parser(unit)?(text).ok()?.into()));
+            number_in_range(takes, number.ok_or_else(wrong)?)
+        }
+        Takes::Bytes { .. } => {
+            number_in_range(takes, units::size(text).map_err(|_| wrong())?.into())
+        }
         Takes::Probability => match text.parse::<f64>() {
             Ok(share) if (0.0..=1.0).contains(&share) => Ok(Value::Probability(share)),
             _ => Err(wrong()),
         },
         Takes::Word(words) => {
-            if words.contains(&text) {
-                Ok(Value::Text(text.into()))
-            } else {
-                Err(wrong())
-            }
+            let word = words.iter().find(|word| word.eq_ignore_ascii_case(text));
+            word.map(|&word| Value::Text(word.into())).ok_or_else(wrong)
         }
         Takes::Identity => identity(text).map(Value::Identity).ok_or_else(wrong),
         Takes::Text(longest) => {
@@ -94,10 +97,10 @@ pub(super) fn from_text(takes: Takes, text: &str) -> Result<Value, Rule> {
         Takes::Address | Takes::MulticastAddress => address(takes, text),
         Takes::Interface => match text.parse::<IpAddr>() {
             Ok(ip) if !ip.is_multicast() => Ok(Value::Interface(Some(ip))),
-            _ if text == "auto" => Ok(Value::Interface(None)),
+            _ if text.eq_ignore_ascii_case("auto") => Ok(Value::Interface(None)),
             _ => Err(wrong()),
         },
-        Takes::Cpu if text == "any" => Ok(Value::Cpu(None)),
+        Takes::Cpu if text.eq_ignore_ascii_case("any") => Ok(Value::Cpu(None)),
         Takes::Cpu => number_in_range(takes, text.parse().map_err(|_| wrong())?),
     }
 }
@@ -118,18 +121,14 @@ fn number_in_range(takes: Takes, number: i128) -> Result<Value, Rule> {
     }
 }
 
-/// `4096`, `16 KiB`, `16MiB`, `1 GiB`.
-fn bytes(text: &str) -> Option<i128> {
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let number: i128 = text[..digits].parse().ok()?;
-    let shift = match text[digits..].trim_start() {
-        "" | "B" => 0,
-        "KiB" => 10,
-        "MiB" => 20,
-        "GiB" => 30,
-        _ => return None,
-    };
-    number.checked_mul(1 << shift)
+/// The parser for a number of this unit, if it is a unit of time.
+fn time_parser(unit: &str) -> Option<units::Parser> {
+    match unit {
+        "s" => Some(units::seconds),
+        "ms" => Some(units::milliseconds),
+        "us" => Some(units::microseconds),
+        _ => None,
+    }
 }
 
 fn identity(text: &str) -> Option<u64> {
@@ -149,13 +148,14 @@ fn address(takes: Takes, text: &str) -> Result<Value, Rule> {
         }
         Err(_) if takes == Takes::Address => match text.parse::<Endpoint>() {
             Ok(named) => Ok(Value::Text(named.to_string())),
-            Err(_) => Err(Rule::takes(takes)),
+            Err(BadEndpoint::Port | BadEndpoint::Host) => Err(Rule::takes(takes)),
+            Err(error) => Err(Rule::Address(error)),
         },
         _ => Err(Rule::takes(takes)),
     }
 }
 
-/// As it is typed in a file.
+/// Formats the value as TOML.
 impl fmt::Display for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -164,7 +164,7 @@ impl fmt::Display for Value {
             Self::Identity(number) => write!(f, "\"{number:016x}\""),
             Self::Probability(share) => write!(f, "{share}"),
             Self::Text(text) => quoted(f, text),
-            Self::Path(path) => quoted(f, &path.to_string_lossy()),
+            Self::Path(path) => quoted(f, &paths::literal(path)),
             Self::Address(address) => write!(f, "\"{address}\""),
             Self::Interface(Some(ip)) => write!(f, "\"{ip}\""),
             Self::Interface(None) => write!(f, "\"auto\""),
@@ -174,12 +174,12 @@ impl fmt::Display for Value {
     }
 }
 
-/// Text between quotes, as a file wants it.
+/// Writes a TOML string.
 fn quoted(f: &mut fmt::Formatter<'_>, text: &str) -> fmt::Result {
     write!(f, "{}", toml::Value::String(text.into()))
 }
 
-/// What the key takes, in words.
+/// Describes the valid values.
 impl fmt::Display for Takes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
@@ -189,10 +189,10 @@ impl fmt::Display for Takes {
                 write!(f, "a whole number, {min} to {max}{space}{unit}")
             }
             Self::Bytes { min, max, power_of_two } => {
-                let sort = if power_of_two { "a power of two" } else { "bytes" };
+                let sort = if power_of_two { "a power of two" } else { "a size" };
                 write!(f, "{sort}, {} to {}", Bytes(min), Bytes(max))
             }
-            Self::Probability => write!(f, "a share, 0 to 1"),
+            Self::Probability => write!(f, "a fraction, 0 to 1"),
             Self::Word(words) => {
                 for (index, word) in words.iter().enumerate() {
                     let between = match index {
@@ -210,7 +210,7 @@ impl fmt::Display for Takes {
             }
             Self::Path => write!(f, "a path"),
             Self::Address => {
-                write!(f, "\"ip:port\", neither of them 0, such as \"127.0.0.1:7000\"")?;
+                write!(f, "a specific IP address and port, such as \"127.0.0.1:7000\"")?;
                 write!(f, "; for members also \"name:port\" (up to {HOST_NAME_BYTES_MAX} bytes)")
             }
             Self::MulticastAddress => {
@@ -222,12 +222,13 @@ impl fmt::Display for Takes {
     }
 }
 
-/// A number of bytes as people read it.
-struct Bytes(u64);
+/// Formats a size with the largest unit that divides it.
+pub(super) struct Bytes(pub(super) u64);
 
 impl fmt::Display for Bytes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.0 {
+            n if n >= 1 << 40 && n.is_multiple_of(1 << 40) => write!(f, "{} TiB", n >> 40),
             n if n >= 1 << 30 && n.is_multiple_of(1 << 30) => write!(f, "{} GiB", n >> 30),
             n if n >= 1 << 20 && n.is_multiple_of(1 << 20) => write!(f, "{} MiB", n >> 20),
             n if n >= 1 << 10 && n.is_multiple_of(1 << 10) => write!(f, "{} KiB", n >> 10),
@@ -252,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_are_of_their_sort() {
+    fn unicast_and_multicast_addresses_are_told_apart() {
         assert!(from_text(Takes::Address, "127.0.0.1:7000").is_ok());
         assert!(from_text(Takes::MulticastAddress, "239.1.2.3:7000").is_ok());
         let named = from_text(Takes::Address, "localhost:7000");

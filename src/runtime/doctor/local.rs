@@ -22,10 +22,11 @@ pub(super) fn host(settings: &Settings, tuning: bool) -> Vec<Check> {
     facts.socket_buffer_bytes = Some(settings.transport.socket_buffer_bytes);
     let checks = check_host(&facts).into_iter().filter_map(|check| {
         let essential = ESSENTIAL.contains(&check.name);
-        let detail = format!("{}; wanted: {}; else {}", check.value, check.wanted, check.effect);
+        let detail =
+            format!("{}; recommended: {}; otherwise {}", check.value, check.wanted, check.effect);
         (essential || tuning).then(|| match check.verdict {
             Verdict::Good => Check::good(check.name, check.value),
-            Verdict::Unknown => Check::unknown(check.name, "the host does not say"),
+            Verdict::Unknown => Check::unknown(check.name, "not reported by the kernel"),
             Verdict::Finding if essential => Check::finding(check.name, detail, check.fix),
             Verdict::Finding | Verdict::Note => Check::note(check.name, detail, check.fix),
         })

@@ -1,4 +1,4 @@
-//! `quorate doctor`: checks this host against each running member (docs/DOCTOR.md).
+//! `quorate doctor`: checks this host against each running member.
 //!
 //! The probes open no session, use no replay counter, and bind none of the node's ports, so they
 //! are safe beside a running group.
@@ -14,8 +14,7 @@ mod survey;
 mod wire;
 
 use core::net::SocketAddr;
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use self::probe::Prober;
@@ -67,7 +66,7 @@ pub fn examine(settings: &Settings, options: &DoctorOptions) -> io::Result<Repor
     match keys {
         Ok(keys) if on_own_host => {
             let mut random = [0; 8];
-            File::open("/dev/urandom")?.read_exact(&mut random)?;
+            getrandom::getrandom(&mut random)?;
             let (group, nonces) = (settings.group.id, u64::from_le_bytes(random).into());
             let prober = Prober { group, keys, timeout: options.timeout, nonces };
             checks

@@ -4,6 +4,7 @@ use core::fmt;
 
 use serde_json::{Value, json};
 
+use crate::text::escape;
 use crate::types::NodeId;
 
 /// The outcome of one check.
@@ -114,9 +115,9 @@ impl fmt::Display for Report {
                 Some(peer) => writeln!(f, "node {peer}")?,
             }
             for Check { name, verdict, detail, fix, .. } in checks {
-                writeln!(f, "  {:<8} {name:<19} {detail}", verdict.name())?;
+                writeln!(f, "  {:<8} {name:<19} {}", verdict.name(), escape::text(detail))?;
                 if let Some(fix) = fix {
-                    writeln!(f, "{:30} fix: {fix}", "")?;
+                    writeln!(f, "{:30} fix: {}", "", escape::text(fix))?;
                 }
             }
         }

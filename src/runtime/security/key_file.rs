@@ -1,78 +1,65 @@
-//! The files behind the keys of datagrams: the secrets, and from where on a node numbers what it sends.
+//! Reads and writes secret files, and persists the first datagram number of each process.
 
-use core::fmt;
 use std::fs::{self, File};
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::io::ownership::Owner;
 use crate::stream::keys::{Key, KeyFault, KeyKind, Keyring, SECRET_BYTES};
+use crate::text;
 
-/// In the data directory: the number from which on this life of the node has numbered its datagrams.
+/// The file in the data directory with the first datagram number of the current process.
 pub(crate) const NUMBERS_NAME: &str = "datagrams.from";
-/// Datagrams of one life that are certainly below the next one's, should the clock have gone back in between: a million each
-/// second for eight years.
-const LIFE_DATAGRAMS: u64 = 1 << 48;
-/// Below it a life may begin: there is room for it, and for another one.
-const FIRST_MAX: u64 = u64::MAX - 2 * LIFE_DATAGRAMS;
-/// Bytes of a key file, at most.
-const KEY_FILE_BYTES_MAX: u64 = 64 * 1024;
-/// Permissions of everybody but the owner and the group.
+/// The numbers reserved for one process if the clock has gone back: a million per second for eight
+/// years.
+const PROCESS_DATAGRAMS: u64 = 1 << 48;
+/// The highest first number that leaves room for two more processes.
+const FIRST_MAX: u64 = u64::MAX - 2 * PROCESS_DATAGRAMS;
+/// The maximum size of a key, certificate or other secret file.
+const SECRET_FILE_BYTES_MAX: usize = 64 * 1024;
+/// The permission bits for users other than the owner and the group.
 const OTHERS: u32 = 0o007;
 
-/// Why a key file cannot be used. Never says what is in it.
-#[derive(Debug)]
+/// Why a key file cannot be used. The message never quotes the file's contents.
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum KeyFileError {
-    /// The host does not give it.
+    /// The file cannot be read or written, is not text, or exceeds 64 KiB.
+    #[error("key file {}: {error}", path.display())]
     Host {
-        /// Which.
+        /// The key file.
         path: PathBuf,
-        /// What the host said.
+        /// The I/O error.
+        #[source]
         error: io::Error,
     },
-    /// Everybody on the host may read it, or write to it.
+    /// The file is world-accessible.
+    #[error("key file {}: mode {mode:04o} gives every user access; run `chmod 600` on it", path.display())]
     Open {
-        /// Which.
+        /// The key file.
         path: PathBuf,
-        /// Its permissions.
+        /// Its permission bits.
         mode: u32,
     },
-    /// A line of it is wrong, or something is missing.
+    /// A line is malformed, or a required key is missing.
+    #[error("key file {}{}: {fault}", path.display(), at_line(*line))]
     Content {
-        /// Which.
+        /// The key file.
         path: PathBuf,
-        /// Where, from 1; 0: the whole file.
+        /// The line number, from 1; 0 for the file as a whole.
         line: usize,
-        /// What.
+        /// The defect.
         fault: KeyFault,
     },
 }
 
-impl fmt::Display for KeyFileError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Host { path, error } => write!(f, "key file {}: {error}", path.display()),
-            Self::Open { path, mode } => write!(
-                f,
-                "key file {}: mode {mode:04o} lets everybody on this host have the keys; `chmod 600` it",
-                path.display()
-            ),
-            Self::Content { path, line: 0, fault } => {
-                write!(f, "key file {}: {fault}", path.display())
-            }
-            Self::Content { path, line, fault } => {
-                write!(f, "key file {}, line {line}: {fault}", path.display())
-            }
-        }
-    }
+fn at_line(line: usize) -> String {
+    if line == 0 { String::new() } else { format!(", line {line}") }
 }
 
-impl std::error::Error for KeyFileError {}
-
-/// The text of a file that not everybody may read.
+/// Reads a text file of at most 64 KiB that is not world-accessible.
 pub(crate) fn read_secret(path: &Path) -> Result<String, KeyFileError> {
     let host = |error| KeyFileError::Host { path: path.to_owned(), error };
     let found = fs::metadata(path).map_err(host)?;
@@ -80,10 +67,13 @@ pub(crate) fn read_secret(path: &Path) -> Result<String, KeyFileError> {
     if mode & OTHERS != 0 {
         return Err(KeyFileError::Open { path: path.to_owned(), mode });
     }
-    if !found.is_file() || found.len() > KEY_FILE_BYTES_MAX {
-        return Err(host(io::Error::new(io::ErrorKind::InvalidData, "it is no key file")));
+    // Opening a named pipe would block.
+    if !found.is_file() {
+        return Err(host(io::Error::new(io::ErrorKind::InvalidData, "not a regular file")));
     }
-    fs::read_to_string(path).map_err(host)
+    File::open(path)
+        .and_then(|file| text::read_to_string(file, SECRET_FILE_BYTES_MAX))
+        .map_err(host)
 }
 
 /// Reads a key file that must have keys of these kinds.
@@ -100,13 +90,13 @@ pub fn read_keys(path: &Path, kinds: &[KeyKind]) -> Result<Keyring, KeyFileError
     }
 }
 
-/// A new key, of the host's random numbers.
+/// Generates a random key.
 ///
 /// # Errors
-/// The host's.
+/// The operating system provides no random numbers.
 pub fn draw_key(kind: KeyKind, id: u8) -> io::Result<Key> {
     let mut secret = [0; SECRET_BYTES];
-    File::open("/dev/urandom")?.read_exact(&mut secret)?;
+    getrandom::getrandom(&mut secret)?;
     Ok(Key::new(kind, id, secret))
 }
 
@@ -128,7 +118,7 @@ pub(crate) fn write_secret(path: &Path, text: &str) -> Result<(), KeyFileError> 
     })
 }
 
-/// Puts a file of this text in the place of the one at `path`, once all of it is on the disk.
+/// Replaces `path` atomically and durably, through the temporary file `fresh`.
 pub(crate) fn replace(fresh: &Path, path: &Path, text: &str) -> io::Result<()> {
     replace_for(Owner::default(), fresh, path, text)
 }
@@ -143,14 +133,12 @@ fn replace_for(owner: Owner, fresh: &Path, path: &Path, text: &str) -> io::Resul
     File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
 }
 
-/// From where on a node that starts numbers its datagrams: above all that it has ever sent. Durable before the first of them.
-///
-/// # Errors
-/// The host's.
+/// Chooses and durably stores the first datagram number of this process. It exceeds every number
+/// that the node has used, so that peers do not drop its datagrams as replays.
 pub(crate) fn first_number(data_dir: &Path) -> io::Result<u64> {
     let path = data_dir.join(NUMBERS_NAME);
     let last = match fs::read_to_string(&path) {
-        // Damaged, or past any number that a life can begin with: the clock alone has to do.
+        // If the file is corrupt or out of range, rely on the clock alone.
         Ok(text) => text.trim().parse().ok().filter(|last| *last < FIRST_MAX).unwrap_or(0),
         Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
         Err(error) => return Err(error),
@@ -162,10 +150,10 @@ pub(crate) fn first_number(data_dir: &Path) -> io::Result<u64> {
     Ok(first)
 }
 
-/// Nobody sends a datagram each nanosecond, so the clock is ahead of every number that was used, also where the file was lost;
-/// a clock that went back is not followed.
+/// A node sends less than one datagram per nanosecond, so the clock is ahead of every used number,
+/// even if the file was lost. A clock that went back is ignored.
 fn following(last: u64, clock_ns: u64) -> u64 {
-    if clock_ns > last { clock_ns } else { last.saturating_add(LIFE_DATAGRAMS) }
+    if clock_ns > last { clock_ns } else { last.saturating_add(PROCESS_DATAGRAMS) }
 }
 
 #[cfg(test)]
@@ -173,28 +161,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_life_numbers_above_the_one_before_whatever_the_clock_does() {
+    fn numbers_grow_across_restarts_even_if_the_clock_goes_back() {
         assert_eq!(following(0, 1_000), 1_000);
         assert_eq!(following(1_000, 5_000), 5_000);
         for clock in [0, 999, 1_000] {
-            assert_eq!(following(1_000, clock), 1_000 + LIFE_DATAGRAMS, "{clock}");
+            assert_eq!(following(1_000, clock), 1_000 + PROCESS_DATAGRAMS, "{clock}");
         }
     }
 
     #[test]
-    fn the_number_is_kept_and_what_is_not_one_is_none() {
-        let folder = std::env::temp_dir().join(format!("quorate-numbers-{}", std::process::id()));
-        fs::create_dir_all(&folder).unwrap();
-        let first = first_number(&folder).unwrap();
-        assert!(first_number(&folder).unwrap() > first);
+    fn the_number_is_stored_and_a_corrupt_one_is_ignored() {
+        let directory = tempfile::tempdir().unwrap();
+        let folder = directory.path();
+        let first = first_number(folder).unwrap();
+        assert!(first_number(folder).unwrap() > first);
         let ahead = u64::MAX / 2;
         fs::write(folder.join(NUMBERS_NAME), format!("{ahead}\n")).unwrap();
-        assert_eq!(first_number(&folder).unwrap(), ahead + LIFE_DATAGRAMS);
+        assert_eq!(first_number(folder).unwrap(), ahead + PROCESS_DATAGRAMS);
         for damaged in ["torn", "18446744073709551615"] {
             fs::write(folder.join(NUMBERS_NAME), damaged).unwrap();
-            let next = first_number(&folder).unwrap();
+            let next = first_number(folder).unwrap();
             assert!(next > first && next < ahead, "{damaged}");
         }
-        fs::remove_dir_all(&folder).unwrap();
     }
 }

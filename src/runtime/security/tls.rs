@@ -24,17 +24,17 @@ const ALERT: [u8; 2] = [21, 3];
 /// Why nobody is listened to on a connection. The text goes on from who is at the other end.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum LaneFault {
-    /// Only this side has certificates.
+    /// Only this node has a certificate.
     WithoutTls,
-    /// Only the other one.
+    /// Only the peer has a certificate.
     WithTls,
-    /// It left when it was greeted, which one without certificates does.
+    /// The peer hung up during the handshake, as a node without a certificate does.
     Silent,
-    /// What it shows is not good enough.
+    /// This node rejects the peer's certificate.
     Certificate(String),
-    /// What this node shows is not good enough there.
+    /// The peer rejects this node's certificate.
     Refuses(String),
-    /// It breaks the rules of TLS, or somebody on the way changes its bytes.
+    /// The peer violated the protocol, or the bytes were altered in transit.
     Garbled(String),
 }
 
@@ -42,15 +42,15 @@ impl fmt::Display for LaneFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::WithoutTls => {
-                f.write_str("speaks no TLS: keys.certificate is set here, and not there")
+                f.write_str("does not use TLS; set keys.certificate on all nodes or on none")
             }
-            Self::WithTls => f.write_str("speaks TLS: keys.certificate is set there, and not here"),
+            Self::WithTls => f.write_str("uses TLS, but keys.certificate is not set on this node"),
             Self::Silent => f.write_str(
-                "hung up when it was greeted with TLS: keys.certificate is set here; is it there?",
+                "closed the connection during the TLS handshake; check that it has keys.certificate set",
             ),
-            Self::Certificate(why) => write!(f, "has a certificate that is refused: {why}"),
-            Self::Refuses(why) => write!(f, "refuses the certificate of this node: {why}"),
-            Self::Garbled(why) => write!(f, "sends what is not TLS any more: {why}"),
+            Self::Certificate(why) => write!(f, "presented an unacceptable certificate: {why}"),
+            Self::Refuses(why) => write!(f, "rejected this node's certificate: {why}"),
+            Self::Garbled(why) => write!(f, "violated the TLS protocol: {why}"),
         }
     }
 }

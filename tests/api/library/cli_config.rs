@@ -6,30 +6,21 @@ use std::net::UdpSocket;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
-use std::sync::atomic::{AtomicU32, Ordering};
 
-/// A folder of this test alone, gone with it.
-struct Folder(PathBuf);
+use tempfile::TempDir;
+
+/// A temporary directory, with its path.
+struct Folder(PathBuf, #[expect(dead_code, reason = "removes the directory")] TempDir);
 
 impl Folder {
     fn new() -> Self {
-        static NUMBER: AtomicU32 = AtomicU32::new(0);
-        let number = NUMBER.fetch_add(1, Ordering::Relaxed);
-        let name = format!("quorate-cli-{}-{number}", std::process::id());
-        let path = std::env::temp_dir().join(name);
-        fs::create_dir_all(&path).unwrap();
-        Self(path)
+        let directory = TempDir::new().unwrap();
+        Self(directory.path().to_owned(), directory)
     }
     fn write(&self, name: &str, text: &str) -> PathBuf {
         let path = self.0.join(name);
         fs::write(&path, text).unwrap();
         path
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
     }
 }
 
@@ -102,19 +93,23 @@ fn init_writes_one_good_configuration_for_each_node() {
 }
 
 #[test]
-fn a_key_file_that_others_may_read_or_that_is_wrong_is_refused_by_name() {
+fn a_key_file_that_others_may_read_or_that_is_wrong_is_refused() {
     let folder = Folder::new();
     let check = || quorate(&folder, &["config", "check", "g/node-0.toml"]);
     quorate(&folder, &["init", "--nodes", "1", "--dir", "g"]);
-    assert!(out(&check()).contains("datagrams have tags: the keys are in "), "{}", out(&check()));
+    assert!(out(&check()).contains("authenticated with the keys in "), "{}", out(&check()));
     let path = folder.0.join("g/group.key");
     fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
     let open = check();
     assert_eq!(code(&open), 1);
-    assert!(err(&open).contains("group.key: mode 0644 lets everybody"), "{}", err(&open));
+    assert!(err(&open).contains("group.key: mode 0644 gives every user"), "{}", err(&open));
     fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
     fs::write(&path, "client 1 00\n").unwrap();
-    assert!(err(&check()).contains("group.key, line 1: a secret has 64"), "{}", err(&check()));
+    assert!(
+        err(&check()).contains("group.key, line 1: the secret must be 64"),
+        "{}",
+        err(&check())
+    );
     fs::write(&path, "").unwrap();
     assert!(err(&check()).contains("no key of the kind `group`"), "{}", err(&check()));
     fs::remove_file(&path).unwrap();
@@ -123,8 +118,8 @@ fn a_key_file_that_others_may_read_or_that_is_wrong_is_refused_by_name() {
     quorate(&folder, &["init", "--nodes", "1", "--dir", "h", "--no-keys"]);
     assert_eq!(fs::read_dir(folder.0.join("h")).unwrap().count(), 2, "a configuration and a list");
     let open = quorate(&folder, &["config", "check", "h/node-0.toml"]);
-    assert!(out(&open).contains("datagrams have no tags"), "{}", out(&open));
-    assert!(out(&open).contains("connections are plain"), "{}", out(&open));
+    assert!(out(&open).contains("datagrams are not authenticated"), "{}", out(&open));
+    assert!(out(&open).contains("connections are not encrypted"), "{}", out(&open));
 }
 
 #[test]
@@ -133,7 +128,7 @@ fn init_overwrites_nothing_and_writes_all_or_none() {
     let kept = folder.write("node-1.toml", "mine");
     let output = quorate(&folder, &["init", "--nodes", "3", "--dir", "."]);
     assert_eq!(code(&output), 2);
-    assert!(err(&output).contains("node-1.toml: exists already; nothing was written"));
+    assert!(err(&output).contains("node-1.toml already exists; nothing was written"));
     assert_eq!(fs::read_to_string(kept).unwrap(), "mine");
     assert_eq!(fs::read_dir(&folder.0).unwrap().count(), 1);
 }
@@ -245,7 +240,7 @@ fn without_a_file_the_one_in_quorate_config_is_read() {
     };
     assert_eq!(code(&quorate(&folder, &["config", "check"])), 2);
     let empty = run(&folder.0, "");
-    assert!(out(&empty).contains("holds no node.toml or node-<id>.toml"), "{}", out(&empty));
+    assert!(out(&empty).contains("contains no node.toml or node-<id>.toml"), "{}", out(&empty));
     let init = Command::new(env!("CARGO_BIN_EXE_quorate"))
         .args(["init", "--nodes", "2"])
         .env("QUORATE_CONFIG", &folder.0)
@@ -255,7 +250,11 @@ fn without_a_file_the_one_in_quorate_config_is_read() {
     assert_eq!(code(&run(&folder.0.join("node-1.toml"), "")), 0);
     let several = run(&folder.0, "");
     assert_eq!(code(&several), 2);
-    assert!(out(&several).contains("holds node-0.toml, node-1.toml: choose"), "{}", out(&several));
+    assert!(
+        out(&several).contains("contains node-0.toml, node-1.toml; choose"),
+        "{}",
+        out(&several)
+    );
     assert!(out(&run(&folder.0, "1")).starts_with("good: node 1 "));
 }
 
@@ -296,4 +295,77 @@ fn a_reader_that_goes_away_ends_it_quietly() {
         .unwrap();
     assert_eq!(out(&output), "# Configuration\n");
     assert_eq!(err(&output), "");
+}
+
+#[test]
+fn home_and_variables_in_paths_are_expanded() {
+    let folder = Folder::new();
+    quorate(&folder, &["init", "--nodes", "1", "--dir", ".", "--no-keys"]);
+    let text = fs::read_to_string(folder.0.join("node-0.toml")).unwrap();
+    let show = |in_file: &str, flags: &[&str]| {
+        folder.write("n.toml", &text.replace("\"node-0\"", &format!("\"{in_file}\"")));
+        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        command.args(["config", "show", "--json", "n.toml"]).args(flags).current_dir(&folder.0);
+        command.env_clear().envs([("HOME", "/home/q"), ("ROOT", "/srv")]).output().unwrap()
+    };
+    let data_dir = |output: Output| {
+        let shown: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+        shown["node.data_dir"]["value"].clone()
+    };
+    assert_eq!(data_dir(show("~/data", &[])), "/home/q/data");
+    assert_eq!(data_dir(show("${ROOT}/data", &[])), "/srv/data");
+    assert_eq!(data_dir(show("x", &["--set", "node.data_dir=~/flag"])), "/home/q/flag");
+    let unset = show("${OTHER}/data", &[]);
+    assert_eq!(code(&unset), 2);
+    let expected = "node.data_dir = \"${OTHER}/data\": environment variable OTHER is unset";
+    assert!(err(&unset).contains(expected), "{}", err(&unset));
+
+    let made = quorate(&folder, &["init", "--nodes", "1", "--dir", "a$b"]);
+    assert_eq!(code(&made), 0, "{}", err(&made));
+    assert_eq!(code(&quorate(&folder, &["config", "check", "a$b/node-0.toml"])), 0);
+}
+
+#[test]
+fn configuration_key_and_certificate_files_are_read_as_editors_save_them() {
+    let folder = Folder::new();
+    quorate(&folder, &["init", "--nodes", "1", "--dir", "."]);
+    let run = || {
+        [["config", "check"], ["config", "show"], ["key", "clients"]].map(|[noun, verb]| {
+            let output = quorate(&folder, &[noun, verb, "--config", "node-0.toml"]);
+            assert_eq!(code(&output), 0, "{}{}", out(&output), err(&output));
+            out(&output)
+        })
+    };
+    let clean = run();
+    let encodings: [fn(&str) -> Vec<u8>; 5] = [
+        |text| format!("\u{feff}{text}").into(),
+        |text| text.replace('\n', "\r\n").into(),
+        |text| text.replace('\n', "\r").into(),
+        |text| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        |text| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_be_bytes).collect(),
+    ];
+    let files = ["node-0.toml", "group.key", "node-0.pem"].map(|name| folder.0.join(name));
+    let files = files.map(|path| (fs::read_to_string(&path).unwrap(), path));
+    for encode in encodings {
+        for (text, path) in &files {
+            fs::write(path, encode(text)).unwrap();
+        }
+        assert_eq!(run(), clean);
+    }
+}
+
+#[test]
+fn oversized_files_are_refused_without_being_read() {
+    for (name, limit) in
+        [("node-0.toml", "1048576"), ("group.key", "65536"), ("node-0.pem", "65536")]
+    {
+        let folder = Folder::new();
+        quorate(&folder, &["init", "--nodes", "1", "--dir", "."]);
+        let file = fs::File::options().write(true).open(folder.0.join(name)).unwrap();
+        file.set_len(64 << 30).unwrap();
+        let output = quorate(&folder, &["config", "check", "node-0.toml"]);
+        let text = out(&output) + &err(&output);
+        assert_ne!(code(&output), 0);
+        assert!(text.contains(name) && text.contains(limit) && text.len() < 300, "{text}");
+    }
 }

@@ -79,7 +79,7 @@ fn listing_oneself_among_the_members_is_fine_and_being_absent_is_not() {
     }
     assert_eq!(
         error("node.id", "3"),
-        "set by the program: node.id = 3: is not in the member list: 0 to 2"
+        "set by the program: node.id = 3: none of the 3 members has this id"
     );
 }
 
@@ -148,7 +148,7 @@ durability = { leader = \"disc\" }
 data = \"127.0.0.1:0\"
 control = \"127.0.0.1:7001\"
 [node]
-id = \"0\"
+id = \"zero\"
 [timing]
 heartbeat = 10
 [timings]
@@ -160,15 +160,15 @@ loss = 1.5
 ";
     let expected = [
         ": node.data_dir: must be set: a path",
-        ":2: group.id = 12: takes text of 1 to 16 hexadecimal digits, not all 0",
+        ":2: group.id = 12: expected text of 1 to 16 hexadecimal digits, not all 0",
         ":3: group.windw_bytes: no such key; did you mean group.window_bytes?",
-        ":4: group.durability.leader = \"disc\": takes \"memory\" or \"disk\"",
-        ":7: members.0.data = \"127.0.0.1:0\": takes \"ip:port\", neither of them 0, such as \"127.0.0.1:7000\"; for members also \"name:port\" (up to 136 bytes)",
-        ":10: node.id = \"0\": takes a whole number, 0 to 15",
+        ":4: group.durability.leader = \"disc\": expected \"memory\" or \"disk\"",
+        ":7: members.0.data = \"127.0.0.1:0\": expected a specific IP address and port, such as \"127.0.0.1:7000\"; for members also \"name:port\" (up to 136 bytes)",
+        ":10: node.id = \"zero\": expected a whole number, 0 to 15",
         ":12: timing.heartbeat: no such key; did you mean timing.heartbeat_ms?",
         ":13: timings: no such key; did you mean timing?",
-        ":16: sync.group_delay_us = […]: takes a whole number, 0 to 100000 us",
-        ":18: faults.loss = 1.5: takes a share, 0 to 1",
+        ":16: sync.group_delay_us = […]: expected a whole number, 0 to 100000 us",
+        ":18: faults.loss = 1.5: expected a fraction, 0 to 1",
     ];
     let expected = expected.map(|line| format!("/etc/quorate/node.toml{line}"));
     let found = read(text).unwrap_err();
@@ -180,12 +180,12 @@ fn text_that_is_not_toml_gives_one_error_with_its_line() {
     for (text, line) in [("a = [1", 1), ("[group]\nid = \"1\"\nid = \"2\"", 3), ("x\n=", 1)] {
         let error = read(text).unwrap_err();
         assert_eq!(error.lines().count(), 1, "{error}");
-        let place = format!("/etc/quorate/node.toml:{line}: not TOML: ");
+        let place = format!("/etc/quorate/node.toml:{line}: invalid TOML: ");
         assert!(error.starts_with(&place), "{text:?}: {error}");
     }
     let sections = read("group = 1\nmembers = 2\n[node]\nid = 1").unwrap_err();
-    assert!(sections.contains(":1: group: is a section and takes keys"), "{sections}");
-    assert!(sections.contains(":2: members: members are tables"), "{sections}");
+    assert!(sections.contains(":1: group: is a section; expected keys"), "{sections}");
+    assert!(sections.contains(":2: members: expected a [[members]] table"), "{sections}");
 }
 
 /// Also g25_: sizes of segments and windows, too.
@@ -195,27 +195,33 @@ fn values_that_do_not_fit_together_are_named_with_what_would_be_right() {
     assert_eq!(
         error("group.window_bytes", "1 MiB"),
         format!(
-            "set by the program: group.window_bytes = 1048576: too small: at least {window}, \
-             two of the largest frames with group.command_bytes_max = {COMMAND_BYTES_MAX}"
+            "set by the program: group.window_bytes = 1048576: must be at least {window}, \
+             to hold two commands of group.command_bytes_max = {COMMAND_BYTES_MAX}"
         )
     );
     assert!(good().set("group.window_bytes", &window.to_string()).check().is_ok());
-    assert!(error("group.segment_bytes", "4 MiB").contains("at least 8388608, two windows"));
+    assert!(error("group.segment_bytes", "4 MiB").contains("at least 8388608, twice group.wi"));
     assert!(
-        error("group.segment_bytes", "12 MiB").contains("takes a power of two, 64 KiB to 1 GiB")
+        error("group.segment_bytes", "12 MiB").contains("expected a power of two, 64 KiB to 1 GiB")
     );
     assert!(error("timing.leader_timeout_ms", "29").contains("at least 30, because of timing.hea"));
     assert!(error("timing.session_timeout_min_ms", "299").contains("at least 300"));
     assert!(error("timing.session_timeout_max_ms", "999").contains("at least 1000, because of"));
     assert!(error("group.reply_bytes_total", "1 MiB").contains("because of group.session_reply"));
-    assert!(error("transport.kind", "multicast").contains("multicast needs transport.group"));
+    assert!(error("transport.kind", "multicast").contains("transport.group: must be set to"));
     assert!(error("transport.group", "127.0.0.1:7").contains("such as \"239.1.2.3:7000\""));
-    assert!(error("transport.group", "[ff15::1]:7").contains("same family as members.0.data"));
-    assert!(error("transport.interface", "::1").contains("same family as members.0.data"));
+    assert!(error("transport.group", "[ff15::1]:7").contains("same IP version as members.0.data"));
+    assert!(error("transport.interface", "::1").contains("same IP version as members.0.data"));
     let low = good().set("members.2.id", "0").set("members.2.name", "third").check().unwrap_err();
-    assert!(low.to_string().contains("members.2.id = 0: must be above that of members.0"), "{low}");
-    assert!(error("members.1.name", "node-0").contains("is the name of member 0 too"));
-    assert!(error("members.1.data", "127.0.0.1:7001").contains("address of members.0.control too"));
+    assert!(
+        low.to_string().contains("members.2.id = 0: must be greater than members.0.id"),
+        "{low}"
+    );
+    assert!(error("members.1.name", "node-0").contains("members.0 has the same name"));
+    assert!(
+        error("members.1.data", "127.0.0.1:7001")
+            .contains("members.0.control has the same address")
+    );
     let long = format!("/{}", "x".repeat(120));
     assert!(error("node.admin_socket", &long).contains("at most 107 bytes"));
     let gap = good().set("members.4.data", "127.0.0.1:9").check().unwrap_err().to_string();
@@ -269,12 +275,7 @@ fn json_names_every_key_with_value_and_origin() {
 
 #[test]
 fn the_reference_page_is_what_the_program_prints() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/CONFIGURATION.md");
-    let page = std::fs::read_to_string(&path).unwrap();
-    assert!(
-        page == reference_markdown(),
-        "docs/CONFIGURATION.md is stale: quorate config reference > docs/CONFIGURATION.md"
-    );
+    crate::help::assert_page_is_current("docs/reference/configuration.md", &reference_markdown());
     assert_eq!(reference_json().count(), KEYS.len());
 }
 
@@ -325,6 +326,66 @@ fn founding_files_are_good_and_agree_about_the_group() {
         error,
         "--set sync.batch: sync.batch: no such key; did you mean sync.batch_bytes_max?"
     );
+}
+
+#[test]
+fn durations_take_a_unit_and_bare_numbers_keep_theirs() {
+    let keys = "timing.heartbeat_ms = 5\ntiming.leader_timeout_ms = \"0.25s\"\n\
+                retention.age_s = \"7d\"\nsync.group_delay_us = \"2ms\"\n";
+    let settings = read(&format!("{keys}{GOOD}")).unwrap();
+    assert_eq!(settings.timing.heartbeat_ns, 5_000_000);
+    assert_eq!(settings.timing.leader_timeout_ns, 250_000_000);
+    assert_eq!(settings.retention.limits.age_ns, 604_800_000_000_000);
+    assert_eq!(settings.sync.group_delay_ns, 2_000_000);
+    for bad in ["1500us", "-5ms", "11s"] {
+        assert!(error("timing.heartbeat_ms", bad).contains("1 to 10000 ms"), "{bad}");
+    }
+    assert!(error("snapshot.kept", "5s").contains("expected a whole number"));
+}
+
+#[test]
+fn keywords_ignore_letter_case() {
+    let with = |values: [&str; 4]| {
+        let keys = ["group.service", "transport.gso", "node.bind", "threads.core.cpu"];
+        keys.iter().zip(values).fold(good(), |all, (key, text)| all.set(key, text)).check().unwrap()
+    };
+    assert_eq!(with(["Book", "FALSE", "Auto", "ANY"]), with(["book", "false", "auto", "any"]));
+}
+
+#[test]
+fn numbers_and_flags_may_be_quoted() {
+    let quoted = read(&format!("transport = {{ ttl = '7', gso = 'false' }}\n{GOOD}")).unwrap();
+    assert_eq!((quoted.transport.ttl, quoted.transport.gso), (7, false));
+}
+
+#[test]
+fn ambiguous_addresses_are_refused_with_their_cause() {
+    assert!(error("members.0.data", "010.006.000.001:7000").contains("leading zeros"));
+    for short in ["1:5000", "127.1:5000", "0x7f000001:5000"] {
+        assert!(error("members.0.data", short).contains("four decimal numbers"), "{short}");
+    }
+    assert!(error("node.bind", "127.0.0.010").contains("expected an IP address"));
+}
+
+#[test]
+fn errors_are_few_short_and_escaped() {
+    let long = "x".repeat(100_000);
+    let errors =
+        read(&format!("{long} = 1\n\"\\u001b[2J\" = 1\nsync.batch_bytes_max = '{long}'\n{GOOD}"));
+    let errors = errors.unwrap_err();
+    assert_eq!(errors.lines().count(), 3, "{errors}");
+    assert!(errors.len() < 600 && !errors.contains('\x1b'), "{errors}");
+    let many: Vec<_> = (0..50_000).map(|n| format!("k{n} = 1")).collect();
+    let errors = read(&many.join("\n")).unwrap_err();
+    assert_eq!(errors.lines().count(), 51);
+    assert!(errors.ends_with("too many errors; the rest of the file was not checked"), "{errors}");
+}
+
+#[test]
+fn a_path_set_by_the_program_is_literal() {
+    let settings = good().set("node.data_dir", "/srv/$HOME/${x").check().unwrap();
+    assert_eq!(settings.node.data_dir, Path::new("/srv/$HOME/${x"));
+    assert_eq!(*read(&settings_toml(&settings)).unwrap(), *settings);
 }
 
 proptest! {

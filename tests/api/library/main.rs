@@ -24,6 +24,7 @@ mod disk_stall;
 mod engine;
 mod environment;
 mod golden_formats;
+mod help;
 mod lane_garbage;
 mod loopback_net;
 mod quorums;

@@ -154,9 +154,7 @@ fn foreign_certificate_is_found_from_both_ends() {
             .finds(&["0 certificate", "1 certificate"])
             .says("0 certificate", "the peer rejects this node's");
         succeed(&mut lab.at(2, "quorate key reload"));
-        lab.doctor(0)
-            .finds(&["2 certificate"])
-            .says("2 certificate", "no authority that this node");
+        lab.doctor(0).finds(&["2 certificate"]).says("2 certificate", "not issued by a trusted");
     });
 }
 

@@ -167,7 +167,8 @@ fn one_client_is_revoked_alone_and_the_next_leader_knows_where_the_edge_is() {
     site.until("the edge has it", edge_has);
     let is_done = |told: &Value| told["end"] == "done";
     let is_kept_out = |told: &Value| {
-        told["end"] == "not_done" && told["text"].as_str().unwrap().contains("expired or been revoked")
+        told["end"] == "not_done"
+            && told["text"].as_str().unwrap().contains("expired or been revoked")
     };
     until("the worker is up", || ask(&other, "1", &[]), is_done);
     let mut open = LocationClient::open(&panel).unwrap();
@@ -245,7 +246,10 @@ fn what_is_changed_where_nobody_hears_it_reaches_the_group_in_order_and_once() {
     // The lamp is in it, and the door too where the edge has not heard yet that the group has that.
     assert!((JOURNAL_MAX - 2..JOURNAL_MAX).contains(&taken), "{taken}");
     let full = change(9999);
-    assert!(matches!(&full, RequestEnd::NotDone(why) if why.contains("offline changes is full")), "{full:?}");
+    assert!(
+        matches!(&full, RequestEnd::NotDone(why) if why.contains("offline changes is full")),
+        "{full:?}"
+    );
     // What the edge has taken outlives it, and what somebody else wants at the group meanwhile holds there.
     site.kill_edge();
     site.done(lead, &["module", "edit", "lamp", "--address", "10.0.0.2:2"]);

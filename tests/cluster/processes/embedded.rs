@@ -140,7 +140,11 @@ fn modules_within_programs_call_each_other_at_an_edge_and_at_the_group() {
         ("room-open", "room shut", "room-shut to 1, granted"),
         ("room-shut", "hall open", "hall-open to 1, failover"),
         ("hall-shut", "room open", "room-open to 1, granted"),
-        ("room-open", "hall shut", "not done: the module does not accept calls from other locations"),
+        (
+            "room-open",
+            "hall shut",
+            "not done: the module does not accept calls from other locations",
+        ),
         ("hall-open", "room none", "not done: system \"room\" has no module \"none\" 1"),
     ] {
         let ask = || site.group.run(0, "location", &["exec", who, "ask", whom]);

@@ -147,7 +147,9 @@ fn what_makes_no_location_and_what_somebody_else_changed_is_refused() {
     assert_eq!(done(&group, lead, &["show", "here"])["name"], "first");
     assert_eq!(done(&group, lead, &["hold", "here"])["held"], true);
     assert_eq!(done(&group, lead, &["release", "here"])["held"], false);
-    assert!(refused(&group, lead, &["hold", "there"]).contains("location \"there\" does not exist"));
+    assert!(
+        refused(&group, lead, &["hold", "there"]).contains("location \"there\" does not exist")
+    );
 
     assert!(
         refused(&group, lead, &["system", "create", "s", "--location", "no"])

@@ -36,7 +36,11 @@ fn an_observer_receives_everything_and_never_leads_not_alone_nor_after_a_restart
     assert_eq!((sent.status.code(), out(&sent).as_str()), (Some(0), "one\n"), "{}", err(&sent));
     let refused = group.run(0, "transfer", &["--to", "3"]);
     assert_eq!(refused.status.code(), Some(1));
-    assert!(err(&refused).contains("node 3 is an observer and cannot become leader"), "{}", err(&refused));
+    assert!(
+        err(&refused).contains("node 3 is an observer and cannot become leader"),
+        "{}",
+        err(&refused)
+    );
     // Without it the voters go on; it is no help to one of them.
     group.kill(3);
     caller.load(20, 64);

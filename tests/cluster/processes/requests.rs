@@ -306,7 +306,11 @@ fn modules_call_each_other_at_the_edge_and_across_the_link() {
         ("rules", call("office", "Big Ben", "refuse"), "failed not today"),
         ("rules", call("office", "Big Ben", "sleep"), "unknown the call may have been executed"),
         ("clock", call("room", "rules", "look"), "done by rules"),
-        ("clock", call("room", "lamp", "dim"), "not_done the module does not accept calls from other locations"),
+        (
+            "clock",
+            call("room", "lamp", "dim"),
+            "not_done the module does not accept calls from other locations",
+        ),
         ("clock", call("room", "fan", "dim"), r#"not_done system "room" has no module "fan" 1"#),
         ("rules", call("room", "lamp", "Dim it"), "not_done invalid call: bad value for `method`"),
     ] {
@@ -345,7 +349,8 @@ fn a_module_reaches_its_own_location_while_the_link_is_down() {
     };
     wait_for("edge.out", "the leader is not responding");
     fs::write(folder.join("code/go"), "").unwrap();
-    let ends = ["done by lamp", "not_done the owner of the location was not reachable before the timeout"];
+    let ends =
+        ["done by lamp", "not_done the owner of the location was not reachable before the timeout"];
     for end in ends {
         wait_for("edge-london/modules/rules.log", &format!("heard {end}\n"));
     }

@@ -74,28 +74,28 @@ const CHECKS: [Check; 17] = [
         name: "stolen time",
         judge: stolen,
         wanted: "less than 1 % of the CPU time",
-        effect: "the hypervisor halts whole CPUs for milliseconds, and nothing in the guest notices",
-        fix: "a machine whose CPUs are its own (dedicated, bare metal)",
+        effect: "the hypervisor pauses CPUs for milliseconds at a time",
+        fix: "use dedicated CPUs or bare metal",
     },
     Check {
         name: "other processes",
         judge: others,
         wanted: "less than 5 % of the CPU time",
-        effect: "threads wait for a slice of the scheduler, a few milliseconds each time",
-        fix: "ps -eo pcpu,pid,args --sort=-pcpu | head   # then stop what need not run",
+        effect: "threads wait milliseconds for a time slice",
+        fix: "ps -eo pcpu,pid,args --sort=-pcpu | head   # then stop unneeded processes",
     },
     Check {
         name: "isolated CPUs",
         judge: isolated,
         wanted: "one for threads.core.cpu",
-        effect: "the scheduler puts other work on the CPU of the core",
+        effect: "other tasks run on the core thread's CPU",
         fix: r#"c=$(($(nproc --all)-1)); sudo sed -i "s/^GRUB_CMDLINE_LINUX=\"/&isolcpus=$c nohz_full=$c rcu_nocbs=$c /" /etc/default/grub && sudo update-grub   # then restart the machine"#,
     },
     Check {
         name: "interrupts",
         judge: interrupts,
         wanted: "none on isolated CPUs",
-        effect: "each takes the CPU of the core away for some microseconds",
+        effect: "each interrupt pauses the core thread for microseconds",
         fix: "for i in /proc/irq/*/smp_affinity_list; do echo 0 | sudo tee $i; done > /dev/null 2>&1",
     },
     Check {
@@ -108,7 +108,7 @@ const CHECKS: [Check; 17] = [
     Check {
         name: "sleep states",
         judge: sleep_states,
-        wanted: "none that takes more than 10 us to leave",
+        wanted: "exit latency of at most 10 us",
         effect: "the first datagram after a pause waits for the CPU to wake up",
         fix: "for s in /sys/devices/system/cpu/cpu*/cpuidle/state*; do [ $(cat $s/latency) -le 10 ] || echo 1 | sudo tee $s/disable; done",
     },
@@ -116,69 +116,69 @@ const CHECKS: [Check; 17] = [
         name: "threads per core",
         judge: smt,
         wanted: "one (SMT off)",
-        effect: "a busy neighbour on the same core doubles what each step costs",
+        effect: "a busy sibling thread can halve the speed of the core thread",
         fix: "echo off | sudo tee /sys/devices/system/cpu/smt/control",
     },
     Check {
         name: "clock source",
         judge: clock_source,
-        wanted: "one that is read without a system call, such as tsc",
-        effect: "each reading of the clock costs up to a microsecond instead of 20 ns",
+        wanted: "a source that needs no system call, such as tsc",
+        effect: "each clock read costs up to a microsecond instead of 20 ns",
         fix: "echo tsc | sudo tee /sys/devices/system/clocksource/clocksource0/current_clocksource",
     },
     Check {
         name: "huge pages",
         judge: huge_pages,
         wanted: "madvise, or never",
-        effect: "the kernel halts a process to put its pages together",
+        effect: "the kernel stalls the process to compact memory",
         fix: "echo madvise | sudo tee /sys/kernel/mm/transparent_hugepage/enabled",
     },
     Check {
         name: "swap",
         judge: swap,
         wanted: "none",
-        effect: "memory that was not used for a while comes back from the disk, in milliseconds",
+        effect: "touching swapped-out memory takes milliseconds",
         fix: "sudo swapoff -a",
     },
     Check {
         name: "receive buffers",
         judge: |facts| socket_buffers(facts, "/proc/sys/net/core/rmem_max"),
         wanted: "{buffer} bytes (transport.socket_buffer_bytes)",
-        effect: "bursts are lost, and asked for again",
+        effect: "bursts are dropped and must be retransmitted",
         fix: "sudo sysctl -w net.core.rmem_max={buffer}",
     },
     Check {
         name: "send buffers",
         judge: |facts| socket_buffers(facts, "/proc/sys/net/core/wmem_max"),
         wanted: "{buffer} bytes (transport.socket_buffer_bytes)",
-        effect: "a burst is not taken by the host at once",
+        effect: "sending a burst takes several attempts",
         fix: "sudo sysctl -w net.core.wmem_max={buffer}",
     },
     Check {
         name: "memory file system",
         judge: memory_file_system,
-        wanted: "192 MiB free in /dev/shm: hot segments of three nodes",
-        effect: "hot segments lie on the disk, whose writing back holds the core up",
+        wanted: "192 MiB free in /dev/shm, for the hot segments of three nodes",
+        effect: "hot segments are stored on disk, where writeback stalls the core thread",
         fix: "sudo mount -o remount,size=1G /dev/shm || sudo mount -t tmpfs -o size=1G tmpfs /dev/shm",
     },
     Check {
         name: "open files",
         judge: open_files,
         wanted: "1024 or more",
-        effect: "a node that may open no more files stops",
+        effect: "a node stops when it runs out of file descriptors",
         fix: "ulimit -n 65536   # for a service: LimitNOFILE=65536",
     },
     Check {
         name: "locked memory",
         judge: locked_memory,
         wanted: "unlimited, for threads.lock_memory",
-        effect: "pages that are taken away under pressure come back in the middle of a command",
+        effect: "memory pressure causes page faults during commands",
         fix: "ulimit -l unlimited   # for a service: LimitMEMLOCK=infinity",
     },
     Check {
         name: "mitigations",
         judge: mitigations,
-        wanted: "none, on machines that run only what is trusted",
+        wanted: "none, on hosts that run only trusted code",
         effect: "each system call costs up to twice as much",
         fix: r#"sudo sed -i 's/^GRUB_CMDLINE_LINUX="/&mitigations=off /' /etc/default/grub && sudo update-grub   # then restart the machine"#,
     },
@@ -186,8 +186,8 @@ const CHECKS: [Check; 17] = [
         name: "virtual machine",
         judge: virtual_machine,
         wanted: "no",
-        effect: "interrupts and waking up take a way through the hypervisor",
-        fix: "bare metal; or CPUs that the hypervisor pins, one to one",
+        effect: "interrupts and wake-ups pass through the hypervisor",
+        fix: "use bare metal, or pin each virtual CPU to a physical one",
     },
 ];
 
@@ -221,14 +221,14 @@ fn interrupts(facts: &Facts) -> Option<Judged> {
         return None;
     }
     if isolated.is_empty() {
-        return Some((format!("{} that may come on any CPU", lists.len()), Verdict::Note));
+        return Some((format!("{} allowed on any CPU", lists.len()), Verdict::Note));
     }
     let overlap =
         |one: &Cpus, other: &Cpus| one.start() <= other.end() && other.start() <= one.end();
     let meets =
         |list: &&Vec<Cpus>| list.iter().any(|one| isolated.iter().any(|other| overlap(one, other)));
     let count = lists.iter().filter(meets).count();
-    Some((format!("{count} that may come there"), good_if(count == 0)))
+    Some((format!("{count} allowed on isolated CPUs"), good_if(count == 0)))
 }
 
 type Cpus = RangeInclusive<u32>;
@@ -262,7 +262,7 @@ fn sleep_states(facts: &Facts) -> Option<Judged> {
         facts.text(&disable) != Some("1")
     });
     let longest_us = enabled.filter_map(|(_, us)| us.parse::<u64>().ok()).max()?;
-    Some((format!("up to {longest_us} us to leave"), good_if(longest_us <= WAKE_UP_US_MAX)))
+    Some((format!("up to {longest_us} us exit latency"), good_if(longest_us <= WAKE_UP_US_MAX)))
 }
 
 fn smt(facts: &Facts) -> Option<Judged> {
@@ -427,19 +427,19 @@ mod tests {
         expect(
             "interrupts",
             [isolated(""), (one, "0-3"), (other, "0")],
-            "2 that may come on any CPU",
+            "2 allowed on any CPU",
             Note,
         );
         expect(
             "interrupts",
             [isolated("2-3"), (one, "0-2,7"), (other, "0")],
-            "1 that may come there",
+            "1 allowed on isolated CPUs",
             Finding,
         );
         expect(
             "interrupts",
             [isolated("2-3"), (one, "0-1,4"), (other, "0")],
-            "0 that may come there",
+            "0 allowed on isolated CPUs",
             Good,
         );
     }
@@ -462,12 +462,12 @@ mod tests {
         expect(name, [("/sys/devices/system/cpu/cpuidle/current_driver", "none\n")], "none", Good);
         let path = |state, file| format!("{IDLE}/state{state}/{file}");
         let (quick, slow) = (path(1, "latency"), path(2, "latency"));
-        expect(name, [(&*quick, "2"), (&*slow, "133")], "up to 133 us to leave", Finding);
+        expect(name, [(&*quick, "2"), (&*slow, "133")], "up to 133 us exit latency", Finding);
         let disabled = path(2, "disable");
         expect(
             name,
             [(&*quick, "2"), (&*slow, "133"), (&*disabled, "1")],
-            "up to 2 us to leave",
+            "up to 2 us exit latency",
             Good,
         );
         expect(

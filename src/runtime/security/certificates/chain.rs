@@ -12,7 +12,7 @@ use super::provider;
 const END_OF_TIME: Duration = Duration::from_secs(253_402_300_799);
 
 /// The explanation for a certificate of an unknown issuer.
-pub(super) const UNKNOWN_ISSUER: &str = "no authority that this node trusts has made it: it is of another group, the authority was changed, or its file lacks an intermediate certificate";
+pub(super) const UNKNOWN_ISSUER: &str = "not issued by a trusted authority: the certificate belongs to another group, the authority was replaced, or an intermediate certificate is missing";
 
 /// A node's certificate and the authorities in its file.
 #[derive(Debug)]
@@ -69,7 +69,7 @@ impl Chain {
     pub(super) fn check_issued(&self) -> Result<(), String> {
         let anchors = anchors(self.authorities.iter());
         let verified = self.verify(&anchors, since_epoch(self.expiry()), KeyUsage::server_auth());
-        verified.map_err(|error| describe(&error, "it", SERVER_USE))
+        verified.map_err(|error| describe(&error, "the certificate", SERVER_USE))
     }
 
     /// Checks that a peer that trusts only the root accepts the chain at `now`, in both roles.
@@ -84,7 +84,7 @@ impl Chain {
             // Without anchors, the search for an issuer is the first step that a good leaf fails.
             match self.verify_path(&[], &[], now, usage) {
                 Ok(()) | Err(Error::UnknownIssuer) => {}
-                Err(error) => return Err(describe(&error, "it", lacking)),
+                Err(error) => return Err(describe(&error, "the certificate", lacking)),
             }
             let verified = self.verify(&tops, now, usage);
             verified.map_err(|error| describe(&error, "an intermediate certificate", lacking))?;

@@ -110,7 +110,7 @@ fn dns_name_identifies_its_member_in_both_directions_and_to_edges() {
     assert_eq!(connect(&zero, 1, &one), Ok(vec![0]));
     assert_eq!(connect(&one, 0, &zero), Ok(vec![1]));
     let impostor = connect(&one, 1, &zero).unwrap_err();
-    assert!(impostor.contains("made out to a.example.com"), "{impostor}");
+    assert!(impostor.contains("issued to a.example.com"), "{impostor}");
 
     let trust = Trust::format(&certificates(&text), GROUP, &hosts(&members));
     let edge = Trust::parse(&trust).unwrap();
@@ -178,10 +178,13 @@ fn check_explains_what_peers_would_reject() {
     for_servers.extended_key_usages = BOTH_USES[..1].to_vec();
     let web = authority_with("web", Some(&root), for_servers);
     for (result, reason) in [
-        (checked(&[&root], current(), &BOTH_USES[..1]), "it is for servers only"),
-        (checked(&[&root], current(), &BOTH_USES[1..]), "it is not for servers"),
-        (checked(&[&root], expired(), &BOTH_USES), "it expired at"),
-        (checked(&[&root], params(now + 5 * DAY, 10), &BOTH_USES), "it is not valid before"),
+        (checked(&[&root], current(), &BOTH_USES[..1]), "the certificate is for servers only"),
+        (checked(&[&root], current(), &BOTH_USES[1..]), "the certificate is not for servers"),
+        (checked(&[&root], expired(), &BOTH_USES), "the certificate expired at"),
+        (
+            checked(&[&root], params(now + 5 * DAY, 10), &BOTH_USES),
+            "the certificate is not valid before",
+        ),
         (checked(&[&old, &root], current(), &BOTH_USES), "an intermediate certificate expired"),
         (checked(&[&web, &root], current(), &BOTH_USES), "intermediate certificate is for servers"),
     ] {

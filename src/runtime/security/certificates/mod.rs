@@ -9,6 +9,7 @@ mod company_tests;
 mod names;
 
 use core::fmt;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -19,7 +20,7 @@ use rcgen::{
 };
 use rustls::client::{Resumption, WantsClientCert};
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
@@ -31,46 +32,38 @@ use self::chain::{Chain, UNKNOWN_ISSUER, system_time};
 pub(crate) use self::names::MemberHosts;
 use self::names::{MemberNames, MemberVerifier, node_name};
 use super::key_file::{KeyFileError, read_secret, write_secret};
-use crate::runtime::admin::peers;
-use crate::runtime::admin::peers::Peer;
 use crate::runtime::config::Settings;
+use crate::text;
 use crate::types::{GroupId, NodeId};
 
-/// An authority is good for so long, days.
+/// The validity of an authority, in days.
 const AUTHORITY_DAYS: u32 = 20 * 365;
-/// A certificate holds from so long before it was made, for hosts whose clocks are behind.
+/// Certificates are backdated by this much, for hosts whose clocks are behind.
 const BEFORE: Duration = Duration::from_secs(24 * 3600);
-/// Behind a certificate in a file.
+/// The last line of a PEM certificate.
 const END: &str = "-----END CERTIFICATE-----";
+/// The maximum size of a trust file.
+const TRUST_BYTES_MAX: usize = 1 << 20;
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// How long before its expiry a certificate is reported.
 pub(crate) const EXPIRY_WARNING: Duration = Duration::from_secs(30 * 24 * 3600);
 
-/// Why certificates cannot be used. Never says what is in a file.
-#[derive(Debug)]
+/// Why a certificate file cannot be used. The message never quotes the file's contents.
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CertificateFileError {
-    /// The file cannot be had, or others may read it.
-    File(KeyFileError),
-    /// What is in it is not what is needed.
+    /// The file cannot be read or written, or is world-accessible.
+    #[error("certificate: {0}")]
+    File(#[source] KeyFileError),
+    /// The file lacks a valid certificate, key or authority.
+    #[error("certificate {}: {what}", path.display())]
     Content {
-        /// Which.
+        /// The certificate file.
         path: PathBuf,
-        /// What is wrong.
+        /// The defect.
         what: String,
     },
 }
-
-impl fmt::Display for CertificateFileError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::File(error) => write!(f, "certificate: {error}"),
-            Self::Content { path, what } => write!(f, "certificate {}: {what}", path.display()),
-        }
-    }
-}
-
-impl std::error::Error for CertificateFileError {}
 
 /// What a node presents on a connection, and what it requires of the other side.
 pub struct Credentials {
@@ -100,7 +93,7 @@ impl Credentials {
     /// The file cannot be read, or is not this node's.
     pub fn configured(settings: &Settings) -> Result<Option<Self>, CertificateFileError> {
         let (group, node) = (settings.group.id, settings.node.id);
-        let hosts = Peer::hosts(&peers::configured(settings));
+        let hosts = settings.hosts().map(|(node, host)| (node, host.to_owned())).collect();
         let path = settings.keys.certificate.as_ref();
         path.map(|path| Self::read_with_hosts(path, group, node, hosts)).transpose()
     }
@@ -135,20 +128,20 @@ impl Credentials {
     fn parse_with_names(text: &str, names: Arc<MemberNames>, node: NodeId) -> Result<Self, String> {
         let mut authorities = parse_certificates(text)?;
         if authorities.is_empty() {
-            return Err("there is no certificate in it".to_owned());
+            return Err("the file has no certificate".to_owned());
         }
         let leaf = authorities.remove(0);
         if authorities.is_empty() {
-            return Err("no certificate of an authority follows the node's own".to_owned());
+            return Err("no CA certificate follows the node's certificate".to_owned());
         }
         let roots = root_store(&authorities)?;
         let key = PrivateKeyDer::from_pem_slice(text.as_bytes())
-            .map_err(|_| "there is no private key in it that can be used")?;
+            .map_err(|_| "the file has no usable private key")?;
         let chain = Chain::new(leaf, authorities);
         chain.check_issued()?;
         names.check(&chain.leaf, node).map_err(|mismatch| mismatch.to_string())?;
 
-        let wrong = |error| format!("its key and certificates do not go together: {error}");
+        let wrong = |error| format!("the private key does not match the certificate: {error}");
         let client = client_builder(&roots, &names)
             .and_then(|builder| builder.with_client_auth_cert(chain.sent(), key.clone_key()));
         let client = without_resumption(client.map_err(wrong)?);
@@ -160,7 +153,7 @@ impl Credentials {
         Ok(Self { names, until: chain.expiry(), chain, client, server, edges })
     }
 
-    /// Until when the node's certificate is good.
+    /// The expiry time of the node's certificate.
     #[must_use]
     pub fn until(&self) -> SystemTime {
         self.until
@@ -202,8 +195,8 @@ impl Credentials {
     }
 }
 
-/// The one that builds with any C compiler, in seconds. It has no key exchange that withstands a quantum computer: the log's
-/// bytes go out as datagrams anyway, which nothing hides.
+/// `ring` builds quickly with any C compiler. It has no post-quantum key exchange, which would add
+/// little: replication datagrams are not encrypted.
 #[expect(deprecated, reason = "for want of such a key exchange")]
 pub(crate) fn provider() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
@@ -211,13 +204,21 @@ pub(crate) fn provider() -> CryptoProvider {
 
 fn parse_certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     let all: Result<_, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
-    all.map_err(|error| format!("it is damaged: {error}"))
+    all.map_err(|error| {
+        // The parser's message would quote a line of the file, which also holds the private key.
+        let cause = match error {
+            pem::Error::MissingSectionEnd { .. } => "an END line is missing",
+            pem::Error::IllegalSectionStart { .. } => "a BEGIN line is malformed",
+            _ => "a section is not valid base64",
+        };
+        format!("the PEM data is corrupt: {cause}")
+    })
 }
 
 fn root_store(authorities: &[CertificateDer<'static>]) -> Result<Arc<RootCertStore>, String> {
     let mut roots = RootCertStore::empty();
     for authority in authorities {
-        roots.add(authority.clone()).map_err(|error| format!("an authority in it: {error}"))?;
+        roots.add(authority.clone()).map_err(|error| format!("invalid CA certificate: {error}"))?;
     }
     Ok(Arc::new(roots))
 }
@@ -234,10 +235,10 @@ pub(crate) fn explain(error: &rustls::Error) -> String {
             format!("the certificate expired at {}", date(system_time(*not_after)))
         }
         CertificateError::NotValidYetContext { not_before, .. } => {
-            format!("it is not valid before {}", date(system_time(*not_before)))
+            format!("the certificate is not valid before {}", date(system_time(*not_before)))
         }
         CertificateError::InvalidPurposeContext { .. } => {
-            "it needs both extended key usages, serverAuth and clientAuth".to_owned()
+            "the certificate needs both extended key usages, serverAuth and clientAuth".to_owned()
         }
         CertificateError::Other(error) => error.to_string(),
         error => error.to_string(),
@@ -297,21 +298,16 @@ impl Trust {
     /// # Errors
     /// [`CertificateFileError`].
     pub fn text(path: &Path, group: GroupId) -> Result<String, CertificateFileError> {
-        Ok(Self::format(&trusted(path)?, group, &[]))
+        Self::text_with_hosts(path, group, &[])
     }
 
-    /// As [`Trust::text`], with the members' DNS names: those of the running node's member list,
-    /// or else those in `settings`.
-    ///
-    /// # Errors
-    /// [`CertificateFileError`].
-    pub fn text_with_members(
+    /// As [`Trust::text`], with the members' DNS names.
+    pub(crate) fn text_with_hosts(
         path: &Path,
-        settings: &Settings,
+        group: GroupId,
+        hosts: &[(NodeId, String)],
     ) -> Result<String, CertificateFileError> {
-        let members = peers::of_running_node(settings);
-        let hosts = Peer::hosts(&members.unwrap_or_else(|| peers::configured(settings)));
-        Ok(Self::format(&trusted(path)?, settings.group.id, &hosts))
+        Ok(Self::format(&trusted(path)?, group, hosts))
     }
 
     fn format(certificates: &str, group: GroupId, hosts: &[(NodeId, String)]) -> String {
@@ -322,18 +318,21 @@ impl Trust {
         lines.join("\n") + "\n" + &certificates[end..]
     }
 
-    /// Reads one.
+    /// Reads a trust file of at most 1 MiB, as written by `quorate cert trust`.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// The file is unreadable or malformed.
     pub fn read(path: &Path) -> Result<Self, String> {
-        Self::parse(&std::fs::read_to_string(path).map_err(|error| error.to_string())?)
+        let text = File::open(path).and_then(|file| text::read_to_string(file, TRUST_BYTES_MAX));
+        Self::parse(&text.map_err(|error| error.to_string())?)
     }
 
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
         let group = text.lines().next().and_then(|line| line.strip_prefix(Self::GROUP));
         let group = group.and_then(|group| u64::from_str_radix(group.trim(), 16).ok());
-        let group = GroupId(group.ok_or("its first line does not say of which group it is")?);
+        let group = GroupId(
+            group.ok_or("line 1 is not `group ID`; create the file with `quorate cert trust`")?,
+        );
         let mut hosts = Vec::new();
         for (line, number) in text.lines().zip(1..) {
             let Some(member) = line.strip_prefix(Self::MEMBER) else { continue };
@@ -344,7 +343,7 @@ impl Trust {
         }
         let authorities = parse_certificates(text)?;
         if authorities.is_empty() {
-            return Err("there is no certificate of an authority in it".to_owned());
+            return Err("the file has no CA certificate".to_owned());
         }
         let names = MemberNames::new(group, hosts);
         let client = client_builder(&root_store(&authorities)?, &names);
@@ -364,7 +363,7 @@ impl fmt::Debug for Trust {
     }
 }
 
-/// What makes certificates of a group's nodes. No node needs it.
+/// A certificate authority that issues node certificates. Running nodes do not need it.
 pub struct Authority {
     group: GroupId,
     issuer: Issuer<'static, KeyPair>,
@@ -378,10 +377,10 @@ impl fmt::Debug for Authority {
 }
 
 impl Authority {
-    /// A new one.
+    /// Generates a self-signed authority that is valid for 20 years.
     ///
     /// # Errors
-    /// The host has no random numbers.
+    /// The operating system provides no random numbers.
     pub fn new(group: GroupId) -> Result<Self, String> {
         let key = KeyPair::generate().map_err(|error| error.to_string())?;
         let params = authority_params(group);
@@ -389,7 +388,7 @@ impl Authority {
         Ok(Self { group, issuer: Issuer::new(params, key), certificate })
     }
 
-    /// Reads one that was written with [`Authority::text`].
+    /// Reads an authority that was written with [`Authority::text`].
     ///
     /// # Errors
     /// [`CertificateFileError`].
@@ -397,14 +396,14 @@ impl Authority {
         let text = read_secret(path).map_err(CertificateFileError::File)?;
         let wrong = |what| CertificateFileError::Content { path: path.to_owned(), what };
         let key = KeyPair::from_pem(&text)
-            .map_err(|_| wrong("there is no private key of an authority in it".to_owned()))?;
+            .map_err(|_| wrong("the file has no CA private key".to_owned()))?;
         let certificate = certificates(&text);
         let issuer = Issuer::new(authority_params(group), key);
         let authority = Self { group, issuer, certificate };
-        // One of another group bears another name, so that nobody would trust what it makes.
+        // Another group's authority has another name, so no node would trust its certificates.
         let tried = authority.certify(NodeId(0), SystemTime::now(), 1).map_err(wrong)?;
         Credentials::parse(&tried, group, NodeId(0))
-            .map_err(|_| wrong(format!("it is no authority of group {:016x}", group.0)))?;
+            .map_err(|_| wrong(format!("not a certificate authority of group {:016x}", group.0)))?;
         Ok(authority)
     }
 
@@ -414,10 +413,11 @@ impl Authority {
         format!("{}{}", self.issuer.key().serialize_pem(), self.certificate)
     }
 
-    /// A node's file: a new key, and a certificate for it that is good for so many days from `from` on.
+    /// Returns the text of a node's certificate file: a new key, a certificate that is valid for
+    /// `days` after `from`, and the authority's certificate.
     ///
     /// # Errors
-    /// The host has no random numbers.
+    /// The operating system provides no random numbers.
     pub fn certify(&self, node: NodeId, from: SystemTime, days: u32) -> Result<String, String> {
         let key = KeyPair::generate().map_err(|error| error.to_string())?;
         let mut params = params(from, days);
@@ -434,7 +434,7 @@ impl Authority {
     }
 }
 
-/// Of an authority: the same for each of a group, for what it makes refers to it by name.
+/// All authorities of a group share one name, because certificates refer to their issuer by name.
 fn authority_params(group: GroupId) -> CertificateParams {
     let mut params = params(SystemTime::now(), AUTHORITY_DAYS);
     params.distinguished_name.push(DnType::CommonName, format!("quorate {:016x}", group.0));
@@ -459,20 +459,20 @@ fn certificates(text: &str) -> String {
     parts.fold(String::new(), |all, (body, _)| all + BEGIN + body + END + "\n")
 }
 
-/// The certificates of the authorities in a file of one: what nodes are to trust.
+/// Returns the certificates in a PEM file, without its private key.
 ///
 /// # Errors
-/// [`CertificateFileError`].
+/// The file is unreadable or has no certificate.
 pub fn trusted(path: &Path) -> Result<String, CertificateFileError> {
     let text = certificates(&read_secret(path).map_err(CertificateFileError::File)?);
     if text.is_empty() {
-        let what = "there is no certificate in it".to_owned();
+        let what = "the file has no certificate".to_owned();
         return Err(CertificateFileError::Content { path: path.to_owned(), what });
     }
     Ok(text)
 }
 
-/// Writes a file of certificates that only its owner may read, or leaves the one that is there as it is.
+/// Writes a PEM file atomically. A new file gets mode 0600.
 ///
 /// # Errors
 /// [`CertificateFileError::File`].
@@ -499,11 +499,8 @@ mod tests {
         let left = good.until().duration_since(SystemTime::now()).unwrap();
         assert!(left > 9 * DAY && left <= 10 * DAY, "{left:?}");
         let other = refused(&text, GROUP, 4);
-        assert!(
-            other.contains("made out to node-3.") && other.contains("not to node-4."),
-            "{other}"
-        );
-        assert!(refused(&text, GroupId(1), 3).contains("made out to"));
+        assert!(other.contains("issued to node-3.") && other.contains("not to node-4."), "{other}");
+        assert!(refused(&text, GroupId(1), 3).contains("issued to"));
         let own = CertificateDer::from_pem_slice(text.as_bytes()).unwrap();
         assert!(good.is_of(&own, NodeId(3)) && !good.is_of(&own, NodeId(4)));
         // Over and done with, it is still read: the node that has it starts, and says so.
@@ -518,25 +515,25 @@ mod tests {
         let text = one.certify(NodeId(3), SystemTime::now(), 10).unwrap();
         let all = certificates(&text);
         let own = all.split_inclusive("-----END CERTIFICATE-----\n").next().unwrap();
-        assert!(refused("", GROUP, 3).contains("no certificate in it"));
-        assert!(refused(own, GROUP, 3).contains("no certificate of an authority"));
-        assert!(refused(&all, GROUP, 3).contains("no private key"));
+        assert!(refused("", GROUP, 3).contains("has no certificate"));
+        assert!(refused(own, GROUP, 3).contains("no CA certificate"));
+        assert!(refused(&all, GROUP, 3).contains("no usable private key"));
         let foreign = format!("{own}{}{}", one.issuer.key().serialize_pem(), other.certificate);
-        assert!(refused(&foreign, GROUP, 3).contains("no authority that this node trusts"));
+        assert!(refused(&foreign, GROUP, 3).contains("not issued by a trusted authority"));
         let key = format!("{all}{}", other.issuer.key().serialize_pem());
-        assert!(refused(&key, GROUP, 3).contains("do not go together"));
+        assert!(refused(&key, GROUP, 3).contains("does not match"));
     }
 
     #[test]
     fn an_authority_reads_as_it_was_written_and_only_for_its_group() {
-        let path = std::env::temp_dir().join(format!("quorate-authority-{}", std::process::id()));
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("authority.pem");
         write_certificates(&path, &Authority::new(GROUP).unwrap().text()).unwrap();
         let read = Authority::read(&path, GROUP).unwrap();
         let text = read.certify(NodeId(1), SystemTime::now(), 1).unwrap();
         Credentials::parse(&text, GROUP, NodeId(1)).unwrap();
         assert_eq!(trusted(&path).unwrap(), read.certificate);
         let other = Authority::read(&path, GroupId(1)).unwrap_err().to_string();
-        assert!(other.contains("no authority of group 0000000000000001"), "{other}");
-        std::fs::remove_file(&path).unwrap();
+        assert!(other.contains("not a certificate authority of group 0000000000000001"), "{other}");
     }
 }

@@ -80,7 +80,8 @@ impl MemberNames {
             return Ok(());
         }
         let parsed = EndEntityCert::try_from(certificate);
-        let parsed = parsed.map_err(|error| NameMismatch(format!("it is malformed: {error}")))?;
+        let parsed = parsed
+            .map_err(|error| NameMismatch(format!("the certificate is malformed: {error}")))?;
         let presented: Vec<_> = parsed.valid_dns_names().collect();
         check_host(&presented, &self.hosts(), node).map_err(|reason| {
             let shown = match presented.len() {
@@ -89,13 +90,13 @@ impl MemberNames {
                 _ => presented[..NAMES_SHOWN_MAX].join(", ") + " and others",
             };
             let expected = node_name(self.group, node);
-            NameMismatch(format!("it is made out to {shown}, not to {expected}{reason}"))
+            NameMismatch(format!("the certificate is issued to {shown}, not to {expected}{reason}"))
         })
     }
 }
 
 /// Checks that the `presented` names identify `node` by its DNS name. The error continues the
-/// sentence "it is made out to X, not to the node name".
+/// sentence "the certificate is issued to X, not to the node name".
 fn check_host(presented: &[&str], hosts: &MemberHosts, node: NodeId) -> Result<(), String> {
     let Some((_, host)) = hosts.iter().find(|(member, _)| *member == node) else {
         return Err(String::new());
