@@ -1,4 +1,5 @@
-//! The commit rule: an entry commits once a majority of voters, the leader included, has acknowledged it and the leader's term start.
+//! The commit rule: an entry commits once a majority of voters, the leader included, has acknowledged it and the
+//! leader's term start.
 
 use crate::limits::NODES_MAX;
 use crate::link::Rung;
