@@ -366,9 +366,9 @@ fn refused_by(path: &Path, error: &CutError) -> Failure {
     match ranges.first() {
 None => failure,
 Some(first) if matches!(first.finding, Finding::SealsLost | Finding::NotTheSealedLog) => {
-failure.hint("this log cannot be repaired from another member; empty the data directory and start the node to copy the whole log")
+failure.hint("Entries from a peer cannot fix this kind of damage: empty the data directory")
 }
-Some(first) => failure.hint(format_args!("start the node to fetch this range from the other members; if none has it, `quorate-log truncate --position {} --below-commit` discards the log from there on", first.from)),
+Some(first) => failure.hint(format_args!("If no peer has these entries, `quorate-log truncate --position {} --below-commit` discards the log from there on", first.from)),
 }
 }
 

@@ -43,13 +43,15 @@ pub(crate) struct Look {
     /// Decode commands with a built-in service: book, echo or sequencer
     #[arg(long, value_name = "NAME")]
     pub(crate) service: Option<ServiceKind>,
-    /// Decode commands with a shell command
+    /// Decode commands with a shell command.
+
     ///
     /// It reads one line of hexadecimal digits per command, and must reply with one line of text or JSON (at most 4 MiB)
     /// within 10 s.
     #[arg(long, value_name = "CMD", conflicts_with = "service")]
     decoder: Option<String>,
-    /// Decode commands with an SBE 1.0 schema
+    /// Decode commands with an SBE 1.0 schema.
+
     ///
     /// The schema may include local files with xi:include, up to 8 levels deep and 64 MiB in total.
     #[arg(long, value_name = "SCHEMA.xml", conflicts_with_all = ["service", "decoder"])]

@@ -114,6 +114,7 @@ impl fmt::Display for Problem {
         match (self.to, what) {
             (Some(to), What::Stray) => write!(f, "{} bytes, no entry is affected", to.since(*from)),
             (Some(to), What::Cut) => write!(f, "discard the entries read up to {to}"),
+            (Some(to), _) if to == *from => write!(f, "no entry was skipped"),
             (Some(to), _) => write!(f, "skipped {} bytes, continuing at {to}", to.since(*from)),
             (None, _) => write!(f, "nothing after it can be decoded"),
         }
