@@ -1,8 +1,10 @@
 //! `quorate stop`: stops one node, or the whole group at one log position.
 
+use std::fs::{File, TryLockError};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use quorate::io::files::LOCK_NAME;
 use quorate::runtime::EventReader;
 use serde_json::{Value, json};
 
@@ -13,6 +15,8 @@ use crate::cli::flags::ConfigFlags;
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// A stopping node waits up to 10 s for its disk, and as long for the other nodes.
 const TIMEOUT: Duration = Duration::from_secs(30);
+/// A program that embeds the node may keep the data directory locked after the node has stopped.
+const UNLOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Stop a node cleanly, or the whole group
 ///
@@ -33,6 +37,7 @@ pub(crate) struct Args {
 pub(crate) fn run(args: &Args) -> Outcome {
     let settings = args.config.settings()?;
     stop(Admin(&settings.node.admin_socket), args.group)?;
+    wait_for_unlock(&settings.node.data_dir);
     let end = if args.group { last_entry(&settings.node.data_dir) } else { Value::Null };
     Ok(if args.json {
         print_line(json!({"stopped": true, "group": end}))
@@ -65,6 +70,17 @@ fn stop(node: Admin<'_>, group: bool) -> Result<(), Failure> {
     Err(Failure::refused(format!("the node still runs after {seconds} s; see `quorate events`")))
 }
 
+/// A node closes its socket before it unlocks its data directory, which the next command may need.
+fn wait_for_unlock(data_dir: &Path) {
+    let Ok(lock) = File::open(data_dir.join(LOCK_NAME)) else { return };
+    let deadline = Instant::now() + UNLOCK_TIMEOUT;
+    while matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock))
+        && Instant::now() < deadline
+    {
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
 /// The position and entry of the last group stop, from the node's event file.
 fn last_entry(data_dir: &Path) -> Value {
     let Ok(mut reader) = EventReader::open(data_dir) else { return Value::Null };
@@ -77,4 +93,24 @@ fn last_entry(data_dir: &Path) -> Value {
         }
     }
     last
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate::io::files::HostDisk;
+
+    use super::*;
+
+    #[test]
+    fn the_data_directory_is_free_after_the_wait() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = HostDisk::open(directory.path()).unwrap();
+        let node = std::thread::spawn(move || {
+            std::thread::sleep(Duration::from_millis(200));
+            drop(disk);
+        });
+        wait_for_unlock(directory.path());
+        HostDisk::open(directory.path()).unwrap();
+        node.join().unwrap();
+    }
 }

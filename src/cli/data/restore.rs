@@ -58,11 +58,8 @@ pub(crate) fn run(args: &Args) -> Outcome {
 fn failure(args: &Args, error: &BackupError) -> Failure {
     let message = format!("{}: {error}", args.from.display());
     match error {
-        BackupError::Group { expected, .. } => Failure::usage(format!(
-            "{message}\nto start a new group from this backup, add --as-new-group {:016x}",
-            expected.0
-        )),
         BackupError::Manifest(ManifestError::Absent | ManifestError::Foreign)
+        | BackupError::Group { .. }
         | BackupError::SameGroup { .. }
         | BackupError::SegmentBytes { .. }
         | BackupError::NotEmpty { .. } => Failure::usage(message),

@@ -23,6 +23,9 @@ pub enum UnitError {
     /// Outside these inclusive bounds.
     #[error("expected a value from {0} to {1}")]
     Range(u64, u64),
+    /// Below this bound, in a range that ends at `u64::MAX`.
+    #[error("expected at least {0}")]
+    Minimum(u64),
 }
 
 /// [`seconds`], [`milliseconds`], [`microseconds`] or [`size`].
@@ -115,6 +118,7 @@ pub fn within(
 ) -> impl Fn(&str) -> Result<u64, UnitError> + Clone {
     move |text| match parse(text)? {
         value if range.contains(&value) => Ok(value),
+        _ if *range.end() == u64::MAX => Err(UnitError::Minimum(*range.start())),
         _ => Err(UnitError::Range(*range.start(), *range.end())),
     }
 }

@@ -1,4 +1,4 @@
-//! What the host says of itself: the texts of its files by their paths, read at once. So judging them needs no host.
+//! Reads the kernel files that the host checks need, so that the checks themselves are pure.
 
 use std::collections::BTreeMap;
 use std::fs;

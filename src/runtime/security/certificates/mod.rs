@@ -117,10 +117,10 @@ impl Credentials {
             .map_err(|what| CertificateFileError::Content { path: path.to_owned(), what })
     }
 
-    /// As [`Credentials::read`], of a file's text.
+    /// As [`Credentials::read`], from the text of a file.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// The text lacks a valid key, certificate or authority for this node.
     pub fn parse(text: &str, group: GroupId, node: NodeId) -> Result<Self, String> {
         Self::parse_with_names(text, MemberNames::new(group, Vec::new()), node)
     }
@@ -492,7 +492,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_is_of_one_node_of_one_group_and_ends_when_it_says() {
+    fn a_certificate_identifies_one_node_and_has_an_expiry() {
         let authority = Authority::new(GROUP).unwrap();
         let text = authority.certify(NodeId(3), SystemTime::now(), 10).unwrap();
         let good = Credentials::parse(&text, GROUP, NodeId(3)).unwrap();
@@ -510,7 +510,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_in_a_file_or_does_not_fit_is_said() {
+    fn incomplete_or_mismatched_files_are_refused() {
         let [one, other] = [(); 2].map(|()| Authority::new(GROUP).unwrap());
         let text = one.certify(NodeId(3), SystemTime::now(), 10).unwrap();
         let all = certificates(&text);
