@@ -36,7 +36,8 @@ fuzz_target!(|data: &[u8]| {
                 // A seed is shown with asks and bids by turns, whatever their order was: as long, if not the same.
                 assert_eq!(read, Ok(true), "{text}");
                 assert!(again == command || (command[0] == 6 && again.len() == command.len()));
-                if let Some(message) = Lobster::submission(&mut command).filter(|_| index % 2 == 1) {
+                if let Some(message) = Lobster::submission(&mut command).filter(|_| index % 2 == 1)
+                {
                     message.kind = KIND_LOBSTER_DROP_STALE;
                 }
                 apply(&mut book, number, &command, &mut buffer);

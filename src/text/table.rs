@@ -52,6 +52,12 @@ impl Table {
         self.separator
     }
 
+    /// Whether the required columns come first, in the expected order.
+    pub(crate) fn is_in_order(&self) -> bool {
+        let in_order = |header: &Header| (0..self.required).all(|at| header.places[at] == Some(at));
+        self.header.as_ref().is_none_or(in_order)
+    }
+
     /// Splits a line that [`clean`] returned. Fields are unquoted and trimmed, and empty fields at
     /// the end are dropped, so an empty row has none.
     pub(crate) fn split(&mut self, line: &str) -> Result<Vec<String>, RowError> {
@@ -94,8 +100,10 @@ impl Table {
         fields: &[String],
     ) -> Result<Option<Vec<String>>, RowError> {
         let known: Vec<_> = fields.iter().map(|field| self.column_named(field)).collect();
-        let named = known.iter().flatten().count();
-        if named < 2 || fields.iter().any(|field| is_number(field)) {
+        // One name is enough where it stands in place of the last required value, a number.
+        let last = self.required - 1;
+        let named = known.iter().flatten().count() > 1 || known.get(last) == Some(&Some(last));
+        if !named || fields.iter().any(|field| is_number(field)) {
             return Ok(None);
         }
         let in_order = known.iter().enumerate().all(|(at, it)| it.is_none_or(|it| it == at));
@@ -268,7 +276,7 @@ mod tests {
         assert_eq!(arranged("Port (UDP);Rack;HOST", "1;x, y, z, w;a"), read("a|1", "Rack"));
         assert_eq!(arranged("role\tport\thost", "\t1\ta"), read("a|1", ""));
         assert_eq!(arranged("host,port", "a,1,b"), read("a|1|b", ""));
-        assert_eq!(arranged("Rechner,port,role", "a,1,b"), read("a|1|b", ""));
+        assert_eq!(arranged("Rechner,port", "a,1,b"), read("a|1|b", ""));
         assert_eq!(arranged("role,port,x", ""), Err(RowError::MissingColumn("host")));
         assert_eq!(arranged("name,host,port", ""), Err(RowError::RepeatedColumn("host")));
     }

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 use zerocopy::IntoBytes;
 
-use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_USAGE};
+use quorate::error::EXIT_DONE;
 use quorate::frame::payload::TermStart;
 use quorate::frame::{FrameHeader, Kind, Predecessor, check_frame};
 use quorate::journal::seal::Seal;
@@ -19,13 +19,14 @@ use quorate::journal::segment_name;
 use quorate::limits::{
     FRAME_BYTES_MAX, FRAME_HEADER_BYTES, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, SEGMENT_HEADER_BYTES,
 };
-use quorate::runtime::terminal::{complain, with_stdout};
+use quorate::runtime::terminal::complain;
 use quorate::text::{Lines, escape};
 use quorate::types::{
     Chain, Commit, CutEpoch, Generation, GroupId, Position, Sequence, Term, Timestamp,
 };
 
 use crate::export::EXPORT_VERSION;
+use crate::failure::{Exit, Failure, with_output};
 use crate::parse;
 
 /// Longest line: an entry's payload in hexadecimal, the decoded payload, and the other fields.
@@ -50,24 +51,8 @@ pub(crate) struct Args {
     json: bool,
 }
 
-/// An error and its exit code.
-struct Failure {
-    code: u8,
-    message: String,
-}
-
-fn failure(code: u8, path: &Path, cause: &dyn Display) -> Failure {
-    Failure { code, message: format!("{}: {cause}", escape::path(path)) }
-}
-
-pub(crate) fn run(args: &Args) -> u8 {
-    let log = match import(args) {
-        Ok(log) => log,
-        Err(failure) => {
-            complain(&failure.message);
-            return failure.code;
-        }
-    };
+pub(crate) fn run(args: &Args) -> Exit {
+    let log = import(args)?;
     let (entries, end, commit) = (log.entries, log.tail, log.commit.0);
     let (position, chain) = (end.position.0, format!("{:08x}", end.chain.0));
     let mut summary = json!({ "entries": entries, "end_position": position,
@@ -79,7 +64,7 @@ pub(crate) fn run(args: &Args) -> u8 {
              {commit}. It is truncated or partial, so the new log lacks committed entries"
         ));
     }
-    with_stdout(|out| {
+    with_output(|out| {
         if args.json {
             writeln!(out, "{summary}")?;
         } else {
@@ -100,17 +85,13 @@ fn import(args: &Args) -> Result<LogWriter, Failure> {
     for (path, shown) in [(&target, &args.directory), (&staging, &staging)] {
         let empty = fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none());
         if path.exists() && !empty {
-            return Err(failure(
-                EXIT_USAGE,
-                shown,
-                &"already exists and is not an empty directory",
-            ));
+            return Err(Failure::usage("already exists and is not an empty directory").at(shown));
         }
     }
     let (name, input): (_, Box<dyn Read>) = if args.file.as_os_str() == "-" {
         (Path::new("stdin"), Box::new(io::stdin()))
     } else {
-        let file = File::open(&args.file).map_err(|error| failure(EXIT_USAGE, &args.file, &error));
+        let file = File::open(&args.file).map_err(|error| Failure::usage(error).at(&args.file));
         (&*args.file, Box::new(file?))
     };
     let export = Export { name, lines: Lines::text(input, LINE_BYTES_MAX), number: 1 };
@@ -118,7 +99,7 @@ fn import(args: &Args) -> Result<LogWriter, Failure> {
 }
 
 fn build(mut export: Export<'_>, staging: &Path, target: &Path) -> Result<LogWriter, Failure> {
-    let unwritable = |error: io::Error| failure(EXIT_FAILURE, target, &error);
+    let unwritable = |error: io::Error| Failure::failed(error).at(target);
     let first = export.next()?.ok_or_else(|| export.invalid(&"the input is empty"))?;
     let mut log = LogWriter::new(&first, staging).map_err(|cause| export.invalid(&cause))?;
     fs::create_dir_all(staging).map_err(unwritable)?;
@@ -164,15 +145,15 @@ struct Export<'a> {
 }
 
 impl Export<'_> {
-    /// Parses the next line that is neither blank nor a Markdown fence.
+    /// Parses the next line that is not blank, a comment or a Markdown fence.
     fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, Failure> {
         loop {
             let next = self.lines.next_line();
-            let next = next.map_err(|error| failure(EXIT_FAILURE, self.name, &error))?;
+            let next = next.map_err(|error| Failure::failed(error).at(self.name))?;
             let Some((number, line)) = next else { return Ok(None) };
             let line = String::from_utf8_lossy(line);
             let line = line.trim();
-            if !line.is_empty() && !line.starts_with("```") {
+            if !line.is_empty() && !line.starts_with(['#', '`']) {
                 self.number = number;
                 let parsed = parse_line(line);
                 return parsed.map(Some).map_err(|cause| self.invalid(&cause));
@@ -181,7 +162,7 @@ impl Export<'_> {
     }
 
     fn invalid(&self, cause: &dyn Display) -> Failure {
-        failure(EXIT_FAILURE, self.name, &format_args!("line {}: {cause}", self.number))
+        Failure::failed(format_args!("line {}: {cause}", self.number)).at(self.name)
     }
 }
 
@@ -199,7 +180,9 @@ fn parse_line<T: DeserializeOwned>(line: &str) -> Result<T, String> {
         } else if cause.starts_with("missing field") {
             format!("{cause}; {EXPECTED}")
         } else {
-            format!("column {column}: {cause}")
+            let before = line.get(..column).unwrap_or(line);
+            let key = before.rsplit_once("\":").and_then(|(before, _)| before.rsplit('"').next());
+            format!("column {column}, at key {}: {cause}", escape::quoted(key.unwrap_or_default()))
         }
     })
 }

@@ -170,7 +170,7 @@ fn run(cli: Cli) -> u8 {
         Action::Loss(args) => loss::run(&args),
         Action::Retention(args) => retention::run(&args),
         Action::Export(args) => export::run(&args),
-        Action::Import(args) => Ok(import::run(&args)),
+        Action::Import(args) => import::run(&args),
         Action::Slice(args) => slice::run(&args),
         Action::Replay(args) => replay::run(&args),
         Action::Tui(args) => tui::run(&args),

@@ -73,7 +73,7 @@ pub enum MemberLineError {
         /// The resolver's message.
         host: String,
     },
-    /// The quoting or the header row is invalid.
+    /// The quoting or the layout of the table is invalid.
     #[error("{0}")]
     Syntax(String),
 }
@@ -192,6 +192,10 @@ fn parse_member(line: usize, row: &[&str]) -> Result<MemberLine, MemberLineError
         [_, _, _] => return Err(MemberLineError::Third),
         _ => return Err(MemberLineError::Fields { count: row.len() }),
     };
+    if ["total", "totals", "sum"].iter().any(|label| is_word(host, label)) {
+        let why = "this looks like a spreadsheet's total row; remove it";
+        return Err(MemberLineError::Syntax(why.into()));
+    }
     let plain = |c: char| c.is_ascii_alphanumeric() || "-.:_%[]".contains(c);
     if host.is_empty() || !host.chars().all(plain) {
         return Err(MemberLineError::Host);
@@ -254,6 +258,7 @@ mod tests {
             ("a,\"1\n", "1: `a,\"1`", "quote is not closed"),
             ("Members 2026\na,1\n", "1: `Members 2026`", "found 1 field"),
             ("Year,2026\nhost,port\na,1\n", "1: `Year,2026`", "above the header row"),
+            ("a,1\nb,1\nTotal,2\n", "3: `Total,2`", "total row"),
             ("# nobody\n", " no members found", ""),
         ];
         for (text, place, cause) in cases {
@@ -274,7 +279,7 @@ mod tests {
             "10.0.0.1:7000\n[fd00::2]:7002,observer",
             "10.0.0.1 7000\nfd00::2  7002  observer",
             "Our cluster\n\"10.0.0.1\",\"7000\"\n\"fd00::2\", \"7002\", \"observer\"",
-            "Host, Port\n10.0.0.1, 7000\nfd00::2, 7002, observer",
+            "Node, Port\n10.0.0.1, 7000\nfd00::2, 7002, observer",
             "Members\nOwner,ops\n\nRole,Port,IP address\n,7000,10.0.0.1\nobserver,7002,fd00::2",
             "name,hostname,port,duty\na,10.0.0.1,7000,\nb,fd00::2,7002,observer",
         ] {

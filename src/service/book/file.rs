@@ -9,7 +9,7 @@ use crate::text::table::{
     Column, RowError, TITLE_ROWS_MAX, Table, clean, is_number, may_be_grouped, plain_number,
 };
 
-/// Longest line, in bytes. A seed of 100 levels has at most 4,505.
+/// Longest line, in bytes. A seed of 100 levels needs less than 5 KiB.
 pub const LINE_BYTES_MAX: usize = 64 * 1024;
 
 /// The columns of a LOBSTER message. The last one is optional and ignored.
@@ -75,6 +75,11 @@ impl OrderFile {
         line: &[u8],
         target: &mut Vec<u8>,
     ) -> Result<Row, FileError> {
+        // Most lines are in the plain form already.
+        if self.table.is_in_order() && encode_command(number, line, target) == Ok(true) {
+            (self.titles_left, self.title_error) = (0, None);
+            return Ok(Row::Request);
+        }
         let original = String::from_utf8_lossy(line);
         let line = clean(&original);
         let row_error = |error| FileError(Cause::Row { line: number, error });
@@ -82,12 +87,12 @@ impl OrderFile {
         if fields.is_empty() {
             return Ok(Row::Skipped);
         }
-        let has_verb = Verb::read(first_word(&fields).as_bytes());
-        if has_verb.is_none() && self.table.read_header(&fields).map_err(row_error)?.is_some() {
+        let verb = Verb::read(first_word(&fields).as_bytes());
+        if verb.is_none() && self.table.read_header(&fields).map_err(row_error)?.is_some() {
             (self.titles_left, self.title_error) = (0, None);
             return Ok(Row::Skipped);
         }
-        let plain = match has_verb {
+        let plain = match verb {
             Some(Verb::Seed) => self.seed(&fields),
             None if fields.len() > 1 => self.message(&fields, number)?,
             _ => words(&line, &fields),
@@ -102,7 +107,7 @@ impl OrderFile {
             Ok(false) => return Err(bad_time(number, Expected::Seconds.text(), &plain)),
             Err(error) => locate(error, &plain, &original),
         };
-        if self.titles_left == 0 || has_verb.is_some() || looks_like_data(&fields) {
+        if self.titles_left == 0 || verb.is_some() || looks_like_data(&fields) {
             self.titles_left = 0;
             return Err(error);
         }

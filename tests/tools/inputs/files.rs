@@ -119,7 +119,7 @@ fn import_reads_resaved_exports_and_reports_truncated_ones() {
     };
     let clean = import(export.as_bytes(), "clean");
     assert_eq!((clean.0, &*clean.2), (0, ""));
-    assert_eq!(import(format!("\u{FEFF}{export}\n").as_bytes(), "marked"), clean);
+    assert_eq!(import(format!("\u{FEFF}# node 0\n{export}\n").as_bytes(), "marked"), clean);
     assert_eq!(import(&utf16(&export.replace('\n', "\r\n")), "wide/"), clean);
     fs::create_dir(group.path().join("empty")).unwrap();
     assert_eq!(import(export.as_bytes(), "empty/"), clean);
@@ -129,5 +129,7 @@ fn import_reads_resaved_exports_and_reports_truncated_ones() {
     assert!(code == 0 && warning.contains("truncated or partial"), "{warning}");
     let (code, _, error) = import(&export.as_bytes()[..last_line + 30], "torn");
     assert!(code == 3 && error.contains("export: line ") && error.contains("truncated"), "{error}");
+    let (code, _, error) = import(export.replace("\"term\":1", "\"term\":null").as_bytes(), "torn");
+    assert!(code == 3 && error.contains("line 2: column") && error.contains("\"term\""), "{error}");
     assert!(!group.path().join("torn").exists() && !group.path().join("torn.new").exists());
 }
