@@ -7,6 +7,7 @@ pub mod doctor;
 mod edge;
 pub mod engine;
 pub mod environment;
+pub mod idle;
 mod names;
 pub mod node;
 mod security;
@@ -34,7 +35,6 @@ pub use environment::{Environment, Host};
 pub use names::{BadEndpoint, Endpoint};
 pub use node::control::membership::{member_json, members_json};
 pub use node::control::{Ended, SourceError};
-pub use node::idle;
 pub use node::{Node, NodeError, NodeOptions, state_limits};
 pub use security::certificates::{
     Authority, CertificateFileError, Credentials, Trust, trusted, write_certificates,

@@ -11,8 +11,8 @@ use crate::io::udp::UdpNetwork;
 use crate::io::wake::parking;
 use crate::runtime::config::Settings;
 use crate::runtime::environment::{Host, LiveNetwork, Transport};
+use crate::runtime::idle::{Deadlines, Idler};
 use crate::runtime::names::MemberAddresses;
-use crate::runtime::node::idle::{Deadlines, Idler};
 use crate::types::{Nanos, NodeId};
 
 /// Queries single nodes over UDP without a session. Each answer reports how stale it may be.

@@ -20,10 +20,10 @@ use crate::limits::HOT_WINDOWS_MIN;
 use crate::link::{Shared, Wake};
 use crate::runtime::client::session::{ConnectError, ConnectOptions};
 use crate::runtime::config::Settings;
+use crate::runtime::environment::tls::TlsLane;
 use crate::runtime::node::control::SourceError;
 use crate::runtime::node::{NodeError, udp_settings};
 use crate::runtime::security::certificates::Credentials;
-use crate::runtime::security::tls::TlsLane;
 use crate::stream::guard::Guard;
 use crate::types::Nanos;
 

@@ -4,6 +4,7 @@ mod host;
 mod in_memory;
 mod in_process;
 pub(crate) mod lane;
+pub(crate) mod tls;
 
 use core::net::SocketAddr;
 use std::io;

@@ -4,7 +4,6 @@
 //! name. At most one lookup per node id is in flight. DNS supplies only an address: a member is
 //! always identified by its authenticated node id.
 
-pub(crate) mod address_book;
 mod endpoint;
 mod members;
 

@@ -3,7 +3,6 @@
 pub(crate) mod catch_up;
 pub(crate) mod control;
 pub(crate) mod cycle_timer;
-pub mod idle;
 pub(crate) mod maintenance;
 mod open;
 mod own_address;
@@ -50,7 +49,7 @@ use crate::link::{Outlet, Shared, SharedWords};
 use crate::replica::snapshotter::Snapshotter;
 use crate::replica::{ReplayLog, Replayed};
 use crate::runtime::edge::supervisor::OwnModules;
-pub use crate::runtime::names::address_book::MARKER_NAMES;
+pub use crate::runtime::node::control::address_book::MARKER_NAMES;
 use crate::runtime::security::certificates::CertificateFileError;
 use crate::runtime::security::key_file::KeyFileError;
 use crate::runtime::telemetry::event_sink::{EventSink, NodeEvent};

@@ -22,8 +22,8 @@ use crate::runtime::config::Settings;
 use crate::runtime::environment::{
     Environment, FileOf, LaneNet, LiveNetwork, MemoryOf, Storage, Transport, ViewOf,
 };
+use crate::runtime::node::control::key_reload::KeyDesk;
 use crate::runtime::security::key_file::NUMBERS_NAME;
-use crate::runtime::security::key_reload::KeyDesk;
 use crate::runtime::telemetry::event_queue::EventQueue;
 use crate::runtime::telemetry::event_sink::{
     EVENTS_ASIDE_NAME, EVENTS_NAME, EventSink, NodeEvent, Outputs,

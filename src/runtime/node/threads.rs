@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crossbeam_channel::{Receiver, Sender, bounded};
 
 use super::cycle_timer::{CpuWaits, Cycles};
-use super::idle::{Deadlines, IdleKind, Idler};
 use crate::io::background;
 use crate::io::clock::{HostClock, WallOffset};
 use crate::io::wake::{Parker, Waker, Woke};
@@ -16,6 +15,7 @@ use crate::link::{Durability, Rung, Shared, SharedWords, ThreadOf};
 use crate::replica::{Core, Now};
 use crate::runtime::config::{Settings, ThreadSettings};
 use crate::runtime::environment::{Environment, LiveNetwork, MemoryOf, Storage, Transport, ViewOf};
+use crate::runtime::idle::{Deadlines, IdleKind, Idler};
 use crate::service::Service;
 use crate::types::{Nanos, Position};
 

@@ -15,7 +15,6 @@ use super::control::drop_stats::ControlDropped;
 use super::control::membership::MemberDesk;
 use super::control::network_monitor::NetworkMonitor;
 use super::control::{ControlThread, Ended, Sources};
-use super::idle::Idler;
 use super::maintenance::retention::{RetentionDesk, RetentionWork, archive, retention};
 use super::maintenance::scrub::{RepairDesk, scrubbing};
 use super::maintenance::snapshots::SnapshotThread;
@@ -59,6 +58,7 @@ use crate::runtime::edge::supervisor::{CrewLink, CrewOptions, CrewRunner, open_c
 use crate::runtime::environment::{
     Environment, FileOf, LaneNet, LiveNetwork, MemoryOf, Storage, ViewOf,
 };
+use crate::runtime::idle::Idler;
 use crate::runtime::security::certificates::Credentials;
 use crate::service::Service;
 use crate::session::State;

@@ -7,7 +7,7 @@ use std::os::fd::{AsFd, AsRawFd, RawFd};
 use crate::edge::{EDGE_FRAME_BYTES_MAX, EdgeFrame};
 use crate::frame::locations::RecordId;
 use crate::limits::LOCATION_RECORDS_MAX;
-use crate::runtime::security::tls::TlsStream;
+use crate::runtime::environment::tls::TlsStream;
 
 /// Bytes that wait to go out, at most: all records that a location can have, and more than what is said meanwhile.
 const WAITING_BYTES_MAX: usize = (LOCATION_RECORDS_MAX + 64) * EDGE_FRAME_BYTES_MAX;

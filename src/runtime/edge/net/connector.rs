@@ -11,8 +11,8 @@ use rustls::ClientConnection;
 use super::connection::EdgeConnection;
 use crate::edge::{EdgeFrame, Life, Turned};
 use crate::runtime::environment::lane::dial;
+use crate::runtime::environment::tls::TlsStream;
 use crate::runtime::security::certificates::Trust;
-use crate::runtime::security::tls::TlsStream;
 use crate::types::NodeId;
 
 /// What has come of one so far.

@@ -29,7 +29,7 @@ use crate::io::clock::HostClock;
 use crate::link::Wake;
 use crate::runtime::edge::api::fields::ledger_in;
 use crate::runtime::edge::api::views::Rejections;
-use crate::runtime::security::tls::TlsStream;
+use crate::runtime::environment::tls::TlsStream;
 use crate::types::{Nanos, Position};
 
 const LISTENER: Token = Token(0);

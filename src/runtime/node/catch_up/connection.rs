@@ -14,7 +14,7 @@ use crate::control::lane::{RangeRequest, SnapshotRequest};
 use crate::io::background;
 use crate::limits::{LANE_ORDER_BYTES_MAX, LANE_PIECES_MAX};
 use crate::runtime::environment::lane::LaneStream;
-use crate::runtime::security::tls::{LaneFault, is_tls};
+use crate::runtime::environment::tls::{LaneFault, is_tls};
 use crate::runtime::transport::Pace;
 use crate::types::{Nanos, NodeId};
 

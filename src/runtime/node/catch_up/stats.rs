@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use serde_json::{Map, Value};
 
 use crate::control::lane::wire::LaneError;
-use crate::runtime::security::tls::LaneFault;
+use crate::runtime::environment::tls::LaneFault;
 use crate::types::Position;
 
 macro_rules! refused {

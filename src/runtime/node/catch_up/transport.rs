@@ -34,8 +34,8 @@ use crate::journal::incoming::{Incoming, IncomingSettings, read_piece};
 use crate::limits::{LANE_PIECE_BYTES, NODES_MAX};
 use crate::link::{Purpose, Shared, Wake};
 use crate::runtime::environment::lane::LaneNet;
+pub(crate) use crate::runtime::environment::tls::LaneFault;
 use crate::runtime::security::certificates::Credentials;
-pub(crate) use crate::runtime::security::tls::LaneFault;
 use crate::runtime::transport::{Pace, read_range};
 use crate::types::{Generation, GroupId, Nanos, NodeId, Position};
 

@@ -19,7 +19,7 @@ use crate::replica::members::in_force;
 use crate::runtime::config::{MemberSettings, Settings};
 use crate::runtime::environment::Storage;
 use crate::runtime::names::Endpoint;
-use crate::runtime::names::address_book::{AddressBook, endpoints};
+use crate::runtime::node::control::address_book::{AddressBook, endpoints};
 use crate::runtime::telemetry::event_sink::EventSink;
 use crate::service::Service;
 use crate::session::State;

@@ -1,12 +1,16 @@
 //! The control thread: sleeps in `poll`, feeds the control machine, does what it wants done.
 
+pub(crate) mod address_book;
+pub(crate) mod certificate_reload;
 pub(crate) mod clock_monitor;
 pub(crate) mod cluster_settings;
 pub(crate) mod cluster_view;
 pub(crate) mod disk_health;
 pub(crate) mod drop_stats;
+pub(crate) mod key_reload;
 pub(crate) mod membership;
 pub(crate) mod network_monitor;
+pub(crate) mod restart;
 pub(crate) mod shutdown;
 
 use core::fmt;
@@ -30,12 +34,12 @@ use self::disk_health::DiskDesk;
 use self::drop_stats::ControlDropped;
 use self::membership::MemberDesk;
 use self::network_monitor::NetworkMonitor;
+use self::restart::Renewal;
 use super::catch_up::LaneDesk;
 use super::catch_up::transport::CarrierOrder;
 use super::cycle_timer::Cycles;
 use super::maintenance::retention::RetentionDesk;
 use super::maintenance::snapshots::SnapshotDesk;
-use super::recovery::restart::Renewal;
 use super::run_queue::Watch;
 use crate::control::constants::Door;
 use crate::control::election::{Election, Glance, Input, Output};
@@ -53,7 +57,7 @@ use crate::runtime::admin::commands::OrderDesk;
 use crate::runtime::admin::socket::{Admin, FIRST_TOKEN};
 use crate::runtime::doctor::Responder;
 use crate::runtime::environment::{ControlNetwork, FileOf, Storage};
-use crate::runtime::security::key_reload::KeyDesk;
+use crate::runtime::node::control::key_reload::KeyDesk;
 use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::{Commit, Durable, GroupId, Nanos, Position, Timestamp};
 

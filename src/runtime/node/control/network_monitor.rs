@@ -14,7 +14,7 @@ use crate::limits::NODES_MAX;
 use crate::link::{FollowerWords, SharedWords};
 use crate::runtime::config::{Settings, TransportKind};
 use crate::runtime::environment::LiveNetwork;
-use crate::runtime::names::address_book::AddressBook;
+use crate::runtime::node::control::address_book::AddressBook;
 use crate::runtime::telemetry::event_sink::EventSink;
 use crate::stream::datagram::{REFUSE_BOOTSTRAPPING, STATUS_ENTERING};
 use crate::stream::network::PathOptions;

@@ -27,15 +27,15 @@ use crate::replica::alone::agreed;
 use crate::replica::members::in_force;
 use crate::runtime::config::Settings;
 use crate::runtime::environment::{ControlNetwork, Host, MemoryOf, Transport};
-use crate::runtime::names::address_book::reachable;
 use crate::runtime::node::control::Bell;
+use crate::runtime::node::control::address_book::reachable;
+use crate::runtime::node::control::key_reload::KeyDesk;
 use crate::runtime::node::control::membership::configured;
 use crate::runtime::node::open::{Opened, boot, recovery};
 use crate::runtime::node::settings::{
     election_settings, group_constants, hot_settings, state_limits,
 };
 use crate::runtime::node::{NodeError, NodeOptions, bring_up, host, own_address};
-use crate::runtime::security::key_reload::KeyDesk;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::service::Service;
 use crate::session::State;

@@ -2,5 +2,4 @@
 
 pub mod discard;
 pub mod force_new_cluster;
-pub(crate) mod restart;
 pub(crate) mod startup_repair;

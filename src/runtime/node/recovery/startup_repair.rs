@@ -25,10 +25,10 @@ use crate::journal::recovery::{DamagedRange, readable_members};
 use crate::link::{NoWake, Shared, SharedWords};
 use crate::runtime::config::Settings;
 use crate::runtime::environment::Environment;
-use crate::runtime::names::address_book::reachable;
 use crate::runtime::node::catch_up::transport::{
     Carrier, CarrierLink, CarrierOrder, CarrierSettings,
 };
+use crate::runtime::node::control::address_book::reachable;
 use crate::runtime::node::open::recovery;
 use crate::runtime::node::settings::{carrier_settings, mender, repairs_machine};
 use crate::runtime::node::{NodeError, NodeOptions, host};

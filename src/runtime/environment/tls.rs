@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use rustls::{AlertDescription, ClientConnection, Connection, Error, ServerConnection};
 
-use super::certificates::{Credentials, explain};
 use crate::io::background;
 use crate::runtime::environment::lane::{LaneNet, LaneStream, TcpLane};
+use crate::runtime::security::certificates::{Credentials, explain};
 use crate::types::NodeId;
 
 /// Bytes taken from a socket at once.

@@ -8,7 +8,6 @@ use std::time::SystemTime;
 
 use serde_json::{Value, json};
 
-use super::certificates::{CertificateFileError, Credentials, EXPIRY_WARNING, MemberHosts, date};
 use crate::frame::members::MemberList;
 use crate::runtime::admin::peers;
 use crate::runtime::admin::peers::Peer;
@@ -16,6 +15,9 @@ use crate::runtime::config::Settings;
 use crate::runtime::edge::leader::LocationDesk;
 use crate::runtime::node::catch_up::LaneDesk;
 use crate::runtime::node::catch_up::transport::LaneFault;
+use crate::runtime::security::certificates::{
+    CertificateFileError, Credentials, EXPIRY_WARNING, MemberHosts, date,
+};
 use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::{GroupId, Nanos, NodeId};
 

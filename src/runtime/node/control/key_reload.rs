@@ -8,10 +8,10 @@ use crossbeam_channel::{Sender, bounded};
 use serde_json::{Value, json};
 
 use super::certificate_reload::CertificateDesk;
-use super::key_file::{first_number, read_keys};
 use crate::link::SharedWords;
 use crate::runtime::config::Settings;
 use crate::runtime::node::NodeError;
+use crate::runtime::security::key_file::{first_number, read_keys};
 use crate::runtime::telemetry::event_sink::EventSink;
 use crate::stream::guard::{Guard, KeyRefusal, KeyRefusals};
 use crate::stream::keys::{KeyKind, Keyring};

@@ -8,13 +8,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::{Endpoint, Names, Resolution};
 use crate::control::changes::Changes;
 use crate::control::message::FEATURE_LEVEL;
 use crate::frame::members::{ListedMember, MemberAddress, MemberList};
 use crate::limits::NODES_MAX;
 use crate::link::{ControlToCore, Wake};
 use crate::runtime::config::Settings;
+use crate::runtime::names::{Endpoint, Names, Resolution};
 use crate::runtime::node::control::membership::configured;
 use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::{Nanos, NodeId};
