@@ -35,6 +35,7 @@ pub mod environment {
 /// Events that a node reports, and events that a service emits.
 pub mod events {
     pub use crate::link::{Inlet, ServiceEvent};
+    pub use crate::runtime::events::{EventCode, EventInfo, NodeEvent, Severity};
 }
 
 /// Edge handoff: modules that control a remote location, and clients that call them.

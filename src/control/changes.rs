@@ -4,7 +4,6 @@
 //! One at a time. What will pass by itself (a node that still catches up, a change before that is not committed) is waited
 //! for; what will not is refused at once, by name.
 
-use core::fmt;
 use core::net::SocketAddr;
 use std::collections::VecDeque;
 
@@ -67,23 +66,32 @@ pub enum Wish {
     Readdress(NodeId),
 }
 
-/// Why a wish is not fulfilled.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// Why a membership change is refused.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum WishRefusal {
-    /// The rules for changing a list.
+    /// The change breaks a membership rule.
+    #[error(transparent)]
     List(Refusal),
-    /// This node does not lead.
+    /// This node is not the leader.
+    #[error("this node does not lead")]
     NotLeading,
-    /// Another wish is under way.
+    /// Another change is in progress.
+    #[error("another membership change is in progress")]
     Busy,
-    /// A node that has left had this number, or this name.
+    /// A removed node had this id or name.
+    #[error("removed node {0} had this id or name; pass --again to reuse it")]
     UsedBefore(NodeId),
     /// Another node has this name.
+    #[error("node {0} has this name")]
     NameTaken(NodeId),
     /// Another node has one of these addresses.
+    #[error("node {0} has one of these addresses")]
     AddressTaken(NodeId),
-    /// So many of the voters answer, and so many would be a quorum.
+    /// Too few of the resulting voters respond.
+    #[error(
+        "the change would lose the quorum: {live} of the new voters respond, and {needed} are needed"
+    )]
     NoMajority {
         /// Voters that answer.
         live: usize,
@@ -91,12 +99,16 @@ pub enum WishRefusal {
         needed: usize,
     },
     /// No voter could lead.
+    #[error("no voter with a priority above 0 would be left")]
     NobodyLeads,
-    /// Only of two voters one may go on alone.
+    /// A designated primary requires exactly two voters.
+    #[error("solo needs exactly two voters, and a node whose priority is above 0")]
     NotTwo,
-    /// This node may go on without the other one: with more voters, or without it, two groups could come of that.
+    /// This node is the designated primary. With other voters, or without it, the group could split in two.
+    #[error("node {0} is the designated primary; run `quorate member solo {0} off` first")]
     Solo(NodeId),
-    /// It took too long: what it waited for.
+    /// The change timed out.
+    #[error("the change was not committed in time, but may still commit; check `quorate members`")]
     TooSlow,
 }
 
@@ -571,36 +583,6 @@ pub(super) fn members(list: &MemberList) -> Vec<Member> {
     };
     list.members().map(member).collect()
 }
-
-impl fmt::Display for WishRefusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::List(refusal) => refusal.fmt(f),
-            Self::NotLeading => write!(f, "this node does not lead"),
-            Self::Busy => write!(f, "another change is under way"),
-            Self::UsedBefore(node) => {
-                write!(f, "node {node}, which has left, had this number or this name")
-            }
-            Self::NameTaken(node) => write!(f, "node {node} has this name"),
-            Self::AddressTaken(node) => write!(f, "node {node} has one of these addresses"),
-            Self::NoMajority { live, needed } => write!(
-                f,
-                "of the voters that there would be {live} answer, and {needed} would be needed"
-            ),
-            Self::NobodyLeads => write!(f, "no voter with a priority above 0 would be left"),
-            Self::NotTwo => {
-                write!(f, "one of exactly two voters may go on alone, if it may lead")
-            }
-            Self::Solo(node) => write!(
-                f,
-                "node {node} may go on without the other one: take that back first (quorate member solo {node} off)"
-            ),
-            Self::TooSlow => write!(f, "it was not committed in time, and may still be"),
-        }
-    }
-}
-
-impl core::error::Error for WishRefusal {}
 
 #[cfg(test)]
 mod tests;

@@ -118,9 +118,9 @@ impl fmt::Display for Difference {
         let key = constant.key();
         let rung = |value: u64| if value == 0 { "memory" } else { "disk" };
         match constant.form() {
-            Form::Number => write!(f, "{key} = {theirs}, this node {ours}"),
-            Form::Rung => write!(f, "{key} = {}, this node {}", rung(*theirs), rung(*ours)),
-            Form::Digest => write!(f, "another {key} than this node"),
+            Form::Number => write!(f, "{key} = {theirs}, but this node has {ours}"),
+            Form::Rung => write!(f, "{key} = {}, but this node has {}", rung(*theirs), rung(*ours)),
+            Form::Digest => write!(f, "a different {key} than this node"),
         }
     }
 }

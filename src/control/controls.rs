@@ -1,7 +1,5 @@
 //! The group's controls as people write them: names, values, and what is refused.
 
-use core::fmt;
-
 use crate::frame::controls::GroupControl;
 use crate::link::{Durability, Rung};
 
@@ -12,27 +10,15 @@ const START_WAIT_MS_MAX: u64 = 600_000;
 const TAKEOVER: [&str; 2] = ["manual", "automatic"];
 
 /// A control does not take this value, or does not exist.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ControlError {
-    /// There is none of this name.
+    /// No setting has this name.
+    #[error("unknown setting; the settings are {}", GroupControl::ALL.map(GroupControl::name).join(", "))]
     Unknown,
-    /// It takes something else.
+    /// The value is invalid for this setting.
+    #[error("{} takes {}", .0.name(), .0.takes())]
     Value(GroupControl),
 }
-
-impl fmt::Display for ControlError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unknown => {
-                let names = GroupControl::ALL.map(GroupControl::name).join(", ");
-                write!(f, "no such control; there are {names}")
-            }
-            Self::Value(control) => write!(f, "{} takes {}", control.name(), control.takes()),
-        }
-    }
-}
-
-impl core::error::Error for ControlError {}
 
 impl GroupControl {
     /// Its name.
@@ -58,9 +44,7 @@ impl GroupControl {
     #[must_use]
     pub const fn takes(self) -> &'static str {
         match self {
-            Self::Durability => {
-                "LEADER/FOLLOWERS, each memory or disk (disk/memory, say), or one word for both"
-            }
+            Self::Durability => "memory or disk, or LEADER/FOLLOWERS such as disk/memory",
             Self::Takeover => "manual or automatic",
             Self::StartWait => "a time such as 5s or 500ms, at most 600s",
         }
@@ -150,6 +134,6 @@ mod tests {
             }
         }
         let unknown = GroupControl::of_name("speed").expect_err("none of ours").to_string();
-        assert_eq!(unknown, "no such control; there are durability, takeover, start-wait");
+        assert_eq!(unknown, "unknown setting; the settings are durability, takeover, start-wait");
     }
 }

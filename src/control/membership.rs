@@ -7,8 +7,6 @@
 //!
 //! Every schedule of these rules is explored (`tests/model/main.rs`).
 
-use core::fmt;
-
 use super::election::Member;
 use crate::limits::NODES_MAX;
 use crate::mutants::{Mutant, Mutants};
@@ -56,25 +54,32 @@ pub struct Held {
 }
 
 /// Why a list is not changed.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Refusal {
-    /// Nothing of the leader's own term is committed: an older leader's change may still be under way.
+    /// No entry of the leader's term is committed, so an earlier leader's change may still be pending.
+    #[error("the leader has not committed an entry in its term yet")]
     NotOpened,
-    /// The change before is not committed.
+    /// The previous change is not committed.
+    #[error("the previous change, at position {at}, is not committed yet")]
     Unsettled {
         /// Where it ends.
         at: Position,
     },
-    /// It is on the list already.
+    /// The node is already a member.
+    #[error("node {0} is already a member")]
     Known(NodeId),
-    /// It is not on the list.
+    /// The node is not a member.
+    #[error("node {0} is not a member")]
     Unknown(NodeId),
-    /// It votes already, or does not.
+    /// The change would have no effect.
+    #[error("node {0} already has this role or setting")]
     Already(NodeId),
-    /// It may have forgotten what it promised.
+    /// The node may have lost acknowledged entries.
+    #[error("node {0} may have lost acknowledged entries and has not been readmitted yet")]
     Provisional(NodeId),
-    /// It lacks what is committed.
+    /// The node lacks committed entries.
+    #[error("node {node} has not caught up: it has acknowledged position {promised} of {commit}")]
     Behind {
         /// Which node.
         node: NodeId,
@@ -83,9 +88,11 @@ pub enum Refusal {
         /// What is committed.
         commit: Commit,
     },
-    /// The leader hands the lead over before it leaves.
+    /// The leader must transfer leadership first.
+    #[error("node {0} is the leader; transfer leadership first")]
     Leads(NodeId),
-    /// No more nodes fit.
+    /// The member list is full.
+    #[error("a group has at most {NODES_MAX} nodes")]
     Full,
 }
 
@@ -258,28 +265,6 @@ impl Membership {
         Ok(())
     }
 }
-
-impl fmt::Display for Refusal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotOpened => write!(f, "nothing of this term is committed yet"),
-            Self::Unsettled { at } => write!(f, "the change that ends at {at} is not committed"),
-            Self::Known(node) => write!(f, "node {node} is on the list"),
-            Self::Unknown(node) => write!(f, "node {node} is not on the list"),
-            Self::Already(node) => write!(f, "node {node} is that already"),
-            Self::Provisional(node) => {
-                write!(f, "node {node} may have forgotten what it promised")
-            }
-            Self::Behind { node, promised, commit } => {
-                write!(f, "node {node} holds up to {promised}, committed is up to {commit}")
-            }
-            Self::Leads(node) => write!(f, "node {node} leads: hand the lead over first"),
-            Self::Full => write!(f, "at most {NODES_MAX} nodes"),
-        }
-    }
-}
-
-impl core::error::Error for Refusal {}
 
 #[cfg(test)]
 mod tests {

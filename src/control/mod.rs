@@ -1,7 +1,7 @@
-//! Who leads, and who says so: decisions without I/O.
+//! The state machines of the control thread: elections, membership, catch-up and repair. They do no I/O.
 //!
-//! A control machine takes `handle(now, Input)` and is then drained with `poll()` until that returns `None`; it never reads
-//! a clock, sends, writes or sleeps. [`election::Election`] is the one of a node.
+//! A caller passes an input to `handle(now, input)`, then calls `poll()` until it returns `None`. A machine never reads a clock,
+//! sends, writes or sleeps.
 
 pub mod changes;
 #[cfg(any(test, feature = "io", feature = "sim"))]

@@ -1,5 +1,4 @@
-//! The way of a service's events from the core to whoever takes them outside: a mailbox of whole events, and back one number,
-//! through which all were taken.
+//! The channel that carries a service's events from the core to the program, and the program's acknowledgement back.
 
 use core::sync::atomic::{AtomicU64, Ordering};
 use core::time::Duration;
@@ -9,7 +8,7 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 
 use crate::limits::{EVENT_BYTES_MAX, MAILBOX_DEPTH};
 
-/// An event of the service.
+/// An event that the service emitted while it applied an entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ServiceEvent {
     number: u64,
@@ -25,12 +24,12 @@ impl ServiceEvent {
         bytes[..length].copy_from_slice(&event[..length]);
         Self { number, length: length as u16, bytes }
     }
-    /// Its number, the same on every node: from 1, without gaps. Who has seen it already drops the event.
+    /// The event's number: the same on every node, starting at 1, without gaps. Use it to drop duplicates.
     #[must_use]
     pub fn number(&self) -> u64 {
         self.number
     }
-    /// What the service said.
+    /// The payload that the service emitted.
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
         &self.bytes[..usize::from(self.length)]
@@ -44,14 +43,14 @@ pub struct Outlet {
     taken: Arc<AtomicU64>,
 }
 
-/// The end of whoever takes the events. A node hands them out while it leads.
+/// The receiver of a service's events. A node delivers them only while it leads.
 #[derive(Clone, Debug)]
 pub struct Inlet {
     from: Receiver<ServiceEvent>,
     taken: Arc<AtomicU64>,
 }
 
-/// Both ends.
+/// Creates both ends of the channel.
 #[must_use]
 pub fn outlet() -> (Outlet, Inlet) {
     let (to, from) = bounded(MAILBOX_DEPTH);
@@ -71,17 +70,17 @@ impl Outlet {
 }
 
 impl Inlet {
-    /// The next event, if there is one.
+    /// Returns the next event without waiting.
     #[must_use]
     pub fn try_next(&self) -> Option<ServiceEvent> {
         super::mail(&self.from)
     }
-    /// The next event, waited for as long as this.
+    /// Waits up to `timeout` for the next event.
     #[must_use]
     pub fn next(&self, timeout: Duration) -> Option<ServiceEvent> {
         self.from.recv_timeout(timeout).ok()
     }
-    /// Everything through `number` has been dealt with: soon the group forgets it, and no later leader hands it out again.
+    /// Acknowledges all events up to and including `number`. Once that is committed, no leader delivers them again.
     pub fn taken_through(&self, number: u64) {
         self.taken.fetch_max(number, Ordering::Relaxed);
     }

@@ -1,14 +1,13 @@
-//! What a thread does when a duty cycle did nothing: burn its CPU, give it away, or sleep.
+//! Idle strategies: whether a thread spins, yields or sleeps after a duty cycle without work.
 //!
-//! The default adapts. While there is traffic it spins on a CPU of its own and yields on a shared one; it sleeps only after
-//! milliseconds of silence, because sleeping sooner doubles the latency of a moderate load (measured) and sleeping then costs
-//! nothing. Heartbeats are not traffic: a node that exchanges nothing else goes back to sleep at once, and stays under 2 % of
-//! a core.
+//! The default adapts. Under traffic it spins on a dedicated CPU and yields on a shared one. It sleeps only after milliseconds
+//! of silence, because sleeping sooner doubles the latency at moderate load. Heartbeats do not count as traffic, so an idle node
+//! sleeps again at once and uses less than 2 % of a core.
 //!
-//! Beside a thread that keeps the CPU once it has it, each yield costs a time slice. There it sleeps at once: who wakes up gets
-//! the CPU, and who has yielded does not.
+//! Next to a CPU-bound thread each yield costs a whole time slice. There it sleeps at once, because the scheduler prefers a
+//! thread that wakes up to one that has yielded.
 //!
-//! [`Idle`] only decides; [`Idler`] does it.
+//! [`Idle`] decides, and [`Idler`] acts.
 
 use core::hint;
 use core::sync::atomic::{AtomicBool, Ordering};
@@ -21,18 +20,18 @@ use crate::io::wake::{Parker, Woke};
 use crate::limits::NODES_MAX;
 use crate::types::Nanos;
 
-/// The strategies.
+/// What a thread does after a duty cycle without work.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum IdleKind {
-    /// Try again at once: lowest latency, a CPU of one's own.
+    /// Busy-spin. Gives the lowest latency and needs a dedicated CPU.
     Spin,
-    /// Let others run, then try again: never sleeps.
+    /// Yield the CPU, but never sleep.
     Yield,
-    /// Spin, then yield, then sleep longer and longer.
+    /// Spin, then yield, then sleep for increasing times.
     Backoff,
     /// Sleep at once.
     Park,
-    /// Each of these when it is right.
+    /// Spin or yield under traffic, depending on whether the CPU is shared, and sleep after 2 ms of silence.
     #[default]
     Adaptive,
 }

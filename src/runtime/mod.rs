@@ -8,6 +8,7 @@ mod edge;
 pub mod engine;
 pub mod environment;
 pub mod idle;
+mod line_writer;
 mod names;
 pub mod node;
 mod security;
@@ -16,6 +17,8 @@ pub mod terminal;
 mod transport;
 
 pub use admin::socket::{ask, ask_leader, ask_value, with_the_leader};
+#[doc(hidden)]
+pub use admin::{members, status};
 pub use client::reader::{HostReader, Read, ReadError};
 pub use client::session::{ConnectError, ConnectOptions, HostClient};
 pub use edge::agent::{EdgeOptions, LogKeeping, run_edge, run_edge_with_nodes};

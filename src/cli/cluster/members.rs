@@ -1,344 +1,320 @@
-//! `quorate members` and `quorate member …`: who is in the group, and how that changes while it runs.
+//! `quorate members` and `quorate member`: show and change the member list.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
-use quorate::control::controls::milliseconds;
-use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
+use quorate::error::EXIT_DONE;
 use quorate::limits::SOLO_WAIT_S_MAX;
-use quorate::runtime::config::joining_file;
+use quorate::runtime::Endpoint;
+use quorate::runtime::config::{joining_file, units};
+use quorate::runtime::members::{ChangeAccepted, ChangeRequest, ChangeState, Member, Members};
+use quorate::runtime::status::{Standing, Status};
 use quorate::runtime::terminal::{complain, with_stdout};
-use quorate::runtime::{Endpoint, with_the_leader};
+use quorate::text::escape;
 use quorate::types::NodeId;
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use super::status::{Unanswered, request, request_leader};
+use super::status::parse;
+use crate::cli::admin::Admin;
+use crate::cli::failure::{Failure, Outcome};
 use crate::cli::flags::ConfigFlags;
 
-const ASK_INTERVAL: Duration = Duration::from_millis(10);
-/// How long another node may take to lead in the place of one that leaves.
-const HAND_OVER_PATIENCE: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// How long to wait for a new leader before the old one is removed or demoted.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Tells who is in the group, as a node knows it
+/// Show the members of the group
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
     config: ConfigFlags,
-    /// Those too who have left
+    /// Include removed members
     #[arg(long)]
     all: bool,
-    /// One JSON object
+    /// Print one JSON object
     #[arg(long)]
     json: bool,
 }
 
-/// Changes who is in the group while it runs; exit code 1 when that is refused, or takes too long
+/// Add, remove or change a member of a running group
+///
+/// Exits with 1 if the change is refused or times out.
 #[derive(clap::Args)]
 pub(crate) struct ChangeArgs {
     #[command(flatten)]
     config: ConfigFlags,
     #[command(subcommand)]
     change: Change,
-    /// How long to wait until it is done, in seconds
-    #[arg(long, default_value_t = 30, global = true)]
+    /// Wait this long for the change to commit (a bare number is seconds; capped at 600s)
+    #[arg(long, value_name = "TIME", default_value_t = 30, value_parser = units::seconds, global = true)]
     wait: u64,
-    /// One JSON object
+    /// Print the new member list as one JSON object
     #[arg(long, global = true)]
     json: bool,
 }
 
 #[derive(Subcommand)]
 enum Change {
-    /// A node joins, as an observer: it is filled by the others as soon as it runs
+    /// Add a node as an observer; it catches up when it starts
     Add {
         #[command(flatten)]
         at: Addresses,
-        /// Its number [default: the lowest that no node had]
+        /// Node id [default: the lowest id that was never used]
         #[arg(long)]
         number: Option<u16>,
-        /// What people call it [default: `node-` and its number]
+        /// Node name [default: `node-` and the id]
         #[arg(long)]
         name: Option<String>,
-        /// Another node had this number or name, and has left
+        /// Allow reusing the id or name of a removed node
         #[arg(long)]
         again: bool,
-        /// Writes the new node's configuration into this folder, like that of this node
+        /// Write a configuration file for the new node, based on this node's, into this directory
         #[arg(long, value_name = "DIR")]
         dir: Option<PathBuf>,
     },
-    /// An observer votes from now on: when it holds everything that is committed
+    /// Make an observer a voter, once it has all committed entries
     Promote {
-        /// Its number or its name
+        /// Node id or name
         node: String,
-        /// Its priority then
+        /// Election priority of the new voter
         #[arg(long, default_value_t = 1)]
         priority: u8,
     },
-    /// A voter observes from now on
+    /// Make a voter an observer
     Demote {
-        /// Its number or its name
+        /// Node id or name
         node: String,
     },
-    /// A node leaves
+    /// Remove a node from the group
     Remove {
-        /// Its number or its name
+        /// Node id or name
         node: String,
     },
-    /// A node has another priority: the highest leads, 0 never does
+    /// Set a node's election priority
     Priority {
-        /// Its number or its name
+        /// Node id or name
         node: String,
-        /// The new priority
+        /// The highest priority is preferred as leader; a node with 0 never leads
         priority: u8,
     },
-    /// Of exactly two voters this one may go on alone when the other is gone, or may not any more: both agree to it
+    /// Let one of exactly two voters continue alone when the other is unreachable
     Solo {
-        /// Its number or its name
+        /// Node id or name of the designated primary
         node: String,
-        /// Whether it may
+        /// Grant or revoke the permission
         #[arg(value_parser = ["on", "off"], default_value = "on")]
         may: String,
-        /// How long the other one must have been gone: whole seconds, 1s to 600s [default: 5s]
+        /// How long the other voter must be unreachable: whole seconds, 1s to 600s [default: 5s]
         #[arg(long, value_name = "TIME", value_parser = solo_wait)]
-        after: Option<u16>,
+        after: Option<u64>,
     },
-    /// A node is found elsewhere from now on: it is started there afterwards
+    /// Change a node's addresses; then start the node at the new ones
     Address {
-        /// Its number or its name
+        /// Node id or name
         node: String,
         #[command(flatten)]
         at: Addresses,
     },
 }
 
-/// Reads how long one of two waits for the other.
-fn solo_wait(text: &str) -> Result<u16, String> {
-    let ms = milliseconds(text).filter(|ms| ms.is_multiple_of(1000));
-    let seconds = ms.and_then(|ms| u16::try_from(ms / 1000).ok());
-    let seconds = seconds.filter(|seconds| (1..=SOLO_WAIT_S_MAX).contains(seconds));
-    seconds.ok_or_else(|| format!("it takes whole seconds, 1s to {SOLO_WAIT_S_MAX}s"))
+/// Parses `--after`, which needs a unit, into seconds.
+fn solo_wait(text: &str) -> Result<u64, String> {
+    let whole = units::duration(text).ok().filter(|wait| wait.subsec_nanos() == 0);
+    let seconds = whole.map(|wait| wait.as_secs());
+    let seconds = seconds.filter(|seconds| (1..=SOLO_WAIT_S_MAX.into()).contains(seconds));
+    seconds.ok_or_else(|| format!("expected whole seconds, 1s to {SOLO_WAIT_S_MAX}s"))
 }
 
-/// Where a node is.
 #[derive(clap::Args)]
 struct Addresses {
-    /// Where it takes datagrams of the log and of clients
+    /// UDP address for log replication and clients
     #[arg(long, value_name = "HOST:PORT")]
     data: Endpoint,
-    /// Where its control thread is reached [default: the next port]
+    /// UDP address for elections [default: the port after --data]
     #[arg(long, value_name = "HOST:PORT")]
     control: Option<Endpoint>,
-    /// Where others take from its files what they lack [default: as control]
+    /// TCP address for catch-up [default: same as --control]
     #[arg(long, value_name = "HOST:PORT")]
     catch_up: Option<Endpoint>,
 }
 
 impl Addresses {
-    fn put_into(&self, order: &mut Value) {
+    fn fill(&self, request: &mut ChangeRequest) {
         let next = self.data.with_port(self.data.address().port().wrapping_add(1));
         let control = self.control.as_ref().unwrap_or(&next);
-        order["data"] = self.data.to_string().into();
-        order["control"] = control.to_string().into();
-        order["catch_up"] = self.catch_up.as_ref().unwrap_or(control).to_string().into();
+        request.data = Some(self.data.to_string());
+        request.control = Some(control.to_string());
+        request.catch_up = Some(self.catch_up.as_ref().unwrap_or(control).to_string());
     }
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
-    let settings = match args.config.settings() {
-        Ok(settings) => settings,
-        Err(code) => return code,
-    };
-    let socket = &settings.node.admin_socket;
-    match request(socket, "members") {
-        Ok(list) => with_stdout(|out| show(out, &list, args.all, args.json).map(|()| EXIT_DONE)),
-        Err(error) => {
-            complain(&error.text(socket));
-            EXIT_FAILURE
+pub(crate) fn run(args: &Args) -> Outcome {
+    let settings = args.config.settings()?;
+    let answer = Admin(&settings.node.admin_socket).ask("members")?;
+    let list = parse(&answer)?;
+    Ok(with_stdout(|out| print(out, &list, &answer, args.all, args.json).map(|()| EXIT_DONE)))
+}
+
+pub(crate) fn run_change(args: &ChangeArgs) -> Outcome {
+    let settings = args.config.settings()?;
+    let admin = Admin(&settings.node.admin_socket);
+    let mut request = build_request(&args.change, &parse(&admin.ask("members")?)?)?;
+    request.wait_ms = Some(args.wait.saturating_mul(1000));
+    if matches!(args.change, Change::Remove { .. } | Change::Demote { .. }) {
+        transfer_leadership_from(admin, request.node.unwrap_or_default())?;
+    }
+    let request = serde_json::to_string(&request).map_err(Failure::failed)?;
+    let accepted: ChangeAccepted =
+        parse(&admin.accepted(admin.ask_leader(&format!("member {request}"))?)?)?;
+    let answer = wait_for_commit(admin, accepted.number, Duration::from_secs(args.wait))?;
+    let list = parse(&answer)?;
+    let file = match &args.change {
+        Change::Add { dir: Some(dir), .. } => {
+            Some(write_configuration(&args.config, dir, NodeId(accepted.node), &answer)?)
         }
-    }
+        _ => None,
+    };
+    Ok(with_stdout(|out| {
+        print(out, &list, &answer, false, args.json)?;
+        if let Some(file) = file.filter(|_| !args.json) {
+            writeln!(out, "{}", file.display())?;
+        }
+        Ok(EXIT_DONE)
+    }))
 }
 
-fn show(out: &mut dyn Write, list: &Value, all: bool, json: bool) -> io::Result<()> {
+/// Prints `list` as a table, or with `json` the `answer` that it was parsed from.
+fn print(
+    out: &mut dyn Write,
+    list: &Members,
+    answer: &Value,
+    all: bool,
+    json: bool,
+) -> io::Result<()> {
     if json {
-        return writeln!(out, "{list}");
+        return writeln!(out, "{}", escape::json(&answer.to_string()));
     }
     writeln!(out, "NODE  ROLE      PRIORITY  DATA                   NAME")?;
-    for member in list["members"].as_array().into_iter().flatten() {
-        let [role, data, name] = ["role", "data", "name"].map(|key| text(&member[key]));
-        if all || role != "removed" {
-            let (node, priority) = (text(&member["node"]), text(&member["priority"]));
-            let wait_s = member["solo_wait_s"].as_u64();
-            let solo =
-                wait_s.map_or_else(String::new, |s| format!("  may go on alone after {s} s"));
-            writeln!(out, "{node:>4}  {role:<8}  {priority:>8}  {data:<21}  {name}{solo}")?;
-        }
+    let members = list.members.iter().map(|located| &located.member);
+    for member in members.filter(|member| all || !member.is_removed()) {
+        let Member { node, priority, .. } = member;
+        let role = member.role.as_deref().unwrap_or("-");
+        let (data, name) = (escape::text(&member.data), escape::text(&member.name));
+        let solo = member.solo_wait_s.map(|s| format!("  may continue alone after {s} s"));
+        let solo = solo.unwrap_or_default();
+        writeln!(out, "{node:>4}  {role:<8}  {priority:>8}  {data:<21}  {name}{solo}")?;
     }
     Ok(())
 }
 
-fn text(value: &Value) -> String {
-    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
-}
-
-/// Why a change was not made.
-enum Failure {
-    Refused(String),
-    Usage(String),
-    Unanswered(Unanswered),
-}
-
-impl From<Unanswered> for Failure {
-    fn from(error: Unanswered) -> Self {
-        Self::Unanswered(error)
-    }
-}
-
-pub(crate) fn run_change(args: &ChangeArgs) -> u8 {
-    let settings = match args.config.settings() {
-        Ok(settings) => settings,
-        Err(code) => return code,
+fn build_request(change: &Change, list: &Members) -> Result<ChangeRequest, Failure> {
+    let id = |given: &str| {
+        let named = list.members.iter().find(|located| located.member.name == given);
+        let id = named.map(|located| located.member.node).or_else(|| given.parse().ok());
+        id.ok_or_else(|| Failure::refused(format!("no member is named {}", escape::quoted(given))))
     };
-    let socket = &settings.node.admin_socket;
-    match change(socket, args) {
-        Ok((list, file)) => with_stdout(|out| {
-            show(out, &list, false, args.json)?;
-            if let Some(file) = file.filter(|_| !args.json) {
-                writeln!(out, "{}", file.display())?;
-            }
-            Ok(EXIT_DONE)
-        }),
-        Err(Failure::Refused(why)) => {
-            complain(&why);
-            EXIT_FINDINGS
-        }
-        Err(Failure::Usage(why)) => {
-            complain(&why);
-            EXIT_USAGE
-        }
-        Err(Failure::Unanswered(error)) => {
-            complain(&error.text(socket));
-            EXIT_FAILURE
-        }
-    }
-}
-
-/// Orders it and waits; returns the list then, and the file that was written.
-fn change(socket: &Path, args: &ChangeArgs) -> Result<(Value, Option<PathBuf>), Failure> {
-    let mut order = order(&args.change, &request(socket, "members")?)?;
-    order["wait_ms"] = (args.wait * 1000).into();
-    if matches!(args.change, Change::Remove { .. } | Change::Demote { .. }) {
-        hand_over(socket, &order["node"])?;
-    }
-    let answer = request_leader(socket, &format!("member {order}"))?;
-    if let Some(why) = answer["error"].as_str() {
-        return Err(Failure::Refused(with_the_leader(socket, why)));
-    }
-    let deadline = Instant::now() + Duration::from_secs(args.wait);
-    let list = loop {
-        let list = request_leader(socket, "members")?;
-        if let Some(why) = list["error"].as_str() {
-            // Nobody answers a node that has left: by that it knows.
-            if request(socket, "status")?["standing"] == "removed" {
-                break request(socket, "members")?;
-            }
-            if Instant::now() >= deadline {
-                return Err(Failure::Refused(why.to_owned()));
-            }
-            std::thread::sleep(ASK_INTERVAL);
-            continue;
-        }
-        let change = &list["change"];
-        if change["number"] != answer["number"] {
-            let text = "another change was made since: see `quorate members`";
-            return Err(Failure::Refused(text.to_owned()));
-        }
-        match change["state"].as_str() {
-            Some("open") => std::thread::sleep(ASK_INTERVAL),
-            Some("done") => break list,
-            _ => return Err(Failure::Refused(text(&change["why"]))),
-        }
-    };
-    let Change::Add { dir: Some(dir), .. } = &args.change else { return Ok((list, None)) };
-    let node = answer["node"].as_u64().and_then(|node| u16::try_from(node).ok());
-    let node = NodeId(node.unwrap_or_default());
-    let file = write_file(args, dir, node, &list).map_err(Failure::Usage)?;
-    Ok((list, Some(file)))
-}
-
-/// Who leads can neither leave nor lose its vote: the lead goes to another node first, as planned.
-fn hand_over(socket: &Path, node: &Value) -> Result<(), Failure> {
-    let leads = |status: &Value| status["leader"] == *node;
-    if !leads(&request(socket, "status")?) {
-        return Ok(());
-    }
-    let answer = request_leader(socket, "step-down")?;
-    if let Some(why) = answer["error"].as_str() {
-        return Err(Failure::Refused(format!("node {node} leads: {why}")));
-    }
-    let deadline = Instant::now() + HAND_OVER_PATIENCE;
-    while Instant::now() < deadline {
-        let status = request(socket, "status")?;
-        if !leads(&status) && !status["leader"].is_null() {
-            complain(&format!("node {node} led: node {} does now", status["leader"]));
-            return Ok(());
-        }
-        std::thread::sleep(ASK_INTERVAL);
-    }
-    Err(Failure::Refused(format!("node {node} leads, and no other node took over")))
-}
-
-fn order(change: &Change, list: &Value) -> Result<Value, Failure> {
-    let number = |given: &str| {
-        let members = list["members"].as_array().into_iter().flatten();
-        let mut named = members.filter(|member| member["name"] == given);
-        let number = named.next().map(|member| member["node"].clone());
-        let number = number.or_else(|| given.parse::<u16>().ok().map(Value::from));
-        number.ok_or_else(|| Failure::Refused(format!("no member is named {given:?}")))
-    };
-    Ok(match change {
+    let mut request = ChangeRequest::default();
+    let (action, node) = match change {
         Change::Add { at, number, name, again, .. } => {
-            let mut order = json!({"do": "add", "node": number, "name": name, "again": again});
-            at.put_into(&mut order);
-            order
+            at.fill(&mut request);
+            (request.name, request.again) = (name.clone(), Some(*again));
+            ("add", *number)
         }
         Change::Promote { node, priority } => {
-            json!({"do": "promote", "node": number(node)?, "priority": priority})
+            request.priority = Some((*priority).into());
+            ("promote", Some(id(node)?))
         }
-        Change::Demote { node } => json!({"do": "demote", "node": number(node)?}),
-        Change::Remove { node } => json!({"do": "remove", "node": number(node)?}),
+        Change::Demote { node } => ("demote", Some(id(node)?)),
+        Change::Remove { node } => ("remove", Some(id(node)?)),
         Change::Priority { node, priority } => {
-            json!({"do": "priority", "node": number(node)?, "priority": priority})
+            request.priority = Some((*priority).into());
+            ("priority", Some(id(node)?))
         }
         Change::Solo { node, may, after } => {
-            json!({"do": "solo", "node": number(node)?, "may": may == "on", "after_s": after})
+            (request.may, request.after_s) = (Some(may == "on"), *after);
+            ("solo", Some(id(node)?))
         }
         Change::Address { node, at } => {
-            let mut order = json!({"do": "address", "node": number(node)?});
-            at.put_into(&mut order);
-            order
+            at.fill(&mut request);
+            ("address", Some(id(node)?))
         }
-    })
+    };
+    (request.action, request.node) = (action.to_owned(), node.map(u64::from));
+    Ok(request)
 }
 
-/// The configuration of a node that has just been added.
-fn write_file(
-    args: &ChangeArgs,
+/// Polls the leader until change `number` ends, and returns the last answer to `members`.
+///
+/// The leader times out an open change itself. `timeout` applies while no leader answers.
+fn wait_for_commit(admin: Admin<'_>, number: u64, timeout: Duration) -> Result<Value, Failure> {
+    let start = Instant::now();
+    loop {
+        let answer = admin.ask_leader("members")?;
+        match parse::<Members>(&answer).map(|list| list.change) {
+            // The leader does not answer a removed node, so that node's own list is the result.
+            Err(_) if status(admin)?.standing == Standing::Removed => return admin.ask("members"),
+            Err(failure) if start.elapsed() >= timeout => return Err(failure),
+            Err(_) => {}
+            Ok(change) if change.number != number => {
+                let text = "another change was made in the meantime; check `quorate members`";
+                return Err(Failure::refused(text));
+            }
+            Ok(change) => match change.state {
+                ChangeState::Open => {}
+                ChangeState::Done => return Ok(answer),
+                _ => return Err(Failure::refused(escape::text(&change.why.unwrap_or_default()))),
+            },
+        }
+        sleep(POLL_INTERVAL);
+    }
+}
+
+fn status(admin: Admin<'_>) -> Result<Status, Failure> {
+    parse(&admin.ask("status")?)
+}
+
+/// The leader cannot be removed or demoted, so if `node` leads, another node must take over first.
+fn transfer_leadership_from(admin: Admin<'_>, node: u64) -> Result<(), Failure> {
+    let leader = || status(admin).map(|status| status.leader.map(u64::from));
+    if leader()? != Some(node) {
+        return Ok(());
+    }
+    if let Some(why) = admin.ask_leader("step-down")?["error"].as_str() {
+        let why = escape::text(why);
+        return Err(Failure::refused(format!("node {node} leads and cannot step down: {why}")));
+    }
+    let start = Instant::now();
+    while start.elapsed() < TRANSFER_TIMEOUT {
+        if let Some(next) = leader()?.filter(|leader| *leader != node) {
+            complain(&format!("transferred leadership from node {node} to node {next}"));
+            return Ok(());
+        }
+        sleep(POLL_INTERVAL);
+    }
+    Err(Failure::refused(format!("node {node} leads, and no other node took over")))
+}
+
+/// Writes the configuration file of a node that has just been added.
+fn write_configuration(
+    config: &ConfigFlags,
     dir: &Path,
     node: NodeId,
-    list: &Value,
-) -> Result<PathBuf, String> {
+    members: &Value,
+) -> Result<PathBuf, Failure> {
     let failed = |path: &Path, error: io::Error| {
-        format!("node {node} is a member, but {}: {error}", path.display())
+        let path = escape::path(path);
+        Failure::usage(format!("node {node} was added, but {path} cannot be written: {error}"))
     };
     let dir = std::path::absolute(dir).map_err(|error| failed(dir, error))?;
-    let like = args.config.layers().map_err(|errors| errors.to_string())?;
-    let text = joining_file(like, &dir, node, list).map_err(|errors| errors.to_string())?;
+    let text = joining_file(config.layers()?, &dir, node, members)?;
     fs::create_dir_all(&dir).map_err(|error| failed(&dir, error))?;
     let path = dir.join(format!("node-{node}.toml"));
     let file = OpenOptions::new().write(true).create_new(true).open(&path);
-    let written = file.and_then(|mut file| file.write_all(text.as_bytes()));
-    written.map(|()| path.clone()).map_err(|error| failed(&path, error))
+    file.and_then(|mut file| file.write_all(text.as_bytes()))
+        .map_err(|error| failed(&path, error))?;
+    Ok(path)
 }

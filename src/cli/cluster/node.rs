@@ -15,15 +15,17 @@ use quorate::service::BuiltIn;
 use super::delta_control::contradiction;
 use crate::cli::flags::ConfigFlags;
 
-/// Runs one node until it gets SIGTERM or SIGINT, or must stop by itself
+/// Run a node in the foreground
+///
+/// SIGTERM or SIGINT stops it, and SIGHUP reloads its keys. Exits with 3 if the node cannot start or halts.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
     config: ConfigFlags,
-    /// Writes events to the data directory only, not to stderr
+    /// Write events only to events.jsonl, not to stderr
     #[arg(long)]
     quiet: bool,
-    /// Ends when this process ends: for programs that start nodes
+    /// Exit when this parent process exits
     #[arg(long, value_name = "PID", hide = true)]
     with_parent: Option<u32>,
 }
@@ -49,7 +51,7 @@ pub(crate) fn run(args: &Args) -> u8 {
     // A reload always logs its result, and writing that event reopens a rotated event file.
     let reload = signal_hook::flag::register(SIGHUP, Arc::clone(&options.reload));
     if let Err(error) = reload.and_then(|_| exit_on_mapping_fault()) {
-        complain(&format!("signals: {error}"));
+        complain(&format!("cannot install signal handlers: {error}"));
         return EXIT_FAILURE;
     }
     loop {
@@ -76,10 +78,10 @@ pub(crate) fn run(args: &Args) -> u8 {
     }
 }
 
-/// This very program, also when another version has taken the place of its file.
+/// The running executable, even after an upgrade has replaced its file.
 pub(crate) const OWN_PROGRAM: &str = "/proc/self/exe";
 
-/// SIGTERM and SIGINT ask it to stop.
+/// Sets `stop` on SIGTERM and SIGINT.
 pub(crate) fn stop_on_signals(stop: &Arc<AtomicBool>) -> Result<(), u8> {
     for signal in [SIGINT, SIGTERM] {
         // A second signal ends the process at once, as an operator expects of one that hangs.
@@ -90,18 +92,18 @@ pub(crate) fn stop_on_signals(stop: &Arc<AtomicBool>) -> Result<(), u8> {
         )
         .and_then(|_| signal_hook::flag::register(signal, Arc::clone(stop)))
         .map_err(|error| {
-            complain(&format!("signals: {error}"));
+            complain(&format!("cannot install signal handlers: {error}"));
             EXIT_FAILURE
         })?;
     }
     Ok(())
 }
 
-/// Ends this process when its parent ends, if that is wanted.
+/// Makes this process exit when `parent` does.
 pub(crate) fn end_with(parent: Option<u32>) -> Result<(), u8> {
     let Some(parent) = parent else { return Ok(()) };
     quorate::io::process::die_with_parent(parent).map_err(|error| {
-        complain(&format!("process {parent}: {error}"));
+        complain(&format!("cannot watch parent process {parent}: {error}"));
         EXIT_FAILURE
     })
 }

@@ -1,104 +1,143 @@
-//! `quorate status`: what a node is doing, asked of the running node itself.
+//! `quorate status`: shows the status of a running node.
 
 use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 use std::time::Duration;
 
-use serde_json::{Map, Value};
-
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate::runtime::counters::{Trouble, show};
-use quorate::runtime::terminal::{complain, with_stdout};
+use quorate::runtime::status::{Clock, Counts, PinnedBy, Retention, Role, Status};
+use quorate::runtime::terminal::with_stdout;
 use quorate::runtime::{ask_leader, ask_value};
-use quorate::stream::guard::KeyRefusal;
+use quorate::text::escape;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
 
+use crate::cli::failure::{Failure, Outcome};
 use crate::cli::flags::ConfigFlags;
 
-/// Says what a running node is doing
+/// The counters that the text output lists.
+const COUNTERS: [&str; 12] = [
+    "sessions",
+    "quorum_losses",
+    "no_quorum_refusals",
+    "forwarded",
+    "local_answers",
+    "local_refusals",
+    "commands_applied",
+    "back_pressure",
+    "no_space_refusals",
+    "naks_sent",
+    "repairs_sent",
+    "bad_frames",
+];
+
+/// Show the role, log positions and counters of a running node
+///
+/// Exits with 1 if the node is not running.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
     config: ConfigFlags,
-    /// Prints nothing; exit code 0 if the node leads, 1 if not (or if it does not run)
+    /// Print nothing; exit with 0 if the node is the leader, otherwise with 1
     #[arg(long)]
     is_leader: bool,
-    /// One JSON object, with all counters
+    /// Print one JSON object with all counters
     #[arg(long)]
     json: bool,
-    /// Asks again every second, and tells rates; with --json one object to a line
+    /// Refresh every second and show rates; with --json, print one object per line
     #[arg(long, conflicts_with = "is_leader")]
     watch: bool,
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
-    let settings = match args.config.settings() {
-        Ok(settings) => settings,
-        Err(code) => return code,
-    };
+pub(crate) fn run(args: &Args) -> Outcome {
+    let settings = args.config.settings()?;
+    let socket = &settings.node.admin_socket;
     if args.watch {
-        return show(args.json, true, || look(&settings.node.admin_socket), watched);
+        return Ok(show(args.json, true, || sample(socket), watch_header));
     }
-    let status = match request(&settings.node.admin_socket, "status") {
-        Ok(status) => status,
-        Err(Unanswered::NotRunning) if args.is_leader => return EXIT_FINDINGS,
-        Err(error) => {
-            complain(&error.text(&settings.node.admin_socket));
-            return error.code();
-        }
+    let answer = match request(socket, "status") {
+        Ok(answer) => answer,
+        Err(Unanswered::NotRunning) if args.is_leader => return Ok(EXIT_FINDINGS),
+        Err(error) => return Err(Failure::new(error.code(), error.text(socket))),
     };
-    if let Some(why) = status["error"].as_str() {
-        complain(&why);
-        return EXIT_FINDINGS;
-    }
+    let status: Status = parse(&answer)?;
     if args.is_leader {
-        return if status["role"] == "leader" { EXIT_DONE } else { EXIT_FINDINGS };
+        return Ok(if status.role == Role::Leader { EXIT_DONE } else { EXIT_FINDINGS });
     }
-    with_stdout(|out| {
+    Ok(with_stdout(|out| {
         if args.json {
-            writeln!(out, "{status}")?;
+            // The node's own answer, so that the keys of a newer node are kept.
+            writeln!(out, "{}", escape::json(&answer.to_string()))?;
         } else {
-            human(out, &status)?;
+            print(out, &status, &answer["controls"])?;
         }
         Ok(EXIT_DONE)
-    })
+    }))
 }
 
-fn look(socket: &Path) -> Result<Map<String, Value>, Trouble> {
+/// Reads a node's answer. A refusal is a [`Failure`] with exit code 1.
+pub(super) fn parse<T: DeserializeOwned>(answer: &Value) -> Result<T, Failure> {
+    if let Some(why) = answer["error"].as_str() {
+        return Err(Failure::refused(escape::text(why)));
+    }
+    T::deserialize(answer)
+        .map_err(|error| Failure::failed(format_args!("cannot read the node's answer: {error}")))
+}
+
+fn sample(socket: &Path) -> Result<Map<String, Value>, Trouble> {
     let failed = |error: Unanswered| Trouble { text: error.text(socket), code: error.code() };
-    match request(socket, "status").map_err(failed)? {
-        Value::Object(status) => Ok(status),
-        other => Err(failed(Unanswered::Failed(other.to_string()))),
+    let answer = request(socket, "status").map_err(failed)?;
+    if let Some(why) = answer["error"].as_str() {
+        return Err(Trouble { text: escape::text(why).into_owned(), code: EXIT_FINDINGS });
+    }
+    match answer {
+        Value::Object(status) if status.contains_key("words") => Ok(status),
+        other => {
+            let answer = escape::excerpt(&other.to_string());
+            Err(failed(Unanswered::Failed(format!("the answer is not a status: {answer}"))))
+        }
     }
 }
 
-/// What stands above the counters of a node that is watched.
-fn watched(out: &mut dyn Write, status: &Map<String, Value>) -> io::Result<()> {
-    for name in ["node", "role", "leader", "term", "quorum", "since", "standing", "present"] {
-        writeln!(out, "{name:<24} {:>16}", text(&status[name]))?;
+/// The lines above the counters of `--watch`.
+fn watch_header(out: &mut dyn Write, status: &Map<String, Value>) -> io::Result<()> {
+    let status: Status = serde_json::from_value(status.clone().into())?;
+    for (key, value) in [
+        ("node", text(&status.identity.node)),
+        ("role", text(&status.role)),
+        ("leader", text(&status.leader)),
+        ("term", text(&status.term)),
+        ("quorum", text(&status.quorum)),
+        ("since", text(&status.since)),
+        ("standing", text(&status.standing)),
+        ("present", text(&status.present)),
+        ("disk", text(&status.disk.state)),
+    ] {
+        writeln!(out, "{key:<24} {value:>16}")?;
     }
-    writeln!(out, "{:<24} {:>16}\n", "disk", text(&status["disk"]["state"]))
+    writeln!(out)
 }
 
 /// Why a node did not answer.
 pub(crate) enum Unanswered {
-    /// Nothing listens there.
+    /// Nothing listens on the admin socket.
     NotRunning,
-    /// Something else.
+    /// Any other error.
     Failed(String),
 }
 
 impl Unanswered {
-    /// In words.
     pub(crate) fn text(&self, socket: &Path) -> String {
+        let socket = escape::path(socket);
         match self {
-            Self::NotRunning => {
-                format!("no node runs here: nothing listens at {}", socket.display())
-            }
-            Self::Failed(why) => format!("{}: {why}", socket.display()),
+            Self::NotRunning => format!("the node is not running: nothing listens at {socket}"),
+            Self::Failed(why) => format!("cannot query the node at {socket}: {why}"),
         }
     }
 
-    /// How a program that only wanted to know ends.
+    /// The exit code of `quorate status`.
     const fn code(&self) -> u8 {
         match self {
             Self::NotRunning => EXIT_FINDINGS,
@@ -116,155 +155,140 @@ impl From<io::Error> for Unanswered {
     }
 }
 
-/// Asks a running node.
-pub(crate) fn request(socket: &Path, request: &str) -> Result<Value, Unanswered> {
-    Ok(ask_value(socket, request)?)
+/// Sends an admin command to a running node.
+pub(crate) fn request(socket: &Path, command: &str) -> Result<Value, Unanswered> {
+    Ok(ask_value(socket, command)?)
 }
 
-/// Has whoever leads asked, by way of this node.
-pub(crate) fn request_leader(socket: &Path, order: &str) -> Result<Value, Unanswered> {
-    Ok(ask_leader(socket, order)?)
+/// Sends an admin command to the leader, through this node.
+pub(crate) fn request_leader(socket: &Path, command: &str) -> Result<Value, Unanswered> {
+    Ok(ask_leader(socket, command)?)
 }
 
-fn text(value: &Value) -> String {
-    match value {
-        Value::String(text) => text.clone(),
+/// A value as in the JSON output, but strings without quotes, and `-` for null.
+fn text(value: &impl Serialize) -> String {
+    match serde_json::to_value(value).unwrap_or_default() {
+        Value::String(text) => escape::text(&text).into_owned(),
         Value::Null => "-".into(),
         other => other.to_string(),
     }
 }
 
-fn human(out: &mut dyn Write, status: &Value) -> io::Result<()> {
-    if let Some(why) = status["diverged"].as_object() {
-        writeln!(out, "{:<12} {} {}", "DIVERGED", text(&why["code"]), text(&why["text"]))?;
-    }
-    for key in [
-        "node",
-        "name",
-        "group",
-        "group_name",
-        "service",
-        "transport",
-        "role",
-        "leader",
-        "generation",
-        "term",
-    ] {
-        writeln!(out, "{key:<12} {}", text(&status[key]))?;
-    }
-    let lasts = Duration::from_millis(status["since_ms"].as_u64().unwrap_or(0));
-    writeln!(out, "{:<12} {}", "quorum", text(&status["quorum"]))?;
-    writeln!(out, "{:<12} {} ({lasts:?})", "since", text(&status["since"]))?;
-    for key in ["standing", "sequence"] {
-        writeln!(out, "{key:<12} {}", text(&status[key]))?;
-    }
-    for key in ["tail", "durable", "commit", "applied"] {
-        writeln!(out, "{key:<12} {}", text(&status["positions"][key]))?;
-    }
-    for key in ["state_hash", "present", "memory_bytes"] {
-        writeln!(out, "{key:<12} {}", text(&status[key]))?;
-    }
-    let words = &status["words"];
-    for key in [
-        "sessions",
-        "quorum_losses",
-        "no_quorum_refusals",
-        "forwarded",
-        "local_answers",
-        "local_refusals",
-        "commands_applied",
-        "back_pressure",
-        "no_space_refusals",
-        "naks_sent",
-        "repairs_sent",
-        "bad_frames",
-    ] {
-        writeln!(out, "{key:<12} {}", text(&words[key]))?;
-    }
-    writeln!(out, "{:<12} {}", "disk", text(&status["disk"]["state"]))?;
-    clock(out, &status["clock"])?;
-    super::set::human(out, &status["controls"])?;
-    let taking = &status["catch_up"]["taking"];
-    if taking.is_object() {
-        let [from, position, goal] = ["from", "position", "goal"].map(|key| text(&taking[key]));
-        let megabytes = taking["bytes_per_second"].as_u64().unwrap_or(0) / 1_000_000;
-        writeln!(
-            out,
-            "{:<12} {position} of {goal}, from node {from}, {megabytes} MB/s",
-            "catch_up"
-        )?;
-    }
-    kept(out, &status["retention"])?;
-    network(out, status)?;
-    let reasons = ["garbage", "version", "group"];
-    let data = reasons.into_iter().chain(["truncated", "kernel"]);
-    let data = data.map(|reason| (reason, &words[format!("dropped_{reason}")]));
-    let control = &status["control_dropped"];
-    let control = reasons.into_iter().chain(["stranger"]).map(|reason| (reason, &control[reason]));
-    let [refused_data, refused_control] = ["data", "control"].map(|port| {
-        let refused = &status["keys"]["refused"][port];
-        KeyRefusal::ALL.map(|refusal| (refusal.name(), &refused[refusal.name()]))
-    });
-    dropped(out, "data port", data.chain(refused_data))?;
-    dropped(out, "control port", control.chain(refused_control))
+fn line(out: &mut dyn Write, key: &str, value: &str) -> io::Result<()> {
+    writeln!(out, "{key:<12} {}", escape::text(value))
 }
 
-/// Problems of the wall clock; nothing while there are none.
-fn clock(out: &mut dyn Write, clock: &Value) -> io::Result<()> {
-    if let Some(ms) = clock["skew_ms"].as_i64() {
-        writeln!(
+/// Prints the `key value` lines. Scripts parse them, so their keys and order are fixed.
+fn print(out: &mut dyn Write, status: &Status, controls: &Value) -> io::Result<()> {
+    if let Some(event) = &status.diverged {
+        line(out, "DIVERGED", &format!("{} {}", event.code, event.text))?;
+    }
+    let (identity, positions) = (&status.identity, &status.positions);
+    for (key, value) in [
+        ("node", text(&identity.node)),
+        ("name", text(&identity.name)),
+        ("group", text(&identity.group)),
+        ("group_name", text(&identity.group_name)),
+        ("service", text(&identity.service)),
+        ("transport", text(&identity.transport)),
+        ("role", text(&status.role)),
+        ("leader", text(&status.leader)),
+        ("generation", text(&status.generation)),
+        ("term", text(&status.term)),
+        ("quorum", text(&status.quorum)),
+        ("since", format!("{} ({:?})", status.since, Duration::from_millis(status.since_ms))),
+        ("standing", text(&status.standing)),
+        ("sequence", text(&status.sequence)),
+        ("tail", text(&positions.tail)),
+        ("durable", text(&positions.durable)),
+        ("commit", text(&positions.commit)),
+        ("applied", text(&positions.applied)),
+        ("state_hash", text(&status.state_hash)),
+        ("present", text(&status.present)),
+        ("memory_bytes", text(&status.memory_bytes)),
+    ] {
+        line(out, key, &value)?;
+    }
+    for name in COUNTERS {
+        line(out, name, &status.counter(name).to_string())?;
+    }
+    line(out, "disk", &status.disk.state)?;
+    print_clock(out, &status.clock)?;
+    super::set::human(out, controls)?;
+    if let Some(taking) = &status.catch_up.taking {
+        let (position, goal, from) = (taking.position, taking.goal, taking.from);
+        let rate = taking.bytes_per_second / 1_000_000;
+        line(out, "catch_up", &format!("{position} of {goal}, from node {from}, {rate} MB/s"))?;
+    }
+    print_retention(out, &status.retention)?;
+    print_network(out, status)?;
+    let data = ["garbage", "version", "group", "truncated", "kernel"];
+    let data = data.map(|reason| (reason, status.counter(&format!("dropped_{reason}"))));
+    print_drops(out, "data port", &data, &status.keys.refused.data)?;
+    let dropped = &status.control_dropped;
+    let control = [
+        ("garbage", dropped.garbage),
+        ("version", dropped.version),
+        ("group", dropped.group),
+        ("stranger", dropped.stranger),
+    ];
+    print_drops(out, "control port", &control, &status.keys.refused.control)
+}
+
+/// Prints clock problems, if there are any.
+fn print_clock(out: &mut dyn Write, clock: &Clock) -> io::Result<()> {
+    if let Some(ms) = clock.skew_ms {
+        line(
             out,
-            "{:<12} {ms:+} ms; this host's wall clock is not used (Q-1250)",
-            "clock_skew"
+            "clock_skew",
+            &format!("{ms:+} ms; this host's wall clock is not used (Q-1250)"),
         )?;
     }
-    if let Some(ms) = clock["cluster_time_ahead_ms"].as_i64() {
-        writeln!(out, "{:<12} {ms} ms ahead of the wall clock (Q-1252)", "cluster_time")?;
+    if let Some(ms) = clock.cluster_time_ahead_ms {
+        line(out, "cluster_time", &format!("{ms} ms ahead of the wall clock (Q-1252)"))?;
     }
     Ok(())
 }
 
-/// On a leader, how each member is reached; and the last error of a send.
-fn network(out: &mut dyn Write, status: &Value) -> io::Result<()> {
-    for member in status["member_transports"].as_array().into_iter().flatten() {
-        let key = format!("member_{}", member["node"]);
-        let (transport, bytes) = (text(&member["transport"]), &member["datagram_bytes"]);
-        writeln!(out, "{key:<12} {transport}, datagrams of up to {bytes} bytes")?;
+/// Prints how a leader reaches each member, and the last send error.
+fn print_network(out: &mut dyn Write, status: &Status) -> io::Result<()> {
+    for member in &status.member_transports {
+        let (transport, bytes) = (&member.transport, member.datagram_bytes);
+        let value = format!("{transport}, datagrams of up to {bytes} bytes");
+        line(out, &format!("member_{}", member.node), &value)?;
     }
-    if let Some(error) = status["send_error"].as_str() {
-        let failures = &status["words"]["send_failures"];
-        writeln!(out, "{:<12} {error}; {failures} datagrams not sent", "send_error")?;
+    if let Some(error) = &status.send_error {
+        let failures = status.counter("send_failures");
+        line(out, "send_error", &format!("{error}; {failures} datagrams not sent"))?;
     }
     Ok(())
 }
 
-/// Where the log begins, the snapshots, and why the oldest segment stays.
-fn kept(out: &mut dyn Write, retention: &Value) -> io::Result<()> {
-    let Some(first) = retention["first"].as_u64() else { return Ok(()) };
-    let why = match (retention["pinned_by"].as_str(), &retention["failure"]) {
-        (Some("member"), _) => format!("kept for node {}", retention["member"]),
-        (Some("snapshots"), _) => "kept until two snapshots cover it".to_owned(),
-        (Some(_), _) => "within its limits".to_owned(),
-        (None, Value::String(failure)) => failure.clone(),
-        (None, _) => "about to leave".to_owned(),
+/// Prints where the log begins, why its oldest segment is kept, and the snapshots.
+fn print_retention(out: &mut dyn Write, retention: &Retention) -> io::Result<()> {
+    let why = match retention.pinned_by {
+        Some(PinnedBy::Member) => format!("kept for node {}", text(&retention.member)),
+        Some(PinnedBy::Snapshots) => "kept until two snapshots cover it".to_owned(),
+        Some(_) => "within the retention limits".to_owned(),
+        None => retention.failure.as_deref().unwrap_or("about to be purged").to_owned(),
     };
-    writeln!(out, "{:<12} {first} ({why})", "log begins")?;
-    let snapshots = retention["snapshots"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let at: Vec<_> = snapshots.iter().map(Value::to_string).collect();
-    let at = if at.is_empty() { "none".to_owned() } else { at.join(", ") };
-    writeln!(out, "{:<12} {at}", "snapshots")
+    line(out, "log begins", &format!("{} ({why})", retention.first))?;
+    let snapshots: Vec<_> = retention.snapshots.iter().map(u64::to_string).collect();
+    line(out, "snapshots", &if snapshots.is_empty() { "none".into() } else { snapshots.join(", ") })
 }
 
-/// Datagrams that were not looked at, by reason; nothing while there were none.
-fn dropped<'a>(
+/// Prints a port's dropped datagrams by reason, if there are any.
+fn print_drops(
     out: &mut dyn Write,
     port: &str,
-    reasons: impl Iterator<Item = (&'static str, &'a Value)>,
+    dropped: &[(&str, u64)],
+    unauthenticated: &Counts,
 ) -> io::Result<()> {
-    let counted = reasons.filter(|(_, count)| count.as_u64().unwrap_or(0) > 0);
-    let text: Vec<_> = counted.map(|(reason, count)| format!("{reason} {count}")).collect();
-    if text.is_empty() {
+    let refused = unauthenticated.iter().map(|(why, count)| (&**why, count.as_u64().unwrap_or(0)));
+    let counts = dropped.iter().copied().chain(refused).filter(|(_, count)| *count > 0);
+    let counts: Vec<_> = counts.map(|(why, count)| format!("{why} {count}")).collect();
+    if counts.is_empty() {
         return Ok(());
     }
-    writeln!(out, "{:<12} dropped: {}", port, text.join(", "))
+    line(out, port, &format!("dropped: {}", counts.join(", ")))
 }

@@ -1,77 +1,75 @@
-//! `quorate events`: what a node has told, also when it no longer runs.
+//! `quorate events`: prints a node's events from its data directory.
 
-use std::io::Write;
+use std::io::{self, Write};
 use std::time::Duration;
 
-use jiff::{Span, Timestamp, Zoned};
-use quorate::error::{EXIT_DONE, EXIT_FAILURE};
+use jiff::Timestamp;
+use quorate::error::EXIT_DONE;
 use quorate::runtime::EventReader;
+use quorate::runtime::config::units;
 use quorate::runtime::terminal::{complain, with_stdout};
-use serde_json::Value;
+use quorate::text::escape;
+use serde::Deserialize;
 
+use crate::cli::failure::{Failure, Outcome};
 use crate::cli::flags::ConfigFlags;
 
-/// How often a file that stands still is looked at.
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+/// How often `--follow` checks the file for new events.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Prints the events of a node from its data directory, whether it runs or not
+/// Print the events of a running or stopped node
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
     config: ConfigFlags,
-    /// Goes on with new ones as they come
+    /// Keep printing new events
     #[arg(short, long)]
     follow: bool,
-    /// Only later ones: a time (2026-11-22T09:00Z) or how long ago (90s, 10m, 2h, 3d)
+    /// Print only events after a time (2026-11-22T09:00Z) or within an age (90s, 10m, 2h, 3d)
     #[arg(long, value_name = "TIME", value_parser = since)]
     since: Option<Timestamp>,
-    /// Only these codes, with commas between them (Q-1014,Q-1104)
+    /// Print only events with these comma-separated codes (Q-1014,Q-1104)
     #[arg(long, value_name = "CODES", value_delimiter = ',', value_parser = code)]
     code: Vec<u16>,
-    /// One JSON object for each event, as they stand in the file
+    /// Print one JSON object per event, as stored in events.jsonl
     #[arg(long)]
     json: bool,
 }
 
-fn since(text: &str) -> Result<Timestamp, String> {
-    let wrong = || "a time such as 2026-11-22T09:00Z, or how long ago: 90s, 10m, 2h, 3d".to_owned();
-    if let Ok(time) = text.parse() {
-        return Ok(time);
-    }
-    let span: Span = text.parse().map_err(|_| wrong())?;
-    let now = Zoned::now();
-    let then = if span.is_positive() { now.checked_sub(span) } else { return Err(wrong()) };
-    then.map(|then| then.timestamp()).map_err(|_| wrong())
+/// The keys of a line of `events.jsonl` that this command reads.
+#[derive(Deserialize)]
+struct StoredEvent {
+    time: String,
+    node: u64,
+    code: String,
+    text: String,
 }
 
-fn code(text: &str) -> Result<u16, String> {
-    let digits = text.strip_prefix("Q-").unwrap_or(text);
-    digits.parse().map_err(|_| "codes such as Q-1014".to_owned())
+fn since(text: &str) -> Result<Timestamp, &'static str> {
+    let ago = || Timestamp::now().checked_sub(units::duration(text).ok()?).ok();
+    let time = text.parse().ok().or_else(ago);
+    time.ok_or("expected a time such as 2026-11-22T09:00Z, or an age such as 90s, 10m, 2h or 3d")
+}
+
+fn code(text: &str) -> Result<u16, &'static str> {
+    text.strip_prefix("Q-").unwrap_or(text).parse().map_err(|_| "expected a code such as Q-1014")
 }
 
 impl Args {
-    fn wants(&self, event: &Value) -> bool {
-        let time = event["time"].as_str().and_then(|time| time.parse::<Timestamp>().ok());
-        let code = event["code"].as_str().and_then(|text| code(text).ok());
-        let late = self.since.is_none_or(|since| time.is_some_and(|time| time >= since));
-        late && (self.code.is_empty() || code.is_some_and(|code| self.code.contains(&code)))
+    fn selects(&self, event: &StoredEvent) -> bool {
+        let is_after = |since| event.time.parse::<Timestamp>().is_ok_and(|time| time >= since);
+        let has_code = code(&event.code).is_ok_and(|code| self.code.contains(&code));
+        self.since.is_none_or(is_after) && (self.code.is_empty() || has_code)
     }
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
-    let settings = match args.config.settings() {
-        Ok(settings) => settings,
-        Err(code) => return code,
-    };
+pub(crate) fn run(args: &Args) -> Outcome {
+    let settings = args.config.settings()?;
     let directory = &settings.node.data_dir;
-    let mut reader = match EventReader::open(directory) {
-        Ok(reader) => reader,
-        Err(error) => {
-            complain(&format!("no events in {}: {error}", directory.display()));
-            return EXIT_FAILURE;
-        }
-    };
-    let mut strange = 0_u64;
+    let mut reader = EventReader::open(directory).map_err(|error| {
+        Failure::failed(format!("cannot read the events in {}: {error}", escape::path(directory)))
+    })?;
+    let mut skipped = 0_u64;
     let code = with_stdout(|out| {
         loop {
             let Some(line) = reader.next_line()? else {
@@ -79,34 +77,29 @@ pub(crate) fn run(args: &Args) -> u8 {
                     return Ok(EXIT_DONE);
                 }
                 out.flush()?;
-                std::thread::sleep(LOOK_INTERVAL);
+                std::thread::sleep(POLL_INTERVAL);
                 continue;
             };
-            match serde_json::from_str::<Value>(&line) {
-                Ok(event) if event["code"].is_string() => {
-                    if args.wants(&event) {
-                        print(out, args.json, &line, &event)?;
-                    }
-                }
-                _ => strange += 1,
+            match serde_json::from_str(&line) {
+                Ok(event) if !args.selects(&event) => {}
+                Ok(_) if args.json => writeln!(out, "{}", escape::json(&line))?,
+                Ok(event) => print(out, &event)?,
+                Err(_) => skipped += 1,
             }
         }
     });
-    strange += u64::from(reader.is_torn());
-    if strange > 0 {
-        complain(&format!("{strange} lines are no events, and were passed over"));
+    skipped += u64::from(reader.is_torn());
+    if skipped > 0 {
+        complain(&format!("skipped {skipped} lines that are not events"));
     }
-    code
+    Ok(code)
 }
 
-fn print(out: &mut dyn Write, json: bool, line: &str, event: &Value) -> std::io::Result<()> {
-    if json {
-        return writeln!(out, "{line}");
-    }
-    let [time, code, text] = ["time", "code", "text"].map(|key| event[key].as_str().unwrap_or(""));
-    // Most say their code themselves.
-    let text = text.strip_prefix(code).map_or(text, str::trim_start);
-    writeln!(out, "{time} node {} {code} {text}", event["node"])
+fn print(out: &mut dyn Write, event: &StoredEvent) -> io::Result<()> {
+    let StoredEvent { time, node, code, text } = event;
+    // In old files the text starts with the code.
+    let text = text.strip_prefix(code).map_or(&**text, str::trim_start);
+    writeln!(out, "{}", escape::text(&format!("{time} node {node} {code} {text}")))
 }
 
 #[cfg(test)]
@@ -114,16 +107,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_read_as_moments_and_as_how_long_ago() {
+    fn since_accepts_times_and_ages() {
         let now = Timestamp::now();
         let ago = |text: &str| now.duration_since(since(text).expect(text)).as_secs();
-        for (text, seconds) in [("90s", 90), ("10m", 600), ("2h", 7200)] {
+        for (text, seconds) in [("90s", 90), ("10m", 600), ("2h", 7200), ("3d", 259_200)] {
             assert!((seconds - 2..=seconds).contains(&ago(text)), "{text}");
         }
-        assert_eq!(
-            since("2026-11-22T09:00Z"),
-            "2026-11-22T09:00:00Z".parse().map_err(|_| String::new())
-        );
+        assert_eq!(since("2026-11-22T09:00Z").ok(), "2026-11-22T09:00:00Z".parse().ok());
         for text in ["", "yesterday", "-5m", "5"] {
             assert!(since(text).is_err(), "{text}");
         }

@@ -1,70 +1,52 @@
-//! Who may order what of a running node. Who somebody is the kernel says: the user at the other end of the admin socket.
+//! Authorizes admin commands by the Unix user that the kernel reports for the connection.
 
-use core::fmt;
+use serde_json::{Value, json};
 
+use super::commands::{Role, refused};
 use crate::io::peer::{Peer, group_number, user_number};
 use crate::runtime::config::AccessSettings;
+use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::types::Nanos;
 
 /// The user who may do everything on a host anyway.
 const ROOT: u32 = 0;
 
-/// Somebody who tries again and again is told of this often, ns.
-const TELL_NS: u64 = Nanos::SECOND;
-
-/// What somebody may do; each role may also what those before it may.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Role {
-    /// Ask.
-    View,
-    /// Change what can be changed back, and loses nothing.
-    Operate,
-    /// All the rest.
-    Unsafe,
-}
-
-impl fmt::Display for Role {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::View => "view",
-            Self::Operate => "operate",
-            Self::Unsafe => "unsafe",
-        })
-    }
-}
+/// Least time between two reports of denied commands, ns.
+const REPORT_NS: u64 = Nanos::SECOND;
 
 /// Who has which role: the node's own user and root have all.
 #[derive(Debug)]
 pub(crate) struct Access {
     own: u32,
     named: AccessSettings,
-    /// Refusals so far, and when the next one is told.
-    refused: u64,
-    tell_at: Nanos,
+    /// Commands denied so far.
+    denied: u64,
+    report_at: Nanos,
 }
 
 impl Access {
     pub(crate) fn new(named: AccessSettings) -> Self {
-        Self { own: Peer::own().user, named, refused: 0, tell_at: Nanos(0) }
+        Self { own: Peer::own().user, named, denied: 0, report_at: Nanos(0) }
     }
 
-    /// Counts a refusal; returns what is to be told of it, if it is time for that.
-    pub(crate) fn refuse(
+    /// Counts a denied command, reports it unless one was reported within the last second, and returns the answer.
+    pub(crate) fn deny(
         &mut self,
         now: Nanos,
         who: &str,
-        order: &str,
+        command: &str,
         needed: Role,
-    ) -> Option<String> {
-        self.refused += 1;
-        let tells = now >= self.tell_at;
-        tells.then(|| {
-            self.tell_at = now.plus(TELL_NS);
-            let count = self.refused;
-            format!(
-                "{who} may not {order}, which needs the role {needed}: refused ({count} so far)"
-            )
-        })
+        events: &mut EventSink,
+    ) -> Value {
+        self.denied += 1;
+        let why = format!("permission denied for {who}: {command} needs the role {needed}");
+        if now >= self.report_at {
+            self.report_at = now.plus(REPORT_NS);
+            let (count, role) = (self.denied, needed.to_string());
+            let fields = json!({"who": who, "order": command, "role": role, "count": count});
+            events.emit(EventCode::ADMIN_DENIED, format!("{why} ({count} denied so far)"), fields);
+        }
+        refused(why)
     }
 
     /// Whether this user may do what wants that role.

@@ -3,5 +3,9 @@
 pub(crate) mod authorization;
 pub(crate) mod commands;
 pub(crate) mod forward;
+#[doc(hidden)]
+pub mod members;
 pub(crate) mod peers;
 pub(crate) mod socket;
+#[doc(hidden)]
+pub mod status;

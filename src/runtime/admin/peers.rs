@@ -4,10 +4,8 @@ use core::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use serde_json::Value;
-
-use super::socket::ask_value;
-use crate::frame::members::MemberRole;
+use super::members::{Member, Members};
+use super::socket::ask_as;
 use crate::runtime::config::{MemberSettings, Settings};
 use crate::runtime::names::{Endpoint, Names};
 use crate::runtime::security::certificates::{CertificateFileError, Trust};
@@ -33,13 +31,13 @@ impl Peer {
     }
 
     /// One entry of the answer to the admin request `members`.
-    fn parse(member: &Value) -> Option<Self> {
-        let endpoint = |key: &str| member[key].as_str()?.parse::<Endpoint>().ok();
-        let all = [endpoint("data")?, endpoint("control")?, endpoint("catch_up")?];
+    fn parse(member: &Member) -> Option<Self> {
+        let endpoint = |text: &str| text.parse::<Endpoint>().ok();
+        let all =
+            [endpoint(&member.data)?, endpoint(&member.control)?, endpoint(&member.catch_up)?];
         let host = all.iter().find_map(Endpoint::host).map(str::to_owned);
         let [data, control, catch_up] = all.each_ref().map(Endpoint::address);
-        let node = NodeId(member["node"].as_u64()?.try_into().ok()?);
-        Some(Self { node, host, data, control, catch_up })
+        Some(Self { node: NodeId(member.node), host, data, control, catch_up })
     }
 
     /// The DNS name of each member that has one.
@@ -55,9 +53,9 @@ pub(crate) fn configured(settings: &Settings) -> Vec<Peer> {
 
 /// The current members, if the configured node runs and lets this user ask.
 pub(crate) fn of_running_node(settings: &Settings) -> Option<Vec<Peer>> {
-    let answer = ask_value(&settings.node.admin_socket, "members").ok()?;
-    let members = answer["members"].as_array()?.iter();
-    members.filter(|member| member["role"] != MemberRole::Removed.name()).map(Peer::parse).collect()
+    let answer: Members = ask_as(&settings.node.admin_socket, "members")?;
+    let members = answer.members.iter().map(|located| &located.member);
+    members.filter(|member| !member.is_removed()).map(Peer::parse).collect()
 }
 
 /// Looks up the members' DNS names in parallel. A name that fails leaves its addresses unspecified.

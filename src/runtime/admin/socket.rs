@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use mio::net::{UnixListener, UnixStream};
 use mio::{Interest, Registry, Token};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use super::status::{Role, Status};
 use crate::io::peer::Peer;
 
 /// Connections at once.
@@ -140,10 +142,10 @@ impl Drop for Admin {
     }
 }
 
-/// Asks a running node: one request line, one answer line.
+/// Sends one request line to the admin socket at `path`, and returns the answer line.
 ///
 /// # Errors
-/// The host's: `NotFound` or `ConnectionRefused` mean that no node runs there.
+/// An I/O error. `NotFound` and `ConnectionRefused` mean that the node is not running.
 pub fn ask(path: &Path, request: &str) -> io::Result<String> {
     let mut stream = std::os::unix::net::UnixStream::connect(path)?;
     stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
@@ -159,16 +161,16 @@ fn read_answer(stream: impl Read) -> io::Result<String> {
     if answer.ends_with('\n') { Ok(answer) } else { Err(ErrorKind::UnexpectedEof.into()) }
 }
 
-/// The same, with the answer read.
+/// As [`ask`], with the answer parsed as JSON.
 ///
 /// # Errors
-/// The host's; `InvalidData`: it is no answer of a node.
+/// An I/O error; `InvalidData` if the answer is not JSON.
 pub fn ask_value(path: &Path, request: &str) -> io::Result<Value> {
     let answer = ask(path, request)?;
     serde_json::from_str(&answer).map_err(|why| io::Error::new(ErrorKind::InvalidData, why))
 }
 
-/// Has whoever leads asked, by way of a node. Where nodes do not prove to each other who they are it refuses, unless it leads.
+/// Sends a request to the leader through the node at `path`. Without certificates, a node that does not lead refuses it.
 ///
 /// # Errors
 /// As with [`ask_value`].
@@ -184,13 +186,19 @@ pub fn ask_leader(path: &Path, order: &str) -> io::Result<Value> {
     }
 }
 
-/// A refusal, and where the order should go.
+/// Appends the leader's id to the error `why`, if it says that the node at `path` does not lead.
 #[must_use]
 pub fn with_the_leader(path: &Path, why: &str) -> String {
-    let elsewhere = |status: &Value| status["role"] != "leader" && !status["leader"].is_null();
-    let refused = why.contains("does not lead");
-    let status = refused.then(|| ask_value(path, "status").ok().filter(elsewhere)).flatten();
-    status.map_or_else(|| why.to_owned(), |status| format!("{why}: node {} does", status["leader"]))
+    let status = why.contains("does not lead").then(|| ask_as::<Status>(path, "status")).flatten();
+    let leader =
+        status.filter(|status| status.role != Role::Leader).and_then(|status| status.leader);
+    leader.map_or_else(|| why.to_owned(), |leader| format!("{why}: node {leader} does"))
+}
+
+/// The node's typed answer. `None` if the node is not running or refuses the request.
+pub(crate) fn ask_as<T: DeserializeOwned>(path: &Path, request: &str) -> Option<T> {
+    let answer = ask_value(path, request).ok().filter(|answer| answer["error"].is_null())?;
+    serde_json::from_value(answer).ok()
 }
 
 #[cfg(test)]

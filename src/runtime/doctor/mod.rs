@@ -19,7 +19,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use self::probe::Prober;
 pub use self::report::{Check, Report, Verdict};
-pub(super) use self::responder::Responder;
+pub(super) use self::responder::{NodeState, Responder};
 use self::survey::Survey;
 use super::config::{Settings, TransportKind};
 use crate::runtime::admin::peers;

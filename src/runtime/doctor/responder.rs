@@ -7,15 +7,22 @@ use zerocopy::IntoBytes;
 use super::wire::{Answer, NodeInfo, Request};
 use super::{multicast_group, wall_clock_ns};
 use crate::runtime::config::Settings;
-use crate::runtime::environment::{ControlNetwork, Storage};
-use crate::runtime::node::control::ControlThread;
 use crate::stream::keys::Keyring;
-use crate::types::{GroupId, Nanos};
+use crate::types::{GroupId, Nanos, NodeId};
 
 /// Limits per second. Replies to forged, unreachable addresses wait for ARP in the send buffer of
 /// the control socket, and must not crowd out election messages.
 const ANSWERS_PER_SECOND: u32 = 64;
 const REFUSALS_PER_SECOND: u32 = 16;
+
+/// What an answer says about the node's view of the group.
+pub(crate) struct NodeState {
+    pub(crate) node: NodeId,
+    pub(crate) leader: Option<NodeId>,
+    /// The members that respond.
+    pub(crate) hears: Vec<NodeId>,
+    pub(crate) tls: bool,
+}
 
 /// Decides which diagnostic requests get a reply.
 #[derive(Debug, Default)]
@@ -59,32 +66,25 @@ impl Responder {
             }
         }
     }
-}
 
-impl<E: Storage> ControlThread<E> {
-    /// Replies if `bytes` is a diagnostic request, and returns whether it is authentic. `None` for
-    /// any other datagram.
-    pub(crate) fn answer_doctor(
+    /// Calls `send` with the reply if `bytes` is a diagnostic request, and returns whether the
+    /// request is authentic. `None` for any other datagram.
+    pub(crate) fn answer(
         &mut self,
-        network: &mut impl ControlNetwork,
-        bytes: &[u8],
-        from: SocketAddr,
         now: Nanos,
+        bytes: &[u8],
+        credentials: (GroupId, Option<&Keyring>),
+        state: impl FnOnce() -> NodeState,
+        send: impl FnOnce(&[u8]),
     ) -> Option<bool> {
-        let request = Request::parse(bytes)?;
-        let multicast = self.responder.multicast;
-        let info = || NodeInfo {
-            node: self.members.changes.own(),
-            leader: self.outlook.leader(),
-            hears: self.machine.present().collect(),
-            time_ns: wall_clock_ns(),
-            multicast,
-            tls: self.keys.certificates.is_used(),
+        let (request, multicast) = (Request::parse(bytes)?, self.multicast);
+        let info = || {
+            let NodeState { node, leader, hears, tls } = state();
+            NodeInfo { node, leader, hears, time_ns: wall_clock_ns(), multicast, tls }
         };
-        let of = (self.group, self.keys.guard.keys());
-        let (authentic, reply) = self.responder.reply(now, request, of, info);
+        let (authentic, reply) = self.reply(now, request, credentials, info);
         if let Some(reply) = reply {
-            network.send(from, reply.as_bytes());
+            send(reply.as_bytes());
         }
         Some(authentic)
     }

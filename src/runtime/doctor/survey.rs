@@ -12,7 +12,7 @@ use super::{catch_up, local, multicast_group};
 use crate::io::udp::Transport;
 use crate::runtime::admin::peers::Peer;
 use crate::runtime::config::{Settings, TransportKind};
-use crate::runtime::node::udp_settings;
+use crate::runtime::environment::udp::udp_settings;
 use crate::runtime::security::certificates::Credentials;
 use crate::types::NodeId;
 

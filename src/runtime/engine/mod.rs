@@ -24,6 +24,7 @@ pub use self::single_node::ENGINE_FILE;
 use super::config::{ConfigErrors, Layers, Settings};
 use super::environment::{Environment, Host, Transport};
 use super::node::{Node, NodeError, NodeOptions, leadership};
+use super::telemetry::event_sink::NodeEvent;
 use crate::control::event::Event;
 use crate::link::{Inlet, SharedWords, outlet};
 use crate::runtime::client::reader::HostReader;
@@ -33,7 +34,7 @@ use crate::runtime::node::control::Ended;
 use crate::service::{Role, Service};
 use crate::types::{Leadership, Nanos, NodeId, Position, Sequence};
 
-/// Events that are kept for somebody who does not look; later ones are missed, and still stand in `events.jsonl`.
+/// Maximum number of unread events in [`Engine::events`]. Further ones are dropped.
 const EVENTS_MAX: usize = 1024;
 /// How long a new client looks for the leader, ns.
 const CONNECT_NS: u64 = 10 * Nanos::SECOND;
@@ -323,8 +324,34 @@ impl<E: Environment> Engine<E> {
         self.ask(timeout, |client| client.query(question))
     }
 
-    /// What happens to the node, as it happens: roles, members, everything with a code. Events since the start wait here, up
-    /// to 1,024 of them. All receivers share them: each event comes out of one.
+    /// Returns a receiver of all the node's events since its start.
+    ///
+    /// The node never waits for the reader. Up to 1,024 unread events are kept; further ones are
+    /// dropped, and Q-1240 later reports how many. All receivers share one queue, so each event goes
+    /// to one of them. The channel disconnects when the node has stopped.
+    ///
+    /// ```no_run
+    /// use quorate::events::{EventCode, Severity};
+    ///
+    /// let engine = quorate::Engine::open("data", quorate::service::Echo::new())?;
+    /// for event in engine.node_events() {
+    ///     if event.code == EventCode::CORRUPTION_FOUND {
+    ///         eprintln!("corrupt file: {:?}", event.fields.get("file"));
+    ///     } else if event.severity >= Severity::Warning {
+    ///         eprintln!("{event}");
+    ///     }
+    /// }
+    /// # Ok::<(), quorate::runtime::EngineError>(())
+    /// ```
+    #[must_use]
+    pub fn node_events(&self) -> Receiver<NodeEvent> {
+        self.node().events()
+    }
+
+    /// Returns a receiver of only the consensus, catch-up and disk space events, as a typed enum.
+    /// [`Engine::node_events`] delivers all events, including corruption and membership changes.
+    ///
+    /// Up to 1,024 unread events are kept. All receivers share one queue.
     #[must_use]
     pub fn events(&self) -> Receiver<Event> {
         self.events.clone()

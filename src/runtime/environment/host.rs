@@ -8,7 +8,9 @@ use std::sync::Arc;
 
 use socket2::{SockRef, Socket};
 
+use super::error::{NodeError, SourceError};
 use super::lane::TcpLane;
+use super::udp::udp_settings;
 use super::{ControlNetwork, LaneNet, LiveNetwork, Storage, Transport};
 use crate::io::cpu::Refused;
 use crate::io::files::HostDisk;
@@ -21,8 +23,6 @@ use crate::link::{Shared, Wake};
 use crate::runtime::client::session::{ConnectError, ConnectOptions};
 use crate::runtime::config::Settings;
 use crate::runtime::environment::tls::TlsLane;
-use crate::runtime::node::control::SourceError;
-use crate::runtime::node::{NodeError, udp_settings};
 use crate::runtime::security::certificates::Credentials;
 use crate::stream::guard::Guard;
 use crate::types::Nanos;

@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::Storage;
+use super::error::NodeError;
 use crate::io::files::HostDisk;
 use crate::journal::memory_disk::{MemoryDisk, MemoryFile};
 use crate::journal::{Disk, HeapHotTier};
 use crate::runtime::config::Settings;
-use crate::runtime::node::NodeError;
 
 /// A [`Storage`] that keeps one node's log in memory, for tests. Clones share the data, so a node
 /// can be opened again from a clone.

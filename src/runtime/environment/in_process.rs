@@ -13,13 +13,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use crossbeam_channel::{Receiver, Sender, bounded};
 use zerocopy::IntoBytes;
 
+use super::error::NodeError;
 use super::{ControlNetwork, LiveNetwork, Transport};
 use crate::io::udp::NetworkCounters;
 use crate::limits::{DATAGRAM_BYTES_DEFAULT, DATAGRAM_BYTES_MAX, DATAGRAM_HEADER_BYTES};
 use crate::link::Wake;
 use crate::runtime::client::session::{ConnectError, ConnectOptions};
 use crate::runtime::config::{FoundingMember, Settings};
-use crate::runtime::node::NodeError;
 use crate::stream::datagram::{DatagramHeader, FLAG_PADS};
 use crate::stream::network::{Destination, Network};
 use crate::types::NodeId;

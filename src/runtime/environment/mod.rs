@@ -1,10 +1,12 @@
 //! The traits through which a node uses the network and the disk, and their implementations.
 
+pub(crate) mod error;
 mod host;
 mod in_memory;
 mod in_process;
 pub(crate) mod lane;
 pub(crate) mod tls;
+pub(crate) mod udp;
 
 use core::net::SocketAddr;
 use std::io;
@@ -12,12 +14,12 @@ use std::net::{Ipv4Addr, UdpSocket};
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 
+use self::error::NodeError;
 pub use self::host::{Host, HostControl};
 pub use self::in_memory::{InMemory, OwnedDisk};
 pub use self::in_process::{InProcess, ProcessControl, ProcessNetwork, Taken};
 pub use self::lane::{LaneNet, LaneStream};
 use super::config::{FoundingMember, Settings};
-use super::node::NodeError;
 use crate::io::files::HostDisk;
 use crate::io::udp::NetworkCounters;
 use crate::journal::{Disk, DurableFile, HotTier};

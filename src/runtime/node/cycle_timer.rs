@@ -1,4 +1,4 @@
-//! How long the duty cycles of a thread take: with whatever the host did in between, or without.
+//! Measures a thread's duty cycles, in wall-clock time or in CPU time.
 
 use core::sync::atomic::Ordering;
 

@@ -1,9 +1,10 @@
-//! What a node owns on the host: its data directory and the log in it, its hot tier, its sockets.
+//! Opens a node's data directory, log, hot tier and sockets.
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crossbeam_channel::Receiver;
+use serde_json::json;
 
 use super::control::{Bell, Sources};
 use super::recovery::startup_repair::{Damaged, mend};
@@ -26,11 +27,11 @@ use crate::runtime::node::control::key_reload::KeyDesk;
 use crate::runtime::security::key_file::NUMBERS_NAME;
 use crate::runtime::telemetry::event_queue::EventQueue;
 use crate::runtime::telemetry::event_sink::{
-    EVENTS_ASIDE_NAME, EVENTS_NAME, EventSink, NodeEvent, Outputs,
+    EVENTS_ASIDE_NAME, EVENTS_NAME, EventCode, EventSink, NodeEvent, Outputs,
 };
 use crate::types::{CutEpoch, Incarnation, Position};
 
-/// What a node puts into its data directory besides its log and state; folders end in `/`.
+/// The entries of a data directory other than the log and the node state. Directories end in `/`.
 pub const OWN_NAMES: [&str; 10] = [
     EVENTS_ASIDE_NAME,
     "hot/",
@@ -77,7 +78,7 @@ impl<E: Environment> Opened<E> {
         let folder = HostDisk::open(directory).map_err(NodeError::Disk)?;
         let disk = storage.disk(&folder)?;
         let (mut hot, warnings) = storage.hot_tier(&folder, settings)?;
-        let other = of_another_version(&disk).map_err(host("looking at the snapshots"))?;
+        let other = of_another_version(&disk).map_err(host("listing the snapshots"))?;
         if let Some((name, found)) = other {
             let error = SnapshotError::Version { found };
             let path = directory.join(name);
@@ -106,7 +107,7 @@ impl<E: Environment> Opened<E> {
         if settings.own().observer {
             recovered.state = store.update(NodeState::observe).map_err(NodeError::NodeState)?;
         }
-        let shared = storage.words(&hot).map_err(host("making the shared page"))?;
+        let shared = storage.words(&hot).map_err(host("creating the counters file"))?;
         Ok(Self {
             lock: folder,
             disk,
@@ -184,49 +185,56 @@ impl<E: Environment> Front<E> {
         let mut network = environment.network(settings, core_waker)?;
         let (keys, guard) = KeyDesk::open(settings, &options.reload)?;
         let guarded = network.set_guard(guard);
-        let mut events = opened.outputs.open(settings).map_err(host("cannot open events.jsonl"))?;
+        let mut events = opened.outputs.open(settings).map_err(host("opening events.jsonl"))?;
         if let Some(listener) = &options.listener {
             events.listen(listener.clone());
         }
         events.count_in(Arc::clone(&opened.shared));
         announce(&mut events, opened, &network);
         if keys.guard.is_keyed() && !guarded {
-            events.line(1192, "the transport puts no tag on datagrams");
+            events.host_refused(
+                "the transport does not authenticate datagrams, although keys are set",
+            );
         }
         Ok(Self { sources, control_waker, network, catch_up, keys, events })
     }
 }
 
+/// Reports what the start found.
 fn announce<E: Environment>(events: &mut EventSink, opened: &Opened<E>, network: &E::Network) {
     let recovered = &opened.recovered;
     if opened.created {
-        events.line(1001, "this node was created: its data directory had no state of one");
+        let text = "created a new node: the data directory had no node state";
+        events.emit(EventCode::NODE_CREATED, text, json!({}));
     }
-    events.line(1191, &format!("started: {}", recovered.report));
+    let fields = json!({"tail": recovered.tail.position.0, "entry": recovered.tail.sequence.0});
+    events.emit(EventCode::NODE_STARTED, format!("started: {}", recovered.report), fields);
     if let Some(rollback) = opened.rollback {
-        events.line(1230, &rollback.to_string());
+        events.emit(EventCode::DATA_ROLLED_BACK, rollback.to_string(), json!({}));
     }
     if let Some(position) = opened.installed {
-        let text =
-            format!("the log is another node's from here on, up to its snapshot at {position}");
-        events.line(1191, &text);
+        let text = format!("installed another node's snapshot; the log continues at {position}");
+        events.emit(EventCode::NODE_STARTED, text, json!({"position": position.0}));
     }
     if recovered.state.is_astray(recovered.last) {
-        let generation = recovered.state.leadership.generation;
+        let generation = recovered.state.leadership.generation.to_string();
         let text = format!(
-            "generation {generation} was to be opened here, and that was cut short: this node follows nobody, and waits until \
-             it is done again (quorate recover), or does it by itself, if two have agreed"
+            "forcing generation {generation} on this node was interrupted, so it follows no \
+             leader. Run `quorate recover` again; a designated primary does so automatically"
         );
-        events.line(1187, &text);
+        events.emit(EventCode::RECOVERY_INTERRUPTED, text, json!({"generation": generation}));
     }
     if let Some(cut) = &recovered.report.cut {
-        let text = format!(
-            "{} entries from {} to {} were torn and cut; they are kept in {}",
-            cut.entries, cut.from, cut.to, cut.kept_at
+        let (entries, from, to, file) = (cut.entries, cut.from.0, cut.to.0, &cut.kept_at);
+        events.emit(
+            EventCode::TAIL_DISCARDED,
+            format!(
+                "truncated a torn write: {entries} entries from {from} to {to}; saved in {file}"
+            ),
+            json!({"from": from, "to": to, "entries": entries, "file": file}),
         );
-        events.line(1104, &text);
     }
     for warning in opened.warnings.iter().chain(&network.warnings()) {
-        events.line(1192, warning);
+        events.host_refused(warning);
     }
 }

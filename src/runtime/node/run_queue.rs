@@ -1,4 +1,4 @@
-//! Watches the core thread's run queue: an idle strategy that spins must know whether others want its CPU.
+//! Watches the core thread's run queue, so that a spinning idle strategy knows whether other threads want its CPU.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -11,7 +11,7 @@ const CONTENTION_NS: u64 = 100 * Nanos::MILLISECOND;
 
 /// Tells the core whether others want its CPU.
 #[derive(Debug)]
-pub(crate) struct Watch {
+pub(crate) struct RunQueueWatch {
     number: Arc<AtomicU32>,
     shared_cpu: Arc<AtomicBool>,
     queue: Option<RunQueue>,
@@ -19,7 +19,7 @@ pub(crate) struct Watch {
     due: Nanos,
 }
 
-impl Watch {
+impl RunQueueWatch {
     /// Of the thread that will store its number there.
     pub(crate) fn new(number: Arc<AtomicU32>, shared_cpu: Arc<AtomicBool>) -> Self {
         let contention = Contention::default();

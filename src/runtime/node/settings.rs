@@ -1,10 +1,4 @@
-//! From the settings of a node to those of each of its parts.
-
-use core::net::{Ipv4Addr, Ipv6Addr};
-use std::collections::hash_map::RandomState;
-use std::hash::BuildHasher;
-
-use serde_json::json;
+//! Derives the settings of each component from the node's configuration.
 
 use super::catch_up::transport::CarrierSettings;
 use crate::control::constants::{Constant, GroupConstants};
@@ -14,67 +8,24 @@ use crate::control::message::Standing;
 use crate::control::repair::Repairs;
 use crate::frame::controls::GroupControl;
 use crate::io::clock::HostClock;
-use crate::io::interface::InterfaceChoice;
-use crate::io::multicast::MulticastSettings;
-use crate::io::udp::{Gso, Transport, UdpSettings};
+use crate::io::random::random_u64;
 use crate::journal::Disk;
-use crate::journal::hot::{HeaderPage, HotSettings, SegmentStart};
+use crate::journal::hot::{HeaderPage, HotSettings};
 use crate::journal::mender::Mender;
 use crate::journal::node_state::NodeState;
 use crate::journal::recovery::Recovered;
 use crate::journal::scrub::ScrubSettings;
-use crate::journal::segment_header::{Content, SegmentHeader};
 use crate::journal::syncer::SyncerSettings;
 use crate::link::Shared;
 use crate::replica::retainer::RetainerSettings;
 use crate::replica::snapshotter::SnapshotSettings;
 use crate::replica::{CoreSettings, Peer};
-use crate::runtime::config::{MemberSettings, Settings, TransportKind};
+use crate::runtime::admin::status::Identity;
+use crate::runtime::config::{MemberSettings, Settings};
 use crate::session::{SessionLimits, StateLimits};
-use crate::types::{CutEpoch, Nanos};
+use crate::types::Nanos;
 
-/// The settings to open the network with, and for `auto` the ones that add multicast.
-pub(crate) fn udp_settings(
-    settings: &Settings,
-    kind: TransportKind,
-) -> (UdpSettings, Option<UdpSettings>) {
-    let bind = settings.bound(settings.own().data);
-    let address = |member: &MemberSettings| match member.data {
-        resolved if !resolved.ip().is_unspecified() => Some(resolved),
-        // The network needs an entry for the node itself, but never sends to it.
-        _ if member.id != settings.node.id => None,
-        _ if !bind.ip().is_unspecified() => Some(bind),
-        _ if bind.is_ipv4() => Some((Ipv4Addr::LOCALHOST, bind.port()).into()),
-        _ => Some((Ipv6Addr::LOCALHOST, bind.port()).into()),
-    };
-    let members = settings.members.iter().filter_map(|m| Some((m.id, address(m)?))).collect();
-    let transport = &settings.transport;
-    let base = UdpSettings {
-        bind,
-        datagram_bytes: transport.datagram_bytes,
-        socket_buffer_bytes: transport.socket_buffer_bytes,
-        busy_poll_us: settings.threads.busy_poll_us,
-        gso: if transport.gso { Gso::Auto } else { Gso::Off },
-        faults: settings.faults,
-        ..UdpSettings::node(settings.node.id, members).expect("a node is on its own list")
-    };
-    let multicast = transport.group.map(|group| UdpSettings {
-        transport: Transport::Multicast(MulticastSettings {
-            source_specific: transport.source_specific,
-            interface: Some(InterfaceChoice::Address(transport.interface)),
-            ttl: transport.ttl,
-            ..MulticastSettings::new(group)
-        }),
-        ..base.clone()
-    });
-    match (kind, multicast) {
-        (TransportKind::Unicast, _) | (_, None) => (base, None),
-        (TransportKind::Multicast, Some(multicast)) => (multicast, None),
-        (TransportKind::Auto, Some(multicast)) => (base, Some(multicast)),
-    }
-}
-
-/// Bounds of the state of a group with these settings: its logs are replayed with the same ones.
+/// The limits of the replicated state. A log must be replayed with the limits that it was written with.
 #[must_use]
 pub fn state_limits(settings: &Settings) -> StateLimits {
     let group = &settings.group;
@@ -117,7 +68,7 @@ pub(super) fn core_settings(
         lane_pool_bytes: settings.transport.client_pool_bytes,
         limits: state_limits(settings),
         lanes_max: group.sessions_max,
-        seed: RandomState::new().hash_one(settings.node.id.0),
+        seed: random_u64(),
         mutants: Mutants::NONE,
     }
 }
@@ -129,7 +80,6 @@ pub(super) fn election_settings(
 ) -> ElectionSettings {
     let member =
         |m: &MemberSettings| Member { node: m.id, voter: !m.observer, priority: m.priority };
-    let random = RandomState::new();
     ElectionSettings {
         node: settings.node.id,
         members: settings.members.iter().map(member).collect(),
@@ -148,9 +98,9 @@ pub(super) fn election_settings(
         leader_timeout_ns: settings.timing.leader_timeout_ns,
         takeover: false,
         start_wait_ns: GroupControl::StartWait.unset() * Nanos::MILLISECOND,
-        generation_random: random.hash_one(1_u8) as u32,
-        instance: random.hash_one(2_u8) | 1,
-        seed: random.hash_one(3_u8),
+        generation_random: random_u64() as u32,
+        instance: random_u64() | 1,
+        seed: random_u64(),
         mutants: Mutants::NONE,
     }
 }
@@ -168,13 +118,13 @@ pub(super) fn carrier_settings(settings: &Settings) -> CarrierSettings {
 
 /// The lane's machine.
 pub(super) fn lane_machine(settings: &Settings) -> Lane {
-    let first = RandomState::new().hash_one(4_u8);
+    let first = random_u64();
     Lane::new(first, settings.node.id, settings.members.iter().map(|member| member.id))
 }
 
 /// The machine that has damaged files repaired.
 pub(crate) fn repairs_machine(settings: &Settings) -> Repairs {
-    let first = RandomState::new().hash_one(5_u8);
+    let first = random_u64();
     let nodes = settings.members.iter().map(|member| member.id);
     Repairs::new(first, settings.node.id, nodes, settings.group.segment_bytes)
 }
@@ -224,25 +174,9 @@ pub(super) fn hot_settings<M, V>(settings: &Settings, recovered: &Recovered<M, V
         window_bytes: settings.group.window_bytes,
         group: settings.group.id,
         generation: recovered.last.generation,
-        header: HeaderPage { enter: enter_segment, before: segment_before },
+        header: HeaderPage::standard(),
         terms: recovered.terms.clone(),
     }
-}
-
-fn enter_segment(page: &mut [u8], start: &SegmentStart) {
-    SegmentHeader {
-        content: Content::Segment,
-        group: start.group,
-        generation: start.generation,
-        segment_bytes: start.segment_bytes,
-        before: start.before,
-        cut_epoch: CutEpoch(0),
-    }
-    .encode_into(page);
-}
-
-fn segment_before(page: &[u8]) -> Option<crate::frame::Predecessor> {
-    SegmentHeader::decode(page).ok().map(|header| header.before)
 }
 
 pub(super) fn snapshot_settings(settings: &Settings) -> SnapshotSettings {
@@ -271,15 +205,15 @@ pub(super) fn syncer_settings(settings: &Settings) -> SyncerSettings {
     }
 }
 
-pub(super) fn describe(settings: &Settings, service: &str, multicast: bool) -> serde_json::Value {
-    json!({
-        "node": settings.node.id.0,
-        "name": settings.own().name,
-        "group": format!("{:016x}", settings.group.id.0),
-        "group_name": settings.group.name,
-        "service": service,
-        "transport": if multicast { "multicast" } else { "unicast" },
-        "process": std::process::id(),
-        "version": env!("CARGO_PKG_VERSION"),
-    })
+pub(super) fn identity(settings: &Settings, service: &str, multicast: bool) -> Identity {
+    Identity {
+        node: settings.node.id.0,
+        name: settings.own().name.clone(),
+        group: format!("{:016x}", settings.group.id.0),
+        group_name: settings.group.name.clone(),
+        service: service.to_owned(),
+        transport: if multicast { "multicast" } else { "unicast" }.to_owned(),
+        process: std::process::id(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+    }
 }

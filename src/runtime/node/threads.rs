@@ -1,4 +1,4 @@
-//! The loops of the core, sync and keeper threads: thin shells around their machines.
+//! The loops of the core, sync and segment allocator threads, each a thin shell around a state machine.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

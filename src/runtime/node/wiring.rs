@@ -1,4 +1,4 @@
-//! The threads of a node, joined by their mailboxes, and where they run.
+//! Builds a node's threads, connects them with channels, and starts them on their CPUs.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -6,23 +6,26 @@ use std::thread::{self, JoinHandle};
 
 use crossbeam_channel::{Sender, bounded};
 
-use super::catch_up::LaneDesk;
+use super::catch_up::CatchUpHandler;
 use super::catch_up::transport::Carrier;
 use super::control::clock_monitor::ClockMonitor;
-use super::control::cluster_view::Outlook;
-use super::control::disk_health::DiskDesk;
-use super::control::drop_stats::ControlDropped;
-use super::control::membership::MemberDesk;
+use super::control::cluster_settings::ClusterSettings;
+use super::control::cluster_view::ClusterView;
+use super::control::core_link::CoreLink;
+use super::control::disk_health::DiskHealth;
+use super::control::drop_stats::DropStats;
+use super::control::membership::Membership;
 use super::control::network_monitor::NetworkMonitor;
+use super::control::restart::Restart;
+use super::control::shutdown::GroupStop;
 use super::control::{ControlThread, Ended, Sources};
-use super::maintenance::retention::{RetentionDesk, RetentionWork, archive, retention};
-use super::maintenance::scrub::{RepairDesk, scrubbing};
+use super::maintenance::retention::{RetentionHandler, RetentionWork, archive, retention};
+use super::maintenance::scrub::{RepairHandler, scrubbing};
 use super::maintenance::snapshots::SnapshotThread;
 use super::open::{Front, MODULES_FOLDER, Opened};
-use super::recovery::restart::Renewal;
-use super::run_queue::Watch;
+use super::run_queue::RunQueueWatch;
 use super::settings::{
-    carrier_settings, core_settings, describe, election_settings, group_constants, hot_settings,
+    carrier_settings, core_settings, election_settings, group_constants, hot_settings, identity,
     lane_machine, retainer_settings, syncer_settings,
 };
 use super::threads::{
@@ -49,9 +52,11 @@ use crate::link::{CoreWakers, KeeperLink, Shared, SyncLink, Wake, link};
 use crate::replica::retainer::Retainer;
 use crate::replica::snapshotter::Snapshotter;
 use crate::replica::{Core, CoreSettings, Start};
-use crate::runtime::admin::commands::OrderDesk;
+use crate::runtime::admin::authorization::Access;
+use crate::runtime::admin::forward::Forwarded;
 use crate::runtime::config::{EdgeSettings, Scheduling, Settings};
 use crate::runtime::doctor::Responder;
+use crate::runtime::edge::leader::LocationDesk;
 use crate::runtime::edge::leader::log_server::EdgeLog;
 use crate::runtime::edge::net::listener::EdgeDoor;
 use crate::runtime::edge::supervisor::{CrewLink, CrewOptions, CrewRunner, open_crew};
@@ -88,21 +93,26 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
     let Opened { lock, disk, hot, store, recovered, shared, .. } = opened;
     let Front { sources, control_waker: waker, network, catch_up, keys, mut events } = front;
     let (sleepers, multicast) = (bells.wakers(), network.is_multicast());
-    let (description, door) = identity(settings, state.service().name(), multicast);
+    let (identity, validator) = (
+        identity(settings, state.service().name(), multicast),
+        Door::new(group_constants(settings, state.service().name())),
+    );
+    let cluster_settings = ClusterSettings::new(&state, settings.group.durability);
     let (core_link, control_link, sync_link, keeper_link) = link();
     let (ended, shared_cpu) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(true)));
     let (scrub, repairs) = scrubbing(settings, disk.clone(), &shared, &waker, &recovered.report);
     let (carrier, lane) = lane::<E>(settings, catch_up, &disk, repairs, (&shared, &ended, &waker))?;
-    let (edges, orders) = order_desk(settings, &state, options, (&disk, &shared, &waker, &ended))?;
+    let (edges, locations) =
+        locations(settings, &state, options, (&disk, &shared, &waker, &ended))?;
     let wakers = CoreWakers { control: Arc::clone(&waker), sync: Arc::new(bells.sync.1) };
     let core_settings = core_settings(settings, recovered.identity(), multicast);
     let (machine, tries) = (election(settings, &recovered, &state), options.alone_tries);
     let (retention_work, retention) = retention_parts::<E>(settings, &disk, &shared);
-    let renewal = Renewal::new(disk.clone(), core_settings.segment_bytes);
+    let restart = Restart::new(disk.clone(), core_settings.segment_bytes);
     let tiers = Durable::<E> { disk, hot, store: &store, shared: &shared, sync_link, keeper_link };
     let Machines { log, syncer, keeper, start } =
         tiers.machines(settings, recovered, &core_settings, applied);
-    let members = MemberDesk::new(settings, tries, (&log, &state, applied), (waker, &mut events));
+    let members = Membership::new(settings, tries, (&log, &state, applied), (waker, &mut events));
     let monitor = NetworkMonitor::new(settings, &network);
     let (words, wall) = (Arc::clone(&shared), ClockMonitor::new(settings.node.id));
     let core = Core::new(core_settings, network, log, state, core_link, words, wakers, start);
@@ -120,34 +130,37 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
         SnapshotThread::new(snapshotter, others, newest, &common, rate, bells.snapshot);
     let control_thread = ControlThread {
         group: settings.group.id,
-        machine,
-        outlook: Outlook::new(HostClock.now()),
+        identity,
+        election: machine,
+        view: ClusterView::new(HostClock.now()),
         members,
-        monitor,
-        lane,
-        orders,
-        disk: DiskDesk::new(settings.disk),
-        door,
-        dropped: ControlDropped::default(),
-        responder: Responder::new(settings),
+        settings: cluster_settings,
+        group_stop: GroupStop::default(),
+        restart,
+        locations,
+        catch_up: lane,
+        snapshots,
+        retention,
+        disk: DiskHealth::new(settings.disk),
+        network: monitor,
+        wall,
+        run_queue: RunQueueWatch::new(Arc::clone(&core_number), shared_cpu),
+        validator,
+        dropped: DropStats::default(),
         keys,
-        link: control_link,
-        core_waker: Arc::new(bells.core.1),
-        sleepers,
+        responder: Responder::new(settings),
+        access: Access::new(settings.access.clone()),
+        forwarded: Forwarded::default(),
+        core: CoreLink { channels: control_link, waker: Arc::new(bells.core.1) },
         store,
         shared,
         clock: HostClock,
-        wall,
         events,
+        allocator: from_keeper,
+        sync_failures: bounded(1),
         stop: Arc::clone(&options.stop),
         ended,
-        description,
-        keeper: from_keeper,
-        snapshots,
-        retention,
-        renewal,
-        contention: Watch::new(Arc::clone(&core_number), shared_cpu),
-        sync_failures: bounded(1),
+        sleepers,
     };
     Ok(Threads {
         core_thread,
@@ -161,11 +174,6 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
         core_number,
         lock,
     })
-}
-
-/// The fixed part of the node's status, and the check of its peers' group constants.
-fn identity(settings: &Settings, service: &str, multicast: bool) -> (serde_json::Value, Door) {
-    (describe(settings, service, multicast), Door::new(group_constants(settings, service)))
 }
 
 /// The core with what its node is to show and to hand out.
@@ -204,7 +212,7 @@ fn retention_parts<E: Environment>(
     settings: &Settings,
     disk: &E::Disk,
     shared: &Shared,
-) -> (RetentionWork<E::Disk>, RetentionDesk) {
+) -> (RetentionWork<E::Disk>, RetentionHandler) {
     let folder = settings.retention.archive.as_deref().map(ArchiveFolder::new);
     let archive = folder.map(archive);
     let machine =
@@ -213,18 +221,20 @@ fn retention_parts<E: Environment>(
 }
 
 /// A node's catch-up lane.
-type CatchUp<E> = (Option<Carrier<<E as Storage>::Disk>>, LaneDesk);
+type CatchUp<E> = (Option<Carrier<<E as Storage>::Disk>>, CatchUpHandler);
 
 /// The thread that carries the catch-up lane over `net`, if there is one, and control's side of it.
 fn lane<E: Environment>(
     settings: &Settings,
     net: Option<Box<dyn LaneNet>>,
     disk: &E::Disk,
-    repairs: RepairDesk,
+    repairs: RepairHandler,
     (shared, ended, control): (&Shared, &Arc<AtomicBool>, &Arc<dyn Wake>),
 ) -> Result<CatchUp<E>, NodeError> {
     let machine = lane_machine(settings);
-    let Some(net) = net else { return Ok((None, LaneDesk { machine, carrier: None, repairs })) };
+    let Some(net) = net else {
+        return Ok((None, CatchUpHandler { machine, carrier: None, repairs }));
+    };
     let carrier = Carrier::new(
         carrier_settings(settings),
         disk.clone(),
@@ -233,8 +243,8 @@ fn lane<E: Environment>(
         Arc::clone(ended),
         Arc::clone(control),
     );
-    let (carrier, link) = carrier.map_err(host("opening the catch-up lane"))?;
-    Ok((Some(carrier), LaneDesk { machine, carrier: Some(link), repairs }))
+    let (carrier, link) = carrier.map_err(host("starting the catch-up transport"))?;
+    Ok((Some(carrier), CatchUpHandler { machine, carrier: Some(link), repairs }))
 }
 
 /// What a node has for the locations of its group.
@@ -255,9 +265,9 @@ impl<D: Disk + Clone> Edges<D> {
         disk: &D,
         shared: &Shared,
         ended: &Arc<AtomicBool>,
-        orders: &OrderDesk,
+        locations: &LocationDesk,
     ) {
-        if let (Some(door), Some(link)) = (&mut self.door, &orders.locations.door) {
+        if let (Some(door), Some(link)) = (&mut self.door, &locations.door) {
             let rate = settings.catch_up.bytes_per_second;
             let log = (settings.group.id, settings.group.segment_bytes, rate);
             let (disk, shared, ended) = (disk.clone(), Arc::clone(shared), Arc::clone(ended));
@@ -267,26 +277,26 @@ impl<D: Disk + Clone> Edges<D> {
     }
 }
 
-/// What persons may order, and what there is for locations.
-fn order_desk<S: Service, D: Disk + Clone>(
+/// The location handler, and the threads that serve edges and modules.
+fn locations<S: Service, D: Disk + Clone>(
     settings: &Settings,
     state: &State<S>,
     options: &NodeOptions,
     (disk, shared, control, ended): (&D, &Shared, &Arc<dyn Wake>, &Arc<AtomicBool>),
-) -> Result<(Edges<D>, OrderDesk), NodeError> {
-    let mut orders = OrderDesk::new(settings, state);
+) -> Result<(Edges<D>, LocationDesk), NodeError> {
+    let mut locations = LocationDesk::new(state);
     let (crew, link) = crew_keeper(settings, options, control, ended)?.unzip();
-    orders.locations.crew = link;
+    locations.crew = link;
     let credentials = Credentials::configured(settings).map_err(NodeError::Certificates)?;
     let (Some(listen), Some(credentials)) = (settings.edge.listen, credentials) else {
-        return Ok((Edges { door: None, crew, log: None }, orders));
+        return Ok((Edges { door: None, crew, log: None }, locations));
     };
     let door = EdgeDoor::open(listen, credentials.edges, Arc::clone(control), Arc::clone(ended));
-    let (door, link) = door.map_err(host("listening at edge.listen"))?;
-    orders.locations.door = Some(link);
+    let (door, link) = door.map_err(host("listening on edge.listen"))?;
+    locations.door = Some(link);
     let mut edges = Edges { door: Some(door), crew, log: None };
-    edges.read_log(settings, disk, shared, ended, &orders);
-    Ok((edges, orders))
+    edges.read_log(settings, disk, shared, ended, &locations);
+    Ok((edges, locations))
 }
 
 /// What runs the modules of locations that the group is in charge of, if this node has any, or can ask guards.
@@ -300,7 +310,7 @@ fn crew_keeper(
     let folder = settings.node.data_dir.join(MODULES_FOLDER);
     let which = (options.crew.clone(), options.modules.clone());
     open_crew(which, CrewOptions { folder, drivers, guard_key }, control, ended)
-        .map_err(host("preparing for the modules of locations"))
+        .map_err(host("starting the module supervisor"))
 }
 
 /// How the threads sleep, and who wakes them.
@@ -314,7 +324,7 @@ pub(super) struct Bells {
 
 impl Bells {
     pub(super) fn new() -> Result<Self, NodeError> {
-        let bell = || parking().map_err(host("making a wake-up"));
+        let bell = || parking().map_err(host("creating an eventfd"));
         Ok(Self {
             core: bell()?,
             sync: bell()?,
@@ -450,7 +460,7 @@ impl<E: Environment, S: Service + Clone + 'static> Threads<E, S> {
         if placement.lock_memory
             && let Err(refused) = cpu::lock_memory()
         {
-            control_thread.events.line(1192, &refused.to_string());
+            control_thread.events.host_refused(refused.to_string());
         }
         let (refusals, refused) = bounded::<Refused>(8);
         let named = |name: &str| thread::Builder::new().name(format!("quorate-{name}"));

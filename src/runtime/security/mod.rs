@@ -1,4 +1,4 @@
-//! Keys, certificates and TLS.
+//! Key files and certificates.
 
 pub(crate) mod certificates;
 pub(crate) mod key_file;

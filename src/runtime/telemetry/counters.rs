@@ -1,4 +1,4 @@
-//! What a node shares, told to programs and to people: of a running node, or of one that is dead.
+//! Formats the page of counters of a running or stopped node as JSON and as text.
 
 use std::io::{self, Write};
 use std::thread;
@@ -11,6 +11,7 @@ use super::stages::summary;
 use crate::error::EXIT_DONE;
 use crate::link::{Cell, Layout, STAGES_TABLE, Table};
 use crate::runtime::terminal::{Screen, complain, with_stdout};
+use crate::text::escape;
 
 /// How often is looked again, where that is wanted.
 const WATCH: Duration = Duration::from_secs(1);
@@ -95,7 +96,7 @@ pub fn show(
                 if watch {
                     line.insert("per_second".into(), grown.into());
                 }
-                writeln!(text, "{}", Value::Object(line))?;
+                writeln!(text, "{}", escape::json(&Value::Object(line).to_string()))?;
             } else {
                 head(&mut text, &now)?;
                 print(&mut text, &now, &grown)?;
@@ -290,7 +291,11 @@ fn print_events(out: &mut dyn Write, events: &Value) -> io::Result<()> {
         let text = |name: &str| row[name].as_str().unwrap_or_default();
         let count = row["count"].to_string();
         let (code, first, last) = (text("code"), text("first"), text("last"));
-        writeln!(out, "{code:<7} {count:>7}  {first:<25} {last:<25} {}", text("text"))?;
+        writeln!(
+            out,
+            "{code:<7} {count:>7}  {first:<25} {last:<25} {}",
+            escape::text(text("text"))
+        )?;
     }
     Ok(())
 }

@@ -54,11 +54,10 @@ impl EventFile {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::test_directory::TestDirectory;
 
     #[test]
     fn renamed_or_deleted_file_is_created_again() {
-        let directory = TestDirectory::new("event-file-moved");
+        let directory = tempfile::tempdir().unwrap();
         let (path, moved) = (directory.path().join(EVENTS_NAME), directory.path().join("moved"));
         let mut file = EventFile::open(directory.path()).unwrap();
         file.append("one\n").unwrap();
@@ -72,7 +71,7 @@ mod tests {
 
     #[test]
     fn large_file_is_rotated_unless_it_was_truncated() {
-        let directory = TestDirectory::new("event-file-large");
+        let directory = tempfile::tempdir().unwrap();
         let [path, aside] = [EVENTS_NAME, EVENTS_ASIDE_NAME].map(|at| directory.path().join(at));
         File::create(&path).unwrap().set_len(ROTATE_BYTES + 1).unwrap();
         let mut file = EventFile::open(directory.path()).unwrap();

@@ -1,28 +1,31 @@
-//! Reads the file of events, of a live node as of a dead one, across the moment at which it is set aside.
+//! Reads the event files of a running or stopped node, and follows their rotation.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, ErrorKind};
+use std::io::{self, BufRead, BufReader, ErrorKind, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use crate::io::host_files::{EVENTS_ASIDE_NAME, EVENTS_NAME};
 
-/// The events of a node, from the oldest that is kept.
+/// Longest line, in bytes. The rest of a longer line is skipped.
+const LINE_BYTES_MAX: usize = 1 << 20;
+
+/// Yields the lines of a node's event files, oldest first.
 #[derive(Debug)]
 pub struct EventReader {
     directory: PathBuf,
     file: Option<BufReader<File>>,
-    /// What was read of a line that has no end yet.
+    /// The start of a line whose newline has not been read yet.
     line: Vec<u8>,
-    /// Another file has taken this one's place: what it still has is its last.
+    /// The open file has been rotated and will not grow any more.
     left: bool,
 }
 
 impl EventReader {
-    /// Of the node with this data directory.
+    /// Opens the event files in a data directory.
     ///
     /// # Errors
-    /// The host's; `NotFound`: there are no events.
+    /// An I/O error; `NotFound` if there is no event file.
     pub fn open(directory: &Path) -> io::Result<Self> {
         let file = match File::open(directory.join(EVENTS_ASIDE_NAME)) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
@@ -34,16 +37,21 @@ impl EventReader {
         Ok(Self { directory: directory.to_owned(), file, line: Vec::new(), left: false })
     }
 
-    /// The next line, without its end; none: there is no more now.
+    /// The next line without its newline, cut to 1 MiB. `None` at the current end of the file.
     ///
     /// # Errors
-    /// The host's.
+    /// An I/O error.
     pub fn next_line(&mut self) -> io::Result<Option<String>> {
         loop {
             let Some(file) = &mut self.file else { return Ok(None) };
-            file.read_until(b'\n', &mut self.line)?;
-            if self.line.last() == Some(&b'\n') {
+            let read = file.take(LINE_BYTES_MAX as u64).read_until(b'\n', &mut self.line)?;
+            let is_complete = read > 0 && self.line.last() == Some(&b'\n');
+            self.line.truncate(LINE_BYTES_MAX);
+            if is_complete {
                 return Ok(Some(self.take_line()));
+            }
+            if read == LINE_BYTES_MAX {
+                continue;
             }
             let newest = self.directory.join(EVENTS_NAME);
             let next = match newest.metadata() {
@@ -65,7 +73,7 @@ impl EventReader {
         }
     }
 
-    /// Whether the last line was cut short, by a crash, say.
+    /// Whether the last line is incomplete, for example after a crash.
     #[must_use]
     pub fn is_torn(&self) -> bool {
         !self.line.is_empty()
@@ -83,15 +91,23 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::io::test_directory::TestDirectory;
 
     fn all(reader: &mut EventReader) -> Vec<String> {
         core::iter::from_fn(|| reader.next_line().expect("readable")).collect()
     }
 
     #[test]
-    fn a_file_that_is_set_aside_while_it_is_read_loses_nothing() {
-        let directory = TestDirectory::new("events");
+    fn overlong_line_is_cut_and_the_next_one_is_read() {
+        let directory = tempfile::tempdir().unwrap();
+        let long = "x".repeat(3 * LINE_BYTES_MAX + 5);
+        fs::write(directory.path().join(EVENTS_NAME), format!("{long}\nnext\n")).unwrap();
+        let lines = all(&mut EventReader::open(directory.path()).unwrap());
+        assert_eq!(lines.iter().map(String::len).collect::<Vec<_>>(), [LINE_BYTES_MAX, 4]);
+    }
+
+    #[test]
+    fn rotation_during_reading_loses_no_line() {
+        let directory = tempfile::tempdir().unwrap();
         let path = |name: &str| directory.path().join(name);
         assert_eq!(
             EventReader::open(directory.path()).expect_err("nothing there").kind(),

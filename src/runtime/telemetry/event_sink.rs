@@ -11,7 +11,6 @@ use serde_json::{Map, Value, json};
 
 use super::event_file::EventFile;
 use super::event_queue::EventQueue;
-use super::line_writer::{FLUSH_TIMEOUT, LineWriter};
 pub use super::node_event::{NodeEvent, loss_json};
 use super::node_event::{control_fields, repair_fields};
 use crate::control::event::Event;
@@ -20,6 +19,7 @@ use crate::control::repair::RepairEvent;
 use crate::io::host_files;
 use crate::link::Shared;
 use crate::runtime::config::Settings;
+use crate::runtime::line_writer::{FLUSH_TIMEOUT, LineWriter};
 use crate::runtime::terminal::stderr_writer;
 use crate::text::escape;
 use crate::types::{NodeId, Position, Sequence};
@@ -142,6 +142,11 @@ impl EventSink {
         self.emit(EventCode::new(event.code()), event.to_string(), repair_fields(event));
     }
 
+    /// Publishes that the host refused something that the node can run without.
+    pub(crate) fn host_refused(&mut self, text: impl Into<String>) {
+        self.emit(EventCode::HOST_REFUSED, text, json!({}));
+    }
+
     /// Publishes the audit record of an admin command and its answer.
     pub fn order(&mut self, who: &str, order: &str, answer: &Value) {
         // Programs read `outcome`, so its values are fixed.
@@ -197,11 +202,9 @@ impl EventSink {
         }
     }
 
-    /// The `events` object of `quorate status --json`.
-    pub(crate) fn json(&self) -> Value {
-        let of =
-            |writer: &LineWriter| json!({"pending": writer.pending(), "dropped": writer.dropped()});
-        json!({"file": of(&self.file), "stderr": self.stderr.as_ref().map(of)})
+    /// The writers of the event file and of stderr, for their queue statistics.
+    pub(crate) fn writers(&self) -> (&LineWriter, Option<&LineWriter>) {
+        (&self.file, self.stderr.as_ref())
     }
 }
 

@@ -5,6 +5,5 @@ pub(crate) mod event_file;
 pub(crate) mod event_queue;
 pub(crate) mod event_reader;
 pub mod event_sink;
-pub(crate) mod line_writer;
 mod node_event;
 pub mod stages;

@@ -1,4 +1,4 @@
-//! When an entry reached the stages of its way through a node, told to programs and to people.
+//! Latency traces as JSON: when a sampled entry reached each stage on a node.
 
 use serde_json::{Map, Value, json};
 

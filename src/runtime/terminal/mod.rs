@@ -20,7 +20,7 @@ use crate::text::escape;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub use self::version::commit;
-use crate::runtime::telemetry::line_writer::{FLUSH_TIMEOUT, LineWriter};
+use crate::runtime::line_writer::{FLUSH_TIMEOUT, LineWriter};
 
 /// Runs `body` with a buffered stdout and returns its exit code. A closed pipe (`| head`) is not an
 /// error.

@@ -23,6 +23,7 @@ mod datagram_garbage;
 mod disk_stall;
 mod engine;
 mod environment;
+mod events;
 mod golden_formats;
 mod help;
 mod lane_garbage;

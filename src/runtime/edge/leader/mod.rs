@@ -5,7 +5,6 @@
 
 pub(crate) mod call_router;
 pub(crate) mod clients;
-mod forwarders;
 pub(crate) mod ledger;
 pub(crate) mod local_modules;
 pub(crate) mod log_server;

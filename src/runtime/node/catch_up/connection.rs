@@ -1,4 +1,4 @@
-//! One connection: bytes in and out of a stream that never blocks, cut into frames, with a limit on everything.
+//! One catch-up connection: splits a non-blocking byte stream into frames, with bounded buffers.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind};

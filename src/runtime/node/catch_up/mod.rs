@@ -1,4 +1,4 @@
-//! The catch-up lane as the control thread has it: the machine, and the thread that carries it.
+//! Catch-up over TCP: the handler on the control thread, and the transport thread that it drives.
 
 pub(crate) mod connection;
 pub(crate) mod stats;
@@ -8,14 +8,13 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use serde_json::{Value, json};
-
 use self::transport::{CarrierLink, CarrierOrder, LaneFault, Passed};
-use super::maintenance::scrub::RepairDesk;
+use super::maintenance::scrub::RepairHandler;
 use crate::control::lane::{Lane, LaneInput, Progress};
 use crate::frame::members::{ListedMember, MemberList};
 use crate::link::CoreToControl;
-use crate::runtime::admin::forward::Relays;
+use crate::runtime::admin::forward::Forwarded;
+use crate::runtime::admin::status::{CatchUp, Transfer};
 use crate::runtime::security::certificates::Credentials;
 use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::{Nanos, NodeId};
@@ -23,15 +22,15 @@ use crate::types::{Nanos, NodeId};
 /// An order that must not be lost waits so long for room.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The machine, and who carries for it. None: this node's transport carries nothing.
-pub(crate) struct LaneDesk {
+/// The catch-up state machine and its transport. `carrier` is `None` if the environment has no catch-up transport.
+pub(crate) struct CatchUpHandler {
     pub(crate) machine: Lane,
     pub(crate) carrier: Option<CarrierLink>,
     /// What of this node's files is had back from others.
-    pub(crate) repairs: RepairDesk,
+    pub(crate) repairs: RepairHandler,
 }
 
-impl LaneDesk {
+impl CatchUpHandler {
     /// What of the core's facts is for the lane.
     pub(crate) fn on_core(&mut self, now: Nanos, fact: &CoreToControl) {
         match *fact {
@@ -44,9 +43,9 @@ impl LaneDesk {
     }
 
     /// What came from other nodes.
-    pub(crate) fn take_news(&mut self, now: Nanos, relays: &mut Relays) {
+    pub(crate) fn receive(&mut self, now: Nanos, forwarded: &mut Forwarded) {
         while let Some(news) = self.carrier.as_ref().and_then(|link| link.news.try_recv().ok()) {
-            relays.on_lane(&news);
+            forwarded.on_catch_up(&news);
             self.repairs.on_lane(now, &news);
             self.machine.handle(now, news);
         }
@@ -140,27 +139,24 @@ impl LaneDesk {
         self.carrier.as_ref()?.unproven.try_recv().ok()
     }
 
-    /// For `quorate status`.
-    pub(crate) fn json(&self, now: Nanos) -> Value {
-        let mut all = json!({ "behind": self.machine.is_behind(), "taking": null });
-        if let Some(progress) = self.machine.progress(now) {
-            let Progress { from, leader_sync, snapshot, position, goal, bytes_per_second } =
-                progress;
-            let what = match (leader_sync, snapshot) {
+    pub(crate) fn status(&self, now: Nanos) -> CatchUp {
+        let transfer = |progress: Progress| Transfer {
+            from: progress.from.0,
+            purpose: match (progress.leader_sync, progress.snapshot) {
                 (true, _) => "leader-sync",
                 (false, Some(_)) => "snapshot",
                 (false, None) => "catch-up",
-            };
-            all["taking"] = json!({
-                "from": from.0, "for": what, "snapshot": snapshot.map(|at| at.0),
-                "position": position.0, "goal": goal.0, "bytes_per_second": bytes_per_second,
-            });
+            }
+            .to_owned(),
+            snapshot: progress.snapshot.map(|at| at.0),
+            position: progress.position.0,
+            goal: progress.goal.0,
+            bytes_per_second: progress.bytes_per_second,
+        };
+        CatchUp {
+            behind: self.machine.is_behind(),
+            taking: self.machine.progress(now).map(transfer),
+            ..self.carrier.as_ref().map(|link| link.counts.status()).unwrap_or_default()
         }
-        if let Some(link) = &self.carrier
-            && let (Some(all), Value::Object(counts)) = (all.as_object_mut(), link.counts.json())
-        {
-            all.extend(counts);
-        }
-        all
     }
 }

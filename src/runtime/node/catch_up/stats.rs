@@ -1,10 +1,9 @@
-//! What went over the lane, and what was turned away.
+//! Counts the bytes that catch-up transfers, and the connections and frames that it rejects.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use serde_json::{Map, Value};
-
 use crate::control::lane::wire::LaneError;
+use crate::runtime::admin::status::CatchUp;
 use crate::runtime::environment::tls::LaneFault;
 use crate::types::Position;
 
@@ -102,17 +101,17 @@ impl CarrierCounts {
         self.unreadable.swap(0, Ordering::Relaxed).checked_sub(1).map(Position)
     }
 
-    /// For `quorate status`.
-    pub(crate) fn json(&self) -> Value {
-        let count = |counter: &AtomicU64| Value::from(counter.load(Ordering::Relaxed));
-        let refused: Map<_, _> = Refused::ALL
+    /// The catch-up status with only the totals filled in.
+    pub(crate) fn status(&self) -> CatchUp {
+        let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        let refused = Refused::ALL
             .iter()
-            .map(|(why, text)| ((*text).to_owned(), count(&self.refused[*why as usize])))
-            .collect();
-        let mut all = Map::new();
-        all.insert("taken_bytes".into(), count(&self.taken_bytes));
-        all.insert("served_bytes".into(), count(&self.served_bytes));
-        all.insert("refused".into(), refused.into());
-        all.into()
+            .map(|(why, name)| ((*name).to_owned(), load(&self.refused[*why as usize]).into()));
+        CatchUp {
+            taken_bytes: Some(load(&self.taken_bytes)),
+            served_bytes: Some(load(&self.served_bytes)),
+            refused: Some(refused.collect()),
+            ..CatchUp::default()
+        }
     }
 }

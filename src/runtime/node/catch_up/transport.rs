@@ -1,11 +1,11 @@
-//! The thread that carries the catch-up lane: connections between nodes, and the reading of what goes over them.
+//! The catch-up transport: a thread that owns the TCP connections between nodes and serves their requests.
 //!
-//! It decides nothing. What is to be asked comes from control, whose machine ([`crate::control::lane`]) gets the answers; what
-//! others ask for it reads from the durable files and sends, no faster than it may. It is a thread of its own, so that neither
-//! a slow disk nor a full socket holds up an election, let alone the core.
+//! It makes no decisions. Requests come from the control thread, whose state machine ([`crate::control::lane`]) gets the
+//! answers. Other nodes' requests are served from the durable files, under a rate limit. It is a separate thread so that a slow
+//! disk or a full socket cannot delay an election or the core.
 //!
-//! Whoever dials asks. A connection that breaks loses what was asked over it, which control is told; a frame that does not fit
-//! ends the connection it came on. Every buffer is bounded and every wait has an end.
+//! The node that connects sends the requests. When a connection breaks, its requests are lost and the control thread is told. An
+//! invalid frame closes its connection. Every buffer is bounded and every wait has a deadline.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -435,7 +435,8 @@ impl<D: Disk> Carrier<D> {
             return Err(Ending::Refused(Refused::Stranger));
         }
         if !connection.vouches_for(from) {
-            let why = format!("it claims to be node {from}, which its names do not identify");
+            let why =
+                format!("it claims to be node {from}, but the certificate does not name that node");
             return Err(Ending::Unproven(LaneFault::Certificate(why)));
         }
         match connection.end() {

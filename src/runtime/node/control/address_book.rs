@@ -8,15 +8,16 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use serde_json::json;
+
 use crate::control::changes::Changes;
 use crate::control::message::FEATURE_LEVEL;
-use crate::frame::members::{ListedMember, MemberAddress, MemberList};
+use crate::frame::members::{ListedMember, MemberAddress, MemberList, MemberRole};
 use crate::limits::NODES_MAX;
 use crate::link::{ControlToCore, Wake};
-use crate::runtime::config::Settings;
+use crate::runtime::config::{MemberSettings, Settings};
 use crate::runtime::names::{Endpoint, Names, Resolution};
-use crate::runtime::node::control::membership::configured;
-use crate::runtime::telemetry::event_sink::EventSink;
+use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::types::{Nanos, NodeId};
 
 /// Written by `quorate readdress`: the configuration's addresses override the logged ones.
@@ -55,6 +56,19 @@ pub(crate) struct AddressBook {
     contacts: [Contact; NODES_MAX],
 }
 
+/// The member list of the configuration file.
+pub(crate) fn configured(settings: &Settings) -> MemberList {
+    let member = |member: &MemberSettings| {
+        let role = if member.observer { MemberRole::Observer } else { MemberRole::Voter };
+        let [data, control, catch_up] = settings.endpoints(member).map(|at| at.address());
+        ListedMember::new(member.id, role, member.priority, &member.name)
+            .at(data, control, catch_up)
+    };
+    let list = MemberList::of(settings.members.iter().map(member));
+    let host = |node| settings.hosts().find(|(named, _)| *named == node).map(|(_, host)| host);
+    list.expect("validation limits the number of members").with_hosts(host)
+}
+
 /// The member list with usable addresses, for a node that is not running. Blocks for lookups.
 ///
 /// The error describes a name for which DNS gave no definite answer. Its address stays unspecified.
@@ -79,7 +93,7 @@ fn locate(list: &MemberList, names: &Names) -> MemberList {
 }
 
 /// A member's data, control and catch-up address as the list has them.
-pub(crate) fn endpoints(list: &MemberList, member: &ListedMember) -> [Endpoint; 3] {
+fn endpoints(list: &MemberList, member: &ListedMember) -> [Endpoint; 3] {
     let host = list.host(member.node());
     [member.data, member.control, member.catch_up].map(|at| Endpoint::new(host, at.into()))
 }
@@ -112,7 +126,7 @@ fn report_differences(configured: &MemberList, logged: &MemberList, events: &mut
              `quorate readdress` on each",
             differences.join("; ")
         );
-        events.line(1208, &text);
+        events.emit(EventCode::MEMBERS_DISAGREE, text, json!({"differences": differences}));
     }
 }
 
@@ -138,7 +152,7 @@ impl AddressBook {
             changes.set_readdressed(Some(&configured));
             let text =
                 "using the member addresses of the configuration file until the log has them";
-            events.line(1209, text);
+            events.emit(EventCode::READDRESSED, text, json!({"committed": false}));
         } else {
             report_differences(&configured, logged, events);
         }
@@ -189,10 +203,15 @@ impl AddressBook {
         for Resolution { node, host, result, rotated } in &changes {
             match result {
                 Ok(_) if *rotated => {}
-                Ok(ip) => events.line(1206, &format!("node {node}: {host} resolves to {ip}")),
+                Ok(ip) => events.emit(
+                    EventCode::NAME_RESOLVED,
+                    format!("node {node}: {host} resolves to {ip}"),
+                    json!({"peer": node.0, "host": host, "address": ip}),
+                ),
                 Err(why) => {
                     let text = format!("node {node}: cannot resolve {host}, retrying: {why}");
-                    events.line(1207, &text);
+                    let fields = json!({"peer": node.0, "host": host, "error": why});
+                    events.emit(EventCode::NAME_UNRESOLVED, text, fields);
                 }
             }
         }
@@ -229,7 +248,8 @@ impl AddressBook {
                 "node {node} sends from {from}, but its name resolves to {expected} on this host; \
                  ignoring its messages. Check DNS and /etc/hosts on both hosts"
             );
-            events.line(1207, &text);
+            let fields = json!({"peer": node.0, "sender": from, "address": expected});
+            events.emit(EventCode::NAME_UNRESOLVED, text, fields);
         }
         false
     }
@@ -253,7 +273,7 @@ impl AddressBook {
         }
         match write_marker(&self.data_dir, FEATURE_MARKER) {
             Ok(()) => self.feature_marked = true,
-            Err(error) => events.line(1192, &format!("cannot create {FEATURE_MARKER}: {error}")),
+            Err(error) => events.host_refused(format!("cannot create {FEATURE_MARKER}: {error}")),
         }
     }
 
@@ -269,8 +289,12 @@ impl AddressBook {
         changes.set_readdressed(None);
         let path = self.data_dir.join(READDRESS_MARKER);
         match fs::remove_file(&path).and_then(|()| File::open(&self.data_dir)?.sync_all()) {
-            Ok(()) => events.line(1209, "the new member addresses are committed"),
-            Err(error) => events.line(1192, &format!("cannot remove {}: {error}", path.display())),
+            Ok(()) => events.emit(
+                EventCode::READDRESSED,
+                "the new member addresses are committed",
+                json!({"committed": true}),
+            ),
+            Err(error) => events.host_refused(format!("cannot remove {}: {error}", path.display())),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The certificates of a running node: new ones for its connections, and a word about those that are refused.
+//! The certificate of a running node: reloads it, and reports rejected connections and approaching expiry.
 
 use core::mem::{Discriminant, discriminant};
 use std::collections::HashMap;
@@ -6,29 +6,29 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::frame::members::MemberList;
 use crate::runtime::admin::peers;
 use crate::runtime::admin::peers::Peer;
 use crate::runtime::config::Settings;
 use crate::runtime::edge::leader::LocationDesk;
-use crate::runtime::node::catch_up::LaneDesk;
+use crate::runtime::node::catch_up::CatchUpHandler;
 use crate::runtime::node::catch_up::transport::LaneFault;
 use crate::runtime::security::certificates::{
     CertificateFileError, Credentials, EXPIRY_WARNING, MemberHosts, date,
 };
-use crate::runtime::telemetry::event_sink::EventSink;
+use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::types::{GroupId, Nanos, NodeId};
 
 /// Shortest time between two lines about refusals of one kind, ns.
-const TELL_NS: u64 = 60 * Nanos::SECOND;
+const REPORT_NS: u64 = 60 * Nanos::SECOND;
 /// Shortest time between two lines about the end of the node's own certificate, ns.
 const REMIND_NS: u64 = 24 * 3600 * Nanos::SECOND;
 
 /// What control knows of the certificates.
 #[derive(Debug)]
-pub(crate) struct CertificateDesk {
+pub(crate) struct CertificateHandler {
     /// Where the node's own is kept; none: connections are plain.
     file: Option<PathBuf>,
     of: (GroupId, NodeId),
@@ -39,10 +39,10 @@ pub(crate) struct CertificateDesk {
     /// The connections still use an earlier certificate.
     renewed: bool,
     remind_at: Nanos,
-    tell_at: HashMap<Discriminant<LaneFault>, Nanos>,
+    report_at: HashMap<Discriminant<LaneFault>, Nanos>,
 }
 
-impl CertificateDesk {
+impl CertificateHandler {
     /// # Errors
     /// The file cannot be used.
     pub(crate) fn open(settings: &Settings) -> Result<Self, CertificateFileError> {
@@ -54,7 +54,7 @@ impl CertificateDesk {
             current: Credentials::configured(settings)?.map(Arc::new),
             renewed: false,
             remind_at: Nanos(0),
-            tell_at: HashMap::new(),
+            report_at: HashMap::new(),
         })
     }
 
@@ -81,7 +81,7 @@ impl CertificateDesk {
     }
 
     /// Makes the DNS names of a new member list the ones that certificates are checked against.
-    pub(crate) fn set_members(&mut self, list: &MemberList, lane: &LaneDesk) {
+    pub(crate) fn set_members(&mut self, list: &MemberList, lane: &CatchUpHandler) {
         let hosts: MemberHosts = list.hosts().map(|(node, host)| (node, host.to_owned())).collect();
         if hosts != self.hosts {
             lane.set_hosts(hosts.clone());
@@ -89,11 +89,12 @@ impl CertificateDesk {
         }
     }
 
-    /// Hands new ones to the lane, and says what is wrong with its connections, and when this node's certificate is about to end.
+    /// Passes a reloaded certificate to the listeners, and reports certificate problems.
     pub(crate) fn look(
         &mut self,
         now: Nanos,
-        (lane, locations): (&LaneDesk, &LocationDesk),
+        lane: &CatchUpHandler,
+        locations: &LocationDesk,
         events: &mut EventSink,
     ) {
         if let Some(credentials) = &self.current
@@ -103,10 +104,12 @@ impl CertificateDesk {
             lane.renew(Arc::clone(credentials));
         }
         while let Some((who, fault)) = lane.unproven() {
-            let tell_at = self.tell_at.entry(discriminant(&fault)).or_insert(Nanos(0));
-            if now >= *tell_at {
-                *tell_at = now.plus(TELL_NS);
-                events.line(1196, &format!("no catch-up connection: {who} {fault}"));
+            let report_at = self.report_at.entry(discriminant(&fault)).or_insert(Nanos(0));
+            if now >= *report_at {
+                *report_at = now.plus(REPORT_NS);
+                let text = format!("no catch-up connection: {who} {fault}");
+                let fields = json!({"remote": who, "error": fault.to_string()});
+                events.emit(EventCode::CERTIFICATE_PROBLEM, text, fields);
             }
         }
         if let Some(current) = &self.current
@@ -114,21 +117,23 @@ impl CertificateDesk {
         {
             self.remind_at = now.plus(REMIND_NS);
             let (time, until) = (SystemTime::now(), current.until());
-            if let Some(problem) = problem(current, time) {
-                events.line(1196, &problem);
+            let text = if let Some(problem) = problem(current, time) {
+                problem
             } else if let Err(why) = current.check_name(self.hosts.clone(), self.of.1) {
-                let text =
-                    format!("the certificate of this node does not fit the member list: {why}");
-                events.line(1196, &text);
+                format!("the certificate of this node does not match the member list: {why}")
             } else if until <= time + EXPIRY_WARNING {
-                events.line(1196, &format!("the certificate of this node ends at {}", date(until)));
-            }
+                format!("the certificate of this node expires at {}", date(until))
+            } else {
+                return;
+            };
+            let fields = json!({"certificate_until": date(until)});
+            events.emit(EventCode::CERTIFICATE_PROBLEM, text, fields);
         }
     }
 
-    /// For `quorate status`: until when the node's own is good.
-    pub(crate) fn json(&self) -> Value {
-        json!(self.current.as_ref().map(|current| date(current.until())))
+    /// When the node's certificate expires, if it has one.
+    pub(crate) fn expiry(&self) -> Option<String> {
+        self.current.as_ref().map(|current| date(current.until()))
     }
 }
 
@@ -136,7 +141,7 @@ impl CertificateDesk {
 fn problem(credentials: &Credentials, now: SystemTime) -> Option<String> {
     if credentials.until() <= now {
         return Some(format!(
-            "the certificate of this node ended at {}",
+            "the certificate of this node expired at {}",
             date(credentials.until())
         ));
     }

@@ -1,11 +1,12 @@
 //! Publishes the checked wall-clock time to the core, and reports clock problems.
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::control::clock::{ClockGuard, TOLERANCE_NS};
 use crate::control::election::Member;
 use crate::io::clock::{Anchor, Anchoring, HostClock, STEP_NS, WallOffset};
-use crate::runtime::telemetry::event_sink::EventSink;
+use crate::runtime::admin::status::Clock;
+use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::types::{Nanos, NodeId, Timestamp};
 
 /// How long a problem must last before it is reported, ns. Delayed messages cause short ones.
@@ -74,15 +75,22 @@ impl ClockMonitor {
         let jump = host.offset().saturating_sub(self.last.offset());
         self.last = host;
         if jump.saturating_abs() >= STEP_NS {
-            events.line(1114, &format!("the wall clock jumped by {jump} ns"));
+            let text = format!("the wall clock jumped by {jump} ns");
+            events.emit(EventCode::CLOCK_JUMPED, text, json!({"jump_ns": jump}));
         }
         let skew = self.guard.update(now, host.wall, members);
         let time = self.guard.time(now);
         self.published.correct(Anchor { wall: time, monotonic: now });
         if self.skew.update(now, skew) {
             match self.skew.size_ms {
-                Some(ms) => events.line(1250, &skew_text(ms)),
-                None => events.line(1251, "this host's wall clock is used for cluster time again"),
+                Some(ms) => {
+                    events.emit(EventCode::CLOCK_SKEWED, skew_text(ms), json!({"skew_ms": ms}));
+                }
+                None => events.emit(
+                    EventCode::CLOCK_RECOVERED,
+                    "this host's wall clock is used for cluster time again",
+                    json!({}),
+                ),
             }
         }
         let ahead = cluster.0.saturating_sub(time.0);
@@ -94,13 +102,12 @@ impl ClockMonitor {
                 "cluster time is {ms} ms ahead of the wall clock, and stands still until the clock \
                  reaches it; timers wait until then. Check the time synchronization of all hosts"
             );
-            events.line(1252, &text);
+            events.emit(EventCode::CLUSTER_TIME_AHEAD, text, json!({"ahead_ms": ms}));
         }
     }
 
-    /// The `clock` object of the status. A value is null while there is no such problem.
-    pub(crate) fn json(&self) -> Value {
-        json!({"skew_ms": self.skew.size_ms, "cluster_time_ahead_ms": self.ahead.size_ms})
+    pub(crate) fn status(&self) -> Clock {
+        Clock { skew_ms: self.skew.size_ms, cluster_time_ahead_ms: self.ahead.size_ms }
     }
 }
 

@@ -1,4 +1,4 @@
-//! The group's controls, as orders and answers of the admin socket.
+//! The replicated cluster settings: the admin command `set`, and their part of the status.
 
 use std::time::Duration;
 
@@ -9,85 +9,81 @@ use crate::control::controls::ControlError;
 use crate::control::election::Election;
 use crate::frame::controls::{GroupControl, InForce, Who};
 use crate::link::{CoreToControl, Durability};
+use crate::runtime::admin::commands::{invalid, refused};
+use crate::runtime::admin::status::{Control, Controls};
 use crate::service::Service;
 use crate::session::State;
+use crate::text::escape;
 
-/// What is in force, and since when.
+/// The current value of each setting, and who set it.
 #[derive(Debug)]
-pub(crate) struct ControlsDesk {
-    founded_with: Durability,
-    set: [Option<InForce>; GroupControl::COUNT],
+pub(crate) struct ClusterSettings {
+    /// The configured durability, which applies until the log changes it.
+    initial_durability: Durability,
+    logged: [Option<InForce>; GroupControl::COUNT],
 }
 
-impl ControlsDesk {
-    /// What the log says so far.
-    pub(crate) fn new<S: Service>(state: &State<S>, founded_with: Durability) -> Self {
-        Self { founded_with, set: GroupControl::ALL.map(|control| state.control(control)) }
+impl ClusterSettings {
+    pub(crate) fn new<S: Service>(state: &State<S>, initial_durability: Durability) -> Self {
+        Self { initial_durability, logged: GroupControl::ALL.map(|control| state.control(control)) }
     }
 
-    /// Takes note of changes.
-    pub(crate) fn on_core(&mut self, fact: &CoreToControl) {
+    pub(super) fn on_core(&mut self, fact: &CoreToControl) {
         if let CoreToControl::Control { control, now, .. } = fact {
-            self.set[control.index()] = Some(*now);
+            self.logged[control.index()] = Some(*now);
         }
     }
 
-    /// `set NAME VALUE`: whether it was asked for. When it is in force the status says so.
-    pub(crate) fn set(machine: &mut Election, order: &str, who: &str) -> Value {
-        let (name, value) = order.trim().split_once(' ').unwrap_or((order.trim(), ""));
-        match parse(order) {
-            Ok((control, value)) => match machine.set(control, value, Who::new(who.as_bytes())) {
+    /// The admin command `set NAME VALUE`. The answer confirms only the request; the status shows when it takes effect.
+    pub(super) fn set(election: &mut Election, argument: &str, who: &str) -> Value {
+        match parse(argument) {
+            Ok((control, value)) => match election.set(control, value, Who::new(who.as_bytes())) {
                 Ok(()) => json!({"control": control.name(), "asked": control.text(value)}),
-                Err(refusal) => json!({"error": refusal.to_string(), "refused": true}),
+                Err(refusal) => refused(refusal),
             },
-            Err(error @ ControlError::Unknown) => json!({"error": format!("{name:?}: {error}")}),
-            Err(error @ ControlError::Value(_)) => json!({"error": format!("{value:?}: {error}")}),
+            Err((word, error)) => invalid(format!("{}: {error}", escape::quoted(word))),
         }
     }
 
-    /// For the status: each control with its value, where that is from, and who changed it when.
-    pub(crate) fn json(&self) -> Value {
-        let one = |control: GroupControl| {
-            let set = self.set[control.index()];
-            let unset = match control {
-                GroupControl::Durability => self.founded_with.value(),
-                _ => control.unset(),
-            };
-            let mut shown = json!({"value": control.text(set.map_or(unset, |set| set.value))});
-            match set {
-                Some(set) if !set.by.bytes().is_empty() => {
-                    shown["from"] = "log".into();
-                    shown["by"] = set.by.to_string().into();
-                    shown["entry"] = set.sequence.0.into();
-                    let since = Timestamp::UNIX_EPOCH + Duration::from_nanos(set.time.0);
-                    shown["since"] = format!("{since:.3}").into();
-                }
-                _ if control == GroupControl::Durability => shown["from"] = "configuration".into(),
-                _ => shown["from"] = "default".into(),
-            }
-            (control.name().to_owned(), shown)
+    pub(super) fn status(&self) -> Controls {
+        Controls {
+            durability: self.describe(GroupControl::Durability),
+            takeover: self.describe(GroupControl::Takeover),
+            start_wait: self.describe(GroupControl::StartWait),
+        }
+    }
+
+    fn describe(&self, control: GroupControl) -> Control {
+        let logged = self.logged[control.index()];
+        let (initial, origin) = match control {
+            GroupControl::Durability => (self.initial_durability.value(), "configuration"),
+            GroupControl::Takeover | GroupControl::StartWait => (control.unset(), "default"),
         };
-        Value::Object(GroupControl::ALL.into_iter().map(one).collect())
+        let change = logged.filter(|set| !set.by.bytes().is_empty());
+        let time = |set: InForce| Timestamp::UNIX_EPOCH + Duration::from_nanos(set.time.0);
+        Control {
+            value: control.text(logged.map_or(initial, |set| set.value)),
+            from: if change.is_some() { "log" } else { origin }.to_owned(),
+            by: change.map(|set| set.by.to_string()),
+            entry: change.map(|set| set.sequence.0),
+            since: change.map(|set| format!("{:.3}", time(set))),
+        }
     }
 }
 
-fn parse(order: &str) -> Result<(GroupControl, u64), ControlError> {
-    let (name, value) = order.trim().split_once(' ').unwrap_or((order.trim(), ""));
-    let control = GroupControl::of_name(name)?;
-    control.parse(value.trim()).map(|value| (control, value))
+/// Parses `NAME VALUE`. The error comes with the offending word.
+fn parse(argument: &str) -> Result<(GroupControl, u64), (&str, ControlError)> {
+    let (name, value) = argument.trim().split_once(' ').unwrap_or((argument.trim(), ""));
+    let control = GroupControl::of_name(name).map_err(|error| (name, error))?;
+    Ok((control, control.parse(value.trim()).map_err(|error| (value, error))?))
 }
 
-/// Whether an order makes less of an acknowledgement: what was acknowledged since may be lost where it was not before.
-pub(crate) fn loosens(now: Durability, order: &str) -> bool {
-    match parse(order) {
+/// Whether `set` with this argument lowers the durability of the leader or the followers.
+pub(super) fn weakens_durability(current: Durability, argument: &str) -> bool {
+    match parse(argument) {
         Ok((GroupControl::Durability, value)) => {
-            Durability::of_value(value).is_some_and(|wanted| wanted.stricter(now) != wanted)
+            Durability::of_value(value).is_some_and(|wanted| wanted.stricter(current) != wanted)
         }
         _ => false,
     }
-}
-
-/// For the status.
-pub(crate) fn durability(of: Durability) -> Value {
-    json!({"leader": of.leader.name(), "follower": of.follower.name()})
 }

@@ -1,4 +1,4 @@
-//! What a node sees of its group: whether there is a quorum, who leads, and since when that has been so.
+//! A node's view of its group: whether there is a quorum, who leads, and since when.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::SystemTime;
@@ -10,9 +10,9 @@ use crate::control::event::Event;
 use crate::link::{CoreToControl, SharedWords};
 use crate::types::{Nanos, NodeId};
 
-/// The latest look at it.
+/// The last sampled view.
 #[derive(Debug)]
-pub(crate) struct Outlook {
+pub(crate) struct ClusterView {
     seen: Seen,
     /// When that began, on the monotonic clock and on the wall's.
     since: (Nanos, Timestamp),
@@ -30,7 +30,7 @@ struct Seen {
     term: u64,
 }
 
-impl Outlook {
+impl ClusterView {
     /// Before anything was seen.
     pub(crate) fn new(now: Nanos) -> Self {
         let seen = Seen { quorum: false, leader: None, term: 0 };
@@ -60,7 +60,7 @@ impl Outlook {
         self.divergence.as_ref()
     }
 
-    /// Looks.
+    /// Samples the quorum, the leader and the term.
     pub(crate) fn look(&mut self, now: Nanos, words: &SharedWords, machine: &Election) {
         const LEADS: u64 = 2;
         let leads = words.role.load(Relaxed) == LEADS;

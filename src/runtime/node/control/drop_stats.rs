@@ -1,69 +1,68 @@
-//! Datagrams at the control port that are not a message of another member: counted by reason, and told of now and then.
-
-use serde_json::{Value, json};
+//! Counts and reports the datagrams at the control port that are not a member's message.
 
 use crate::control::message::{CONTROL_VERSION, ControlError};
+use crate::runtime::admin::commands::answer;
+use crate::runtime::admin::status::ControlDropped;
+use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::types::Nanos;
 
-/// Shortest time between two lines about them, ns.
-const TELL_NS: u64 = 60 * Nanos::SECOND;
+/// Least time between two reports, ns.
+const REPORT_NS: u64 = 60 * Nanos::SECOND;
 
-/// What was dropped since the start.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(crate) struct ControlDropped {
-    garbage: u64,
-    version: u64,
-    /// The newest of those.
+/// The drops since the node started.
+#[derive(Debug, Default)]
+pub(crate) struct DropStats {
+    counts: ControlDropped,
+    /// The last foreign protocol version seen.
     other_version: Option<u8>,
-    group: u64,
-    /// Well formed, and not from a member's address under that member's number.
-    stranger: u64,
-    /// How many were told of.
-    told: u64,
-    tell_at: Nanos,
+    /// The total at the last report.
+    reported: u64,
+    report_at: Nanos,
 }
 
-impl ControlDropped {
-    /// One that is no message of this group.
-    pub(crate) fn count(&mut self, error: ControlError) {
+impl DropStats {
+    /// Counts a datagram that is not a message of this group.
+    pub(super) fn count(&mut self, error: ControlError) {
         match error {
-            ControlError::Garbage => self.garbage += 1,
+            ControlError::Garbage => self.counts.garbage += 1,
             ControlError::Version(found) => {
-                self.version += 1;
+                self.counts.version += 1;
                 self.other_version = Some(found);
             }
-            ControlError::Group(_) => self.group += 1,
+            ControlError::Group(_) => self.counts.group += 1,
         }
     }
 
-    /// One from somebody who is no member.
-    pub(crate) fn count_stranger(&mut self) {
-        self.stranger += 1;
+    /// Counts a well-formed message from a sender that is not accepted as a member.
+    pub(super) fn count_stranger(&mut self) {
+        self.counts.stranger += 1;
     }
 
-    /// A line about what came since the last one: at once for the first, then at most one a minute.
-    pub(crate) fn line(&mut self, now: Nanos) -> Option<String> {
-        let Self { garbage, version, group, stranger, .. } = *self;
-        let all = garbage + version + group + stranger;
-        if all == self.told || now < self.tell_at {
+    /// Reports new drops: the first at once, later ones at most once a minute.
+    pub(super) fn report(&mut self, now: Nanos, events: &mut EventSink) {
+        if let Some(text) = self.due_report(now) {
+            events.emit(EventCode::CONTROL_DATAGRAMS_DROPPED, text, answer(&self.counts));
+        }
+    }
+
+    fn due_report(&mut self, now: Nanos) -> Option<String> {
+        let ControlDropped { garbage, version, group, stranger } = self.counts;
+        let total = garbage + version + group + stranger;
+        if total == self.reported || now < self.report_at {
             return None;
         }
-        (self.told, self.tell_at) = (all, now.plus(TELL_NS));
-        let found = self.other_version.map_or_else(String::new, |found| {
-            format!(" (the last {found}, this program speaks {CONTROL_VERSION})")
+        (self.reported, self.report_at) = (total, now.plus(REPORT_NS));
+        let versions = self.other_version.map_or_else(String::new, |found| {
+            format!(" (last seen {found}, this node uses {CONTROL_VERSION})")
         });
         Some(format!(
-            "datagrams that are not for this node arrive at its control port: ignored, so far {garbage} of garbage, \
-             {version} of another version{found}, {group} of another group, {stranger} from an address that is no member's"
+            "dropped datagrams at the control port: so far {garbage} malformed, {version} of \
+             another version{versions}, {group} of another group, {stranger} from non-members"
         ))
     }
 
-    /// For `quorate status`.
-    pub(crate) fn json(&self) -> Value {
-        json!({
-            "garbage": self.garbage, "version": self.version, "group": self.group,
-            "stranger": self.stranger,
-        })
+    pub(super) fn status(&self) -> ControlDropped {
+        self.counts.clone()
     }
 }
 
@@ -73,27 +72,27 @@ mod tests {
     use crate::types::GroupId;
 
     #[test]
-    fn each_reason_has_its_counter_and_the_line_comes_once_a_minute() {
-        let mut dropped = ControlDropped::default();
-        assert_eq!(dropped.line(Nanos(5)), None, "nothing to tell");
+    fn drops_are_counted_by_reason_and_reported_once_a_minute() {
+        let mut dropped = DropStats::default();
+        assert_eq!(dropped.due_report(Nanos(5)), None, "nothing was dropped");
         dropped.count(ControlError::Garbage);
-        let first = dropped.line(Nanos(5)).expect("the first at once");
-        assert!(first.contains("1 of garbage, 0 of another version"), "{first}");
+        let first = dropped.due_report(Nanos(5)).expect("the first drop is reported at once");
+        assert!(first.contains("1 malformed, 0 of another version"), "{first}");
         for _ in 0..1000 {
             dropped.count(ControlError::Version(9));
             dropped.count(ControlError::Group(GroupId(3)));
             dropped.count_stranger();
-            assert_eq!(dropped.line(Nanos(TELL_NS)), None);
+            assert_eq!(dropped.due_report(Nanos(REPORT_NS)), None);
         }
-        let second = dropped.line(Nanos(TELL_NS + 5)).expect("a minute later");
+        let second = dropped.due_report(Nanos(REPORT_NS + 5)).expect("a minute later");
         let versions =
-            format!("1000 of another version (the last 9, this program speaks {CONTROL_VERSION})");
+            format!("1000 of another version (last seen 9, this node uses {CONTROL_VERSION})");
         assert!(
             second.contains(&format!("{versions}, 1000 of another group, 1000 from")),
             "{second}"
         );
-        assert_eq!(dropped.line(Nanos(9 * TELL_NS)), None, "nothing new");
-        let counts = json!({"garbage": 1, "version": 1000, "group": 1000, "stranger": 1000});
-        assert_eq!(dropped.json(), counts);
+        assert_eq!(dropped.due_report(Nanos(9 * REPORT_NS)), None, "nothing new");
+        let counts = ControlDropped { garbage: 1, version: 1000, group: 1000, stranger: 1000 };
+        assert_eq!(dropped.status(), counts);
     }
 }

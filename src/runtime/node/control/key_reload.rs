@@ -1,4 +1,4 @@
-//! The keys of a running node: a guard for each of its sockets, new keys for both, and a word about what they refuse.
+//! The keys of a running node: authenticates the control port, reloads the keys of both ports, and reports refusals.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -7,18 +7,20 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crossbeam_channel::{Sender, bounded};
 use serde_json::{Value, json};
 
-use super::certificate_reload::CertificateDesk;
+use super::certificate_reload::CertificateHandler;
 use crate::link::SharedWords;
+use crate::runtime::admin::commands::invalid;
+use crate::runtime::admin::status::{self, Counts};
 use crate::runtime::config::Settings;
-use crate::runtime::node::NodeError;
+use crate::runtime::environment::error::NodeError;
 use crate::runtime::security::key_file::{first_number, read_keys};
-use crate::runtime::telemetry::event_sink::EventSink;
+use crate::runtime::telemetry::event_sink::{EventCode, EventSink, Severity};
 use crate::stream::guard::{Guard, KeyRefusal, KeyRefusals};
 use crate::stream::keys::{KeyKind, Keyring};
 use crate::types::Nanos;
 
 /// Shortest time between two lines about refused datagrams, ns.
-const TELL_NS: u64 = 60 * Nanos::SECOND;
+const REPORT_NS: u64 = 60 * Nanos::SECOND;
 
 /// What control knows of the keys.
 #[derive(Debug)]
@@ -26,16 +28,16 @@ pub(crate) struct KeyDesk {
     /// Where they are kept; none: the group has no keys.
     file: Option<PathBuf>,
     /// By which nodes know each other on connections.
-    pub(crate) certificates: CertificateDesk,
+    pub(crate) certificates: CertificateHandler,
     /// Of the control port.
     pub(crate) guard: Guard,
     /// Set from outside to have the key file read again.
     wanted: Arc<AtomicBool>,
     /// To the guard of the core.
     to_core: Sender<Keyring>,
-    /// How many refusals were told of.
-    told: u64,
-    tell_at: Nanos,
+    /// The number of refusals at the last report.
+    reported: u64,
+    report_at: Nanos,
 }
 
 impl KeyDesk {
@@ -53,18 +55,18 @@ impl KeyDesk {
             Some(path) => {
                 let keys = read_keys(path, &KeyKind::ALL).map_err(NodeError::Keys)?;
                 let first = first_number(&settings.node.data_dir);
-                let action = "numbering datagrams";
+                let action = "reserving datagram counters";
                 let first = first.map_err(|error| NodeError::Host { action, error })?;
                 (Some(keys), first)
             }
         };
-        let certificates = CertificateDesk::open(settings).map_err(NodeError::Certificates)?;
+        let certificates = CertificateHandler::open(settings).map_err(NodeError::Certificates)?;
         let (to_core, core) = bounded(1);
         // Without keys none come later either, and the core is spared the look.
         let core = Guard::new(group, keys.clone(), first, keys.is_some().then_some(core));
         let guard = Guard::new(group, keys, first, None);
-        let (wanted, tell_at) = (Arc::clone(wanted), Nanos(0));
-        Ok((Self { file, certificates, guard, wanted, to_core, told: 0, tell_at }, core))
+        let (wanted, report_at) = (Arc::clone(wanted), Nanos(0));
+        Ok((Self { file, certificates, guard, wanted, to_core, reported: 0, report_at }, core))
     }
 
     /// Reads the key file again if that was wanted from outside.
@@ -74,41 +76,38 @@ impl KeyDesk {
         }
     }
 
-    /// Reads the key file again, and says what came of it. The answer is for whoever asked.
+    /// Reloads the key and certificate files, reports the result, and returns the answer to `reload-keys`.
     pub(crate) fn reload(&mut self, events: &mut EventSink) -> Value {
-        match self.renew() {
-            Ok(in_use) => {
-                let [group, client] = KeyKind::ALL.map(|kind| &in_use[kind.name()]);
-                let until = &in_use["certificate_until"];
-                let text = format!(
-                    "keys in use: group {group}, client {client}; certificate until {until}"
-                );
-                events.line(1195, &text);
-                in_use
-            }
-            Err(why) => {
-                events.line(1195, &format!("the keys stay as they are: {why}"));
-                json!({"error": why})
-            }
+        if let Err(why) = self.renew() {
+            let text = format!("cannot reload the keys, so the old ones stay in use: {why}");
+            events.emit_as(Severity::Warning, EventCode::KEYS_RELOADED, text, invalid(&why));
+            return invalid(why);
         }
+        let ([group, client], until) = (
+            [KeyKind::Group, KeyKind::Client].map(|kind| self.ids(kind)),
+            self.certificates.expiry(),
+        );
+        let certificate = until.as_ref().map(|until| format!("; certificate valid until {until}"));
+        let certificate = certificate.unwrap_or_default();
+        let text = format!("reloaded the keys: group {group:?}, client {client:?}{certificate}");
+        let in_use = json!({"group": group, "client": client, "certificate_until": until});
+        events.emit(EventCode::KEYS_RELOADED, text, in_use.clone());
+        in_use
     }
 
     /// Hands the keys of the file to both guards, and the certificate to the lane. Nothing changes when they cannot be used.
-    fn renew(&mut self) -> Result<Value, String> {
+    fn renew(&mut self) -> Result<(), String> {
         let Some(path) = &self.file else {
-            return Err("keys.file is not set: turning keys on takes a restart".to_owned());
+            return Err("keys.file is not set; set it and restart the node".to_owned());
         };
         let keys = read_keys(path, &KeyKind::ALL).map_err(|error| error.to_string())?;
         let fresh = self.certificates.fresh()?;
         if self.to_core.try_send(keys.clone()).is_err() {
-            return Err("the core has not taken the last keys yet: try again".to_owned());
+            return Err("the previous reload is still in progress; try again".to_owned());
         }
         self.guard.set_keys(keys);
         self.certificates.use_now(fresh);
-        Ok(json!({
-            "group": self.ids(KeyKind::Group), "client": self.ids(KeyKind::Client),
-            "certificate_until": self.certificates.json(),
-        }))
+        Ok(())
     }
 
     /// Numbers of the keys of a kind that are in use, the one that signs first.
@@ -130,38 +129,45 @@ impl KeyDesk {
         [data, self.guard.refusals()]
     }
 
-    /// A line about what was refused since the last one: at once for the first, then at most one a minute.
-    pub(crate) fn line(&mut self, now: Nanos, words: &SharedWords) -> Option<String> {
+    /// Reports new refusals: the first at once, later ones at most once a minute.
+    pub(crate) fn report_refusals(
+        &mut self,
+        now: Nanos,
+        words: &SharedWords,
+        events: &mut EventSink,
+    ) {
         let [data, control] = self.refused(words);
-        let all = data.iter().chain(&control).sum();
-        if all == self.told || now < self.tell_at {
-            return None;
+        let total = data.iter().chain(&control).sum();
+        if total == self.reported || now < self.report_at {
+            return;
         }
-        (self.told, self.tell_at) = (all, now.plus(TELL_NS));
-        let of = |refusal: KeyRefusal| data[refusal as usize] + control[refusal as usize];
-        let known = if self.guard.is_keyed() { "" } else { " (this node has no keys)" };
-        Some(format!(
-            "datagrams are refused that no key of this group vouches for: so far {} without a tag, {} with an unknown key{known}, \
-             {} with a wrong tag, {} sent again",
-            of(KeyRefusal::Untagged),
-            of(KeyRefusal::UnknownKey),
-            of(KeyRefusal::WrongTag),
-            of(KeyRefusal::Replayed),
-        ))
+        (self.reported, self.report_at) = (total, now.plus(REPORT_NS));
+        let both: KeyRefusals = core::array::from_fn(|why| data[why] + control[why]);
+        let no_keys = if self.guard.is_keyed() { "" } else { " (this node has no keys)" };
+        let text = format!(
+            "refused unauthenticated datagrams: so far {} without a MAC, {} with an unknown \
+             key{no_keys}, {} with a wrong MAC, {} replayed",
+            both[KeyRefusal::Untagged as usize],
+            both[KeyRefusal::UnknownKey as usize],
+            both[KeyRefusal::WrongTag as usize],
+            both[KeyRefusal::Replayed as usize],
+        );
+        events.emit(EventCode::UNAUTHENTICATED_DATAGRAMS, text, counts(both).into());
     }
 
-    /// For `quorate status`.
-    pub(crate) fn json(&self, words: &SharedWords) -> Value {
-        let [data, control] = self.refused(words).map(|refused| {
-            let counts = KeyRefusal::ALL.iter().zip(refused);
-            let counts = counts.map(|(refusal, count)| (refusal.name().to_owned(), count.into()));
-            Value::Object(counts.collect())
-        });
-        json!({
-            "keyed": self.guard.is_keyed(),
-            "group": self.ids(KeyKind::Group), "client": self.ids(KeyKind::Client),
-            "refused": {"data": data, "control": control},
-            "certificate_until": self.certificates.json(),
-        })
+    pub(crate) fn status(&self, words: &SharedWords) -> status::Keys {
+        let [data, control] = self.refused(words).map(counts);
+        status::Keys {
+            keyed: self.guard.is_keyed(),
+            group: self.ids(KeyKind::Group),
+            client: self.ids(KeyKind::Client),
+            refused: status::KeyRefusals { data, control },
+            certificate_until: self.certificates.expiry(),
+        }
     }
+}
+
+fn counts(refusals: KeyRefusals) -> Counts {
+    let counts = KeyRefusal::ALL.iter().zip(refusals);
+    counts.map(|(why, count)| (why.name().to_owned(), count.into())).collect()
 }

@@ -4,18 +4,19 @@ use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::io;
 use std::os::fd::OwnedFd;
 
-use serde_json::{Value, json};
+use serde_json::json;
 
+use super::address_book::AddressBook;
 use crate::control::changes::Changes;
 use crate::control::election::Election;
 use crate::frame::members::ListedMember;
 use crate::io::udp::kernel_drops;
 use crate::limits::NODES_MAX;
 use crate::link::{FollowerWords, SharedWords};
+use crate::runtime::admin::status::MemberTransport;
 use crate::runtime::config::{Settings, TransportKind};
 use crate::runtime::environment::LiveNetwork;
-use crate::runtime::node::control::address_book::AddressBook;
-use crate::runtime::telemetry::event_sink::EventSink;
+use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::stream::datagram::{REFUSE_BOOTSTRAPPING, STATUS_ENTERING};
 use crate::stream::network::PathOptions;
 use crate::types::{Leadership, Nanos, NodeId};
@@ -161,10 +162,12 @@ impl NetworkMonitor {
         }
         member.multicast = Some(multicast);
         if multicast {
-            events.line(1200, &format!("node {node} receives multicast; sending by multicast"));
+            let text = format!("node {node} receives multicast; sending by multicast");
+            events.emit(EventCode::MULTICAST_IN_USE, text, json!({"peer": node.0}));
         } else {
             let verb = if member.had_multicast { "stopped receiving" } else { "does not receive" };
-            events.line(1201, &format!("node {node} {verb} multicast; sending by unicast"));
+            let text = format!("node {node} {verb} multicast; sending by unicast");
+            events.emit(EventCode::UNICAST_FALLBACK, text, json!({"peer": node.0}));
         }
     }
 
@@ -181,15 +184,17 @@ impl NetworkMonitor {
             return;
         }
         member.datagram_bytes = Some(bytes);
+        let fields = json!({"peer": node.0, "datagram_bytes": bytes});
         if bytes < full {
             let text = format!(
                 "the path to node {node} drops datagrams of {before} bytes but delivers heartbeats \
                  (small MTU); sending at most {bytes} bytes. Correct the MTU, or set \
                  transport.datagram_bytes = {bytes}"
             );
-            events.line(1202, &text);
+            events.emit(EventCode::PATH_MTU_REDUCED, text, fields);
         } else {
-            events.line(1203, &format!("the path to node {node} carries {full} bytes again"));
+            let text = format!("the path to node {node} carries {full} bytes again");
+            events.emit(EventCode::PATH_MTU_RESTORED, text, fields);
         }
     }
 
@@ -207,7 +212,7 @@ impl NetworkMonitor {
             "node {node} answers control messages but does not acknowledge the log. {remedy}; \
              `quorate doctor` tests the network"
         );
-        events.line(1204, &text);
+        events.emit(EventCode::DATA_PATH_BLOCKED, text, json!({"peer": node.0}));
     }
 
     fn report_send_failures(&mut self, now: Nanos, words: &SharedWords, events: &mut EventSink) {
@@ -219,7 +224,11 @@ impl NetworkMonitor {
             let error = io::Error::from_raw_os_error(errno as i32);
             let text =
                 format!("cannot send on the data socket: {error}; {failures} datagrams so far");
-            events.line(1205, &text);
+            events.emit(
+                EventCode::SEND_FAILED,
+                text,
+                json!({"errno": errno, "failures": failures}),
+            );
         }
     }
 
@@ -235,23 +244,26 @@ impl NetworkMonitor {
         words.absent_voters.store(bits.into(), Relaxed);
     }
 
-    /// Adds this node's transport, and on a leader each member's, to a status.
-    pub(crate) fn describe(&self, now: Nanos, words: &SharedWords, status: &mut Value) {
-        let configured = status["transport"] == "multicast";
+    /// On a leader, each member's transport. Replaces `own`, the configured transport, by the one in use.
+    pub(crate) fn transports(
+        &self,
+        now: Nanos,
+        words: &SharedWords,
+        own: &mut String,
+    ) -> Vec<MemberTransport> {
+        let configured = own == transport_name(true);
         let multicast = |row: &FollowerWords| configured || load(&row.multicast) != 0;
-        let member = |(node, row): (NodeId, &FollowerWords)| {
-            let (transport, bytes) = (transport_name(multicast(row)), load(&row.datagram_bytes));
-            json!({"node": node.0, "transport": transport, "datagram_bytes": bytes})
-        };
-        status["member_transports"] = followers(words).map(member).collect();
         if self.chooses_per_member() {
             let receives =
                 self.multicasts.1.is_some_and(|at| now.since(at) <= self.leader_timeout_ns);
             let sends = followers(words).any(|(_, row)| multicast(row));
-            status["transport"] = transport_name(receives || sends).into();
+            transport_name(receives || sends).clone_into(own);
         }
-        let errno = load(&words.send_errno);
-        let error = (errno != 0).then(|| io::Error::from_raw_os_error(errno as i32).to_string());
-        status["send_error"] = error.into();
+        let member = |(node, row): (NodeId, &FollowerWords)| MemberTransport {
+            node: node.0,
+            transport: transport_name(multicast(row)).to_owned(),
+            datagram_bytes: load(&row.datagram_bytes),
+        };
+        followers(words).map(member).collect()
     }
 }

@@ -1,117 +1,123 @@
-//! A node that starts again by itself: with a snapshot of another node, because the log that it needs has left them all; or as
-//! another one, in a generation that a person has opened.
+//! Restarts that a node needs: to install another node's snapshot, to join a forced generation, or to continue alone.
 
 use std::sync::atomic::Ordering;
 
+use serde_json::json;
+
+use super::ended::Ended;
 use crate::control::event::Event;
-use crate::control::lane::LaneInput;
+use crate::control::lane::{Lane, LaneInput};
+use crate::journal::Disk;
 use crate::journal::incoming::adopt;
 use crate::journal::loss::count_log;
 use crate::journal::parting::Parting;
-use crate::link::{CoreEvent, CoreToControl};
-use crate::runtime::environment::Storage;
-use crate::runtime::node::control::{ControlThread, Ended};
+use crate::link::{CoreEvent, CoreToControl, SharedWords};
+use crate::runtime::node::maintenance::truncation_report::report_failure;
+use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::types::{Nanos, Position};
 
-/// What the control thread needs for it.
-pub(crate) struct Renewal<D> {
+/// Why the node must restart. If several reasons arise in one cycle, the last variant wins.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum RestartReason {
+    /// The snapshot at this position has been fetched completely.
+    Snapshot(Position),
+    /// The node has left its generation for a forced one.
+    NewGeneration,
+    /// The node is the designated primary and continues alone.
+    Solo,
+}
+
+/// Tracks whether a restart is needed, and prepares the data directory for it.
+pub(crate) struct Restart<D> {
     disk: D,
     segment_bytes: u64,
-    /// Position of the snapshot, all of which is here.
-    pub(crate) asked: Option<Position>,
-    /// The node has left its generation.
-    pub(crate) leaves: bool,
-    /// It goes on alone, as two have agreed.
-    pub(crate) alone: bool,
-    /// A [`Parting`] is noted.
-    parted: bool,
+    reason: Option<RestartReason>,
+    /// The data directory has a record of the divergence point.
+    diverged: bool,
 }
 
-impl<D> Renewal<D> {
-    /// Nothing is asked for.
+impl<D: Disk> Restart<D> {
     pub(crate) fn new(disk: D, segment_bytes: u64) -> Self {
-        Self { disk, segment_bytes, asked: None, leaves: false, alone: false, parted: false }
+        Self { disk, segment_bytes, reason: None, diverged: false }
     }
-}
 
-impl<E: Storage> ControlThread<E> {
-    /// This node gives nothing up for its leader's log: where the two part is noted for whoever decides that it should.
-    pub(crate) fn note_parting(&mut self, fact: &CoreToControl) {
-        let Renewal { disk, parted, .. } = &mut self.renewal;
-        let noted = match *fact {
+    pub(super) fn request(&mut self, reason: RestartReason) {
+        self.reason = self.reason.max(Some(reason));
+    }
+
+    /// Records the divergence point for `quorate recover --discard` while this node refuses to truncate its log.
+    pub(super) fn on_core(&mut self, fact: &CoreToControl, events: &mut EventSink) {
+        let recorded = match *fact {
             CoreToControl::Event(CoreEvent::KeepsLog { position, sequence, bound }) => {
-                *parted = true;
-                Parting { sequence, position, bound }.note(disk)
+                self.diverged = true;
+                Parting { sequence, position, bound }.note(&self.disk)
             }
-            // It follows after all.
-            CoreToControl::Entered { .. } if core::mem::take(parted) => Parting::forget(disk),
+            // The node follows after all.
+            CoreToControl::Entered { .. } if core::mem::take(&mut self.diverged) => {
+                Parting::forget(&self.disk)
+            }
             _ => Ok(()),
         };
-        if let Err(error) = noted {
-            let text = format!("where the logs part was not noted: {error}");
-            self.events.line(1192, &text);
+        if let Err(error) = recorded {
+            events
+                .host_refused(format!("cannot update the record of the divergence point: {error}"));
         }
     }
 
-    /// Stops to start again, if there is a reason.
-    pub(crate) fn renew(&mut self, now: Nanos) -> Option<Ended> {
-        if self.renewal.alone {
-            let ended = self.stop_core(now);
-            return Some(if ended == Ended::Orderly { Ended::Alone } else { ended });
-        }
-        if self.renewal.leaves {
-            let ended = self.stop_core(now);
-            return Some(if ended == Ended::Orderly { Ended::Renewed } else { ended });
-        }
-        self.renew_log(now)
-    }
-
-    /// Stops for a snapshot that goes further than all that this node has. None: there is none, or the node goes on.
-    ///
-    /// It is stopped first, and what it said is on its disk, before the snapshot is decided upon: from then on its log does not
-    /// grow, so that nothing it acknowledges is replaced.
-    fn renew_log(&mut self, now: Nanos) -> Option<Ended> {
-        let position = self.renewal.asked.take()?;
-        let words = self.shared.words();
-        let reaches = [&words.commit, &words.verified].map(|word| word.load(Ordering::Acquire));
-        if reaches.into_iter().any(|end| end >= position.0) {
-            self.lane.machine.handle(now, LaneInput::NotInstalled);
-            return None;
-        }
-        let ended = self.stop_core(now);
-        if ended != Ended::Orderly {
-            return Some(ended);
-        }
-        let end = self.shared.words().verified.load(Ordering::Acquire);
-        if end < position.0 {
-            match adopt(&self.renewal.disk, self.renewal.segment_bytes, position) {
-                Ok(()) => {
-                    let text = format!(
-                        "the snapshot at {position} takes the place of this log, which ends at {end}"
-                    );
-                    self.events.line(1154, &text);
-                    self.tell_replaced(Position(end));
-                }
-                Err(error) => {
-                    let text = format!("the snapshot at {position} was not put in place: {error}");
-                    self.events.line(1155, &text);
-                }
+    /// The reason to stop now, if any. A snapshot that the log has reached in the meantime is declined.
+    pub(super) fn due(
+        &mut self,
+        now: Nanos,
+        words: &SharedWords,
+        catch_up: &mut Lane,
+    ) -> Option<RestartReason> {
+        let reason = self.reason.take()?;
+        if let RestartReason::Snapshot(position) = reason {
+            let ends = [&words.commit, &words.verified].map(|word| word.load(Ordering::Acquire));
+            if ends.into_iter().any(|end| end >= position.0) {
+                catch_up.handle(now, LaneInput::NotInstalled);
+                return None;
             }
         }
-        Some(Ended::Renewed)
+        Some(reason)
     }
 
-    /// Says what of the log that a snapshot replaces was not known as committed.
-    fn tell_replaced(&mut self, end: Position) {
-        let known = Position(self.shared.words().commit.load(Ordering::Acquire));
-        let Renewal { disk, segment_bytes, .. } = &self.renewal;
-        match count_log(disk, *segment_bytes, known, end) {
+    /// Call this after an orderly stop of the core. The log no longer grows then, so a snapshot cannot replace an entry that
+    /// the node acknowledges later.
+    pub(super) fn prepare(
+        &self,
+        reason: RestartReason,
+        words: &SharedWords,
+        events: &mut EventSink,
+    ) -> Ended {
+        match reason {
+            RestartReason::Solo => return Ended::Alone,
+            RestartReason::NewGeneration => {}
+            RestartReason::Snapshot(position) => self.install(position, words, events),
+        }
+        Ended::Renewed
+    }
+
+    fn install(&self, position: Position, words: &SharedWords, events: &mut EventSink) {
+        let end = Position(words.verified.load(Ordering::Acquire));
+        if end >= position {
+            return;
+        }
+        if let Err(error) = adopt(&self.disk, self.segment_bytes, position) {
+            let text = format!("cannot install the snapshot at {position}: {error}");
+            let fields = json!({"position": position.0, "error": error.to_string()});
+            return events.emit(EventCode::SNAPSHOT_INSTALL_FAILED, text, fields);
+        }
+        events.emit(
+            EventCode::SNAPSHOT_INSTALLED,
+            format!("the snapshot at {position} replaces this node's log, which ends at {end}"),
+            json!({"position": position.0, "tail": end.0}),
+        );
+        let commit = Position(words.commit.load(Ordering::Acquire));
+        match count_log(&self.disk, self.segment_bytes, commit, end) {
             Ok(loss) if loss.entries == 0 => {}
-            Ok(loss) => self.events.event(&Event::Replaced { loss }),
-            Err(error) => {
-                let text = format!("what stood from {known} to {end} was not counted: {error}");
-                self.events.line(1123, &text);
-            }
+            Ok(loss) => events.event(&Event::Replaced { loss }),
+            Err(error) => report_failure(commit, end, &error, events),
         }
     }
 }

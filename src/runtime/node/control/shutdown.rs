@@ -1,87 +1,107 @@
-//! `quorate stop --group`: the end of a whole group, as the control thread asks for it and tells of it.
+//! `quorate stop --group`: stops all members at the same entry.
 
 use std::sync::atomic::Ordering;
 
 use serde_json::{Value, json};
 
-use super::ControlThread;
+use super::core_link::CoreLink;
 use crate::control::closing::{Closing, Ending, Surroundings};
+use crate::control::election::Election;
 use crate::frame::controls::Who;
-use crate::link::ControlToCore;
-use crate::runtime::environment::Storage;
-use crate::types::{Nanos, NodeId, Position};
+use crate::frame::members::{ListedMember, MemberList};
+use crate::link::{ControlToCore, CoreToControl, SharedWords};
+use crate::runtime::admin::commands::{NOT_LEADER, refused};
+use crate::runtime::admin::status;
+use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::types::{Nanos, Position};
 
-/// Where the end of the group stands.
+/// The progress of a group stop.
 #[derive(Debug, Default)]
-pub(crate) struct ClosingDesk {
-    pub(crate) machine: Closing,
-    /// Why the group did not stop when it was last asked to.
+pub(crate) struct GroupStop {
+    machine: Closing,
+    /// Why the last group stop failed.
     failure: Option<String>,
 }
 
-impl ClosingDesk {
-    /// For the status.
-    pub(crate) fn json(&self) -> Value {
-        json!({"under_way": self.machine.is_under_way(), "failure": self.failure})
-    }
-}
-
-impl<E: Storage> ControlThread<E> {
-    /// Asks the core to end the group, if all of it is there.
-    pub(crate) fn stop_group(&mut self, who: &str, now: Nanos) -> Value {
-        if !self.machine.leads() {
-            return json!({"error": "this node does not lead", "refused": true});
+impl GroupStop {
+    /// The admin command `stop group`. It is refused unless every member responds.
+    pub(super) fn request(
+        &mut self,
+        now: Nanos,
+        who: &str,
+        election: &mut Election,
+        members: &MemberList,
+        core: &CoreLink,
+    ) -> Value {
+        if !election.leads() {
+            return refused(NOT_LEADER);
         }
-        let absent = self.absent();
+        let absent = absent(election, members);
         if !absent.is_empty() {
-            let error = format!("{} would miss the end: nothing was stopped", names(&absent));
-            return json!({"error": error, "refused": true});
+            let nodes = names(&absent);
+            return refused(format!("no response from {nodes}; nothing was stopped"));
         }
-        self.order(ControlToCore::StopGroup(Who::new(who.as_bytes())));
-        self.orders.closing.failure = None;
-        self.orders.closing.machine.asked(now);
-        self.machine.ends_group(true);
+        core.send(ControlToCore::StopGroup(Who::new(who.as_bytes())));
+        self.failure = None;
+        self.machine.asked(now);
+        election.ends_group(true);
         json!({"stopping": "group"})
     }
 
-    /// Members that do not answer.
-    fn absent(&self) -> Vec<NodeId> {
-        let members = self.members.nodes();
-        members.filter(|node| !self.machine.present().any(|present| present == *node)).collect()
+    pub(super) fn on_core(&mut self, fact: &CoreToControl) {
+        self.machine.on_core(fact);
     }
 
-    /// Ends this node if its whole group ends, or tells why that does not.
-    pub(crate) fn see_group_stop(&mut self, now: Nanos) {
+    /// Returns whether this node must stop now. Cancels and reports a group stop that has failed.
+    pub(super) fn is_due(
+        &mut self,
+        now: Nanos,
+        election: &mut Election,
+        members: &MemberList,
+        words: &SharedWords,
+        core: &CoreLink,
+        events: &mut EventSink,
+    ) -> bool {
         let around = Surroundings {
-            tail: Position(self.shared.words().verified.load(Ordering::Acquire)),
-            leads: self.machine.leads(),
-            hears: self.machine.hears(now),
-            leader_timeout_ns: self.machine.leader_timeout_ns(),
+            tail: Position(words.verified.load(Ordering::Acquire)),
+            leads: election.leads(),
+            hears: election.hears(now),
+            leader_timeout_ns: election.leader_timeout_ns(),
         };
-        match self.orders.closing.machine.decide(now, around) {
-            None => {}
+        match self.machine.decide(now, around) {
+            None => false,
             Some(Ending::Ends(position, sequence)) => {
-                self.events.group_stops(position, sequence);
-                self.stop.store(true, Ordering::Release);
+                events.group_stops(position, sequence);
+                true
             }
             Some(Ending::GoesOn) => {
-                let absent = self.absent();
+                let absent = absent(election, members);
                 let why = if absent.is_empty() {
-                    "not every node had everything on its disk in time".to_owned()
+                    "not every node synced its log in time".to_owned()
                 } else {
-                    format!("{} did not answer any more", names(&absent))
+                    format!("{} stopped responding", names(&absent))
                 };
-                let failure = format!("the group was not stopped, and goes on: {why}");
-                self.events.line(1125, &failure);
-                self.orders.closing.failure = Some(failure);
-                self.order(ControlToCore::KeepLead);
-                self.machine.ends_group(false);
+                let failure = format!("the group was not stopped and keeps running: {why}");
+                events.emit(EventCode::GROUP_STOP_FAILED, &failure, json!({"peers": absent}));
+                self.failure = Some(failure);
+                core.send(ControlToCore::KeepLead);
+                election.ends_group(false);
+                false
             }
         }
     }
+
+    pub(super) fn status(&self) -> status::GroupStop {
+        status::GroupStop { under_way: self.machine.is_under_way(), failure: self.failure.clone() }
+    }
 }
 
-fn names(nodes: &[NodeId]) -> String {
-    let names: Vec<_> = nodes.iter().map(|node| format!("node {node}")).collect();
-    names.join(", ")
+/// The members that do not respond.
+fn absent(election: &Election, members: &MemberList) -> Vec<u16> {
+    let nodes = members.members().map(ListedMember::node);
+    nodes.filter(|node| election.present().all(|n| n != *node)).map(|node| node.0).collect()
+}
+
+fn names(nodes: &[u16]) -> String {
+    nodes.iter().map(|node| format!("node {node}")).collect::<Vec<_>>().join(", ")
 }

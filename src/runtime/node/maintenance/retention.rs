@@ -1,21 +1,22 @@
-//! What leaves the log of a node: the replay worker's thread lets it go, the control thread knows who lacks what and tells.
+//! Log retention. The maintenance thread purges segments; the control thread tracks the members' progress and reports.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::snapshots::damaged;
+use super::snapshots::report_unusable;
 use crate::control::holdings::Holdings;
 use crate::control::message::Envelope;
 use crate::io::archive::ArchiveFolder;
 use crate::journal::Disk;
 use crate::journal::retention::Pin;
 use crate::replica::retainer::{Archive, Paced, Retainer, RetentionEvent, RetentionView};
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::types::{Durable, Nanos, NodeId, Timestamp};
+use crate::runtime::admin::status::{MemberProgress, PinnedBy, Retention};
+use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::types::{Nanos, NodeId, Timestamp};
 
 /// Events that wait for control, at most.
 const EVENTS_MAX: usize = 16;
@@ -41,7 +42,7 @@ pub(crate) struct RetentionWork<D> {
 }
 
 /// Control's side.
-pub(crate) struct RetentionDesk {
+pub(crate) struct RetentionHandler {
     both: Both,
     events: Receiver<RetentionEvent>,
 }
@@ -51,11 +52,11 @@ pub(crate) fn retention<D: Disk>(
     machine: Retainer<D>,
     own: NodeId,
     nodes: impl IntoIterator<Item = NodeId>,
-) -> (RetentionWork<D>, RetentionDesk) {
+) -> (RetentionWork<D>, RetentionHandler) {
     let (holdings, view) = (Holdings::new(own, nodes), RetentionView::default());
     let both = Arc::new(Mutex::new(Seen { holdings, view }));
     let (send, events) = bounded(EVENTS_MAX);
-    let desk = RetentionDesk { both: Arc::clone(&both), events };
+    let desk = RetentionHandler { both: Arc::clone(&both), events };
     (RetentionWork { machine, both, events: send }, desk)
 }
 
@@ -88,12 +89,7 @@ impl<D: Disk> RetentionWork<D> {
     }
 }
 
-impl RetentionDesk {
-    /// What is sent to another node, with what is on this one's disk.
-    pub(crate) fn fill_in(envelope: Envelope, durable: Durable) -> Envelope {
-        Holdings::fill_in(envelope, durable)
-    }
-
+impl RetentionHandler {
     /// The group has these nodes from now on.
     pub(crate) fn set_nodes(&self, own: NodeId, nodes: impl IntoIterator<Item = NodeId>) {
         lock(&self.both).holdings.set_nodes(own, nodes);
@@ -104,48 +100,52 @@ impl RetentionDesk {
         lock(&self.both).holdings.hear(envelope);
     }
 
-    /// Tells the operator what the worker reports.
-    pub(crate) fn tell(&self, events: &mut EventSink) {
-        while let Ok(event) = self.events.try_recv() {
+    /// Publishes the worker's reports.
+    pub(crate) fn report(&self, events: &mut EventSink) {
+        for event in self.events.try_iter() {
             match event {
-                RetentionEvent::Left { segments, first } => {
-                    let text = format!("{segments} segments have left; the log begins at {first}");
-                    events.line(1150, &text);
-                }
-                RetentionEvent::NotArchived { base, error } => {
-                    let text =
-                        format!("the segment at {base} could not be archived and stays: {error}");
-                    events.line(1151, &text);
-                }
-                RetentionEvent::NotRemoved { error } => {
-                    events.line(1152, &format!("segments that may leave stay: {error}"));
-                }
+                RetentionEvent::Left { segments, first } => events.emit(
+                    EventCode::SEGMENTS_PURGED,
+                    format!("purged {segments} segments; the log begins at {first}"),
+                    json!({"segments": segments, "first": first.0}),
+                ),
+                RetentionEvent::NotArchived { base, error } => events.emit(
+                    EventCode::ARCHIVE_FAILED,
+                    format!("cannot archive the segment at {base}, so it is kept: {error}"),
+                    json!({"segment": base.0, "error": error.to_string()}),
+                ),
+                RetentionEvent::NotRemoved { error } => events.emit(
+                    EventCode::PURGE_FAILED,
+                    format!("cannot purge old segments: {error}"),
+                    json!({"error": error.to_string()}),
+                ),
                 RetentionEvent::Damaged { position, error, kept_at } => {
-                    events.line(1131, &damaged(position, &error, kept_at.as_deref()));
+                    report_unusable(position, &error, kept_at.as_deref(), events);
                 }
             }
         }
     }
 
-    /// What `quorate status` shows.
-    pub(crate) fn json(&self) -> Value {
+    pub(crate) fn status(&self) -> Retention {
         let seen = lock(&self.both);
         let RetentionView { first, snapshots, pin, failure } = &seen.view;
-        let snapshots: Vec<_> = snapshots.iter().map(|position| position.0).collect();
-        let (pin, member) = match pin {
-            None => (Value::Null, None),
-            Some(Pin::Limits) => ("limits".into(), None),
-            Some(Pin::Snapshots) => ("snapshots".into(), None),
-            Some(Pin::Member(node)) => ("member".into(), Some(node.0)),
+        let (pinned_by, member) = match pin {
+            None => (None, None),
+            Some(Pin::Limits) => (Some(PinnedBy::Limits), None),
+            Some(Pin::Snapshots) => (Some(PinnedBy::Snapshots), None),
+            Some(Pin::Member(node)) => (Some(PinnedBy::Member), Some(node.0)),
         };
-        let members: Vec<_> = seen
+        let members = seen
             .holdings
             .iter()
-            .map(|(node, held)| json!({"node": node.0, "durable": held.map(|held| held.0)}))
-            .collect();
-        json!({
-            "first": first.0, "snapshots": snapshots, "pinned_by": pin, "member": member,
-            "failure": failure, "members": members,
-        })
+            .map(|(node, held)| MemberProgress { node: node.0, durable: held.map(|held| held.0) });
+        Retention {
+            first: first.0,
+            snapshots: snapshots.iter().map(|position| position.0).collect(),
+            pinned_by,
+            member,
+            failure: failure.clone(),
+            members: members.collect(),
+        }
     }
 }

@@ -1,12 +1,12 @@
-//! Who reads the durable files in the background, on the replay worker's thread, and control's side of it.
+//! Background scrub and repair: the worker on the maintenance thread, and its handler on the control thread.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::truncation_report::{LossDesk, LossWorker, losses};
+use super::truncation_report::{TruncationCounter, TruncationReporter, losses};
 use crate::control::lane::{LaneInput, LaneRequest};
 use crate::control::repair::{RepairOutput, Repairs};
 use crate::journal::Disk;
@@ -14,10 +14,11 @@ use crate::journal::mender::Mender;
 use crate::journal::recovery::RecoveryReport;
 use crate::journal::scrub::{Flaw, Round, ScrubEvent, Wrong};
 use crate::link::{RepairOrder, RepairReport, Shared, Wake};
+use crate::runtime::admin::status::{Scrub, ScrubRound};
 use crate::runtime::config::Settings;
 use crate::runtime::node::catch_up::transport::CarrierOrder;
-use crate::runtime::node::{mender, repairs_machine};
-use crate::runtime::telemetry::event_sink::EventSink;
+use crate::runtime::node::settings::{mender, repairs_machine};
+use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::types::{Nanos, NodeId, Position};
 
 /// Orders and reports on their way, at most: there is one question at a time.
@@ -55,19 +56,18 @@ pub(crate) struct ScrubWorker<D: Disk> {
     bad_snapshots: Vec<Position>,
     /// A snapshot of another node has come.
     brought: bool,
-    losses: LossWorker<D>,
+    losses: TruncationCounter<D>,
 }
 
 /// Control's side: the machine that decides, and what it is told.
-pub(crate) struct RepairDesk {
+pub(crate) struct RepairHandler {
     machine: Repairs,
     orders: Sender<RepairOrder>,
     news: Receiver<News>,
     progress: Arc<Mutex<Progress>>,
     rounds: u64,
     found: u64,
-    /// What was cut, counted.
-    pub(crate) losses: LossDesk,
+    pub(crate) truncations: TruncationReporter,
 }
 
 /// The worker over the data directory, and control's side. `control` is woken by news. What the start has cut is counted first.
@@ -77,7 +77,7 @@ pub(crate) fn scrubbing<D: Disk + Clone>(
     shared: &Shared,
     control: &Arc<dyn Wake>,
     start: &RecoveryReport,
-) -> (ScrubWorker<D>, RepairDesk) {
+) -> (ScrubWorker<D>, RepairHandler) {
     let (loss_worker, losses) = losses(disk.clone());
     losses.begin(start);
     let (mut mender, control) = (mender(settings, disk, Arc::clone(shared)), Arc::clone(control));
@@ -88,14 +88,14 @@ pub(crate) fn scrubbing<D: Disk + Clone>(
     let (to_worker, orders) = bounded(MAILBOX_DEPTH);
     let (news, to_control) = bounded(MAILBOX_DEPTH);
     let progress = Arc::<Mutex<Progress>>::default();
-    let control_side = RepairDesk {
+    let control_side = RepairHandler {
         machine: repairs_machine(settings),
         orders: to_worker,
         news: to_control,
         progress: Arc::clone(&progress),
         rounds: 0,
         found: 0,
-        losses,
+        truncations: losses,
     };
     let (waiting, bad_snapshots) = (VecDeque::new(), Vec::new());
     let worker = ScrubWorker {
@@ -189,7 +189,7 @@ impl<D: Disk + Clone> ScrubWorker<D> {
     }
 }
 
-impl RepairDesk {
+impl RepairHandler {
     /// The group has these nodes from now on.
     pub(crate) fn set_nodes(&mut self, own: NodeId, nodes: impl IntoIterator<Item = NodeId>) {
         self.machine.set_nodes(own, nodes);
@@ -215,7 +215,7 @@ impl RepairDesk {
         while let Ok(news) = self.news.try_recv() {
             match news {
                 News::Report(report) => self.machine.handle(now, report),
-                News::Event(event) => self.tell(&event, events),
+                News::Event(event) => self.report(&event, events),
             }
         }
         self.machine.tick(now);
@@ -234,35 +234,46 @@ impl RepairDesk {
         asked
     }
 
-    fn tell(&mut self, event: &ScrubEvent, events: &mut EventSink) {
+    fn report(&mut self, event: &ScrubEvent, events: &mut EventSink) {
         match event {
             ScrubEvent::Flaw(flaw) => {
                 self.found += 1;
-                events.line(1170, &format!("damage: {flaw}"));
+                let Flaw { file, offset, base, position, .. } = flaw;
+                events.emit(
+                    EventCode::CORRUPTION_FOUND,
+                    format!("corruption found: {flaw}"),
+                    json!({"file": file, "offset": offset, "segment": base.0, "position": position.0}),
+                );
             }
-            ScrubEvent::Mended(base) => {
-                events.line(1175, &format!("the segment at {base} reads well again"));
-            }
+            ScrubEvent::Mended(base) => events.emit(
+                EventCode::CORRUPTION_VANISHED,
+                format!("the segment at {base} reads correctly again without a repair"),
+                json!({"segment": base.0}),
+            ),
             ScrubEvent::Round(_) => self.rounds += 1,
         }
     }
 
-    /// For `quorate status`.
-    pub(crate) fn json(&self) -> Value {
+    pub(crate) fn status(&self) -> Scrub {
         let progress = self.progress.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let round = |round: Round| {
-            json!({
-                "bytes": round.bytes, "segments": round.segments, "snapshots": round.snapshots,
-                "flaws": round.flaws, "took_ms": round.took_ns / Nanos::MILLISECOND,
-            })
+        let round = |Round { bytes, segments, snapshots, flaws, took_ns, .. }| ScrubRound {
+            bytes,
+            segments,
+            snapshots,
+            flaws,
+            took_ms: took_ns / Nanos::MILLISECOND,
         };
         let (repaired, taken_bytes) = self.machine.counts();
-        json!({
-            "position": progress.position.map(|position| position.0),
-            "round": progress.round.map(round), "last_round": progress.last.map(round),
-            "rounds": self.rounds, "found": self.found,
-            "flawed_files": progress.flawed_files, "flaws": progress.flaws,
-            "repaired": repaired, "taken_bytes": taken_bytes,
-        })
+        Scrub {
+            position: progress.position.map(|position| position.0),
+            round: progress.round.map(round),
+            last_round: progress.last.map(round),
+            rounds: self.rounds,
+            found: self.found,
+            flawed_files: progress.flawed_files,
+            flaws: progress.flaws,
+            repaired,
+            taken_bytes,
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! The replay worker's thread, and what the control thread says of it.
+//! The maintenance thread, which takes snapshots, applies retention and scrubs, and the control thread's handler for snapshots.
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
@@ -17,10 +17,12 @@ use crate::journal::scrub::trouble_in;
 use crate::journal::snapshot::Stamp;
 use crate::link::{Shared, ThreadOf};
 use crate::replica::snapshotter::{SnapshotEvent, Snapshotter};
+use crate::runtime::admin::commands::answer;
+use crate::runtime::admin::status::{Snapshot, Snapshots};
 use crate::runtime::environment::Storage;
 use crate::runtime::node::cycle_timer::Cycles;
 use crate::runtime::node::threads::Common;
-use crate::runtime::telemetry::event_sink::EventSink;
+use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::service::Service;
 use crate::types::{Nanos, Position};
 
@@ -50,7 +52,7 @@ pub(crate) struct SnapshotThread<E: Storage, S> {
 }
 
 /// Where control hears of it, and asks it.
-pub(crate) struct SnapshotDesk {
+pub(crate) struct SnapshotHandler {
     asked: Asked,
     waker: Waker,
     events: Receiver<SnapshotEvent>,
@@ -68,13 +70,13 @@ impl<E: Storage, S: Service + Clone> SnapshotThread<E, S> {
         common: &Common,
         bytes_per_second: u64,
         (parker, waker): (Parker, Waker),
-    ) -> (Self, SnapshotDesk) {
+    ) -> (Self, SnapshotHandler) {
         let (ended, shared) = (Arc::clone(&common.ended), Arc::clone(&common.shared));
         let asked = Asked::default();
         let (send, events) = bounded(EVENTS_MAX);
         let to_worker = Arc::clone(&asked);
         let desk =
-            SnapshotDesk { asked: to_worker, waker, events, newest, answered: 0, failure: None };
+            SnapshotHandler { asked: to_worker, waker, events, newest, answered: 0, failure: None };
         let thread = Self {
             machine,
             retention,
@@ -205,20 +207,21 @@ impl<'a> Pace<'a> {
     }
 }
 
-impl SnapshotDesk {
-    /// Asks for a snapshot: the number of the request, for [`SnapshotDesk::json`].
-    pub(crate) fn ask(&self) -> Value {
+impl SnapshotHandler {
+    /// The admin command `snapshot`. The status reports the returned number as `answered` when the request is done.
+    pub(crate) fn request(&self) -> Value {
         let request = self.asked.fetch_add(1, Ordering::AcqRel) + 1;
         self.waker.wake();
         json!({"request": request})
     }
 
-    /// Tells the operator what the worker reports.
-    pub(crate) fn tell(&mut self, events: &mut EventSink) {
+    /// Publishes the worker's reports.
+    pub(crate) fn report(&mut self, events: &mut EventSink) {
         while let Ok(event) = self.events.try_recv() {
             match event {
                 SnapshotEvent::Taken { stamp, answers } => {
-                    events.line(1130, &format!("snapshot {}", describe(&stamp)));
+                    let text = format!("took a snapshot {}", describe(&stamp));
+                    events.emit(EventCode::SNAPSHOT_TAKEN, text, snapshot_fields(&stamp));
                     (self.newest, self.answered) = (Some(stamp), answers);
                     self.failure = None;
                 }
@@ -226,42 +229,59 @@ impl SnapshotDesk {
                     (self.answered, self.failure) = (answers, None);
                 }
                 SnapshotEvent::Damaged { position, error, kept_at } => {
-                    events.line(1131, &damaged(position, &error, kept_at.as_deref()));
+                    report_unusable(position, &error, kept_at.as_deref(), events);
                 }
                 SnapshotEvent::Failed { error, answers } => {
-                    events.line(1132, &format!("no snapshot was taken: {error}"));
+                    let text = format!("cannot take a snapshot: {error}");
+                    events.emit(
+                        EventCode::SNAPSHOT_FAILED,
+                        text,
+                        json!({"error": error.to_string()}),
+                    );
                     (self.answered, self.failure) = (answers, Some(error.to_string()));
                 }
             }
         }
     }
 
-    /// What `quorate status` shows.
-    pub(crate) fn json(&self) -> Value {
-        let newest = self.newest.as_ref().map(|stamp| {
-            json!({
-                "position": stamp.before.position.0, "sequence": stamp.before.sequence.0,
-                "state_hash": format!("{:016x}", stamp.state_hash), "bytes": stamp.state_bytes,
-            })
-        });
-        json!({"newest": newest, "answered": self.answered, "failure": self.failure})
+    pub(crate) fn status(&self) -> Snapshots {
+        let (answered, failure) = (self.answered, self.failure.clone());
+        Snapshots { newest: self.newest.as_ref().map(summary), answered, failure }
     }
 }
 
-/// A snapshot in a line.
-pub(crate) fn describe(stamp: &Stamp) -> String {
-    format!(
-        "at entry {}, position {}: {} bytes, state hash {:016x}",
-        stamp.before.sequence, stamp.before.position, stamp.state_bytes, stamp.state_hash
-    )
+fn summary(stamp: &Stamp) -> Snapshot {
+    Snapshot {
+        position: stamp.before.position.0,
+        sequence: stamp.before.sequence.0,
+        state_hash: format!("{:016x}", stamp.state_hash),
+        bytes: stamp.state_bytes,
+    }
 }
 
-/// What is said of one that cannot be used.
-pub(crate) fn damaged(
+/// The fields of an event about a snapshot.
+pub(crate) fn snapshot_fields(stamp: &Stamp) -> Value {
+    answer(&summary(stamp))
+}
+
+/// A phrase that follows the word "snapshot".
+pub(crate) fn describe(stamp: &Stamp) -> String {
+    let Snapshot { position, sequence, state_hash, bytes } = summary(stamp);
+    format!("at entry {sequence}, position {position}: {bytes} bytes, state hash {state_hash}")
+}
+
+pub(crate) fn unusable(position: Position, error: &dyn std::error::Error) -> String {
+    format!("the snapshot at {position} cannot be used: {error}")
+}
+
+/// Reports an unusable snapshot, and the quarantine `file` that it was moved to.
+pub(crate) fn report_unusable(
     position: Position,
     error: &dyn std::error::Error,
-    kept_at: Option<&str>,
-) -> String {
-    let kept = kept_at.map_or_else(String::new, |name| format!("; it is kept in {name}"));
-    format!("the snapshot at {position} cannot be used: {error}{kept}")
+    file: Option<&str>,
+    events: &mut EventSink,
+) {
+    let moved = file.map_or_else(String::new, |file| format!("; moved to {file}"));
+    let fields = json!({"position": position.0, "error": error.to_string(), "file": file});
+    events.emit(EventCode::SNAPSHOT_UNUSABLE, unusable(position, error) + &moved, fields);
 }

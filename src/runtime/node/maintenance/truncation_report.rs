@@ -1,14 +1,15 @@
-//! Loss reports: when something was cut, the replay worker's thread counts it from the file that keeps it.
+//! Truncation reports. The maintenance thread counts the truncated entries in their quarantine file.
 
 use std::io;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
+use serde_json::json;
 
 use crate::control::event::Event;
 use crate::journal::recovery::RecoveryReport;
 use crate::journal::{Disk, loss};
 use crate::link::{CoreEvent, CoreToControl};
-use crate::runtime::telemetry::event_sink::EventSink;
+use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::types::{Nanos, Position};
 
 /// Cuts that wait to be counted, at most: a node cuts once in a leadership.
@@ -33,7 +34,7 @@ enum Report {
 }
 
 /// The worker's side.
-pub(crate) struct LossWorker<D> {
+pub(crate) struct TruncationCounter<D> {
     disk: D,
     orders: Receiver<Cut>,
     reports: Sender<Report>,
@@ -42,20 +43,20 @@ pub(crate) struct LossWorker<D> {
 }
 
 /// Control's side.
-pub(crate) struct LossDesk {
+pub(crate) struct TruncationReporter {
     orders: Sender<Cut>,
     reports: Receiver<Report>,
 }
 
 /// Both sides.
-pub(crate) fn losses<D: Disk>(disk: D) -> (LossWorker<D>, LossDesk) {
+pub(crate) fn losses<D: Disk>(disk: D) -> (TruncationCounter<D>, TruncationReporter) {
     let (to_worker, orders) = bounded(LOSSES_MAX);
     let (reports, to_control) = bounded(LOSSES_MAX);
-    let worker = LossWorker { disk, orders, reports, waiting: None };
-    (worker, LossDesk { orders: to_worker, reports: to_control })
+    let worker = TruncationCounter { disk, orders, reports, waiting: None };
+    (worker, TruncationReporter { orders: to_worker, reports: to_control })
 }
 
-impl<D: Disk> LossWorker<D> {
+impl<D: Disk> TruncationCounter<D> {
     /// Looks for the file of a cut, and counts what is in it.
     pub(crate) fn turn(&mut self, now: Nanos) {
         if self.waiting.is_none() {
@@ -80,7 +81,7 @@ impl<D: Disk> LossWorker<D> {
     }
 }
 
-impl LossDesk {
+impl TruncationReporter {
     /// Has counted what a start cut.
     pub(crate) fn begin(&self, report: &RecoveryReport) {
         if let Some(cut) = &report.cut {
@@ -101,16 +102,29 @@ impl LossDesk {
         }
     }
 
-    /// Tells the operator.
-    pub(crate) fn tell(&self, events: &mut EventSink) {
-        while let Ok(report) = self.reports.try_recv() {
+    /// Publishes the finished reports.
+    pub(crate) fn report(&self, events: &mut EventSink) {
+        for report in self.reports.try_iter() {
             match report {
                 Report::Counted(event) => events.event(&event),
                 Report::Failed(Cut { from, to, .. }, error) => {
-                    let text = format!("what was cut from {from} to {to} was not counted: {error}");
-                    events.line(1123, &text);
+                    report_failure(from, to, &error, events);
                 }
             }
         }
     }
+}
+
+/// Reports that the entries between `from` and `to` could not be counted.
+pub(crate) fn report_failure(
+    from: Position,
+    to: Position,
+    error: &io::Error,
+    events: &mut EventSink,
+) {
+    events.emit(
+        EventCode::TRUNCATION_REPORT_FAILED,
+        format!("cannot count the entries truncated from {from} to {to}: {error}"),
+        json!({"from": from.0, "to": to.0, "error": error.to_string()}),
+    );
 }

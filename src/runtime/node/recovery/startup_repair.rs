@@ -62,7 +62,7 @@ pub(crate) fn mend<E: Environment>(
         return Ok(false);
     };
     let Some(mut net) = environment.catch_up(settings)? else { return Ok(false) };
-    let mut events = outputs.open(settings).map_err(host("cannot open events.jsonl"))?;
+    let mut events = outputs.open(settings).map_err(host("opening events.jsonl"))?;
     for range in ranges {
         let segment = range.from.segment_base(settings.group.segment_bytes);
         let fields = json!({

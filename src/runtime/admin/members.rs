@@ -1,0 +1,136 @@
+//! The argument of the admin command `member` and the answer to `members`.
+
+use core::net::SocketAddr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::frame::members::{ListedMember, MemberList, MemberRole, Solo};
+use crate::runtime::names::Endpoint;
+
+/// The answer to `members`.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Members {
+    /// Includes removed members.
+    pub members: Vec<LocatedMember>,
+    /// `log` or `configuration`.
+    pub from: String,
+    /// The last change requested on this node.
+    pub change: ChangeStatus,
+}
+
+/// A member with the data address that the node uses for it.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct LocatedMember {
+    #[serde(flatten)]
+    pub member: Member,
+    /// `None` while the member's DNS name is unresolved.
+    pub address: Option<SocketAddr>,
+}
+
+/// One entry of a member list.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Member {
+    pub node: u16,
+    pub name: String,
+    pub role: Option<String>,
+    pub priority: u8,
+    /// Whether it is the designated primary of two voters.
+    pub solo: bool,
+    pub data: String,
+    pub control: String,
+    pub catch_up: String,
+    /// How long the designated primary waits before it continues alone.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub solo_wait_s: Option<u16>,
+}
+
+impl Member {
+    /// `host` is the member's DNS name, if it has one.
+    pub(crate) fn new(member: &ListedMember, host: Option<&str>) -> Self {
+        let [data, control, catch_up] = [member.data, member.control, member.catch_up]
+            .map(|address| Endpoint::new(host, address.into()).to_string());
+        let solo = member.solo() == Solo::May;
+        Self {
+            node: member.node().0,
+            name: member.name().to_string(),
+            role: member.role().map(|role| role.name().to_owned()),
+            priority: member.priority,
+            solo,
+            data,
+            control,
+            catch_up,
+            solo_wait_s: solo.then(|| member.solo_wait_s()),
+        }
+    }
+
+    /// Every entry of `list`, including removed members.
+    pub(crate) fn all(list: &MemberList) -> impl Iterator<Item = Self> + '_ {
+        list.all().map(|member| Self::new(member, list.host(member.node())))
+    }
+
+    #[must_use]
+    pub fn is_removed(&self) -> bool {
+        self.role.as_deref() == Some(MemberRole::Removed.name())
+    }
+}
+
+/// The progress of a membership change.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ChangeStatus {
+    pub number: u64,
+    pub state: ChangeState,
+    /// Why the change was refused, or what it waits for.
+    pub why: Option<String>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum ChangeState {
+    Open,
+    Done,
+    Refused,
+}
+
+/// The argument of `member`. Each action reads only some of the fields.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ChangeRequest {
+    /// `add`, `promote`, `demote`, `remove`, `priority`, `address` or `solo`.
+    #[serde(rename = "do")]
+    pub action: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub again: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub priority: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub may: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub after_s: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub data: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub control: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub catch_up: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub wait_ms: Option<u64>,
+}
+
+/// The answer to an accepted `member` command.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ChangeAccepted {
+    /// Identifies the change in [`ChangeStatus`].
+    pub number: u64,
+    pub node: u16,
+}

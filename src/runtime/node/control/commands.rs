@@ -1,0 +1,205 @@
+//! Authorizes admin commands and dispatches them to the handlers, or forwards them to another node.
+
+use std::sync::atomic::Ordering;
+
+use serde_json::{Value, json};
+
+use super::cluster_settings::{self, ClusterSettings};
+use super::thread::ControlThread;
+use crate::control::election::TransferRefusal;
+use crate::control::lane::{LaneRequest, RangeRequest};
+use crate::io::peer::Peer;
+use crate::limits::{FRAME_HEADER_BYTES, LOG_MAX};
+use crate::link::{Layout, Purpose, SharedWords};
+use crate::runtime::admin::authorization::is_on;
+use crate::runtime::admin::commands::{
+    Command, NOT_LEADER, Request, Role, answer, invalid, refused,
+};
+use crate::runtime::edge::leader::CorePort;
+use crate::runtime::environment::Storage;
+use crate::runtime::node::catch_up::transport::{CarrierOrder, Passed};
+use crate::runtime::telemetry::stages;
+use crate::text::escape;
+use crate::types::{Chain, Nanos, NodeId, Position, Sequence};
+
+impl<E: Storage> ControlThread<E> {
+    /// Answers one line from the admin socket.
+    pub(super) fn answer(&mut self, peer: &Peer, line: &str, now: Nanos) -> Value {
+        let for_leader = line.strip_prefix("lead ");
+        let request = match Request::parse(for_leader.unwrap_or(line)) {
+            Ok(request) => request,
+            Err(answer) => return answer,
+        };
+        let who = peer.name();
+        if let Some(role) = self.missing_role(peer, &request) {
+            return self.access.deny(now, &who, request.name, role, &mut self.events);
+        }
+        let answer = if for_leader.is_some() && request.is_for_leader() && !self.election.leads() {
+            self.forward_to_leader(&who, request.line, now)
+        } else {
+            self.execute(&request, &who, now)
+        };
+        self.audit(&request, &who, answer)
+    }
+
+    /// Runs the commands that other nodes forwarded, and stores the answers to those that this node forwarded.
+    pub(super) fn receive_forwarded(&mut self, now: Nanos) {
+        while let Some(passed) = self.catch_up.passed() {
+            match passed {
+                Passed::Order { from, number, text } => {
+                    let (who, line) = text.split_once('\n').unwrap_or(("somebody", &text));
+                    let answer = self.answer_forwarded(&format!("{who} at node {from}"), line, now);
+                    let reply = CarrierOrder::Say(from, number, answer.to_string());
+                    self.catch_up.order(now, from, reply);
+                }
+                Passed::Said { from, number, text } => self.forwarded.answered(from, number, text),
+            }
+        }
+    }
+
+    /// The forwarding node has already authorized `who`.
+    fn answer_forwarded(&mut self, who: &str, line: &str, now: Nanos) -> Value {
+        match Request::parse(line) {
+            Ok(request) if request.command == Command::Stages => self.own_stages(request.argument),
+            Ok(request) if request.is_for_leader() => {
+                let answer = self.execute(&request, who, now);
+                self.audit(&request, who, answer)
+            }
+            Ok(request) => invalid(format!("`{}` cannot be forwarded", request.name)),
+            Err(answer) => answer,
+        }
+    }
+
+    /// The role that `peer` lacks for the request, if any. The admins of a location need no role to manage it.
+    fn missing_role(&self, peer: &Peer, request: &Request<'_>) -> Option<Role> {
+        let Request { command, argument, .. } = *request;
+        let weakens = command == Command::Set
+            && cluster_settings::weakens_durability(self.election.durability(), argument);
+        let role = if weakens { Role::Unsafe } else { request.role };
+        let is_admin = |admins: &[&str]| is_on(peer, admins);
+        let allowed = self.access.allows(peer, role)
+            || match command {
+                Command::Location => self.locations.is_administered(argument, is_admin),
+                Command::Task | Command::Part => self.locations.may_ask(argument, is_admin),
+                _ => false,
+            };
+        (!allowed).then_some(role)
+    }
+
+    fn audit(&mut self, request: &Request<'_>, who: &str, answer: Value) -> Value {
+        if request.is_audited() {
+            self.events.order(who, request.line, &answer);
+        }
+        answer
+    }
+
+    fn execute(&mut self, request: &Request<'_>, who: &str, now: Nanos) -> Value {
+        let Request { name, command, argument, .. } = *request;
+        match command {
+            Command::Status => answer(&self.status(now)),
+            Command::Members => answer(&self.members.status()),
+            Command::Member => self.members.request(now, argument),
+            Command::Locations => self.locations.json(now, argument),
+            Command::Location => {
+                let (link, waker) = (&self.core.channels, &*self.core.waker);
+                let core = CorePort { link, waker, leads: self.election.leads() };
+                self.locations.change_location(core, argument, who, now)
+            }
+            Command::Tasks => self.locations.tasks.json(argument),
+            Command::Task | Command::Part | Command::Look => {
+                self.locations.task(now, name, argument)
+            }
+            Command::Stop => self.request_stop(argument, who, now),
+            Command::Snapshot => self.snapshots.request(),
+            Command::Set => ClusterSettings::set(&mut self.election, argument, who),
+            Command::ReloadKeys => self.keys.reload(&mut self.events),
+            Command::StepDown => transfer_answer(self.election.step_down(now)),
+            Command::Transfer => match argument.trim().parse().map(NodeId) {
+                Ok(node) => transfer_answer(self.election.transfer(now, node).map(|()| node)),
+                Err(_) => usage("transfer NODE", argument),
+            },
+            Command::Relayed => self.forwarded.answer(now, argument),
+            Command::Frame => self.request_frame(argument, now),
+            Command::Stages => self.request_stages(who, argument, now),
+        }
+    }
+
+    fn request_stop(&mut self, argument: &str, who: &str, now: Nanos) -> Value {
+        match argument {
+            "" => {
+                self.stop.store(true, Ordering::Release);
+                json!({"stopping": true})
+            }
+            "group" => {
+                let members = self.members.changes.list();
+                self.group_stop.request(now, who, &mut self.election, members, &self.core)
+            }
+            _ => usage("stop [group]", argument),
+        }
+    }
+
+    fn forward_to_leader(&mut self, who: &str, line: &str, now: Nanos) -> Value {
+        if self.members.is_removed() {
+            return refused("this node was removed from the group");
+        }
+        // Without certificates the leader cannot tell who forwards a command.
+        match self.view.leader().filter(|_| self.keys.certificates.is_used()) {
+            Some(leader) => self.forward(leader, who, line, now),
+            None => refused(NOT_LEADER),
+        }
+    }
+
+    /// Sends a command to another node. The answer holds the number to pass to `relayed`.
+    fn forward(&mut self, to: NodeId, who: &str, line: &str, now: Nanos) -> Value {
+        let number = self.forwarded.begin(now, to);
+        self.catch_up.order(now, to, CarrierOrder::PassOn(to, number, format!("{who}\n{line}")));
+        json!({"relayed": number})
+    }
+
+    /// Asks another node for the header of its committed frame at a position.
+    fn request_frame(&mut self, argument: &str, now: Nanos) -> Value {
+        let Some((node, from)) = pair(argument).filter(|(_, position)| *position < LOG_MAX) else {
+            return usage("frame NODE POSITION", argument);
+        };
+        let (node, from) = (NodeId(node), Position(from));
+        let number = self.forwarded.begin(now, node);
+        let to = from.plus(FRAME_HEADER_BYTES as u64);
+        let range = RangeRequest { number, purpose: Purpose::Repair, from, to };
+        self.catch_up.order(now, node, CarrierOrder::Ask(node, LaneRequest::Range(range)));
+        json!({"relayed": number})
+    }
+
+    /// Asks another node for the latency trace of an entry.
+    fn request_stages(&mut self, who: &str, argument: &str, now: Nanos) -> Value {
+        let Some((node, entry)) = pair::<u16, String>(argument) else {
+            return usage("stages NODE ENTRY CHECKSUM", argument);
+        };
+        if !self.keys.certificates.is_used() {
+            return invalid("asking another node requires certificates; set keys.certificate");
+        }
+        self.forward(NodeId(node), who, &format!("stages {entry}"), now)
+    }
+
+    fn own_stages(&self, argument: &str) -> Value {
+        let Some((sequence, chain)) = pair(argument) else {
+            return usage("stages NODE ENTRY CHECKSUM", argument);
+        };
+        let layout = Layout::parse(&SharedWords::layout()).unwrap_or_default();
+        let values = self.shared.words().values();
+        stages::told(&layout, &values, Sequence(sequence), Chain(chain)).into()
+    }
+}
+
+/// Parses the first word and the rest.
+fn pair<A: core::str::FromStr, B: core::str::FromStr>(argument: &str) -> Option<(A, B)> {
+    let (first, rest) = argument.split_once(' ')?;
+    Some((first.parse().ok()?, rest.parse().ok()?))
+}
+
+fn usage(form: &str, argument: &str) -> Value {
+    invalid(format!("invalid argument {}; expected `{form}`", escape::quoted(argument)))
+}
+
+fn transfer_answer(started: Result<NodeId, TransferRefusal>) -> Value {
+    started.map_or_else(refused, |to| json!({"handing_to": to.0}))
+}

@@ -1,0 +1,24 @@
+//! The control thread's channels to the core thread.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::link::{ControlLink, ControlToCore, Wake};
+
+/// The core empties its mailbox every duty cycle, so one that stays full this long means that the core has ended.
+const SEND_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The channels, and the waker to call after a send.
+pub(crate) struct CoreLink {
+    pub(crate) channels: ControlLink,
+    pub(crate) waker: Arc<dyn Wake>,
+}
+
+impl CoreLink {
+    /// Sends a message and wakes the core.
+    pub(super) fn send(&self, message: ControlToCore) {
+        if self.channels.to_core.send_timeout(message, SEND_TIMEOUT).is_ok() {
+            self.waker.wake();
+        }
+    }
+}

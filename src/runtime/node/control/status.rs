@@ -1,0 +1,99 @@
+//! Assembles the node's status from the handlers and the shared counters.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use super::thread::ControlThread;
+use crate::control::message;
+use crate::io::process::resident_bytes;
+use crate::link::{Layout, SharedWords};
+use crate::runtime::admin::status::{
+    Divergence, Durability, EventOutput, EventOutputs, Positions, Role, Standing, Status,
+};
+use crate::runtime::environment::Storage;
+use crate::runtime::line_writer::LineWriter;
+use crate::runtime::telemetry::counters;
+use crate::types::{Generation, Nanos};
+
+impl<E: Storage> ControlThread<E> {
+    pub(super) fn status(&self, now: Nanos) -> Status {
+        let words = self.shared.words();
+        let load = |word: &AtomicU64| word.load(Ordering::Relaxed);
+        let diverged = self.view.divergence().map(|event| Divergence {
+            code: event.event_code().to_string(),
+            text: event.text().to_string(),
+        });
+        let role = match load(&words.role) {
+            // A diverged node hears the leader, but replicates nothing.
+            _ if diverged.is_some() => Role::None,
+            1 => Role::Follower,
+            2 => Role::Leader,
+            _ => Role::None,
+        };
+        let mut identity = self.identity.clone();
+        let member_transports = self.network.transports(now, words, &mut identity.transport);
+        let durability = self.election.durability();
+        let layout = Layout::parse(&SharedWords::layout()).unwrap_or_default();
+        let (file, stderr) = self.events.writers();
+        Status {
+            identity,
+            role,
+            generation: Generation::from_u64(load(&words.generation)).to_string(),
+            term: load(&words.term),
+            handing_to: self.election.handing().map(|node| node.0),
+            standing: self.standing(),
+            durability: Durability {
+                leader: durability.leader.name().to_owned(),
+                follower: durability.follower.name().to_owned(),
+            },
+            sequence: load(&words.applied_sequence),
+            positions: Positions {
+                tail: load(&words.verified),
+                durable: load(&words.durable),
+                commit: load(&words.commit),
+                applied: load(&words.applied),
+            },
+            state_hash: format!("{:016x}", load(&words.state_hash)),
+            present: self.election.present().map(|node| node.0).collect(),
+            counters: counters::describe(&layout, &words.values()),
+            control_dropped: self.dropped.status(),
+            leader: self.view.leader().map(|node| node.0),
+            quorum: self.view.quorum(),
+            since: format!("{:.3}", self.view.since()),
+            since_ms: self.view.lasts_ms(now),
+            last_transfer: self.view.last_transfer().map(str::to_owned),
+            diverged,
+            snapshot: self.snapshots.status(),
+            catch_up: self.catch_up.status(now),
+            retention: self.retention.status(),
+            memory_bytes: resident_bytes(std::process::id()),
+            disk: self.disk.status(),
+            event_outputs: EventOutputs { file: output(file), stderr: stderr.map(output) },
+            clock: self.wall.status(),
+            controls: self.settings.status(),
+            group_stop: self.group_stop.status(),
+            scrub: self.catch_up.repairs.status(),
+            keys: self.keys.status(words),
+            member_transports,
+            send_error: send_error(load(&words.send_errno)),
+        }
+    }
+
+    fn standing(&self) -> Standing {
+        match self.election.standing() {
+            _ if self.members.is_removed() => Standing::Removed,
+            _ if self.view.divergence().is_some() => Standing::Diverged,
+            _ if !self.election.is_voter() => Standing::Observer,
+            message::Standing::Clean => Standing::Voter,
+            message::Standing::Provisional => Standing::Provisional,
+            message::Standing::Stateless => Standing::Stateless,
+        }
+    }
+}
+
+fn output(writer: &LineWriter) -> EventOutput {
+    EventOutput { pending: writer.pending(), dropped: writer.dropped() }
+}
+
+fn send_error(errno: u64) -> Option<String> {
+    (errno != 0).then(|| std::io::Error::from_raw_os_error(errno as i32).to_string())
+}

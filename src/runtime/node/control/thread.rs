@@ -1,0 +1,80 @@
+//! The state of the control thread.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use crossbeam_channel::{Receiver, Sender};
+
+use super::clock_monitor::ClockMonitor;
+use super::cluster_settings::ClusterSettings;
+use super::cluster_view::ClusterView;
+use super::core_link::CoreLink;
+use super::disk_health::DiskHealth;
+use super::drop_stats::DropStats;
+use super::key_reload::KeyDesk;
+use super::membership::Membership;
+use super::network_monitor::NetworkMonitor;
+use super::restart::Restart;
+use super::shutdown::GroupStop;
+use crate::control::constants::Door;
+use crate::control::election::Election;
+use crate::io::clock::HostClock;
+use crate::io::wake::Waker;
+use crate::journal::keeper::KeeperEvent;
+use crate::journal::node_state::NodeStateStore;
+use crate::link::Shared;
+use crate::runtime::admin::authorization::Access;
+use crate::runtime::admin::forward::Forwarded;
+use crate::runtime::admin::status::Identity;
+use crate::runtime::doctor::Responder;
+use crate::runtime::edge::leader::LocationDesk;
+use crate::runtime::environment::{FileOf, Storage};
+use crate::runtime::node::catch_up::CatchUpHandler;
+use crate::runtime::node::maintenance::retention::RetentionHandler;
+use crate::runtime::node::maintenance::snapshots::SnapshotHandler;
+use crate::runtime::node::run_queue::RunQueueWatch;
+use crate::runtime::telemetry::event_sink::EventSink;
+use crate::types::GroupId;
+
+/// Everything that the control thread owns.
+pub(crate) struct ControlThread<E: Storage> {
+    pub(crate) group: GroupId,
+    pub(crate) identity: Identity,
+    pub(crate) election: Election,
+    pub(crate) view: ClusterView,
+    pub(crate) members: Membership,
+    pub(crate) settings: ClusterSettings,
+    pub(crate) group_stop: GroupStop,
+    pub(crate) restart: Restart<E::Disk>,
+    pub(crate) locations: LocationDesk,
+    pub(crate) catch_up: CatchUpHandler,
+    pub(crate) snapshots: SnapshotHandler,
+    pub(crate) retention: RetentionHandler,
+    pub(crate) disk: DiskHealth,
+    pub(crate) network: NetworkMonitor,
+    pub(crate) wall: ClockMonitor,
+    pub(crate) run_queue: RunQueueWatch,
+    /// Rejects peers whose group constants differ.
+    pub(crate) validator: Door,
+    pub(crate) dropped: DropStats,
+    pub(crate) keys: KeyDesk,
+    /// Answers `quorate doctor`.
+    pub(crate) responder: Responder,
+    pub(crate) access: Access,
+    pub(crate) forwarded: Forwarded,
+    pub(crate) core: CoreLink,
+    pub(crate) store: Arc<NodeStateStore<FileOf<E>>>,
+    pub(crate) shared: Shared,
+    pub(crate) clock: HostClock,
+    pub(crate) events: EventSink,
+    /// Reports of the segment allocator.
+    pub(crate) allocator: Receiver<KeeperEvent>,
+    /// Write and sync errors of the sync thread.
+    pub(crate) sync_failures: (Sender<String>, Receiver<String>),
+    /// Set from outside to stop the node.
+    pub(crate) stop: Arc<AtomicBool>,
+    /// Set by this thread when all others must end.
+    pub(crate) ended: Arc<AtomicBool>,
+    /// Woken after `ended` is set.
+    pub(crate) sleepers: Vec<Waker>,
+}

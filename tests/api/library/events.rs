@@ -1,0 +1,274 @@
+//! Events and status as an embedding program sees them, and their reference pages.
+
+use std::fmt::Write as _;
+use std::fs::{self, OpenOptions};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::Receiver;
+use quorate::Engine;
+use quorate::control::event::Event;
+use quorate::events::{EventCode, NodeEvent, Severity};
+use quorate::limits::EVENT_KINDS_MAX;
+use quorate::link::{Layout, SharedWords};
+use quorate::service::Echo;
+use serde_json::Value;
+
+const PATIENCE: Duration = Duration::from_secs(60);
+const SEGMENT_BYTES: u64 = 131_072;
+
+fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+}
+
+/// An engine with small segments that scrubs its log every second.
+fn open(directory: &Path) -> Engine {
+    let builder = Engine::builder(directory)
+        .set("group.command_bytes_max", "4096")
+        .set("group.window_bytes", "65536")
+        .set("group.segment_bytes", &SEGMENT_BYTES.to_string())
+        .set("transport.client_pool_bytes", "8MiB")
+        .set("scrub.interval_s", "1");
+    builder.open(Echo::new()).unwrap()
+}
+
+/// Fills two segments, then flips a bit in the second one.
+fn corrupt(engine: &Engine) {
+    while engine.status().durable.0 < 3 * SEGMENT_BYTES {
+        engine.execute(&[7; 4000], PATIENCE).unwrap();
+    }
+    let path = engine.settings().node.data_dir.join(format!("{SEGMENT_BYTES:016x}.qlog"));
+    let file = OpenOptions::new().read(true).write(true).open(path).unwrap();
+    let mut byte = [0];
+    file.read_exact_at(&mut byte, 60_000).unwrap();
+    file.write_all_at(&[byte[0] ^ 1], 60_000).unwrap();
+}
+
+/// The events up to and including the first one with `code`.
+fn receive_until(events: &Receiver<NodeEvent>, code: EventCode) -> Vec<NodeEvent> {
+    let (deadline, mut received) = (Instant::now() + PATIENCE, Vec::<NodeEvent>::new());
+    while received.last().is_none_or(|event| event.code != code) {
+        let event = events.recv_deadline(deadline);
+        received.push(event.unwrap_or_else(|_| panic!("no {code} in {received:#?}")));
+    }
+    received
+}
+
+#[test]
+fn embedder_receives_disk_corruption_and_every_other_event_in_the_file() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = open(directory.path());
+    let (events, typed) = (engine.node_events(), engine.events());
+    corrupt(&engine);
+    let mut received = receive_until(&events, EventCode::CORRUPTION_FOUND);
+    let found = received.last().unwrap();
+    assert_eq!((found.code.number(), found.severity), (1170, Severity::Error));
+    assert_eq!(found.fields["segment"], SEGMENT_BYTES);
+    assert_eq!(found.fields["file"], format!("{SEGMENT_BYTES:016x}.qlog"));
+    received.extend(receive_until(&events, EventCode::REPAIR_FAILED));
+
+    let file = engine.settings().node.data_dir.join("events.jsonl");
+    engine.stop();
+    received.extend(events.iter()); // ends because the node has stopped
+    let codes = [received[0].code, received[received.len() - 1].code];
+    assert_eq!(codes, [EventCode::NODE_CREATED, EventCode::NODE_STOPPED]);
+    let lines = fs::read_to_string(file).unwrap();
+    let stored: Vec<Value> = lines.lines().map(|line| line.parse().unwrap()).collect();
+    assert_eq!(stored, received.iter().map(NodeEvent::to_json).collect::<Vec<_>>());
+    assert_eq!(stored[0]["severity"], "info");
+    assert!(typed.iter().any(|event| matches!(event, Event::RoleChange { leads: true, .. })));
+}
+
+#[cfg(feature = "tracing")]
+#[test]
+fn tracing_receives_events_and_a_blocked_subscriber_does_not_block_the_node() {
+    use crossbeam_channel::{Sender, unbounded};
+    use tracing::field::Field;
+    use tracing::span::{Attributes, Id, Record};
+    use tracing::{Level, Metadata, Subscriber};
+
+    /// Forwards the audit events of the command `transfer 9`, then blocks until it is released. Other tests share the subscriber.
+    struct Forward(Sender<(Level, String)>, Receiver<()>);
+
+    impl Subscriber for Forward {
+        fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+            metadata.target() == "quorate"
+        }
+        fn event(&self, event: &tracing::Event<'_>) {
+            let mut line = String::new();
+            event.record(&mut |field: &Field, value: &dyn std::fmt::Debug| {
+                write!(line, "{field}={value:?} ").unwrap();
+            });
+            if line.contains("transfer 9") {
+                let _ = self.0.send((*event.metadata().level(), line));
+                let _ = self.1.recv_timeout(PATIENCE);
+            }
+        }
+        fn new_span(&self, _: &Attributes<'_>) -> Id {
+            Id::from_u64(1)
+        }
+        fn record(&self, _: &Id, _: &Record<'_>) {}
+        fn record_follows_from(&self, _: &Id, _: &Id) {}
+        fn enter(&self, _: &Id) {}
+        fn exit(&self, _: &Id) {}
+    }
+
+    let ((sender, traced), (release, released)) = (unbounded(), unbounded());
+    tracing::subscriber::set_global_default(Forward(sender, released)).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let engine = open(directory.path());
+    let ask = |line| quorate::runtime::ask(&engine.settings().node.admin_socket, line).unwrap();
+    ask("transfer 9");
+    let (level, line) = traced.recv_timeout(PATIENCE).unwrap();
+    assert_eq!(level, Level::INFO);
+    assert!(
+        line.starts_with("message=") && line.contains(" node=0 code=Q-1140 details={"),
+        "{line}"
+    );
+    assert!(line.contains(r#""order":"transfer 9""#), "{line}");
+    assert!(ask("status").contains("state_hash"), "the node answers while the subscriber blocks");
+    drop(release);
+}
+
+#[test]
+fn events_page_is_current() {
+    let path = root().join("docs/reference/events.md");
+    let page = fs::read_to_string(&path).unwrap();
+    let (introduction, _) = page.split_once("-->\n").unwrap();
+    let mut expected = format!("{introduction}-->\n\n");
+    expected.push_str("| Code | Name | Severity | Meaning | Action |\n|---|---|---|---|---|\n");
+    for info in EventCode::CATALOGUE {
+        let (code, name, severity) = (info.code, info.name, info.severity);
+        let action = if info.action.is_empty() { "None." } else { info.action };
+        writeln!(expected, "| {code} | `{name}` | {severity} | {} | {action} |", info.meaning)
+            .unwrap();
+    }
+    if std::env::var_os("QUORATE_BLESS").is_some() {
+        fs::write(&path, &expected).unwrap();
+    } else {
+        assert!(page == expected, "{} is out of date; QUORATE_BLESS=1 rewrites it", path.display());
+    }
+}
+
+#[test]
+fn codes_are_unique_and_each_has_a_row_of_counters() {
+    assert!(EventCode::CATALOGUE.is_sorted_by(|a, b| a.code < b.code));
+    assert!(EventCode::CATALOGUE.len() <= EVENT_KINDS_MAX);
+}
+
+#[test]
+fn every_code_is_emitted_and_none_as_a_bare_number() {
+    let (mut paths, mut code) = (vec![root().join("src")], String::new());
+    while let Some(path) = paths.pop() {
+        if path.is_dir() {
+            paths
+                .extend(path.read_dir().unwrap().map(|entry| -> PathBuf { entry.unwrap().path() }));
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            let text = fs::read_to_string(&path).unwrap();
+            let text = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
+            assert!(!text.contains("events.line("), "{}: use `emit`", path.display());
+            code.extend(text.lines().filter(|line| !line.trim_start().starts_with("//")));
+        }
+    }
+    let names = EventCode::CATALOGUE.iter().map(|info| info.name);
+    let unused: Vec<_> =
+        names.filter(|name| !code.contains(&format!("EventCode::{name}"))).collect();
+    assert_eq!(unused, [""; 0]);
+}
+
+fn admin(engine: &Engine, line: &str) -> Value {
+    quorate::runtime::ask_value(&engine.settings().node.admin_socket, line).unwrap()
+}
+
+fn keys(object: &Value) -> String {
+    object.as_object().unwrap().keys().map(String::as_str).collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn status_and_members_keep_their_keys_in_order() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = open(directory.path());
+    engine.execute(b"one", PATIENCE).unwrap();
+    let status = admin(&engine, "status");
+    assert_eq!(
+        keys(&status),
+        "node name group group_name service transport process version role generation term handing_to \
+         standing durability sequence positions state_hash present followers threads events stages started \
+         last_alive words control_dropped leader quorum since since_ms last_transfer diverged snapshot \
+         catch_up retention memory_bytes disk event_outputs clock controls group_stop scrub keys \
+         member_transports send_error"
+    );
+    assert_eq!(status["events"][0]["code"], "Q-1001", "`events` is the table of events by code");
+    assert_eq!((&status["role"], &status["standing"]), (&"leader".into(), &"voter".into()));
+    assert_eq!(keys(&status["catch_up"]), "behind taking", "a group of one has no catch-up totals");
+    assert_eq!(keys(&status["controls"]), "durability takeover start-wait");
+    assert_eq!(keys(&status["controls"]["takeover"]), "value from");
+    let members = admin(&engine, "members");
+    assert_eq!(keys(&members), "members from change");
+    assert_eq!(
+        keys(&members["members"][0]),
+        "node name role priority solo data control catch_up address"
+    );
+    assert_eq!(keys(&members["change"]), "number state why");
+}
+
+#[test]
+fn malformed_admin_commands_are_rejected_without_effect() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = open(directory.path());
+    engine.execute(b"one", PATIENCE).unwrap();
+    for (line, error) in [
+        ("stop grup", "expected `stop [group]`"),
+        ("transfer x", "expected `transfer NODE`"),
+        ("frame 1", "expected `frame NODE POSITION`"),
+        ("\x1b[2J", r#"unknown command "\x1b[2J""#),
+        ("member {", "invalid member change"),
+        (r#"member {"do":"promote","node":0,"priority":300}"#, "priority must be"),
+        (r#"member {"do":"remove","node":65536}"#, "node must be"),
+        (r#"member {"do":"add","data":"0.0.0.0:1"}"#, "wildcard"),
+    ] {
+        let answer = admin(&engine, line);
+        assert!(
+            answer["error"].as_str().is_some_and(|text| text.contains(error)),
+            "{line}: {answer}"
+        );
+    }
+    engine.execute(b"two", PATIENCE).unwrap();
+}
+
+/// The keys in `value` at any depth that `page` does not name.
+fn undocumented(value: &Value, page: &str, missing: &mut Vec<String>) {
+    for item in value.as_array().into_iter().flatten() {
+        undocumented(item, page, missing);
+    }
+    for (key, value) in value.as_object().into_iter().flatten() {
+        missing.extend((!page.contains(&format!("`{key}`"))).then(|| key.clone()));
+        undocumented(value, page, missing);
+    }
+}
+
+#[test]
+fn status_page_names_every_key_and_counter() {
+    let page = fs::read_to_string(root().join("docs/reference/status.md")).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let engine = open(directory.path());
+    engine.execute(b"one", PATIENCE).unwrap();
+    let mut missing = Vec::new();
+    for command in ["status", "members"] {
+        undocumented(&admin(&engine, command), &page, &mut missing);
+    }
+    let layout = Layout::parse(&SharedWords::layout()).unwrap();
+    let columns = layout.tables().iter().flat_map(|table| &table.columns);
+    let columns = columns.map(|column| column.name.clone());
+    missing.extend(columns.filter(|name| !page.contains(&format!("`{name}`"))));
+    assert_eq!(missing, [""; 0]);
+
+    let section = page.split("\n## ").find(|section| section.starts_with("Counters\n")).unwrap();
+    let cells = section.lines().filter_map(|row| row.strip_prefix('|')?.split('|').next());
+    let mut listed: Vec<_> = cells.flat_map(|cell| cell.split('`').skip(1).step_by(2)).collect();
+    let mut counters: Vec<_> = layout.names().iter().collect();
+    listed.sort_unstable();
+    counters.sort_unstable();
+    assert_eq!(listed, counters);
+}
