@@ -16,7 +16,8 @@ pub const CONTROL_MAGIC: u16 = u16::from_le_bytes(*b"Qc");
 pub const CONTROL_VERSION: u8 = 4;
 /// Highest cluster feature level that this build understands. Level 1 adds DNS names to the
 /// member list.
-pub(crate) const FEATURE_LEVEL: u64 = 1;
+/// Level 2 adds the book's LOBSTER command that drops stale orders.
+pub(crate) const FEATURE_LEVEL: u64 = 2;
 /// Bytes of every control datagram.
 pub const CONTROL_BYTES: usize = 64 + 8 * GroupConstants::COUNT;
 

@@ -5,6 +5,7 @@
 mod group;
 
 mod files;
+mod lobster;
 mod pipes;
 
 use std::process::{Command, Output};

@@ -11,7 +11,6 @@ use std::sync::Arc;
 use serde_json::json;
 
 use crate::control::changes::Changes;
-use crate::control::message::FEATURE_LEVEL;
 use crate::frame::members::{ListedMember, MemberAddress, MemberList, MemberRole};
 use crate::limits::NODES_MAX;
 use crate::link::{ControlToCore, Wake};
@@ -25,8 +24,12 @@ pub(crate) const READDRESS_MARKER: &str = "readdress-pending";
 /// Written once the log has a member list with DNS names. Releases that cannot read such a list
 /// refuse a data directory with an unknown file.
 const FEATURE_MARKER: &str = "needs-newer-quorate-feature-level-1";
+/// Written once the log has a command of feature level 2, which older releases would misapply.
+pub(crate) const SERVICE_MARKER: &str = "needs-newer-quorate-feature-level-2";
+/// The feature level that adds DNS names to the member list.
+const NAMES_LEVEL: u64 = 1;
 /// Marker files that a data directory may hold, in addition to [`crate::runtime::node::OWN_NAMES`].
-pub const MARKER_NAMES: &[&str] = &[READDRESS_MARKER, FEATURE_MARKER];
+pub const MARKER_NAMES: &[&str] = &[READDRESS_MARKER, FEATURE_MARKER, SERVICE_MARKER];
 
 /// A named member that sends from another address for this long is reported, in nanoseconds.
 const MISPLACED_NS: u64 = 10 * Nanos::SECOND;
@@ -261,9 +264,14 @@ impl AddressBook {
 
     /// A member other than `own` that has not reported support for DNS names.
     pub(crate) fn outdated_member(&self, own: NodeId) -> Option<NodeId> {
+        self.member_below(NAMES_LEVEL, own)
+    }
+
+    /// A member other than `own` that has not reported this feature level.
+    pub(crate) fn member_below(&self, wanted: u64, own: NodeId) -> Option<NodeId> {
         let level = |node: NodeId| Some(self.contacts.get(usize::from(node.0))?.feature_level);
         let mut others = self.located.members().map(ListedMember::node);
-        others.find(|node| *node != own && level(*node) < Some(FEATURE_LEVEL))
+        others.find(|node| *node != own && level(*node) < Some(wanted))
     }
 
     /// Marks the data directory once the log has a member list with DNS names.

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::address_book::AddressBook;
 pub(crate) use super::address_book::configured;
 use super::core_link::CoreLink;
+use super::feature_level::ServiceFeatures;
 use super::member_request::validate;
 use crate::control::changes::{ChangeOutput, Changes, Fate};
 use crate::control::election::Election;
@@ -26,6 +27,7 @@ use crate::runtime::admin::members::{
 use crate::runtime::config::Settings;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::service::Service;
+use crate::service::feature_gate::FeatureGate;
 use crate::session::State;
 use crate::types::{Applied, Commit, Generation, Nanos, NodeId, Position};
 
@@ -42,6 +44,7 @@ const FEW_VOTERS_NS: u64 = 60 * Nanos::SECOND;
 pub(crate) struct Membership {
     pub(super) changes: Changes,
     pub(super) addresses: AddressBook,
+    features: Option<ServiceFeatures>,
     /// A candidate or leader that is only on a newer list than this node's, and its address.
     unlisted: Option<(NodeId, SocketAddr)>,
     few_voters_report_at: Nanos,
@@ -75,6 +78,10 @@ impl Membership {
         Self {
             changes,
             addresses,
+            features: state
+                .service()
+                .feature_gate()
+                .map(|gate| ServiceFeatures::new(gate, settings)),
             unlisted: None,
             few_voters_report_at: Nanos(0),
             alone_tries,
@@ -166,6 +173,10 @@ impl Membership {
         events: &mut EventSink,
     ) -> bool {
         let own = self.changes.own();
+        if let Some(features) = &mut self.features {
+            let supported = self.addresses.member_below(FeatureGate::LEVEL, own).is_none();
+            features.poll(now, supported, events);
+        }
         let mut changed = self.addresses.resolve(now, own, events);
         if self.addresses.is_readdressing() && self.has_all_lists(words, core) {
             self.changes.log_addresses(self.addresses.outdated_member(own).is_none());

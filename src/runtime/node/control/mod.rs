@@ -14,6 +14,7 @@ pub(crate) mod disk_health;
 pub(crate) mod drop_stats;
 mod ended;
 mod event_loop;
+mod feature_level;
 pub(crate) mod key_reload;
 mod member_request;
 pub(crate) mod membership;
