@@ -11,7 +11,10 @@ pub type Counts = Map<String, Value>;
 
 /// Declares structs with public fields that serialize as JSON objects.
 macro_rules! objects {
-    ($($(#[$about:meta])* struct $name:ident { $($(#[$attribute:meta])* $field:ident: $type:ty,)* })*) => {$(
+    ($(
+        $(#[$about:meta])*
+        struct $name:ident { $($(#[$attribute:meta])* $field:ident: $type:ty,)* }
+    )*) => {$(
         $(#[$about])*
         #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
         #[serde(default)]

@@ -103,7 +103,8 @@ pub trait Transport {
 /// An idle thread sleeps until a descriptor is readable, it is woken, or a deadline passes. If your
 /// transport has no descriptors and does not call `wake`, set `threads.idle` to `spin` or `yield`.
 pub trait LiveNetwork: Network + Send + 'static {
-    /// Returns the descriptors that become readable when a datagram arrives, at most [`WAITS_MAX`](crate::environment::WAITS_MAX).
+    /// Returns the descriptors that become readable when a datagram arrives, at most
+    /// [`WAITS_MAX`](crate::environment::WAITS_MAX).
     fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         core::iter::empty()
     }

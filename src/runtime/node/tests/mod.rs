@@ -84,7 +84,7 @@ fn setting_members_priority() {
     let nobody =
         ["members.0.priority", "members.1.priority", "members.2.priority"].map(|key| (key, "0"));
     let error = layers(0, &addresses(3), &nobody).check().unwrap_err().to_string();
-    assert!(error.contains("nobody could lead"), "{error}");
+    assert!(error.contains("no member can become leader"), "{error}");
 }
 
 #[test]
@@ -101,10 +101,10 @@ fn setting_members_observer() {
     let refused = |set: &[Pair<'_>]| layers(0, &addresses(3), set).check().unwrap_err().to_string();
     let all = ["members.0.observer", "members.1.observer", "members.2.observer"];
     let error = refused(&all.map(|key| (key, "true")));
-    assert!(error.contains("nobody would vote"), "{error}");
+    assert!(error.contains("all members are observers"), "{error}");
     let error =
         refused(&[(all[0], "true"), ("members.1.priority", "0"), ("members.2.priority", "0")]);
-    assert!(error.contains("nobody could lead"), "{error}");
+    assert!(error.contains("no member can become leader"), "{error}");
 }
 
 #[test]
@@ -116,7 +116,7 @@ fn setting_members_id() {
     let gap = [("members.2.id", "7"), ("node.id", "7")];
     assert_eq!(of(&gap).map(|settings| settings.own().name.clone()), Ok("node-7".to_owned()));
     let error = of(&[("members.1.id", "2")]).unwrap_err();
-    assert!(error.contains("members.2.id") && error.contains("must be above"), "{error}");
+    assert!(error.contains("members.2.id") && error.contains("must be greater than"), "{error}");
 }
 
 /// Lengths of the batches in which a log of 20,000 bytes becomes durable.
