@@ -27,6 +27,7 @@
 //! | feature | default | adds |
 //! |---|---|---|
 //! | `io` | yes | The engine, the UDP clients and the log reader. Embedding needs only this. |
+//! | `typed` | yes | The typed service layer alone; `io` includes it. |
 //! | `cli` | yes | The programs `quorate`, `quorate-log` and `quorate-bench`. |
 //! | `tracing` | no | Sends every event of a node to the `tracing` crate. |
 //! | `sim` | no | The deterministic simulator and `quorate simulate`. |
@@ -39,6 +40,8 @@ compile_error!("quorate needs a 64-bit host: it memory-maps segments and uses 64
 pub mod client;
 pub mod conformance;
 pub mod service;
+#[cfg(feature = "typed")]
+pub mod typed;
 pub mod types;
 
 #[cfg(feature = "io")]
@@ -88,7 +91,8 @@ pub use client::Outcome;
 pub use client::{ConnectOptions, HostClient};
 #[cfg(feature = "io")]
 pub use runtime::{
-    Ended, Engine, EngineBuilder, EngineError, EngineStatus, ExecuteError, Executed, NodeError,
+    Client, Ended, Engine, EngineBuilder, EngineError, EngineStatus, ExecuteError, Executed,
+    NodeError,
 };
 #[doc(no_inline)]
 pub use service::{CloseReason, Context, Fingerprint, Rejection, Reply, Role, Service};

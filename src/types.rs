@@ -137,6 +137,15 @@ impl Nanos {
     }
 }
 
+impl core::ops::Add<core::time::Duration> for Timestamp {
+    type Output = Self;
+
+    /// Saturates at the maximum.
+    fn add(self, duration: core::time::Duration) -> Self {
+        Self(self.0.saturating_add(duration.as_nanos().try_into().unwrap_or(u64::MAX)))
+    }
+}
+
 impl Sequence {
     /// The entry after this one.
     #[inline]

@@ -9,6 +9,7 @@
 mod group;
 mod memory;
 mod operations;
+mod typed;
 
 use std::collections::BTreeMap;
 use std::env;

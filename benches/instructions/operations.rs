@@ -17,9 +17,9 @@ use quorate::stream::keys::{Key, KeyKind, Keyring, SECRET_BYTES};
 use quorate::types::{Commit, GroupId, Leadership, NodeId, Position, SessionId, Term, Timestamp};
 use zerocopy::IntoBytes;
 
-use crate::counted;
 use crate::group::{COMMAND_BYTES, Group, Party};
 use crate::memory::{Memory, log};
+use crate::{counted, typed};
 
 /// Something that a node does again and again.
 pub(crate) struct Operation {
@@ -58,6 +58,30 @@ pub(crate) const OPERATIONS: &[Operation] = &[
         run: sign,
     },
     Operation { name: "admit", what: "Verify that MAC", times: 10_000, run: admit },
+    Operation {
+        name: "raw transfer",
+        what: "A transfer between two of 1,000 accounts, written on `Service`",
+        times: 20_000,
+        run: typed::raw_transfer,
+    },
+    Operation {
+        name: "typed transfer",
+        what: "The same on the typed layer, with `zerocopy` messages",
+        times: 20_000,
+        run: typed::typed_transfer,
+    },
+    Operation {
+        name: "hash, 1,000",
+        what: "State hash of a typed map of 1,000 accounts",
+        times: 20_000,
+        run: |times| typed::state_hash(1_000, times),
+    },
+    Operation {
+        name: "hash, 1,000,000",
+        what: "The same with 1,000,000 accounts",
+        times: 20_000,
+        run: |times| typed::state_hash(1_000_000, times),
+    },
     Operation {
         name: "leader",
         what: "Leader, one command at a time",

@@ -1,6 +1,8 @@
 //! Clients that send commands and queries to a group.
 //!
-//! Start with `HostClient`, which owns a UDP socket and a clock. It wraps [`Client`], a state
+//! Most programs use the blocking and async `quorate::Client`.
+//!
+//! For the lowest latency use `HostClient`, which owns a UDP socket and a clock. It wraps [`Client`], a state
 //! machine with no thread, clock or async runtime of its own, which you poll.
 //!
 //! A command that [`Client::send`] accepts takes effect exactly once, through packet loss and
@@ -35,7 +37,8 @@ pub use ticket::{BadTicket, SessionTicket};
 
 #[cfg(feature = "io")]
 pub use crate::runtime::{
-    ConnectError, ConnectOptions, HostClient, HostReader, Read, ReadError, idle::IdleKind,
+    ClientConfig, ClientError, ClientFileError, ConnectError, ConnectOptions, HostClient,
+    HostReader, Pending, Read, ReadError, Untyped, idle::IdleKind,
 };
 use crate::types::{ClientSequence, Sequence};
 
@@ -65,6 +68,18 @@ pub enum Outcome {
     TooLong,
     /// The command may or may not have been applied: the session was lost, or the program gave up.
     Unknown,
+}
+
+impl std::fmt::Display for Outcome {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Applied => f.write_str("applied"),
+            Self::Rejected { code } => write!(f, "rejected with code {code}"),
+            Self::Forgotten => f.write_str("processed, but the reply is no longer stored"),
+            Self::TooLong => f.write_str("too long"),
+            Self::Unknown => f.write_str("unknown"),
+        }
+    }
 }
 
 /// The response to a request, as passed to the handler of [`Client::poll`].

@@ -15,5 +15,7 @@ pub mod network;
 pub mod service;
 #[cfg(feature = "io")]
 pub mod storage;
+mod subject;
 #[cfg(feature = "io")]
 pub mod transport;
+pub mod upgrade;

@@ -9,18 +9,11 @@
 //! assert_eq!(passed.commands, 40);
 //! ```
 
-use core::cell::RefCell;
+use super::subject::{SESSIONS, Subject};
+use crate::service::{Role, Service};
 
-use crate::service::timers::{DUE_MAX, TIMER_RETRY_NS, Timer};
-use crate::service::{CloseReason, Context, Effects, Rejection, Reply, Service};
-use crate::types::{ClientSequence, Sequence, SessionId, Timestamp};
-
-/// Sessions that the commands are spread over.
-const SESSIONS: u64 = 3;
 /// Commands of a batch that is rolled back.
 const BATCH: usize = 7;
-/// Bytes for a reply.
-const REPLY_BYTES: usize = 1 << 20;
 
 /// A summary of a successful check. Assert on it to confirm that your commands had an effect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -41,10 +34,10 @@ pub struct Passed {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Failure {
-    /// Two instances with the same input produced different replies or state hashes.
+    /// Two instances with the same input differ in a reply, the state hash, a timer or an event.
     #[error("two instances differ after command {command}: the service is not deterministic")]
     Differs {
-        /// The command's index; the number of commands means the closing of the sessions.
+        /// The command's index; the number of commands means the final timers and session closes.
         command: usize,
     },
     /// A rolled-back command changed the state hash or the snapshot, or got a different reply when
@@ -94,9 +87,15 @@ pub enum Failure {
         /// The length of the truncated snapshot in bytes.
         length: usize,
     },
+    /// [`Service::role_changed`] changed the replicated state.
+    #[error("role_changed changes the replicated state, before command {command}")]
+    Role {
+        /// The index of the next command.
+        command: usize,
+    },
 }
 
-/// Checks that a service is deterministic, that rollback is complete (also in a batch), that the
+/// Checks that a service is deterministic (in replies, state, events and timers), that rollback is complete (also in a batch), that the
 /// state hash covers the state, and that a snapshot restores it.
 ///
 /// `factory` creates the service in its initial state. Equal states must write identical snapshots,
@@ -105,187 +104,106 @@ pub enum Failure {
 /// # Errors
 /// The first [`Failure`].
 pub fn check<S: Service>(factory: impl Fn() -> S, commands: &[Vec<u8>]) -> Result<Passed, Failure> {
-    let (mut subject, mut twin) = (Subject::new(factory()), Subject::new(factory()));
+    check_subjects(&factory, Subject::new(factory()), Subject::new(factory()), 0, commands)
+}
+
+/// Checks two instances that should be equal after `first` commands.
+pub(super) fn check_subjects<S: Service>(
+    factory: &impl Fn() -> S,
+    mut subject: Subject<S>,
+    mut twin: Subject<S>,
+    first: usize,
+    commands: &[Vec<u8>],
+) -> Result<Passed, Failure> {
     let mut passed = Passed { commands: commands.len(), ..Passed::default() };
-    let middle = commands.len() / 2;
     let mut restored = None;
     for (index, command) in commands.iter().enumerate() {
-        if index == middle {
-            restored = Some(check_snapshot(&factory, &subject, index, &mut passed)?);
+        let entry = first + index;
+        if index == commands.len() / 2 {
+            restored = Some(check_snapshot(factory, &subject, index, &mut passed)?);
         }
         if index % 4 == 0 {
-            check_batch(&mut subject, index, &commands[index..], &mut passed)?;
+            check_batch(&mut subject, entry, index, &commands[index..])?;
+            passed.batches += 1;
+            check_role(&mut subject, index)?;
         }
-        let result = check_command(&mut subject, &mut twin, index, command)?;
-        match result {
-            Ok(_) => passed.applied += 1,
-            Err(_) => passed.rejected += 1,
+        let before = subject.state(index)?;
+        if subject.query(command) != twin.query(command) || subject.hashes()[0] != before.0 {
+            return Err(Failure::Query { command: index });
+        }
+        subject.begin();
+        let rolled_back = subject.apply(entry, command);
+        subject.end(false);
+        if subject.state(index)? != before {
+            return Err(Failure::Trace { command: index });
+        }
+        let result = subject.execute(entry, command);
+        // Before timers fire: they may change the state, also after a rejected command.
+        if result != rolled_back || (result.is_err() && subject.state(index)? != before) {
+            return Err(Failure::Trace { command: index });
+        }
+        subject.fire_due(entry);
+        let after = subject.state(index)?;
+        if after.0 == before.0 && after.1 != before.1 {
+            return Err(Failure::BlindHash { command: index });
+        }
+        if twin.step(entry, command) != result || twin.hashes() != subject.hashes() {
+            return Err(Failure::Differs { command: index });
         }
         if let Some(copy) = &mut restored
-            && (copy.give(index, command) != result || copy.hash() != subject.hash())
+            && (copy.step(entry, command) != result || copy.hashes() != subject.hashes())
         {
             return Err(Failure::Restored { command: index });
         }
+        *(if result.is_ok() { &mut passed.applied } else { &mut passed.rejected }) += 1;
     }
     let end = commands.len();
-    let mut copy = check_snapshot(&factory, &subject, end, &mut passed)?;
+    let mut copy = check_snapshot(factory, &subject, end, &mut passed)?;
+    // The pending timers fire, the sessions close, and the timers of that fire.
     for session in 1..=SESSIONS {
         for one in [&mut subject, &mut twin, &mut copy] {
-            one.close(session, end);
+            one.fire_all(first + end);
+            one.close(session, first + end);
+            one.fire_all(first + end);
         }
-        if subject.hash() != twin.hash() {
+        if subject.hashes() != twin.hashes() {
             return Err(Failure::Differs { command: end });
         }
-        if subject.hash() != copy.hash() {
+        if subject.hashes() != copy.hashes() {
             return Err(Failure::Restored { command: end });
         }
     }
     Ok(passed)
 }
 
-/// A service, and the room for its replies.
-struct Subject<S> {
-    service: S,
-    /// Its timers and events, as the engine keeps them; whatever it emits is taken at once.
-    effects: RefCell<Effects>,
-    buffer: Box<[u8]>,
-}
-
-type Answer = Result<Vec<u8>, Rejection>;
-
-impl<S: Service> Subject<S> {
-    fn new(service: S) -> Self {
-        let buffer = vec![0; REPLY_BYTES].into_boxed_slice();
-        let mut subject = Self { service, effects: RefCell::default(), buffer };
-        for id in 1..=SESSIONS {
-            let context = context(0, id).with(&subject.effects);
-            subject.service.session_opened(&context);
-        }
-        subject
-    }
-    fn hash(&self) -> u64 {
-        self.service.state_hash()
-    }
-    fn snapshot(&self, commands: usize) -> Result<Vec<u8>, Failure> {
-        let mut bytes = Vec::new();
-        let written = self.service.snapshot(&mut bytes);
-        written.map_err(|error| Failure::Snapshot { commands, error: error.to_string() })?;
-        Ok(bytes)
-    }
-    fn apply(&mut self, index: usize, command: &[u8]) -> Answer {
-        let mut reply = Reply::new(&mut self.buffer);
-        let context = context(index, index as u64 % SESSIONS + 1).with(&self.effects);
-        self.service.apply(&context, command, &mut reply)?;
-        Ok(reply.written().to_vec())
-    }
-    fn query(&mut self, request: &[u8]) -> Answer {
-        let mut reply = Reply::new(&mut self.buffer);
-        self.service.query(request, &mut reply)?;
-        Ok(reply.written().to_vec())
-    }
-    /// Gives it a command as the engine would.
-    fn give(&mut self, index: usize, command: &[u8]) -> Answer {
-        self.begin();
-        let result = self.apply(index, command);
-        self.end(result.is_ok());
-        self.fire(index);
-        result
-    }
-    fn begin(&mut self) {
-        self.service.begin();
-        self.effects.get_mut().begin();
-    }
-    fn end(&mut self, stands: bool) {
-        let effects = self.effects.get_mut();
-        if stands {
-            self.service.keep();
-            effects.keep();
-            effects.outbox.delivered(u64::MAX);
-        } else {
-            self.service.roll_back();
-            effects.roll_back();
-        }
-    }
-    /// Fires what is due after a command.
-    fn fire(&mut self, index: usize) {
-        let mut due = [Timer::default(); DUE_MAX];
-        let now = context(index, 0);
-        let count = self.effects.get_mut().timers.due(now.time, &mut due);
-        for timer in &due[..count] {
-            // One that an earlier of them cancelled or moved is not pending any more.
-            if self.effects.get_mut().timers.pending(timer.id) != Some(*timer) {
-                continue;
-            }
-            self.begin();
-            let known = self.effects.get_mut().timers.cancel(timer.id);
-            assert_eq!(known, Ok(true));
-            let fired = self.service.timer(&now.with(&self.effects), timer.id);
-            self.end(fired.is_ok());
-            if fired.is_err() {
-                let again = Timestamp(now.time.0 + TIMER_RETRY_NS);
-                let moved = self.effects.get_mut().timers.schedule(timer.id, again);
-                assert_eq!(moved, Ok(()));
-            }
-        }
-    }
-    fn close(&mut self, session: u64, index: usize) {
-        let context = context(index, session).with(&self.effects);
-        self.service.session_closed(&context, CloseReason::Silent);
-    }
-}
-
-fn check_command<S: Service>(
-    subject: &mut Subject<S>,
-    twin: &mut Subject<S>,
-    index: usize,
-    command: &[u8],
-) -> Result<Answer, Failure> {
-    let before = (subject.hash(), subject.snapshot(index)?);
-    let asked = subject.query(command);
-    if asked != twin.query(command) || subject.hash() != before.0 {
-        return Err(Failure::Query { command: index });
-    }
-    subject.begin();
-    let first = subject.apply(index, command);
-    subject.end(false);
-    if (subject.hash(), subject.snapshot(index)?) != before {
-        return Err(Failure::Trace { command: index });
-    }
-    let result = subject.give(index, command);
-    let after = (subject.hash(), subject.snapshot(index)?);
-    if result != first || (result.is_err() && after != before) {
-        return Err(Failure::Trace { command: index });
-    }
-    if after.0 == before.0 && after.1 != before.1 {
-        return Err(Failure::BlindHash { command: index });
-    }
-    if twin.give(index, command) != result || twin.hash() != after.0 {
-        return Err(Failure::Differs { command: index });
-    }
-    Ok(result)
+/// Alternates the subject's role while its twin has none, so that results that depend on it differ.
+fn check_role<S: Service>(subject: &mut Subject<S>, index: usize) -> Result<(), Failure> {
+    let before = subject.state(index)?;
+    let role = if index.is_multiple_of(8) { Role::Leader } else { Role::Follower };
+    subject.service.role_changed(role);
+    if subject.state(index)? == before { Ok(()) } else { Err(Failure::Role { command: index }) }
 }
 
 fn check_batch<S: Service>(
     subject: &mut Subject<S>,
+    entry: usize,
     first: usize,
     commands: &[Vec<u8>],
-    passed: &mut Passed,
 ) -> Result<(), Failure> {
-    let before = (subject.hash(), subject.snapshot(first)?);
+    let before = subject.state(first)?;
     let batch = &commands[..commands.len().min(BATCH)];
     subject.begin();
-    // A rejected command ends a batch: the engine gives it no more.
-    let _ = batch.iter().try_for_each(|command| subject.apply(first, command).map(|_| ()));
+    // The engine stops a batch at the first rejection.
+    let _ = batch.iter().try_for_each(|command| subject.apply(entry, command).map(drop));
     subject.end(false);
-    passed.batches += 1;
-    if (subject.hash(), subject.snapshot(first)?) == before {
+    if subject.state(first)? == before {
         Ok(())
     } else {
         Err(Failure::BatchTrace { first, count: batch.len() })
     }
 }
 
-/// A new instance, restored from a snapshot of `subject`.
+/// Returns a new instance, restored from a snapshot of `subject`.
 fn check_snapshot<S: Service>(
     factory: &impl Fn() -> S,
     subject: &Subject<S>,
@@ -294,29 +212,18 @@ fn check_snapshot<S: Service>(
 ) -> Result<Subject<S>, Failure> {
     let bytes = subject.snapshot(commands)?;
     passed.snapshot_bytes = bytes.len();
-    for eighth in 0..8 {
-        let length = bytes.len() * eighth / 8;
-        if length < bytes.len() && factory().restore(&mut &bytes[..length]).is_ok() {
+    for length in (0..8).map(|eighth| bytes.len() * eighth / 8) {
+        let mut service = factory();
+        service.set_version(subject.version());
+        if length < bytes.len() && service.restore(&mut &bytes[..length]).is_ok() {
             return Err(Failure::CutSnapshot { length });
         }
     }
-    let mut copy = Subject::new(factory());
-    copy.effects.clone_from(&subject.effects);
-    let read = copy.service.restore(&mut &bytes[..]);
-    read.map_err(|error| Failure::Snapshot { commands, error: error.to_string() })?;
-    if copy.hash() != subject.hash() || copy.snapshot(commands)? != bytes {
+    let copy = subject.copy_to(factory(), commands)?;
+    if copy.hashes() != subject.hashes() || copy.snapshot(commands)? != bytes {
         return Err(Failure::Restored { command: commands });
     }
     Ok(copy)
-}
-
-fn context(index: usize, session: u64) -> Context<'static> {
-    Context::alone(
-        Sequence(index as u64 + 1),
-        Timestamp(index as u64 * 1000),
-        SessionId(session),
-        ClientSequence(index as u64 + 1),
-    )
 }
 
 #[cfg(test)]
@@ -324,6 +231,8 @@ mod tests {
     use std::io::{self, Read, Write};
 
     use super::*;
+    use crate::service::{Context, Rejection, Reply};
+    use crate::types::Timestamp;
 
     /// A sum of the commands' lengths that breaks one rule.
     #[derive(Clone, Copy, PartialEq, Eq)]
@@ -335,6 +244,12 @@ mod tests {
         Hash,
         Snapshot,
         Cut,
+        /// Correct: a timer is due just after the rejected command.
+        EarlyTimer,
+        RandomEvent,
+        RandomDueTime,
+        RandomLateTimer,
+        RoleInState,
     }
 
     struct Faulty {
@@ -362,13 +277,29 @@ mod tests {
         }
         fn apply(
             &mut self,
-            _: &Context<'_>,
+            context: &Context<'_>,
             command: &[u8],
             _: &mut Reply<'_>,
         ) -> Result<(), Rejection> {
-            self.sum += command.len() as u64 + self.salt;
+            let after = |nanos| Timestamp(context.time.0 + nanos);
+            match self.fault {
+                Fault::Address => self.sum += self.salt,
+                Fault::EarlyTimer => context.schedule(1, after(500))?,
+                Fault::RandomEvent => drop(context.emit(&self.salt.to_le_bytes())?),
+                Fault::RandomDueTime => context.schedule(1, after(1_000_000_000 + self.salt))?,
+                Fault::RandomLateTimer => context.schedule(1, after(1_000_000))?,
+                _ => {}
+            }
+            self.sum += command.len() as u64;
             self.steps += 1;
             if command.len() == 5 { Err(Rejection(5)) } else { Ok(()) }
+        }
+        fn timer(&mut self, _: &Context<'_>, _: u64) -> Result<(), Rejection> {
+            self.sum += if self.fault == Fault::RandomLateTimer { self.salt } else { 1 };
+            Ok(())
+        }
+        fn role_changed(&mut self, _: Role) {
+            self.sum += u64::from(self.fault == Fault::RoleInState);
         }
         fn query(&self, _: &[u8], _: &mut Reply<'_>) -> Result<(), Rejection> {
             Err(Rejection(1))
@@ -394,8 +325,7 @@ mod tests {
         let made = core::cell::Cell::new(0);
         let factory = || {
             made.set(made.get() + 1);
-            let salt = if fault == Fault::Address { made.get() } else { 0 };
-            Faulty { fault, sum: 0, before: 0, steps: 0, salt }
+            Faulty { fault, sum: 0, before: 0, steps: 0, salt: made.get() }
         };
         let commands: Vec<Vec<u8>> = (1..20).map(|n| vec![0; n]).collect();
         check(factory, &commands)
@@ -405,6 +335,7 @@ mod tests {
     fn each_rule_that_is_broken_is_named() {
         let passed = judge(Fault::None).expect("nothing is broken");
         assert_eq!((passed.applied, passed.rejected, passed.batches), (18, 1, 5));
+        assert_eq!(judge(Fault::EarlyTimer), Ok(passed));
         let named = [
             (Fault::Address, Failure::Differs { command: 0 }),
             (Fault::Undo, Failure::BatchTrace { first: 0, count: 7 }),
@@ -412,6 +343,10 @@ mod tests {
             (Fault::Hash, Failure::BlindHash { command: 0 }),
             (Fault::Snapshot, Failure::Restored { command: 9 }),
             (Fault::Cut, Failure::CutSnapshot { length: 0 }),
+            (Fault::RandomEvent, Failure::Differs { command: 0 }),
+            (Fault::RandomDueTime, Failure::Differs { command: 0 }),
+            (Fault::RandomLateTimer, Failure::Differs { command: 19 }),
+            (Fault::RoleInState, Failure::Role { command: 0 }),
         ];
         for (fault, failure) in named {
             assert_eq!(judge(fault), Err(failure));

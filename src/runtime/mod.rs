@@ -19,8 +19,10 @@ mod transport;
 pub use admin::socket::{ask, ask_leader, ask_value, with_the_leader};
 #[doc(hidden)]
 pub use admin::{members, status};
+pub use client::file::{ClientConfig, ClientFileError};
 pub use client::reader::{HostReader, Read, ReadError};
 pub use client::session::{ConnectError, ConnectOptions, HostClient};
+pub use client::shared::{Client, ClientError, Pending, Untyped};
 pub use edge::agent::{EdgeOptions, LogKeeping, run_edge, run_edge_with_nodes};
 pub use edge::api::admin::{LocationCaller, LocationError, location_order};
 pub use edge::api::client::LocationClient;

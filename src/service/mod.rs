@@ -196,7 +196,8 @@ impl CloseReason {
 
 /// The error code of a rejected command or query. Services choose codes below
 /// [`Rejection::ENGINE`].
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
+#[error("rejected with code {}{}", .0, self.engine_text().map_or(String::new(), |text| format!(": {text}")))]
 pub struct Rejection(pub u16);
 
 impl Rejection {
@@ -244,13 +245,15 @@ impl Rejection {
 pub struct Reply<'a> {
     buffer: &'a mut [u8],
     length: usize,
+    /// How many of the first bytes are the payload of a rejection.
+    rejection_bytes: usize,
 }
 
 impl<'a> Reply<'a> {
     /// Creates an empty reply in `buffer`, for calling a service in tests.
     #[must_use]
     pub fn new(buffer: &'a mut [u8]) -> Self {
-        Self { buffer, length: 0 }
+        Self { buffer, length: 0, rejection_bytes: 0 }
     }
     /// Appends `length` bytes and returns them to be filled in place.
     ///
@@ -281,12 +284,28 @@ impl<'a> Reply<'a> {
         let start = self.length;
         let front = self.claim(size_of::<u32>())?.len();
         let mut inner = Reply::new(&mut self.buffer[start + front..]);
-        write(&mut inner)?;
+        if let Err(rejection) = write(&mut inner) {
+            let bytes = inner.rejection_bytes();
+            if bytes > 0 {
+                self.buffer.copy_within(start + front..start + front + bytes, 0);
+                (self.length, self.rejection_bytes) = (bytes, bytes);
+            }
+            return Err(rejection);
+        }
         let length = inner.length;
         let word = u32::try_from(length).map_err(|_| Rejection::REPLY_TOO_LONG)?;
         self.buffer[start..start + front].copy_from_slice(&word.to_le_bytes());
         self.length += length;
         Ok(())
+    }
+    /// Makes the bytes written so far the payload of `rejection`, and returns it for
+    /// [`Service::apply`] to return. Otherwise the engine discards the reply of a rejected command.
+    pub fn reject(&mut self, rejection: Rejection) -> Rejection {
+        self.rejection_bytes = self.length;
+        rejection
+    }
+    pub(crate) fn rejection_bytes(&self) -> usize {
+        self.rejection_bytes.min(self.length)
     }
     /// Returns the bytes written so far.
     #[must_use]

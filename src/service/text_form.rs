@@ -26,4 +26,6 @@ pub enum MessageKind {
     Query,
     /// The answer to a query.
     Answer,
+    /// The payload of a rejection with this code; often empty.
+    Rejection(super::Rejection),
 }

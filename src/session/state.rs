@@ -491,7 +491,9 @@ impl<S: Service> State<S> {
             Err(rejection) => {
                 self.service.roll_back();
                 self.effects.get_mut().roll_back();
-                reply.truncate(0);
+                // The payload is optional: without room for it, the code alone is stored.
+                let bytes = reply.rejection_bytes();
+                reply.truncate(if self.sessions.fits(session, bytes) { bytes } else { 0 });
                 Answer::Rejected(rejection)
             }
         };

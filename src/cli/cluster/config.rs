@@ -11,10 +11,10 @@ use quorate::runtime::config::{
     ConfigErrors, Rule, Settings, reference_json, reference_markdown, settings_json, settings_toml,
 };
 use quorate::runtime::terminal::{complain, with_stdout};
-use quorate::runtime::{Credentials, read_keys};
+use quorate::runtime::{ClientConfig, Credentials, read_keys};
 use quorate::stream::keys::KeyKind;
 
-use crate::cli::failure::Outcome;
+use crate::cli::failure::{Outcome, print_line};
 use crate::cli::flags::ConfigFlags;
 
 /// Check or show a configuration, or describe all keys
@@ -26,6 +26,11 @@ pub(crate) enum Args {
     Check(FileArgs),
     /// Print the effective value of every key, and its origin
     Show(FileArgs),
+    /// Print a client file: the group's id and addresses
+    ///
+    /// The file expects the output of `key clients` beside it as client.key, readable only by its
+    /// owner.
+    Client(ConfigFlags),
     /// Describe every key, with its values and default
     Reference {
         /// Print one JSON object per key
@@ -50,6 +55,11 @@ pub(crate) fn run(args: &Args) -> Outcome {
     match args {
         Args::Check(args) => Ok(check(args)),
         Args::Show(args) => show(args),
+        Args::Client(config) => {
+            let settings = config.settings()?;
+            let key_file = settings.keys.file.as_ref().map(|_| "client.key");
+            Ok(print_line(ClientConfig::of(&settings).to_toml(key_file).trim_end()))
+        }
         Args::Reference { json } => Ok(with_stdout(|out| reference(out, *json))),
     }
 }

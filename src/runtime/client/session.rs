@@ -196,8 +196,14 @@ impl<N: LiveNetwork> HostClient<N> {
     /// Applies the settings that [`ConnectOptions`] does not carry: `transport.datagram_bytes`,
     /// and the members' DNS names, which are resolved again while the client has no leader.
     pub fn configure(&mut self, settings: &Settings) {
-        self.client.network_mut().set_datagram_bytes(settings.transport.datagram_bytes);
-        self.named = Some(settings.data_addresses()).filter(MemberAddresses::has_names);
+        self.set_path(Some(settings.transport.datagram_bytes), settings.data_addresses());
+    }
+
+    pub(super) fn set_path(&mut self, datagram_bytes: Option<usize>, members: MemberAddresses) {
+        if let Some(bytes) = datagram_bytes {
+            self.client.network_mut().set_datagram_bytes(bytes);
+        }
+        self.named = Some(members).filter(MemberAddresses::has_names);
     }
 
     /// The cause of a failure to connect, in words, if more is known than that no leader answered.

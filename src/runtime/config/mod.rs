@@ -24,7 +24,7 @@ mod error;
 mod keys;
 mod layers;
 mod members;
-mod paths;
+pub(crate) mod paths;
 mod settings;
 mod show;
 #[doc(hidden)]

@@ -10,7 +10,7 @@ use crate::text::escape;
 ///
 /// Earlier releases took these characters literally, so a node may keep its data in a directory
 /// named `~`. If the first component that would be expanded exists, the path is used as written.
-pub(super) fn resolve(
+pub(crate) fn resolve(
     base: &Path,
     text: &str,
     variable: impl Fn(&str) -> Option<OsString>,

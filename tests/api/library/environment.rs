@@ -100,7 +100,7 @@ fn group<E: Environment>(
     let hot = |node| folder.path().join(format!("hot-{node}")).to_string_lossy().into_owned();
     let open = |(node, environment): (usize, E)| {
         let text = founding.file(folder.path(), node).unwrap();
-        let layers = Layers::new().text(folder.path().join(Founding::file_name(node)), &text);
+        let layers = Layers::new().text(&folder.path().join(Founding::file_name(node)), &text);
         // Of the host's storage; nobody else looks at it.
         let builder = small(Engine::node_of(layers)).set("node.hot_dir", &hot(node));
         let builder = settings.iter().fold(builder, |builder, (key, text)| builder.set(key, text));

@@ -31,5 +31,6 @@ mod loopback_net;
 mod quorums;
 mod recovery_table;
 mod service_rollback;
+mod shared_client;
 mod stream_properties;
 mod veth_net;

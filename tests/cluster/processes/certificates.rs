@@ -80,25 +80,21 @@ fn a_node_without_a_good_certificate_gets_nothing_until_it_has_one() {
     leave_behind(&mut group, &mut caller);
     write_certificates(&path, &of(&own, SystemTime::now() - YEAR)).unwrap();
     group.start_node(2);
-    assert_refused(
-        &group,
-        "certificate",
-        "refuses the certificate of this node: CertificateExpired",
-    );
+    assert_refused(&group, "certificate", "rejected this node's certificate: CertificateExpired");
     assert!(group.told(2).contains("the certificate of this node ended at"), "{}", group.told(2));
-    let refuses = |node| group.told(node).contains("has a certificate that is refused");
+    let refuses = |node| group.told(node).contains("presented an unacceptable certificate");
     wait(&group, "whoever refused it says so", || refuses(0) || refuses(1));
 
     group.kill(2);
     write_certificates(&path, &of(&foreign, SystemTime::now())).unwrap();
     group.start_node(2);
-    assert_refused(&group, "certificate", "no authority that this node trusts has made it");
+    assert_refused(&group, "certificate", "not issued by a trusted authority");
 
     group.kill(2);
     let plain: Vec<_> = config.lines().filter(|line| !line.starts_with("certificate = ")).collect();
     fs::write(&group.nodes[2].file, plain.join("\n")).unwrap();
     group.start_node(2);
-    assert_refused(&group, "tls", "speaks no TLS: keys.certificate is set here, and not there");
+    assert_refused(&group, "tls", "does not use TLS; set keys.certificate on all nodes or on none");
 
     // With the others' names for it: a good file, and no restart.
     group.kill(2);
@@ -122,8 +118,8 @@ fn a_node_that_is_not_the_one_of_its_certificate_or_has_none_to_show_does_not_st
     group.stop(2);
     let (path, other) = (certificate(&group, 2), certificate(&group, 1));
     for (text, words) in [
-        (fs::read_to_string(other).unwrap(), "it is made out to node-1."),
-        (String::new(), "there is no certificate in it"),
+        (fs::read_to_string(other).unwrap(), "the certificate is issued to node-1."),
+        (String::new(), "the file has no certificate"),
     ] {
         write_certificates(&path, &text).unwrap();
         let output = quorate().args(["node", "--config"]).arg(&group.nodes[2].file).output();
@@ -146,7 +142,7 @@ fn a_stranger_who_speaks_no_tls_or_says_nothing_is_hung_up_on() {
     plain.set_read_timeout(Some(PATIENCE)).unwrap();
     plain.write_all(&[b'Q'; 64]).unwrap();
     wait(&group, "it is refused", || catch_up(&group, 0, "tls") == 1);
-    let words = "a node at 127.0.0.1 speaks no TLS";
+    let words = "a node at 127.0.0.1 does not use TLS";
     wait(&group, words, || group.events(0).contains(words));
     let mut silent = TcpStream::connect(to).unwrap();
     silent.set_read_timeout(Some(PATIENCE)).unwrap();
@@ -194,9 +190,9 @@ fn authorities_and_certificates_change_while_the_group_runs() {
     write_certificates(&certificate(&group, 2), &text).unwrap();
     leave_behind(&mut group, &mut caller);
     group.start_node(2);
-    assert_refused(&group, "certificate", "no authority that this node trusts has made it");
+    assert_refused(&group, "certificate", "not issued by a trusted authority");
     let other = Authority::read(old.as_ref(), GroupId(1)).unwrap_err().to_string();
-    assert!(other.contains("no authority of group"), "{other}");
+    assert!(other.contains("not a certificate authority of group"), "{other}");
 }
 
 /// Its certificate is good, and it is another node's.
@@ -208,12 +204,12 @@ fn a_node_that_answers_for_another_one_is_refused_by_name() {
     let swapped =
         [format!("members.0.catch_up={}", at(1)), format!("members.1.catch_up={}", at(0))];
     group.start_node_with(2, &swapped.each_ref().map(String::as_str));
-    assert_refused(&group, "certificate", "it is made out to node-");
+    assert_refused(&group, "certificate", "the certificate is issued to node-");
     let told = group.events(2);
     let named = |this: &str, other: &str| {
         let mut lines = told.lines().filter(|line| line.contains("Q-1196"));
         lines.any(|line| {
-            line.contains(&format!("made out to {this}."))
+            line.contains(&format!("issued to {this}."))
                 && line.contains(&format!("not to {other}."))
         })
     };
@@ -240,8 +236,8 @@ fn a_node_with_a_certificate_that_dials_one_without_is_told_so_on_both_sides() {
     let mut caller = group.client("plain");
     caller.load(600, 3000);
     group.start_node(2);
-    assert_refused(&group, "tls", "speaks TLS: keys.certificate is set there, and not here");
-    let words = ["hung up when it was greeted with TLS", "speaks no TLS"];
+    assert_refused(&group, "tls", "uses TLS, but keys.certificate is not set on this node");
+    let words = ["closed the connection during the TLS handshake", "does not use TLS"];
     wait(&group, "the one that dials knows it too", || {
         words.iter().any(|words| group.events(2).contains(words))
     });

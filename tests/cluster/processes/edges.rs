@@ -135,7 +135,7 @@ fn an_edge_believes_no_node_whose_certificate_is_over_or_of_another_authority() 
     site.start_edge();
     // Not any two refusals: the link to node 2, which is down, may hang up in the middle of a greeting.
     site.until_told("certificate expired", 1);
-    site.until_told("no authority", 1);
+    site.until_told("not issued by a trusted authority", 1);
     let told = fs::read_to_string(site.log()).unwrap();
     assert!(!told.contains("connected"), "{told}");
 }

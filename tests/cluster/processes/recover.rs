@@ -61,7 +61,7 @@ fn truncate(group: &Group, node: usize, entry: u64) -> PathBuf {
 fn discard(group: &Group, node: usize) -> PathBuf {
     let asked = group.run(node, "recover", &["--discard"]);
     assert_eq!(asked.status.code(), Some(1), "{}", out(&asked));
-    assert!(out(&asked).contains("given up") && err(&asked).contains("nothing was changed"));
+    assert!(out(&asked).contains("discarded ") && err(&asked).contains("nothing was changed"));
     let output = group.run(node, "recover", &["--discard", "--yes", "--json"]);
     let told = json_lines(&output).remove(0);
     assert!(told["done"] == true && told["promised_entries"] == told["entries"], "{told}");

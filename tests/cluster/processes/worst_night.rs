@@ -147,7 +147,7 @@ fn a_recovery_that_was_cut_short_is_done_again_or_says_what_else_helps() {
     group.stop_all();
     group.start_node_with(others[0], SOON);
     let said = done(&group.run(survivor, "recover", &["--yes", "--overwrite"]));
-    assert!(said.contains("is open"), "{said}");
+    assert!(said.contains("created generation"), "{said}");
     group.start_node(survivor);
     assert_eq!(leader(&mut group), survivor);
     group.wait_for_event(others[0], "Q-1181");

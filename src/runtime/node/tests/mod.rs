@@ -101,7 +101,7 @@ fn setting_members_observer() {
     let refused = |set: &[Pair<'_>]| layers(0, &addresses(3), set).check().unwrap_err().to_string();
     let all = ["members.0.observer", "members.1.observer", "members.2.observer"];
     let error = refused(&all.map(|key| (key, "true")));
-    assert!(error.contains("all members are observers"), "{error}");
+    assert!(error.contains("at least one must vote"), "{error}");
     let error =
         refused(&[(all[0], "true"), ("members.1.priority", "0"), ("members.2.priority", "0")]);
     assert!(error.contains("no member can become leader"), "{error}");

@@ -1,0 +1,183 @@
+//! A service under test, driven as the engine drives it.
+
+use core::cell::RefCell;
+
+use super::service::Failure;
+use crate::limits::REPLY_BYTES_MAX;
+use crate::service::timers::{TIMER_RETRY_NS, Timer};
+use crate::service::{CloseReason, Context, Effects, Rejection, Reply, Service};
+use crate::types::{ClientSequence, Sequence, SessionId, Timestamp};
+
+/// Sessions that the commands are spread over.
+pub(super) const SESSIONS: u64 = 3;
+/// Timers fired in one step, at most. A periodic timer would never end.
+const FIRINGS_MAX: usize = 256;
+
+/// A reply, or a rejection with its payload.
+pub(super) type Answer = Result<Vec<u8>, (Rejection, Vec<u8>)>;
+
+pub(super) struct Subject<S> {
+    pub(super) service: S,
+    version: u32,
+    /// Its timers and events. Events count as delivered when their transaction commits.
+    effects: RefCell<Effects>,
+    /// A hash of all events delivered so far.
+    events: u64,
+    /// Cluster time does not go back, also after it has jumped to a timer.
+    time: Timestamp,
+    buffer: Box<[u8]>,
+}
+
+impl<S: Service> Subject<S> {
+    /// Starts a service at its newest version.
+    pub(super) fn new(service: S) -> Self {
+        let version = service.version();
+        Self::at(service, version)
+    }
+
+    pub(super) fn at(mut service: S, version: u32) -> Self {
+        service.set_version(version);
+        let buffer = vec![0; REPLY_BYTES_MAX].into_boxed_slice();
+        let effects = RefCell::default();
+        let mut subject = Self { service, version, effects, events: 0, time: Timestamp(0), buffer };
+        for session in 1..=SESSIONS {
+            let context = subject.context(0, session).with(&subject.effects);
+            subject.service.session_opened(&context);
+        }
+        subject
+    }
+
+    /// Restores a snapshot of this subject into `service`, which may be another build.
+    pub(super) fn copy_to<T: Service>(
+        &self,
+        mut service: T,
+        commands: usize,
+    ) -> Result<Subject<T>, Failure> {
+        service.set_version(self.version);
+        let read = service.restore(&mut &self.snapshot(commands)?[..]);
+        read.map_err(|error| Failure::Snapshot { commands, error: error.to_string() })?;
+        let Self { version, events, time, .. } = *self;
+        let (effects, buffer) = (self.effects.clone(), self.buffer.clone());
+        Ok(Subject { service, version, effects, events, time, buffer })
+    }
+
+    pub(super) fn version(&self) -> u32 {
+        self.version
+    }
+
+    /// Everything that must be equal on all nodes: the state hash, the timers and the events.
+    pub(super) fn hashes(&self) -> [u64; 4] {
+        let effects = self.effects.borrow();
+        let (timers, outbox) = (effects.timers.state_hash(), effects.outbox.state_hash());
+        [self.service.state_hash(), timers, outbox, self.events]
+    }
+
+    pub(super) fn snapshot(&self, commands: usize) -> Result<Vec<u8>, Failure> {
+        let mut bytes = Vec::new();
+        let written = self.service.snapshot(&mut bytes);
+        written.map_err(|error| Failure::Snapshot { commands, error: error.to_string() })?;
+        Ok(bytes)
+    }
+
+    /// The service's own state, as its hash and its snapshot.
+    pub(super) fn state(&self, commands: usize) -> Result<(u64, Vec<u8>), Failure> {
+        Ok((self.service.state_hash(), self.snapshot(commands)?))
+    }
+
+    pub(super) fn query(&mut self, request: &[u8]) -> Answer {
+        let mut reply = Reply::new(&mut self.buffer);
+        let result = self.service.query(request, &mut reply);
+        result.map(|()| reply.written().to_vec()).map_err(|code| (code, Vec::new()))
+    }
+
+    /// Applies a command within the current transaction.
+    pub(super) fn apply(&mut self, index: usize, command: &[u8]) -> Answer {
+        let context = self.context(index, index as u64 % SESSIONS + 1).with(&self.effects);
+        let mut reply = Reply::new(&mut self.buffer);
+        match self.service.apply(&context, command, &mut reply) {
+            Ok(()) => Ok(reply.written().to_vec()),
+            Err(code) => Err((code, reply.written()[..reply.rejection_bytes()].to_vec())),
+        }
+    }
+
+    /// Applies a command in a transaction of its own.
+    pub(super) fn execute(&mut self, index: usize, command: &[u8]) -> Answer {
+        self.begin();
+        let result = self.apply(index, command);
+        self.end(result.is_ok());
+        result
+    }
+
+    /// Executes a command, and fires the timers that are then due.
+    pub(super) fn step(&mut self, index: usize, command: &[u8]) -> Answer {
+        let result = self.execute(index, command);
+        self.fire_due(index);
+        result
+    }
+
+    pub(super) fn begin(&mut self) {
+        self.service.begin();
+        self.effects.get_mut().begin();
+    }
+
+    pub(super) fn end(&mut self, commits: bool) {
+        let effects = self.effects.get_mut();
+        if commits {
+            self.service.keep();
+            effects.keep();
+            self.events = crate::service::hash::mix(self.events, effects.outbox.state_hash());
+            effects.outbox.delivered(u64::MAX);
+        } else {
+            self.service.roll_back();
+            effects.roll_back();
+        }
+    }
+
+    pub(super) fn fire_due(&mut self, index: usize) {
+        self.fire_until(index, self.context(index, 0).time);
+    }
+
+    /// Advances the time to each pending timer in turn, however far away it is.
+    pub(super) fn fire_all(&mut self, index: usize) {
+        self.fire_until(index, Timestamp(u64::MAX / 2));
+    }
+
+    fn fire_until(&mut self, index: usize, end: Timestamp) {
+        for _ in 0..FIRINGS_MAX {
+            let first = self.effects.get_mut().timers.first();
+            let Some(Timer { id, due, .. }) = first.filter(|timer| timer.due <= end) else {
+                return;
+            };
+            self.time = self.time.max(due);
+            let context = self.context(index, 0);
+            self.begin();
+            assert_eq!(self.effects.get_mut().timers.cancel(id), Ok(true));
+            let fired = self.service.timer(&context.with(&self.effects), id);
+            self.end(fired.is_ok());
+            if fired.is_err() {
+                let again = Timestamp(context.time.0 + TIMER_RETRY_NS);
+                assert_eq!(self.effects.get_mut().timers.schedule(id, again), Ok(()));
+            }
+        }
+    }
+
+    pub(super) fn close(&mut self, session: u64, index: usize) {
+        let context = self.context(index, session).with(&self.effects);
+        self.service.session_closed(&context, CloseReason::Silent);
+    }
+
+    /// Moves to the service's newest version.
+    pub(super) fn upgrade(&mut self, index: usize) {
+        let from = core::mem::replace(&mut self.version, self.service.version());
+        self.service.set_version(self.version);
+        let context = self.context(index, 0).with(&self.effects);
+        self.service.upgrade(&context, from);
+    }
+
+    fn context(&self, index: usize, session: u64) -> Context<'static> {
+        let number = index as u64 + 1;
+        let time = self.time.max(Timestamp(index as u64 * 1000));
+        Context::alone(Sequence(number), time, SessionId(session), ClientSequence(number))
+            .with_version(self.version)
+    }
+}

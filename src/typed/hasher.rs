@@ -1,0 +1,184 @@
+//! Hashes any `Serialize` value, independently of the platform and the compiler.
+//!
+//! The hashes are part of the state hash of stored logs, so this mapping must never change.
+
+use core::fmt::Error;
+
+use serde::ser::{self, Serialize};
+
+use crate::service::Fingerprint;
+
+/// Returns the hash of `value`.
+#[inline]
+pub(super) fn hash(value: &impl Serialize) -> u64 {
+    let mut hasher = Hasher(Fingerprint::new(0x7E9D));
+    // A value that cannot be serialized fails the same way on every node; its snapshot reports it.
+    let _ = value.serialize(&mut hasher);
+    hasher.0.finish()
+}
+
+struct Hasher(Fingerprint);
+
+impl Hasher {
+    #[inline]
+    #[allow(clippy::unnecessary_wraps)] // every caller returns a `Result`
+    fn word(&mut self, word: u64) -> Result<&mut Self, Error> {
+        self.0 = self.0.word(word);
+        Ok(self)
+    }
+
+    #[inline]
+    fn length(&mut self, length: Option<usize>) -> Result<&mut Self, Error> {
+        self.word(length.ok_or(Error)? as u64)
+    }
+}
+
+macro_rules! words {
+    ($($method:ident($value:ident: $type:ty) => $word:expr;)*) => {$(
+        #[inline]
+        fn $method(self, $value: $type) -> Result<(), Error> {
+            self.word($word).map(drop)
+        }
+    )*};
+}
+
+impl ser::Serializer for &mut Hasher {
+    type Ok = ();
+    type Error = Error;
+    type SerializeSeq = Self;
+    type SerializeTuple = Self;
+    type SerializeTupleStruct = Self;
+    type SerializeTupleVariant = Self;
+    type SerializeMap = Self;
+    type SerializeStruct = Self;
+    type SerializeStructVariant = Self;
+
+    words! {
+        serialize_bool(value: bool) => value.into();
+        serialize_char(value: char) => value.into();
+        serialize_u8(value: u8) => value.into();
+        serialize_u16(value: u16) => value.into();
+        serialize_u32(value: u32) => value.into();
+        serialize_u64(value: u64) => value;
+        serialize_i8(value: i8) => i64::from(value).cast_unsigned();
+        serialize_i16(value: i16) => i64::from(value).cast_unsigned();
+        serialize_i32(value: i32) => i64::from(value).cast_unsigned();
+        serialize_i64(value: i64) => value.cast_unsigned();
+        serialize_f32(value: f32) => value.to_bits().into();
+        serialize_f64(value: f64) => value.to_bits();
+    }
+
+    fn serialize_u128(self, value: u128) -> Result<(), Error> {
+        self.word(value as u64)?.serialize_u64((value >> 64) as u64)
+    }
+    fn serialize_i128(self, value: i128) -> Result<(), Error> {
+        self.serialize_u128(value.cast_unsigned())
+    }
+    fn serialize_str(self, value: &str) -> Result<(), Error> {
+        self.serialize_bytes(value.as_bytes())
+    }
+    fn serialize_bytes(self, value: &[u8]) -> Result<(), Error> {
+        self.0 = self.0.bytes(value);
+        Ok(())
+    }
+    fn serialize_none(self) -> Result<(), Error> {
+        self.serialize_u64(0)
+    }
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<(), Error> {
+        value.serialize(self.word(1)?)
+    }
+    fn serialize_unit(self) -> Result<(), Error> {
+        Ok(())
+    }
+    fn serialize_unit_struct(self, _: &str) -> Result<(), Error> {
+        Ok(())
+    }
+    fn serialize_unit_variant(self, _: &str, index: u32, _: &str) -> Result<(), Error> {
+        self.serialize_u32(index)
+    }
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(
+        self,
+        _: &str,
+        value: &T,
+    ) -> Result<(), Error> {
+        value.serialize(self)
+    }
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(
+        self,
+        _: &str,
+        index: u32,
+        _: &str,
+        value: &T,
+    ) -> Result<(), Error> {
+        value.serialize(self.word(index.into())?)
+    }
+    fn serialize_seq(self, length: Option<usize>) -> Result<Self, Error> {
+        self.length(length)
+    }
+    fn serialize_map(self, length: Option<usize>) -> Result<Self, Error> {
+        self.length(length)
+    }
+    #[inline]
+    fn serialize_tuple(self, _: usize) -> Result<Self, Error> {
+        Ok(self)
+    }
+    #[inline]
+    fn serialize_tuple_struct(self, _: &str, _: usize) -> Result<Self, Error> {
+        Ok(self)
+    }
+    #[inline]
+    fn serialize_struct(self, _: &str, _: usize) -> Result<Self, Error> {
+        Ok(self)
+    }
+    fn serialize_tuple_variant(
+        self,
+        _: &str,
+        index: u32,
+        _: &str,
+        _: usize,
+    ) -> Result<Self, Error> {
+        self.word(index.into())
+    }
+    fn serialize_struct_variant(
+        self,
+        _: &str,
+        index: u32,
+        _: &str,
+        _: usize,
+    ) -> Result<Self, Error> {
+        self.word(index.into())
+    }
+    fn is_human_readable(&self) -> bool {
+        false
+    }
+}
+
+/// Compound values hash their parts in order.
+macro_rules! compounds {
+    ($($trait:ident { $($method:ident($($name:ty)?))+ })*) => {$(
+        impl ser::$trait for &mut Hasher {
+            type Ok = ();
+            type Error = Error;
+            $(
+                #[inline]
+                fn $method<T: Serialize + ?Sized>(&mut self, $(_: $name,)? value: &T) -> Result<(), Error> {
+                    value.serialize(&mut **self)
+                }
+            )+
+            #[inline]
+            fn end(self) -> Result<(), Error> {
+                Ok(())
+            }
+        }
+    )*};
+}
+
+compounds! {
+    SerializeSeq { serialize_element() }
+    SerializeTuple { serialize_element() }
+    SerializeTupleStruct { serialize_field() }
+    SerializeTupleVariant { serialize_field() }
+    SerializeMap { serialize_key() serialize_value() }
+    SerializeStruct { serialize_field(&str) }
+    SerializeStructVariant { serialize_field(&str) }
+}

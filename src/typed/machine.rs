@@ -1,0 +1,246 @@
+//! The typed state machine, and its implementation of [`Service`].
+
+use core::marker::PhantomData;
+use core::ops::{Deref, RangeInclusive};
+use core::time::Duration;
+use std::io::{self, ErrorKind, Read, Write};
+
+use super::{Message, Replicated};
+use crate::limits::EVENT_BYTES_MAX;
+use crate::service::{CloseReason, Context, MessageKind, Rejection, Reply, Service, TextForm};
+
+/// The rejection code of a [`Machine::Error`]. The reply holds the encoded error.
+pub const MACHINE_ERROR: Rejection = Rejection(1);
+/// The rejection code of a message that cannot be decoded, or that belongs to a later version.
+pub const UNKNOWN_MESSAGE: Rejection = Rejection(2);
+
+/// A deterministic state machine with typed messages. See the [module documentation](super).
+///
+/// Results may depend only on the state and the arguments: do not use clocks, randomness or I/O.
+pub trait Machine: Replicated + Sized {
+    /// The service's name. Tools refuse to open its data with another service.
+    const NAME: &'static str;
+    /// The versions of the rules that this build can run. A new group starts at the last one.
+    const VERSIONS: RangeInclusive<u32> = 1..=1;
+
+    /// A request to change the state.
+    type Command: Message;
+    /// The result of a command that was applied.
+    type Reply: Message;
+    /// Why a command was rejected. The client receives it.
+    type Error: Message;
+    /// A read-only request.
+    type Query: Message;
+    /// The result of a query.
+    type Answer: Message;
+    /// A notification for the program that embeds the leader; at most 256 bytes when encoded.
+    type Event: Message;
+
+    /// Applies a command.
+    ///
+    /// # Errors
+    /// An error rolls back every change, timer and event of the command.
+    fn apply(
+        &mut self,
+        cx: &mut Cx<'_, Self>,
+        command: Self::Command,
+    ) -> Result<Self::Reply, Self::Error>;
+
+    /// Answers a query.
+    fn query(&self, query: Self::Query) -> Self::Answer;
+
+    /// Returns the version that introduced `command`. Under an earlier version the command is
+    /// rejected with [`UNKNOWN_MESSAGE`], exactly as an older build would reject it.
+    fn introduced_in(_command: &Self::Command) -> u32 {
+        0
+    }
+
+    /// Called once when a timer set with [`Cx::schedule`] fires.
+    fn timer(&mut self, _cx: &mut Cx<'_, Self>, _id: u64) {}
+
+    /// Called when a client session opens.
+    fn session_opened(&mut self, _cx: &mut Cx<'_, Self>) {}
+
+    /// Called when a client session closes.
+    fn session_closed(&mut self, _cx: &mut Cx<'_, Self>, _reason: CloseReason) {}
+
+    /// Migrates the state from version `from` to `cx.version()`, at the same entry on every node.
+    fn upgrade(&mut self, _cx: &mut Cx<'_, Self>, _from: u32) {}
+}
+
+/// A [`Machine`]'s access to timers and events. It dereferences to the entry's [`Context`].
+///
+/// If an engine limit is reached, such as a full event queue, the command is rejected with the
+/// engine's code and rolled back, and a timer fires again later. The session and upgrade hooks
+/// cannot be rejected; there, check [`Cx::failure`].
+#[derive(Debug)]
+pub struct Cx<'a, M> {
+    context: &'a Context<'a>,
+    failure: Option<Rejection>,
+    machine: PhantomData<fn(M)>,
+}
+
+impl<'a, M: Machine> Cx<'a, M> {
+    fn new(context: &'a Context<'a>) -> Self {
+        Self { context, failure: None, machine: PhantomData }
+    }
+
+    /// Emits an event. See [`Context::emit`].
+    pub fn emit(&mut self, event: &M::Event) {
+        let mut buffer = [0; EVENT_BYTES_MAX];
+        let mut bytes = Reply::new(&mut buffer);
+        let encoded = encode(event, &mut bytes).map_err(|_| Rejection::EVENT_TOO_LONG);
+        self.record(encoded.and_then(|()| self.context.emit(bytes.written())));
+    }
+
+    /// Schedules [`Machine::timer`] with `id` after `delay`, replacing a pending timer of that id.
+    pub fn schedule(&mut self, id: u64, delay: Duration) {
+        self.record(self.context.schedule(id, self.context.time + delay));
+    }
+
+    /// Cancels the timer `id`, if it is pending.
+    pub fn cancel(&mut self, id: u64) {
+        self.record(self.context.cancel(id));
+    }
+
+    /// Returns the first engine limit that a call on this context ran into.
+    #[must_use]
+    pub fn failure(&self) -> Option<Rejection> {
+        self.failure
+    }
+
+    fn record<T>(&mut self, result: Result<T, Rejection>) {
+        self.failure = self.failure.or(result.err());
+    }
+}
+
+impl<'a, M> Deref for Cx<'a, M> {
+    type Target = Context<'a>;
+
+    fn deref(&self) -> &Context<'a> {
+        self.context
+    }
+}
+
+#[diagnostic::do_not_recommend]
+impl<M: Machine> Service for M {
+    fn name(&self) -> &'static str {
+        M::NAME
+    }
+    fn version(&self) -> u32 {
+        *M::VERSIONS.end()
+    }
+    fn versions(&self) -> RangeInclusive<u32> {
+        M::VERSIONS
+    }
+    fn text_form(&self) -> Option<&dyn TextForm> {
+        Some(&Text::<M>(PhantomData))
+    }
+    // Commits what a constructor or a hook changed outside a transaction.
+    #[inline]
+    fn begin(&mut self) {
+        Replicated::keep(self);
+    }
+    #[inline]
+    fn keep(&mut self) {
+        Replicated::keep(self);
+    }
+    fn roll_back(&mut self) {
+        Replicated::roll_back(self);
+    }
+    #[inline]
+    fn apply(
+        &mut self,
+        context: &Context<'_>,
+        command: &[u8],
+        reply: &mut Reply<'_>,
+    ) -> Result<(), Rejection> {
+        let command = M::Command::decode(command);
+        let command = command.filter(|command| M::introduced_in(command) <= context.version());
+        let mut cx = Cx::new(context);
+        match Machine::apply(self, &mut cx, command.ok_or(UNKNOWN_MESSAGE)?) {
+            Ok(value) => cx.failure.map_or_else(|| encode(&value, reply), Err),
+            Err(error) => {
+                encode(&error, reply)?;
+                Err(reply.reject(MACHINE_ERROR))
+            }
+        }
+    }
+    fn query(&self, request: &[u8], reply: &mut Reply<'_>) -> Result<(), Rejection> {
+        encode(&Machine::query(self, M::Query::decode(request).ok_or(UNKNOWN_MESSAGE)?), reply)
+    }
+    fn timer(&mut self, context: &Context<'_>, id: u64) -> Result<(), Rejection> {
+        let mut cx = Cx::new(context);
+        Machine::timer(self, &mut cx, id);
+        cx.failure.map_or(Ok(()), Err)
+    }
+    fn session_opened(&mut self, context: &Context<'_>) {
+        Machine::session_opened(self, &mut Cx::new(context));
+        Replicated::keep(self);
+    }
+    fn session_closed(&mut self, context: &Context<'_>, why: CloseReason) {
+        Machine::session_closed(self, &mut Cx::new(context), why);
+        Replicated::keep(self);
+    }
+    fn upgrade(&mut self, context: &Context<'_>, from: u32) {
+        Machine::upgrade(self, &mut Cx::new(context), from);
+        Replicated::keep(self);
+    }
+    fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()> {
+        Replicated::snapshot(self, writer)
+    }
+    fn restore(&mut self, reader: &mut dyn Read) -> io::Result<()> {
+        Replicated::restore(self, Some(reader))
+    }
+    fn state_hash(&self) -> u64 {
+        Replicated::state_hash(self)
+    }
+}
+
+#[inline]
+fn encode(message: &impl Message, reply: &mut Reply<'_>) -> Result<(), Rejection> {
+    struct Sink<'a, 'b>(&'a mut Reply<'b>);
+
+    impl Write for Sink<'_, '_> {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            self.write_all(bytes).map(|()| bytes.len())
+        }
+        #[inline]
+        fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
+            self.0.write(bytes).map_err(|_| ErrorKind::WriteZero.into())
+        }
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    message.encode(Sink(reply)).map_err(|_| Rejection::REPLY_TOO_LONG)
+}
+
+/// The text form of a machine's messages.
+struct Text<M>(PhantomData<fn(M)>);
+
+impl<M: Machine> TextForm for Text<M> {
+    fn parse(&self, kind: MessageKind, line: &str) -> Result<Vec<u8>, String> {
+        let mut bytes = Vec::new();
+        let encoded = match kind {
+            MessageKind::Command => M::Command::from_text(line)?.encode(&mut bytes),
+            _ => M::Query::from_text(line)?.encode(&mut bytes),
+        };
+        encoded.map(|()| bytes).map_err(|error| format!("cannot encode the message: {error}"))
+    }
+
+    fn describe(&self, kind: MessageKind, message: &[u8]) -> Option<String> {
+        match kind {
+            MessageKind::Command => M::Command::decode(message)?.to_text(),
+            MessageKind::Reply => M::Reply::decode(message)?.to_text(),
+            MessageKind::Query => M::Query::decode(message)?.to_text(),
+            MessageKind::Answer => M::Answer::decode(message)?.to_text(),
+            MessageKind::Rejection(MACHINE_ERROR) => M::Error::decode(message)?.to_text(),
+            MessageKind::Rejection(UNKNOWN_MESSAGE) => {
+                Some("the service version in force does not know this message".to_owned())
+            }
+            MessageKind::Rejection(_) => None,
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! Replicated maps. The hash of a map is the wrapping sum of the hashes of its entries.
+
+use core::borrow::Borrow;
+use core::hash::Hash;
+use core::ops::RangeBounds;
+use std::collections::{BTreeMap, HashMap};
+use std::io::{self, Read, Write};
+
+use super::hasher::hash;
+use super::state::{Replicated, Value, read_value, write_value};
+
+macro_rules! map {
+    ($(#[$doc:meta])* $name:ident, $store:ident, $($key:tt)+) => {
+        $(#[$doc])*
+        #[derive(Clone)]
+        pub struct $name<K, V> {
+            entries: $store<K, V>,
+            /// What each change of the transaction replaced.
+            undo: Vec<(K, Option<V>)>,
+            hash: u64,
+            kept_hash: u64,
+        }
+
+        impl<K, V> Default for $name<K, V> {
+            fn default() -> Self {
+                Self { entries: $store::new(), undo: Vec::new(), hash: 0, kept_hash: 0 }
+            }
+        }
+
+        // Not the entries: their order must not become visible to a service.
+        impl<K, V> core::fmt::Debug for $name<K, V> {
+            fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+                write!(f, "{} of {} entries", stringify!($name), self.entries.len())
+            }
+        }
+
+        impl<K: Value + $($key)+, V: Value> $name<K, V> {
+            /// Returns the number of entries.
+            #[must_use]
+            pub fn len(&self) -> usize {
+                self.entries.len()
+            }
+
+            /// Returns whether the map has no entries.
+            #[must_use]
+            pub fn is_empty(&self) -> bool {
+                self.entries.is_empty()
+            }
+
+            /// Returns the value of `key`.
+            pub fn get<Q: $($key)+ + ?Sized>(&self, key: &Q) -> Option<&V> where K: Borrow<Q> {
+                self.entries.get(key)
+            }
+
+            /// Returns whether the map has `key`.
+            pub fn contains_key<Q: $($key)+ + ?Sized>(&self, key: &Q) -> bool where K: Borrow<Q> {
+                self.entries.contains_key(key)
+            }
+
+            /// Inserts or replaces an entry.
+            pub fn insert(&mut self, key: K, value: V) {
+                self.hash = self.hash.wrapping_add(hash(&(&key, &value)));
+                let old = self.entries.insert(key.clone(), value);
+                if let Some(old) = &old {
+                    self.hash = self.hash.wrapping_sub(hash(&(&key, old)));
+                }
+                self.undo.push((key, old));
+            }
+
+            /// Removes an entry, and returns its value.
+            pub fn remove(&mut self, key: &K) -> Option<V> {
+                let (key, old) = self.entries.remove_entry(key)?;
+                self.hash = self.hash.wrapping_sub(hash(&(&key, &old)));
+                self.undo.push((key, Some(old.clone())));
+                Some(old)
+            }
+
+            /// Changes the value of `key` in place. Returns the result of `change`, or `None` if
+            /// the map lacks the key.
+            #[inline]
+            pub fn update<R>(&mut self, key: &K, change: impl FnOnce(&mut V) -> R) -> Option<R> {
+                let value = self.entries.get_mut(key)?;
+                let before = hash(&(key, &*value));
+                self.undo.push((key.clone(), Some(value.clone())));
+                let result = change(value);
+                self.hash = self.hash.wrapping_sub(before).wrapping_add(hash(&(key, &*value)));
+                Some(result)
+            }
+        }
+
+        impl<K: Value + $($key)+, V: Value> Replicated for $name<K, V> {
+            #[inline]
+            fn keep(&mut self) {
+                self.undo.clear();
+                self.kept_hash = self.hash;
+            }
+            fn roll_back(&mut self) {
+                while let Some((key, old)) = self.undo.pop() {
+                    match old {
+                        Some(old) => self.entries.insert(key, old),
+                        None => self.entries.remove(&key),
+                    };
+                }
+                self.hash = self.kept_hash;
+            }
+            fn is_empty(&self) -> bool {
+                self.entries.is_empty()
+            }
+            fn state_hash(&self) -> u64 {
+                self.hash
+            }
+            fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()> {
+                let mut entries: Vec<_> = self.entries.iter().collect();
+                entries.sort_unstable_by_key(|(key, _)| *key);
+                write_value(writer, &entries)
+            }
+            fn restore(&mut self, reader: Option<&mut dyn Read>) -> io::Result<()> {
+                let entries: Vec<(K, V)> = reader.map(read_value).transpose()?.unwrap_or_default();
+                self.entries.clear();
+                self.entries.extend(entries);
+                self.hash = self.entries.iter().map(|entry| hash(&entry)).fold(0, u64::wrapping_add);
+                self.keep();
+                Ok(())
+            }
+        }
+    };
+}
+
+map! {
+    /// A hash map. It cannot be iterated, because its order differs between nodes; use
+    /// [`OrderedMap`] for that.
+    ///
+    /// Growing rehashes all entries within one command. Call [`Map::reserve`] beforehand to avoid
+    /// that pause.
+    Map, HashMap, Ord + Hash
+}
+
+map! {
+    /// A map that is ordered by key.
+    OrderedMap, BTreeMap, Ord
+}
+
+impl<K: Value + Ord + Hash, V: Value> Map<K, V> {
+    /// Allocates room for `additional` more entries.
+    pub fn reserve(&mut self, additional: usize) {
+        self.entries.reserve(additional);
+    }
+}
+
+impl<K: Value + Ord, V: Value> OrderedMap<K, V> {
+    /// Iterates over the entries whose keys are in `range`, in order. `..` selects all.
+    pub fn range(&self, range: impl RangeBounds<K>) -> impl DoubleEndedIterator<Item = (&K, &V)> {
+        use core::ops::Bound::{Excluded, Included};
+        // The standard library panics on these, and the bounds may come from a client.
+        let inverted = match (range.start_bound(), range.end_bound()) {
+            (Excluded(start), Excluded(end)) => start >= end,
+            (Included(start) | Excluded(start), Included(end) | Excluded(end)) => start > end,
+            _ => false,
+        };
+        (!inverted).then(|| self.entries.range(range)).into_iter().flatten()
+    }
+}

@@ -1,0 +1,86 @@
+//! The encodings of commands, replies, errors, queries, answers and events.
+
+use core::fmt::Write as _;
+use std::io::{self, ErrorKind, Write};
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use zerocopy::{FromBytes, Immutable, IntoBytes};
+
+/// A value that a client and a [`Machine`](super::Machine) exchange.
+///
+/// It is implemented for all `serde` types, with postcard as the encoding and JSON as the text
+/// form, and for [`Raw`].
+pub trait Message: Sized + Send + 'static {
+    /// Writes the binary encoding.
+    ///
+    /// # Errors
+    /// If the writer is full, or the value cannot be encoded.
+    fn encode(&self, writer: impl Write) -> io::Result<()>;
+    /// Decodes exactly these bytes. Returns `None` if they are not a valid encoding.
+    fn decode(bytes: &[u8]) -> Option<Self>;
+    /// Parses the text form, for `send` and `query`.
+    ///
+    /// # Errors
+    /// What is wrong with the text.
+    fn from_text(text: &str) -> Result<Self, String>;
+    /// Returns the text form, if the value has one.
+    fn to_text(&self) -> Option<String>;
+}
+
+impl<T: Serialize + DeserializeOwned + Send + 'static> Message for T {
+    #[inline]
+    fn encode(&self, writer: impl Write) -> io::Result<()> {
+        // A bare kind, because this runs on the core thread and must not allocate.
+        postcard::to_io(self, writer).map(drop).map_err(|_| ErrorKind::InvalidData.into())
+    }
+    #[inline]
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let (value, rest) = postcard::take_from_bytes(bytes).ok()?;
+        rest.is_empty().then_some(value)
+    }
+    fn from_text(text: &str) -> Result<Self, String> {
+        serde_json::from_str(text).map_err(|error| {
+            // The caller names the line; serde would quote input of any length.
+            let reason = error.to_string();
+            let reason = reason.rsplit_once(" at line ").map_or(&*reason, |(reason, _)| reason);
+            let reason: String = reason.chars().take(200).collect();
+            format!("expected JSON: {reason} at column {}", error.column())
+        })
+    }
+    fn to_text(&self) -> Option<String> {
+        serde_json::to_string(self).ok()
+    }
+}
+
+/// A message that is sent as its bytes in memory, using `zerocopy`. Its text form is hexadecimal.
+///
+/// Use `#[repr(C)]`, and `zerocopy`'s little-endian integers if hosts may differ in byte order.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Raw<T>(pub T);
+
+impl<T: FromBytes + IntoBytes + Immutable + Send + 'static> Message for Raw<T> {
+    #[inline]
+    fn encode(&self, mut writer: impl Write) -> io::Result<()> {
+        writer.write_all(self.0.as_bytes())
+    }
+    #[inline]
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        T::read_from_bytes(bytes).ok().map(Self)
+    }
+    fn from_text(text: &str) -> Result<Self, String> {
+        let digits: Option<Vec<u32>> =
+            text.trim().chars().map(|digit| digit.to_digit(16)).collect();
+        let digits = digits.filter(|digits| digits.len() == 2 * size_of::<T>());
+        let bytes = digits.map(|digits| {
+            digits.chunks(2).map(|pair| (pair[0] << 4 | pair[1]) as u8).collect::<Vec<_>>()
+        });
+        let message = bytes.and_then(|bytes| Self::decode(&bytes));
+        message.ok_or_else(|| format!("expected {} hexadecimal digits", 2 * size_of::<T>()))
+    }
+    fn to_text(&self) -> Option<String> {
+        let mut text = String::new();
+        self.0.as_bytes().iter().try_for_each(|byte| write!(text, "{byte:02x}")).ok()?;
+        Some(text)
+    }
+}

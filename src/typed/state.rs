@@ -1,0 +1,149 @@
+//! Replicated state: the trait of the collections, and structs made of them.
+//!
+//! A struct's snapshot is `count u64`, then for each field that is not empty its name and its
+//! contents. Empty fields are left out of the snapshot and the
+//! hash, so a build that adds a field agrees with the older build until it uses the field.
+
+use std::io::{self, ErrorKind, Read, Write};
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::service::{Fingerprint, read_words, write_words};
+
+/// What a collection can store. It is implemented for every type with these bounds.
+pub trait Value: Clone + Serialize + DeserializeOwned + Send + 'static {}
+
+impl<T: Clone + Serialize + DeserializeOwned + Send + 'static> Value for T {}
+
+/// State that rolls back, keeps a running hash and snapshots itself. The collections implement it,
+/// and [`state!`](crate::state) implements it for a struct of them.
+pub trait Replicated: Send + 'static {
+    /// Commits the changes since the last `keep` or `roll_back`.
+    fn keep(&mut self);
+    /// Undoes the changes since the last `keep` or `roll_back`.
+    fn roll_back(&mut self);
+    /// Returns whether this is the initial state.
+    fn is_empty(&self) -> bool;
+    /// Returns the hash of the contents in constant time. It is 0 for the initial state.
+    fn state_hash(&self) -> u64;
+    /// Writes the contents.
+    ///
+    /// # Errors
+    /// The writer's errors, and those of serializing a value.
+    fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()>;
+    /// Replaces the contents with what `snapshot` wrote, or with the initial state for `None`.
+    ///
+    /// # Errors
+    /// The reader's errors, and `InvalidData` if the bytes do not match the type.
+    fn restore(&mut self, reader: Option<&mut dyn Read>) -> io::Result<()>;
+}
+
+/// Declares a struct of replicated collections, and implements `Clone`, `Default` and
+/// [`Replicated`](crate::typed::Replicated) for it. A field may be another such struct.
+///
+/// Fields are identified by name in snapshots and in the state hash. A newer build may add or
+/// reorder fields. It may not rename one or change its type: add a field instead, and move the data
+/// in [`Machine::upgrade`](crate::typed::Machine::upgrade).
+#[macro_export]
+macro_rules! state {
+    (
+        $(#[$attribute:meta])*
+        $visibility:vis struct $name:ident {
+            $($(#[$field_attribute:meta])* $field_visibility:vis $field:ident: $type:ty),+ $(,)?
+        }
+    ) => {
+        $(#[$attribute])*
+        #[derive(Clone, Default)]
+        $visibility struct $name {
+            $($(#[$field_attribute])* $field_visibility $field: $type),+
+        }
+
+        impl $crate::typed::Replicated for $name {
+            #[inline]
+            fn keep(&mut self) {
+                $($crate::typed::Replicated::keep(&mut self.$field);)+
+            }
+            fn roll_back(&mut self) {
+                $($crate::typed::Replicated::roll_back(&mut self.$field);)+
+            }
+            fn is_empty(&self) -> bool {
+                $($crate::typed::Replicated::is_empty(&self.$field))&&+
+            }
+            fn state_hash(&self) -> u64 {
+                $crate::typed::state::hash_fields(&[$((stringify!($field), &self.$field)),+])
+            }
+            fn snapshot(&self, writer: &mut dyn ::std::io::Write) -> ::std::io::Result<()> {
+                $crate::typed::state::write_fields(writer, &[$((stringify!($field), &self.$field)),+])
+            }
+            fn restore(
+                &mut self,
+                reader: ::core::option::Option<&mut dyn ::std::io::Read>,
+            ) -> ::std::io::Result<()> {
+                let fields: &mut [(&str, &mut dyn $crate::typed::Replicated)] =
+                    &mut [$((stringify!($field), &mut self.$field)),+];
+                $crate::typed::state::read_fields(reader, fields)
+            }
+        }
+    };
+}
+
+#[must_use]
+pub fn hash_fields(fields: &[(&str, &dyn Replicated)]) -> u64 {
+    let used = fields.iter().filter(|(_, field)| !field.is_empty());
+    used.map(|(name, field)| Fingerprint::new(field.state_hash()).bytes(name.as_bytes()).finish())
+        .fold(0, u64::wrapping_add)
+}
+
+pub fn write_fields(writer: &mut dyn Write, fields: &[(&str, &dyn Replicated)]) -> io::Result<()> {
+    let mut used: Vec<_> = fields.iter().filter(|(_, field)| !field.is_empty()).collect();
+    used.sort_by_key(|(name, _)| *name);
+    write_words(writer, &[used.len() as u64])?;
+    used.into_iter().try_for_each(|(name, field)| {
+        write_value(writer, name)?;
+        field.snapshot(writer)
+    })
+}
+
+pub fn read_fields(
+    reader: Option<&mut dyn Read>,
+    fields: &mut [(&str, &mut dyn Replicated)],
+) -> io::Result<()> {
+    fields.iter_mut().try_for_each(|(_, field)| field.restore(None))?;
+    let Some(reader) = reader else { return Ok(()) };
+    let [count] = read_words(reader)?;
+    for _ in 0..count {
+        let name: String = read_value(reader)?;
+        let place = || format!("field {} of the snapshot", crate::text::escape::quoted(&name));
+        let Some((_, field)) = fields.iter_mut().find(|(known, _)| *known == name) else {
+            return Err(invalid(format!("{} does not exist in this build", place())));
+        };
+        let restored = field.restore(Some(reader));
+        restored.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", place())))?;
+    }
+    Ok(())
+}
+
+/// Writes the length of the encoded value as a `u64`, then the value.
+pub(super) fn write_value(writer: &mut dyn Write, value: &impl Serialize) -> io::Result<()> {
+    let bytes = postcard::to_stdvec(value).map_err(invalid)?;
+    write_words(writer, &[bytes.len() as u64])?;
+    writer.write_all(&bytes)
+}
+
+pub(super) fn read_value<T: DeserializeOwned>(reader: &mut dyn Read) -> io::Result<T> {
+    let [length] = read_words(reader)?;
+    // The buffer grows with the bytes that are really there, whatever the length claims.
+    let mut bytes = Vec::new();
+    if reader.take(length).read_to_end(&mut bytes)? as u64 != length {
+        return Err(ErrorKind::UnexpectedEof.into());
+    }
+    match postcard::take_from_bytes(&bytes).map_err(invalid)? {
+        (value, []) => Ok(value),
+        _ => Err(invalid("the data is longer than its type")),
+    }
+}
+
+fn invalid(error: impl Into<Box<dyn core::error::Error + Send + Sync>>) -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, error)
+}
