@@ -93,7 +93,7 @@ fn caught_up(events: &str) -> Option<(f64, f64)> {
     let events = events.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
     let event = events.into_iter().find(|event| event["code"] == "Q-1120")?;
     let text = event["text"].as_str()?.to_owned();
-    let (bytes, rest) = text.split_once(" bytes were taken")?;
+    let (bytes, rest) = text.split_once(" bytes copied")?;
     let (_, rest) = rest.split_once(" in ")?;
     let (ms, _) = rest.split_once(" ms")?;
     let bytes = bytes.rsplit(' ').next()?;

@@ -40,11 +40,11 @@ pub mod events {
 
 /// Edge handoff: modules that control a remote location, and clients that call them.
 pub mod locations {
-    pub use crate::edge::Token;
+    pub use crate::edge::{Charge, GuardAnswer, GuardQuestion, Token};
     pub use crate::frame::locations::RecordId;
     pub use crate::runtime::{
-        AskError, ClientEnd, EdgeOptions, GuardKey, LocationClient, LocationModule,
-        LocationRequest, ModuleCharge, ModuleListener, OwnModules, RequestEnd, ask_guard, run_edge,
+        AskError, ClientEnd, EdgeOptions, GuardKey, LocationClient, LocationModule, LogKeeping,
+        ModuleCharge, OwnModules, RequestEnd, ask_guard, run_edge,
     };
 }
 

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use quorate::runtime::status::Status;
 use quorate::runtime::with_the_leader;
 use serde_json::Value;
 
@@ -30,4 +31,10 @@ impl Admin<'_> {
             None => Ok(reply),
         }
     }
+}
+
+/// Decodes the reply to the command `status`.
+pub(crate) fn status(reply: Value) -> Result<Status, Failure> {
+    serde_json::from_value(reply)
+        .map_err(|error| Failure::failed(format!("cannot decode the node's status: {error}")))
 }

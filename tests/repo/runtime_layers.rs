@@ -5,21 +5,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::layers::flatten;
 use crate::source::{Source, sources};
 
-/// The children of `runtime`. Each may import only those before it.
-const ORDER: &[&str] = &[
-    "terminal",
-    "idle",
-    "names",
-    "config",
-    "telemetry",
-    "security",
-    "environment",
-    "client",
-    "admin",
-    "edge",
-    "doctor",
-    "node",
-    "engine",
+/// The children of `runtime`, by layer. Each may import only its own layer and earlier ones.
+const ORDER: &[&[&str]] = &[
+    &["line_writer"],
+    &["idle"],
+    &["names"],
+    &["transport"],
+    &["config"],
+    &["terminal"],
+    &["telemetry"],
+    &["security"],
+    // A transport opens a client's network from the client's options.
+    &["environment", "client"],
+    &["admin"],
+    &["edge"],
+    &["doctor"],
+    &["node"],
+    &["engine"],
 ];
 
 /// Folders of handlers. A handler may not import the folder's `mod.rs`, or a handler that imports it.
@@ -60,7 +62,7 @@ fn imports(source: &Source) -> Vec<String> {
 }
 
 fn upward_imports(source: &Source) -> Vec<String> {
-    let rank = |folder: &str| ORDER.iter().position(|known| *known == folder);
+    let rank = |folder: &str| ORDER.iter().position(|layer| layer.contains(&folder));
     let ["runtime", folder, ..] = module_of(source)[..] else { return Vec::new() };
     let Some(own) = rank(folder) else {
         return vec![format!("{}: {folder} has no place in the order", source.path)];

@@ -400,7 +400,8 @@ impl Group {
         loop {
             let answer = ask(&self.nodes[node].settings.node.admin_socket, "status").ok()?;
             let status: Value = serde_json::from_str(&answer).ok()?;
-            let pending = |output: &str| status["events"][output]["pending"].as_u64() > Some(0);
+            let pending =
+                |output: &str| status["event_outputs"][output]["pending"].as_u64() > Some(0);
             if !pending("file") && !pending("stderr") {
                 return Some(status);
             }

@@ -8,7 +8,7 @@ use quorate::io::files::LOCK_NAME;
 use quorate::runtime::EventReader;
 use serde_json::{Value, json};
 
-use crate::cli::admin::Admin;
+use crate::cli::admin::{Admin, status};
 use crate::cli::failure::{Failure, Outcome, print_line};
 use crate::cli::flags::ConfigFlags;
 
@@ -60,8 +60,8 @@ fn stop(node: Admin<'_>, group: bool) -> Result<(), Failure> {
         node.accepted(reply)?;
     }
     while begin.elapsed() < TIMEOUT {
-        let Ok(status) = ask(node, "status") else { return Ok(()) };
-        if let Some(reason) = status["group_stop"]["failure"].as_str().filter(|_| group) {
+        let Ok(reply) = ask(node, "status") else { return Ok(()) };
+        if let Some(reason) = status(reply)?.group_stop.failure.filter(|_| group) {
             return Err(Failure::refused(reason));
         }
         std::thread::sleep(POLL_INTERVAL);

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use quorate::text::escape;
 use serde_json::{Value, json};
 
-use crate::cli::admin::Admin;
+use crate::cli::admin::{Admin, status};
 use crate::cli::failure::{Failure, Outcome, print_line};
 use crate::cli::flags::ConfigFlags;
 
@@ -61,7 +61,7 @@ pub(crate) fn run_step_down(args: &StepDownArgs) -> Outcome {
 
 /// Waits for the transfer that `reply` announces, and prints the result.
 fn finish(node: Admin<'_>, reply: Value, begin: Instant, json: bool) -> Outcome {
-    let leader = node.accepted(reply)?["handing_to"].as_u64();
+    let leader = node.accepted(reply)?["handing_to"].as_u64().and_then(|id| id.try_into().ok());
     let leader = leader.ok_or_else(|| Failure::refused("the node's reply names no new leader"))?;
     wait_for_leader(node, leader, begin)?;
     let ms = (begin.elapsed().as_secs_f64() * 10_000.0).round() / 10.0;
@@ -72,12 +72,12 @@ fn finish(node: Admin<'_>, reply: Value, begin: Instant, json: bool) -> Outcome 
     })
 }
 
-fn wait_for_leader(node: Admin<'_>, to: u64, begin: Instant) -> Result<(), Failure> {
+fn wait_for_leader(node: Admin<'_>, to: u16, begin: Instant) -> Result<(), Failure> {
     let failed =
         |reason: &str| Failure::refused(format!("node {to} did not become leader{reason}"));
     let mut ask_leader_at = LEADER_POLL_INTERVAL;
     while begin.elapsed() < TIMEOUT {
-        if node.ask("status")?["leader"].as_u64() == Some(to) {
+        if status(node.ask("status")?)?.leader == Some(to) {
             return Ok(());
         }
         if begin.elapsed() < ask_leader_at {
@@ -85,10 +85,9 @@ fn wait_for_leader(node: Admin<'_>, to: u64, begin: Instant) -> Result<(), Failu
             continue;
         }
         ask_leader_at = begin.elapsed() + LEADER_POLL_INTERVAL;
-        let status = node.ask_leader("status")?;
-        let leader = status["leader"].as_u64();
-        if status["handing_to"].is_null() && leader.is_some_and(|leader| leader != to) {
-            let reason = status["last_transfer"].as_str().unwrap_or("see the leader's events");
+        let seen = status(node.ask_leader("status")?)?;
+        if seen.handing_to.is_none() && seen.leader.is_some_and(|leader| leader != to) {
+            let reason = seen.last_transfer.as_deref().unwrap_or("see the leader's events");
             return Err(failed(&format!(": {reason}")));
         }
     }

@@ -3,9 +3,10 @@
 use std::time::{Duration, Instant};
 
 use quorate::runtime::config::units;
-use serde_json::Value;
+use quorate::runtime::status::Snapshot;
+use serde_json::json;
 
-use crate::cli::admin::Admin;
+use crate::cli::admin::{Admin, status};
 use crate::cli::failure::{Failure, Outcome, print_line};
 use crate::cli::flags::ConfigFlags;
 
@@ -30,30 +31,27 @@ pub(crate) fn run(args: &Args) -> Outcome {
     let settings = args.config.settings()?;
     let snapshot = take(Admin(&settings.node.admin_socket), Duration::from_secs(args.wait))?;
     if args.json {
-        return Ok(print_line(snapshot));
+        return Ok(print_line(json!(snapshot)));
     }
     Ok(print_line(format_args!(
         "snapshot at entry {}, position {}: {} bytes, state hash {}",
-        snapshot["sequence"],
-        snapshot["position"],
-        snapshot["bytes"],
-        snapshot["state_hash"].as_str().unwrap_or_default()
+        snapshot.sequence, snapshot.position, snapshot.bytes, snapshot.state_hash
     )))
 }
 
 /// Requests a snapshot, waits for it, and returns its description.
-fn take(node: Admin<'_>, timeout: Duration) -> Result<Value, Failure> {
+fn take(node: Admin<'_>, timeout: Duration) -> Result<Snapshot, Failure> {
     let begin = Instant::now();
     let Some(request) = node.accepted(node.ask("snapshot")?)?["request"].as_u64() else {
         return Err(Failure::refused("the node's version does not support snapshots"));
     };
     loop {
-        let snapshot = node.ask("status")?["snapshot"].take();
-        if snapshot["answered"].as_u64() >= Some(request) {
-            let reason = match (snapshot["failure"].as_str(), &snapshot["newest"]) {
+        let snapshots = status(node.ask("status")?)?.snapshot;
+        if snapshots.answered >= request {
+            let reason = match (snapshots.failure.as_deref(), snapshots.newest) {
                 (Some(reason), _) => reason,
-                (None, Value::Null) => "nothing is committed yet",
-                (None, newest) => return Ok(newest.clone()),
+                (None, None) => "nothing is committed yet",
+                (None, Some(newest)) => return Ok(newest),
             };
             return Err(Failure::refused(format!("no snapshot was taken: {reason}")));
         }

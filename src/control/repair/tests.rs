@@ -59,7 +59,9 @@ fn a_file_is_read_its_gaps_are_asked_for_and_it_is_swapped_when_all_fits() {
     let [RepairOutput::Event(event)] = &outputs(&mut repairs)[..] else { panic!("said") };
     assert_eq!(event.code(), 1171);
     assert!(
-        event.to_string().contains("64 bytes from node 2; the damaged file is kept in quarantine/x")
+        event
+            .to_string()
+            .contains("64 bytes from node 2; the damaged file is kept in quarantine/x")
     );
     assert_eq!((repairs.counts(), repairs.damaged_segments().count()), ((1, 64), 0));
     assert_eq!(repairs.deadline(), Nanos(u64::MAX));

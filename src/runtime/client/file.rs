@@ -10,8 +10,8 @@ use super::session::{ConnectError, ConnectOptions, HostClient};
 use crate::client::{FORWARD_AFTER_NS_DEFAULT, SESSION_TIMEOUT_NS_DEFAULT};
 use crate::limits::{NODES_MAX, SESSION_IN_FLIGHT_MAX};
 use crate::runtime::config::{Settings, paths};
+use crate::runtime::idle::IdleKind;
 use crate::runtime::names::{Endpoint, Family, MemberAddresses};
-use crate::runtime::node::idle::IdleKind;
 use crate::text::escape;
 use crate::types::{GroupId, NodeId};
 

@@ -54,12 +54,12 @@ pub enum ExecuteError {
 
 /// The engine's own client.
 #[derive(Debug)]
-pub(super) struct Asker<N> {
+pub(super) struct OwnClient<N> {
     client: HostClient<N>,
     used: Nanos,
 }
 
-impl<N: LiveNetwork> Asker<N> {
+impl<N: LiveNetwork> OwnClient<N> {
     /// Ends the session in order.
     pub(super) fn close(mut self) {
         self.client.close(CLOSE_NS);
@@ -120,13 +120,13 @@ impl<E: Environment> Engine<E> {
         let timeout_ns = u64::try_from(timeout.as_nanos()).unwrap_or(u64::MAX / 2);
         let mut slot = self.asker.lock().unwrap_or_else(PoisonError::into_inner);
         // Taken out: what does not come back whole is made anew for the next question.
-        let mut asker = if let Some(asker) = slot.take().filter(Asker::is_usable) {
+        let mut asker = if let Some(asker) = slot.take().filter(OwnClient::is_usable) {
             asker
         } else {
             let client = self.client_within("engine", timeout_ns);
             let client = client.map_err(ExecuteError::Connect)?;
             let used = client.now();
-            Asker { client, used }
+            OwnClient { client, used }
         };
         let deadline = asker.client.now().plus(timeout_ns);
         let request = match asker.send(deadline, send) {

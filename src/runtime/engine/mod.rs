@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, bounded};
 
-use self::execute::Asker;
+use self::execute::OwnClient;
 pub use self::execute::{ExecuteError, Executed};
 pub use self::single_node::ENGINE_FILE;
 use super::config::{ConfigErrors, Layers, Settings};
@@ -66,7 +66,7 @@ pub struct Engine<E: Environment = Host> {
     settings: Settings,
     events: Receiver<Event>,
     service_events: Inlet,
-    asker: Mutex<Option<Asker<<E as Transport>::Network>>>,
+    asker: Mutex<Option<OwnClient<<E as Transport>::Network>>>,
     reader: Mutex<Option<HostReader<<E as Transport>::Network>>>,
     /// The node is the only one of its group, and its folder was chosen by the program.
     own_folder: bool,
@@ -83,12 +83,12 @@ impl<E: Environment> fmt::Debug for Engine<E> {
 #[must_use = "a builder does nothing until it is opened"]
 pub struct EngineBuilder<E = Host> {
     environment: E,
-    start: Laid,
+    start: StartOptions,
 }
 
 /// What the settings are made of.
 #[derive(Clone, Debug)]
-struct Laid {
+struct StartOptions {
     base: Base,
     files: Vec<PathBuf>,
     keys: Vec<(String, String)>,
@@ -135,8 +135,13 @@ pub enum EngineError {
 
 impl EngineBuilder {
     fn new(base: Base) -> Self {
-        let start =
-            Laid { base, files: Vec::new(), keys: Vec::new(), stderr: false, modules: None };
+        let start = StartOptions {
+            base,
+            files: Vec::new(),
+            keys: Vec::new(),
+            stderr: false,
+            modules: None,
+        };
         Self { environment: Host, start }
     }
 }
@@ -219,7 +224,7 @@ impl<E: Environment> EngineBuilder<E> {
     }
 }
 
-impl Laid {
+impl StartOptions {
     /// Lays what the program said over what is there.
     fn lay(&self, layers: Layers) -> Layers {
         let layers = self.files.iter().fold(layers, |layers, file| layers.file(file));

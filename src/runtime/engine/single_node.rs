@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 
-use super::{EngineError, Laid};
+use super::{EngineError, StartOptions};
 use crate::io::files::HostDisk;
 use crate::io::hot_tier::told_tier;
 use crate::io::ownership::create_replacement;
@@ -26,7 +26,7 @@ const NODE_FOLDER: &str = "node-0";
 pub(super) fn settings<E: Environment>(
     folder: &Path,
     environment: &E,
-    start: &Laid,
+    start: &StartOptions,
     service: &str,
 ) -> Result<Settings, EngineError> {
     let folder = std::path::absolute(folder).map_err(at(folder))?;
@@ -52,7 +52,7 @@ fn at(path: &Path) -> impl FnOnce(io::Error) -> EngineError {
     move |error| EngineError::File { path, error }
 }
 
-fn check(file: &Path, text: &str, start: &Laid) -> Result<Settings, EngineError> {
+fn check(file: &Path, text: &str, start: &StartOptions) -> Result<Settings, EngineError> {
     start.lay(Layers::new().text(file, text)).check().map_err(EngineError::Config)
 }
 
@@ -61,7 +61,7 @@ fn found(
     folder: &Path,
     file: &Path,
     transport: &impl Transport,
-    start: &Laid,
+    start: &StartOptions,
     service: &str,
 ) -> Result<Settings, EngineError> {
     let mut founding = Founding {
@@ -105,7 +105,7 @@ fn reopen(
     file: &Path,
     text: &str,
     transport: &impl Transport,
-    start: &Laid,
+    start: &StartOptions,
 ) -> Result<Settings, EngineError> {
     let settings = check(file, text, start)?;
     let fixed = settings.effective().iter().any(|(name, assigned)| {

@@ -23,7 +23,7 @@ const ALERT: [u8; 2] = [21, 3];
 
 /// Why nobody is listened to on a connection. The text goes on from who is at the other end.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum LaneFault {
+pub(crate) enum TlsFault {
     /// Only this node has a certificate.
     WithoutTls,
     /// Only the peer has a certificate.
@@ -38,7 +38,7 @@ pub(crate) enum LaneFault {
     Garbled(String),
 }
 
-impl fmt::Display for LaneFault {
+impl fmt::Display for TlsFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::WithoutTls => {
@@ -55,10 +55,10 @@ impl fmt::Display for LaneFault {
     }
 }
 
-impl std::error::Error for LaneFault {}
+impl std::error::Error for TlsFault {}
 
-impl From<LaneFault> for io::Error {
-    fn from(fault: LaneFault) -> Self {
+impl From<TlsFault> for io::Error {
+    fn from(fault: TlsFault) -> Self {
         Self::new(ErrorKind::InvalidData, fault)
     }
 }
@@ -170,7 +170,7 @@ impl TlsStream {
             if count == 0 {
                 let greeted = self.tls.is_handshaking() && !self.heard;
                 let dialled = matches!(self.tls, Connection::Client(_));
-                return if greeted && dialled { Err(LaneFault::Silent.into()) } else { Ok(false) };
+                return if greeted && dialled { Err(TlsFault::Silent.into()) } else { Ok(false) };
             }
             (self.waiting, self.heard) = (0..count, true);
         }
@@ -184,7 +184,7 @@ impl TlsStream {
         Ok(true)
     }
 
-    fn fault(&self, error: &Error) -> LaneFault {
+    fn fault(&self, error: &Error) -> TlsFault {
         use AlertDescription as Alert;
         match error {
             Error::AlertReceived(
@@ -197,12 +197,12 @@ impl TlsStream {
                 | Alert::UnknownCA
                 | Alert::AccessDenied
                 | Alert::DecryptError),
-            ) => LaneFault::Refuses(format!("{alert:?}")),
+            ) => TlsFault::Refuses(format!("{alert:?}")),
             Error::InvalidCertificate(_) | Error::NoCertificatesPresented => {
-                LaneFault::Certificate(explain(error))
+                TlsFault::Certificate(explain(error))
             }
-            Error::InvalidMessage(_) if self.tls.is_handshaking() => LaneFault::WithoutTls,
-            error => LaneFault::Garbled(error.to_string()),
+            Error::InvalidMessage(_) if self.tls.is_handshaking() => TlsFault::WithoutTls,
+            error => TlsFault::Garbled(error.to_string()),
         }
     }
 }

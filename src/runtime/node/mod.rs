@@ -31,7 +31,7 @@ pub use self::readdress::readdress;
 pub use self::recovery::{discard as giving_up, force_new_cluster as survivor};
 use self::settings::snapshot_settings;
 pub use self::settings::state_limits;
-use self::wiring::{Bells, Ready, wire};
+use self::wiring::{Ready, Wakers, wire};
 use super::config::Settings;
 pub use super::environment::error::NodeError;
 use super::environment::{Environment, Host, Storage};
@@ -109,7 +109,7 @@ impl Node {
         let settings = &own_address::resolve(settings, &options)?;
         let opened = Opened::open(environment, settings, &options)?;
         Parting::forget(&opened.disk).map_err(host("removing the recorded divergence point"))?;
-        let bells = Bells::new()?;
+        let bells = Wakers::new()?;
         let mut front = Front::open(environment, settings, &options, &opened, bells.core_waker())?;
         let pristine = service.clone();
         let mut state = State::new(service, state_limits(settings));

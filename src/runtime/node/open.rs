@@ -23,7 +23,7 @@ use crate::runtime::config::Settings;
 use crate::runtime::environment::{
     Environment, FileOf, LaneNet, LiveNetwork, MemoryOf, Storage, Transport, ViewOf,
 };
-use crate::runtime::node::control::key_reload::KeyDesk;
+use crate::runtime::node::control::key_reload::KeyHandler;
 use crate::runtime::security::key_file::NUMBERS_NAME;
 use crate::runtime::telemetry::event_queue::EventQueue;
 use crate::runtime::telemetry::event_sink::{
@@ -162,7 +162,7 @@ pub(super) struct Front<E: Transport> {
     pub(super) network: E::Network,
     /// Over which nodes take each other's files.
     pub(super) catch_up: Option<Box<dyn LaneNet>>,
-    pub(super) keys: KeyDesk,
+    pub(super) keys: KeyHandler,
     pub(super) events: EventSink,
 }
 
@@ -183,7 +183,7 @@ impl<E: Environment> Front<E> {
         let sources = sources.map_err(NodeError::Control)?;
         let catch_up = environment.catch_up(settings)?;
         let mut network = environment.network(settings, core_waker)?;
-        let (keys, guard) = KeyDesk::open(settings, &options.reload)?;
+        let (keys, guard) = KeyHandler::open(settings, &options.reload)?;
         let guarded = network.set_guard(guard);
         let mut events = opened.outputs.open(settings).map_err(host("opening events.jsonl"))?;
         if let Some(listener) = &options.listener {

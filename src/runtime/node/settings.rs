@@ -1,6 +1,6 @@
 //! Derives the settings of each component from the node's configuration.
 
-use super::catch_up::transport::CarrierSettings;
+use super::catch_up::transport::TransferSettings;
 use crate::control::constants::{Constant, GroupConstants};
 use crate::control::election::{ElectionSettings, Member, Mutants};
 use crate::control::lane::Lane;
@@ -106,8 +106,8 @@ pub(super) fn election_settings(
 }
 
 /// Of the thread that carries the catch-up lane.
-pub(super) fn carrier_settings(settings: &Settings) -> CarrierSettings {
-    CarrierSettings {
+pub(super) fn carrier_settings(settings: &Settings) -> TransferSettings {
+    TransferSettings {
         group: settings.group.id,
         own: settings.node.id,
         addresses: settings.members.iter().map(|member| (member.id, member.catch_up)).collect(),

@@ -285,7 +285,7 @@ pub(crate) fn group_delay(words: &SharedWords, group_delay_ns: u64) -> u64 {
 }
 
 /// The keeper thread.
-pub(crate) struct KeeperThread<E: Storage> {
+pub(crate) struct SegmentAllocatorThread<E: Storage> {
     keeper: Keeper<E::Disk, E::HotTier>,
     clock: HostClock,
     ended: Arc<AtomicBool>,
@@ -300,7 +300,7 @@ pub(crate) struct KeeperThread<E: Storage> {
 /// Reports of the keeper that wait for control, at most: it says each thing once.
 const KEEPER_EVENTS_MAX: usize = 64;
 
-impl<E: Storage> KeeperThread<E> {
+impl<E: Storage> SegmentAllocatorThread<E> {
     /// The thread, not started yet, and where its reports come out.
     pub(crate) fn new(
         keeper: Keeper<E::Disk, E::HotTier>,

@@ -7,7 +7,7 @@ use std::thread::{self, JoinHandle};
 use crossbeam_channel::{Sender, bounded};
 
 use super::catch_up::CatchUpHandler;
-use super::catch_up::transport::Carrier;
+use super::catch_up::transport::CatchUpTransport;
 use super::control::clock_monitor::ClockMonitor;
 use super::control::cluster_settings::ClusterSettings;
 use super::control::cluster_view::ClusterView;
@@ -29,7 +29,7 @@ use super::settings::{
     lane_machine, retainer_settings, syncer_settings,
 };
 use super::threads::{
-    Common, CoreOf, CoreThread, Gathering, Hurry, KeeperThread, SyncThread, idle_kind,
+    Common, CoreOf, CoreThread, Gathering, Hurry, SegmentAllocatorThread, SyncThread, idle_kind,
 };
 use super::{NodeError, NodeOptions, host};
 use crate::control::constants::Door;
@@ -56,10 +56,12 @@ use crate::runtime::admin::authorization::Access;
 use crate::runtime::admin::forward::Forwarded;
 use crate::runtime::config::{EdgeSettings, Scheduling, Settings};
 use crate::runtime::doctor::Responder;
-use crate::runtime::edge::leader::LocationDesk;
-use crate::runtime::edge::leader::log_server::EdgeLog;
-use crate::runtime::edge::net::listener::EdgeDoor;
-use crate::runtime::edge::supervisor::{CrewLink, CrewOptions, CrewRunner, open_crew};
+use crate::runtime::edge::leader::LocationHandler;
+use crate::runtime::edge::leader::log_server::LogServer;
+use crate::runtime::edge::net::listener::EdgeListener;
+use crate::runtime::edge::supervisor::{
+    CrewOptions, SupervisorHandle, SupervisorRunner, open_supervisor,
+};
 use crate::runtime::environment::{
     Environment, FileOf, LaneNet, LiveNetwork, MemoryOf, Storage, ViewOf,
 };
@@ -76,7 +78,7 @@ const FIFO_PRIORITY: u8 = 10;
 pub(super) struct Ready<E: Environment, S> {
     pub(super) opened: Opened<E>,
     pub(super) front: Front<E>,
-    pub(super) bells: Bells,
+    pub(super) bells: Wakers,
     pub(super) state: State<S>,
     pub(super) applied: Applied,
     pub(super) snapshotter: Snapshotter<E::Disk, S>,
@@ -124,7 +126,7 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
     let sync_sleep = (bells.sync.0, Gathering(bells.gathering.0));
     let sync_thread = SyncThread::new(syncer, sync_sleep, bells.keeper.1, settings, &common);
     let (keeper_thread, from_keeper) =
-        KeeperThread::new(keeper, bells.keeper.0, lane.coming(), &common);
+        SegmentAllocatorThread::new(keeper, bells.keeper.0, lane.coming(), &common);
     let (rate, others) = (settings.snapshot.bytes_per_second, (retention_work, scrub));
     let (snapshot_thread, snapshots) =
         SnapshotThread::new(snapshotter, others, newest, &common, rate, bells.snapshot);
@@ -221,7 +223,7 @@ fn retention_parts<E: Environment>(
 }
 
 /// A node's catch-up lane.
-type CatchUp<E> = (Option<Carrier<<E as Storage>::Disk>>, CatchUpHandler);
+type CatchUp<E> = (Option<CatchUpTransport<<E as Storage>::Disk>>, CatchUpHandler);
 
 /// The thread that carries the catch-up lane over `net`, if there is one, and control's side of it.
 fn lane<E: Environment>(
@@ -235,7 +237,7 @@ fn lane<E: Environment>(
     let Some(net) = net else {
         return Ok((None, CatchUpHandler { machine, carrier: None, repairs }));
     };
-    let carrier = Carrier::new(
+    let carrier = CatchUpTransport::new(
         carrier_settings(settings),
         disk.clone(),
         net,
@@ -250,11 +252,11 @@ fn lane<E: Environment>(
 /// What a node has for the locations of its group.
 struct Edges<D: Disk> {
     /// Where their edges connect.
-    door: Option<EdgeDoor>,
+    door: Option<EdgeListener>,
     /// What keeps their modules going.
-    crew: Option<CrewRunner>,
+    crew: Option<SupervisorRunner>,
     /// What reads the group's log for them.
-    log: Option<EdgeLog<D>>,
+    log: Option<LogServer<D>>,
 }
 
 impl<D: Disk + Clone> Edges<D> {
@@ -265,13 +267,13 @@ impl<D: Disk + Clone> Edges<D> {
         disk: &D,
         shared: &Shared,
         ended: &Arc<AtomicBool>,
-        locations: &LocationDesk,
+        locations: &LocationHandler,
     ) {
         if let (Some(door), Some(link)) = (&mut self.door, &locations.door) {
             let rate = settings.catch_up.bytes_per_second;
             let log = (settings.group.id, settings.group.segment_bytes, rate);
             let (disk, shared, ended) = (disk.clone(), Arc::clone(shared), Arc::clone(ended));
-            let (log, wants) = EdgeLog::new(disk, log, shared, link.orders.clone(), ended);
+            let (log, wants) = LogServer::new(disk, log, shared, link.orders.clone(), ended);
             (self.log, door.log) = (Some(log), Some(wants));
         }
     }
@@ -283,15 +285,16 @@ fn locations<S: Service, D: Disk + Clone>(
     state: &State<S>,
     options: &NodeOptions,
     (disk, shared, control, ended): (&D, &Shared, &Arc<dyn Wake>, &Arc<AtomicBool>),
-) -> Result<(Edges<D>, LocationDesk), NodeError> {
-    let mut locations = LocationDesk::new(state);
+) -> Result<(Edges<D>, LocationHandler), NodeError> {
+    let mut locations = LocationHandler::new(state);
     let (crew, link) = crew_keeper(settings, options, control, ended)?.unzip();
     locations.crew = link;
     let credentials = Credentials::configured(settings).map_err(NodeError::Certificates)?;
     let (Some(listen), Some(credentials)) = (settings.edge.listen, credentials) else {
         return Ok((Edges { door: None, crew, log: None }, locations));
     };
-    let door = EdgeDoor::open(listen, credentials.edges, Arc::clone(control), Arc::clone(ended));
+    let door =
+        EdgeListener::open(listen, credentials.edges, Arc::clone(control), Arc::clone(ended));
     let (door, link) = door.map_err(host("listening on edge.listen"))?;
     locations.door = Some(link);
     let mut edges = Edges { door: Some(door), crew, log: None };
@@ -305,16 +308,16 @@ fn crew_keeper(
     options: &NodeOptions,
     control: &Arc<dyn Wake>,
     ended: &Arc<AtomicBool>,
-) -> Result<Option<(CrewRunner, CrewLink)>, NodeError> {
+) -> Result<Option<(SupervisorRunner, SupervisorHandle)>, NodeError> {
     let EdgeSettings { drivers, guard_key, .. } = settings.edge.clone();
     let folder = settings.node.data_dir.join(MODULES_FOLDER);
     let which = (options.crew.clone(), options.modules.clone());
-    open_crew(which, CrewOptions { folder, drivers, guard_key }, control, ended)
+    open_supervisor(which, CrewOptions { folder, drivers, guard_key }, control, ended)
         .map_err(host("starting the module supervisor"))
 }
 
 /// How the threads sleep, and who wakes them.
-pub(super) struct Bells {
+pub(super) struct Wakers {
     core: (Parker, Waker),
     sync: (Parker, Waker),
     gathering: (Parker, Waker),
@@ -322,7 +325,7 @@ pub(super) struct Bells {
     snapshot: (Parker, Waker),
 }
 
-impl Bells {
+impl Wakers {
     pub(super) fn new() -> Result<Self, NodeError> {
         let bell = || parking().map_err(host("creating an eventfd"));
         Ok(Self {
@@ -423,9 +426,9 @@ impl<E: Storage> Durable<'_, E> {
 pub(super) struct Threads<E: Environment, S> {
     core_thread: CoreThread<E, S>,
     sync_thread: SyncThread<E>,
-    keeper_thread: KeeperThread<E>,
+    keeper_thread: SegmentAllocatorThread<E>,
     snapshot_thread: SnapshotThread<E, S>,
-    carrier: Option<Carrier<E::Disk>>,
+    carrier: Option<CatchUpTransport<E::Disk>>,
     edges: Edges<E::Disk>,
     control_thread: ControlThread<E>,
     sources: Sources<E::Control>,

@@ -66,7 +66,7 @@ fn default_segments_cycle_within_the_memory_of_a_container() {
         caller.drain();
         assert!(caller.done.values().all(|done| done.outcome == Outcome::Applied));
         assert!(group.word(0, "commit") > 64 << 20);
-        assert!(!group.told(0).contains("cannot be made"), "{}", group.told(0));
+        assert!(!group.told(0).contains("cannot allocate the"), "{}", group.told(0));
     });
 }
 

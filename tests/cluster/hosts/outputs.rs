@@ -43,7 +43,8 @@ fn dropped_lines_are_counted_and_reported_when_stderr_drains() {
     let (reader, stderr) = blocked_stream();
     let mut node = Process::start(&group, quorate().stderr(stderr));
     node.wait_until_leader();
-    let dropped = || node.ask("status").unwrap()["events"]["stderr"]["dropped"].as_u64().unwrap();
+    let dropped =
+        || node.ask("status").unwrap()["event_outputs"]["stderr"]["dropped"].as_u64().unwrap();
     // Every admin command is logged, even if it is refused.
     let mut admin = UnixStream::connect(&group.nodes[0].settings.node.admin_socket).unwrap();
     let mut answers = BufReader::new(admin.try_clone().unwrap()).lines();

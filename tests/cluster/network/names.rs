@@ -141,7 +141,7 @@ fn a_member_added_by_name_keeps_it_through_snapshots_and_restarts() {
         dns.set(&[("late.test", 33)]);
         let mut group = group.start_all();
         commit(&mut group, 1, 100);
-        assert!(group.told(0).contains("the state begins with the snapshot"));
+        assert!(group.told(0).contains("restored the snapshot"));
         assert_eq!(members(&group, 0)["members"][2]["address"], "10.77.0.33:9000");
     });
 }

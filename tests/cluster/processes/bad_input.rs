@@ -224,7 +224,7 @@ fn a_torn_last_frame_across_pages_is_cut_with_a_report() {
     caller.load(100, 500);
     group.settle();
     let (told, events) = (group.told(2), group.events(2));
-    assert!(events.contains("were torn and cut; they are kept in"), "{told}");
+    assert!(events.contains("truncated a torn write"), "{told}");
     caller.close();
     group.settle();
     group.stop_all();

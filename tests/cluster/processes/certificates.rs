@@ -81,7 +81,7 @@ fn a_node_without_a_good_certificate_gets_nothing_until_it_has_one() {
     write_certificates(&path, &of(&own, SystemTime::now() - YEAR)).unwrap();
     group.start_node(2);
     assert_refused(&group, "certificate", "rejected this node's certificate: CertificateExpired");
-    assert!(group.told(2).contains("the certificate of this node ended at"), "{}", group.told(2));
+    assert!(group.told(2).contains("the certificate of this node expired at"), "{}", group.told(2));
     let refuses = |node| group.told(node).contains("presented an unacceptable certificate");
     wait(&group, "whoever refused it says so", || refuses(0) || refuses(1));
 

@@ -38,7 +38,7 @@ fn a_control_is_set_by_name_told_by_all_nodes_and_outlives_a_restart() {
         ("takeover", "maybe", "takeover takes manual or automatic"),
         ("start-wait", "601s", "at most 600s"),
         ("durability", "tape", "memory or disk"),
-        ("speed", "high", "there are durability, takeover, start-wait"),
+        ("speed", "high", "the settings are durability, takeover, start-wait"),
     ] {
         let refused = group.run(0, "set", &[control, value]);
         assert_eq!(refused.status.code(), Some(2));
@@ -67,7 +67,8 @@ fn a_control_is_set_by_name_told_by_all_nodes_and_outlives_a_restart() {
     group.stop_all();
     for node in 0..3 {
         assert_eq!(group.events_with(node, "Q-1015"), 1, "{}", group.events(node));
-        let told = format!("start-wait is 7s from entry {} on, it was 5s; {who}", first["entry"]);
+        let told =
+            format!("start-wait changed from 5s to 7s at entry {}, set by {who}", first["entry"]);
         assert!(group.events(node).contains(&told), "{}", group.events(node));
         group.start_node(node);
     }
@@ -88,7 +89,11 @@ fn an_order_is_given_to_any_node_and_judged_where_it_is_given() {
     let who = format!("{} at node {other}", Peer::own().name());
     let controls: Value = serde_json::from_str(&out(&set)).unwrap();
     assert_eq!(controls["takeover"]["by"], who);
-    assert!(group.events(lead).contains(&format!("{who} ordered")), "{}", group.events(lead));
+    assert!(
+        group.events(lead).contains(&format!("{who} sent admin command")),
+        "{}",
+        group.events(lead)
+    );
     assert!(group.events(other).contains("passed on to the leader"), "{}", group.events(other));
     // What is about one node alone is not passed on.
     let socket = &group.nodes[other].settings.node.admin_socket;
@@ -169,7 +174,7 @@ fn every_control_holds_where_it_is_given_and_nowhere_else() {
         for node in 0..3 {
             let told = group.events(node);
             let changes = told.lines().filter(|line| {
-                line.contains("Q-1015") && line.contains(&format!("\"{control} is "))
+                line.contains("Q-1015") && line.contains(&format!("\"{control} changed from "))
             });
             assert_eq!(changes.count(), 1, "{control} on node {node}: {told}");
         }
@@ -242,7 +247,7 @@ fn others_on_the_host_may_what_their_role_allows_and_no_more() {
     leader(&mut group);
     let refused = |user, role: &str, args: &[&str]| {
         let output = run_as(&group, user, user, args);
-        let wanted = format!("uid {user} may not: {} needs the role {role}", args[0]);
+        let wanted = format!("permission denied for uid {user}: {} needs the role {role}", args[0]);
         assert_eq!(output.status.code(), Some(1), "{}", err(&output));
         assert!(err(&output).contains(&wanted), "{}", err(&output));
     };
@@ -292,7 +297,10 @@ fn events_are_followed_as_they_come() {
     BufReader::new(follower.stdout.take().unwrap()).read_line(&mut line).unwrap();
     follower.kill().unwrap();
     follower.wait().unwrap();
-    assert!(line.contains(" node 0 Q-1006 node 1 left") || line.contains("Q-1009"), "{line}");
+    assert!(
+        line.contains(" node 0 Q-1006 node 1 stopped responding") || line.contains("Q-1009"),
+        "{line}"
+    );
     let none = group.run(0, "events", &["--code", "Q-1106"]);
     assert_eq!((none.status.code(), out(&none).as_str()), (Some(0), ""));
     assert_eq!(group.run(0, "events", &["--since", "tomorrow"]).status.code(), Some(2));
@@ -310,7 +318,7 @@ fn a_group_stops_at_one_position_or_not_at_all() {
     group.wait_until("it is missed", |statuses| {
         statuses.iter().all(|status| status["present"].as_array().unwrap().len() == 2)
     });
-    let why = format!("node {other} would miss the end: nothing was stopped");
+    let why = format!("no response from node {other}; nothing was stopped");
     for asked in [lead, (lead + 2) % 3] {
         let refused = group.run(asked, "stop", &["--group"]);
         assert_eq!(refused.status.code(), Some(1));

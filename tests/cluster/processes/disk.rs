@@ -122,11 +122,11 @@ fn a_leader_on_a_full_disk_hands_over_follows_and_is_whole_again() {
     // More than the segments that are there take: it acknowledges no more from its disk, and the others go on.
     caller.load(600, 1000);
     state(&mut group, first, "full");
-    wait_told(&group, first, "no room for more segments");
-    wait_told(&group, first, "cannot be made: ");
+    wait_told(&group, first, "no disk space for another segment");
+    wait_told(&group, first, "cannot allocate the ");
     make_room(&group, first);
     state(&mut group, first, "good");
-    wait_told(&group, first, "room on the disk again");
+    wait_told(&group, first, "the disk has enough space again");
     caller.load(50, 1000);
     group.settle();
     caller.assert_all_applied();
@@ -158,7 +158,7 @@ fn a_group_without_any_room_refuses_by_name_and_takes_up_again_by_itself() {
     caller.load(100, 1000);
     group.settle();
     caller.assert_all_applied();
-    (0..3).for_each(|node| wait_told(&group, node, "room on the disk again"));
+    (0..3).for_each(|node| wait_told(&group, node, "the disk has enough space again"));
     group.stop_all();
     group.replay_all().assert_holds(&caller);
 }

@@ -195,7 +195,7 @@ fn echo_by_hand_send_tail_and_status() {
     assert_eq!(gone.status.code(), Some(1));
     let gone = group.run(0, "status", &[]);
     assert_eq!(gone.status.code(), Some(1));
-    assert!(err(&gone).contains("no node runs here"), "{}", err(&gone));
+    assert!(err(&gone).contains("the node is not running"), "{}", err(&gone));
 }
 
 #[test]

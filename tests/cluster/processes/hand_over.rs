@@ -77,7 +77,7 @@ fn a_target_that_dies_or_is_late_and_orders_that_overlap_cost_nothing_and_the_le
     assert!(outputs.iter().all(|output| output.status.code() == Some(1)), "{outputs:?}");
     let told = outputs.map(|output| err(&output));
     assert_eq!(
-        told.iter().filter(|told| told.contains("this node leads on")).count(),
+        told.iter().filter(|told| told.contains("this node remains leader")).count(),
         1,
         "{told:?}"
     );

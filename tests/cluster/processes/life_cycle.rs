@@ -37,7 +37,7 @@ fn a_node_is_stopped_deleted_and_made_again_from_nothing() {
     assert!(group.wait_end(node).success());
     let asked = group.run(node, "status", &[]);
     assert_eq!(asked.status.code(), Some(1));
-    assert!(err(&asked).contains("no node runs here"), "{}", err(&asked));
+    assert!(err(&asked).contains("the node is not running"), "{}", err(&asked));
     fs::remove_dir_all(group.data(node)).unwrap();
     caller.load(50, 64);
     group.start_node(node);

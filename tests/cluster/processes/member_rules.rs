@@ -76,20 +76,20 @@ fn a_change_that_makes_no_sense_is_refused_by_name_and_changes_nothing() {
     let members = list(&mut group, "all know it", |members| members.len() == 3);
     let [free, next] = [group.free_address(), group.free_address()];
     let of_other = members[other]["data"].as_str().unwrap();
-    refused(&group, lead, &["remove", "9"], "node 9 is not on the list");
+    refused(&group, lead, &["remove", "9"], "node 9 is not a member");
     refused(&group, lead, &["remove", "osaka"], "no member is named \"osaka\"");
-    refused(&group, lead, &["promote", &other.to_string()], "is that already");
+    refused(&group, lead, &["promote", &other.to_string()], "already has this role");
     let taken = format!("node {other} has one of these addresses");
     refused(&group, lead, &["add", "--data", of_other], &taken);
-    refused(&group, lead, &["add", "--data", &free, "--number", "1"], "node 1 is on the list");
+    refused(&group, lead, &["add", "--data", &free, "--number", "1"], "node 1 is already a member");
     assert_eq!(list(&mut group, "nothing has changed", |_| true), members);
     let add = ["add", "--data", &free, "--name", "tokyo"];
     change(&group, lead, &add);
     let taken = "node 3 has this name";
     refused(&group, lead, &["add", "--data", &next, "--name", "tokyo"], taken);
     change(&group, lead, &["remove", "3"]);
-    refused(&group, lead, &["remove", "3"], "node 3 is not on the list");
-    refused(&group, lead, &add, "node 3, which has left, had this number or this name");
+    refused(&group, lead, &["remove", "3"], "node 3 is not a member");
+    refused(&group, lead, &add, "removed node 3 had this id or name");
     change(&group, lead, &[&add[..], &["--again"]].concat());
     let members = list(&mut group, "it is back", |members| {
         members.iter().any(|member| member["name"] == "tokyo" && member["role"] == "observer")

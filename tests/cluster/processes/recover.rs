@@ -144,7 +144,11 @@ fn a_group_that_lost_its_quorum_goes_on_with_one_node_and_is_whole_again() {
         group.start_node_with(node, SOON);
         group.wait_for_event(node, "Q-1182");
         assert_eq!(group.events_with(node, "Q-1181"), 1);
-        assert!(group.events(node).contains(&format!("behind {entry},")), "{}", group.events(node));
+        assert!(
+            group.events(node).contains(&format!("entries after {entry},")),
+            "{}",
+            group.events(node)
+        );
         group.stop(node);
         let kept = if by_hand { truncate(&group, node, entry) } else { discard(&group, node) };
         let entries = json_lines(&log(&["dump", kept.to_str().unwrap(), "--json"]));
@@ -258,7 +262,7 @@ fn a_late_node_overwrites_the_others_who_give_up_what_they_had() {
     group.wait_for_event(late, "Q-1182");
     let events = group.events(late);
     let why = events.lines().find(|line| line.contains("Q-1182")).unwrap();
-    assert!(why.contains("without entries behind ") && why.contains("; up to "), "both: {why}");
+    assert!(why.contains("entries after ") && why.contains("committed up to "), "both: {why}");
     group.stop(late);
     let (why, code) = refused_with(&group, late, &["--overwrite"]);
     assert!(code == 1 && why.contains("stop that group first"), "{why}");

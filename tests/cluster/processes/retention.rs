@@ -291,7 +291,7 @@ fn a_damaged_snapshot_is_not_taken_from_another_node() {
     }
     group.start_node(2);
     agree(&mut group);
-    assert!(group.told(2).contains("its snapshot is damaged"), "{}", group.told(2));
+    assert!(group.told(2).contains("that node's snapshot is corrupt"), "{}", group.told(2));
     assert_eq!(group.events_with(2, "Q-1154"), 1, "{}", group.told(2));
     caller.assert_all_applied();
     group.stop_all();

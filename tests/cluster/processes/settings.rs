@@ -557,7 +557,7 @@ fn a_node_with_other_constants_is_refused_by_name_and_does_no_harm() {
     group.stop(before);
     group.start_node_with(before, &["group.window_bytes=60000"]);
     for node in (0..3).filter(|node| *node != before) {
-        wait_refused(&group, node, "group.window_bytes = 60000, this node 65536");
+        wait_refused(&group, node, "group.window_bytes = 60000, but this node has 65536");
     }
     caller.load(100, 64);
     assert_eq!(group.status(before).unwrap()["role"], "none");

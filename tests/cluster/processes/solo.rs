@@ -54,7 +54,7 @@ fn both_vote(group: &mut Group) {
 fn one_of_two_goes_on_as_agreed_and_the_other_one_only_when_a_person_says_so() {
     let mut group = start();
     let told = out(&group.run(0, "members", &[]));
-    assert!(!told.contains("may go on alone"), "g19: nobody may by itself: {told}");
+    assert!(!told.contains("may continue alone"), "g19: nobody may by itself: {told}");
     let wrong = group.run(0, "member", &["solo", "0", "--after", "601s"]);
     assert!(
         wrong.status.code() == Some(2) && err(&wrong).contains("1s to 600s"),
@@ -64,7 +64,7 @@ fn one_of_two_goes_on_as_agreed_and_the_other_one_only_when_a_person_says_so() {
     change(&mut group, &["solo", "0", "--after", "3s"]);
     for node in 0..2 {
         let deadline = Instant::now() + PATIENCE;
-        while !group.events(node).contains("0 voter, may go on alone after 3 s") {
+        while !group.events(node).contains("0 voter, may continue alone after 3 s") {
             assert!(Instant::now() < deadline, "g52: {}", group.events(node));
             group.wait_until("it answers", |_| true);
         }
@@ -100,7 +100,7 @@ fn one_of_two_goes_on_as_agreed_and_the_other_one_only_when_a_person_says_so() {
     change(&mut group, &["promote", "0"]);
     both_vote(&mut group);
     let told = out(&group.run(0, "members", &[]));
-    assert!(!told.contains("may go on alone"), "the agreement ended: {told}");
+    assert!(!told.contains("may continue alone"), "the agreement ended: {told}");
     caller.assert_all_applied();
     caller.close();
     group.settle();

@@ -331,7 +331,7 @@ fn wrong_targets_of_a_transfer_are_refused_by_name_and_nothing_changes() {
     }
     caller.drain();
     let told = refused(&group, 0, "3");
-    assert!(told.contains("Q-1116") && told.contains("this node leads on"), "{told}");
+    assert!(told.contains("Q-1116") && told.contains("this node remains leader"), "{told}");
     group.signal(3, "CONT");
     caller.load(20, 64);
     let status = group.status(0).unwrap();

@@ -56,7 +56,7 @@ fn a_node_that_starts_from_a_snapshot_has_the_same_state_and_says_so() {
     assert_eq!(statuses[2]["state_hash"], statuses[0]["state_hash"]);
     let position = taken["position"].to_string();
     let begun =
-        group.events(2).lines().filter(|line| line.contains("begins with the snapshot")).count();
+        group.events(2).lines().filter(|line| line.contains("restored the snapshot")).count();
     assert_eq!(begun, 1, "{position}: {}", group.events(2));
     caller.assert_all_applied();
     group.stop_all();

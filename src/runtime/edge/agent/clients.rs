@@ -18,7 +18,7 @@ use crate::link::Wake;
 use crate::runtime::edge::api::client_credentials::nodes_text;
 use crate::runtime::edge::net::listener::reject_revoked;
 use crate::runtime::edge::net::listener::{
-    ClientRequest, EdgeDoor, ListenerCommand, ListenerEvent, ListenerHandle, REJECTION_REASON,
+    ClientRequest, EdgeListener, ListenerCommand, ListenerEvent, ListenerHandle, REJECTION_REASON,
 };
 use crate::runtime::edge::net::pinned_tls::pinned_server;
 use crate::runtime::edge::net::secret::LocationSecret;
@@ -67,7 +67,7 @@ impl Clients {
         }
         let server = pinned_server(secret).map_err(|error| error.to_string())?;
         let (waker, ended) = (Arc::clone(waker), Arc::clone(ended));
-        let (door, link) = EdgeDoor::open(at, Arc::new(server), waker, ended)
+        let (door, link) = EdgeListener::open(at, Arc::new(server), waker, ended)
             .map_err(|error| format!("cannot listen for clients on {at}: {error}"))?;
         let thread = thread::Builder::new().name("quorate-clients".into()).spawn(|| door.run());
         let thread = thread.map_err(|error| format!("cannot start a thread: {error}"))?;

@@ -33,7 +33,8 @@ use super::net::connection::EdgeConnection;
 use super::net::connector::{Attempt, Handshake};
 use super::net::secret::{LocationSecret, SignaturePurpose};
 use super::supervisor::{
-    Answer, CrewLink, CrewOptions, OwnModules, SupervisorCommand, SupervisorEvent, open_crew,
+    Answer, CrewOptions, OwnModules, SupervisorCommand, SupervisorEvent, SupervisorHandle,
+    open_supervisor,
 };
 use crate::edge::{
     EdgeFrame, End, Knock, Ledger, Outpost, OutpostOutput, Request, Response, SILENCE_NS, Task,
@@ -112,7 +113,7 @@ struct EdgeAgent<'a> {
     doubted: BTreeSet<NodeId>,
     records: EdgeRecords,
     ledger: Ledger,
-    crew: Option<CrewLink>,
+    crew: Option<SupervisorHandle>,
     /// Number of the last order to the modules, and with what they are to run.
     driven: (u64, Option<Token>),
     tasks: EdgeTasks,
@@ -211,11 +212,12 @@ fn crew(
     options: &EdgeOptions,
     waker: &Arc<dyn Wake>,
     ended: &Arc<AtomicBool>,
-) -> io::Result<Option<(JoinHandle<()>, CrewLink)>> {
+) -> io::Result<Option<(JoinHandle<()>, SupervisorHandle)>> {
     let EdgeOptions { drivers, modules, guard_key, program, .. } = options.clone();
     let folder = options.data_dir.join(MODULES_FOLDER);
     let options = CrewOptions { folder, drivers, guard_key };
-    let Some((crew, link)) = open_crew((Some(program), modules), options, waker, ended)? else {
+    let Some((crew, link)) = open_supervisor((Some(program), modules), options, waker, ended)?
+    else {
         return Ok(None);
     };
     Ok(Some((thread::Builder::new().name("quorate-modules".into()).spawn(crew)?, link)))

@@ -1,7 +1,6 @@
 //! Routes calls from modules and location clients to the side on which the target module runs.
 
-use super::LocationDesk;
-use super::tasks::Caller;
+use super::state::{Caller, LocationHandler};
 use crate::edge::{
     Act, Ask, End, LinkId, ModuleCall, Pointed, Pointer, Reception, Request, Response, Serving,
     Task, Told,
@@ -15,7 +14,7 @@ use crate::runtime::edge::supervisor::called;
 use crate::runtime::edge::supervisor::response;
 use crate::types::Nanos;
 
-impl LocationDesk {
+impl LocationHandler {
     /// A module on this node calls another one.
     pub(crate) fn call_from_here(&mut self, now: Nanos, number: u64, call: &CallRequest) {
         match call.read() {

@@ -5,8 +5,7 @@ use std::net::SocketAddr;
 
 use serde_json::{Value, json};
 
-use super::CorePort;
-use super::LocationDesk;
+use super::state::{CorePort, LocationHandler};
 use crate::edge::LinkId;
 use crate::frame::locations::{ClientsRecord, RecordId, RecordKind};
 use crate::runtime::edge::api::fields::clients_in;
@@ -18,7 +17,7 @@ const AGAIN_NS: u64 = 100 * Nanos::MILLISECOND;
 /// The author of these log entries. It is stored in the log, so it must not change.
 const WHO: &str = "its edge";
 
-impl LocationDesk {
+impl LocationHandler {
     fn clients_of(&self, location: &RecordId) -> Option<&ClientsRecord> {
         let found = self.known.find(RecordKind::Clients, location)?;
         clients_in([&found.record])
@@ -61,7 +60,7 @@ impl LocationDesk {
     }
 }
 
-impl LocationDesk {
+impl LocationHandler {
     /// Has the log keep where edges serve clients: the next leader tells clients before it hears of the edge.
     pub(crate) fn keep_places(&mut self, now: Nanos, core: CorePort<'_>) {
         if !self.masters.leads() {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::LocationDesk;
+use super::state::LocationHandler;
 use crate::edge::{Claim, Ledger, Side};
 use crate::frame::locations::{Body, Ordered, Record, RecordId, RecordKind};
 use crate::runtime::edge::api::fields::ledger_in;
@@ -12,9 +12,6 @@ use crate::types::{Nanos, Timestamp};
 
 /// What the log has not taken after so long is ordered again, ns.
 const AGAIN_NS: u64 = 100 * Nanos::MILLISECOND;
-
-/// Those that may differ from what the log has, and when each may be ordered next.
-pub(crate) type Ledgers = BTreeMap<RecordId, (Ledger, Nanos)>;
 
 /// The entry by which the log would have this ledger, if it has another one; it goes with its location.
 fn entry(known: &Locations, id: RecordId, ledger: &Ledger) -> Option<Record> {
@@ -30,7 +27,7 @@ fn entry(known: &Locations, id: RecordId, ledger: &Ledger) -> Option<Record> {
         .then(|| Record::new(id, ordered, &Body::Ledger(ledger.record())).ok())?
 }
 
-impl LocationDesk {
+impl LocationHandler {
     /// The ledger of a location, to be changed.
     pub(crate) fn ledger(&mut self, id: RecordId) -> &mut Ledger {
         let logged = || ledger_in(&self.known.find(RecordKind::Ledger, &id)?.record).copied();

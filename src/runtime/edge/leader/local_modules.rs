@@ -1,8 +1,8 @@
 //! Runs modules on this node for locations that the cluster owns, and sends each edge its
 //! location's records.
 
-use super::LocationDesk;
 use super::ownership::location;
+use super::state::LocationHandler;
 use crate::edge::{Epoch, FORMER_NS, LinkId, MastersOutput, Token};
 use crate::frame::locations::{Record, RecordId, RecordKind};
 use crate::runtime::edge::net::listener::ListenerCommand;
@@ -30,7 +30,7 @@ fn belonging(
     of_it.map(|kept| kept.record)
 }
 
-impl LocationDesk {
+impl LocationHandler {
     /// The modules of a place are to run with this token, or to stop.
     pub(crate) fn drive(&mut self, now: Nanos, place: usize, token: Option<Token>) {
         let Some(crew) = &self.crew else { return self.masters.drives(now, place, token) };

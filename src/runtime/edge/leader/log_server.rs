@@ -24,7 +24,7 @@ const QUEUE: usize = 64;
 const SLEEP: Duration = Duration::from_millis(100);
 
 /// Who reads it.
-pub(crate) struct EdgeLog<D: Disk> {
+pub(crate) struct LogServer<D: Disk> {
     disk: D,
     group: GroupId,
     segment_bytes: u64,
@@ -35,7 +35,7 @@ pub(crate) struct EdgeLog<D: Disk> {
     ended: Arc<AtomicBool>,
 }
 
-impl<D: Disk> EdgeLog<D> {
+impl<D: Disk> LogServer<D> {
     /// All edges together get at most so many bytes in a second, besides what the log grows by.
     pub(crate) fn new(
         disk: D,

@@ -10,83 +10,28 @@ pub(crate) mod local_modules;
 pub(crate) mod log_server;
 pub(crate) mod module_changes;
 pub(crate) mod ownership;
+mod state;
 pub(crate) mod tasks;
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 
 use serde_json::{Map, Value, json};
 
-use self::ledger::Ledgers;
-use self::module_changes::PendingChange;
 use self::ownership::report_ownership;
 use self::ownership::wish_of;
-use self::tasks::Tasks;
+pub(crate) use self::state::{CorePort, LocationHandler};
+use self::state::{Ledgers, Tasks};
 use super::api::fields as location_fields;
 use super::api::fields::warnings;
-use super::net::listener::ListenerHandle;
-use super::supervisor::{CrewLink, DesiredState};
-use crate::edge::{LinkId, Masters, Wish};
+use crate::edge::{Masters, Wish};
 use crate::frame::controls::Who;
 use crate::frame::locations::{Body, Kept, Ordered, Record, RecordId, RecordKind, is_id};
-use crate::link::{ControlLink, Wake};
+use crate::link::ControlLink;
 use crate::runtime::edge::api::views::{Fields, Lookup, Stored, locations_json, to_json};
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::service::Service;
 use crate::session::{Locations, RecordRefusal, State};
-use crate::types::{Nanos, Position, Sequence};
-
-/// What the group knows of its locations, as far as this node applied its log.
-#[derive(Debug)]
-pub(crate) struct LocationDesk {
-    pub(crate) known: Locations,
-    /// While this node leads: who is in charge of them.
-    pub(crate) masters: Masters,
-    /// Where their edges connect, if they can.
-    pub(crate) door: Option<ListenerHandle>,
-    /// What runs their modules, if this node does.
-    pub(crate) crew: Option<CrewLink>,
-    /// The number of the last order to it, and with what each place was last to run.
-    pub(crate) driven: (u64, BTreeMap<usize, DesiredState>),
-    /// What modules are to do.
-    pub(crate) tasks: Tasks,
-    /// When each side was in charge by itself.
-    pub(crate) ledgers: Ledgers,
-    /// Since its start this node has led, or followed somebody: the group is not just starting.
-    pub(crate) booted: bool,
-    /// When this node began to lead last.
-    pub(crate) led_at: Nanos,
-    /// What clients of locations want otherwise.
-    pub(crate) changes: Vec<PendingChange>,
-    /// Where edges serve clients, until the log has it; and when it is ordered next.
-    pub(crate) served: BTreeMap<RecordId, (SocketAddr, Nanos)>,
-    /// What each edge was told last of its location.
-    pub(crate) told: BTreeMap<LinkId, Vec<Record>>,
-    /// How far each edge's copy of the log was, and the log then.
-    pub(crate) copied: BTreeMap<LinkId, [Position; 2]>,
-    /// When it was told last that somebody was refused there.
-    pub(crate) refused_at: Nanos,
-    /// The location whose window was looked at last, and when.
-    pub(crate) window: (usize, Nanos),
-}
-
-/// What the location handler needs from the control thread to append records.
-#[derive(Clone, Copy)]
-pub(crate) struct CorePort<'a> {
-    pub(crate) link: &'a ControlLink,
-    /// Wakes the core thread.
-    pub(crate) waker: &'a dyn Wake,
-    /// Whether this node is the leader.
-    pub(crate) leads: bool,
-}
-
-impl CorePort<'_> {
-    /// Offers a record to the core. It is dropped if the channel is full, so callers resubmit.
-    fn propose(self, record: &Record) {
-        let _ = self.link.to_locations.try_send(*record);
-        self.waker.wake();
-    }
-}
+use crate::types::{Nanos, Sequence};
 
 /// A parsed `location` command.
 struct ChangeCommand {
@@ -117,7 +62,7 @@ enum Outcome {
     Wish(RecordId, Wish),
 }
 
-impl LocationDesk {
+impl LocationHandler {
     /// What the log says so far.
     pub(crate) fn new<S: Service>(state: &State<S>) -> Self {
         Self::of(state.locations().clone())
@@ -287,7 +232,7 @@ fn kind_of(name: &str) -> Option<RecordKind> {
     RecordKind::ALL.into_iter().find(|kind| kind.name() == name)
 }
 
-impl LocationDesk {
+impl LocationHandler {
     /// `location {…}`: whether it was asked for, or is done already.
     pub(crate) fn change_location(
         &mut self,
@@ -354,7 +299,7 @@ mod tests {
     use crate::types::{Generation, Leadership, Term, Timestamp};
 
     /// A desk that leads, and whose orders are done at once.
-    struct Fixture(LocationDesk, u64);
+    struct Fixture(LocationHandler, u64);
 
     impl Fixture {
         fn give(&mut self, order: &Value) -> Result<(), String> {
@@ -377,7 +322,7 @@ mod tests {
     }
 
     fn handler() -> Fixture {
-        let mut handler = Fixture(LocationDesk::of(Locations::default()), 0);
+        let mut handler = Fixture(LocationHandler::of(Locations::default()), 0);
         for (kind, id, set) in [
             ("location", "london", json!({"admins": ["ann"]})),
             ("location", "paris", json!({})),
@@ -475,7 +420,7 @@ mod tests {
     /// As many locations as fit have as many tasks open as each may have.
     #[test]
     fn a_leader_keeps_so_many_tasks_and_takes_others_when_those_are_forgotten() {
-        let mut handler = Fixture(LocationDesk::of(Locations::default()), 0);
+        let mut handler = Fixture(LocationHandler::of(Locations::default()), 0);
         let full = TASKS_MAX / CALLS_MAX;
         for number in 0..=full {
             let [location, system, module] = ["l", "s", "m"].map(|of| format!("{of}{number}"));
@@ -490,7 +435,7 @@ mod tests {
         let Fixture(mut handler, _) = handler;
         let generation = Generation { counter: 1, random: 0 };
         handler.masters.lead(Leadership { generation, term: Term(1) });
-        let ask = |handler: &mut LocationDesk, second: u64, number: usize| {
+        let ask = |handler: &mut LocationHandler, second: u64, number: usize| {
             let module = format!("m{}", (number - 1) / CALLS_MAX);
             let mut order = json!({"module": module, "method": "dim", "text": "{}"});
             (order["order"], order["within_ms"]) = (number.into(), 1000.into());

@@ -3,8 +3,7 @@
 
 use serde_json::{Value, json};
 
-use super::CorePort;
-use super::LocationDesk;
+use super::state::{CorePort, LocationHandler, PendingChange};
 use crate::edge::{Change, JOURNAL_MAX, LinkId, Response, TaskEnd, Told};
 use crate::frame::locations::{RecordId, RecordKind};
 use crate::runtime::edge::api::fields::fields_of;
@@ -16,17 +15,7 @@ use crate::types::Nanos;
 /// What the log has not taken after so long is ordered again, ns.
 const AGAIN_NS: u64 = 20 * Nanos::MILLISECOND;
 
-/// A change that is under way.
-#[derive(Debug)]
-pub(crate) struct PendingChange {
-    link: LinkId,
-    location: RecordId,
-    change: Change,
-    /// When it is looked again what came of it.
-    pub(crate) next: Nanos,
-}
-
-impl LocationDesk {
+impl LocationHandler {
     /// A client wants it, or an edge that has kept it.
     pub(crate) fn change_module(
         &mut self,
@@ -78,7 +67,7 @@ impl LocationDesk {
     }
 }
 
-impl LocationDesk {
+impl LocationHandler {
     /// Goes on with what is under way.
     pub(crate) fn look_at_changes(
         &mut self,

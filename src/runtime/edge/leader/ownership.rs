@@ -7,8 +7,7 @@ use jiff::{SignedDuration, Timestamp};
 
 use serde_json::{Value, json};
 
-use super::CorePort;
-use super::LocationDesk;
+use super::state::{CorePort, LocationHandler};
 use crate::edge::{LinkId, MastersOutput, Side, Window, Wish, Word};
 use crate::frame::controls::Who;
 use crate::frame::locations::{Assigned, Body, Kept, LocationRecord, RecordId, RecordKind};
@@ -39,7 +38,7 @@ fn charge_text(kept: &Kept) -> String {
     format!("location {id:?}: {who}{by} (epoch {epoch}, entry {sequence})")
 }
 
-impl LocationDesk {
+impl LocationHandler {
     /// This node leads, and knows what was before.
     fn lead(&mut self, now: Nanos, leadership: Leadership) {
         self.led_at = now;
@@ -213,7 +212,7 @@ impl LocationDesk {
     }
 }
 
-impl LocationDesk {
+impl LocationHandler {
     /// This node leads, and its core has told all that was before.
     pub(crate) fn lead_locations(
         &mut self,

@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::LocationDesk;
-use crate::edge::CallId;
+use super::state::{LocationHandler, Tasks, TrackedTask};
 use crate::edge::{
-    Act, Calls, Charge, End, Life, LinkId, Response, Served, Task, TaskEnd, Told, is_task_text,
+    Act, Charge, End, Life, LinkId, Response, Served, Task, TaskEnd, Told, is_task_text,
 };
 use crate::frame::locations::{RecordId, RecordKind, is_id};
 use crate::runtime::edge::api::requests::ClientEnd;
@@ -25,37 +24,6 @@ const TOLD_NS: u64 = 5 * Nanos::SECOND;
 const LOOK_NS: u64 = 10 * Nanos::MILLISECOND;
 /// How long one may take, ms.
 const WITHIN_MS: core::ops::RangeInclusive<u64> = 1..=3_600_000;
-
-/// The tasks of this leadership.
-#[derive(Debug, Default)]
-pub(crate) struct Tasks {
-    /// By the number that whoever asked has drawn.
-    asked: BTreeMap<u64, TrackedTask>,
-    /// What edges are asked, and what this is called there.
-    calls: BTreeMap<RecordId, (Calls<Task>, BTreeMap<u64, u64>)>,
-    pub(crate) links: BTreeMap<LinkId, RecordId>,
-    /// Tasks that modules want of others; and what came of those, to be told.
-    pub(crate) callers: BTreeMap<u64, Caller>,
-    pub(crate) called: Vec<(Caller, End<Told>)>,
-    /// What edges, each in its life, want of modules elsewhere.
-    pub(crate) served: BTreeMap<RecordId, (Life, Served<Told>)>,
-    /// When it is looked next which are too late.
-    look_at: Nanos,
-}
-
-#[derive(Debug)]
-struct TrackedTask {
-    /// It is known what came of it.
-    end: Option<Value>,
-    /// Until then it is to be done; or that is known.
-    until: Nanos,
-    /// It is done on this node, which was in charge with that.
-    here: Option<Charge>,
-    /// The module, or the location.
-    target: RecordId,
-    /// How long that is known, ns.
-    kept_ns: u64,
-}
 
 /// The order by which it is wanted: `look` changes nothing, and `part` nothing yet. Neither is written down.
 const fn order_of(act: Act) -> &'static str {
@@ -191,7 +159,7 @@ fn task_of(word: &str, order: &Value) -> Result<Task, String> {
     Ok(Task { act, target, method, text })
 }
 
-impl LocationDesk {
+impl LocationHandler {
     /// `task {…}`, `part {…}`, `look {…}`: something is wanted of a module, or of a location's repository. Ordered again, it is
     /// not done again.
     pub(crate) fn task(&mut self, now: Nanos, word: &str, order: &str) -> Value {
@@ -329,15 +297,4 @@ impl LocationDesk {
             }
         }
     }
-}
-
-/// Who called.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Caller {
-    /// A module on this node; what runs it knows the call by this number.
-    Here(u64),
-    /// One at the edge of this location, or a client there.
-    Edge(RecordId, CallId),
-    /// A client on that connection, which calls it so.
-    Client(LinkId, CallId),
 }

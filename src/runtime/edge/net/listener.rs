@@ -302,7 +302,7 @@ impl Peer {
 }
 
 /// The thread.
-pub(crate) struct EdgeDoor {
+pub(crate) struct EdgeListener {
     poll: Poll,
     listener: Listener,
     server: Arc<ServerConfig>,
@@ -320,7 +320,7 @@ pub(crate) struct EdgeDoor {
 /// Where an edge's wish for a piece of the log goes.
 pub(crate) type LogWants = Sender<(LinkId, LogWant)>;
 
-impl EdgeDoor {
+impl EdgeListener {
     /// Listens at `address`, and is dialled so.
     pub(crate) fn open(
         address: SocketAddr,

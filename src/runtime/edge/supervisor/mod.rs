@@ -34,7 +34,7 @@ pub(crate) use self::message::{
     response, want,
 };
 pub use self::process::{CrewOptions, run_crew};
-pub(crate) use self::runner::{CrewRunner, open_crew};
+pub(crate) use self::runner::{SupervisorRunner, open_supervisor};
 use crate::io::clock::HostClock;
 use crate::io::process::{end_group, running};
 use crate::link::Wake;
@@ -66,13 +66,13 @@ pub(crate) struct SupervisorProgram {
 
 /// The owner's end.
 #[derive(Debug)]
-pub(crate) struct CrewLink {
+pub(crate) struct SupervisorHandle {
     pub(crate) news: Receiver<SupervisorEvent>,
     orders: Sender<SupervisorCommand>,
     waker: Arc<Waker>,
 }
 
-impl CrewLink {
+impl SupervisorHandle {
     /// Waits where the process is behind, which it is for as long as the host takes to start one.
     pub(crate) fn order(&self, order: SupervisorCommand) {
         // Without the thread there are no modules any more.
@@ -112,14 +112,14 @@ impl SupervisorMonitor {
         program: SupervisorProgram,
         owner: Arc<dyn Wake>,
         ended: Arc<AtomicBool>,
-    ) -> io::Result<(Self, CrewLink)> {
+    ) -> io::Result<(Self, SupervisorHandle)> {
         let poll = Poll::new()?;
         let waker = Arc::new(Waker::new(poll.registry(), WAKER)?);
         let (to_keeper, orders) = bounded(QUEUE);
         let (news, from_keeper) = bounded(QUEUE);
         let (wanted, process, start_at) = (BTreeMap::new(), None, Nanos(0));
         let keeper = Self { program, poll, orders, news, owner, ended, wanted, process, start_at };
-        Ok((keeper, CrewLink { news: from_keeper, orders: to_keeper, waker }))
+        Ok((keeper, SupervisorHandle { news: from_keeper, orders: to_keeper, waker }))
     }
 
     /// Runs until the owner ends and no module runs any more.

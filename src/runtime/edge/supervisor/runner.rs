@@ -6,19 +6,19 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use super::embedded::EmbeddedSupervisor;
-use super::{CrewLink, CrewOptions, OwnModules, SupervisorMonitor, SupervisorProgram};
+use super::{CrewOptions, OwnModules, SupervisorHandle, SupervisorMonitor, SupervisorProgram};
 use crate::link::Wake;
 
 /// To be run on a thread of its own, until the owner ends.
-pub(crate) type CrewRunner = Box<dyn FnOnce() + Send>;
+pub(crate) type SupervisorRunner = Box<dyn FnOnce() + Send>;
 
 /// `program` is `quorate`, and `modules` are within this one. None: the host has no modules, and can ask no guards.
-pub(crate) fn open_crew(
+pub(crate) fn open_supervisor(
     (program, modules): (Option<PathBuf>, Option<OwnModules>),
     options: CrewOptions,
     owner: &Arc<dyn Wake>,
     ended: &Arc<AtomicBool>,
-) -> io::Result<Option<(CrewRunner, CrewLink)>> {
+) -> io::Result<Option<(SupervisorRunner, SupervisorHandle)>> {
     let (owner, ended) = (Arc::clone(owner), Arc::clone(ended));
     match (modules, program) {
         (Some(_), _) if options.drivers.is_some() => {

@@ -14,7 +14,7 @@ use crate::control::lane::{RangeRequest, SnapshotRequest};
 use crate::io::background;
 use crate::limits::{LANE_ORDER_BYTES_MAX, LANE_PIECES_MAX};
 use crate::runtime::environment::lane::LaneStream;
-use crate::runtime::environment::tls::{LaneFault, is_tls};
+use crate::runtime::environment::tls::{TlsFault, is_tls};
 use crate::runtime::transport::Pace;
 use crate::types::{Nanos, NodeId};
 
@@ -50,7 +50,7 @@ pub(crate) enum Ending {
     /// This side does not listen any longer.
     Refused(Refused),
     /// One side has certificates that the other does not believe, or does not have.
-    Unproven(LaneFault),
+    Unproven(TlsFault),
 }
 
 impl From<io::Error> for Ending {
@@ -181,7 +181,7 @@ impl Connection {
             let piece = background::piece(self.input.len() - self.filled);
             match self.stream.read(&mut self.input[self.filled..][..piece]) {
                 Ok(0) if is_tls(&self.input[..self.filled]) => {
-                    return Err(Ending::Unproven(LaneFault::WithTls));
+                    return Err(Ending::Unproven(TlsFault::WithTls));
                 }
                 Ok(0) => return Err(Ending::Gone),
                 Ok(count) => {
@@ -224,7 +224,7 @@ impl Connection {
 
     fn garbled(&self, error: LaneError) -> Ending {
         if is_tls(&self.input[..self.filled]) {
-            return Ending::Unproven(LaneFault::WithTls);
+            return Ending::Unproven(TlsFault::WithTls);
         }
         Ending::Refused(error.into())
     }

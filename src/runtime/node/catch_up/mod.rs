@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use self::transport::{CarrierLink, CarrierOrder, LaneFault, Passed};
+use self::transport::{Passed, TlsFault, TransferCommand, TransferLink};
 use super::maintenance::scrub::RepairHandler;
 use crate::control::lane::{Lane, LaneInput, Progress};
 use crate::frame::members::{ListedMember, MemberList};
@@ -25,7 +25,7 @@ const ORDER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The catch-up state machine and its transport. `carrier` is `None` if the environment has no catch-up transport.
 pub(crate) struct CatchUpHandler {
     pub(crate) machine: Lane,
-    pub(crate) carrier: Option<CarrierLink>,
+    pub(crate) carrier: Option<TransferLink>,
     /// What of this node's files is had back from others.
     pub(crate) repairs: RepairHandler,
 }
@@ -67,7 +67,7 @@ impl CatchUpHandler {
     }
 
     /// Has something carried to `to`. What the carrier has no room for is asked again, as what is lost on the way.
-    pub(crate) fn order(&mut self, now: Nanos, to: NodeId, order: CarrierOrder) {
+    pub(crate) fn order(&mut self, now: Nanos, to: NodeId, order: TransferCommand) {
         match &self.carrier {
             Some(link) => {
                 let _ = link.orders.try_send(order);
@@ -78,7 +78,7 @@ impl CatchUpHandler {
     }
 
     /// Has it look up what of a snapshot is here, or throw it away.
-    pub(crate) fn snapshot(&mut self, order: CarrierOrder) {
+    pub(crate) fn snapshot(&mut self, order: TransferCommand) {
         if let Some(link) = &self.carrier {
             let _ = link.orders.try_send(order); // else it is given up, and begun again
             self.wake();
@@ -95,20 +95,20 @@ impl CatchUpHandler {
     /// The members serve catch-up at the addresses in `list` from now on.
     pub(crate) fn set_addresses(&self, list: &MemberList) {
         let addresses = list.members().map(|member| (member.node(), member.catch_up.into()));
-        self.insist(CarrierOrder::Addresses(addresses.collect()));
+        self.insist(TransferCommand::Addresses(addresses.collect()));
     }
 
     /// From now on this node shows others these certificates.
     pub(crate) fn renew(&self, credentials: Arc<Credentials>) {
-        self.insist(CarrierOrder::Renew(credentials));
+        self.insist(TransferCommand::Renew(credentials));
     }
 
     /// Sets the DNS names that identify members in certificates.
     pub(crate) fn set_hosts(&self, hosts: Vec<(NodeId, String)>) {
-        self.insist(CarrierOrder::Hosts(hosts));
+        self.insist(TransferCommand::Hosts(hosts));
     }
 
-    fn insist(&self, order: CarrierOrder) {
+    fn insist(&self, order: TransferCommand) {
         if let Some(link) = &self.carrier {
             // It takes its orders at once, and is never so far behind that this has no room for long.
             let _ = link.orders.send_timeout(order, ORDER_TIMEOUT);
@@ -135,7 +135,7 @@ impl CatchUpHandler {
     }
 
     /// Who was refused for want of a good certificate, and why: the next one.
-    pub(crate) fn unproven(&self) -> Option<(String, LaneFault)> {
+    pub(crate) fn unproven(&self) -> Option<(String, TlsFault)> {
         self.carrier.as_ref()?.unproven.try_recv().ok()
     }
 

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::control::lane::wire::LaneError;
 use crate::runtime::admin::status::CatchUp;
-use crate::runtime::environment::tls::LaneFault;
+use crate::runtime::environment::tls::TlsFault;
 use crate::types::Position;
 
 macro_rules! refused {
@@ -62,19 +62,19 @@ impl From<LaneError> for Refused {
     }
 }
 
-impl From<&LaneFault> for Refused {
-    fn from(fault: &LaneFault) -> Self {
+impl From<&TlsFault> for Refused {
+    fn from(fault: &TlsFault) -> Self {
         match fault {
-            LaneFault::WithoutTls | LaneFault::WithTls | LaneFault::Silent => Self::Tls,
-            LaneFault::Certificate(_) | LaneFault::Refuses(_) => Self::Certificate,
-            LaneFault::Garbled(_) => Self::Garbage,
+            TlsFault::WithoutTls | TlsFault::WithTls | TlsFault::Silent => Self::Tls,
+            TlsFault::Certificate(_) | TlsFault::Refuses(_) => Self::Certificate,
+            TlsFault::Garbled(_) => Self::Garbage,
         }
     }
 }
 
 /// Counted by the carrier, shown by control.
 #[derive(Debug, Default)]
-pub(crate) struct CarrierCounts {
+pub(crate) struct TransferCounts {
     refused: [AtomicU64; Refused::ALL.len()],
     taken_bytes: AtomicU64,
     served_bytes: AtomicU64,
@@ -82,7 +82,7 @@ pub(crate) struct CarrierCounts {
     unreadable: AtomicU64,
 }
 
-impl CarrierCounts {
+impl TransferCounts {
     pub(crate) fn refuse(&self, why: Refused) {
         self.refused[why as usize].fetch_add(1, Ordering::Relaxed);
     }

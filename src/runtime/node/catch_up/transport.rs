@@ -20,8 +20,8 @@ use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token, Waker};
 
 use super::connection::{Connection, Ending, Wanted};
-pub(crate) use super::stats::CarrierCounts;
 use super::stats::Refused;
+pub(crate) use super::stats::TransferCounts;
 use crate::control::lane::wire::{LaneEnd, LaneMessage, LaneNodes};
 use crate::control::lane::{
     Fetched, LaneAnswer, LaneInput, LaneRequest, MatchAnswer, SnapshotRequest, Source,
@@ -34,7 +34,7 @@ use crate::journal::incoming::{Incoming, IncomingSettings, read_piece};
 use crate::limits::{LANE_PIECE_BYTES, NODES_MAX};
 use crate::link::{Purpose, Shared, Wake};
 use crate::runtime::environment::lane::LaneNet;
-pub(crate) use crate::runtime::environment::tls::LaneFault;
+pub(crate) use crate::runtime::environment::tls::TlsFault;
 use crate::runtime::security::certificates::Credentials;
 use crate::runtime::transport::{Pace, read_range};
 use crate::types::{Generation, GroupId, Nanos, NodeId, Position};
@@ -56,7 +56,7 @@ const REDIAL_NS: (u64, u64) = (10 * Nanos::MILLISECOND, Nanos::SECOND);
 
 /// What control wants.
 #[derive(Clone, Debug)]
-pub(crate) enum CarrierOrder {
+pub(crate) enum TransferCommand {
     /// Ask a node.
     Ask(NodeId, LaneRequest),
     /// Ask a node for some of a snapshot, which control's machine for repairs gets.
@@ -104,22 +104,22 @@ pub(crate) enum Passed {
 
 /// Control's ends.
 #[derive(Debug)]
-pub(crate) struct CarrierLink {
-    pub(crate) orders: Sender<CarrierOrder>,
+pub(crate) struct TransferLink {
+    pub(crate) orders: Sender<TransferCommand>,
     pub(crate) news: Receiver<LaneInput>,
     pub(crate) waker: Arc<Waker>,
-    pub(crate) counts: Arc<CarrierCounts>,
+    pub(crate) counts: Arc<TransferCounts>,
     /// The commit position of who has sent some of the log last.
     pub(crate) coming: Arc<AtomicU64>,
     /// Who was refused for want of a good certificate, and why.
-    pub(crate) unproven: Receiver<(String, LaneFault)>,
+    pub(crate) unproven: Receiver<(String, TlsFault)>,
     /// What persons want at other nodes.
     pub(crate) passed: Receiver<Passed>,
 }
 
 /// What the carrier is told once.
 #[derive(Clone, Debug)]
-pub(crate) struct CarrierSettings {
+pub(crate) struct TransferSettings {
     pub(crate) group: GroupId,
     pub(crate) own: NodeId,
     /// Where every node listens.
@@ -130,18 +130,18 @@ pub(crate) struct CarrierSettings {
 }
 
 /// The thread.
-pub(crate) struct Carrier<D: Disk> {
-    settings: CarrierSettings,
+pub(crate) struct CatchUpTransport<D: Disk> {
+    settings: TransferSettings,
     disk: D,
     shared: Shared,
     clock: HostClock,
     ended: Arc<AtomicBool>,
     control: Arc<dyn Wake>,
-    orders: Receiver<CarrierOrder>,
+    orders: Receiver<TransferCommand>,
     news: Sender<LaneInput>,
-    counts: Arc<CarrierCounts>,
+    counts: Arc<TransferCounts>,
     coming: Arc<AtomicU64>,
-    unproven: Sender<(String, LaneFault)>,
+    unproven: Sender<(String, TlsFault)>,
     passed: Sender<Passed>,
     poll: Poll,
     net: Box<dyn LaneNet>,
@@ -158,16 +158,16 @@ pub(crate) struct Carrier<D: Disk> {
     of_repair: Option<(u64, u64)>,
 }
 
-impl<D: Disk> Carrier<D> {
+impl<D: Disk> CatchUpTransport<D> {
     /// A carrier over `net`, and control's ends.
     pub(crate) fn new(
-        settings: CarrierSettings,
+        settings: TransferSettings,
         disk: D,
         net: Box<dyn LaneNet>,
         shared: Shared,
         ended: Arc<AtomicBool>,
         control: Arc<dyn Wake>,
-    ) -> io::Result<(Self, CarrierLink)> {
+    ) -> io::Result<(Self, TransferLink)> {
         let poll = Poll::new()?;
         let waker = Arc::new(Waker::new(poll.registry(), WAKER)?);
         let listener = net.listener().as_raw_fd();
@@ -176,8 +176,8 @@ impl<D: Disk> Carrier<D> {
         let (news, to_control) = crossbeam_channel::bounded(CARRIER_MAILBOX_DEPTH);
         let (refusals, unproven) = crossbeam_channel::bounded(UNPROVEN_DEPTH);
         let (orders_of_others, passed) = crossbeam_channel::bounded(CARRIER_MAILBOX_DEPTH);
-        let counts = Arc::<CarrierCounts>::default();
-        let link = CarrierLink {
+        let counts = Arc::<TransferCounts>::default();
+        let link = TransferLink {
             orders: to_carrier,
             news: to_control,
             waker,
@@ -305,15 +305,15 @@ impl<D: Disk> Carrier<D> {
         Some(token)
     }
 
-    fn obey(&mut self, now: Nanos, order: &CarrierOrder) {
+    fn obey(&mut self, now: Nanos, order: &TransferCommand) {
         let nodes = self.nodes();
         match *order {
-            CarrierOrder::AskForRepair(to, request) => {
+            TransferCommand::AskForRepair(to, request) => {
                 let first = self.of_repair.map_or(request.number, |(first, _)| first);
                 self.of_repair = Some((first, request.number));
-                self.obey(now, &CarrierOrder::Ask(to, LaneRequest::Snapshot(request)));
+                self.obey(now, &TransferCommand::Ask(to, LaneRequest::Snapshot(request)));
             }
-            CarrierOrder::Ask(to, request) => {
+            TransferCommand::Ask(to, request) => {
                 let Some(token) = self.dialled(now, to) else {
                     return self.tell(LaneInput::Broken(to));
                 };
@@ -322,7 +322,7 @@ impl<D: Disk> Carrier<D> {
                     connection.ask(now, &message, to, &nodes);
                 }
             }
-            CarrierOrder::PassOn(to, number, ref text) => {
+            TransferCommand::PassOn(to, number, ref text) => {
                 let message = LaneMessage::Order { number, text: text.clone() };
                 let token = self.dialled(now, to); // who gave the order waits in vain for a while, if there is none
                 let connection = token.and_then(|token| self.connections.get_mut(&token));
@@ -330,29 +330,31 @@ impl<D: Disk> Carrier<D> {
                     connection.ask(now, &message, to, &nodes);
                 }
             }
-            CarrierOrder::Say(to, number, ref text) => {
+            TransferCommand::Say(to, number, ref text) => {
                 self.say(now, to, &LaneMessage::Said { number, text: text.clone() }, &nodes);
             }
-            CarrierOrder::Answer(to, answer) => {
+            TransferCommand::Answer(to, answer) => {
                 let files = LogFiles::new(&self.disk, self.settings.segment_bytes);
                 let reply = files.filed(self.settings.group, answer.reply);
                 let answer = MatchAnswer { reply, ..answer };
                 self.say(now, to, &LaneMessage::Answer(LaneAnswer::Match(answer)), &nodes);
             }
-            CarrierOrder::Resume(number) => {
+            TransferCommand::Resume(number) => {
                 let taken = self.incoming.resume(&self.disk);
                 let what = taken.map_or(Fetched::Failed, Fetched::from);
                 self.tell(LaneInput::Fetched { number, what });
             }
-            CarrierOrder::Addresses(ref addresses) => self.settings.addresses.clone_from(addresses),
-            CarrierOrder::Hosts(ref hosts) => self.net.set_hosts(hosts),
-            CarrierOrder::Renew(ref credentials) => {
+            TransferCommand::Addresses(ref addresses) => {
+                self.settings.addresses.clone_from(addresses)
+            }
+            TransferCommand::Hosts(ref hosts) => self.net.set_hosts(hosts),
+            TransferCommand::Renew(ref credentials) => {
                 self.net.renew(credentials);
                 for connection in std::mem::take(&mut self.connections).into_values() {
                     self.lost(&connection);
                 }
             }
-            CarrierOrder::Discard => {
+            TransferCommand::Discard => {
                 let _ = self.incoming.discard(&self.disk); // what stays is reported, and thrown away, again
             }
         }
@@ -437,7 +439,7 @@ impl<D: Disk> Carrier<D> {
         if !connection.vouches_for(from) {
             let why =
                 format!("it claims to be node {from}, but the certificate does not name that node");
-            return Err(Ending::Unproven(LaneFault::Certificate(why)));
+            return Err(Ending::Unproven(TlsFault::Certificate(why)));
         }
         match connection.end() {
             LaneEnd::Asker => drop(self.redial.remove(&from)),
@@ -571,13 +573,13 @@ impl<D: Disk> Carrier<D> {
 }
 
 /// What this node has of a snapshot. A disk that cannot be read has none.
-fn part<D: Disk>(disk: &D, settings: &CarrierSettings, request: &SnapshotRequest) -> LaneAnswer {
+fn part<D: Disk>(disk: &D, settings: &TransferSettings, request: &SnapshotRequest) -> LaneAnswer {
     let SnapshotRequest { number, at_most, from } = *request;
     let piece = read_piece(disk, &settings.incoming(), at_most, from, LANE_PIECE_BYTES);
     LaneAnswer::Part { number, piece: piece.unwrap_or_default() }
 }
 
-impl CarrierSettings {
+impl TransferSettings {
     fn incoming(&self) -> IncomingSettings {
         IncomingSettings::new(self.group, self.segment_bytes)
     }

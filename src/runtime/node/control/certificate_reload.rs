@@ -12,9 +12,9 @@ use crate::frame::members::MemberList;
 use crate::runtime::admin::peers;
 use crate::runtime::admin::peers::Peer;
 use crate::runtime::config::Settings;
-use crate::runtime::edge::leader::LocationDesk;
+use crate::runtime::edge::leader::LocationHandler;
 use crate::runtime::node::catch_up::CatchUpHandler;
-use crate::runtime::node::catch_up::transport::LaneFault;
+use crate::runtime::node::catch_up::transport::TlsFault;
 use crate::runtime::security::certificates::{
     CertificateFileError, Credentials, EXPIRY_WARNING, MemberHosts, date,
 };
@@ -39,7 +39,7 @@ pub(crate) struct CertificateHandler {
     /// The connections still use an earlier certificate.
     renewed: bool,
     remind_at: Nanos,
-    report_at: HashMap<Discriminant<LaneFault>, Nanos>,
+    report_at: HashMap<Discriminant<TlsFault>, Nanos>,
 }
 
 impl CertificateHandler {
@@ -94,7 +94,7 @@ impl CertificateHandler {
         &mut self,
         now: Nanos,
         lane: &CatchUpHandler,
-        locations: &LocationDesk,
+        locations: &LocationHandler,
         events: &mut EventSink,
     ) {
         if let Some(credentials) = &self.current

@@ -17,7 +17,7 @@ use crate::runtime::admin::commands::{
 };
 use crate::runtime::edge::leader::CorePort;
 use crate::runtime::environment::Storage;
-use crate::runtime::node::catch_up::transport::{CarrierOrder, Passed};
+use crate::runtime::node::catch_up::transport::{Passed, TransferCommand};
 use crate::runtime::telemetry::stages;
 use crate::text::escape;
 use crate::types::{Chain, Nanos, NodeId, Position, Sequence};
@@ -49,7 +49,7 @@ impl<E: Storage> ControlThread<E> {
                 Passed::Order { from, number, text } => {
                     let (who, line) = text.split_once('\n').unwrap_or(("somebody", &text));
                     let answer = self.answer_forwarded(&format!("{who} at node {from}"), line, now);
-                    let reply = CarrierOrder::Say(from, number, answer.to_string());
+                    let reply = TransferCommand::Say(from, number, answer.to_string());
                     self.catch_up.order(now, from, reply);
                 }
                 Passed::Said { from, number, text } => self.forwarded.answered(from, number, text),
@@ -152,7 +152,7 @@ impl<E: Storage> ControlThread<E> {
     /// Sends a command to another node. The answer holds the number to pass to `relayed`.
     fn forward(&mut self, to: NodeId, who: &str, line: &str, now: Nanos) -> Value {
         let number = self.forwarded.begin(now, to);
-        self.catch_up.order(now, to, CarrierOrder::PassOn(to, number, format!("{who}\n{line}")));
+        self.catch_up.order(now, to, TransferCommand::PassOn(to, number, format!("{who}\n{line}")));
         json!({"relayed": number})
     }
 
@@ -165,7 +165,7 @@ impl<E: Storage> ControlThread<E> {
         let number = self.forwarded.begin(now, node);
         let to = from.plus(FRAME_HEADER_BYTES as u64);
         let range = RangeRequest { number, purpose: Purpose::Repair, from, to };
-        self.catch_up.order(now, node, CarrierOrder::Ask(node, LaneRequest::Range(range)));
+        self.catch_up.order(now, node, TransferCommand::Ask(node, LaneRequest::Range(range)));
         json!({"relayed": number})
     }
 

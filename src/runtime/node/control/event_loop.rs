@@ -28,7 +28,7 @@ use crate::link::{ControlToCore, CoreToControl, ThreadOf};
 use crate::runtime::doctor::NodeState;
 use crate::runtime::edge::leader::CorePort;
 use crate::runtime::environment::{ControlNetwork, Storage};
-use crate::runtime::node::catch_up::transport::CarrierOrder;
+use crate::runtime::node::catch_up::transport::TransferCommand;
 use crate::runtime::node::cycle_timer::Cycles;
 use crate::runtime::telemetry::event_sink::{EventCode, Severity};
 use crate::types::{Commit, Durable, Nanos, Position, Timestamp};
@@ -358,17 +358,19 @@ impl<E: Storage> ControlThread<E> {
                     self.core.waker.wake();
                 }
                 LaneOutput::Ask(to, request) => {
-                    self.catch_up.order(now, to, CarrierOrder::Ask(to, request));
+                    self.catch_up.order(now, to, TransferCommand::Ask(to, request));
                 }
                 LaneOutput::Answer(to, answer) => {
-                    self.catch_up.order(now, to, CarrierOrder::Answer(to, answer));
+                    self.catch_up.order(now, to, TransferCommand::Answer(to, answer));
                 }
                 LaneOutput::Ended(whole) => {
                     self.election.handle(now, Input::Pulled(whole));
                     election_input = true;
                 }
-                LaneOutput::Resume(number) => self.catch_up.snapshot(CarrierOrder::Resume(number)),
-                LaneOutput::Discard => self.catch_up.snapshot(CarrierOrder::Discard),
+                LaneOutput::Resume(number) => {
+                    self.catch_up.snapshot(TransferCommand::Resume(number))
+                }
+                LaneOutput::Discard => self.catch_up.snapshot(TransferCommand::Discard),
                 LaneOutput::Install(at) => self.restart.request(RestartReason::Snapshot(at)),
                 LaneOutput::Event(event) => self.events.event(&event),
             }

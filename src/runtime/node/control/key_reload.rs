@@ -24,7 +24,7 @@ const REPORT_NS: u64 = 60 * Nanos::SECOND;
 
 /// What control knows of the keys.
 #[derive(Debug)]
-pub(crate) struct KeyDesk {
+pub(crate) struct KeyHandler {
     /// Where they are kept; none: the group has no keys.
     file: Option<PathBuf>,
     /// By which nodes know each other on connections.
@@ -40,7 +40,7 @@ pub(crate) struct KeyDesk {
     report_at: Nanos,
 }
 
-impl KeyDesk {
+impl KeyHandler {
     /// Reads the keys; returns the guard of the core too.
     ///
     /// # Errors

@@ -11,7 +11,7 @@ use super::cluster_view::ClusterView;
 use super::core_link::CoreLink;
 use super::disk_health::DiskHealth;
 use super::drop_stats::DropStats;
-use super::key_reload::KeyDesk;
+use super::key_reload::KeyHandler;
 use super::membership::Membership;
 use super::network_monitor::NetworkMonitor;
 use super::restart::Restart;
@@ -27,7 +27,7 @@ use crate::runtime::admin::authorization::Access;
 use crate::runtime::admin::forward::Forwarded;
 use crate::runtime::admin::status::Identity;
 use crate::runtime::doctor::Responder;
-use crate::runtime::edge::leader::LocationDesk;
+use crate::runtime::edge::leader::LocationHandler;
 use crate::runtime::environment::{FileOf, Storage};
 use crate::runtime::node::catch_up::CatchUpHandler;
 use crate::runtime::node::maintenance::retention::RetentionHandler;
@@ -46,7 +46,7 @@ pub(crate) struct ControlThread<E: Storage> {
     pub(crate) settings: ClusterSettings,
     pub(crate) group_stop: GroupStop,
     pub(crate) restart: Restart<E::Disk>,
-    pub(crate) locations: LocationDesk,
+    pub(crate) locations: LocationHandler,
     pub(crate) catch_up: CatchUpHandler,
     pub(crate) snapshots: SnapshotHandler,
     pub(crate) retention: RetentionHandler,
@@ -57,7 +57,7 @@ pub(crate) struct ControlThread<E: Storage> {
     /// Rejects peers whose group constants differ.
     pub(crate) validator: Door,
     pub(crate) dropped: DropStats,
-    pub(crate) keys: KeyDesk,
+    pub(crate) keys: KeyHandler,
     /// Answers `quorate doctor`.
     pub(crate) responder: Responder,
     pub(crate) access: Access,

@@ -16,7 +16,7 @@ use crate::journal::scrub::{Flaw, Round, ScrubEvent, Wrong};
 use crate::link::{RepairOrder, RepairReport, Shared, Wake};
 use crate::runtime::admin::status::{Scrub, ScrubRound};
 use crate::runtime::config::Settings;
-use crate::runtime::node::catch_up::transport::CarrierOrder;
+use crate::runtime::node::catch_up::transport::TransferCommand;
 use crate::runtime::node::settings::{mender, repairs_machine};
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::types::{Nanos, NodeId, Position};
@@ -211,7 +211,7 @@ impl RepairHandler {
         &mut self,
         now: Nanos,
         events: &mut EventSink,
-    ) -> Vec<(NodeId, CarrierOrder)> {
+    ) -> Vec<(NodeId, TransferCommand)> {
         while let Ok(news) = self.news.try_recv() {
             match news {
                 News::Report(report) => self.machine.handle(now, report),
@@ -225,9 +225,11 @@ impl RepairHandler {
                 // There is one question at a time: a full mailbox means that the worker is gone.
                 RepairOutput::Order(order) => drop(self.orders.try_send(order)),
                 RepairOutput::Ask(to, LaneRequest::Snapshot(request)) => {
-                    asked.push((to, CarrierOrder::AskForRepair(to, request)));
+                    asked.push((to, TransferCommand::AskForRepair(to, request)));
                 }
-                RepairOutput::Ask(to, request) => asked.push((to, CarrierOrder::Ask(to, request))),
+                RepairOutput::Ask(to, request) => {
+                    asked.push((to, TransferCommand::Ask(to, request)))
+                }
                 RepairOutput::Event(event) => events.repair(&event),
             }
         }

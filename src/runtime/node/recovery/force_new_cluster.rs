@@ -29,7 +29,7 @@ use crate::runtime::config::Settings;
 use crate::runtime::environment::{ControlNetwork, Host, MemoryOf, Transport};
 use crate::runtime::node::control::Bell;
 use crate::runtime::node::control::address_book::reachable;
-use crate::runtime::node::control::key_reload::KeyDesk;
+use crate::runtime::node::control::key_reload::KeyHandler;
 use crate::runtime::node::control::membership::configured;
 use crate::runtime::node::open::{Opened, boot, recovery};
 use crate::runtime::node::settings::{
@@ -300,7 +300,7 @@ pub(in crate::runtime::node) fn ask_peers(
     resolved.map_err(host("cannot poll the other members"))?;
     let bell = Bell::new().map_err(NodeError::Control)?;
     let mut network = Host.control(settings, bell.waker())?;
-    let (mut keys, _) = KeyDesk::open(settings, &Arc::default())?;
+    let (mut keys, _) = KeyHandler::open(settings, &Arc::default())?;
     let (own, group) = (settings.node.id, settings.group.id);
     let constants = group_constants(settings, service).listed_by_log();
     let round = random_u64();

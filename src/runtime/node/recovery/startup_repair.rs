@@ -26,7 +26,7 @@ use crate::link::{NoWake, Shared, SharedWords};
 use crate::runtime::config::Settings;
 use crate::runtime::environment::Environment;
 use crate::runtime::node::catch_up::transport::{
-    Carrier, CarrierLink, CarrierOrder, CarrierSettings,
+    CatchUpTransport, TransferCommand, TransferLink, TransferSettings,
 };
 use crate::runtime::node::control::address_book::reachable;
 use crate::runtime::node::open::recovery;
@@ -91,11 +91,17 @@ pub(crate) fn mend<E: Environment>(
     served.words().generation.store(generation.to_u64(), Ordering::Release);
     served.words().commit.store(source.committed.0.0, Ordering::Release);
     served.words().durable.store(source.durable.0, Ordering::Release);
-    let config = CarrierSettings { addresses, ..carrier_settings(settings) };
+    let config = TransferSettings { addresses, ..carrier_settings(settings) };
     let ended = Arc::<AtomicBool>::default();
-    let (transport, link) =
-        Carrier::new(config, disk.clone(), net, served, Arc::clone(&ended), Arc::new(NoWake))
-            .map_err(host("cannot open the catch-up transport"))?;
+    let (transport, link) = CatchUpTransport::new(
+        config,
+        disk.clone(),
+        net,
+        served,
+        Arc::clone(&ended),
+        Arc::new(NoWake),
+    )
+    .map_err(host("cannot open the catch-up transport"))?;
     let builder = thread::Builder::new().name("quorate-repair".to_owned());
     let thread =
         builder.spawn(move || transport.run()).map_err(host("cannot start the repair thread"))?;
@@ -123,7 +129,7 @@ fn peer_addresses(settings: &Settings, logged: &MemberList) -> Vec<(NodeId, Sock
 fn drive<D: Disk + Clone>(
     mut machine: StartupRepair,
     mut worker: Mender<D>,
-    link: &CarrierLink,
+    link: &TransferLink,
     events: &mut EventSink,
     stop: &AtomicBool,
 ) -> bool {
@@ -163,10 +169,10 @@ fn drive<D: Disk + Clone>(
     false
 }
 
-fn ask(link: &CarrierLink, to: NodeId, request: LaneRequest) {
+fn ask(link: &TransferLink, to: NodeId, request: LaneRequest) {
     let order = match request {
-        LaneRequest::Snapshot(request) => CarrierOrder::AskForRepair(to, request),
-        request => CarrierOrder::Ask(to, request),
+        LaneRequest::Snapshot(request) => TransferCommand::AskForRepair(to, request),
+        request => TransferCommand::Ask(to, request),
     };
     // A request that is lost here times out and is repeated.
     let _ = link.orders.try_send(order);

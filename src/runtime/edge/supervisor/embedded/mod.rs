@@ -21,7 +21,7 @@ use self::calls::{CallChannel, PendingCall};
 pub use self::module::{LocationModule, ModuleCharge, OwnModules};
 use self::running::{ModuleRequest, Parent, Requester, Running};
 use super::message::{Answer, DesiredState, ModuleSpec, SupervisorCommand, SupervisorEvent};
-use super::{CrewLink, END_NS, QUEUE, WAKER};
+use super::{END_NS, QUEUE, SupervisorHandle, WAKER};
 use crate::edge::{
     Act, Crew, CrewOutput, Epoch, GuardAnswer, GuardQuestion, Job, ModuleState, Terms, Token,
 };
@@ -292,7 +292,7 @@ impl EmbeddedSupervisor {
         modules: OwnModules,
         guard_key: Option<&Path>,
         (owner, ended): (Arc<dyn Wake>, Arc<AtomicBool>),
-    ) -> io::Result<(Self, CrewLink)> {
+    ) -> io::Result<(Self, SupervisorHandle)> {
         let key = guard_key.map(GuardKey::read).transpose().map_err(io::Error::other)?;
         let poll = Poll::new()?;
         let waker = Arc::new(Waker::new(poll.registry(), WAKER)?);
@@ -311,7 +311,7 @@ impl EmbeddedSupervisor {
         };
         let (places, open) = (BTreeMap::new(), BTreeMap::new());
         let crew = Self { common, poll, orders, shown, ended, places, calls, open, called: 0 };
-        Ok((crew, CrewLink { news: from_crew, orders: to_crew, waker }))
+        Ok((crew, SupervisorHandle { news: from_crew, orders: to_crew, waker }))
     }
 
     /// Runs until the owner ends and no module runs any more.

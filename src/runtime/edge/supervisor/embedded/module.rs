@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::calls::CallChannel;
 use crate::edge::Token;
-use crate::runtime::RequestEnd;
+use crate::runtime::edge::api::requests::RequestEnd;
 use crate::runtime::edge::supervisor::message::{CallRequest, ModuleSpec};
 
 /// A module that runs on its own thread inside this process.
