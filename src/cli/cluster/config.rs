@@ -113,7 +113,7 @@ fn good(out: &mut dyn Write, settings: &Settings) -> io::Result<()> {
     )?;
     match &settings.keys.file {
         Some(path) => {
-            writeln!(out, "datagrams are authenticated with the keys in {}", path.display())?
+            writeln!(out, "datagrams are authenticated with the keys in {}", path.display())?;
         }
         None => {
             writeln!(

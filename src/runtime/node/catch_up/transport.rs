@@ -345,7 +345,7 @@ impl<D: Disk> CatchUpTransport<D> {
                 self.tell(LaneInput::Fetched { number, what });
             }
             TransferCommand::Addresses(ref addresses) => {
-                self.settings.addresses.clone_from(addresses)
+                self.settings.addresses.clone_from(addresses);
             }
             TransferCommand::Hosts(ref hosts) => self.net.set_hosts(hosts),
             TransferCommand::Renew(ref credentials) => {

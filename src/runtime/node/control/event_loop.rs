@@ -368,7 +368,7 @@ impl<E: Storage> ControlThread<E> {
                     election_input = true;
                 }
                 LaneOutput::Resume(number) => {
-                    self.catch_up.snapshot(TransferCommand::Resume(number))
+                    self.catch_up.snapshot(TransferCommand::Resume(number));
                 }
                 LaneOutput::Discard => self.catch_up.snapshot(TransferCommand::Discard),
                 LaneOutput::Install(at) => self.restart.request(RestartReason::Snapshot(at)),

@@ -228,7 +228,7 @@ impl RepairHandler {
                     asked.push((to, TransferCommand::AskForRepair(to, request)));
                 }
                 RepairOutput::Ask(to, request) => {
-                    asked.push((to, TransferCommand::Ask(to, request)))
+                    asked.push((to, TransferCommand::Ask(to, request)));
                 }
                 RepairOutput::Event(event) => events.repair(&event),
             }
