@@ -28,7 +28,7 @@
 //! |---|---|---|
 //! | `io` | yes | The engine, the UDP clients and the log reader. Embedding needs only this. |
 //! | `typed` | yes | The typed service layer alone; `io` includes it. |
-//! | `cli` | yes | The programs `quorate`, `quorate-log` and `quorate-bench`. |
+//! | `cli` | yes | `quorate::main`, and the programs `quorate`, `quorate-log` and `quorate-bench`. |
 //! | `tracing` | no | Sends every event of a node to the `tracing` crate. |
 //! | `sim` | no | The deterministic simulator and `quorate simulate`. |
 //!
@@ -36,6 +36,10 @@
 
 #[cfg(not(target_pointer_width = "64"))]
 compile_error!("quorate needs a 64-bit host: it memory-maps segments and uses 64-bit positions");
+
+// The command line imports the library by name, as the tools do.
+#[cfg(feature = "cli")]
+extern crate self as quorate;
 
 pub mod client;
 pub mod conformance;
@@ -48,6 +52,9 @@ pub mod types;
 mod api;
 
 // Internals. They stay public because released programs and the tools import them.
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub mod cli;
 #[doc(hidden)]
 pub mod control;
 #[doc(hidden)]
@@ -84,6 +91,9 @@ pub mod text;
 
 #[cfg(feature = "io")]
 pub use api::{config, environment, events, locations, log};
+#[cfg(feature = "cli")]
+#[doc(inline)]
+pub use cli::main;
 #[doc(no_inline)]
 pub use client::Outcome;
 #[cfg(feature = "io")]

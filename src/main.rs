@@ -1,9 +1,9 @@
-//! The `quorate` program.
-
-mod cli;
+//! The `quorate` program: the command line of [`quorate::main`], with the built-in services.
 
 use std::process::ExitCode;
 
+use quorate::service::BuiltIn;
+
 fn main() -> ExitCode {
-    cli::run()
+    quorate::cli::built_in_main(|group| BuiltIn::new(group.service, group.book))
 }

@@ -7,6 +7,7 @@ mod demo;
 mod edge;
 mod failure;
 mod flags;
+mod program;
 mod security;
 #[cfg(feature = "sim")]
 mod simulate;
@@ -14,19 +15,22 @@ mod simulate;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+use quorate::runtime::config::GroupSettings;
 use quorate::runtime::terminal::help::{self, Completions, Groups, Manual};
+use quorate::service::Service;
 
 use self::cluster::{
     config, doctor, init, members, node, readdress, recover, set, status, stop, transfer,
 };
-use self::data::{backup, events, query, restore, send, snapshot, tail};
+use self::data::{backup, events, query, replay, restore, send, snapshot, tail};
 use self::edge::{agent, client, guard, location, supervisor};
-use self::failure::Exit;
+use self::failure::{Exit, Failure};
+use self::program::Program;
 use self::security::{cert, key};
 
 const GROUPS: Groups = &[
     ("Get started", &["demo", "init", "node", "config"]),
-    ("Send and read data", &["send", "query", "tail"]),
+    ("Send and read data", &["send", "query", "tail", "replay"]),
     ("Monitor", &["status", "members", "events", "doctor"]),
     ("Operate", &["transfer", "step-down", "set", "member", "readdress", "stop"]),
     ("Back up and recover", &["snapshot", "backup", "restore", "recover"]),
@@ -39,7 +43,7 @@ const GROUPS: Groups = &[
 ///
 /// Exit codes: 0 success, 1 refused or the answer is no, 2 usage or configuration error, 3 failure.
 #[derive(Parser)]
-#[command(name = "quorate", version, max_term_width = 100)]
+#[command(name = program::name(), version, max_term_width = 100)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -48,6 +52,7 @@ struct Cli {
 #[derive(Subcommand)]
 enum Command {
     Init(init::Args),
+    #[command(hide = program::is_custom())]
     Demo(demo::Args),
     Node(node::Args),
     Send(send::Args),
@@ -61,6 +66,7 @@ enum Command {
     Events(events::Args),
     Stop(stop::Args),
     Tail(tail::Args),
+    Replay(replay::Args),
     Transfer(transfer::TransferArgs),
     StepDown(transfer::StepDownArgs),
     Set(set::Args),
@@ -87,19 +93,52 @@ enum Command {
     Simulate(simulate::Args),
 }
 
+/// Runs the whole `quorate` command line with your service, and returns the exit code.
+///
+/// `factory` creates the service in its initial state. The subcommand `node` runs it, handles
+/// signals, and restarts the node for a snapshot install or a solo takeover. `recover` and `replay`
+/// apply the log to it, and `send`, `query` and `tail` use its [`Service::text_form`]. The
+/// configuration key `group.service` is ignored.
+///
+/// ```no_run
+/// # use quorate::service::Echo as Ledger;
+/// fn main() -> std::process::ExitCode {
+///     quorate::main(Ledger::new)
+/// }
+/// ```
+#[must_use = "return it from `main`"]
+pub fn main<S: Service + Clone + 'static>(factory: impl Fn() -> S) -> ExitCode {
+    program::set_custom();
+    run(&|_: &GroupSettings| factory())
+}
+
+/// Like [`main`], for the service that `group.service` selects. It is generic so that only the
+/// `quorate` program compiles a node for the built-in services.
+#[must_use]
+pub fn built_in_main<S: Service + Clone + 'static>(
+    factory: impl Fn(&GroupSettings) -> S,
+) -> ExitCode {
+    run(&factory)
+}
+
 /// Runs the subcommand that the command line names.
-pub(crate) fn run() -> ExitCode {
+fn run(program: &dyn Program) -> ExitCode {
     let code = match help::parse::<Cli>(GROUPS).command {
         Command::Init(args) => init::run(&args).exit_code(),
+        Command::Demo(_) if program::is_custom() => {
+            Err(Failure::usage("`demo` needs the built-in services; run `quorate demo`"))
+                .exit_code()
+        }
         Command::Demo(args) => demo::run(&args).exit_code(),
-        Command::Node(args) => node::run(&args).exit_code(),
-        Command::Send(args) => send::run(&args).exit_code(),
-        Command::Query(args) => query::run(&args).exit_code(),
-        Command::Tail(args) => tail::run(&args).exit_code(),
+        Command::Node(args) => program.node(&args),
+        Command::Send(args) => send::run(&args, program).exit_code(),
+        Command::Query(args) => query::run(&args, program).exit_code(),
+        Command::Tail(args) => tail::run(&args, program).exit_code(),
+        Command::Replay(args) => program.replay(&args).exit_code(),
         Command::Snapshot(args) => snapshot::run(&args).exit_code(),
         Command::Backup(args) => backup::run(&args).exit_code(),
         Command::Restore(args) => restore::run(&args).exit_code(),
-        Command::Recover(args) => recover::run(&args).exit_code(),
+        Command::Recover(args) => program.recover(&args).exit_code(),
         Command::Status(args) => status::run(&args).exit_code(),
         Command::Doctor(args) => doctor::run(&args).exit_code(),
         Command::Events(args) => events::run(&args).exit_code(),

@@ -8,13 +8,16 @@ use quorate::runtime::config::Settings;
 use quorate::runtime::events::loss_json;
 use quorate::runtime::node::giving_up::{Surplus, give_up, look};
 use quorate::runtime::terminal::with_stdout;
-use quorate::service::BuiltIn;
+use quorate::service::Service;
 
 use super::recover::{Args, confirm};
 use crate::cli::failure::Outcome;
 
-pub(super) fn run(settings: &Settings, args: &Args) -> Outcome {
-    let service = || BuiltIn::new(settings.group.service, settings.group.book);
+pub(super) fn run<S: Service>(
+    settings: &Settings,
+    args: &Args,
+    service: impl Fn() -> S,
+) -> Outcome {
     let found = look(settings, service(), args.all)?;
     let done = confirm(args, settings, |out| show(out, settings, &found))?;
     if done {

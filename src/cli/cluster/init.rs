@@ -22,6 +22,7 @@ use quorate::types::{GroupId, NodeId};
 use super::member_file::{self, ListedNode, MemberFileError};
 use crate::cli::failure::{Failure, Outcome};
 use crate::cli::flags::SetFlags;
+use crate::cli::program::is_custom;
 use crate::cli::security::cert::DAYS;
 
 /// Port pairs to try before giving up.
@@ -56,9 +57,9 @@ pub(crate) struct Args {
           value_parser = clap::builder::PossibleValuesParser::new(TransportKind::NAMES))]
     transport: String,
     /// Built-in state machine to run
-    #[arg(long, value_name = "NAME", default_value = "echo",
+    #[arg(long, value_name = "NAME", hide = is_custom(), default_value = (!is_custom()).then_some("echo"),
           value_parser = clap::builder::PossibleValuesParser::new(SERVICES))]
-    service: String,
+    service: Option<String>,
     /// First port of a range with two ports per node and one for multicast [default: free ports]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     base_port: Option<u16>,
@@ -73,9 +74,16 @@ const KEY_FILE: &str = "group.key";
 const AUTHORITY_FILE: &str = "authority.pem";
 
 pub(crate) fn run(args: &Args) -> Outcome {
+    let is_set = args.set.pairs().iter().any(|(key, _)| key == "group.service");
+    if is_custom() && (args.service.is_some() || is_set) {
+        return Err(Failure::usage(
+            "this program runs its own service; --service and group.service select a built-in one",
+        ));
+    }
     let dir = std::path::absolute(&args.dir).map_err(|error| Failure::file(&args.dir, error))?;
     let Listed { members, named, observers, multicast_port } = members(args)?;
-    let mut settings = vec![("group.service".to_owned(), args.service.clone())];
+    let service = args.service.clone().map(|name| ("group.service".to_owned(), name));
+    let mut settings: Vec<_> = service.into_iter().collect();
     settings.extend(named);
     settings.extend(observers.into_iter().map(observer));
     if !args.no_keys {

@@ -7,10 +7,11 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_USAGE};
 use quorate::io::bus_error::exit_on_mapping_fault;
+use quorate::runtime::config::GroupSettings;
 use quorate::runtime::node::survivor::go_on_as_agreed;
 use quorate::runtime::terminal::complain;
 use quorate::runtime::{Ended, Node, NodeOptions};
-use quorate::service::BuiltIn;
+use quorate::service::Service;
 
 use super::delta_control::contradiction;
 use crate::cli::flags::ConfigFlags;
@@ -30,7 +31,10 @@ pub(crate) struct Args {
     with_parent: Option<u32>,
 }
 
-pub(crate) fn run(args: &Args) -> u8 {
+pub(crate) fn run<S: Service + Clone + 'static>(
+    args: &Args,
+    service: &impl Fn(&GroupSettings) -> S,
+) -> u8 {
     let settings = match args.config.settings() {
         Ok(settings) => settings,
         Err(code) => return code,
@@ -45,7 +49,7 @@ pub(crate) fn run(args: &Args) -> u8 {
     if let Err(code) = stop_on_signals(&stop).and_then(|()| end_with(args.with_parent)) {
         return code;
     }
-    let service = BuiltIn::new(settings.group.service, settings.group.book);
+    let service = service(&settings.group);
     let crew = Some(OWN_PROGRAM.into());
     let mut options = NodeOptions { quiet: args.quiet, stop, crew, ..NodeOptions::default() };
     // A reload always logs its result, and writing that event reopens a rotated event file.

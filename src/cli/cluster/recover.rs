@@ -9,10 +9,10 @@ use quorate::io::files::DiskError;
 use quorate::io::peer::Peer;
 use quorate::link::Recency;
 use quorate::runtime::NodeError;
-use quorate::runtime::config::Settings;
+use quorate::runtime::config::{GroupSettings, Settings};
 use quorate::runtime::node::survivor::{Survey, SurvivorError, go_on_alone, survey};
 use quorate::runtime::terminal::{complain, with_stdout};
-use quorate::service::BuiltIn;
+use quorate::service::Service;
 use quorate::text::escape;
 use serde_json::json;
 
@@ -48,12 +48,12 @@ pub(crate) struct Args {
     pub(crate) json: bool,
 }
 
-pub(crate) fn run(args: &Args) -> Outcome {
+pub(crate) fn run<S: Service>(args: &Args, service: &impl Fn(&GroupSettings) -> S) -> Outcome {
     let settings = args.config.settings()?;
+    let service = || service(&settings.group);
     if args.discard {
-        return discard::run(&settings, args);
+        return discard::run(&settings, args, service);
     }
-    let service = || BuiltIn::new(settings.group.service, settings.group.book);
     let found = survey(&settings, service(), args.overwrite)?;
     let generation = if confirm(args, &settings, |out| show(out, &settings, &found))? {
         Some(go_on_alone(&settings, service(), &found, &Peer::own().name())?.to_string())

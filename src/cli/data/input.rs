@@ -12,16 +12,20 @@ use serde_json::json;
 
 use quorate::error::EXIT_DONE;
 use quorate::runtime::terminal::{complain, with_stdout};
-use quorate::service::ServiceKind;
+use quorate::service::MessageKind;
 use quorate::service::book::file::{FileError, LINE_BYTES_MAX, OrderFile, Row};
 use quorate::text::{Lines, ReadError, editor_artifact, escape};
 
+use super::codec::Codec;
 use crate::cli::failure::Failure;
 
 /// Validation stops after this many invalid lines.
 const ERRORS_MAX: usize = 10;
 /// The reading thread hands over at most this many requests at a time.
 const BATCH_REQUESTS_MAX: usize = 256;
+
+/// A line in a service's text form may be this many times as long as the largest request.
+const TEXT_EXPANSION_MAX: usize = 16;
 
 /// The flags that choose the input.
 #[derive(clap::Args)]
@@ -39,7 +43,7 @@ pub(crate) struct InputFlags {
 /// What the lines of an input mean.
 #[derive(Clone, Copy)]
 pub(crate) struct Format {
-    pub(crate) service: ServiceKind,
+    pub(crate) service: Codec,
     pub(crate) queries: bool,
     /// Largest request, in bytes. For an opaque service it is also the longest line.
     pub(crate) payload_bytes_max: usize,
@@ -50,6 +54,17 @@ pub(crate) struct Format {
 impl Format {
     fn noun(self) -> &'static str {
         if self.queries { "queries" } else { "commands" }
+    }
+
+    /// The request that a line encodes to, unless it is too long.
+    fn request(self, name: &str, line: u64, bytes: Vec<u8>) -> Result<Step, Failure> {
+        let (size, limit) = (bytes.len(), self.payload_bytes_max);
+        if size > limit {
+            let message =
+                format!("{name}: line {line}: encodes to {size} bytes; the limit is {limit}");
+            return Err(Failure::new(self.too_long_code, message));
+        }
+        Ok(Step::Request(Request { line, bytes }))
     }
 }
 
@@ -214,7 +229,7 @@ struct Parser<R> {
     name: String,
     lines: Lines<R>,
     format: Format,
-    /// `None` for a service whose payloads are opaque.
+    /// Only for the book.
     orders: Option<OrderFile>,
     /// False on the second pass over a file.
     warns: bool,
@@ -222,9 +237,12 @@ struct Parser<R> {
 
 impl<R: Read> Parser<R> {
     fn new(name: String, reader: R, format: Format, titles: bool) -> Self {
-        let orders = (format.service == ServiceKind::Book).then(|| OrderFile::new(titles));
+        let orders = format.service.is_book().then(|| OrderFile::new(titles));
         let lines = match orders {
             Some(_) => Lines::text(reader, LINE_BYTES_MAX),
+            None if format.service.has_text_form() => {
+                Lines::text(reader, TEXT_EXPANSION_MAX * format.payload_bytes_max)
+            }
             None => Lines::opaque(reader, format.payload_bytes_max),
         };
         Self { name, lines, format, orders, warns: true }
@@ -244,12 +262,22 @@ impl<R: Read> Parser<R> {
             let finished = orders.as_mut().map_or(Ok(()), OrderFile::finish);
             return Ok(finished.map_or_else(invalid, |()| Step::End));
         };
+        if format.service.has_text_form() {
+            if text.trim_ascii().is_empty() {
+                return Ok(Step::Skipped);
+            }
+            let kind = if format.queries { MessageKind::Query } else { MessageKind::Command };
+            return match format.service.parse(kind, text) {
+                Ok(bytes) => format.request(name, line, bytes),
+                Err(why) => Ok(Step::Invalid(format!("{name}: line {line}: {why}"))),
+            };
+        }
         let Some(orders) = orders else {
             if let Some(artifact) = (line == 1 && *warns).then(|| editor_artifact(text)).flatten() {
                 complain(&format_args!(
                     "warning: {name} {artifact}; lines for {} are sent byte for byte. \
                      If this is text, save it as UTF-8 with LF line ends and no byte order mark",
-                    format.service
+                    format.service.name()
                 ));
             }
             return Ok(Step::Request(Request { line, bytes: text.to_vec() }));
@@ -261,13 +289,7 @@ impl<R: Read> Parser<R> {
             orders.command(line, text, &mut bytes)
         };
         Ok(match row {
-            Ok(Row::Request) if bytes.len() > format.payload_bytes_max => {
-                let (size, limit) = (bytes.len(), format.payload_bytes_max);
-                let message =
-                    format!("{name}: line {line}: encodes to {size} bytes; the limit is {limit}");
-                return Err(Failure::new(format.too_long_code, message));
-            }
-            Ok(Row::Request) => Step::Request(Request { line, bytes }),
+            Ok(Row::Request) => format.request(name, line, bytes)?,
             Ok(Row::Title) if *warns => {
                 let title = escape::quoted(text);
                 complain(&format_args!("{name}: line {line}: skipping the title {title}"));

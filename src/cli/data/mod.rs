@@ -1,10 +1,12 @@
 //! Subcommands that send commands and read, snapshot or back up a node's data.
 
 pub(crate) mod backup;
+pub(crate) mod codec;
 pub(crate) mod events;
 pub(crate) mod input;
 mod output;
 pub(crate) mod query;
+pub(crate) mod replay;
 pub(crate) mod restore;
 pub(crate) mod send;
 pub(crate) mod session_file;

@@ -11,14 +11,16 @@ use quorate::limits::LOCAL_QUESTION_BYTES_MAX;
 use quorate::runtime::config::units;
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::runtime::{ConnectOptions, HostReader, Read, ReadError};
-use quorate::service::{Rejection, ServiceKind};
+use quorate::service::{MessageKind, Rejection};
 use quorate::text::escape;
 use quorate::types::{Nanos, NodeId, Sequence};
 
+use super::codec::Codec;
 use super::input::{Format, Input, InputFlags, Next};
 use super::send::reply_json;
 use crate::cli::failure::{Exit, Failure, Outcome};
 use crate::cli::flags::ConfigFlags;
+use crate::cli::program::Program;
 
 /// Query one node's local state and print the answers
 ///
@@ -61,9 +63,9 @@ impl Args {
     }
 }
 
-pub(crate) fn run(args: &Args) -> Outcome {
+pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     let settings = args.config.settings()?;
-    let kind = settings.group.service;
+    let kind = program.codec(&settings.group);
     let format = Format {
         service: kind,
         queries: true,
@@ -122,12 +124,12 @@ fn code_of(outcome: ReadOutcome) -> u8 {
 
 fn print(
     out: &mut dyn Write,
-    kind: ServiceKind,
+    kind: Codec,
     number: u64,
     read: &Read,
     as_json: bool,
 ) -> io::Result<()> {
-    let described = kind.describe_reply(&read.reply);
+    let described = kind.describe(MessageKind::Answer, &read.reply);
     if !as_json {
         return writeln!(out, "{}", described.text);
     }
@@ -138,14 +140,16 @@ fn print(
 
 fn refused(
     out: &mut dyn Write,
-    kind: ServiceKind,
+    kind: Codec,
     number: u64,
     outcome: ReadOutcome,
     lag: Option<Lag>,
     as_json: bool,
 ) -> io::Result<()> {
     let (word, text) = match outcome {
-        ReadOutcome::Rejected { code } => ("rejected", kind.describe_rejection(Rejection(code))),
+        ReadOutcome::Rejected { code } => {
+            ("rejected", kind.describe_rejection(Rejection(code), &[]))
+        }
         ReadOutcome::TooStale => ("too-stale", outcome.to_string()),
         ReadOutcome::Behind => ("behind", outcome.to_string()),
         ReadOutcome::Silent => ("silent", outcome.to_string()),

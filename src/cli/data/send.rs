@@ -15,7 +15,7 @@ use quorate::runtime::{ConnectOptions, HostClient};
 use quorate::service::book::command::{KIND_LOBSTER_DROP_STALE, Lobster, WOULD_CROSS};
 use quorate::service::book::{Query, report};
 use quorate::service::describe::Description;
-use quorate::service::{Rejection, ServiceKind};
+use quorate::service::{MessageKind, Rejection};
 use quorate::text::escape;
 use quorate::types::Nanos;
 
@@ -24,6 +24,7 @@ use super::output::Output;
 use super::session_file::SavedSession;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::flags::ConfigFlags;
+use crate::cli::program::Program;
 
 /// How often an idle client is polled while it waits for input.
 const IDLE_POLL: Duration = Duration::from_millis(10);
@@ -31,7 +32,8 @@ const IDLE_POLL: Duration = Duration::from_millis(10);
 /// Send commands to a running group and print the replies
 ///
 /// Each input line is one command, and each output line is one reply. The `book` service takes orders such as
-/// `new buy 100 @ 585.33 id 7`, and LOBSTER messages. `echo` and `sequencer` take any bytes.
+/// `new buy 100 @ 585.33 id 7`, and LOBSTER messages. `echo` and `sequencer` take any bytes. Your own service takes
+/// its text form, or any bytes if it has none.
 ///
 /// Exit code 1 if a command was rejected, 2 if the input is invalid, 3 if a command could not be sent or got no reply.
 #[derive(clap::Args)]
@@ -57,10 +59,10 @@ pub(crate) struct Args {
     json: bool,
 }
 
-pub(crate) fn run(args: &Args) -> Result<u8, Failure> {
+pub(crate) fn run(args: &Args, program: &dyn Program) -> Result<u8, Failure> {
     let settings = args.config.settings()?;
     let format = Format {
-        service: settings.group.service,
+        service: program.codec(&settings.group),
         queries: args.query,
         payload_bytes_max: settings.group.command_bytes_max,
         too_long_code: EXIT_FAILURE,
@@ -159,7 +161,7 @@ impl Sender {
                 let (name, line) = (&requests.name, request.line);
                 Failure::failed(format_args!("{name}: line {line}: not sent: {refusal}"))
             };
-            if service == ServiceKind::Book
+            if service.is_book()
                 && !queries
                 && let Some(message) = Lobster::submission(&mut request.bytes)
                 && self.drops_stale().map_err(unsent)?
@@ -280,7 +282,7 @@ impl Replies {
         let (outcome, text) = match answer.outcome {
             Outcome::Applied => ("applied", None),
             Outcome::Rejected { code } => {
-                ("rejected", Some(service.describe_rejection(Rejection(code))))
+                ("rejected", Some(service.describe_rejection(Rejection(code), answer.reply)))
             }
             Outcome::TooLong => ("rejected", Some("too long".into())),
             Outcome::Forgotten => {
@@ -290,7 +292,8 @@ impl Replies {
                 ("unknown", Some("no reply in time; it may or may not have been applied".into()))
             }
         };
-        let applied = || service.describe_reply(answer.reply);
+        let kind = if self.format.queries { MessageKind::Answer } else { MessageKind::Reply };
+        let applied = || service.describe(kind, answer.reply);
         let line = if self.json {
             let reply = text.map_or_else(|| reply_json(&applied()), Value::from);
             let sequence = answer.sequence.0;
@@ -305,7 +308,7 @@ impl Replies {
     fn count(&mut self, answer: &Answer<'_>) {
         let counts = &mut self.counts;
         match answer.outcome {
-            Outcome::Applied if self.format.service == ServiceKind::Book => {
+            Outcome::Applied if self.format.service.is_book() => {
                 counts.stale_dropped += report::stale_dropped(answer.reply);
             }
             Outcome::Applied | Outcome::Forgotten => {}

@@ -10,13 +10,15 @@ use quorate::frame::payload::CommandPrefix;
 use quorate::frame::{FrameHeader, Kind};
 use quorate::io::log_reader::{LogReader, ReadOptions};
 use quorate::runtime::terminal::{complain, with_stdout};
-use quorate::service::ServiceKind;
+use quorate::service::MessageKind;
 use quorate::text::escape;
 use quorate::types::{Position, Sequence};
 use zerocopy::FromBytes;
 
+use super::codec::Codec;
 use crate::cli::failure::{Failure, Outcome};
 use crate::cli::flags::ConfigFlags;
+use crate::cli::program::Program;
 
 /// How often an idle log is checked for new entries.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
@@ -42,11 +44,11 @@ pub(crate) struct Args {
     json: bool,
 }
 
-pub(crate) fn run(args: &Args) -> Outcome {
+pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     let settings = args.config.settings()?;
     let directory = &settings.node.data_dir;
     let mut reader = LogReader::open(directory, ReadOptions::default()).map_err(Failure::failed)?;
-    let kind = settings.group.service;
+    let kind = program.codec(&settings.group);
     let mut repeats = reader.repeats();
     Ok(with_stdout(|out| {
         let mut left = args.count.unwrap_or(u64::MAX);
@@ -97,7 +99,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
 
 fn print(
     out: &mut dyn Write,
-    service: ServiceKind,
+    service: Codec,
     as_json: bool,
     position: Position,
     header: &FrameHeader,
@@ -108,7 +110,7 @@ fn print(
         Some(Kind::Command) => CommandPrefix::read_from_prefix(payload).ok(),
         _ => None,
     };
-    let text = command.map(|(_, bytes)| service.describe_command(bytes).text);
+    let text = command.map(|(_, bytes)| service.describe(MessageKind::Command, bytes).text);
     if as_json {
         let object = json!({
             "sequence": header.sequence().0, "position": position.0, "term": header.term().0,

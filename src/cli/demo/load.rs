@@ -23,6 +23,7 @@ use super::acknowledged::Acknowledged;
 use super::group::failed;
 use super::kill::Progress;
 use super::{Args, DemoError, check};
+use crate::cli::data::codec::Codec;
 use crate::cli::data::input::{Format, Input, Next, Requests};
 use crate::cli::failure::Failure;
 
@@ -71,7 +72,7 @@ impl Source {
             });
         };
         let format = Format {
-            service: args.service,
+            service: Codec::BuiltIn(args.service),
             queries: false,
             payload_bytes_max: COMMAND_BYTES_MAX,
             too_long_code: EXIT_USAGE,

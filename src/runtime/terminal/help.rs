@@ -52,8 +52,8 @@ pub fn command<P: CommandFactory>(groups: Groups) -> Command {
 
     let mut text = String::from("{about-with-newline}\n{usage-heading} {usage}\n");
     for (heading, names) in groups.iter().copied().chain([("Other", &others[..])]) {
-        let subcommands: Vec<_> =
-            names.iter().filter_map(|name| command.find_subcommand(name)).collect();
+        let find = |name: &&str| visible(&command).find(|sub| sub.get_name() == *name);
+        let subcommands: Vec<_> = names.iter().filter_map(find).collect();
         if !subcommands.is_empty() {
             writeln!(text, "\n{header}{heading}:{header:#}").expect("writes to a string");
         }

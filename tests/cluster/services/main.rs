@@ -2,5 +2,7 @@
 #![allow(clippy::unwrap_used)] // a test that cannot go on has failed
 
 #[path = "../../support/group.rs"]
-#[allow(dead_code)] // other test programs use the rest
 mod group;
+
+#[allow(dead_code)]
+mod example;

@@ -1,0 +1,169 @@
+//! `quorate replay`: rebuilds the state of the program's service at any entry.
+
+use std::io::{self, Write};
+use std::path::Path;
+
+use serde_json::{Value, json};
+
+use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
+use quorate::io::beside::BesideDisk;
+use quorate::io::log_reader::{LogReader, ReadOptions, Tiers};
+use quorate::limits::REPLY_BYTES_MAX;
+use quorate::replica::{Place, ReplayLog};
+use quorate::runtime::config::GroupSettings;
+use quorate::runtime::state_limits;
+use quorate::runtime::terminal::{complain, with_stdout};
+use quorate::service::{MessageKind, Rejection, Reply, Service};
+use quorate::session::State;
+use quorate::text::escape;
+use quorate::types::{Position, Sequence};
+
+use super::codec::Codec;
+use super::send::reply_json;
+use crate::cli::failure::{Failure, Outcome};
+use crate::cli::flags::ConfigFlags;
+use crate::cli::program::Program;
+
+/// Rebuild the service's state at any entry, and print its hash
+///
+/// Reads the committed log on this node's disk, starting from the newest snapshot at or before the entry. The node may be
+/// running or stopped, and no file is changed. Exits with 1 if the log does not hold the entry or a query is rejected, and
+/// with 3 if the replay fails.
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    #[command(flatten)]
+    config: ConfigFlags,
+    /// Stop after this entry [default: the last committed entry]
+    #[arg(long, value_name = "SEQUENCE")]
+    to: Option<u64>,
+    /// Ignore the snapshots, and replay from the first entry
+    #[arg(long)]
+    from_start: bool,
+    /// Query the rebuilt state (repeatable)
+    #[arg(long, value_name = "QUERY")]
+    query: Vec<String>,
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+/// The rebuilt state, and what it answered.
+struct Report {
+    sequence: Sequence,
+    position: Position,
+    state_hash: u64,
+    from_snapshot: Option<Sequence>,
+    answers: Vec<(Result<(), Rejection>, Vec<u8>)>,
+}
+
+pub(crate) fn run<S: Service + Clone + 'static>(
+    args: &Args,
+    service: &impl Fn(&GroupSettings) -> S,
+) -> Outcome {
+    let settings = args.config.settings()?;
+    let (group, directory) = (&settings.group, &settings.node.data_dir);
+    let codec = service.codec(group);
+    let queries = parse_queries(args, codec)?;
+    let end = end_position(directory, args.to)?;
+
+    let mut state = State::new(service(group), state_limits(&settings));
+    let disk = BesideDisk::new(directory);
+    let log = ReplayLog { disk: &disk, group: group.id, segment_bytes: group.segment_bytes };
+    let (snapshot, refused) =
+        if args.from_start { (None, Vec::new()) } else { log.restore(end, &mut state) };
+    for (position, error) in refused {
+        complain(&format_args!("cannot use the snapshot at position {position}: {error}"));
+    }
+    let from = snapshot.as_ref().map_or_else(|| Place::genesis(group.id), Place::of);
+    let reached = log.apply(from, end, u64::MAX, &mut state).map_err(|trouble| {
+        Failure::file(directory, format_args!("cannot replay the log: {trouble}"))
+    })?;
+
+    let mut buffer = vec![0; REPLY_BYTES_MAX];
+    let answers = queries.iter().map(|query| {
+        let mut reply = Reply::new(&mut buffer);
+        let result = state.query(query, &mut reply);
+        let length = if result.is_ok() { reply.written().len() } else { reply.rejection_bytes() };
+        (result, reply.written()[..length].to_vec())
+    });
+    let report = Report {
+        answers: answers.collect(),
+        sequence: state.sequence(),
+        position: reached.before.position,
+        state_hash: state.state_hash(),
+        from_snapshot: snapshot.map(|stamp| stamp.before.sequence),
+    };
+    Ok(with_stdout(|out| print(out, args, codec, &report)))
+}
+
+fn parse_queries(args: &Args, codec: Codec) -> Result<Vec<Vec<u8>>, Failure> {
+    let parse = |line: &String| {
+        codec
+            .parse(MessageKind::Query, line.as_bytes())
+            .map_err(|why| Failure::usage(format_args!("--query {}: {why}", escape::quoted(line))))
+    };
+    args.query.iter().map(parse).collect()
+}
+
+/// The position after entry `to`, or the end of the log that is committed and on disk.
+fn end_position(directory: &Path, to: Option<u64>) -> Result<Position, Failure> {
+    let options = ReadOptions { tiers: Tiers::Durable, ..ReadOptions::default() };
+    let mut reader = LogReader::open(directory, options).map_err(Failure::failed)?;
+    let Some(to) = to else { return Ok(reader.limit()) };
+    if to == 0 {
+        return Ok(Position(0));
+    }
+    let first = reader.before().sequence.0 + 1;
+    if to < first {
+        return Err(Failure::refused(format_args!(
+            "retention has deleted entry {to}; the log starts at entry {first}"
+        )));
+    }
+    let unreadable = |trouble| Failure::file(directory, trouble);
+    let found = reader.seek_sequence(Sequence(to)).map_err(unreadable)?
+        && reader.next_frame().map_err(unreadable)?.is_some();
+    if !found {
+        return Err(Failure::refused(format_args!(
+            "entry {to} is beyond the committed log on this node's disk"
+        )));
+    }
+    Ok(reader.before().position)
+}
+
+fn print(out: &mut dyn Write, args: &Args, codec: Codec, report: &Report) -> io::Result<u8> {
+    let (sequence, position) = (report.sequence.0, report.position.0);
+    let state_hash = format!("{:016x}", report.state_hash);
+    let from_snapshot = report.from_snapshot.map(|sequence| sequence.0);
+    if !args.json {
+        let snapshot = from_snapshot.map_or_else(|| "none".to_owned(), |entry| entry.to_string());
+        writeln!(out, "sequence      {sequence}\nposition      {position}")?;
+        writeln!(out, "state_hash    {state_hash}\nfrom_snapshot {snapshot}")?;
+    }
+    let mut answers = Vec::new();
+    for (query, (result, bytes)) in args.query.iter().zip(&report.answers) {
+        let (outcome, line, reply) = match result {
+            Ok(()) => {
+                let answer = codec.describe(MessageKind::Answer, bytes);
+                ("answered", answer.text.clone(), reply_json(&answer))
+            }
+            Err(rejection) => {
+                let text = codec.describe_rejection(*rejection, bytes);
+                ("rejected", format!("rejected: {text}"), Value::from(text))
+            }
+        };
+        if args.json {
+            answers.push(json!({ "query": query, "outcome": outcome, "reply": reply }));
+        } else {
+            writeln!(out, "{}: {line}", escape::text(query))?;
+        }
+    }
+    if args.json {
+        let object = json!({
+            "sequence": sequence, "position": position, "state_hash": state_hash,
+            "from_snapshot": from_snapshot, "answers": answers,
+        });
+        writeln!(out, "{}", escape::json(&object.to_string()))?;
+    }
+    let rejected = report.answers.iter().any(|(result, _)| result.is_err());
+    Ok(if rejected { EXIT_FINDINGS } else { EXIT_DONE })
+}
