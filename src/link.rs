@@ -29,6 +29,7 @@ pub use words::{
 use crate::frame::Predecessor;
 use crate::frame::controls::{GroupControl, InForce, Who};
 use crate::frame::locations::{Kept, Record};
+use crate::frame::versions::ApplyStop;
 use crate::limits::{LANE_MAILBOX_DEPTH, MAILBOX_DEPTH};
 use crate::types::{
     Chain, Commit, CutEpoch, Durable, Generation, Incarnation, Leadership, NodeId, Position,
@@ -97,6 +98,13 @@ pub enum ControlToCore {
     /// Take no more commands, end the log with an entry that says so, and say when every node has all of it:
     /// [`CoreToControl::GroupStops`]. [`ControlToCore::KeepLead`] takes it back.
     StopGroup(Who),
+    /// A leader appends the entry that raises the service version. Every member has reported that it can run it.
+    RaiseVersion {
+        /// The new version.
+        version: u32,
+        /// The operator.
+        by: Who,
+    },
     /// Lead no more, at once: others are asked to. Clients are turned away until one of them does.
     GiveUp,
     /// Take over another node's log, and ask where the logs part: [`LaneFact::Asks`].
@@ -388,6 +396,17 @@ pub enum CoreToControl {
         /// This node leads.
         leads: bool,
     },
+    /// An applied entry has changed the service version.
+    ServiceVersion {
+        /// The version before.
+        from: u32,
+        /// The version in force.
+        to: u32,
+        /// The entry.
+        entry: Sequence,
+    },
+    /// The core applies no further entry and has given up its role. The node must end.
+    ApplyStopped(ApplyStop),
     /// Of a log that is taken over.
     Lane(LaneFact),
     /// Something an operator may want to know.

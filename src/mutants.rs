@@ -148,6 +148,10 @@ pub enum Mutant {
     // The simulator plants this one. It comes last so that no discriminant changes.
     /// The leader appends a resent command again. It is still applied once.
     LogTwice,
+    /// A leader raises the service version without the members' reports.
+    UpgradeUnasked,
+    /// Commands run under the build's newest rules instead of those in force.
+    NewestRules,
 }
 
 impl Mutant {
@@ -223,6 +227,8 @@ impl Mutant {
         (Self::TrimUncovered, "trim-uncovered", &["recovery", "liveness", "assertion"]),
         (Self::AnyTag, "any-tag", &["keyed"]),
         (Self::TakeReplays, "take-replays", &["keyed"]),
+        (Self::UpgradeUnasked, "upgrade-unasked", &["service_version"]),
+        (Self::NewestRules, "newest-rules", &["replay_hash", "state_hash"]),
     ];
 
     /// The one with this name.

@@ -12,7 +12,7 @@ use quorate::io::random::random_u64;
 use quorate::mutants::Mutant;
 use quorate::sim::{
     Coverage, EDGE_FAULTS, EDGE_STATES, EdgeFlaw, EdgePlan, Fault, HOST_STATES, Outcome, Plan,
-    STATES, Story, TAKE_LONG, run, run_edges,
+    STATES, Story, TAKE_LONG, UPGRADE_STATES, run, run_edges,
 };
 use serde_json::json;
 
@@ -49,6 +49,9 @@ pub(super) struct Args {
     /// Also remove, empty, truncate and corrupt segment files, with and without a leader, and step a wall clock by a year.
     #[arg(long, conflicts_with = "edges")]
     host_faults: bool,
+    /// Also upgrade the service: restart each node with a new build, then raise the service version.
+    #[arg(long, conflicts_with = "edges")]
+    upgrade: bool,
     /// Inject only these kinds of faults (comma-separated names).
     #[arg(long, value_delimiter = ',', value_parser = fault)]
     faults: Vec<Fault>,
@@ -143,6 +146,9 @@ impl Args {
         if self.host_faults {
             plan = plan.with_host_faults();
         }
+        if self.upgrade || plan.needs_upgrade() {
+            plan = plan.with_upgrade();
+        }
         if self.odd_network { plan.on_odd_network() } else { plan }
     }
 
@@ -161,7 +167,9 @@ impl Args {
         let lose = if self.lose_quorum { " --lose-quorum" } else { "" };
         let odd = if self.odd_network { " --odd-network" } else { "" };
         let host = if self.host_faults { " --host-faults" } else { "" };
-        short.to_owned() + &story.unwrap_or_default() + &nodes + &faults + lose + odd + host
+        let upgrade = if self.upgrade { " --upgrade" } else { "" };
+        let story = story.unwrap_or_default();
+        short.to_owned() + &story + &nodes + &faults + lose + odd + host + upgrade
     }
 }
 
@@ -381,6 +389,9 @@ impl Totals {
 fn wanted(args: &Args) -> Vec<&'static str> {
     if args.edges {
         return [EDGE_FAULTS, EDGE_STATES].concat();
+    }
+    if args.upgrade {
+        return UPGRADE_STATES.to_vec();
     }
     if args.host_faults {
         return HOST_STATES.to_vec();

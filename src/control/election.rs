@@ -470,6 +470,8 @@ impl Election {
             | CoreToControl::Opened(_)
             | CoreToControl::Weighed(_)
             | CoreToControl::GroupStops { .. }
+            | CoreToControl::ServiceVersion { .. }
+            | CoreToControl::ApplyStopped(_)
             | CoreToControl::Stopped { .. } => {} // of other machines
         }
     }

@@ -358,4 +358,14 @@ catalogue! {
     1252 CLUSTER_TIME_AHEAD Warning
         "Cluster time is more than 4 s ahead of the wall clock, and stands still until the clock reaches it."
         "Correct the clocks if they are behind.",
+    1260 SERVICE_UPGRADED Info "A higher service version is in force from this entry on." "",
+    1261 SERVICE_VERSION_UNSUPPORTED Error
+        "This build cannot run the service version in force. The node stops or does not start, and its data is unchanged."
+        "Start a build that runs that version.",
+    1262 REPLAY_MISMATCH Error
+        "Applying entries again gave another state or other replies than the node had recorded. The node stops or does not start."
+        "Start the previous build. Put changed rules behind a higher service version.",
+    1263 REPLAY_UNCHECKED Warning
+        "The file of replay hashes cannot be read or written, so part of a replay is not checked."
+        "Check the disk before you start a new build of the service.",
 }

@@ -5,6 +5,8 @@ use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligne
 
 use super::constants::GroupConstants;
 use super::disk::DiskState;
+#[cfg(any(test, feature = "io", feature = "sim"))]
+use crate::frame::versions::VersionRange;
 use crate::link::Recency;
 use crate::types::{
     Generation, GroupId, Incarnation, Leadership, NodeId, Position, Sequence, Tail, Term,
@@ -16,7 +18,7 @@ pub const CONTROL_MAGIC: u16 = u16::from_le_bytes(*b"Qc");
 pub const CONTROL_VERSION: u8 = 4;
 /// Highest cluster feature level that this build understands. Level 1 adds DNS names to the
 /// member list.
-/// Level 2 adds the book's LOBSTER command that drops stale orders.
+/// Level 2 adds the book's LOBSTER command that drops stale orders, and service upgrades.
 pub(crate) const FEATURE_LEVEL: u64 = 2;
 /// Bytes of every control datagram.
 pub const CONTROL_BYTES: usize = 64 + 8 * GroupConstants::COUNT;
@@ -228,6 +230,7 @@ pub struct ControlDatagram {
     /// Term of it.
     pub term: U32,
     /// Opinion, vote request: term of the sender's last frame. Vote: of the log that it is for.
+    /// Announce: the newest service version that the sender can run.
     pub last_term: U32,
     /// Announce: end of the log on its disk. State hash: sequence. Opinion, vote request, vote: end of that log. Readmit:
     /// position. Reserve, reserved: the coming term. Gone: sequence.
@@ -238,7 +241,7 @@ pub struct ControlDatagram {
     /// Announce, following, vote request: the sender's instance. Vote: the receiver's. Opinion: the sender's wall clock.
     pub instance: U64,
     /// Canvass, opinion: the round. Vote request: the receiver's instance. Vote: generation of the last frame.
-    /// Announce: the sender's highest feature level.
+    /// Announce: the sender's highest feature level, and in the upper half the oldest service version that it can run.
     pub round: U64,
     /// What must be the same on all nodes of the group: see [`GroupConstants`].
     pub constants: [U64; GroupConstants::COUNT],
@@ -395,7 +398,7 @@ pub fn is_ours(bytes: &[u8], group: GroupId) -> bool {
 #[cfg(feature = "io")]
 pub(crate) fn feature_level(bytes: &[u8]) -> Option<u64> {
     let wire = ControlDatagram::ref_from_bytes(bytes).ok()?;
-    matches!(wire.message()?, Message::Announce(_)).then(|| wire.round.get())
+    matches!(wire.message()?, Message::Announce(_)).then(|| wire.round.get() & u64::from(u32::MAX))
 }
 
 #[cfg(any(test, feature = "io", feature = "sim"))]
@@ -422,6 +425,26 @@ impl ControlDatagram {
     pub(crate) fn clock(bytes: &[u8]) -> Option<crate::types::Timestamp> {
         let wall = Self::read_from_bytes(bytes).ok()?.clock_field()?.get();
         (wall != 0).then_some(crate::types::Timestamp(wall))
+    }
+}
+
+#[cfg(any(test, feature = "io", feature = "sim"))]
+impl ControlDatagram {
+    /// Adds the service versions that the sender can run, if this is an announcement.
+    pub(crate) fn with_versions(mut self, build: VersionRange) -> Self {
+        if matches!(self.message(), Some(Message::Announce(_))) {
+            self.round.set(FEATURE_LEVEL | u64::from(build.oldest) << 32);
+            // A receiver drops the datagram if this field has its highest value.
+            self.last_term.set(build.newest.min(u32::MAX - 1));
+        }
+        self
+    }
+
+    /// The service versions in an announcement, unless its sender is below feature level 2.
+    pub(crate) fn versions(bytes: &[u8]) -> Option<VersionRange> {
+        let wire = Self::ref_from_bytes(bytes).ok()?;
+        let (level, oldest) = (wire.round.get() as u32, (wire.round.get() >> 32) as u32);
+        (level >= 2).then(|| VersionRange { oldest, newest: wire.last_term.get() })
     }
 }
 

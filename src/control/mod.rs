@@ -20,3 +20,5 @@ pub mod membership;
 pub mod message;
 pub mod rejoin;
 pub mod repair;
+#[cfg(any(test, feature = "io", feature = "sim"))]
+pub(crate) mod versions;

@@ -19,6 +19,7 @@ pub mod locations;
 pub mod loss;
 pub mod members;
 pub mod payload;
+pub mod versions;
 
 pub(crate) use check::check_in_place;
 pub use check::{FrameError, Predecessor, check_frame};

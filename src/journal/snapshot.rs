@@ -155,6 +155,9 @@ pub enum SnapshotError {
     /// Bytes of it are missing or damaged, or are no state of this service.
     #[error("{0}")]
     State(#[source] io::Error),
+    /// This build cannot run the snapshot's service version. Nothing is wrong with the file.
+    #[error("{0}")]
+    ServiceVersion(#[source] crate::frame::versions::ApplyStop),
     /// The host could not read.
     #[error("{0}")]
     Host(#[source] io::Error),
@@ -269,11 +272,11 @@ impl SnapshotError {
         }
     }
 
-    /// What the host could not read now may be read later, and a log that is damaged may be repaired: then nothing is wrong
+    /// What the host could not read now may be read later, a log that is damaged may be repaired, and another build may run its version: then nothing is wrong
     /// with the snapshot.
     #[must_use]
     pub fn may_pass(&self) -> bool {
-        matches!(self, Self::Host(_) | Self::Unconfirmed { .. })
+        matches!(self, Self::Host(_) | Self::Unconfirmed { .. } | Self::ServiceVersion(_))
     }
 }
 

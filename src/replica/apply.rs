@@ -10,7 +10,7 @@ use crate::link::{CoreToControl, Stage};
 use crate::service::Service;
 use crate::session::Outcome;
 use crate::stream::network::Network;
-use crate::types::{Applied, Position};
+use crate::types::{Applied, Chain, Position};
 
 /// Entries applied in one duty cycle, at most: bounds the cycle, not the rate.
 const APPLY_ENTRIES_MAX: usize = 256;
@@ -19,7 +19,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Applies what is committed and verified here. Returns how many entries.
     pub(super) fn apply_committed(&mut self, now: Now) -> usize {
         let end = self.commit.0.min(self.log.tail().position);
-        if self.applied.0 >= end {
+        if self.applied.0 >= end || self.state.stopped().is_some() {
             return 0;
         }
         let leads = matches!(self.work, Work::Leader(_));
@@ -29,11 +29,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let mut session_outcome = None;
         let (mut set, mut last) = (false, None);
         let mut term = self.locals.applied_term;
+        let (version, mut chain) = (self.state.service_version(), Chain::default());
+        let mut pause_at = self.state.next_checkpoint();
         for (position, header, payload) in self.log.frames(at, end).take(APPLY_ENTRIES_MAX) {
             assert_eq!(position, at, "frames follow one another");
             at = position.plus(header.span());
             applied += 1;
-            term = header.term();
+            (term, chain) = (header.term(), header.chain());
             let kind = header.kind().expect("only verified frames are applied");
             let done = self.state.apply_frame(kind, &header, payload);
             let chosen = self.stages.reached(Stage::Applied, at, &self.shared);
@@ -42,6 +44,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 Outcome::Repeated { .. } => self.counters.duplicates += 1,
                 Outcome::Refused { .. } => self.counters.gaps_refused += 1,
                 _ => {}
+            }
+            if matches!(kind, Kind::GroupSetting | Kind::TermStart)
+                && (self.state.service_version() != version || self.state.stopped().is_some())
+            {
+                pause_at = at;
             }
             if kind == Kind::GroupSetting {
                 set = true;
@@ -68,8 +75,19 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             if session_outcome.is_some() {
                 break; // its client is told before the next entry, which may be of that session
             }
+            if at >= pause_at {
+                break;
+            }
         }
         assert!(applied > 0, "committed entries are held until they are applied");
+        self.state.verify(at, chain);
+        if let Some(why) = self.state.stopped() {
+            self.stop_applying(why, now);
+            return applied;
+        }
+        if self.state.service_version() != version {
+            self.version_changed(version);
+        }
         self.applied = Applied(at);
         self.locals.applied_term = term;
         self.share_applied();

@@ -21,6 +21,7 @@ use super::rejoin::Answerable;
 use super::settings::CoreSettings;
 use super::stages::Stages;
 use super::take_over::TakeOver;
+use super::versions::Checkpoints;
 use crate::frame::Predecessor;
 use crate::frame::controls::GroupControl;
 use crate::journal::SegmentMemory;
@@ -116,6 +117,7 @@ pub struct Core<N, M, S> {
     pub(super) durability: Durability,
     pub(super) listed: Listed,
     pub(super) placed: Placed,
+    pub(super) checkpoints: Option<Checkpoints>,
     wakers: CoreWakers,
     /// There is a fact for control, or bytes for sync, that they were not woken for.
     pub(super) wake_control: bool,
@@ -203,6 +205,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             durability,
             listed,
             placed,
+            checkpoints: None,
             wakers,
             wake_control: false,
             wake_sync: false,
@@ -259,6 +262,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             self.counters_due = now.at.plus(COUNTERS_INTERVAL_NS);
             self.retire_segments();
             self.publish_counters();
+            self.record_checkpoint(now, false);
         }
         work
     }
@@ -409,6 +413,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             ControlToCore::GiveUp => self.give_up(),
             ControlToCore::Weigh { node, to_vote } => self.weigh(node, to_vote),
             ControlToCore::Set { control, value, by } => self.set_control(control, value, by, now),
+            ControlToCore::RaiseVersion { version, by } => self.raise_version(version, by, now),
             ControlToCore::TakeOver { number, last, purpose } => {
                 self.take_over(number, last, purpose);
             }
@@ -421,6 +426,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             }
             ControlToCore::Stop => {
                 self.halt();
+                self.record_checkpoint(now, true);
                 self.tell(CoreToControl::Stopped { tail: self.log.tail(), commit: self.commit });
             }
         }
@@ -613,6 +619,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 | CoreToControl::Weighed(_)
                 | CoreToControl::Control { .. }
                 | CoreToControl::GroupStops { .. }
+                | CoreToControl::ServiceVersion { .. }
+                | CoreToControl::ApplyStopped(_)
                 | CoreToControl::Stopped { .. }
         );
         let room = answer || self.link.to_control.len() < MAILBOX_DEPTH - ANSWERS_RESERVED;

@@ -175,7 +175,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let opening = TermStart {
             generation: U64::new(self.fence.generation.to_u64()),
             base: U64::new(self.log.tail().position.0),
-            service_version: U32::new(self.state.service().version()),
+            service_version: U32::new(self.state.version_for_term(first)),
             leader: U16::new(self.settings.identity.node.0),
             reserved: U16::new(0),
         };

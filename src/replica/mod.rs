@@ -38,6 +38,8 @@ mod pull;
 #[cfg(test)]
 mod pull_tests;
 pub mod quorum;
+#[cfg(any(test, feature = "io", feature = "sim"))]
+pub(crate) mod recorder;
 pub mod rejoin;
 #[cfg(test)]
 mod rejoin_tests;
@@ -56,8 +58,11 @@ pub mod take_over;
 pub(crate) mod tests;
 mod text;
 mod unapplied;
+mod versions;
 
 pub use self::core::{Core, Deadlines, Now, Start};
 pub use self::observe::{Doing, Observation};
+#[cfg(any(test, feature = "io", feature = "sim"))]
+pub(crate) use self::replay::stop_in;
 pub use self::replay::{Place, ReplayLog, Replayed};
 pub use self::settings::{CoreSettings, Peer};

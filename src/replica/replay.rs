@@ -4,6 +4,7 @@
 use std::io;
 
 use crate::frame::Predecessor;
+use crate::frame::versions::ApplyStop;
 use crate::journal::Disk;
 use crate::journal::files::{LogFiles, Standing, gone_below};
 use crate::journal::reader::{Cause, Trouble, Walker};
@@ -62,8 +63,8 @@ impl<D: Disk> ReplayLog<'_, D> {
     /// further: it was taken of what was committed. One above `tail` is of a log that was given up: it is refused, too.
     ///
     /// # Errors
-    /// Where the durable log could not be read, and why. Snapshots that cannot be used are no error: see
-    /// [`Replayed::refused`].
+    /// Where the durable log could not be read or must not be applied by this build, and why. Snapshots that cannot be
+    /// used are no error, unless their service version is the reason: see [`Replayed::refused`].
     pub fn replay<S: Service>(
         &self,
         commit: Commit,
@@ -75,6 +76,9 @@ impl<D: Disk> ReplayLog<'_, D> {
         let mut refused: Vec<_> =
             above.map(|position| (position, self.is_above(position))).collect();
         let (snapshot, others) = self.restore(tail, state);
+        if let Some((position, SnapshotError::ServiceVersion(why))) = others.last() {
+            return Err(stopped(*position, *why));
+        }
         refused.extend(others);
         let from = snapshot.as_ref().map_or_else(|| Place::genesis(self.group), Place::of);
         let at = self.apply(from, commit.position(), u64::MAX, state)?;
@@ -84,7 +88,7 @@ impl<D: Disk> ReplayLog<'_, D> {
     /// Applies entries from `from` on that end at or below `limit`: about `bytes` of them. Returns where it went to.
     ///
     /// # Errors
-    /// Where the log could not be read, and why.
+    /// Where the log could not be read, and why; or where the state [stopped](State::stopped).
     pub fn apply<S: Service>(
         &self,
         from: Place,
@@ -96,7 +100,15 @@ impl<D: Disk> ReplayLog<'_, D> {
         let mut walker = Walker::new(log, self.segment_bytes, from.before);
         let mut generation = from.generation;
         let enough = Position(from.before.position.0.saturating_add(bytes));
-        while walker.before().position < enough {
+        loop {
+            let Predecessor { position, chain, .. } = walker.before();
+            state.verify(position, chain);
+            if let Some(why) = state.stopped() {
+                return Err(stopped(position, why));
+            }
+            if position >= enough {
+                break;
+            }
             let found = match walker.next_frame(limit) {
                 Ok(Some(found)) => found,
                 Ok(None) => break,
@@ -158,6 +170,10 @@ impl<D: Disk> ReplayLog<'_, D> {
                 Ok(stamp) => return (Some(stamp), refused),
                 Err(error) => refused.push((position, error)),
             }
+            // An older snapshot would only lead to the same version.
+            if matches!(refused.last(), Some((_, SnapshotError::ServiceVersion(_)))) {
+                break;
+            }
         }
         (None, refused)
     }
@@ -170,6 +186,8 @@ impl<D: Disk> ReplayLog<'_, D> {
         let mut reader = SnapshotReader::open(self.disk, self.group, position)?;
         let stamp = reader.stamp().clone();
         self.confirm(&stamp)?;
+        let runnable = state.check_version(stamp.service_version, stamp.before.sequence);
+        runnable.map_err(SnapshotError::ServiceVersion)?;
         state.restore(&mut reader).map_err(unreadable)?;
         reader.finish().map_err(SnapshotError::State)?;
         let stamped = (stamp.before.sequence, stamp.state_hash);
@@ -199,6 +217,17 @@ impl<D: Disk> ReplayLog<'_, D> {
             Standing::Unknown => Err(SnapshotError::Unconfirmed { stamped }),
         }
     }
+}
+
+fn stopped(position: Position, why: ApplyStop) -> Trouble {
+    Trouble { position, cause: Cause::Host(io::Error::other(why)) }
+}
+
+/// The reason, if a replay ended because this build must not go on.
+#[cfg(any(test, feature = "io", feature = "sim"))]
+pub(crate) fn stop_in(trouble: &Trouble) -> Option<ApplyStop> {
+    let Cause::Host(error) = &trouble.cause else { return None };
+    error.get_ref()?.downcast_ref().copied()
 }
 
 /// What a restore ended with: what the host could not read says nothing about the snapshot.

@@ -22,7 +22,7 @@ use crate::journal::snapshot::{
 };
 use crate::link::Shared;
 use crate::service::Service;
-use crate::session::{State, StateLimits};
+use crate::session::{Checkpoint, State, StateLimits};
 use crate::types::{GroupId, Nanos, Position};
 
 /// Bytes of the log applied in one step.
@@ -101,6 +101,10 @@ pub struct Snapshotter<D, S> {
     not_before: Nanos,
     work: Option<Work<S>>,
     events: VecDeque<SnapshotEvent>,
+    /// The recorded results, which a snapshot must not contradict.
+    expected: Vec<Checkpoint>,
+    /// The results at the newest snapshot, until they are taken for recording.
+    checkpoint: Option<Checkpoint>,
 }
 
 /// A state on its way.
@@ -139,7 +143,21 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
             not_before,
             work: None,
             events,
+            expected: Vec::new(),
+            checkpoint: None,
         })
+    }
+
+    /// Sets the recorded results that the next snapshot is checked against.
+    #[cfg(any(test, feature = "io", feature = "sim"))]
+    pub(crate) fn expect(&mut self, checkpoints: Vec<Checkpoint>) {
+        self.expected = checkpoints;
+    }
+
+    /// Takes the results at a snapshot that was written since the last call.
+    #[cfg(any(test, feature = "io", feature = "sim"))]
+    pub(crate) fn take_checkpoint(&mut self) -> Option<Checkpoint> {
+        self.checkpoint.take()
     }
 
     /// One is to be taken of what is committed now, whatever the interval: request `number`, counted from 1.
@@ -216,6 +234,7 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
             state = self.first_state(pace)?;
         }
         let at = stamp.as_ref().map_or_else(|| Place::genesis(self.settings.group), Place::of);
+        state.expect(&self.expected);
         self.work = Some(Work { state, at, goal });
         Ok(1)
     }
@@ -231,6 +250,8 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
     /// Leaves the service in its first state, and that one known.
     fn reset(&mut self, pace: Pace<'_>) -> io::Result<()> {
         let service = self.service.as_mut().expect("it is not at work");
+        // The first state is saved and restored in the build's newest version.
+        service.set_version(service.version());
         match &self.first {
             None => self.first = Some(FirstState::of(service, pace)?),
             Some(first) if self.used => first.restore(service, pace)?,
@@ -256,7 +277,10 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
     fn follow(&self, work: &mut Work<S>) -> io::Result<u64> {
         let from = work.at.before.position;
         let at = self.log().apply(work.at, work.goal, STEP_BYTES, &mut work.state);
-        work.at = at.map_err(broken)?;
+        work.at = at.map_err(|trouble| match work.state.stopped() {
+            Some(why) => io::Error::other(why),
+            None => broken(trouble),
+        })?;
         let done = work.at.before.position.since(from);
         if done == 0 {
             work.goal = from; // the goal lies within an entry: what ends below it is all there is
@@ -279,7 +303,7 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
             time: state.time(),
             state_hash: state.state_hash(),
             service: state.service().name().to_owned(),
-            service_version: state.service().version(),
+            service_version: state.service_version(),
             state_bytes: 0,
             blocks_crc: 0,
         })?;
@@ -292,7 +316,7 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, error));
             }
         }
-        (self.newest, self.lost) = (position, false);
+        (self.newest, self.lost, self.checkpoint) = (position, false, state.checkpoint());
         self.events.push_back(SnapshotEvent::Taken { stamp, answers: self.answers });
         self.remove_old()?;
         Ok(1)

@@ -31,7 +31,7 @@ impl FeatureGate {
         self.used.load(Ordering::Relaxed)
     }
 
-    pub(super) fn mark_used(&self) {
+    pub(crate) fn mark_used(&self) {
         self.used.store(true, Ordering::Relaxed);
     }
 }

@@ -15,6 +15,7 @@
 //!   little-endian `u32` ([`batch_items`](crate::frame::payload::batch_items) splits both). A batch that is rejected has the
 //!   code of the command that was, and no reply.
 
+mod checkpoints;
 mod locations;
 mod replies;
 mod snapshot;
@@ -22,7 +23,10 @@ mod state;
 mod table;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod version_tests;
 
+pub(crate) use checkpoints::Checkpoint;
 pub use locations::{Locations, RecordRefusal};
 pub use replies::{Answer, Chunks, StoredReply};
 pub use state::{Applied, Outcome, State, StateLimits, read_locations};

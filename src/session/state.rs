@@ -8,6 +8,7 @@ use std::io::{self, Read, Write};
 
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
+use super::checkpoints::{Checkpoint, Mismatch, Verifier};
 use super::locations::Locations;
 use super::replies::Answer;
 use super::table::{SessionLimits, Sessions, Verdict};
@@ -15,8 +16,10 @@ use crate::frame::controls::{GroupControl, InForce, Who};
 use crate::frame::locations::Record;
 use crate::frame::members::{LIST_IMAGE, ListImage, MemberList};
 use crate::frame::payload::{
-    CommandPrefix, EventCursor, GroupSetting, SessionClose, SessionOpen, TimerFired, batch_items,
+    CommandPrefix, EventCursor, GroupSetting, SessionClose, SessionOpen, TermStart, TimerFired,
+    batch_items,
 };
+use crate::frame::versions::{ApplyStop, SETTING_SERVICE_VERSION, VersionRange};
 use crate::frame::{FrameHeader, Kind};
 use crate::limits::{EVENTS_MAX, REPLY_BYTES_MAX, TIMERS_MAX};
 use crate::mutants::{Mutant, Mutants};
@@ -26,7 +29,7 @@ use crate::service::image::{
 };
 use crate::service::timers::TIMER_RETRY_NS;
 use crate::service::{CloseReason, Context, Effects, Rejection, Reply, Role, Service};
-use crate::types::{ClientSequence, Sequence, SessionId, Timestamp};
+use crate::types::{Chain, ClientSequence, Position, Sequence, SessionId, Timestamp};
 
 const MAGIC: [u8; 4] = *b"QSTA";
 const VERSION: u32 = 6;
@@ -154,6 +157,11 @@ pub struct State<S> {
     /// The member list, and its entry.
     members: (Sequence, MemberList),
     locations: Locations,
+    /// The service version in force. It is in snapshots but not in the state hash.
+    version: u32,
+    upgraded: bool,
+    verifier: Verifier,
+    stopped: Option<ApplyStop>,
     scratch: Box<[u8]>,
     mutants: Mutants,
 }
@@ -161,8 +169,10 @@ pub struct State<S> {
 impl<S: Service> State<S> {
     /// The state before the first entry. Panics when a limit is out of its range: configurations are checked before.
     #[must_use]
-    pub fn new(service: S, limits: StateLimits) -> Self {
+    pub fn new(mut service: S, limits: StateLimits) -> Self {
         assert!(limits.reply_bytes_max <= REPLY_BYTES_MAX, "reply_bytes_max");
+        let version = service.version();
+        service.set_version(version);
         Self {
             sessions: Sessions::new(limits.sessions),
             service,
@@ -173,6 +183,10 @@ impl<S: Service> State<S> {
             controls: [None; GroupControl::COUNT],
             members: Default::default(),
             locations: Locations::default(),
+            version,
+            upgraded: false,
+            verifier: Verifier::default(),
+            stopped: None,
             scratch: vec![0; limits.reply_bytes_max].into_boxed_slice(),
             mutants: Mutants::NONE,
         }
@@ -235,6 +249,66 @@ impl<S: Service> State<S> {
     pub fn locations(&self) -> &Locations {
         &self.locations
     }
+    /// The service version in force. Before the first entry it is the build's newest.
+    #[must_use]
+    pub fn service_version(&self) -> u32 {
+        self.version
+    }
+    /// The version for a new term's first entry: the build's newest in an empty log, otherwise the one in force, or 0 (no
+    /// change) while that is unknown.
+    pub(crate) fn version_for_term(&self, log_is_empty: bool) -> u32 {
+        if log_is_empty || self.sequence.0 > 0 { self.version } else { 0 }
+    }
+    /// Whether one of the entries applied to this state has raised the version.
+    #[cfg(feature = "io")]
+    pub(crate) fn has_upgraded(&self) -> bool {
+        self.upgraded
+    }
+    /// Why no further entry may be applied. Check it after [`State::apply_frame`].
+    #[must_use]
+    pub fn stopped(&self) -> Option<ApplyStop> {
+        self.stopped
+    }
+    /// Sets the recorded results that [`State::verify`] compares with.
+    pub(crate) fn expect(&mut self, checkpoints: &[Checkpoint]) {
+        self.verifier.expect(checkpoints);
+    }
+    /// The next position at which [`State::verify`] must be called.
+    pub(crate) fn next_checkpoint(&self) -> Position {
+        self.verifier.next()
+    }
+    /// The last applied frame ends at `end` and has the checksum `chain`. Stops the state if a recorded result differs.
+    #[inline]
+    pub(crate) fn verify(&mut self, end: Position, chain: Chain) {
+        if let Some(recorded) = self.verifier.advance(end, chain) {
+            self.compare(&recorded);
+        }
+    }
+    #[cold]
+    fn compare(&mut self, recorded: &Checkpoint) {
+        let (hash, replies) = (self.state_hash(), self.sessions.all_replies);
+        if let Err(Mismatch { first, replies_only }) =
+            self.verifier.compare(recorded, hash, replies)
+        {
+            let (last, version) = (self.sequence, self.version);
+            self.stopped.get_or_insert(ApplyStop::Mismatch { first, last, version, replies_only });
+        }
+    }
+    /// The results as of the last [`State::verify`], unless the state has stopped.
+    pub(crate) fn checkpoint(&self) -> Option<Checkpoint> {
+        let replies = self.sessions.all_replies;
+        let checkpoint = self.verifier.checkpoint(self.sequence, self.state_hash(), replies);
+        checkpoint.filter(|_| self.stopped.is_none())
+    }
+    /// Whether this build can run `version`, which is in force at `entry`.
+    pub(crate) fn check_version(&self, version: u32, entry: Sequence) -> Result<(), ApplyStop> {
+        let build = VersionRange::from(self.service.versions());
+        if build.contains(version) {
+            Ok(())
+        } else {
+            Err(ApplyStop::Version { version, entry, build })
+        }
+    }
     /// Tells the service what this node is now.
     pub fn role_changed(&mut self, role: Role) {
         self.service.role_changed(role);
@@ -263,6 +337,9 @@ impl<S: Service> State<S> {
             Kind::Command | Kind::CommandBatch => self.command(kind, payload),
             Kind::TermStart => {
                 self.term_started = self.time;
+                if let Ok((start, _)) = TermStart::ref_from_prefix(payload) {
+                    self.start_term(start.service_version.get());
+                }
                 Outcome::None
             }
             Kind::Timer => self.fire(payload),
@@ -314,7 +391,7 @@ impl<S: Service> State<S> {
                 self.sequence.0,
                 self.time.0,
                 self.term_started.0,
-                u64::from(self.service.version()),
+                u64::from(self.version),
             ],
         )?;
         for control in self.controls {
@@ -340,7 +417,12 @@ impl<S: Service> State<S> {
         self.members = image.read().ok_or(ImageError::Field { name: "member list", found: 0 })?;
         read_limit(reader, "reply_bytes_max", self.scratch.len() as u64)?;
         let [sequence, time, term_started, version] = read_words(reader)?;
-        require(version == u64::from(self.service.version()), "service version", version)?;
+        let impossible = ImageError::Field { name: "service version", found: version };
+        let version = u32::try_from(version).map_err(|_| impossible)?;
+        self.check_version(version, Sequence(sequence))
+            .map_err(|why| io::Error::new(io::ErrorKind::InvalidData, why))?;
+        (self.version, self.stopped) = (version, None);
+        self.service.set_version(version);
         require(term_started <= time, "term start", term_started)?;
         (self.sequence, self.time) = (Sequence(sequence), Timestamp(time));
         self.term_started = Timestamp(term_started);
@@ -354,6 +436,7 @@ impl<S: Service> State<S> {
         }
         self.locations.restore(reader)?;
         self.sessions.restore(reader)?;
+        self.verifier.restored(self.sequence, self.sessions.all_replies);
         self.effects.get_mut().restore(reader)?;
         self.service.restore(reader)?;
         let [found] = read_words(reader)?;
@@ -376,6 +459,10 @@ impl<S: Service> State<S> {
             return Outcome::Malformed;
         };
         let value = setting.value.get();
+        if setting.key.get() == SETTING_SERVICE_VERSION {
+            let Ok(version) = u32::try_from(value) else { return Outcome::Malformed };
+            self.raise_version(version);
+        }
         if let Some(control) = GroupControl::of_key(setting.key.get())
             && self.control(control).is_none_or(|before| before.value != value)
         {
@@ -383,6 +470,44 @@ impl<S: Service> State<S> {
             self.controls[control.index()] = Some(InForce { value, by, sequence, time });
         }
         Outcome::None
+    }
+
+    /// The first entry of a log says with which version the group was founded. Later terms can only raise it, as leaders of
+    /// release 0.1.0 do after a new build.
+    #[cold]
+    fn start_term(&mut self, version: u32) {
+        if self.sequence.0 > 1 {
+            self.raise_version(version);
+        } else if version != 0 || self.service.versions().contains(&0) {
+            self.enter_version(version);
+        }
+    }
+    #[cold]
+    fn raise_version(&mut self, version: u32) {
+        let from = self.version;
+        if version > from && self.enter_version(version) {
+            self.upgraded = true;
+            let context = self.context(SessionId(0), ClientSequence(0));
+            self.effects.get_mut().begin();
+            self.service.upgrade(&context.with(&self.effects), from);
+            self.effects.get_mut().keep();
+        }
+    }
+    /// Returns whether this build can run the version. If not, the state stops and the service is not told.
+    fn enter_version(&mut self, version: u32) -> bool {
+        if let Err(why) = self.check_version(version, self.sequence) {
+            self.stopped.get_or_insert(why);
+            return false;
+        }
+        self.version = version;
+        self.service.set_version(version);
+        true
+    }
+    #[inline]
+    fn context<'a>(&self, session: SessionId, number: ClientSequence) -> Context<'a> {
+        let newest = self.mutants.has(Mutant::NewestRules);
+        let version = if newest { self.service.version() } else { self.version };
+        Context::alone(self.sequence, self.time, session, number).with_version(version)
     }
 
     fn open(&mut self, payload: &[u8]) -> Outcome {
@@ -398,7 +523,7 @@ impl<S: Service> State<S> {
         if self.sessions.open(id, nonce, timeout, self.time).is_err() {
             return Outcome::SessionsFull { nonce };
         }
-        let context = Context::alone(self.sequence, self.time, id, ClientSequence(0));
+        let context = self.context(id, ClientSequence(0));
         self.service.session_opened(&context.with(&self.effects));
         Outcome::SessionOpened { id, nonce }
     }
@@ -410,7 +535,7 @@ impl<S: Service> State<S> {
         let id = SessionId(close.session.get());
         let Some(info) = self.sessions.info(id) else { return Outcome::None };
         self.sessions.close(id);
-        let context = Context::alone(self.sequence, self.time, id, info.last);
+        let context = self.context(id, info.last);
         self.service.session_closed(&context.with(&self.effects), reason);
         Outcome::SessionClosed { id, reason }
     }
@@ -450,7 +575,7 @@ impl<S: Service> State<S> {
         if !self.mutants.has(Mutant::ApplyTwice) {
             return;
         }
-        let context = Context::alone(self.sequence, self.time, session, number);
+        let context = self.context(session, number);
         self.service.begin();
         match self.service.apply(&context, bytes, &mut Reply::new(&mut self.scratch)) {
             Ok(()) => self.service.keep(),
@@ -469,7 +594,7 @@ impl<S: Service> State<S> {
         client_sequence: ClientSequence,
         bytes: &[u8],
     ) -> Answer {
-        let context = Context::alone(self.sequence, self.time, session, client_sequence);
+        let context = self.context(session, client_sequence);
         let context = context.with(&self.effects);
         self.effects.borrow_mut().begin();
         let mut reply = Reply::new(&mut self.scratch);
@@ -519,7 +644,7 @@ impl<S: Service> State<S> {
         if !self.mutants.has(Mutant::FireTwice) {
             effects.timers.cancel(id).expect("the first change of a unit has room");
         }
-        let context = Context::alone(self.sequence, self.time, SessionId(0), ClientSequence(0));
+        let context = self.context(SessionId(0), ClientSequence(0));
         self.service.begin();
         let fired = self.service.timer(&context.with(&self.effects), id);
         let effects = self.effects.get_mut();

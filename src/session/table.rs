@@ -96,6 +96,8 @@ pub struct Sessions {
     newest: u32,
     /// Running sum of the sessions' digests.
     sum: u64,
+    /// The wrapping sum of the digests of all replies ever recorded here: local, not replicated.
+    pub(super) all_replies: u64,
     /// Where [`Sessions::expired`] goes on: local, not replicated.
     cursor: u32,
 }
@@ -137,6 +139,7 @@ impl Sessions {
             oldest: NONE,
             newest: NONE,
             sum: 0,
+            all_replies: 0,
             cursor: NONE,
         }
     }
@@ -264,6 +267,7 @@ impl Sessions {
         }
         let kept = self.arena.keep(command.0, sequence.0, answer, bytes);
         self.kept[self.place(index, command)] = kept;
+        self.all_replies = self.all_replies.wrapping_add(kept.digest);
         let slot = &mut self.slots[index];
         slot.info.last = command;
         slot.info.active = time;

@@ -36,12 +36,18 @@ pub(super) struct Ledger {
     effects: bool,
     /// What its hash is made to go wrong by; 0: nothing.
     twist: Arc<AtomicU64>,
+    /// The newest version that this build runs, and the one in force. Version 2 hashes commands
+    /// differently, and its snapshots have one more word.
+    build: u32,
+    in_force: u32,
+    /// The commands that had taken effect at the upgrade to version 2.
+    inherited: u64,
 }
 
 impl Ledger {
     /// An empty one, which goes wrong by what `twist` says.
-    pub(super) fn new(twist: Arc<AtomicU64>, effects: bool) -> Self {
-        Self { effects, twist, ..Self::default() }
+    pub(super) fn new(twist: Arc<AtomicU64>, effects: bool, build: u32) -> Self {
+        Self { effects, twist, build, in_force: build, ..Self::default() }
     }
 
     /// The commands that took effect.
@@ -99,6 +105,19 @@ impl Service for Ledger {
     fn name(&self) -> &'static str {
         "ledger"
     }
+    fn version(&self) -> u32 {
+        self.build
+    }
+    fn versions(&self) -> core::ops::RangeInclusive<u32> {
+        1..=self.build
+    }
+    fn set_version(&mut self, version: u32) {
+        self.in_force = version;
+    }
+    fn upgrade(&mut self, context: &Context<'_>, _from: u32) {
+        self.inherited = self.entries.len() as u64;
+        self.hash = Fingerprint::new(self.hash).word(context.sequence.0).finish();
+    }
     fn begin(&mut self) {
         self.before = (self.entries.len(), self.hash);
         self.pending_before.clone_from(&self.pending);
@@ -121,7 +140,8 @@ impl Service for Ledger {
         let number = Self::number(command).ok_or(REFUSED)?;
         reply.write(&(self.entries.len() as u64).to_le_bytes())?;
         self.entries.push(number);
-        self.hash = Fingerprint::new(self.hash).word(number).finish();
+        let hashed = if context.version() > 1 { !number } else { number };
+        self.hash = Fingerprint::new(self.hash).word(hashed).finish();
         if self.effects {
             self.use_effects(context, number)?;
         }
@@ -144,6 +164,9 @@ impl Service for Ledger {
     }
     fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()> {
         write_start(writer, MAGIC, VERSION)?;
+        if self.in_force > 1 {
+            write_words(writer, &[self.inherited])?;
+        }
         write_words(writer, &[self.entries.len() as u64, self.hash])?;
         write_words(writer, &self.entries)?;
         write_words(writer, &[self.fired, self.pending.len() as u64])?;
@@ -151,6 +174,7 @@ impl Service for Ledger {
     }
     fn restore(&mut self, reader: &mut dyn Read) -> io::Result<()> {
         read_start(reader, MAGIC, VERSION)?;
+        let [inherited] = if self.in_force > 1 { read_words(reader)? } else { [0] };
         let [count, hash] = read_words(reader)?;
         let mut entries = Vec::new();
         for _ in 0..count {
@@ -164,12 +188,13 @@ impl Service for Ledger {
             pending.insert(id, Timestamp(due));
         }
         let (twist, effects) = (Arc::clone(&self.twist), self.effects);
-        *self = Self { entries, hash, pending, fired, ..Self::new(twist, effects) };
+        let (in_force, empty) = (self.in_force, Self::new(twist, effects, self.build));
+        *self = Self { entries, hash, pending, fired, in_force, inherited, ..empty };
         self.begin();
         Ok(())
     }
     fn state_hash(&self) -> u64 {
-        Fingerprint::new(self.hash ^ self.twist.load(Relaxed))
+        Fingerprint::new(self.hash ^ self.inherited ^ self.twist.load(Relaxed))
             .word(self.entries.len() as u64)
             .finish()
     }

@@ -23,9 +23,11 @@ use crate::control::election::{Election, ElectionSettings, Glance, Member};
 use crate::control::lane::Lane;
 use crate::control::message::Standing;
 use crate::control::repair::Repairs;
+use crate::control::versions::VersionReports;
 use crate::edge::Masters;
 use crate::frame::Predecessor;
 use crate::frame::controls::GroupControl;
+use crate::frame::versions::ApplyStop;
 use crate::journal::hot::{HeaderPage, HotLog, HotSettings};
 use crate::journal::incoming::{INCOMING_FOLDER, Incoming, IncomingSettings, install};
 use crate::journal::keeper::{Keeper, KeeperSettings};
@@ -44,6 +46,8 @@ use crate::link::{
 };
 use crate::replica::alone::agreed;
 use crate::replica::controls::in_force;
+use crate::replica::recorder::{Recorder, Records};
+use crate::replica::stop_in;
 use crate::replica::{Core, CoreSettings, Peer, ReplayLog, Start};
 use crate::session::{Locations, SessionLimits, State, StateLimits};
 use crate::stream::guard::Guard;
@@ -106,6 +110,10 @@ pub(super) type SimCore = Core<SimNetwork, HeapMemory, Ledger>;
 pub(super) struct Process {
     pub(super) core: SimCore,
     pub(super) control: Election,
+    /// In a world with an upgrade: the members' builds, when a leader asks next, and the replay hashes.
+    pub(super) versions: VersionReports,
+    pub(super) ask_version_at: Nanos,
+    pub(super) recorder: Option<Recorder<MemoryDisk>>,
     /// Its monotonic clock is the world's, so that drift does not change timestamps.
     pub(super) clock_guard: ClockGuard,
     pub(super) lane: Lane,
@@ -230,6 +238,10 @@ pub(super) struct Machine {
     pub(super) disk_stalls_until: Nanos,
     /// What its service is made to go wrong by; 0: nothing.
     pub(super) twist: Arc<AtomicU64>,
+    /// The newest service version of its build.
+    pub(super) build: u32,
+    /// Why a replay at start refused to go on.
+    pub(super) stopped: Option<ApplyStop>,
     /// It does not run, and its next life is to go on alone.
     pub(super) alone: Option<Alone>,
     /// What it was about to open, or has; a disk that was full then may have held it up behind its hot memory.
@@ -256,6 +268,8 @@ impl Machine {
             paused_until: [Nanos(0); 4],
             disk_stalls_until: Nanos(0),
             twist: Arc::default(),
+            build: 1,
+            stopped: None,
             alone: None,
             opening: None,
         }
@@ -371,21 +385,28 @@ impl Machine {
             opened,
         };
         self.life += 1;
-        self.process = Some(self.process_of(plan, now, seed, Arc::new(store), recovered));
+        self.process = Some(self.process_of(plan, now, seed, Arc::new(store), recovered)?);
         Ok(started)
     }
 
     /// The state as a start makes it, and what the core is told of it.
     pub(super) fn bring_up(
-        &self,
+        &mut self,
         plan: &Plan,
         recovered: &Recovered<HeapMemory, HeapView>,
         limits: StateLimits,
-    ) -> (State<Ledger>, Start) {
-        let mut state = State::new(Ledger::new(Arc::clone(&self.twist), plan.effects()), limits);
+    ) -> Result<(State<Ledger>, Start), RecoveryError> {
+        let ledger = Ledger::new(Arc::clone(&self.twist), plan.effects(), self.build);
+        let mut state = State::new(ledger, limits);
+        state.expect(&self.records(plan).unwrap_or_default().checkpoints());
         state.plant(plan.mutants());
         let log = ReplayLog { disk: &self.disk, group: GROUP, segment_bytes: plan.segment_bytes };
         let replayed = log.replay(recovered.known_commit, recovered.tail.position, &mut state);
+        if let Some(why) = replayed.as_ref().err().and_then(stop_in) {
+            self.stopped = Some(why);
+            let (action, error) = ("replaying".to_owned(), std::io::Error::other(why));
+            return Err(RecoveryError::Io { action, error });
+        }
         let replayed = replayed.expect("recovery has read the same files");
         for (position, error) in &replayed.refused {
             let _ = set_aside_for(&self.disk, *position, error); // one that cannot be moved is refused again
@@ -401,7 +422,12 @@ impl Machine {
             cut_epoch: recovered.sync.epoch,
             tail: recovered.tail,
         };
-        (state, start)
+        Ok((state, start))
+    }
+
+    /// Its replay hashes, in a world that records them.
+    fn records(&self, plan: &Plan) -> Option<Records> {
+        plan.upgrade.then(|| Records::read(&self.disk).unwrap_or_default().0)
     }
 
     /// The worker that scrubs and repairs its files.
@@ -418,17 +444,17 @@ impl Machine {
     }
 
     fn process_of(
-        &self,
+        &mut self,
         plan: &Plan,
         boot_time: Nanos,
         seed: u64,
         store: Arc<NodeStateStore<MemoryFile>>,
         recovered: Recovered<HeapMemory, HeapView>,
-    ) -> Process {
+    ) -> Result<Process, RecoveryError> {
         let (core_link, control_link, sync_link, keeper_link) = link();
         let shared: Shared = Arc::new(SharedWords::default());
         let core_settings = core_settings(plan, seed, recovered.identity());
-        let (state, start) = self.bring_up(plan, &recovered, core_settings.limits);
+        let (state, start) = self.bring_up(plan, &recovered, core_settings.limits)?;
         let mut settings = control_settings(plan, self.node, seed, &recovered);
         let durability = in_force(&state, plan.durability)[GroupControl::Durability.index()];
         settings.take(GroupControl::Durability, durability);
@@ -463,14 +489,24 @@ impl Machine {
         let nodes = || (0..plan.nodes as u16).map(NodeId);
         let (outlet, inlet) = outlet();
         core.set_outlet(Some(outlet));
-        Process {
+        let recorder = self.records(plan).map(|records| {
+            let (recorder, for_core) = Recorder::new(self.disk.clone(), records);
+            core.set_recorder(for_core);
+            recorder
+        });
+        let mut versions = VersionReports::default();
+        versions.hear(own, Some((1..=self.build).into()));
+        Ok(Process {
+            versions,
+            ask_version_at: Nanos(0),
+            recorder,
             locations: core.state().locations().clone(),
             masters: Masters::default(),
             core,
             control: Election::new(settings),
             clock_guard: ClockGuard::new(own, Nanos(0), self.clock.wall(Nanos(0))),
             incoming: Incoming::new(incoming_settings(plan)),
-            worker: Worker::of(plan, self.node, &self.disk, &shared),
+            worker: Worker::of(plan, self, &shared),
             lane: Lane::new(seed, NodeId(self.node as u16), nodes()),
             changes: changes(plan, self.node, granted),
             change: None,
@@ -493,7 +529,7 @@ impl Machine {
             event_seen: 0,
             guard: guard(plan, self.life),
             witness: Witness::default(),
-        }
+        })
     }
 }
 

@@ -48,6 +48,7 @@ mod survivors;
 #[cfg(feature = "sim")]
 mod tests;
 mod trace;
+mod upgrade;
 mod wire;
 mod world;
 
@@ -60,4 +61,6 @@ pub use host_faults::HOST_STATES;
 pub use odd_network::OddNetwork;
 pub use plan::Plan;
 pub use stories::Story;
+#[doc(hidden)]
+pub use upgrade::UPGRADE_STATES;
 pub use world::{Outcome, Pace, run};

@@ -105,6 +105,8 @@ pub struct Plan {
     pub odd_network: Option<OddNetwork>,
     /// Segment files are lost or damaged, and a wall clock steps by a year. Drawn for no seed.
     pub host_faults: bool,
+    /// See [`Plan::with_upgrade`]. Drawn for no seed.
+    pub upgrade: bool,
 }
 
 /// In a million.
@@ -207,6 +209,7 @@ impl Plan {
             loses_quorum: false,
             odd_network: None,
             host_faults: false,
+            upgrade: false,
         };
         plan.calm_down(&mut random);
         plan.draw_priorities(&mut random);

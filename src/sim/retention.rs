@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use super::ledger::Ledger;
-use super::machine::{GROUP, limits};
+use super::machine::{GROUP, Machine, limits};
 use super::plan::Plan;
 use super::world::World;
 use crate::control::holdings::Holdings;
 use crate::control::lane::{Fetched, LaneAnswer, LaneInput, SnapshotRequest};
+use crate::frame::versions::ApplyStop;
 use crate::journal::incoming::{IncomingSettings, Piece, adopt, read_piece};
 use crate::journal::memory_disk::MemoryDisk;
 use crate::journal::retention::RetentionLimits;
@@ -19,15 +20,18 @@ use crate::types::{Nanos, NodeId, Position, Timestamp};
 
 /// The replay worker: it takes snapshots, and lets segments go.
 pub(super) struct Worker {
-    snapshotter: Snapshotter<MemoryDisk, Ledger>,
+    pub(super) snapshotter: Snapshotter<MemoryDisk, Ledger>,
     retainer: Retainer<MemoryDisk>,
     /// Where the logs of the others end, as far as they said.
     pub(super) holdings: Holdings,
+    /// Why its replay refused to go on.
+    pub(super) stopped: Option<ApplyStop>,
 }
 
 impl Worker {
     /// Of a node in a world in which segments leave.
-    pub(super) fn of(plan: &Plan, node: usize, disk: &MemoryDisk, shared: &Shared) -> Option<Self> {
+    pub(super) fn of(plan: &Plan, machine: &Machine, shared: &Shared) -> Option<Self> {
+        let Machine { node, disk, build, .. } = machine;
         let bytes = Some(plan.retention_bytes).filter(|&bytes| bytes > 0)?;
         let settings = SnapshotSettings {
             group: GROUP,
@@ -36,7 +40,7 @@ impl Worker {
             interval_bytes: bytes,
             kept: 2,
         };
-        let first = Ledger::new(Arc::default(), plan.effects());
+        let first = Ledger::new(Arc::default(), plan.effects(), *build);
         let (disk, shared) = (disk.clone(), Arc::clone(shared));
         let snapshotter = Snapshotter::new(disk.clone(), Arc::clone(&shared), settings, first);
         let settings = RetainerSettings {
@@ -49,7 +53,8 @@ impl Worker {
         Some(Self {
             snapshotter: snapshotter.ok()?,
             retainer: Retainer::new(disk, shared, settings, None),
-            holdings: Holdings::new(NodeId(node as u16), nodes),
+            stopped: None,
+            holdings: Holdings::new(NodeId(*node as u16), nodes),
         })
     }
 }
@@ -69,6 +74,10 @@ impl World {
         worker.snapshotter.step(local, &mut |_| Ok(()));
         while let Some(event) = worker.snapshotter.poll_event() {
             taken += u64::from(matches!(event, SnapshotEvent::Taken { .. }));
+            if let SnapshotEvent::Failed { error, .. } = event {
+                let why = error.get_ref().and_then(|why| why.downcast_ref().copied());
+                worker.stopped = worker.stopped.or(why);
+            }
         }
         let members: Vec<_> = worker.holdings.iter().collect();
         worker.retainer.step(local, Timestamp(local.0), &members, &mut |_| Ok(()));

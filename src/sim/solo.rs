@@ -43,7 +43,7 @@ impl Machine {
         why: Alone,
     ) -> Result<Log, RecoveryError> {
         let own = NodeId(self.node as u16);
-        let (state, start) = self.bring_up(plan, &recovered, limits(plan));
+        let (state, start) = self.bring_up(plan, &recovered, limits(plan))?;
         let mut log: HotLog<HeapMemory> = hot_log(plan, &recovered);
         for (base, memory, _) in recovered.segments.drain(..) {
             assert!(log.add_segment(base, memory).is_ok(), "recovery hands segments over in order");
@@ -68,8 +68,8 @@ impl Machine {
             let term = Term(promised.term.max(written.term).0 + 1);
             let leadership = Leadership { generation, term };
             let time = state.time();
-            let opening =
-                Opening { leadership, leader: own, service_version: 1, list: &list, time };
+            let service_version = state.version_for_term(recovered.tail.sequence.0 == 0);
+            let opening = Opening { leadership, leader: own, service_version, list: &list, time };
             self.opening = Some(Opened { generation, behind: recovered.tail, ends: Vec::new() });
             opening.append(log, &self.disk, &mut self.tier, settings, store, boot)?;
         } else {

@@ -217,6 +217,7 @@ impl World {
         }
         self.checks.cuts_are_kept(node, &self.machines[node].disk)?;
         self.process(node).control.handle(local, Input::Tick);
+        self.upgrade_service(node)?;
         self.agree_on_solo(node, local);
         self.change_members(node, local);
         self.charge_locations(node, local)?;
@@ -282,6 +283,9 @@ impl World {
             let now = self.now;
             self.process(node).clock_guard.hear(now, envelope.from, wall);
         }
+        if matches!(envelope.message, Message::Announce(_)) {
+            self.process(node).versions.hear(envelope.from, ControlDatagram::versions(bytes));
+        }
         self.trace.line(self.now, || format!("node {node}: hears {envelope:?}"));
         self.hear(node, local, envelope)
     }
@@ -327,6 +331,9 @@ impl World {
                 let life = self.machines[node].life;
                 self.schedule(at, Event::Replace { node, life });
             }
+            CoreToControl::ServiceVersion { entry, .. } => {
+                self.coverage.hit("version-raised", u64::from(entry.0 > 1));
+            }
             CoreToControl::Event(CoreEvent::RangeGone { .. }) => self.coverage.hit("range-gone", 1),
             CoreToControl::Event(CoreEvent::OutOfSegments { .. }) => {
                 self.coverage.hit("out-of-segments", 1);
@@ -367,6 +374,7 @@ impl World {
                     let envelope = Holdings::fill_in(envelope, Durable(Position(durable)));
                     let wall = self.machines[node].clock.wall(self.now);
                     let datagram = envelope.encode(GROUP, &constants).with_clock(wall);
+                    let datagram = datagram.with_versions((1..=self.machines[node].build).into());
                     let mut bytes = datagram.as_bytes().to_vec();
                     self.process(node).guard.append(envelope.from, &mut bytes);
                     let bytes: Rc<[u8]> = bytes.into();
@@ -465,6 +473,7 @@ impl World {
 
     /// An orderly stop: the core's last word, the disk, the clean mark.
     fn step_stopping(&mut self, node: usize) {
+        self.record_hashes(node);
         let process = self.process(node);
         process.control_link.pass_over_lists();
         while let Ok(fact) = process.control_link.from_core.try_recv() {
@@ -585,7 +594,11 @@ impl World {
         }
         let seed = self.random.next_u64();
         let local = self.machines[node].clock.local(self.now);
+        self.choose_build(node);
         let started = self.machines[node].start(&self.plan, local, seed);
+        if let Some(why) = self.machines[node].stopped {
+            return Err(Violation::service_stopped(node, why));
+        }
         match started {
             Ok(mut started) => {
                 started.stranger = self.is_stranger(node);
@@ -599,6 +612,9 @@ impl World {
                     format!("node {node}: starts, ends at {tail:?}, provisional: {provisional}")
                 });
                 self.coverage.hit("provisional", u64::from(provisional));
+                let state = self.process(node).core.state();
+                let upgraded = state.sequence().0 > 0 && state.service_version() > 1;
+                self.coverage.hit("started-after-upgrade", upgraded.into());
                 self.coverage.hit("torn-tail", u64::from(started.torn));
                 self.coverage.hit("went-on-alone", u64::from(started.opened.is_some()));
                 self.checks.started(node, &started)?;

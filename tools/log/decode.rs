@@ -11,6 +11,7 @@ use quorate::frame::payload::{
     CommandPrefix, EventCursor, GroupSetting, SETTING_GROUP_STOPS, SessionClose, SessionOpen,
     TermStart, TimerFired, batch_items,
 };
+use quorate::frame::versions::{SERVICE_VERSION_NAME, SETTING_SERVICE_VERSION};
 use quorate::journal::reader::Found;
 use quorate::runtime::{members_json, record_json};
 use quorate::service::{CloseReason, ServiceKind};
@@ -196,6 +197,9 @@ fn group_setting(payload: &[u8]) -> Option<Fields> {
             vec![("key", json!(control.name())), ("value", json!(control.text(value)))]
         }
         None if key == SETTING_GROUP_STOPS => vec![("key", json!("group-stops"))],
+        None if key == SETTING_SERVICE_VERSION => {
+            vec![("key", json!(SERVICE_VERSION_NAME)), ("value", json!(value))]
+        }
         None => vec![("key", json!(key)), ("value", json!(value))],
     };
     if !who.is_empty() {

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use quorate::error::EXIT_DONE;
 use quorate::frame::controls::GroupControl;
+use quorate::frame::versions::SERVICE_VERSION_NAME;
 use quorate::runtime::config::units;
 use quorate::runtime::terminal::with_stdout;
 use quorate::text::escape;
@@ -26,6 +27,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 ///   durability LEADER/FOLLOWERS  Where entries are stored before they commit: memory or disk
 ///   takeover manual|automatic    Whether a caught-up node of higher priority becomes leader
 ///   start-wait DURATION          How long the first election after a start waits for all voters
+///   service-version N            The version of the service's rules; it can only rise
 #[derive(clap::Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Args {
@@ -46,11 +48,18 @@ pub(crate) struct Args {
 
 pub(crate) fn run(args: &Args) -> Outcome {
     let wanted = args.control.as_ref().zip(args.value.as_ref());
+    if let Some((_, value)) = wanted.filter(|(name, _)| *name == SERVICE_VERSION_NAME) {
+        return raise_version(args, value);
+    }
     let wanted = wanted.map(|(name, value)| parse(name, value)).transpose()?;
     let settings = args.config.settings()?;
     let node = Admin(&settings.node.admin_socket);
     let controls = match wanted {
-        Some((control, value)) => change(node, control, value, Duration::from_secs(args.wait))?,
+        Some((control, value)) => {
+            let (name, wanted) = (control.name(), control.text(value));
+            let done = |status: &Value| status["controls"][name]["value"] == wanted;
+            change(node, name, &wanted, args.wait, done)?["controls"].take()
+        }
         None => node.accepted(node.ask("status")?)?["controls"].take(),
     };
     Ok(with_stdout(|out| {
@@ -58,6 +67,25 @@ pub(crate) fn run(args: &Args) -> Outcome {
             writeln!(out, "{controls}")?;
         } else {
             human(out, &controls)?;
+        }
+        Ok(EXIT_DONE)
+    }))
+}
+
+fn raise_version(args: &Args, value: &str) -> Outcome {
+    let version: u32 = value.parse().map_err(|_| {
+        let value = escape::excerpt(value);
+        Failure::usage(format!("{SERVICE_VERSION_NAME} {value}: expected a version number"))
+    })?;
+    let settings = args.config.settings()?;
+    let node = Admin(&settings.node.admin_socket);
+    let done = |status: &Value| status["service_version"]["in_force"] == version;
+    let status = change(node, SERVICE_VERSION_NAME, &version.to_string(), args.wait, done)?;
+    Ok(with_stdout(|out| {
+        if args.json {
+            writeln!(out, "{}", status["service_version"])?;
+        } else {
+            writeln!(out, "{SERVICE_VERSION_NAME} {version}")?;
         }
         Ok(EXIT_DONE)
     }))
@@ -74,14 +102,15 @@ fn parse(name: &str, value: &str) -> Result<(GroupControl, u64), Failure> {
     Ok((control, control.parse(ms.as_deref().unwrap_or(value)).map_err(invalid)?))
 }
 
-/// Changes one setting, waits until the node has applied the change, and returns all settings.
+/// Changes one setting, waits until the node's status is `done`, and returns that status.
 fn change(
     node: Admin<'_>,
-    control: GroupControl,
-    value: u64,
-    timeout: Duration,
+    name: &str,
+    wanted: &str,
+    wait_seconds: u64,
+    done: impl Fn(&Value) -> bool,
 ) -> Result<Value, Failure> {
-    let (name, wanted) = (control.name(), control.text(value));
+    let timeout = Duration::from_secs(wait_seconds);
     let begin = Instant::now();
     let mut send_at = begin;
     loop {
@@ -89,9 +118,9 @@ fn change(
             send_at = Instant::now() + RETRY_INTERVAL;
             node.accepted(node.ask_leader(&format!("set {name} {wanted}"))?)?;
         }
-        let controls = node.ask("status")?["controls"].take();
-        if controls[name]["value"] == wanted {
-            return Ok(controls);
+        let status = node.ask("status")?;
+        if done(&status) {
+            return Ok(status);
         }
         if begin.elapsed() >= timeout {
             return Err(Failure::refused(format!(

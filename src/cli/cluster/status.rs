@@ -215,6 +215,11 @@ fn print(out: &mut dyn Write, status: &Status, controls: &Value) -> io::Result<(
     line(out, "disk", &status.disk.state)?;
     print_clock(out, &status.clock)?;
     super::set::human(out, controls)?;
+    let version = &status.service_version;
+    let (in_force, oldest, newest) = (version.in_force, version.oldest, version.newest);
+    if newest > 1 {
+        line(out, "service_version", &format!("{in_force} (this build: {oldest} to {newest})"))?;
+    }
     if let Some(taking) = &status.catch_up.taking {
         let (position, goal, from) = (taking.position, taking.goal, taking.from);
         let rate = taking.bytes_per_second / 1_000_000;

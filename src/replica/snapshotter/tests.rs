@@ -512,3 +512,22 @@ fn a_node_may_end_anywhere_in_a_large_snapshot() {
         assert!(calls >= ends_at, "all of it in {calls} pieces");
     }
 }
+
+#[test]
+fn worker_takes_no_snapshot_that_contradicts_a_recorded_result() {
+    let mut world = World::new();
+    let recorded = world.start().0.checkpoint().unwrap();
+    world.commands(5);
+    let mut worker = world.worker(0, 9);
+    worker.expect(vec![Checkpoint { replies: !recorded.replies, ..recorded }]);
+    worker.ask(1);
+    let events = run(&mut worker);
+    let [SnapshotEvent::Failed { error, .. }] = events.as_slice() else { panic!("{events:?}") };
+    let expected = format!("entries 1 to {} gave other replies", recorded.sequence);
+    assert!(error.to_string().contains(&expected), "{error}");
+    assert_eq!(snapshots(&world.rig.disk).unwrap(), []);
+    worker.expect(vec![recorded]);
+    worker.ask(2);
+    assert!(matches!(run(&mut worker).as_slice(), [SnapshotEvent::Taken { .. }]));
+    assert_eq!(worker.take_checkpoint().unwrap().position, world.rig.tail().position);
+}

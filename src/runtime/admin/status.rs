@@ -58,6 +58,7 @@ objects! {
         event_outputs: EventOutputs,
         clock: Clock,
         controls: Controls,
+        service_version: ServiceVersion,
         group_stop: GroupStop,
         scrub: Scrub,
         keys: Keys,
@@ -75,6 +76,13 @@ objects! {
         transport: String,
         process: u32,
         version: String,
+    }
+
+    /// The service version in force, and the range that this node's build can run.
+    struct ServiceVersion {
+        in_force: u32,
+        oldest: u32,
+        newest: u32,
     }
 
     struct Durability {

@@ -24,6 +24,8 @@ use std::thread::JoinHandle;
 use crossbeam_channel::Receiver;
 
 use self::control::Ended;
+use self::control::service_version::report_stop;
+use self::maintenance::recording::read_records;
 use self::maintenance::snapshots::{describe, report_unusable, snapshot_fields, unusable};
 pub use self::open::OWN_NAMES;
 use self::open::{Front, Opened};
@@ -37,10 +39,11 @@ pub use super::environment::error::NodeError;
 use super::environment::{Environment, Host, Storage};
 use crate::control::event::Event;
 use crate::journal::parting::Parting;
-use crate::journal::snapshot::set_aside_for;
+use crate::journal::snapshot::{SnapshotError, set_aside_for};
 use crate::link::{Outlet, Shared, SharedWords};
+use crate::replica::recorder::Records;
 use crate::replica::snapshotter::Snapshotter;
-use crate::replica::{ReplayLog, Replayed};
+use crate::replica::{ReplayLog, Replayed, stop_in};
 use crate::runtime::edge::supervisor::OwnModules;
 pub use crate::runtime::node::control::address_book::MARKER_NAMES;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink, NodeEvent};
@@ -113,7 +116,7 @@ impl Node {
         let mut front = Front::open(environment, settings, &options, &opened, bells.core_waker())?;
         let pristine = service.clone();
         let mut state = State::new(service, state_limits(settings));
-        let replayed = bring_up(settings, &opened, &mut state, &mut front.events)?;
+        let (replayed, records) = bring_up(settings, &opened, &mut state, &mut front.events)?;
         let (shared, events) = (Arc::clone(&opened.shared), opened.events.clone());
         let applied = Applied(replayed.at.before.position);
         let snapshotter = Snapshotter::new(
@@ -124,7 +127,7 @@ impl Node {
         );
         let snapshotter = snapshotter.map_err(host("listing the snapshots"))?;
         let newest = replayed.snapshot;
-        let ready = Ready { opened, front, bells, state, applied, snapshotter, newest };
+        let ready = Ready { opened, front, bells, state, applied, snapshotter, newest, records };
         let (control, others) = wire(settings, &options, ready)?.spawn(settings)?;
         Ok(Self { stop: options.stop, shared, events, control, others })
     }
@@ -166,19 +169,26 @@ impl Node {
     }
 }
 
-/// Restores the newest snapshot that can be used, and applies the log from there on.
+/// Restores the newest snapshot that can be used, and applies the log from there on. Also returns the replay hashes, against
+/// which the state checks itself.
 fn bring_up<E: Storage, S: Service>(
     settings: &Settings,
     opened: &Opened<E>,
     state: &mut State<S>,
     events: &mut EventSink,
-) -> Result<Replayed, NodeError> {
+) -> Result<(Replayed, Records), NodeError> {
     let (group, disk) = (&settings.group, &opened.disk);
     let log = ReplayLog { disk, group: group.id, segment_bytes: group.segment_bytes };
     let recovered = &opened.recovered;
     let tail = recovered.tail.position;
+    let records = read_records(disk, events);
+    state.expect(&records.checkpoints());
     let replayed = log.replay(recovered.known_commit, tail, state).map_err(|trouble| {
-        let (_, refused) = log.restore(tail, state);
+        if let Some(why) = stop_in(&trouble) {
+            report_stop(why, events);
+        }
+        let (_, mut refused) = log.restore(tail, state);
+        refused.retain(|(_, error)| !matches!(error, SnapshotError::ServiceVersion(_)));
         let refused = refused.iter().map(|(position, error)| unusable(*position, error));
         let directory = settings.node.data_dir.clone();
         NodeError::Replay { directory, trouble, refused: refused.collect() }
@@ -191,7 +201,7 @@ fn bring_up<E: Storage, S: Service>(
         let text = format!("restored the snapshot {}", describe(stamp));
         events.emit(EventCode::NODE_STARTED, text, snapshot_fields(stamp));
     }
-    Ok(replayed)
+    Ok((replayed, records))
 }
 
 /// The generation and term in a node's counters.

@@ -17,8 +17,10 @@ use super::control::drop_stats::DropStats;
 use super::control::membership::Membership;
 use super::control::network_monitor::NetworkMonitor;
 use super::control::restart::Restart;
+use super::control::service_version::ServiceVersion;
 use super::control::shutdown::GroupStop;
 use super::control::{ControlThread, Ended, Sources};
+use super::maintenance::recording::recording;
 use super::maintenance::retention::{RetentionHandler, RetentionWork, archive, retention};
 use super::maintenance::scrub::{RepairHandler, scrubbing};
 use super::maintenance::snapshots::SnapshotThread;
@@ -49,6 +51,7 @@ use crate::journal::recovery::Recovered;
 use crate::journal::snapshot::Stamp;
 use crate::journal::syncer::Syncer;
 use crate::link::{CoreWakers, KeeperLink, Shared, SyncLink, Wake, link};
+use crate::replica::recorder::Records;
 use crate::replica::retainer::Retainer;
 use crate::replica::snapshotter::Snapshotter;
 use crate::replica::{Core, CoreSettings, Start};
@@ -84,13 +87,15 @@ pub(super) struct Ready<E: Environment, S> {
     pub(super) snapshotter: Snapshotter<E::Disk, S>,
     /// The snapshot that the state begins with.
     pub(super) newest: Option<Stamp>,
+    /// The replay hashes that earlier runs recorded.
+    pub(super) records: Records,
 }
 
 /// Builds every thread's machine and shell; nothing runs yet.
 pub(super) fn wire<E: Environment, S: Service + Clone>(
     settings: &Settings,
     options: &NodeOptions,
-    Ready { opened, front, bells, state, applied, snapshotter, newest }: Ready<E, S>,
+    Ready { opened, front, bells, state, applied, snapshotter, newest, records }: Ready<E, S>,
 ) -> Result<Threads<E, S>, NodeError> {
     let Opened { lock, disk, hot, store, recovered, shared, .. } = opened;
     let Front { sources, control_waker: waker, network, catch_up, keys, mut events } = front;
@@ -100,6 +105,8 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
         Door::new(group_constants(settings, state.service().name())),
     );
     let cluster_settings = ClusterSettings::new(&state, settings.group.durability);
+    let service_version = ServiceVersion::new(&state, settings);
+    let (recording_work, recording, recorder) = recording(disk.clone(), records);
     let (core_link, control_link, sync_link, keeper_link) = link();
     let (ended, shared_cpu) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(true)));
     let (scrub, repairs) = scrubbing(settings, disk.clone(), &shared, &waker, &recovered.report);
@@ -118,7 +125,8 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
     let monitor = NetworkMonitor::new(settings, &network);
     let (words, wall) = (Arc::clone(&shared), ClockMonitor::new(settings.node.id));
     let core = Core::new(core_settings, network, log, state, core_link, words, wakers, start);
-    let core = equip::<E, S>(core, settings, options);
+    let mut core = equip::<E, S>(core, settings, options);
+    core.set_recorder(recorder);
     let idler = Idler::new(idle_kind(settings.threads.idle), bells.core.0, Arc::clone(&shared_cpu));
     let (common, core_number) = (common(&shared, &ended, &bells.core.1), Arc::default());
     let core_sleep = (idler, Hurry::new(bells.gathering.1));
@@ -127,7 +135,8 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
     let sync_thread = SyncThread::new(syncer, sync_sleep, bells.keeper.1, settings, &common);
     let (keeper_thread, from_keeper) =
         SegmentAllocatorThread::new(keeper, bells.keeper.0, lane.coming(), &common);
-    let (rate, others) = (settings.snapshot.bytes_per_second, (retention_work, scrub));
+    let (rate, others) =
+        (settings.snapshot.bytes_per_second, (retention_work, scrub, recording_work));
     let (snapshot_thread, snapshots) =
         SnapshotThread::new(snapshotter, others, newest, &common, rate, bells.snapshot);
     let control_thread = ControlThread {
@@ -137,6 +146,8 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
         view: ClusterView::new(HostClock.now()),
         members,
         settings: cluster_settings,
+        service_version,
+        recording,
         group_stop: GroupStop::default(),
         restart,
         locations,

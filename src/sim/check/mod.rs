@@ -23,6 +23,7 @@ use super::reader::Read;
 use crate::client::ReadOutcome;
 use crate::control::message::Standing;
 use crate::frame::Predecessor;
+use crate::frame::versions::ApplyStop;
 use crate::journal::memory_disk::MemoryDisk;
 use crate::link::{Promise, Shared};
 use crate::replica::Observation;
@@ -57,6 +58,15 @@ impl Violation {
         wrong.map_or(Ok(()), |text| Err(Self::new("keyed", text)))
     }
 
+    /// A node has met a version that it cannot run, or its replay contradicts its records.
+    pub(super) fn service_stopped(node: usize, why: ApplyStop) -> Self {
+        let mismatch = matches!(why, ApplyStop::Mismatch { .. });
+        Self::new(
+            if mismatch { "replay_hash" } else { "service_version" },
+            format!("node {node}: {why}"),
+        )
+    }
+
     /// A node does not come back.
     pub(super) fn recovery(text: String) -> Self {
         Self::new("recovery", text)
@@ -87,6 +97,8 @@ pub const CHECKERS: &[&str] = &[
     "durable_lost",
     "promise_lost",
     "state_hash",
+    "replay_hash",
+    "service_version",
     "applied_twice",
     "logged_twice",
     "applied_order",

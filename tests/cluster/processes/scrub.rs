@@ -159,7 +159,7 @@ fn a_snapshot_that_rots_is_kept_aside_and_another_one_is_taken() {
     let (group, caller) = grown(3, &eager());
     assert!(group.run(1, "snapshot", &["--json"]).status.success());
     let folder = group.data(1).join("snapshots");
-    let file = fs::read_dir(&folder).unwrap().next().unwrap().unwrap().path();
+    let file = fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path()).max().unwrap();
     flip(&file, PAGE + 20);
     wait_for(&group, 1, "refused", || group.events_with(1, "Q-1131") == 1);
     wait_for(&group, 1, "taken again", || group.events_with(1, "Q-1130") == 2);

@@ -58,8 +58,8 @@ fn a_node_refuses_each_file_of_another_version_by_name_and_changes_nothing() {
     assert_eq!(group.status(0).unwrap()["version"], env!("CARGO_PKG_VERSION"));
     group.stop_all();
     let data = group.data(0).to_owned();
-    let snapshot = fs::read_dir(data.join("snapshots")).unwrap().next().unwrap().unwrap();
-    let snapshot = format!("snapshots/{}", snapshot.file_name().to_string_lossy());
+    let names = fs::read_dir(data.join("snapshots")).unwrap().map(|file| file.unwrap().file_name());
+    let snapshot = format!("snapshots/{}", names.max().unwrap().to_string_lossy());
     let first = "0000000000000000.qlog";
     let before = files(&data);
     let kinds: [(&str, &str, &str, Change); 3] = [

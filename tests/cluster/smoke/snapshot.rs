@@ -169,11 +169,15 @@ fn a_node_stops_in_order_while_it_writes_a_snapshot_of_several_blocks() {
     }
     quorate::runtime::ask(&group.nodes[0].settings.node.admin_socket, "snapshot").unwrap();
     let folder = group.data(0).join("snapshots");
-    wait_for(&group, 0, |_| fs::read_dir(&folder).is_ok_and(|mut files| files.next().is_some()));
+    let snapshot_files = || {
+        let entries = fs::read_dir(&folder).into_iter().flatten();
+        entries.filter(|entry| entry.as_ref().unwrap().file_name() != ".replay-hashes").count()
+    };
+    wait_for(&group, 0, |_| snapshot_files() > 0);
     group.stop(0);
     group.start_node(0);
     group.settle();
     assert!(snapshot(&group, 0)["bytes"].as_u64() > Some(3 * 65_536), "it has several blocks");
-    assert_eq!(fs::read_dir(&folder).unwrap().count(), files(&group, 0).len(), "none is half done");
+    assert_eq!(snapshot_files(), files(&group, 0).len(), "none is half done");
     group.stop_all();
 }

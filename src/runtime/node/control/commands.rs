@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use serde_json::{Value, json};
 
 use super::cluster_settings::{self, ClusterSettings};
+use super::service_version;
 use super::thread::ControlThread;
 use crate::control::election::TransferRefusal;
 use crate::control::lane::{LaneRequest, RangeRequest};
@@ -111,7 +112,13 @@ impl<E: Storage> ControlThread<E> {
             }
             Command::Stop => self.request_stop(argument, who, now),
             Command::Snapshot => self.snapshots.request(),
-            Command::Set => ClusterSettings::set(&mut self.election, argument, who),
+            Command::Set => match service_version::value_in(argument) {
+                Some(value) => {
+                    let members = self.members.changes.list();
+                    self.service_version.request((value, who), &self.election, members, &self.core)
+                }
+                None => ClusterSettings::set(&mut self.election, argument, who),
+            },
             Command::ReloadKeys => self.keys.reload(&mut self.events),
             Command::StepDown => transfer_answer(self.election.step_down(now)),
             Command::Transfer => match argument.trim().parse().map(NodeId) {

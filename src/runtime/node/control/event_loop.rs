@@ -17,7 +17,7 @@ use super::thread::ControlThread;
 use crate::control::election::{Glance, Input, Output};
 use crate::control::holdings::Holdings;
 use crate::control::lane::{LaneInput, LaneOutput};
-use crate::control::message::{ControlDatagram, Envelope, feature_level, is_ours};
+use crate::control::message::{ControlDatagram, Envelope, Message, feature_level, is_ours};
 use crate::frame::Predecessor;
 use crate::frame::members::ListedMember;
 use crate::io::clock::wall_time;
@@ -105,7 +105,14 @@ impl<E: Storage> ControlThread<E> {
         self.snapshots.report(&mut self.events);
         self.retention.report(&mut self.events);
         self.catch_up.repairs.truncations.report(&mut self.events);
+        self.recording.report(&mut self.events);
         self.receive_from_core(now);
+        self.service_version.mark_directory(now, &mut self.events);
+        if self.service_version.stopped {
+            // The log is intact: after a clean stop, another build starts as a full voter.
+            self.stop_core(now);
+            return Some(Ended::Halted);
+        }
         self.locations.take_locations(now, &self.core.channels, &mut self.events);
         let words = self.shared.words();
         self.view.look(now, words, &self.election);
@@ -196,6 +203,7 @@ impl<E: Storage> ControlThread<E> {
             self.receive_lists(now); // the core may have sent a list before this message
             self.members.on_core(&fact, &self.election);
             self.settings.on_core(&fact);
+            self.service_version.on_core(&fact, &mut self.events);
             self.group_stop.on_core(&fact);
             self.catch_up.repairs.truncations.on_core(&fact);
             self.restart.on_core(&fact, &mut self.events);
@@ -266,6 +274,7 @@ impl<E: Storage> ControlThread<E> {
 
     fn send(&mut self, network: &mut impl ControlNetwork, to: SocketAddr, envelope: Envelope) {
         let datagram = envelope.encode(self.group, self.validator.constants());
+        let datagram = datagram.with_versions(self.service_version.build);
         let mut datagram = datagram.with_clock(wall_time()).as_bytes().to_vec();
         self.keys.guard.append(envelope.from, &mut datagram);
         network.send(to, &datagram);
@@ -305,6 +314,9 @@ impl<E: Storage> ControlThread<E> {
         if let Some(wall) = ControlDatagram::clock(bytes).filter(|_| listed) {
             self.wall.hear(envelope.from, wall);
         }
+        if listed && matches!(envelope.message, Message::Announce(_)) {
+            self.service_version.reports.hear(envelope.from, ControlDatagram::versions(bytes));
+        }
         self.retention.hear(&envelope);
         self.members.hear(&envelope, self.election.promised().generation, &mut self.events);
         self.election.handle(now, Input::Message(envelope));
@@ -336,6 +348,7 @@ impl<E: Storage> ControlThread<E> {
                 }
                 Output::Event(event) => {
                     self.view.note(&event);
+                    self.recording.on_event(&event);
                     self.events.event(&event);
                 }
                 Output::Renew => self.restart.request(RestartReason::NewGeneration),

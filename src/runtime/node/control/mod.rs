@@ -20,6 +20,7 @@ mod member_request;
 pub(crate) mod membership;
 pub(crate) mod network_monitor;
 pub(crate) mod restart;
+pub(crate) mod service_version;
 pub(crate) mod shutdown;
 mod sources;
 mod status;

@@ -70,6 +70,7 @@ impl<E: Storage> ControlThread<E> {
             event_outputs: EventOutputs { file: output(file), stderr: stderr.map(output) },
             clock: self.wall.status(),
             controls: self.settings.status(),
+            service_version: self.service_version.status(),
             group_stop: self.group_stop.status(),
             scrub: self.catch_up.repairs.status(),
             keys: self.keys.status(words),

@@ -15,6 +15,7 @@ use super::key_reload::KeyHandler;
 use super::membership::Membership;
 use super::network_monitor::NetworkMonitor;
 use super::restart::Restart;
+use super::service_version::ServiceVersion;
 use super::shutdown::GroupStop;
 use crate::control::constants::Door;
 use crate::control::election::Election;
@@ -30,6 +31,7 @@ use crate::runtime::doctor::Responder;
 use crate::runtime::edge::leader::LocationHandler;
 use crate::runtime::environment::{FileOf, Storage};
 use crate::runtime::node::catch_up::CatchUpHandler;
+use crate::runtime::node::maintenance::recording::RecordingHandler;
 use crate::runtime::node::maintenance::retention::RetentionHandler;
 use crate::runtime::node::maintenance::snapshots::SnapshotHandler;
 use crate::runtime::node::run_queue::RunQueueWatch;
@@ -44,6 +46,8 @@ pub(crate) struct ControlThread<E: Storage> {
     pub(crate) view: ClusterView,
     pub(crate) members: Membership,
     pub(crate) settings: ClusterSettings,
+    pub(crate) service_version: ServiceVersion,
+    pub(crate) recording: RecordingHandler,
     pub(crate) group_stop: GroupStop,
     pub(crate) restart: Restart<E::Disk>,
     pub(crate) locations: LocationHandler,

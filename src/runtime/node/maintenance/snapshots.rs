@@ -8,6 +8,7 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use serde_json::{Value, json};
 
+use super::recording::Recording;
 use super::retention::RetentionWork;
 use super::scrub::ScrubWorker;
 use crate::io::background;
@@ -37,12 +38,15 @@ const EVENTS_MAX: usize = 16;
 
 /// Number of the newest request.
 type Asked = Arc<AtomicU64>;
+/// What the thread does besides snapshots.
+type OtherWork<D> = (RetentionWork<D>, ScrubWorker<D>, Recording<D>);
 
 /// The worker's thread.
 pub(crate) struct SnapshotThread<E: Storage, S> {
     machine: Snapshotter<E::Disk, S>,
     retention: RetentionWork<E::Disk>,
     scrub: ScrubWorker<E::Disk>,
+    recording: Recording<E::Disk>,
     ended: Arc<AtomicBool>,
     shared: Shared,
     bytes_per_second: u64,
@@ -65,7 +69,7 @@ impl<E: Storage, S: Service + Clone> SnapshotThread<E, S> {
     /// The thread of a worker, not started yet, and control's side of it. The state of the node began with `newest`.
     pub(crate) fn new(
         machine: Snapshotter<E::Disk, S>,
-        (retention, scrub): (RetentionWork<E::Disk>, ScrubWorker<E::Disk>),
+        (retention, scrub, recording): OtherWork<E::Disk>,
         newest: Option<Stamp>,
         common: &Common,
         bytes_per_second: u64,
@@ -81,6 +85,7 @@ impl<E: Storage, S: Service + Clone> SnapshotThread<E, S> {
             machine,
             retention,
             scrub,
+            recording,
             ended,
             shared,
             bytes_per_second,
@@ -101,7 +106,11 @@ impl<E: Storage, S: Service + Clone> SnapshotThread<E, S> {
             let began = clock.now();
             let asked = self.asked.load(Ordering::Acquire);
             self.machine.ask(asked);
-            let mut done = self.machine.step(clock.now(), &mut |bytes| pace.take(bytes as u64));
+            self.recording.exchange(&mut self.machine);
+            let mut done = self.machine.step(clock.now(), &mut |bytes| {
+                self.recording.poll(); // a large snapshot takes minutes
+                pace.take(bytes as u64)
+            });
             while let Some(event) = self.machine.poll_event() {
                 if let SnapshotEvent::Failed { error, .. } = &event
                     && let Some(position) = trouble_in(error)
@@ -123,6 +132,8 @@ impl<E: Storage, S: Service + Clone> SnapshotThread<E, S> {
             cycles.took(done > 0, clock.now().since(began).saturating_sub(napped));
             cycles.share(self.shared.words());
         }
+        self.recording.exchange(&mut self.machine);
+        self.recording.finish();
     }
 }
 

@@ -145,7 +145,6 @@ pub fn go_on_alone<S: Service>(
     survey: &Survey,
     by: &str,
 ) -> Result<Generation, SurvivorError> {
-    let version = service.version();
     let stopped = StoppedNode::open_voter(settings, service)?;
     let recovered = &stopped.opened.recovered;
     if recovered.tail != survey.tail {
@@ -155,7 +154,7 @@ pub fn go_on_alone<S: Service>(
     }
     let leadership = next_leadership(recovered.state.leadership, recovered.last);
     let list = alone(&stopped.list, settings.node.id)?;
-    stopped.append(settings, leadership, version, &list)?;
+    stopped.append(settings, leadership, &list)?;
     let generation = leadership.generation;
     let mut events = EventSink::open(&settings.node.data_dir, settings.node.id, true)
         .map_err(host("cannot open events.jsonl"))?;
@@ -175,7 +174,6 @@ pub fn go_on_alone<S: Service>(
 /// # Errors
 /// [`SurvivorError`].
 pub fn go_on_as_agreed<S: Service>(settings: &Settings, service: S) -> Result<bool, SurvivorError> {
-    let version = service.version();
     let stopped = StoppedNode::open_voter(settings, service)?;
     let recovered = &stopped.opened.recovered;
     let (node_state, last) = (&recovered.state, recovered.last);
@@ -190,7 +188,7 @@ pub fn go_on_as_agreed<S: Service>(settings: &Settings, service: S) -> Result<bo
     };
     let leadership = next_leadership(node_state.leadership, last);
     let behind = recovered.tail.sequence;
-    stopped.append(settings, leadership, version, &alone)?;
+    stopped.append(settings, leadership, &alone)?;
     let generation = leadership.generation;
     let text = format!(
         "the other voter is unreachable: this node, the designated primary, continues alone after entry {behind} in generation {generation}"
@@ -219,6 +217,8 @@ pub(in crate::runtime::node) struct StoppedNode {
     agreed: Option<MemberList>,
     /// When the last entry was written.
     written: Timestamp,
+    /// For the first entry of a new term.
+    service_version: u32,
 }
 
 impl StoppedNode {
@@ -243,7 +243,7 @@ impl StoppedNode {
         let mut events = EventSink::open(&settings.node.data_dir, own, true)
             .map_err(host("cannot open events.jsonl"))?;
         let mut state = State::new(service, state_limits(settings));
-        let applied = bring_up(settings, &opened, &mut state, &mut events)?.at.before.position;
+        let applied = bring_up(settings, &opened, &mut state, &mut events)?.0.at.before.position;
         let recovered = &mut opened.recovered;
         let mut log = HotLog::new(hot_settings(settings, recovered), recovered.tail);
         for (base, memory, _) in recovered.segments.drain(..) {
@@ -256,7 +256,8 @@ impl StoppedNode {
         }
         let newest = log.frames(applied, recovered.tail.position).last();
         let written = newest.map_or(state.time(), |(_, header, _)| header.timestamp());
-        Ok(Self { opened, log, list, agreed, written })
+        let service_version = state.version_for_term(recovered.tail.sequence.0 == 0);
+        Ok(Self { opened, log, list, agreed, written, service_version })
     }
 
     /// An orderly stop.
@@ -272,10 +273,9 @@ impl StoppedNode {
         self,
         settings: &Settings,
         leadership: Leadership,
-        service_version: u32,
         list: &MemberList,
     ) -> Result<(), NodeError> {
-        let Self { opened, log, written, .. } = self;
+        let Self { opened, log, written, service_version, .. } = self;
         let Opened { disk, mut hot, store, lock: _lock, .. } = opened;
         let time = Anchor::measure(HostClock).wall.max(written);
         let leader = settings.node.id;

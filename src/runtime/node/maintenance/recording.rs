@@ -1,0 +1,103 @@
+//! Runs the recorder of replay hashes on the maintenance thread.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crossbeam_channel::{Receiver, Sender, bounded};
+use serde_json::json;
+
+use crate::control::event::Event;
+use crate::journal::Disk;
+use crate::replica::recorder::{HASHES_NAME, Recorder, Records};
+use crate::replica::snapshotter::Snapshotter;
+use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::service::Service;
+use crate::session::Checkpoint;
+
+/// Reads a node's records. Those that cannot be read are reported, and do not prevent a start.
+pub(crate) fn read_records(disk: &impl Disk, events: &mut EventSink) -> Records {
+    let (records, problem) = match Records::read(disk) {
+        Ok((records, 0)) => return records,
+        Ok((records, corrupt)) => (records, format!("{corrupt} corrupt records")),
+        Err(error) => (Records::default(), error.to_string()),
+    };
+    let text = format!("cannot read all of {HASHES_NAME}: {problem}; replay is not fully checked");
+    events.emit(EventCode::REPLAY_UNCHECKED, text, json!({"error": problem}));
+    records
+}
+
+/// The maintenance thread's side.
+pub(crate) struct Recording<D: Disk> {
+    recorder: Recorder<D>,
+    /// The snapshot worker does not have the newest checkpoints.
+    unshared: bool,
+    failing: bool,
+    failures: Sender<String>,
+    diverged: Arc<AtomicBool>,
+}
+
+/// The control thread's side.
+#[derive(Debug)]
+pub(crate) struct RecordingHandler {
+    failures: Receiver<String>,
+    diverged: Arc<AtomicBool>,
+}
+
+/// Returns both sides, and the sender for the core.
+pub(crate) fn recording<D: Disk>(
+    disk: D,
+    records: Records,
+) -> (Recording<D>, RecordingHandler, Sender<Checkpoint>) {
+    let (recorder, for_core) = Recorder::new(disk, records);
+    let ((failures, reported), diverged) = (bounded(1), Arc::<AtomicBool>::default());
+    let handler = RecordingHandler { failures: reported, diverged: Arc::clone(&diverged) };
+    (Recording { recorder, unshared: true, failing: false, failures, diverged }, handler, for_core)
+}
+
+impl<D: Disk> Recording<D> {
+    /// Writes new checkpoints. Of consecutive failures, only the first is reported.
+    pub(super) fn poll(&mut self) {
+        match self.recorder.poll() {
+            Ok(false) => return,
+            Ok(true) => self.failing = false,
+            Err(error) if !core::mem::replace(&mut self.failing, true) => {
+                let _ = self.failures.try_send(error.to_string()); // full: one is waiting already
+            }
+            Err(_) => {}
+        }
+        self.unshared = true;
+    }
+
+    /// Records the worker's new snapshot, and gives the worker the checkpoints to verify.
+    pub(super) fn exchange<S: Service>(&mut self, worker: &mut Snapshotter<D, S>) {
+        if let Some(checkpoint) = worker.take_checkpoint() {
+            self.recorder.add_snapshot(&checkpoint);
+        }
+        self.poll();
+        if core::mem::take(&mut self.unshared) {
+            worker.expect(self.recorder.checkpoints());
+        }
+    }
+
+    /// The control thread has ended, so a failure cannot be reported. It leaves a longer unchecked tail.
+    pub(super) fn finish(&mut self) {
+        let _ = self.recorder.finish(self.diverged.load(Ordering::Acquire));
+    }
+}
+
+impl RecordingHandler {
+    pub(crate) fn on_event(&self, event: &Event) {
+        if matches!(event, Event::StateHashMismatch { .. } | Event::NoMajorityState { .. }) {
+            self.diverged.store(true, Ordering::Release);
+        }
+    }
+
+    pub(crate) fn report(&self, events: &mut EventSink) {
+        for error in self.failures.try_iter() {
+            let text = format!(
+                "cannot write {HASHES_NAME}: {error}; a replay of the newest entries would not be checked"
+            );
+            events.emit(EventCode::REPLAY_UNCHECKED, text, json!({"error": error}));
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! A service upgrade amid the faults: each node restarts with a build that runs versions 1 and 2,
+//! and leaders ask for version 2 until it is in force. Nodes also record replay hashes, which must
+//! never raise a false alarm.
+//!
+//! The times come from a random stream of their own, and only in worlds that ask for an upgrade.
+
+use super::check::Violation;
+use super::faults::Fault;
+use super::plan::Plan;
+use super::world::World;
+use crate::frame::controls::Who;
+use crate::frame::members::ListedMember;
+use crate::link::ControlToCore;
+use crate::mutants::Mutant;
+use crate::stream::prng::Prng;
+use crate::types::{Nanos, NodeId};
+
+/// The newest version of the new build. The old build runs only version 1.
+pub(super) const NEW_VERSION: u32 = 2;
+/// The pause between a leader's attempts to raise the version, ns.
+const ASK_NS: u64 = 50 * Nanos::MILLISECOND;
+
+/// The states that a campaign with upgrades must reach.
+#[doc(hidden)]
+pub const UPGRADE_STATES: &[&str] = &[
+    "build-replaced",
+    "version-refused",
+    "version-raised",
+    "started-after-upgrade",
+    "hashes-recorded",
+];
+
+impl Plan {
+    /// The same world with a service upgrade.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_upgrade(mut self) -> Self {
+        self.upgrade = true;
+        // A service that is made to diverge would rightly contradict its replay hashes.
+        self.faults &= !Fault::Diverge.bit();
+        self
+    }
+
+    /// Whether the planted bug shows only in a world with an upgrade.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn needs_upgrade(&self) -> bool {
+        matches!(self.mutant, Some(Mutant::UpgradeUnasked | Mutant::NewestRules))
+    }
+
+    /// When `node` gets the new build: in the first two thirds of the faults.
+    fn new_build_at(&self, node: usize) -> Nanos {
+        let mut random = Prng::new(self.seed ^ 0x5550_4752 ^ (node as u64) << 40);
+        Nanos(self.chaos_ns / 6 + random.below(self.chaos_ns / 2 + 1))
+    }
+}
+
+impl World {
+    /// Chooses the build with which `node` starts now.
+    pub(super) fn choose_build(&mut self, node: usize) {
+        let due = self.plan.upgrade && self.now >= self.plan.new_build_at(node);
+        if due && core::mem::replace(&mut self.machines[node].build, NEW_VERSION) != NEW_VERSION {
+            self.coverage.hit("build-replaced", 1);
+        }
+    }
+
+    /// A turn of the operator at `node`, and of its recorder.
+    pub(super) fn upgrade_service(&mut self, node: usize) -> Result<(), Violation> {
+        if !self.plan.upgrade {
+            return Ok(());
+        }
+        self.record_hashes(node);
+        let process = self.process(node);
+        if let Some(why) =
+            process.core.state().stopped().or(process.worker.as_ref().and_then(|w| w.stopped))
+        {
+            return Err(Violation::service_stopped(node, why));
+        }
+        if self.now.0 >= self.plan.chaos_ns {
+            return Ok(());
+        }
+        if self.machines[node].build != NEW_VERSION && self.now >= self.plan.new_build_at(node) {
+            self.stop(node);
+        } else {
+            self.ask_for_new_version(node);
+        }
+        Ok(())
+    }
+
+    pub(super) fn record_hashes(&mut self, node: usize) {
+        let process = self.process(node);
+        let Some(recorder) = &mut process.recorder else { return };
+        if let Some(checkpoint) =
+            process.worker.as_mut().and_then(|w| w.snapshotter.take_checkpoint())
+        {
+            recorder.add_snapshot(&checkpoint);
+        }
+        // A failed write only leaves a longer unchecked tail.
+        let written = recorder.poll().unwrap_or(false);
+        if let Some(worker) = &mut process.worker {
+            worker.snapshotter.expect(recorder.checkpoints());
+        }
+        self.coverage.hit("hashes-recorded", written.into());
+    }
+
+    fn ask_for_new_version(&mut self, node: usize) {
+        let (now, unasked) = (self.now, self.plan.mutants().has(Mutant::UpgradeUnasked));
+        let builds: Vec<_> = self.machines.iter().map(|machine| machine.build).collect();
+        let process = self.process(node);
+        let in_force = process.core.state().service_version();
+        let list = process.changes.list();
+        // A node that may join later cannot report yet, so the operator upgrades it first.
+        let ready = |(spare, build)| build == NEW_VERSION || list.find(NodeId(spare)).is_some();
+        let due =
+            process.control.leads() && in_force < NEW_VERSION && now >= process.ask_version_at;
+        if !due || !(0..).zip(builds).all(ready) {
+            return;
+        }
+        let responds = |member| (member, process.control.present().any(|other| other == member));
+        let members = list.members().map(ListedMember::node).map(responds);
+        let allowed = process.versions.allow(in_force, NEW_VERSION, members).is_ok();
+        process.ask_version_at = now.plus(ASK_NS);
+        if allowed || unasked {
+            let order = ControlToCore::RaiseVersion { version: NEW_VERSION, by: Who::default() };
+            let _ = process.control_link.to_core.try_send(order); // asked again if it is lost
+        } else {
+            self.coverage.hit("version-refused", 1);
+        }
+    }
+}
+
+#[cfg(test)]
+#[cfg(feature = "sim")]
+mod tests {
+    use super::super::coverage::Coverage;
+    use super::super::world::run;
+    use super::*;
+
+    #[test]
+    fn short_worlds_with_an_upgrade_keep_every_invariant() {
+        let mut coverage = Coverage::default();
+        for seed in 0..40 {
+            let outcome = run(&Plan::draw_short(seed, None).with_upgrade(), false);
+            assert_eq!(outcome.violation, None, "seed {seed}");
+            coverage.add(&outcome.coverage);
+        }
+        for state in UPGRADE_STATES {
+            assert!(coverage.of(state) > 0, "{state}");
+        }
+    }
+
+    #[test]
+    fn planted_upgrade_bugs_are_noticed() {
+        for mutant in [Mutant::UpgradeUnasked, Mutant::NewestRules] {
+            let noticed = (0..40).find_map(|seed| {
+                let mut plan = Plan::draw_short(seed, Some(3)).with_upgrade();
+                plan.mutant = Some(mutant);
+                run(&plan, false).violation
+            });
+            let (_, violation) = noticed.unwrap_or_else(|| panic!("{mutant:?} is not noticed"));
+            let (.., checkers) = Mutant::ALL.iter().find(|(known, ..)| *known == mutant).unwrap();
+            assert!(checkers.contains(&violation.checker), "{mutant:?}: {violation:?}");
+        }
+    }
+}
