@@ -56,10 +56,17 @@ impl Plan {
 }
 
 impl World {
+    /// Whether `node` is to get the new build now. The group is founded first: a leader with the
+    /// new build would found it at version 2, which the other nodes cannot run.
+    fn needs_new_build(&self, node: usize) -> bool {
+        let (old, (_, committed)) = (self.machines[node].build != NEW_VERSION, self.checks.totals());
+        self.plan.upgrade && old && committed > 0 && self.now >= self.plan.new_build_at(node)
+    }
+
     /// Chooses the build with which `node` starts now.
     pub(super) fn choose_build(&mut self, node: usize) {
-        let due = self.plan.upgrade && self.now >= self.plan.new_build_at(node);
-        if due && core::mem::replace(&mut self.machines[node].build, NEW_VERSION) != NEW_VERSION {
+        if self.needs_new_build(node) {
+            self.machines[node].build = NEW_VERSION;
             self.coverage.hit("build-replaced", 1);
         }
     }
@@ -79,7 +86,7 @@ impl World {
         if self.now.0 >= self.plan.chaos_ns {
             return Ok(());
         }
-        if self.machines[node].build != NEW_VERSION && self.now >= self.plan.new_build_at(node) {
+        if self.needs_new_build(node) {
             self.stop(node);
         } else {
             self.ask_for_new_version(node);
