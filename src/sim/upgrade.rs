@@ -59,7 +59,8 @@ impl World {
     /// Whether `node` is to get the new build now. The group is founded first: a leader with the
     /// new build would found it at version 2, which the other nodes cannot run.
     fn needs_new_build(&self, node: usize) -> bool {
-        let (old, (_, committed)) = (self.machines[node].build != NEW_VERSION, self.checks.totals());
+        let (old, (_, committed)) =
+            (self.machines[node].build != NEW_VERSION, self.checks.totals());
         self.plan.upgrade && old && committed > 0 && self.now >= self.plan.new_build_at(node)
     }
 
