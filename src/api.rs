@@ -1,5 +1,12 @@
 //! The documented topic modules. Each re-exports what a user needs from the internal modules.
 
+/// The arguments and results of the admin methods of [`Engine`](crate::Engine).
+pub mod admin {
+    pub use crate::frame::controls::GroupControl;
+    pub use crate::runtime::members::{LocatedMember, Member, Members};
+    pub use crate::runtime::{AdminError, Endpoint, MemberChange, SnapshotInfo};
+}
+
 /// A node's configuration.
 ///
 /// [`Layers`](config::Layers) merges files, environment variables and single keys, and validates

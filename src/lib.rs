@@ -90,7 +90,7 @@ pub mod stream;
 pub mod text;
 
 #[cfg(feature = "io")]
-pub use api::{config, environment, events, locations, log};
+pub use api::{admin, config, environment, events, locations, log};
 #[cfg(feature = "cli")]
 #[doc(inline)]
 pub use cli::main;

@@ -368,4 +368,7 @@ catalogue! {
     1263 REPLAY_UNCHECKED Warning
         "The file of replay hashes cannot be read or written, so part of a replay is not checked."
         "Check the disk before you start a new build of the service.",
+    1280 RESTART_FAILED Error
+        "The node could not continue alone and will try again, or an embedded node could not restart and has stopped."
+        "Correct the cause that the text names.",
 }

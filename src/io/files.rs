@@ -72,7 +72,12 @@ impl HostDisk {
     /// # Errors
     /// The directory is in use, or cannot be created or written.
     pub fn open(directory: &Path) -> Result<Self, DiskError> {
-        Self::open_as(directory, Owner::default())
+        Self::open_as(directory, Owner::default(), true)
+    }
+
+    /// Locks the directory for a dry run: the lock file keeps its content.
+    pub(crate) fn open_unchanged(directory: &Path) -> Result<Self, DiskError> {
+        Self::open_as(directory, Owner::default(), false)
     }
 
     /// Like [`HostDisk::open`], for a tool that fills a data directory on behalf of a node. If the process is root, a missing
@@ -82,11 +87,11 @@ impl HostDisk {
     /// [`DiskError`].
     pub fn open_for_node(directory: &Path) -> Result<Self, DiskError> {
         let above = directory.ancestors().find(|above| above.is_dir());
-        Self::open_as(directory, Owner::of_node(above.unwrap_or(Path::new("."))))
+        Self::open_as(directory, Owner::of_node(above.unwrap_or(Path::new("."))), true)
     }
 
     /// `creator` receives the directories that have to be created.
-    fn open_as(directory: &Path, creator: Owner) -> Result<Self, DiskError> {
+    fn open_as(directory: &Path, creator: Owner, write_pid: bool) -> Result<Self, DiskError> {
         let host = |path: &Path| {
             let path = path.to_owned();
             move |error| DiskError::Host { path, error }
@@ -106,8 +111,10 @@ impl HostDisk {
             }
             Err(TryLockError::Error(error)) => return Err(host(&path)(error)),
         }
-        lock.set_len(0).map_err(host(&path))?;
-        lock.write_all(format!("{}\n", std::process::id()).as_bytes()).map_err(host(&path))?;
+        if write_pid {
+            lock.set_len(0).map_err(host(&path))?;
+            lock.write_all(format!("{}\n", std::process::id()).as_bytes()).map_err(host(&path))?;
+        }
         Ok(Self { directory: directory.to_owned(), owner, _lock: Arc::new(Held(lock)) })
     }
 

@@ -312,7 +312,7 @@ impl HotTier for HostHotTier {
 }
 
 /// Bases of the segment files in a directory, sorted.
-pub(super) fn list_segments(directory: &Path) -> io::Result<Vec<Position>> {
+pub(crate) fn list_segments(directory: &Path) -> io::Result<Vec<Position>> {
     let mut bases = Vec::new();
     for entry in fs::read_dir(directory)? {
         bases.extend(entry?.file_name().to_str().and_then(parse_segment_name));

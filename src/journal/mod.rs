@@ -17,6 +17,8 @@ pub mod memory_disk;
 pub mod mender;
 pub mod node_state;
 pub mod opening;
+#[cfg(feature = "io")]
+pub(crate) mod overlay;
 pub mod parting;
 pub mod reader;
 pub mod recovery;
@@ -29,6 +31,7 @@ pub mod scrub;
 pub mod seal;
 pub mod segment_file;
 pub mod segment_header;
+pub mod service_name;
 pub mod snapshot;
 pub mod syncer;
 pub mod terms;

@@ -63,6 +63,12 @@ impl Outlet {
     pub(crate) fn hand_out(&self, number: u64, event: &[u8]) -> bool {
         self.to.try_send(ServiceEvent::new(number, event)).is_ok()
     }
+    /// Forgets the acknowledgements, for a node that restarts: a new generation may use their
+    /// numbers for other events.
+    #[cfg(feature = "io")]
+    pub(crate) fn forget_taken(&self) {
+        self.taken.store(0, Ordering::Relaxed);
+    }
     /// Everything through this number was taken.
     pub(crate) fn taken(&self) -> u64 {
         self.taken.load(Ordering::Relaxed)

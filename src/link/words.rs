@@ -35,6 +35,12 @@ macro_rules! row {
                 $(let _ = write!(text, " {}*{}", stringify!($text), $words);)?
             }
 
+            #[cfg(feature = "io")]
+            fn clear(&self) {
+                $(self.$name.store(0, Ordering::Relaxed);)*
+                $(self.$text.iter().for_each(|word| word.store(0, Ordering::Relaxed));)?
+            }
+
             fn read(&self, values: &mut Vec<u64>) {
                 // The first word is stored last.
                 $(values.push(self.$name.load(Ordering::Acquire));)*
@@ -197,6 +203,13 @@ macro_rules! shared_words {
                     text.push('\n');
                 )*
                 text
+            }
+
+            /// Zeroes every word, for a node that restarts.
+            #[cfg(feature = "io")]
+            pub(crate) fn clear(&self) {
+                $(self.$name.store(0, Ordering::Relaxed);)*
+                $(self.$table.iter().for_each($row::clear);)*
             }
 
             /// All values, in that order.

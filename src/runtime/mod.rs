@@ -1,6 +1,6 @@
 //! The threads of a node, its configuration, and what wires them together.
 
-mod admin;
+pub(crate) mod admin;
 mod client;
 pub mod config;
 pub mod doctor;
@@ -16,6 +16,7 @@ mod telemetry;
 pub mod terminal;
 mod transport;
 
+pub use admin::client::AdminError;
 pub use admin::socket::{ask, ask_leader, ask_value, with_the_leader};
 #[doc(hidden)]
 pub use admin::{members, status};
@@ -35,7 +36,10 @@ pub use edge::api::views::{locations_json, record_json};
 pub use edge::guard::{AskError, GuardKey, GuardOptions, ask_guard, draw_guard_key, run_guard};
 pub use edge::net::secret::draw_location_secret;
 pub use edge::supervisor::{CrewOptions, LocationModule, ModuleCharge, OwnModules, run_crew};
-pub use engine::{Engine, EngineBuilder, EngineError, EngineStatus, ExecuteError, Executed};
+pub use engine::{
+    Engine, EngineBuilder, EngineError, EngineStatus, ExecuteError, Executed, MemberChange,
+    SnapshotInfo,
+};
 pub use environment::{Environment, Host};
 pub use names::{BadEndpoint, Endpoint};
 pub use node::control::membership::{member_json, members_json};

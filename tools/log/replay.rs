@@ -16,6 +16,7 @@ use quorate::frame::{Kind, Predecessor};
 use quorate::io::beside::BesideDisk;
 use quorate::io::log_reader::LogReader;
 use quorate::journal::reader::Found;
+use quorate::journal::service_name;
 use quorate::journal::snapshot::{SnapshotReader, Stamp, snapshots};
 use quorate::limits::REPLY_BYTES_MAX;
 use quorate::replica::ReplayLog;
@@ -111,6 +112,9 @@ pub(crate) fn run(args: &Args) -> Exit {
         args.stretch.start(&mut reader);
         return with_output(|out| play(out, args, &mut reader, None));
     };
+    let (path, group) = (args.source.path(), reader.group());
+    service_name::check(&BesideDisk::new(path), group, reader.segment_bytes(), kind.name())
+        .map_err(|error| Failure::failed(format_args!("{}: {error}", escape::path(path))))?;
     let state = State::new(BuiltIn::new(kind, BookLimits::default()), limits(args)?);
     let mut player = Player::begin(args, kind, state, &mut reader)?;
     with_output(|out| {

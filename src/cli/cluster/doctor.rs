@@ -33,9 +33,8 @@ pub(crate) struct Args {
 
 pub(crate) fn run(args: &Args) -> Outcome {
     let settings = args.config.settings()?;
-    let mut options = DoctorOptions::default();
-    options.timeout = Duration::from_millis(args.timeout_ms);
-    options.tuning = args.tuning;
+    let options =
+        DoctorOptions { timeout: Duration::from_millis(args.timeout_ms), tuning: args.tuning };
     let report = examine(&settings, &options)
         .map_err(|error| Failure::failed(format!("cannot run the checks: {error}")))?;
     Ok(with_stdout(|out| {

@@ -10,15 +10,14 @@ use clap::Subcommand;
 use quorate::error::EXIT_DONE;
 use quorate::limits::SOLO_WAIT_S_MAX;
 use quorate::runtime::Endpoint;
+use quorate::runtime::admin::client::decode;
 use quorate::runtime::config::{joining_file, units};
-use quorate::runtime::members::{ChangeAccepted, ChangeRequest, ChangeState, Member, Members};
-use quorate::runtime::status::{Standing, Status};
+use quorate::runtime::members::{ChangeRequest, Member, Members};
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::text::escape;
 use quorate::types::NodeId;
 use serde_json::Value;
 
-use super::status::parse;
 use crate::cli::admin::Admin;
 use crate::cli::failure::{Failure, Outcome};
 use crate::cli::flags::ConfigFlags;
@@ -155,26 +154,22 @@ impl Addresses {
 pub(crate) fn run(args: &Args) -> Outcome {
     let settings = args.config.settings()?;
     let answer = Admin(&settings.node.admin_socket).ask("members")?;
-    let list = parse(&answer)?;
+    let list = decode(&answer)?;
     Ok(with_stdout(|out| print(out, &list, &answer, args.all, args.json).map(|()| EXIT_DONE)))
 }
 
 pub(crate) fn run_change(args: &ChangeArgs) -> Outcome {
     let settings = args.config.settings()?;
     let admin = Admin(&settings.node.admin_socket);
-    let mut request = build_request(&args.change, &parse(&admin.ask("members")?)?)?;
-    request.wait_ms = Some(args.wait.saturating_mul(1000));
+    let request = build_request(&args.change, &decode(&admin.ask("members")?)?)?;
     if matches!(args.change, Change::Remove { .. } | Change::Demote { .. }) {
         transfer_leadership_from(admin, request.node.unwrap_or_default())?;
     }
-    let request = serde_json::to_string(&request).map_err(Failure::failed)?;
-    let accepted: ChangeAccepted =
-        parse(&admin.accepted(admin.ask_leader(&format!("member {request}"))?)?)?;
-    let answer = wait_for_commit(admin, accepted.number, Duration::from_secs(args.wait))?;
-    let list = parse(&answer)?;
+    let (node, answer) = admin.change_member(request, Duration::from_secs(args.wait))?;
+    let list = decode(&answer)?;
     let file = match &args.change {
         Change::Add { dir: Some(dir), .. } => {
-            Some(write_configuration(&args.config, dir, NodeId(accepted.node), &answer)?)
+            Some(write_configuration(&args.config, dir, NodeId(node), &answer)?)
         }
         _ => None,
     };
@@ -247,39 +242,9 @@ fn build_request(change: &Change, list: &Members) -> Result<ChangeRequest, Failu
     Ok(request)
 }
 
-/// Polls the leader until change `number` ends, and returns the last answer to `members`.
-///
-/// The leader times out an open change itself. `timeout` applies while no leader answers.
-fn wait_for_commit(admin: Admin<'_>, number: u64, timeout: Duration) -> Result<Value, Failure> {
-    let start = Instant::now();
-    loop {
-        let answer = admin.ask_leader("members")?;
-        match parse::<Members>(&answer).map(|list| list.change) {
-            // The leader does not answer a removed node, so that node's own list is the result.
-            Err(_) if status(admin)?.standing == Standing::Removed => return admin.ask("members"),
-            Err(failure) if start.elapsed() >= timeout => return Err(failure),
-            Err(_) => {}
-            Ok(change) if change.number != number => {
-                let text = "another change was made in the meantime; check `quorate members`";
-                return Err(Failure::refused(text));
-            }
-            Ok(change) => match change.state {
-                ChangeState::Open => {}
-                ChangeState::Done => return Ok(answer),
-                _ => return Err(Failure::refused(escape::text(&change.why.unwrap_or_default()))),
-            },
-        }
-        sleep(POLL_INTERVAL);
-    }
-}
-
-fn status(admin: Admin<'_>) -> Result<Status, Failure> {
-    parse(&admin.ask("status")?)
-}
-
 /// The leader cannot be removed or demoted, so if `node` leads, another node must take over first.
 fn transfer_leadership_from(admin: Admin<'_>, node: u64) -> Result<(), Failure> {
-    let leader = || status(admin).map(|status| status.leader.map(u64::from));
+    let leader = || admin.status().map(|status| status.leader.map(u64::from));
     if leader()? != Some(node) {
         return Ok(());
     }

@@ -1,16 +1,16 @@
 //! `quorate node`: runs one node until it is stopped.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_USAGE};
 use quorate::io::bus_error::exit_on_mapping_fault;
 use quorate::runtime::config::GroupSettings;
-use quorate::runtime::node::survivor::go_on_as_agreed;
+use quorate::runtime::node::restart_loop::Launcher;
 use quorate::runtime::terminal::complain;
-use quorate::runtime::{Ended, Node, NodeOptions};
+use quorate::runtime::{Ended, Host, NodeOptions};
 use quorate::service::Service;
 
 use super::delta_control::contradiction;
@@ -51,33 +51,20 @@ pub(crate) fn run<S: Service + Clone + 'static>(
     }
     let service = service(&settings.group);
     let crew = Some(OWN_PROGRAM.into());
-    let mut options = NodeOptions { quiet: args.quiet, stop, crew, ..NodeOptions::default() };
+    let options = NodeOptions { quiet: args.quiet, stop, crew, ..NodeOptions::default() };
     // A reload always logs its result, and writing that event reopens a rotated event file.
     let reload = signal_hook::flag::register(SIGHUP, Arc::clone(&options.reload));
     if let Err(error) = reload.and_then(|_| exit_on_mapping_fault()) {
         complain(&format!("cannot install signal handlers: {error}"));
         return EXIT_FAILURE;
     }
-    loop {
-        let node = match Node::start(&settings, service.clone(), options.clone()) {
-            Ok(node) => node,
-            Err(error) => {
-                complain(&error);
-                return EXIT_FAILURE;
-            }
-        };
-        match node.wait() {
-            Ended::Renewed if !options.stop.load(Ordering::Acquire) => options.alone_tries = 0,
-            Ended::Alone if !options.stop.load(Ordering::Acquire) => {
-                let went = go_on_as_agreed(&settings, service.clone());
-                let went = went.unwrap_or_else(|error| {
-                    complain(&error);
-                    false
-                });
-                options.alone_tries = if went { 0 } else { options.alone_tries + 1 };
-            }
-            Ended::Orderly | Ended::Renewed | Ended::Alone => return EXIT_DONE,
-            Ended::Unsynced | Ended::Halted => return EXIT_FAILURE,
+    let mut launcher = Launcher::new(settings, service, options);
+    match launcher.start(&Host).and_then(|node| launcher.supervise(&Host, node)) {
+        Ok(Ended::Orderly) => EXIT_DONE,
+        Ok(_) => EXIT_FAILURE,
+        Err(error) => {
+            complain(&error);
+            EXIT_FAILURE
         }
     }
 }

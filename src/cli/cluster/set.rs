@@ -1,7 +1,7 @@
 //! `quorate set`: shows or changes the dynamic settings, which are replicated through the log.
 
 use std::io::Write;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use quorate::error::EXIT_DONE;
 use quorate::frame::controls::GroupControl;
@@ -14,10 +14,6 @@ use serde_json::Value;
 use crate::cli::admin::Admin;
 use crate::cli::failure::{Failure, Outcome};
 use crate::cli::flags::ConfigFlags;
-
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// A leader without log space or without a quorum drops the command, so it is sent again.
-const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Show or change the group's dynamic settings
 ///
@@ -58,7 +54,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
         Some((control, value)) => {
             let (name, wanted) = (control.name(), control.text(value));
             let done = |status: &Value| status["controls"][name]["value"] == wanted;
-            change(node, name, &wanted, args.wait, done)?["controls"].take()
+            node.set(name, &wanted, Duration::from_secs(args.wait), done)?["controls"].take()
         }
         None => node.accepted(node.ask("status")?)?["controls"].take(),
     };
@@ -80,7 +76,8 @@ fn raise_version(args: &Args, value: &str) -> Outcome {
     let settings = args.config.settings()?;
     let node = Admin(&settings.node.admin_socket);
     let done = |status: &Value| status["service_version"]["in_force"] == version;
-    let status = change(node, SERVICE_VERSION_NAME, &version.to_string(), args.wait, done)?;
+    let status =
+        node.set(SERVICE_VERSION_NAME, &version.to_string(), Duration::from_secs(args.wait), done)?;
     Ok(with_stdout(|out| {
         if args.json {
             writeln!(out, "{}", status["service_version"])?;
@@ -100,36 +97,6 @@ fn parse(name: &str, value: &str) -> Result<(GroupControl, u64), Failure> {
     let ms = units::duration(value).and_then(|_| units::milliseconds(value)).ok();
     let ms = ms.filter(|_| control == GroupControl::StartWait).map(|ms| format!("{ms}ms"));
     Ok((control, control.parse(ms.as_deref().unwrap_or(value)).map_err(invalid)?))
-}
-
-/// Changes one setting, waits until the node's status is `done`, and returns that status.
-fn change(
-    node: Admin<'_>,
-    name: &str,
-    wanted: &str,
-    wait_seconds: u64,
-    done: impl Fn(&Value) -> bool,
-) -> Result<Value, Failure> {
-    let timeout = Duration::from_secs(wait_seconds);
-    let begin = Instant::now();
-    let mut send_at = begin;
-    loop {
-        if Instant::now() >= send_at {
-            send_at = Instant::now() + RETRY_INTERVAL;
-            node.accepted(node.ask_leader(&format!("set {name} {wanted}"))?)?;
-        }
-        let status = node.ask("status")?;
-        if done(&status) {
-            return Ok(status);
-        }
-        if begin.elapsed() >= timeout {
-            return Err(Failure::refused(format!(
-                "{name} is not {wanted} yet: the leader has no quorum or no log space; check \
-                 `quorate status` and try again"
-            )));
-        }
-        std::thread::sleep(POLL_INTERVAL);
-    }
 }
 
 /// Prints one line per setting: name, value and origin.

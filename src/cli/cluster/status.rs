@@ -5,13 +5,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
+use quorate::runtime::admin::client::decode;
+use quorate::runtime::ask_value;
 use quorate::runtime::counters::{Trouble, show};
 use quorate::runtime::status::{Clock, Counts, PinnedBy, Retention, Role, Status};
 use quorate::runtime::terminal::with_stdout;
-use quorate::runtime::{ask_leader, ask_value};
 use quorate::text::escape;
 use serde::Serialize;
-use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
 use crate::cli::failure::{Failure, Outcome};
@@ -62,7 +62,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
         Err(Unanswered::NotRunning) if args.is_leader => return Ok(EXIT_FINDINGS),
         Err(error) => return Err(Failure::new(error.code(), error.text(socket))),
     };
-    let status: Status = parse(&answer)?;
+    let status: Status = decode(&answer)?;
     if args.is_leader {
         return Ok(if status.role == Role::Leader { EXIT_DONE } else { EXIT_FINDINGS });
     }
@@ -75,15 +75,6 @@ pub(crate) fn run(args: &Args) -> Outcome {
         }
         Ok(EXIT_DONE)
     }))
-}
-
-/// Reads a node's answer. A refusal is a [`Failure`] with exit code 1.
-pub(super) fn parse<T: DeserializeOwned>(answer: &Value) -> Result<T, Failure> {
-    if let Some(why) = answer["error"].as_str() {
-        return Err(Failure::refused(escape::text(why)));
-    }
-    T::deserialize(answer)
-        .map_err(|error| Failure::failed(format_args!("cannot read the node's answer: {error}")))
 }
 
 fn sample(socket: &Path) -> Result<Map<String, Value>, Trouble> {
@@ -158,11 +149,6 @@ impl From<io::Error> for Unanswered {
 /// Sends an admin command to a running node.
 pub(crate) fn request(socket: &Path, command: &str) -> Result<Value, Unanswered> {
     Ok(ask_value(socket, command)?)
-}
-
-/// Sends an admin command to the leader, through this node.
-pub(crate) fn request_leader(socket: &Path, command: &str) -> Result<Value, Unanswered> {
-    Ok(ask_leader(socket, command)?)
 }
 
 /// A value as in the JSON output, but strings without quotes, and `-` for null.

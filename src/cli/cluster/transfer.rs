@@ -1,18 +1,13 @@
 //! `quorate transfer` and `quorate step-down`: planned leadership transfer.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use quorate::text::escape;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::cli::admin::{Admin, status};
+use crate::cli::admin::Admin;
 use crate::cli::failure::{Failure, Outcome, print_line};
 use crate::cli::flags::ConfigFlags;
-
-const TIMEOUT: Duration = Duration::from_secs(5);
-const POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// Polling the leader may cross the network, so it happens less often.
-const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Transfer leadership to a given node
 ///
@@ -49,47 +44,21 @@ pub(crate) fn run_transfer(args: &TransferArgs) -> Outcome {
         let name = escape::quoted(&args.to);
         return Err(Failure::refused(format!("no member is named {name}; see `quorate members`")));
     };
-    let (node, begin) = (Admin(&settings.node.admin_socket), Instant::now());
-    finish(node, node.ask_leader(&format!("transfer {id}"))?, begin, args.json)
+    transfer(Admin(&settings.node.admin_socket), Some(id), args.json)
 }
 
 pub(crate) fn run_step_down(args: &StepDownArgs) -> Outcome {
     let settings = args.config.settings()?;
-    let (node, begin) = (Admin(&settings.node.admin_socket), Instant::now());
-    finish(node, node.ask("step-down")?, begin, args.json)
+    transfer(Admin(&settings.node.admin_socket), None, args.json)
 }
 
-/// Waits for the transfer that `reply` announces, and prints the result.
-fn finish(node: Admin<'_>, reply: Value, begin: Instant, json: bool) -> Outcome {
-    let leader = node.accepted(reply)?["handing_to"].as_u64().and_then(|id| id.try_into().ok());
-    let leader = leader.ok_or_else(|| Failure::refused("the node's reply names no new leader"))?;
-    wait_for_leader(node, leader, begin)?;
+fn transfer(node: Admin<'_>, to: Option<u16>, json: bool) -> Outcome {
+    let begin = Instant::now();
+    let leader = node.transfer(to)?;
     let ms = (begin.elapsed().as_secs_f64() * 10_000.0).round() / 10.0;
     Ok(if json {
         print_line(json!({"leader": leader, "ms": ms}))
     } else {
         print_line(format_args!("node {leader} leads, {ms:.1} ms after the request"))
     })
-}
-
-fn wait_for_leader(node: Admin<'_>, to: u16, begin: Instant) -> Result<(), Failure> {
-    let failed =
-        |reason: &str| Failure::refused(format!("node {to} did not become leader{reason}"));
-    let mut ask_leader_at = LEADER_POLL_INTERVAL;
-    while begin.elapsed() < TIMEOUT {
-        if status(node.ask("status")?)?.leader == Some(to) {
-            return Ok(());
-        }
-        if begin.elapsed() < ask_leader_at {
-            std::thread::sleep(POLL_INTERVAL);
-            continue;
-        }
-        ask_leader_at = begin.elapsed() + LEADER_POLL_INTERVAL;
-        let seen = status(node.ask_leader("status")?)?;
-        if seen.handing_to.is_none() && seen.leader.is_some_and(|leader| leader != to) {
-            let reason = seen.last_transfer.as_deref().unwrap_or("see the leader's events");
-            return Err(failed(&format!(": {reason}")));
-        }
-    }
-    Err(failed(&format!(" within {} s; see the leader's events", TIMEOUT.as_secs())))
 }

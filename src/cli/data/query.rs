@@ -94,11 +94,12 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
                 Err(failure) => return Ok(Err(failure).exit_code()),
             };
             let (name, number) = (&requests.name, request.line);
-            match reader.ask(node, &request.bytes, args.demand()) {
+            let mut payload = Vec::new();
+            match reader.ask_with_payload(node, &request.bytes, args.demand(), &mut payload) {
                 Ok(read) => print(out, kind, number, &read, args.json)?,
                 Err(ReadError::Unanswered(outcome, lag)) => {
                     code = code.max(code_of(outcome));
-                    refused(out, kind, number, outcome, lag, args.json)?;
+                    refused(out, kind, number, outcome, &payload, lag, args.json)?;
                     if let Some(cause) =
                         reader.diagnosis().filter(|_| outcome == ReadOutcome::Silent)
                     {
@@ -143,12 +144,13 @@ fn refused(
     kind: Codec,
     number: u64,
     outcome: ReadOutcome,
+    payload: &[u8],
     lag: Option<Lag>,
     as_json: bool,
 ) -> io::Result<()> {
     let (word, text) = match outcome {
         ReadOutcome::Rejected { code } => {
-            ("rejected", kind.describe_rejection(Rejection(code), &[]))
+            ("rejected", kind.describe_rejection(Rejection(code), payload))
         }
         ReadOutcome::TooStale => ("too-stale", outcome.to_string()),
         ReadOutcome::Behind => ("behind", outcome.to_string()),

@@ -1,6 +1,7 @@
 //! Admin commands: the local socket, authorization, and forwarding to the leader.
 
 pub(crate) mod authorization;
+pub(crate) mod client;
 pub(crate) mod commands;
 pub(crate) mod forward;
 #[doc(hidden)]

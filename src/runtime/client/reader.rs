@@ -117,6 +117,17 @@ impl<N: LiveNetwork> HostReader<N> {
         question: &[u8],
         demand: Demand,
     ) -> Result<Read, ReadError> {
+        self.ask_with_payload(node, question, demand, &mut Vec::new())
+    }
+
+    /// Like [`HostReader::ask`], and stores the payload of a rejection in `payload`.
+    pub(crate) fn ask_with_payload(
+        &mut self,
+        node: NodeId,
+        question: &[u8],
+        demand: Demand,
+        payload: &mut Vec<u8>,
+    ) -> Result<Read, ReadError> {
         let found = self.members.iter().find(|(member, _)| *member == node);
         let Some(&(_, address)) = found else { return Err(ReadError::UnknownNode { node }) };
         let asked = self.reader.ask(self.clock.now(), address, question, demand);
@@ -134,7 +145,10 @@ impl<N: LiveNetwork> HostReader<N> {
         }
         match end {
             Some((ReadOutcome::Answered, Some(lag), reply)) => Ok(Read { lag, reply }),
-            Some((outcome, lag, _)) => Err(ReadError::Unanswered(outcome, lag)),
+            Some((outcome, lag, bytes)) => {
+                *payload = bytes;
+                Err(ReadError::Unanswered(outcome, lag))
+            }
             None => Err(ReadError::Unanswered(ReadOutcome::Silent, None)),
         }
     }

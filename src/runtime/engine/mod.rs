@@ -5,10 +5,13 @@
 //! <path>/node-0/       the data directory: log, node state, events, lock, admin socket
 //! ```
 
+mod admin;
 mod execute;
 mod local_query;
 mod single_node;
+mod supervisor;
 
+use core::any::TypeId;
 use core::fmt;
 use core::sync::atomic::Ordering;
 use std::io;
@@ -18,12 +21,15 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, bounded};
 
+pub use self::admin::{MemberChange, SnapshotInfo};
 use self::execute::OwnClient;
 pub use self::execute::{ExecuteError, Executed};
 pub use self::single_node::ENGINE_FILE;
+use self::supervisor::{Supervisor, Watch, restarting};
 use super::config::{ConfigErrors, Layers, Settings};
 use super::environment::{Environment, Host, Transport};
-use super::node::{Node, NodeError, NodeOptions, leadership};
+use super::node::restart_loop::Launcher;
+use super::node::{NodeError, NodeOptions, leadership};
 use super::telemetry::event_sink::NodeEvent;
 use crate::control::event::Event;
 use crate::link::{Inlet, SharedWords, outlet};
@@ -47,6 +53,10 @@ const CONNECT_NS: u64 = 10 * Nanos::SECOND;
 /// threads. It installs no signal handlers and prints nothing unless asked to. Dropping it stops
 /// the node cleanly.
 ///
+/// The node restarts internally to install another node's snapshot, to join a new generation, or to
+/// continue alone. The engine's handles, receivers and clients stay valid, and its counters start
+/// again from zero.
+///
 /// ```
 /// use quorate::Engine;
 /// use quorate::service::Echo;
@@ -61,7 +71,7 @@ const CONNECT_NS: u64 = 10 * Nanos::SECOND;
 /// ```
 pub struct Engine<E: Environment = Host> {
     /// None once it has stopped.
-    node: Option<Node>,
+    node: Option<Supervisor>,
     environment: E,
     settings: Settings,
     events: Receiver<Event>,
@@ -74,7 +84,7 @@ pub struct Engine<E: Environment = Host> {
 
 impl<E: Environment> fmt::Debug for Engine<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Engine").field("node", &self.node).finish_non_exhaustive()
+        f.debug_struct("Engine").field("node", &self.settings.node.id).finish_non_exhaustive()
     }
 }
 
@@ -188,9 +198,41 @@ impl<E: Environment> EngineBuilder<E> {
     /// Starts the node. Pass the service in its initial state: the engine restores it from the
     /// latest snapshot and replays the log.
     ///
+    /// A custom [environment](Self::environment) may be tied to this thread, so its node does not
+    /// restart by itself: it ends with [`Ended::Renewed`] or [`Ended::Alone`]. Use
+    /// [`open_restarting`](Self::open_restarting) instead.
+    ///
     /// # Errors
     /// See [`EngineError`].
     pub fn open<S: Service + Clone + 'static>(self, service: S) -> Result<Engine<E>, EngineError> {
+        if TypeId::of::<E>() == TypeId::of::<Host>() {
+            self.open_with(service, restarting(Host))
+        } else {
+            self.open_with(service, Box::new(|_, node| node.wait()))
+        }
+    }
+
+    /// Like [`open`](Self::open), and restarts the node internally on a custom environment too. A
+    /// clone of the environment must reach the same storage.
+    ///
+    /// # Errors
+    /// See [`EngineError`].
+    pub fn open_restarting<S: Service + Clone + 'static>(
+        self,
+        service: S,
+    ) -> Result<Engine<E>, EngineError>
+    where
+        E: Clone + Send,
+    {
+        let watch = restarting(self.environment.clone());
+        self.open_with(service, watch)
+    }
+
+    fn open_with<S: Service + Clone + 'static>(
+        self,
+        service: S,
+        watch: Watch<S>,
+    ) -> Result<Engine<E>, EngineError> {
         let Self { environment, start } = self;
         let settings = match &start.base {
             Base::Folder(folder) => {
@@ -207,7 +249,11 @@ impl<E: Environment> EngineBuilder<E> {
             modules: start.modules,
             ..NodeOptions::default()
         };
-        let node = Node::start_in(&environment, &settings, service, options);
+        let node = Supervisor::start(
+            &environment,
+            Launcher::new(settings.clone(), service, options),
+            watch,
+        );
         let node = Some(node.map_err(EngineError::Node)?);
         let own_folder = matches!(start.base, Base::Folder(_));
         let (asker, reader) = (Mutex::new(None), Mutex::new(None));
@@ -262,7 +308,7 @@ impl Engine {
 }
 
 impl<E: Environment> Engine<E> {
-    fn node(&self) -> &Node {
+    fn node(&self) -> &Supervisor {
         self.node.as_ref().expect("only stopping takes it, and that takes the engine")
     }
 
@@ -350,7 +396,7 @@ impl<E: Environment> Engine<E> {
     /// ```
     #[must_use]
     pub fn node_events(&self) -> Receiver<NodeEvent> {
-        self.node().events()
+        self.node().events.clone()
     }
 
     /// Returns a receiver of only the consensus, catch-up and disk space events, as a typed enum.
@@ -382,13 +428,25 @@ impl<E: Environment> Engine<E> {
     /// Returns the node's live counters, which `quorate-log counters` also reads.
     #[must_use]
     pub fn words(&self) -> &SharedWords {
-        self.node().words()
+        self.node().shared.words()
     }
 
     /// Returns whether the node has stopped by itself, after a fatal error or an admin command.
     #[must_use]
     pub fn is_ended(&self) -> bool {
         self.node().is_ended()
+    }
+
+    /// Blocks until the node has stopped, after a fatal error, an admin command or
+    /// [`Engine::request_stop`]. Any number of threads may wait.
+    #[allow(clippy::must_use_candidate)] // many only want to block
+    pub fn wait(&self) -> Ended {
+        self.node().wait()
+    }
+
+    /// Asks the node to stop, and returns at once.
+    pub fn request_stop(&self) {
+        self.node().stop();
     }
 
     /// Closes the engine's session, stops the node, and waits for its threads to exit.
@@ -409,6 +467,7 @@ impl<E: Environment> Engine<E> {
         }
         node.stop();
         let ended = node.wait();
+        drop(node);
         if self.own_folder && ended == Ended::Orderly {
             single_node::tidy(&self.settings);
         }

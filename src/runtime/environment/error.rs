@@ -11,6 +11,7 @@ use crate::io::port::{self, Holder, Protocol};
 use crate::journal::node_state::NodeStateError;
 use crate::journal::reader::Trouble;
 use crate::journal::recovery::RecoveryError;
+use crate::journal::service_name::OtherService;
 use crate::runtime::security::certificates::CertificateFileError;
 use crate::runtime::security::key_file::KeyFileError;
 
@@ -53,6 +54,15 @@ pub enum NodeError {
         path: PathBuf,
         /// The kind of file, its version and the supported version.
         what: String,
+    },
+    /// The data directory belongs to another service.
+    #[error("{}: {error}", directory.display())]
+    OtherService {
+        /// The node's data directory.
+        directory: PathBuf,
+        /// The names of both services.
+        #[source]
+        error: OtherService,
     },
     /// The key file is unusable.
     #[error(transparent)]

@@ -8,6 +8,7 @@ mod open;
 mod own_address;
 mod readdress;
 pub(crate) mod recovery;
+pub(crate) mod restart_loop;
 pub(crate) mod run_queue;
 mod settings;
 #[cfg(test)]
@@ -28,7 +29,9 @@ use self::control::service_version::report_stop;
 use self::maintenance::recording::read_records;
 use self::maintenance::snapshots::{describe, report_unusable, snapshot_fields, unusable};
 pub use self::open::OWN_NAMES;
-use self::open::{Front, Opened};
+#[cfg(feature = "cli")]
+pub(crate) use self::open::check_service;
+use self::open::{Front, Handles, Opened, Opener};
 pub use self::readdress::readdress;
 pub use self::recovery::{discard as giving_up, force_new_cluster as survivor};
 use self::settings::snapshot_settings;
@@ -39,6 +42,7 @@ pub use super::environment::error::NodeError;
 use super::environment::{Environment, Host, Storage};
 use crate::control::event::Event;
 use crate::journal::parting::Parting;
+use crate::journal::service_name;
 use crate::journal::snapshot::{SnapshotError, set_aside_for};
 use crate::link::{Outlet, Shared, SharedWords};
 use crate::replica::recorder::Records;
@@ -109,15 +113,30 @@ impl Node {
         service: S,
         options: NodeOptions,
     ) -> Result<Self, NodeError> {
+        Self::start_with(environment, settings, service, options, &Handles::new())
+    }
+
+    fn start_with<E: Environment, S: Service + Clone + 'static>(
+        environment: &E,
+        settings: &Settings,
+        service: S,
+        options: NodeOptions,
+        handles: &Handles,
+    ) -> Result<Self, NodeError> {
         let settings = &own_address::resolve(settings, &options)?;
-        let opened = Opened::open(environment, settings, &options)?;
+        let name = service.name();
+        let by = Opener { service: name, options: &options, handles, dry_run: false };
+        let opened = Opened::open(environment, settings, by)?;
         Parting::forget(&opened.disk).map_err(host("removing the recorded divergence point"))?;
         let bells = Wakers::new()?;
         let mut front = Front::open(environment, settings, &options, &opened, bells.core_waker())?;
         let pristine = service.clone();
         let mut state = State::new(service, state_limits(settings));
         let (replayed, records) = bring_up(settings, &opened, &mut state, &mut front.events)?;
-        let (shared, events) = (Arc::clone(&opened.shared), opened.events.clone());
+        if let Err(error) = service_name::record(&opened.disk, name) {
+            front.events.host_refused(format!("cannot record the service's name: {error}"));
+        }
+        let (shared, events) = (Arc::clone(&opened.shared), handles.events.clone());
         let applied = Applied(replayed.at.before.position);
         let snapshotter = Snapshotter::new(
             opened.disk.clone(),
@@ -136,6 +155,10 @@ impl Node {
     #[must_use]
     pub fn words(&self) -> &SharedWords {
         self.shared.words()
+    }
+
+    pub(crate) fn shared(&self) -> Shared {
+        Arc::clone(&self.shared)
     }
 
     /// Returns a receiver of all the node's events since its start.

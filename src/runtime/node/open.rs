@@ -9,6 +9,7 @@ use serde_json::json;
 use super::control::{Bell, Sources};
 use super::recovery::startup_repair::{Damaged, mend};
 use super::{MARKER_NAMES, NodeError, NodeOptions, host};
+use crate::io::beside::BesideDisk;
 use crate::io::files::{HostDisk, LOCK_NAME, boot_id};
 use crate::io::hot_tier::HOT_PATH_FILE;
 use crate::journal::incoming::{INCOMING_FOLDER, IncomingSettings, install};
@@ -18,6 +19,7 @@ use crate::journal::recovery::{
     Boot, Recovered, RecoveryError, RecoverySettings, Rollback, recover_with_rollback,
 };
 use crate::journal::snapshot::{SNAPSHOT_FOLDER, SnapshotError, of_another_version};
+use crate::journal::{Disk, service_name};
 use crate::link::{Shared, Wake};
 use crate::runtime::config::Settings;
 use crate::runtime::environment::{
@@ -47,6 +49,46 @@ pub const OWN_NAMES: [&str; 10] = [
 /// In a data directory: tokens of locations, and what their modules say.
 pub(super) const MODULES_FOLDER: &str = "modules/";
 
+/// What outlives one start of a node, so that a program's handles survive a restart.
+pub(crate) struct Handles {
+    queue: EventQueue,
+    pub(super) events: Receiver<NodeEvent>,
+    /// The counters to use again, instead of new ones.
+    pub(crate) shared: Option<Shared>,
+}
+
+impl Handles {
+    pub(super) fn new() -> Self {
+        let (queue, events) = EventQueue::new();
+        Self { queue, events, shared: None }
+    }
+
+    pub(super) fn outputs(&self, quiet: bool) -> Outputs {
+        Outputs { quiet, dry_run: false, queue: self.queue.clone() }
+    }
+}
+
+/// Who opens a data directory, and how.
+#[derive(Clone, Copy)]
+pub(super) struct Opener<'a> {
+    pub(super) service: &'a str,
+    pub(super) options: &'a NodeOptions,
+    pub(super) handles: &'a Handles,
+    /// Leave the lock file and the event file unchanged. The storage protects the other files.
+    pub(super) dry_run: bool,
+}
+
+/// Fails if `disk` holds the data of a service other than `service`.
+pub(crate) fn check_service<D: Disk>(
+    disk: &D,
+    settings: &Settings,
+    service: &str,
+) -> Result<(), NodeError> {
+    service_name::check(disk, settings.group.id, settings.group.segment_bytes, service).map_err(
+        |error| NodeError::OtherService { directory: settings.node.data_dir.clone(), error },
+    )
+}
+
 /// What a node owns, and the log in it.
 pub(super) struct Opened<E: Storage> {
     /// Of the data directory, wherever the log is.
@@ -56,9 +98,7 @@ pub(super) struct Opened<E: Storage> {
     pub(super) store: Arc<NodeStateStore<FileOf<E>>>,
     pub(super) recovered: Recovered<MemoryOf<E>, ViewOf<E>>,
     pub(super) shared: Shared,
-    outputs: Outputs,
-    /// The embedding program's end of `outputs`.
-    pub(crate) events: Receiver<NodeEvent>,
+    pub(super) outputs: Outputs,
     warnings: Vec<String>,
     /// It has never started before, as far as its data directory tells.
     created: bool,
@@ -72,11 +112,16 @@ impl<E: Environment> Opened<E> {
     pub(super) fn open(
         storage: &E,
         settings: &Settings,
-        options: &NodeOptions,
+        opener: Opener<'_>,
     ) -> Result<Self, NodeError> {
+        let Opener { service, options, handles, dry_run } = opener;
         let directory = &settings.node.data_dir;
-        let folder = HostDisk::open(directory).map_err(NodeError::Disk)?;
+        // Before the lock file is written, and again on the storage itself, which may be elsewhere.
+        check_service(&BesideDisk::new(directory), settings, service)?;
+        let lock = if dry_run { HostDisk::open_unchanged } else { HostDisk::open };
+        let folder = lock(directory).map_err(NodeError::Disk)?;
         let disk = storage.disk(&folder)?;
+        check_service(&disk, settings, service)?;
         let (mut hot, warnings) = storage.hot_tier(&folder, settings)?;
         let other = of_another_version(&disk).map_err(host("listing the snapshots"))?;
         if let Some((name, found)) = other {
@@ -91,8 +136,7 @@ impl<E: Environment> Opened<E> {
         let incoming = IncomingSettings::new(settings.group.id, settings.group.segment_bytes);
         let epoch = store.state().map_or(CutEpoch(0), |state| state.cut_epoch());
         let installed = install(&disk, &incoming, epoch).map_err(host("installing a snapshot"))?;
-        let (queue, events) = EventQueue::new();
-        let outputs = Outputs { quiet: options.quiet, queue };
+        let outputs = Outputs { dry_run, ..handles.outputs(options.quiet) };
         let mut recovered = recover_with_rollback(&disk, &mut hot, &recovery, &store, boot);
         if let Err(RecoveryError::Damage { ranges, certain }) = &recovered {
             let state = store.state();
@@ -107,7 +151,13 @@ impl<E: Environment> Opened<E> {
         if settings.own().observer {
             recovered.state = store.update(NodeState::observe).map_err(NodeError::NodeState)?;
         }
-        let shared = storage.words(&hot).map_err(host("creating the counters file"))?;
+        let shared = match &handles.shared {
+            Some(shared) => {
+                shared.words().clear();
+                Arc::clone(shared)
+            }
+            None => storage.words(&hot).map_err(host("creating the counters file"))?,
+        };
         Ok(Self {
             lock: folder,
             disk,
@@ -116,7 +166,6 @@ impl<E: Environment> Opened<E> {
             recovered,
             shared,
             outputs,
-            events,
             warnings,
             created,
             installed,

@@ -34,12 +34,23 @@ pub const EVENTS_ASIDE_NAME: &str = host_files::EVENTS_ASIDE_NAME;
 pub(crate) struct Outputs {
     /// Nothing is written to stderr.
     pub(crate) quiet: bool,
+    /// Nothing is written to the event file.
+    pub(crate) dry_run: bool,
     pub(crate) queue: EventQueue,
 }
 
 impl Outputs {
     pub(crate) fn open(&self, settings: &Settings) -> io::Result<EventSink> {
-        let mut sink = EventSink::open(&settings.node.data_dir, settings.node.id, self.quiet)?;
+        let node = settings.node.id;
+        let mut sink = if self.dry_run {
+            EventSink::with_file(
+                LineWriter::spawn("quorate-events", |_| Ok(()))?,
+                node,
+                self.quiet,
+            )?
+        } else {
+            EventSink::open(&settings.node.data_dir, node, self.quiet)?
+        };
         sink.queue = Some(self.queue.clone());
         Ok(sink)
     }
@@ -68,6 +79,10 @@ impl EventSink {
     pub fn open(data_dir: &Path, node: NodeId, quiet: bool) -> io::Result<Self> {
         let mut file = EventFile::open(data_dir)?;
         let file = LineWriter::spawn("quorate-events", move |line| file.append(line))?;
+        Self::with_file(file, node, quiet)
+    }
+
+    fn with_file(file: LineWriter, node: NodeId, quiet: bool) -> io::Result<Self> {
         let stderr = (!quiet).then(stderr_writer).transpose()?;
         #[cfg(feature = "tracing")]
         let tracing = Some(LineWriter::spawn_for("quorate-tracing", None, |event: &NodeEvent| {

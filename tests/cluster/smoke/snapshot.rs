@@ -171,7 +171,8 @@ fn a_node_stops_in_order_while_it_writes_a_snapshot_of_several_blocks() {
     let folder = group.data(0).join("snapshots");
     let snapshot_files = || {
         let entries = fs::read_dir(&folder).into_iter().flatten();
-        entries.filter(|entry| entry.as_ref().unwrap().file_name() != ".replay-hashes").count()
+        let names = entries.map(|entry| entry.unwrap().file_name());
+        names.filter(|name| name != ".replay-hashes" && name != ".service-name").count()
     };
     wait_for(&group, 0, |_| snapshot_files() > 0);
     group.stop(0);

@@ -10,12 +10,15 @@ use crate::control::event::Event;
 use crate::control::rejoin::{OverrideRefusal, may_give_up};
 use crate::frame::Predecessor;
 use crate::frame::loss::Loss;
-use crate::io::log_reader::{LogReader, ReadOptions};
+use crate::journal::Disk;
+use crate::journal::files::{LogFiles, Standing};
 use crate::journal::node_state::NodeState;
 use crate::journal::parting::Parting;
+use crate::journal::reader::Walker;
 use crate::journal::recovery::{CutError, RecoverySettings, cut_by_hand, give_up_all};
 use crate::runtime::config::Settings;
-use crate::runtime::node::open::{Opened, boot, recovery};
+use crate::runtime::environment::Host;
+use crate::runtime::node::open::{Handles, Opened, boot, recovery};
 use crate::runtime::node::settings::election_settings;
 use crate::runtime::node::{NodeError, host};
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
@@ -40,7 +43,7 @@ pub struct Surplus {
 }
 
 /// Finds what a stopped node would discard, and checks that the group has a leader. `service` must
-/// be in its initial state.
+/// be in its initial state. No file is changed.
 ///
 /// # Errors
 /// [`SurvivorError::Refused`] if no member has a leader, or no divergence is recorded.
@@ -50,50 +53,48 @@ pub fn look<S: Service>(
     all: bool,
 ) -> Result<Surplus, SurvivorError> {
     let name = service.name().to_owned();
-    let stopped = StoppedNode::open(settings, service)?;
+    let stopped = StoppedNode::inspect(settings, service)?;
     let recovered = &stopped.opened.recovered;
     let promised = election_settings(settings, &recovered.state, recovered.stateless).promised;
     let (tail, commit) = (recovered.tail, recovered.known_commit);
     let parting = Parting::noted(&stopped.opened.disk)
         .map_err(host("cannot read the recorded divergence point"))?;
-    let list = stopped.list;
-    stopped.close()?;
     let (from, bound) = match parting {
         _ if all => (None, parting.map_or(commit.0, |parting| parting.bound)),
         Some(Parting { position, bound, .. }) => (Some(position), bound),
         None => return Err(OverrideRefusal::NoParting.into()),
     };
-    let by = may_give_up(&ask_peers(settings, &name, &list, promised)?)?;
-    let (at, loss) = count(settings, from, bound)?;
+    let by = may_give_up(&ask_peers(settings, &name, &stopped.list, promised)?)?;
+    let (at, loss) = count(
+        settings,
+        &stopped.opened.disk,
+        from.unwrap_or(recovered.sync.log_start),
+        tail.position,
+        bound,
+    )?;
     let promised_bytes = bound.min(tail.position).0.saturating_sub(at.position.0);
     Ok(Surplus { at, all, loss, by, promised_bytes, tail })
 }
 
-/// Counts the entries after `from`, or all. Those below `bound` were acknowledged.
-fn count(
+/// Counts the entries between `from` and `tail`. Those below `bound` were acknowledged.
+fn count<D: Disk>(
     settings: &Settings,
-    from: Option<Position>,
+    disk: &D,
+    from: Position,
+    tail: Position,
     bound: Position,
 ) -> Result<(Predecessor, Loss), SurvivorError> {
-    let unreadable = |error| SurvivorError::Log(error);
-    let options = ReadOptions { uncommitted: true, ..ReadOptions::default() };
-    let reader = LogReader::open(&settings.node.data_dir, options);
-    let mut reader = reader.map_err(|error| unreadable(error.into()))?;
-    if let Some(from) = from {
-        reader.seek_position(from).map_err(|trouble| unreadable(trouble.into()))?;
-        if reader.before().position != from {
-            return Err(OverrideRefusal::NoParting.into()); // the log is another one by now
-        }
+    let group = &settings.group;
+    let log = LogFiles::new(disk, group.segment_bytes);
+    let found = log.look_at(group.id, from).map_err(|error| SurvivorError::Log(error.into()))?;
+    let Standing::Entry(at) = found else {
+        return Err(OverrideRefusal::NoParting.into()); // the log is another one by now
+    };
+    let (mut walker, mut loss) = (Walker::new(log, group.segment_bytes, at), Loss::default());
+    while let Some(found) = walker.next_frame(tail).map_err(|why| SurvivorError::Log(why.into()))? {
+        loss.count(found.position, &found.header, found.payload, bound);
     }
-    let (at, mut loss) = (reader.before(), Loss::default());
-    loop {
-        match reader.next_frame() {
-            Ok(Some(found)) => loss.count(found.position, &found.header, found.payload, bound),
-            Ok(None) => return Ok((at, loss)),
-            Err(trouble) if trouble.may_be_end() => return Ok((at, loss)),
-            Err(trouble) => return Err(unreadable(trouble.into())),
-        }
-    }
+    Ok((at, loss))
 }
 
 /// The error, with advice where there is any.
@@ -116,7 +117,7 @@ pub fn give_up<S: Service>(
     surplus: &Surplus,
     by: &str,
 ) -> Result<(), SurvivorError> {
-    let stopped = StoppedNode::open(settings, service)?;
+    let stopped = StoppedNode::open(&Host, settings, service, &Handles::new(), false)?;
     let found = stopped.opened.recovered.tail;
     if found != surplus.tail {
         stopped.close()?;

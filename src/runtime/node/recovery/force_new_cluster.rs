@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 use zerocopy::IntoBytes;
 
+use super::dry_run::DryRun;
 use crate::control::disk::DiskState;
 use crate::control::message::{Envelope, Message, Opinion, is_ours};
 use crate::control::rejoin::{
@@ -26,12 +27,12 @@ use crate::link::Recency;
 use crate::replica::alone::agreed;
 use crate::replica::members::in_force;
 use crate::runtime::config::Settings;
-use crate::runtime::environment::{ControlNetwork, Host, MemoryOf, Transport};
+use crate::runtime::environment::{ControlNetwork, Environment, Host, MemoryOf, Transport};
 use crate::runtime::node::control::Bell;
 use crate::runtime::node::control::address_book::reachable;
 use crate::runtime::node::control::key_reload::KeyHandler;
 use crate::runtime::node::control::membership::configured;
-use crate::runtime::node::open::{Opened, boot, recovery};
+use crate::runtime::node::open::{Handles, Opened, Opener, boot, recovery};
 use crate::runtime::node::settings::{
     election_settings, group_constants, hot_settings, state_limits,
 };
@@ -101,7 +102,8 @@ impl From<OverrideRefusal> for SurvivorError {
 }
 
 /// Inspects a stopped node's log and polls the other members. `service` must be in its initial
-/// state. With `overwrite`, this log is accepted even if another member has a more recent one.
+/// state. With `overwrite`, this log is accepted even if another member has a more recent one. No
+/// file is changed.
 ///
 /// # Errors
 /// [`SurvivorError::Refused`] if, for example, the group still has a quorum.
@@ -111,7 +113,8 @@ pub fn survey<S: Service>(
     overwrite: bool,
 ) -> Result<Survey, SurvivorError> {
     let name = service.name().to_owned();
-    let stopped = StoppedNode::open_voter(settings, service)?;
+    require_voter(settings)?;
+    let stopped = StoppedNode::inspect(settings, service)?;
     let recovered = &stopped.opened.recovered;
     let own = election_settings(settings, &recovered.state, recovered.stateless);
     let recency = Recency { last: recovered.last, tail: Tail(recovered.tail.position) };
@@ -119,11 +122,9 @@ pub fn survey<S: Service>(
     let (hears, seen_leader, disk) = (false, false, DiskState::Good);
     let standing = as_survivor(own.standing, recovered.tail.position);
     let opinion = Opinion { round: 0, hears, seen_leader, standing, recency, disk };
-    let said = ask_peers(settings, &name, &stopped.list, own.promised);
+    let said = ask_peers(settings, &name, &stopped.list, own.promised)?;
     let (generation, tail, written) = (recovered.last.generation, recovered.tail, stopped.written);
     let (commit, list) = (recovered.known_commit, stopped.list);
-    stopped.close()?;
-    let said = said?;
     alone(&list, own.node)?;
     if overwrite {
         may_overwrite(&list, (own.node, standing), &said)?;
@@ -145,7 +146,8 @@ pub fn go_on_alone<S: Service>(
     survey: &Survey,
     by: &str,
 ) -> Result<Generation, SurvivorError> {
-    let stopped = StoppedNode::open_voter(settings, service)?;
+    require_voter(settings)?;
+    let stopped = StoppedNode::open(&Host, settings, service, &Handles::new(), false)?;
     let recovered = &stopped.opened.recovered;
     if recovered.tail != survey.tail {
         let tail = recovered.tail.position;
@@ -174,11 +176,22 @@ pub fn go_on_alone<S: Service>(
 /// # Errors
 /// [`SurvivorError`].
 pub fn go_on_as_agreed<S: Service>(settings: &Settings, service: S) -> Result<bool, SurvivorError> {
-    let stopped = StoppedNode::open_voter(settings, service)?;
+    take_over(&Host, settings, service, &Handles::new())
+}
+
+/// [`go_on_as_agreed`] in any environment.
+pub(in crate::runtime::node) fn take_over<E: Environment, S: Service>(
+    environment: &E,
+    settings: &Settings,
+    service: S,
+    handles: &Handles,
+) -> Result<bool, SurvivorError> {
+    require_voter(settings)?;
+    let stopped = StoppedNode::open(environment, settings, service, handles, false)?;
     let recovered = &stopped.opened.recovered;
     let (node_state, last) = (&recovered.state, recovered.last);
     let able = node_state.founded && !node_state.provisional;
-    let events = EventSink::open(&settings.node.data_dir, settings.node.id, true);
+    let events = stopped.opened.outputs.open(settings);
     let mut events = events.map_err(host("cannot open events.jsonl"))?;
     let Some(alone) = stopped.agreed.filter(|_| able) else {
         let text = "this node does not continue alone: its log no longer shows it as the designated primary, or it is provisional";
@@ -208,9 +221,9 @@ fn next_leadership(promised: Leadership, written: Leadership) -> Leadership {
 }
 
 /// A node whose log is recovered and whose threads do not run.
-pub(in crate::runtime::node) struct StoppedNode {
-    pub(in crate::runtime::node) opened: Opened<Host>,
-    log: HotLog<MemoryOf<Host>>,
+pub(in crate::runtime::node) struct StoppedNode<E: Environment> {
+    pub(in crate::runtime::node) opened: Opened<E>,
+    log: HotLog<MemoryOf<E>>,
     /// The member list that holds.
     pub(in crate::runtime::node) list: MemberList,
     /// The one with which it goes on alone, if that is agreed.
@@ -221,27 +234,37 @@ pub(in crate::runtime::node) struct StoppedNode {
     service_version: u32,
 }
 
-impl StoppedNode {
-    /// Of a node that may vote, by its configuration.
-    fn open_voter<S: Service>(settings: &Settings, service: S) -> Result<Self, SurvivorError> {
-        if settings.own().observer {
-            return Err(OverrideRefusal::Observer(settings.node.id).into());
-        }
-        Self::open(settings, service)
-    }
+fn require_voter(settings: &Settings) -> Result<(), OverrideRefusal> {
+    if settings.own().observer { Err(OverrideRefusal::Observer(settings.node.id)) } else { Ok(()) }
+}
 
-    pub(in crate::runtime::node) fn open<S: Service>(
+impl StoppedNode<(Host, DryRun)> {
+    /// Recovers and replays the log as a start would, but keeps every change in memory.
+    pub(in crate::runtime::node) fn inspect<S: Service>(
         settings: &Settings,
         service: S,
     ) -> Result<Self, SurvivorError> {
+        Self::open(&(Host, DryRun), settings, service, &Handles::new(), true)
+    }
+}
+
+impl<E: Environment> StoppedNode<E> {
+    pub(in crate::runtime::node) fn open<S: Service>(
+        environment: &E,
+        settings: &Settings,
+        service: S,
+        handles: &Handles,
+        dry_run: bool,
+    ) -> Result<Self, SurvivorError> {
         let own = settings.node.id;
-        if !settings.node.data_dir.join(NODE_STATE_NAME).exists() {
-            return Err(OverrideRefusal::Stateless(own).into()); // to look must not make a node
+        // Looking must not create a node. Counters show that one has just run, on any storage.
+        if handles.shared.is_none() && !settings.node.data_dir.join(NODE_STATE_NAME).exists() {
+            return Err(OverrideRefusal::Stateless(own).into());
         }
-        let options = NodeOptions { quiet: true, ..NodeOptions::default() };
-        let mut opened = Opened::open(&Host, settings, &options)?;
-        let mut events = EventSink::open(&settings.node.data_dir, own, true)
-            .map_err(host("cannot open events.jsonl"))?;
+        let options = &NodeOptions { quiet: true, ..NodeOptions::default() };
+        let by = Opener { service: service.name(), options, handles, dry_run };
+        let mut opened = Opened::open(environment, settings, by)?;
+        let mut events = opened.outputs.open(settings).map_err(host("opening events.jsonl"))?;
         let mut state = State::new(service, state_limits(settings));
         let applied = bring_up(settings, &opened, &mut state, &mut events)?.0.at.before.position;
         let recovered = &mut opened.recovered;

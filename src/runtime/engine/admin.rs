@@ -1,0 +1,201 @@
+//! The admin operations of an embedded node.
+
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::Engine;
+use crate::frame::controls::GroupControl;
+use crate::frame::versions::SERVICE_VERSION_NAME;
+use crate::runtime::admin::client::{AdminClient, AdminError, decode};
+use crate::runtime::admin::members::{ChangeRequest, Members};
+use crate::runtime::environment::Environment;
+use crate::runtime::names::Endpoint;
+use crate::text::escape;
+use crate::types::{NodeId, Position, Sequence};
+
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
+const SET_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A snapshot on this node's disk.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct SnapshotInfo {
+    /// The last entry that it covers.
+    pub sequence: Sequence,
+    /// The log position after that entry.
+    pub position: Position,
+    /// The hash of the state, which is the same on every node at that entry.
+    pub state_hash: u64,
+    /// Its size.
+    pub bytes: u64,
+}
+
+/// A change of the member list, as `quorate member` makes it.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum MemberChange {
+    /// Adds an observer with an unused id.
+    Add {
+        /// The new member's name.
+        name: String,
+        /// Its data address.
+        data: Endpoint,
+        /// Its control and catch-up address.
+        control: Endpoint,
+    },
+    /// Moves a member to other addresses.
+    Move {
+        /// The member.
+        node: NodeId,
+        /// Its new data address.
+        data: Endpoint,
+        /// Its new control and catch-up address.
+        control: Endpoint,
+    },
+    /// Makes an observer a voter with this priority, once it has caught up.
+    Promote(NodeId, u8),
+    /// Makes a voter an observer. A leader must step down first.
+    Demote(NodeId),
+    /// Removes a member. A leader must step down first.
+    Remove(NodeId),
+    /// Sets a voter's priority.
+    Priority(NodeId, u8),
+    /// Lets one of two voters continue alone after so many seconds, or ends that agreement.
+    Solo(NodeId, Option<u16>),
+}
+
+impl MemberChange {
+    fn request(&self) -> ChangeRequest {
+        let of = |action: &str, node: Option<&NodeId>| ChangeRequest {
+            action: action.to_owned(),
+            node: node.map(|node| node.0.into()),
+            ..ChangeRequest::default()
+        };
+        let at = |data: &Endpoint, control: &Endpoint, request| ChangeRequest {
+            data: Some(data.to_string()),
+            control: Some(control.to_string()),
+            catch_up: Some(control.to_string()),
+            ..request
+        };
+        let ranked =
+            |priority: u8, request| ChangeRequest { priority: Some(priority.into()), ..request };
+        match self {
+            Self::Add { name, data, control } => {
+                at(data, control, ChangeRequest { name: Some(name.clone()), ..of("add", None) })
+            }
+            Self::Move { node, data, control } => at(data, control, of("address", Some(node))),
+            Self::Promote(node, priority) => ranked(*priority, of("promote", Some(node))),
+            Self::Demote(node) => of("demote", Some(node)),
+            Self::Remove(node) => of("remove", Some(node)),
+            Self::Priority(node, priority) => ranked(*priority, of("priority", Some(node))),
+            Self::Solo(node, after) => ChangeRequest {
+                may: Some(after.is_some()),
+                after_s: after.map(u64::from),
+                ..of("solo", Some(node))
+            },
+        }
+    }
+}
+
+/// These methods use the node's admin socket, so they are authorized and audited like the
+/// subcommands of the same names. A follower forwards them to the leader if it has a certificate.
+impl<E: Environment> Engine<E> {
+    fn admin(&self) -> AdminClient<'_> {
+        AdminClient(&self.settings.node.admin_socket)
+    }
+
+    /// Takes a snapshot, and waits up to 10 minutes until it is on disk.
+    ///
+    /// # Errors
+    /// [`AdminError::Refused`] if nothing is committed yet, or the snapshot cannot be written.
+    pub fn snapshot(&self) -> Result<SnapshotInfo, AdminError> {
+        let taken = self.admin().snapshot(SNAPSHOT_TIMEOUT)?;
+        let state_hash = u64::from_str_radix(&taken.state_hash, 16);
+        Ok(SnapshotInfo {
+            sequence: Sequence(taken.sequence),
+            position: Position(taken.position),
+            state_hash: state_hash.map_err(|error| AdminError::Answer(error.to_string()))?,
+            bytes: taken.bytes,
+        })
+    }
+
+    /// Makes `to` the leader, and waits up to 5 seconds for it. Client sessions stay open.
+    ///
+    /// # Errors
+    /// [`AdminError::Refused`] if that node cannot lead.
+    pub fn transfer(&self, to: NodeId) -> Result<(), AdminError> {
+        self.admin().transfer(Some(to.0)).map(drop)
+    }
+
+    /// Transfers leadership from this node to the best other candidate, and returns that node.
+    ///
+    /// # Errors
+    /// [`AdminError::Refused`] if this node is not the leader, or no other node can lead.
+    pub fn step_down(&self) -> Result<NodeId, AdminError> {
+        self.admin().transfer(None).map(NodeId)
+    }
+
+    /// Returns the member list as this node knows it.
+    ///
+    /// # Errors
+    /// [`AdminError::Unreachable`] if the node is not running.
+    pub fn members(&self) -> Result<Members, AdminError> {
+        decode(&self.admin().ask("members")?)
+    }
+
+    /// Changes the member list, waits for the commit, and returns the id of the member concerned.
+    ///
+    /// # Errors
+    /// [`AdminError::Refused`] if the change is invalid or unsafe, or the leader gave up on it
+    /// after `timeout`.
+    pub fn change_member(
+        &self,
+        change: &MemberChange,
+        timeout: Duration,
+    ) -> Result<NodeId, AdminError> {
+        self.admin().change_member(change.request(), timeout).map(|(node, _)| NodeId(node))
+    }
+
+    /// Changes a dynamic setting, and waits up to 10 seconds until this node has applied it:
+    /// `engine.set(GroupControl::Durability, "disk/memory")`.
+    ///
+    /// # Errors
+    /// [`AdminError::Refused`] if the value is invalid.
+    pub fn set(&self, control: GroupControl, value: &str) -> Result<(), AdminError> {
+        let name = control.name();
+        let parsed = control.parse(value).map_err(|error| {
+            AdminError::Refused(format!("{name} {}: {error}", escape::excerpt(value)))
+        })?;
+        let wanted = control.text(parsed);
+        let done = |status: &Value| status["controls"][name]["value"] == wanted;
+        self.admin().set(name, &wanted, SET_TIMEOUT, done).map(drop)
+    }
+
+    /// Raises the version of the service's rules, and waits up to 10 seconds until it is in force
+    /// on this node.
+    ///
+    /// # Errors
+    /// [`AdminError::Refused`] until every member can run that version.
+    pub fn set_service_version(&self, version: u32) -> Result<(), AdminError> {
+        let done = |status: &Value| status["service_version"]["in_force"] == version;
+        self.admin().set(SERVICE_VERSION_NAME, &version.to_string(), SET_TIMEOUT, done).map(drop)
+    }
+
+    /// Reloads this node's key and certificate files.
+    ///
+    /// # Errors
+    /// [`AdminError::Refused`] if a file is invalid. The old keys stay in use.
+    pub fn reload_keys(&self) -> Result<(), AdminError> {
+        self.admin().accepted(self.admin().ask("reload-keys")?).map(drop)
+    }
+
+    /// Asks all members to stop at the same entry, and returns at once. [`Engine::wait`] returns
+    /// when this node has stopped; an event reports a group stop that was cancelled.
+    ///
+    /// # Errors
+    /// [`AdminError::Refused`] unless every member responds.
+    pub fn stop_group(&self) -> Result<(), AdminError> {
+        self.admin().accepted(self.admin().ask_leader("stop group")?).map(drop)
+    }
+}

@@ -1,0 +1,82 @@
+//! The thread that owns an engine's node, across its restarts.
+
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::thread;
+
+use crossbeam_channel::{Receiver, bounded};
+
+use crate::link::Shared;
+use crate::runtime::environment::Environment;
+use crate::runtime::node::control::Ended;
+use crate::runtime::node::restart_loop::Launcher;
+use crate::runtime::node::{Node, NodeError};
+use crate::runtime::telemetry::event_sink::NodeEvent;
+use crate::service::Service;
+
+/// A handle to that thread.
+pub(super) struct Supervisor {
+    pub(super) shared: Shared,
+    pub(super) events: Receiver<NodeEvent>,
+    stop: Arc<AtomicBool>,
+    ended: Arc<OnceLock<Ended>>,
+}
+
+/// Waits for a node and any successors.
+pub(super) type Watch<S> = Box<dyn FnOnce(&mut Launcher<S>, Node) -> Ended + Send>;
+
+/// Restarts the node in `environment` whenever it asks.
+pub(super) fn restarting<E: Environment + Send, S: Service + Clone + 'static>(
+    environment: E,
+) -> Watch<S> {
+    Box::new(move |launcher, node| {
+        launcher.supervise(&environment, node).unwrap_or_else(|error| {
+            launcher.report(&format!("cannot restart, and has stopped: {error}"));
+            Ended::Halted
+        })
+    })
+}
+
+impl Supervisor {
+    /// Starts the node on the calling thread, and hands it to `watch` on a new one.
+    pub(super) fn start<E: Environment, S: Service + Clone + 'static>(
+        environment: &E,
+        mut launcher: Launcher<S>,
+        watch: Watch<S>,
+    ) -> Result<Self, NodeError> {
+        // The thread comes first, so that a failure to create it leaves no node running.
+        let ended = Arc::<OnceLock<Ended>>::default();
+        let result = Arc::clone(&ended);
+        let (hand_over, received) = bounded::<(Launcher<S>, Node)>(1);
+        let thread = thread::Builder::new().name("quorate-engine".to_owned()).spawn(move || {
+            let Ok((mut launcher, node)) = received.recv() else { return };
+            // A restart replays the log on this thread, where the service may panic.
+            let ended = catch_unwind(AssertUnwindSafe(move || watch(&mut launcher, node)));
+            result.get_or_init(|| ended.unwrap_or(Ended::Halted));
+        });
+        thread
+            .map_err(|error: io::Error| NodeError::Host { action: "starting a thread", error })?;
+
+        let node = launcher.start(environment)?;
+        let (shared, events) = (node.shared(), node.events());
+        launcher.handles.shared = Some(Arc::clone(&shared));
+        let stop = Arc::clone(&launcher.options.stop);
+        assert!(hand_over.send((launcher, node)).is_ok(), "the thread is waiting");
+        Ok(Self { shared, events, stop, ended })
+    }
+
+    pub(super) fn stop(&self) {
+        self.stop.store(true, Ordering::Release);
+    }
+
+    pub(super) fn is_ended(&self) -> bool {
+        self.ended.get().is_some()
+    }
+
+    /// Returns once the node's threads have exited and its files are closed.
+    pub(super) fn wait(&self) -> Ended {
+        *self.ended.wait()
+    }
+}

@@ -1,0 +1,75 @@
+//! Restarts a node within its process: to install a snapshot, to join a new generation, or to
+//! continue alone.
+
+use std::sync::atomic::Ordering;
+
+use serde_json::json;
+
+use super::control::Ended;
+use super::open::Handles;
+use super::recovery::force_new_cluster::take_over;
+use super::{Node, NodeError, NodeOptions};
+use crate::runtime::config::Settings;
+use crate::runtime::environment::Environment;
+use crate::runtime::telemetry::event_sink::EventCode;
+use crate::service::Service;
+
+/// Everything that starts a node, the first time and again.
+pub(crate) struct Launcher<S> {
+    pub(crate) settings: Settings,
+    /// In its initial state.
+    pub(crate) service: S,
+    pub(crate) options: NodeOptions,
+    pub(crate) handles: Handles,
+}
+
+impl<S: Service + Clone + 'static> Launcher<S> {
+    pub(crate) fn new(settings: Settings, service: S, options: NodeOptions) -> Self {
+        Self { settings, service, options, handles: Handles::new() }
+    }
+
+    pub(crate) fn start<E: Environment>(&self, environment: &E) -> Result<Node, NodeError> {
+        let (service, options) = (self.service.clone(), self.options.clone());
+        Node::start_with(environment, &self.settings, service, options, &self.handles)
+    }
+
+    /// Waits for `node` and restarts it whenever it asks, until it is stopped or fails. Never
+    /// returns [`Ended::Renewed`] or [`Ended::Alone`].
+    pub(crate) fn supervise<E: Environment>(
+        &mut self,
+        environment: &E,
+        mut node: Node,
+    ) -> Result<Ended, NodeError> {
+        loop {
+            match node.wait() {
+                Ended::Renewed | Ended::Alone if self.options.stop.load(Ordering::Acquire) => {
+                    return Ok(Ended::Orderly);
+                }
+                Ended::Renewed => self.options.alone_tries = 0,
+                Ended::Alone => self.continue_alone(environment),
+                ended @ (Ended::Orderly | Ended::Unsynced | Ended::Halted) => return Ok(ended),
+            }
+            if let Some(outlet) = &self.options.outlet {
+                outlet.forget_taken();
+            }
+            node = self.start(environment)?;
+        }
+    }
+
+    fn continue_alone<E: Environment>(&mut self, environment: &E) {
+        let done = take_over(environment, &self.settings, self.service.clone(), &self.handles);
+        if let Err(error) = &done {
+            self.report(&format!("cannot continue alone, and will try again: {error}"));
+        }
+        self.options.alone_tries =
+            if matches!(done, Ok(true)) { 0 } else { self.options.alone_tries.saturating_add(1) };
+    }
+
+    /// Publishes a failure that happened while no node was running.
+    pub(crate) fn report(&self, text: &str) {
+        // If the event file cannot be opened, the next start or the final result shows the failure.
+        if let Ok(mut events) = self.handles.outputs(self.options.quiet).open(&self.settings) {
+            events.emit(EventCode::RESTART_FAILED, text, json!({}));
+        }
+    }
+}
