@@ -9,7 +9,7 @@
 mod group;
 mod memory;
 mod operations;
-mod typed;
+mod transfers;
 
 use std::collections::BTreeMap;
 use std::env;

@@ -19,7 +19,7 @@ use zerocopy::IntoBytes;
 
 use crate::group::{COMMAND_BYTES, Group, Party};
 use crate::memory::{Memory, log};
-use crate::{counted, typed};
+use crate::{counted, transfers};
 
 /// Something that a node does again and again.
 pub(crate) struct Operation {
@@ -62,25 +62,25 @@ pub(crate) const OPERATIONS: &[Operation] = &[
         name: "raw transfer",
         what: "A transfer between two of 1,000 accounts, written on `Service`",
         times: 20_000,
-        run: typed::raw_transfer,
+        run: transfers::raw_transfer,
     },
     Operation {
         name: "typed transfer",
         what: "The same on the typed layer, with `zerocopy` messages",
         times: 20_000,
-        run: typed::typed_transfer,
+        run: transfers::typed_transfer,
     },
     Operation {
         name: "hash, 1,000",
         what: "State hash of a typed map of 1,000 accounts",
         times: 20_000,
-        run: |times| typed::state_hash(1_000, times),
+        run: |times| transfers::state_hash(1_000, times),
     },
     Operation {
         name: "hash, 1,000,000",
         what: "The same with 1,000,000 accounts",
         times: 20_000,
-        run: |times| typed::state_hash(1_000_000, times),
+        run: |times| transfers::state_hash(1_000_000, times),
     },
     Operation {
         name: "leader",

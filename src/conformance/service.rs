@@ -95,8 +95,8 @@ pub enum Failure {
     },
 }
 
-/// Checks that a service is deterministic (in replies, state, events and timers), that rollback is complete (also in a batch), that the
-/// state hash covers the state, and that a snapshot restores it.
+/// Checks that replies, state, events and timers are deterministic, that rollback is complete (also
+/// in a batch), that the state hash covers the state, and that a snapshot restores it.
 ///
 /// `factory` creates the service in its initial state. Equal states must write identical snapshots,
 /// so sort unordered data.

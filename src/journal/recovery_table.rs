@@ -1,6 +1,7 @@
 //! What recovery decides where the log stops: one row per finding, one column per zone, nothing left to a special case.
 //!
-//! The rows are those of the table in `docs/internals/recovery.md`. A log *stops* where the next frame is not there or not good, both
+//! The rows match the table in `docs/internals/recovery.md`.
+//! A log *stops* where the next frame is not there or not good, both
 //! on the disk and, after a crash of the process alone, in the hot tier, whose frames go on where the disk's stop.
 
 /// Where a stop stands against the newest seal (or clean mark, or record of a cut).

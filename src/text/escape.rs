@@ -88,7 +88,7 @@ pub fn cell(bytes: &(impl AsRef<[u8]> + ?Sized)) -> String {
 
 /// Escapes one line of serialized JSON without changing its value.
 ///
-/// JSON requires escapes only below U+0020. This adds `\uXXXX` for the other characters that [`text`] escapes.
+/// JSON requires escapes only below U+0020. This adds `\u` escapes for the other characters that [`text`] escapes.
 #[must_use]
 pub fn json(line: &str) -> Cow<'_, str> {
     if !any_needs_escape(line) {

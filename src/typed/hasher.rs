@@ -161,7 +161,10 @@ macro_rules! compounds {
             type Error = Error;
             $(
                 #[inline]
-                fn $method<T: Serialize + ?Sized>(&mut self, $(_: $name,)? value: &T) -> Result<(), Error> {
+                fn $method<T>(&mut self, $(_: $name,)? value: &T) -> Result<(), Error>
+                where
+                    T: Serialize + ?Sized,
+                {
                     value.serialize(&mut **self)
                 }
             )+

@@ -118,7 +118,8 @@ macro_rules! map {
                 let entries: Vec<(K, V)> = reader.map(read_value).transpose()?.unwrap_or_default();
                 self.entries.clear();
                 self.entries.extend(entries);
-                self.hash = self.entries.iter().map(|entry| hash(&entry)).fold(0, u64::wrapping_add);
+                let hashes = self.entries.iter().map(|entry| hash(&entry));
+                self.hash = hashes.fold(0, u64::wrapping_add);
                 self.keep();
                 Ok(())
             }

@@ -74,7 +74,10 @@ macro_rules! state {
                 $crate::typed::state::hash_fields(&[$((stringify!($field), &self.$field)),+])
             }
             fn snapshot(&self, writer: &mut dyn ::std::io::Write) -> ::std::io::Result<()> {
-                $crate::typed::state::write_fields(writer, &[$((stringify!($field), &self.$field)),+])
+                $crate::typed::state::write_fields(
+                    writer,
+                    &[$((stringify!($field), &self.$field)),+],
+                )
             }
             fn restore(
                 &mut self,

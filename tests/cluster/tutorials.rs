@@ -1,7 +1,7 @@
 //! Follows the tutorials as a reader would: in an empty directory, with a shell and Cargo.
 //!
 //! A `sh` block is run. A `rust` block is written to the file named last in the text before it. The lines of a `text` block
-//! must appear, in order, in the output. The first run compiles the library again, with only the `io` feature.
+//! must appear, in order, in the output. The first run compiles the library again.
 #![allow(clippy::unwrap_used)] // a test that cannot go on has failed
 
 use std::fmt::Write;
@@ -26,6 +26,19 @@ fn service_tutorials_work() {
         .follow(&page("docs/tutorial/write-a-service.md"))
         .follow(&page("docs/tutorial/replicate-a-service.md"))
         .run();
+}
+
+#[test]
+fn tutorial_shows_the_ledger_example() {
+    assert!(
+        page("docs/tutorial/write-a-service.md")
+            .contains(&page("tools/examples/ledger/service.rs"))
+    );
+}
+
+#[test]
+fn raw_service_how_to_works() {
+    Script::default().follow(&page("docs/how-to/write-a-raw-service.md")).run();
 }
 
 #[test]
@@ -100,7 +113,8 @@ impl Script {
 
     fn shell(&mut self, commands: &str) {
         // The project's lock file selects crates that are already downloaded.
-        let offline = commands.replace("cargo add", "cp \"$CHECKOUT/Cargo.lock\" .\ncargo add");
+        let offline = commands
+            .replace("cargo add quorate", "cp \"$CHECKOUT/Cargo.lock\" .\ncargo add quorate");
         self.commands.push_str(&offline);
     }
 

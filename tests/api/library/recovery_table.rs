@@ -1,5 +1,5 @@
-//! The recovery table: total, by the rules that it must obey, as `docs/internals/recovery.md` prints it, and acted on: for every cell
-//! that a disk and a hot tier can show, a data directory is made that shows it, and recovery does what the cell says.
+//! Checks that the recovery table is complete, matches `docs/internals/recovery.md`, and is obeyed:
+//! each reachable cell gets a data directory that shows it.
 
 use std::collections::BTreeSet;
 
