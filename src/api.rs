@@ -29,6 +29,7 @@ pub mod config {
 /// [`conformance`]: crate::conformance
 pub mod environment {
     pub use crate::io::HostHotTier;
+    pub use crate::io::bus_error::exit_on_mapping_fault;
     pub use crate::io::files::{HostDisk, HostFile};
     pub use crate::io::wake::WAITS_MAX;
     pub use crate::journal::{Disk, DurableFile, HotTier, SegmentMemory, SegmentView};
@@ -50,8 +51,9 @@ pub mod locations {
     pub use crate::edge::{Charge, GuardAnswer, GuardQuestion, Token};
     pub use crate::frame::locations::RecordId;
     pub use crate::runtime::{
-        AskError, ClientEnd, EdgeOptions, GuardKey, LocationClient, LocationModule, LogKeeping,
-        ModuleCharge, OwnModules, RequestEnd, ask_guard, run_edge,
+        AskError, ClientEnd, EdgeOptions, GuardKey, LocationCaller, LocationClient, LocationError,
+        LocationModule, LocationRequest, LogKeeping, ModuleCharge, OwnModules, RequestEnd,
+        ask_guard, run_edge,
     };
 }
 

@@ -28,7 +28,6 @@ pub use obstacle::Obstacle;
 #[doc(hidden)]
 pub use reader::ReaderCounters;
 pub use reader::{Demand, Lag, READS_MAX, ReadOutcome, ReadRefusal, Reader, Reading};
-#[doc(hidden)]
 pub use settings::{
     CLIENT_NAME_BYTES_MAX, ClientSettings, ClientSettingsError, FORWARD_AFTER_NS_DEFAULT,
     SESSION_TIMEOUT_NS_DEFAULT,

@@ -1,4 +1,4 @@
-//! What a client is built with, checked once.
+//! Client settings and their validation.
 
 use core::net::SocketAddr;
 
@@ -15,40 +15,40 @@ pub const SESSION_TIMEOUT_NS_DEFAULT: u64 = 10 * Nanos::SECOND;
 /// Default of [`ClientSettings::forward_after_ns`].
 pub const FORWARD_AFTER_NS_DEFAULT: u64 = 100 * Nanos::MILLISECOND;
 
-/// What a client is built with.
+/// The settings of a [`Client`](super::Client).
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClientSettings {
-    /// The group.
+    /// The group's id.
     pub group: GroupId,
-    /// Addresses of its members; any one that lives is enough.
+    /// The members' data addresses. One running member is enough.
     pub members: Vec<SocketAddr>,
-    /// A name for people, up to [`CLIENT_NAME_BYTES_MAX`] bytes.
+    /// A name shown by tools, up to [`CLIENT_NAME_BYTES_MAX`] bytes.
     pub name: String,
-    /// Draws the nonce of the session and the epochs of its lanes: must differ between any two clients of the group, so it
-    /// comes from the host's randomness.
+    /// Seeds the session nonce and the channel epochs. It must differ between the clients of a group,
+    /// so take it from the operating system's random source.
     pub seed: u64,
-    /// Goes on with the session of an earlier client instead of opening one. What that one had no answer to is sent again
-    /// first, in the same order: it gets the same numbers, and the answers that were decided.
+    /// Resumes an earlier client's session. First resend its unanswered commands in their original
+    /// order: they get the same numbers and the stored replies.
     pub resume: Option<SessionTicket>,
     /// Silence after which the group may close the session, in nanoseconds.
     pub session_timeout_ns: u64,
-    /// Silence of the node, while it owes something, after which the leader is looked for again, in nanoseconds.
+    /// Nanoseconds of silence, with requests in flight, after which the client looks for the leader.
     pub reconnect_ns: u64,
-    /// How long a request waits for its answer on a lane that lives before the leader is looked for again, in nanoseconds.
+    /// Nanoseconds that a request waits on a live channel before the client looks for the leader.
     pub answer_timeout_ns: u64,
-    /// How long a leader that a node names may fail to answer before that node is asked to pass on what client and leader say
-    /// to each other, in nanoseconds. 0: as soon as the first redirect has come to nothing. `u64::MAX`: never.
+    /// Nanoseconds that the leader may be unreachable before the client asks a follower to forward
+    /// its traffic. 0 asks after the first failed redirect; `u64::MAX` disables forwarding.
     pub forward_after_ns: u64,
     /// Requests that may be unanswered at once, at most [`SESSION_IN_FLIGHT_MAX`].
     pub in_flight_max: usize,
     /// Memory for unanswered requests, in bytes; at least twice the largest message.
     pub buffer_bytes: usize,
-    /// Its end of the lane. The window must be that of the nodes.
+    /// The settings of the client's channel. The window must equal the nodes'.
     pub end: EndSettings,
 }
 
 impl ClientSettings {
-    /// The defaults.
+    /// Creates settings with default timeouts and limits.
     #[must_use]
     pub fn new(group: GroupId, members: Vec<SocketAddr>, seed: u64) -> Self {
         Self {
@@ -72,7 +72,7 @@ impl ClientSettings {
             },
         }
     }
-    /// Whether they can work.
+    /// Validates the settings.
     ///
     /// # Errors
     /// The first rule that is broken.
@@ -96,11 +96,11 @@ impl ClientSettings {
     }
 }
 
-/// The rule that settings break.
+/// Why client settings are invalid.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClientSettingsError {
-    /// No member is named.
+    /// The member list is empty.
     #[error("the member list is empty; give at least one address")]
     NoMembers,
     /// The name is longer than [`CLIENT_NAME_BYTES_MAX`].
@@ -115,7 +115,7 @@ pub enum ClientSettingsError {
         /// As given, in bytes.
         bytes: usize,
     },
-    /// None, or more than [`SESSION_IN_FLIGHT_MAX`], may be unanswered.
+    /// `in_flight_max` is 0 or exceeds [`SESSION_IN_FLIGHT_MAX`].
     #[error("in_flight_max is {in_flight}; it must be from 1 to {SESSION_IN_FLIGHT_MAX}")]
     InFlight {
         /// As given.

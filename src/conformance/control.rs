@@ -1,6 +1,6 @@
-//! Checks of a [`ControlNetwork`]: whole messages or none, from whom they say, to whom they were sent.
+//! Checks of a [`ControlNetwork`]: messages arrive intact, at the right endpoint, with the right source.
 //!
-//! Loss, repetition and disorder are allowed: what does not arrive is sent again, as control threads do.
+//! Loss, duplication and reordering are allowed.
 
 use core::net::SocketAddr;
 
@@ -15,7 +15,7 @@ pub struct Passed {
     pub dropped: usize,
 }
 
-/// What a network broke.
+/// A requirement that the network violated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Failure {

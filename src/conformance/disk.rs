@@ -27,7 +27,7 @@ pub struct Passed {
     pub reopened: usize,
 }
 
-/// What a disk broke.
+/// A requirement that the disk violated.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Failure {

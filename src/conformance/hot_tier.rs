@@ -26,7 +26,7 @@ pub struct Passed {
     pub frames: usize,
 }
 
-/// What a tier broke.
+/// A requirement that the hot tier violated.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Failure {

@@ -1,7 +1,7 @@
-//! Checks of a [`Network`]: whole datagrams or none, from whom they say, to whom they were sent.
+//! Checks of a [`Network`]: datagrams arrive intact, at the right endpoint, with the right source.
 //!
-//! Loss, repetition and disorder are allowed: what does not arrive is sent again, as the stream machine does. What is not
-//! allowed is another byte, another sender, another receiver, and waiting.
+//! Loss, duplication and reordering are allowed.
+//! Corruption, misdelivery and blocking are not.
 
 use core::net::{Ipv4Addr, SocketAddr};
 use std::collections::BTreeMap;
@@ -40,7 +40,7 @@ pub struct Passed {
 /// Who, in the order of [`Group::nodes`]; the client comes last.
 pub type End = usize;
 
-/// What a network broke.
+/// A requirement that the network violated.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Failure {

@@ -264,7 +264,7 @@ impl HotTier for HostHotTier {
         if file.metadata()?.len() != self.file_bytes() {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
-                "not of the size of a segment of this group",
+                "the file size does not match group.segment_bytes",
             ));
         }
         let wiped = self.take_wiped(base);

@@ -78,13 +78,13 @@ pub enum OpenError {
     /// The directory has no segment with a valid header.
     #[error("{}: no log segments found", path.display())]
     NoSegments {
-        /// Which directory.
+        /// The directory that was searched.
         path: PathBuf,
     },
     /// The file is not a log segment, or its header is damaged.
     #[error("{}: {error}", path.display())]
     Header {
-        /// Which file.
+        /// The path of the invalid file.
         path: PathBuf,
         /// What is wrong with its header page.
         #[source]
@@ -100,9 +100,9 @@ pub enum OpenError {
     Groups {
         /// The first file of the second group.
         path: PathBuf,
-        /// Its group.
+        /// The group id in that file.
         found: GroupId,
-        /// Group of those before it.
+        /// The group id in the earlier segments.
         expected: GroupId,
     },
     /// A file or directory cannot be read.
@@ -110,7 +110,7 @@ pub enum OpenError {
     Host {
         /// What was being read.
         path: PathBuf,
-        /// The host's error.
+        /// The operating system's error.
         #[source]
         error: io::Error,
     },

@@ -79,7 +79,7 @@ pub enum NetworkError {
         members: usize,
     },
     /// A node is twice in the member list.
-    #[error("node {node} is twice in the member list")]
+    #[error("node {node} is listed twice in the member list")]
     MemberTwice {
         /// The node.
         node: NodeId,

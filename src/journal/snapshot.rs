@@ -405,7 +405,7 @@ impl<F: DurableFile> SnapshotReader<F> {
         let length = file.read_at(&mut page, 0).map_err(SnapshotError::Host)?;
         let stamp = Stamp::decode(&page[..length])?;
         if let Some(&byte) = page[STAMP_BYTES..].iter().find(|&&byte| byte != 0) {
-            return Err(SnapshotError::Field { field: "behind the stamp", value: byte.into() });
+            return Err(SnapshotError::Field { field: "reserved padding", value: byte.into() });
         }
         if stamp.group != group {
             return Err(SnapshotError::Group { found: stamp.group, expected: group });

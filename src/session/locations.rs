@@ -273,13 +273,13 @@ impl Locations {
     pub fn restore(&mut self, reader: &mut dyn Read) -> io::Result<()> {
         (self.hash, self.newest) = (0, Sequence(0));
         self.places.clear();
-        read_limit(reader, "records of locations", LOCATION_RECORDS_MAX as u64)?;
+        read_limit(reader, "location record limit", LOCATION_RECORDS_MAX as u64)?;
         let [count] = read_words(reader)?;
         for _ in 0..count {
             let [place, sequence, time, length] = read_words(reader)?;
             let fits = place < LOCATION_RECORDS_MAX as u64 && place >= self.places.len() as u64;
-            require(fits, "place of a location's record", place)?;
-            require(length <= size_of::<Record>() as u64, "length of a location's record", length)?;
+            require(fits, "location record index", place)?;
+            require(length <= size_of::<Record>() as u64, "location record length", length)?;
             let mut bytes = [0; size_of::<Record>()];
             let payload = &mut bytes[..length as usize];
             reader.read_exact(payload)?;
@@ -287,7 +287,7 @@ impl Locations {
                 record.kind() != Some(RecordKind::Assignment) && record.body().is_some()
             };
             let record = Record::read(payload).ok().filter(is_kept);
-            require(record.is_some(), "record of a location", sequence)?;
+            require(record.is_some(), "location record at entry", sequence)?;
             if let Some(record) = record {
                 let assigned = match record.kind() {
                     Some(RecordKind::Location) => restore_assigned(reader)?,
@@ -306,7 +306,7 @@ fn restore_assigned(reader: &mut dyn Read) -> io::Result<Assigned> {
     let by = Who::of_words(read_words(reader)?);
     let mut record = AssignmentRecord::default();
     reader.read_exact(record.as_mut_bytes())?;
-    require(record.check().is_ok(), "assignment of a location", sequence)?;
+    require(record.check().is_ok(), "location assignment at entry", sequence)?;
     Ok(Assigned { sequence: Sequence(sequence), since: Timestamp(since), order, by, record })
 }
 

@@ -430,7 +430,11 @@ impl<S: Service> State<S> {
             let [value, sequence, time] = read_words(reader)?;
             let by = Who::of_words(read_words(reader)?);
             let blank = [sequence, time].into_iter().chain(by.words()).find(|word| *word != 0);
-            require(value != 0 || blank.is_none(), "control that is not set", sequence)?;
+            require(
+                value != 0 || blank.is_none(),
+                "entry number of an unset cluster setting",
+                sequence,
+            )?;
             let (sequence, time) = (Sequence(sequence), Timestamp(time));
             *control = value.checked_sub(1).map(|value| InForce { value, by, sequence, time });
         }

@@ -108,7 +108,7 @@ fn a_backup_begins_with_the_older_of_two_snapshots_and_a_node_starts_with_it_as_
     assert!(disk.changes() > changes, "it has a node state of its own now");
 }
 
-/// Also g90_: so no cut ever makes a backup wrong.
+/// Also checks: so no cut ever makes a backup wrong.
 #[test]
 fn without_two_snapshots_it_is_the_whole_log_and_nothing_above_the_limit_is_in_it() {
     for snapshots in [&[][..], &[SEGMENT + 700]] {

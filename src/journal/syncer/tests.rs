@@ -194,7 +194,7 @@ fn words_of_another_epoch_are_not_acted_on() {
     assert_eq!(rig.disk.changes(), changes);
 }
 
-/// Also g87_: over several files.
+/// Also checks: over several files.
 #[test]
 fn a_cut_keeps_the_bytes_and_survives_a_power_loss() {
     for keep in [0, 3000, SEGMENT, SEGMENT + 7000, 2 * SEGMENT + 3000] {

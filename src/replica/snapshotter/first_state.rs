@@ -33,7 +33,7 @@ impl FirstState {
         }
         let name = service.name();
         Err(io::Error::other(format!(
-            "`restore` of the service {name} leaves some of the state before"
+            "`restore` of the service {name} must replace the whole state, but kept part of the old one"
         )))
     }
 }

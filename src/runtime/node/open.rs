@@ -257,7 +257,9 @@ fn announce<E: Environment>(events: &mut EventSink, opened: &Opened<E>, network:
         events.emit(EventCode::NODE_CREATED, text, json!({}));
     }
     let fields = json!({"tail": recovered.tail.position.0, "entry": recovered.tail.sequence.0});
-    events.emit(EventCode::NODE_STARTED, format!("started: {}", recovered.report), fields);
+    let (entry, report) = (recovered.tail.sequence, &recovered.report);
+    let text = format!("started: the log ends at entry {entry} (diagnostics: {report})");
+    events.emit(EventCode::NODE_STARTED, text, fields);
     if let Some(rollback) = opened.rollback {
         events.emit(EventCode::DATA_ROLLED_BACK, rollback.to_string(), json!({}));
     }

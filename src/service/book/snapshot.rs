@@ -67,7 +67,7 @@ fn read_into(store: &mut Store, reader: &mut dyn Read) -> io::Result<()> {
         (Some(bid), Some(ask)) => bid.price >= ask.price,
         _ => false,
     };
-    require(!crossed, "crossed book of orders", count)?;
+    require(!crossed, "crossed book with order count", count)?;
     let [found] = read_words(reader)?;
     let computed = store.hash();
     if found == computed { Ok(()) } else { Err(ImageError::Hash { found, computed }.into()) }

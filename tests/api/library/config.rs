@@ -188,7 +188,7 @@ fn text_that_is_not_toml_gives_one_error_with_its_line() {
     assert!(sections.contains(":2: members: expected a [[members]] table"), "{sections}");
 }
 
-/// Also g25_: sizes of segments and windows, too.
+/// Also checks: sizes of segments and windows, too.
 #[test]
 fn values_that_do_not_fit_together_are_named_with_what_would_be_right() {
     let window = 2 * FRAME_BYTES_MAX;

@@ -66,7 +66,6 @@ fn an_unknown_key_is_named_with_file_and_line() {
     assert_said(&missing, 2, &["nothing.toml"]);
 }
 
-/// Also g39_.
 #[test]
 fn a_taken_port_is_named_with_who_wanted_it() {
     let group = Group::found(3, "echo", SMALL);
@@ -89,7 +88,6 @@ fn an_interface_that_is_not_here_is_named() {
     assert_said(&output, 3, &["203.0.113.7"]);
 }
 
-/// This is g40_.
 #[test]
 fn a_data_folder_that_cannot_be_made_is_named() {
     let group = Group::found(3, "echo", SMALL);
@@ -118,7 +116,6 @@ fn a_foreign_file_in_the_data_folder_is_named_and_left_alone() {
     group.replay(0).assert_holds(&caller);
 }
 
-/// This is g41_.
 #[test]
 fn two_nodes_on_one_data_folder_is_one_too_many() {
     let mut group = Group::start(1, "echo", SMALL);
@@ -159,7 +156,7 @@ fn segments(group: &Group, node: usize) -> Vec<PathBuf> {
     paths
 }
 
-/// Also g47_: whoever cannot have its state back leads nobody.
+/// Also checks: whoever cannot have its state back leads nobody.
 #[test]
 fn damage_in_the_middle_is_refused_with_its_range_and_never_cut() {
     let mut group = Group::start(3, "echo", SMALL);

@@ -24,7 +24,7 @@ fn wait_for(group: &mut Group, control: &str, value: &str) -> Vec<Value> {
     })
 }
 
-/// Also g69_: who does not lead refuses an order, and says who does.
+/// Also checks: who does not lead refuses an order, and says who does.
 #[test]
 fn a_control_is_set_by_name_told_by_all_nodes_and_outlives_a_restart() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
@@ -77,7 +77,6 @@ fn a_control_is_set_by_name_told_by_all_nodes_and_outlives_a_restart() {
     assert_eq!(group.events_with(0, "Q-1015"), 1, "it is known already");
 }
 
-/// Also g69_.
 #[test]
 fn an_order_is_given_to_any_node_and_judged_where_it_is_given() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
@@ -351,7 +350,7 @@ fn a_group_stops_at_one_position_or_not_at_all() {
     caller.assert_all_applied();
 }
 
-/// Also g132_: the numbers are exact.
+/// Also checks: the numbers are exact.
 #[test]
 fn what_was_cut_is_counted_and_the_log_tool_counts_the_same() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());

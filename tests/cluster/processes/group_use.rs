@@ -221,7 +221,7 @@ fn book_by_hand_and_a_bad_line_is_named() {
     assert!(err(&missing).contains("/no/such/file"), "{}", err(&missing));
 }
 
-/// Also g37_ and g38_: nobody of those it is told to ask is there.
+/// Also checks: nobody of those it is told to ask is there.
 #[test]
 fn send_without_a_group_says_so() {
     let group = Group::found(3, "echo", SMALL);

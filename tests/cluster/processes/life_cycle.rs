@@ -23,7 +23,7 @@ fn told(group: &Group, code: &str) -> Vec<usize> {
     (0..group.nodes.len()).map(|node| group.events_with(node, code)).collect()
 }
 
-/// Also g48_ and g64_: that it was made is told, and nobody answers for it while it is stopped.
+/// Also checks: that it was made is told, and nobody answers for it while it is stopped.
 #[test]
 fn a_node_is_stopped_deleted_and_made_again_from_nothing() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
@@ -51,7 +51,7 @@ fn a_node_is_stopped_deleted_and_made_again_from_nothing() {
     group.replay_all().assert_holds(&caller);
 }
 
-/// Also g56_, g63_ and g70_: that it is back is told, and each node says who is there and who leads.
+/// Also checks: that it is back is told, and each node says who is there and who leads.
 #[test]
 fn that_a_member_left_is_told_by_the_others_once() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
@@ -71,7 +71,7 @@ fn that_a_member_left_is_told_by_the_others_once() {
     }
 }
 
-/// Also g60_: who takes a role says so.
+/// Also checks: who takes a role says so.
 #[test]
 fn a_hand_over_is_told_when_it_is_asked_for_and_when_it_is_over() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
@@ -97,7 +97,7 @@ fn a_hand_over_is_told_when_it_is_asked_for_and_when_it_is_over() {
     assert_eq!(whole(&mut group, 3), new);
 }
 
-/// Also g12_: it never serves.
+/// Also checks: it never serves.
 #[test]
 fn a_node_that_does_not_belong_is_told_refused_and_harms_nobody() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());

@@ -44,7 +44,7 @@ fn list(group: &mut Group, what: &str, holds: impl Fn(&[Value]) -> bool) -> Vec<
     }
 }
 
-/// Also g29_, g34_, g49_, g53_ and g54_: every node knows of a member that joins or leaves, and tells it once.
+/// Also checks: every node knows of a member that joins or leaves, and tells it once.
 #[test]
 fn the_list_is_changed_where_the_leader_is_and_reaches_each_node_once() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
@@ -67,7 +67,7 @@ fn the_list_is_changed_where_the_leader_is_and_reaches_each_node_once() {
     assert!(statuses.iter().all(|status| status["present"].as_array().unwrap().len() == 3));
 }
 
-/// Also g31_, g32_ and g45_: an address that is taken, and the name of one that has left, are not given to another.
+/// Also checks: an address that is taken, and the name of one that has left, are not given to another.
 #[test]
 fn a_change_that_makes_no_sense_is_refused_by_name_and_changes_nothing() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
@@ -115,7 +115,7 @@ fn nobody_leaves_while_no_quorum_can_say_so() {
     assert_eq!(list(&mut group, "all are still there", voters).len(), 3);
 }
 
-/// Also g50_: a node's new priority holds at once, is told, and outlives all of them.
+/// Also checks: a node's new priority holds at once, is told, and outlives all of them.
 #[test]
 fn the_priority_of_a_node_is_changed_while_the_group_runs() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
@@ -141,7 +141,7 @@ fn the_priority_of_a_node_is_changed_while_the_group_runs() {
     });
 }
 
-/// Also g107_: who is started at the old address is not heard there, and harms nobody.
+/// Also checks: who is started at the old address is not heard there, and harms nobody.
 #[test]
 fn a_node_moves_to_another_address_and_is_not_heard_at_the_old_one() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
@@ -177,7 +177,7 @@ fn a_node_moves_to_another_address_and_is_not_heard_at_the_old_one() {
     group.replay_all().assert_holds(&caller);
 }
 
-/// Also g46_: what the group goes by does not depend on who leads.
+/// Also checks: what the group goes by does not depend on who leads.
 #[test]
 fn durability_is_checked_holds_at_once_and_for_the_next_leader_and_after_a_restart() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());

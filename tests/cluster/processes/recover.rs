@@ -93,7 +93,7 @@ fn promote_the_others(group: &mut Group, survivor: usize) {
     group.replay_all().assert_holds(&caller);
 }
 
-/// Also g51_: what is in force is told again and again.
+/// Also checks: what is in force is told again and again.
 #[test]
 fn a_group_that_lost_its_quorum_goes_on_with_one_node_and_is_whole_again() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());

@@ -573,7 +573,6 @@ fn a_node_with_other_constants_is_refused_by_name_and_does_no_harm() {
     assert_eq!(log.commands.len(), 500);
 }
 
-/// Also g35_.
 #[test]
 fn a_stranger_among_blank_nodes_keeps_the_group_from_being_founded() {
     let mut group = Group::found(3, "echo", &[SMALL, BRISK].concat());

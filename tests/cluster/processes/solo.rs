@@ -49,7 +49,6 @@ fn both_vote(group: &mut Group) {
     }
 }
 
-/// Also g14_, g16_, g18_, g20_ and g52_.
 #[test]
 fn one_of_two_goes_on_as_agreed_and_the_other_one_only_when_a_person_says_so() {
     let mut group = start();
@@ -108,7 +107,6 @@ fn one_of_two_goes_on_as_agreed_and_the_other_one_only_when_a_person_says_so() {
     group.replay_all().assert_holds(&caller);
 }
 
-/// Also g15_ and g17_.
 #[test]
 fn one_of_two_without_an_agreement_waits_and_a_person_lets_it_go_on() {
     let mut group = start();

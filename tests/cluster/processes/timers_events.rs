@@ -204,7 +204,7 @@ fn send(client: &mut HostClient, command: &[u8]) {
     }
 }
 
-/// R8 (events of a leader that dies are delivered by the next one, in order), and the same of timers.
+/// The next leader delivers a dead leader's events and timers, in order.
 #[test]
 fn a_timer_and_events_survive_a_killed_leader() {
     let folder = Folder::new();

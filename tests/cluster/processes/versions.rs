@@ -175,7 +175,6 @@ fn shared_words_of_another_version_are_refused_by_name() {
     }
 }
 
-/// Also g95_.
 #[test]
 fn datagrams_and_connections_of_another_version_are_refused_by_their_number() {
     for version in [DATAGRAM_VERSION - 1, DATAGRAM_VERSION + 1] {

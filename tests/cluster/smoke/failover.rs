@@ -130,7 +130,7 @@ fn one_node_that_stands_still_again_and_again_stalls_nobody() {
     finish(group, vec![caller]);
 }
 
-/// Also k1_: all nodes have the same numbers for the same commands.
+/// Also checks: all nodes have the same numbers for the same commands.
 #[test]
 fn the_order_of_a_clients_commands_is_kept_when_the_leader_is_lost() {
     let mut group = Group::start(3, "sequencer", &[SMALL, STEADY].concat());
@@ -297,7 +297,6 @@ fn sessions_and_unanswered_commands_survive_a_transfer() {
     finish(group, callers);
 }
 
-/// Also g28_.
 #[test]
 fn wrong_targets_of_a_transfer_are_refused_by_name_and_nothing_changes() {
     let set = ["members.2.priority=0", "members.4.observer=true"];

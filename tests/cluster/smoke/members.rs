@@ -90,7 +90,7 @@ fn the_leader_itself_is_removed_and_hands_the_lead_over_first() {
     assert!(left.len() == 2 && left.iter().all(|status| status["standing"] == "voter"));
 }
 
-/// Also g49_: its log may never say so, as nobody sends it anything any more.
+/// Also checks: its log may never say so, as nobody sends it anything any more.
 #[test]
 fn a_node_that_is_removed_while_it_runs_is_told_so() {
     for transport in ["transport.kind=unicast", "transport.kind=auto"] {

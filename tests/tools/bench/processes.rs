@@ -37,7 +37,7 @@ fn missing_program_is_an_error() {
     };
     let (code, talk) = run(std::process::id(), "/nowhere/program");
     assert_eq!(code, Some(3), "{talk}");
-    assert!(talk.contains("becoming another program: No such file"), "{talk}");
+    assert!(talk.contains("executing the program failed: No such file"), "{talk}");
     let (code, talk) = run(1, "true");
     assert_eq!(code, Some(3), "{talk}");
     assert!(talk.contains("the parent process has already ended"), "{talk}");

@@ -100,7 +100,7 @@ fn startup_failure_shows_the_nodes_error() {
         String::from_utf8_lossy(&output.stderr).into_owned()
     };
     let talk = run("/nowhere/quorate");
-    assert!(talk.contains("starting quorate init: No such file"), "{talk}");
+    assert!(talk.contains("starting quorate init failed: No such file"), "{talk}");
     let talk = run("false");
     assert!(talk.contains("process quorate init"), "{talk}");
     assert_eq!(folder.entries(), 0, "nothing is left behind");
