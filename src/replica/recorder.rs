@@ -9,9 +9,11 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+use super::ReplayLog;
 use crate::frame::crc::crc32c;
 use crate::journal::{Disk, DurableFile};
-use crate::session::Checkpoint;
+use crate::service::Service;
+use crate::session::{Checkpoint, State};
 use crate::types::{Chain, Position, Sequence};
 
 /// The file is in the snapshot folder because release 0.1.0 refuses unknown names elsewhere.
@@ -136,11 +138,25 @@ impl Records {
     }
 }
 
+impl<D: Disk> ReplayLog<'_, D> {
+    /// Has `state` stop where a replay contradicts the node's recorded hashes. Returns the number
+    /// of corrupt records, which are left out.
+    ///
+    /// # Errors
+    /// The file exists, but cannot be read.
+    pub fn check_against_records<S: Service>(&self, state: &mut State<S>) -> io::Result<usize> {
+        let (records, corrupt) = Records::read(self.disk)?;
+        state.expect(&records.checkpoints());
+        Ok(corrupt)
+    }
+}
+
 /// Receives the core's checkpoints and writes them to the file.
 pub(crate) struct Recorder<D: Disk> {
     disk: D,
     file: Option<D::File>,
     from_core: Receiver<Checkpoint>,
+    #[cfg_attr(not(feature = "io"), allow(dead_code))] // simulated nodes never finish
     at_start: Records,
     records: Records,
     unwritten: bool,
@@ -179,6 +195,7 @@ impl<D: Disk> Recorder<D> {
 
     /// Writes and syncs the last checkpoints. If the other nodes have contradicted this node's
     /// state, the checkpoints of this run are dropped: they would refuse a correct replay.
+    #[cfg(any(test, feature = "io"))]
     pub(crate) fn finish(&mut self, diverged: bool) -> io::Result<()> {
         self.poll()?;
         if self.file.is_none() {

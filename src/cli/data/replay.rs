@@ -28,7 +28,7 @@ use crate::cli::program::Program;
 ///
 /// Reads the committed log on this node's disk, starting from the newest snapshot at or before the entry. The node may be
 /// running or stopped, and no file is changed. Exits with 1 if the log does not hold the entry or a query is rejected, and
-/// with 3 if the replay fails.
+/// with 3 if the replay fails or contradicts the hashes that the node recorded.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
@@ -69,6 +69,11 @@ pub(crate) fn run<S: Service + Clone + 'static>(
     let mut state = State::new(service(group), state_limits(&settings));
     let disk = BesideDisk::new(directory);
     let log = ReplayLog { disk: &disk, group: group.id, segment_bytes: group.segment_bytes };
+    match log.check_against_records(&mut state) {
+        Ok(0) => {}
+        Ok(corrupt) => complain(&format_args!("ignoring {corrupt} corrupt replay hashes")),
+        Err(error) => complain(&format_args!("cannot read the replay hashes: {error}")),
+    }
     let (snapshot, refused) =
         if args.from_start { (None, Vec::new()) } else { log.restore(end, &mut state) };
     for (position, error) in refused {
