@@ -232,7 +232,7 @@ fn at_work(demo: &Demo) {
             && fs::read_dir(demo.folder.path()).unwrap().any(|entry| {
                 let log = entry.unwrap().path().join("node-2/events.jsonl");
                 fs::read_to_string(log)
-                    .is_ok_and(|text| text.contains("follower of") || text.contains("leader of"))
+                    .is_ok_and(|text| text.contains("Q-1010"))
             })
     };
     while !working() {

@@ -1,0 +1,62 @@
+//! The example programs, and the shared client with a client file, against real processes.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
+
+use quorate::Client;
+
+use crate::example::{Example, LEDGER};
+use crate::group::{Folder, Group, STEADY, err, out};
+
+#[path = "../../../tools/examples/ledger/service.rs"]
+mod service;
+
+use service::{Command, Ledger};
+
+fn client_file(group: &Group) -> PathBuf {
+    let (file, key) = (group.path().join("client.toml"), group.path().join("client.key"));
+    fs::write(&file, LEDGER.ok(group, 0, &["config", "client"], "")).unwrap();
+    fs::write(&key, LEDGER.ok(group, 0, &["key", "clients"], "")).unwrap();
+    fs::set_permissions(&key, fs::Permissions::from_mode(0o600)).unwrap();
+    file
+}
+
+fn run(example: &'static str, argument: PathBuf) -> String {
+    let output = Example(example).command().arg(argument).output().unwrap();
+    assert!(output.status.success(), "{}", err(&output));
+    out(&output)
+}
+
+#[test]
+fn counter_example_keeps_its_count() {
+    let folder = Folder::new();
+    for expected in ["1\n", "2\n"] {
+        assert_eq!(run("counter", folder.path().join("counter")), expected);
+    }
+}
+
+#[test]
+fn tokio_example_shares_a_session_between_tasks() {
+    let group = LEDGER.start(3, &[]);
+    assert_eq!(run("tokio_client", client_file(&group)), "account 101 has Some(50)\n");
+}
+
+#[test]
+fn pipelined_commands_survive_a_leader_crash_exactly_once() {
+    let mut group = LEDGER.start(3, STEADY);
+    let client = Client::<Ledger>::connect(client_file(&group)).wait().unwrap();
+    let client = client.with_timeout(std::time::Duration::from_secs(60));
+    for (account, balance) in [(1, 5_000), (2, 0)] {
+        client.execute(&Command::Open { account, balance }).wait().unwrap();
+    }
+    let leads = |node: &usize| group.status(*node).is_some_and(|status| status["role"] == "leader");
+    let leader = (0..3).cycle().take(300).find(leads).unwrap();
+    let transfer = Command::Transfer { from: 1, to: 2, amount: 1 };
+    let mut pending: Vec<_> = (0..2_500).map(|_| client.execute(&transfer)).collect();
+    group.kill(leader);
+    pending.extend((0..2_500).map(|_| client.execute(&transfer)));
+    let balances: Vec<_> = pending.into_iter().map(|reply| reply.wait().unwrap()).collect();
+    assert_eq!(balances, (0..5_000).rev().collect::<Vec<_>>());
+    assert_eq!(client.query(&2).wait().unwrap(), Some(5_000));
+}
