@@ -29,6 +29,7 @@ pub use words::{
 use crate::frame::Predecessor;
 use crate::frame::controls::{GroupControl, InForce, Who};
 use crate::frame::locations::{Kept, Record};
+use crate::frame::skip::Resolution;
 use crate::frame::versions::ApplyStop;
 use crate::limits::{LANE_MAILBOX_DEPTH, MAILBOX_DEPTH};
 use crate::types::{
@@ -98,6 +99,17 @@ pub enum ControlToCore {
     /// Take no more commands, end the log with an entry that says so, and say when every node has all of it:
     /// [`CoreToControl::GroupStops`]. [`ControlToCore::KeepLead`] takes it back.
     StopGroup(Who),
+    /// A leader appends a skip or resume record.
+    Propose {
+        /// The record.
+        record: Resolution,
+        /// If set, the record is appended only at this position.
+        tail: Option<Position>,
+        /// The operator.
+        by: Who,
+    },
+    /// This record is committed and stored. It ends a pause before its entry.
+    Resolve(Resolution),
     /// A leader appends the entry that raises the service version. Every member has reported that it can run it.
     RaiseVersion {
         /// The new version.
@@ -407,6 +419,15 @@ pub enum CoreToControl {
     },
     /// The core applies no further entry and has given up its role. The node must end.
     ApplyStopped(ApplyStop),
+    /// A paused core has reached the entry before which it pauses.
+    Paused {
+        /// The committed log has no resolution below this position.
+        searched: Position,
+        /// The entry is of a kind that can be skipped.
+        skippable: bool,
+    },
+    /// A paused core has found a committed resolution.
+    Resolved(Resolution),
     /// Of a log that is taken over.
     Lane(LaneFact),
     /// Something an operator may want to know.

@@ -20,7 +20,7 @@ use quorate::runtime::terminal::help::{self, Completions, Groups, Manual};
 use quorate::service::Service;
 
 use self::cluster::{
-    config, doctor, init, members, node, readdress, recover, set, status, stop, transfer,
+    config, doctor, init, members, node, readdress, recover, set, skip, status, stop, transfer,
 };
 use self::data::{backup, events, query, replay, restore, send, snapshot, tail};
 use self::edge::{agent, client, guard, location, supervisor};
@@ -33,7 +33,7 @@ const GROUPS: Groups = &[
     ("Send and read data", &["send", "query", "tail", "replay"]),
     ("Monitor", &["status", "members", "events", "doctor"]),
     ("Operate", &["transfer", "step-down", "set", "member", "readdress", "stop"]),
-    ("Back up and recover", &["snapshot", "backup", "restore", "recover"]),
+    ("Back up and recover", &["snapshot", "backup", "restore", "recover", "skip"]),
     ("Secure", &["key", "cert"]),
     ("Run edge locations", &["location", "edge", "client", "guard"]),
     ("Set up the shell", &["completions", "man"]),
@@ -65,6 +65,7 @@ enum Command {
     Doctor(doctor::Args),
     Events(events::Args),
     Stop(stop::Args),
+    Skip(skip::Args),
     Tail(tail::Args),
     Replay(replay::Args),
     Transfer(transfer::TransferArgs),
@@ -142,6 +143,7 @@ fn run(program: &dyn Program) -> ExitCode {
         Command::Status(args) => status::run(&args).exit_code(),
         Command::Doctor(args) => doctor::run(&args).exit_code(),
         Command::Events(args) => events::run(&args).exit_code(),
+        Command::Skip(args) => skip::run(&args).exit_code(),
         Command::Stop(args) => stop::run(&args).exit_code(),
         Command::Transfer(args) => transfer::run_transfer(&args).exit_code(),
         Command::StepDown(args) => transfer::run_step_down(&args).exit_code(),

@@ -472,6 +472,8 @@ impl Election {
             | CoreToControl::GroupStops { .. }
             | CoreToControl::ServiceVersion { .. }
             | CoreToControl::ApplyStopped(_)
+            | CoreToControl::Paused { .. }
+            | CoreToControl::Resolved(_)
             | CoreToControl::Stopped { .. } => {} // of other machines
         }
     }

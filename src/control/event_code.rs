@@ -368,6 +368,16 @@ catalogue! {
     1263 REPLAY_UNCHECKED Warning
         "The file of replay hashes cannot be read or written, so part of a replay is not checked."
         "Check the disk before you start a new build of the service.",
+    1270 SERVICE_PANICKED Error
+        "A thread that runs the service panicked. The event names the entry, if one was being applied. The node halts or does not start, unless the service catches the panic."
+        "Start a fixed build, or skip the entry with `quorate skip`.",
+    1271 APPLY_PAUSED Warning
+        "At start: the node applies nothing from the named entry on, until the group skips the entry or resumes."
+        "Run `quorate skip` once all members are paused.",
+    1272 ENTRY_SKIPPED Warning
+        "The group has committed a record that skips the named entry. The service never sees it."
+        "Fix the service before a client sends the same command again.",
+    1273 APPLY_RESUMED Info "The pause has ended, and the named entry is applied." "",
     1280 RESTART_FAILED Error
         "The node could not continue alone and will try again, or an embedded node could not restart and has stopped."
         "Correct the cause that the text names.",

@@ -216,12 +216,13 @@ pub struct ControlDatagram {
     /// [`CONTROL_VERSION`].
     pub version: u8,
     /// 1 announce, 2 lead, 3 following, 4 state hash, 5 canvass, 6 opinion, 7 vote request, 8 vote, 9 stand, 10 readmit,
-    /// 11 founded, 12 reserve, 13 reserved, 14 gone.
+    /// 11 founded, 12 reserve, 13 reserved, 14 gone, 15 paused, 16 skipped.
     pub kind: u8,
     /// Sender.
     pub node: U16,
     /// 1 stateless, 2 provisional, 4 hears a leader, 8 has seen one, 16 granted, 32 transfer; 64 and 128 the disk: 0 good,
     /// 1 low, 2 full, 3 stalled; 256 lead: the sender went on alone, as agreed, and has all that was committed.
+    /// From 512 up: the number of skipped entries that the sender knows.
     pub flags: U16,
     /// Group.
     pub group: U64,

@@ -20,5 +20,7 @@ pub mod membership;
 pub mod message;
 pub mod rejoin;
 pub mod repair;
+#[cfg(feature = "io")]
+pub(crate) mod skip;
 #[cfg(any(test, feature = "io", feature = "sim"))]
 pub(crate) mod versions;

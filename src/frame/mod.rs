@@ -13,12 +13,14 @@
 pub mod check;
 pub mod controls;
 pub mod crc;
+pub mod entry_id;
 mod header;
 mod kind;
 pub mod locations;
 pub mod loss;
 pub mod members;
 pub mod payload;
+pub mod skip;
 pub mod versions;
 
 pub(crate) use check::check_in_place;

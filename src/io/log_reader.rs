@@ -13,6 +13,7 @@ use super::background::{self, Pace};
 use super::files::read_full;
 use super::hot_tier::{list_segments, told_tier};
 use super::shared_page::SharedReader;
+use crate::frame::skip::Skipped;
 use crate::frame::{FrameHeader, Predecessor};
 use crate::journal::node_state::{NODE_STATE_COPY_BYTES, NODE_STATE_NAME, decode_node_state};
 use crate::journal::reader::{
@@ -370,6 +371,18 @@ impl LogReader {
     #[inline(always)]
     pub fn held_frames(&mut self) -> HeldFrames<'_> {
         self.walker.held_frames()
+    }
+
+    /// Returns the entries that later skip records name, as far as the log can be read now. The
+    /// reader stays where it is. Pass them to a state before you replay the log into it.
+    pub fn skipped_entries(&mut self) -> Skipped {
+        let (before, end) = (self.before(), self.limit());
+        let mut skipped = Skipped::default();
+        while let Ok(Some(found)) = self.walker.next_frame(end) {
+            skipped.note(&found.header, found.payload);
+        }
+        self.restart(before);
+        skipped
     }
 
     /// Continues after the entry `before`, which is not verified. Use it to read past damage.

@@ -4,6 +4,7 @@ use core::sync::atomic::Ordering::Relaxed;
 
 use super::closing::stops_group;
 use super::core::{Core, Now, Work};
+use super::current_entry;
 use crate::frame::Kind;
 use crate::journal::SegmentMemory;
 use crate::link::{CoreToControl, Stage};
@@ -18,9 +19,15 @@ const APPLY_ENTRIES_MAX: usize = 256;
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Applies what is committed and verified here. Returns how many entries.
     pub(super) fn apply_committed(&mut self, now: Now) -> usize {
-        let end = self.commit.0.min(self.log.tail().position);
+        let mut end = self.commit.0.min(self.log.tail().position);
         if self.applied.0 >= end || self.state.stopped().is_some() {
             return 0;
+        }
+        if let Some(pause) = self.pause {
+            end = self.paused_end(pause, end);
+            if self.applied.0 >= end {
+                return 0;
+            }
         }
         let leads = matches!(self.work, Work::Leader(_));
         let mut applied = 0;
@@ -37,7 +44,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             applied += 1;
             (term, chain) = (header.term(), header.chain());
             let kind = header.kind().expect("only verified frames are applied");
-            let done = self.state.apply_frame(kind, &header, payload);
+            let done = current_entry::apply(&mut self.state, position, kind, &header, payload);
             let chosen = self.stages.reached(Stage::Applied, at, &self.shared);
             match done.outcome {
                 Outcome::Replied { .. } => self.counters.commands_applied += 1,

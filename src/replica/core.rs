@@ -17,6 +17,7 @@ use super::local::Locals;
 use super::locations::Placed;
 use super::members::Listed;
 use super::paths::Paths;
+use super::pause::Pause;
 use super::rejoin::Answerable;
 use super::settings::CoreSettings;
 use super::stages::Stages;
@@ -117,6 +118,7 @@ pub struct Core<N, M, S> {
     pub(super) durability: Durability,
     pub(super) listed: Listed,
     pub(super) placed: Placed,
+    pub(super) pause: Option<Pause>,
     pub(super) checkpoints: Option<Checkpoints>,
     wakers: CoreWakers,
     /// There is a fact for control, or bytes for sync, that they were not woken for.
@@ -205,6 +207,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             durability,
             listed,
             placed,
+            pause: None,
             checkpoints: None,
             wakers,
             wake_control: false,
@@ -410,6 +413,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             ControlToCore::HandOver { to } => self.hand_over(to),
             ControlToCore::KeepLead => self.keep_lead(),
             ControlToCore::StopGroup(by) => self.stop_group(by, now),
+            ControlToCore::Propose { record, tail, by } => self.propose(record, tail, by, now),
+            ControlToCore::Resolve(record) => self.resolve(record),
             ControlToCore::GiveUp => self.give_up(),
             ControlToCore::Weigh { node, to_vote } => self.weigh(node, to_vote),
             ControlToCore::Set { control, value, by } => self.set_control(control, value, by, now),

@@ -14,6 +14,7 @@ mod closing;
 pub mod controls;
 mod core;
 mod counters;
+pub(crate) mod current_entry;
 mod cut;
 mod early;
 mod effects;
@@ -34,6 +35,7 @@ mod matching_tests;
 pub mod members;
 mod observe;
 mod paths;
+mod pause;
 mod pull;
 #[cfg(test)]
 mod pull_tests;

@@ -3,7 +3,9 @@
 
 use std::io;
 
+use super::current_entry;
 use crate::frame::Predecessor;
+use crate::frame::skip::Skipped;
 use crate::frame::versions::ApplyStop;
 use crate::journal::Disk;
 use crate::journal::files::{LogFiles, Standing, gone_below};
@@ -117,9 +119,43 @@ impl<D: Disk> ReplayLog<'_, D> {
             generation =
                 found.leadership(generation).map_or(generation, |opened| opened.generation);
             let kind = found.header.kind().expect("the walk lets only known kinds pass");
-            state.apply_frame(kind, &found.header, found.payload);
+            current_entry::apply(state, found.position, kind, &found.header, found.payload);
         }
         Ok(Place { before: walker.before(), generation })
+    }
+
+    /// Adds the entries that the skip records between `from` and `limit` name.
+    ///
+    /// # Errors
+    /// Where the log could not be read, and why.
+    pub fn find_skipped(
+        &self,
+        from: Place,
+        limit: Position,
+        skipped: &mut Skipped,
+    ) -> Result<(), Trouble> {
+        let log = LogFiles::new(self.disk, self.segment_bytes);
+        let mut walker = Walker::new(log, self.segment_bytes, from.before);
+        while let Some(found) = walker.next_frame(limit).map_err(|trouble| self.gone(trouble))? {
+            skipped.note(&found.header, found.payload);
+        }
+        Ok(())
+    }
+
+    /// Where `entry` ends, if the log has it between `from` and `limit`.
+    #[cfg(feature = "io")]
+    pub(crate) fn end_of(
+        &self,
+        from: Place,
+        entry: crate::frame::entry_id::EntryId,
+        limit: Position,
+    ) -> Option<Position> {
+        let log = LogFiles::new(self.disk, self.segment_bytes);
+        let mut walker = Walker::new(log, self.segment_bytes, from.before);
+        walker.seek(limit, |position, _| position >= entry.position).ok()?;
+        let found = walker.next_frame(limit).ok()??;
+        let is_entry = (found.position, found.header.chain()) == (entry.position, entry.checksum);
+        is_entry.then(|| found.position.plus(found.header.span()))
     }
 
     /// Nothing is there because it has left: says so.

@@ -11,9 +11,11 @@ mod tests;
 use core::sync::atomic::Ordering;
 use std::collections::VecDeque;
 use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use self::first_state::{FirstState, Pace};
 use super::replay::{Place, ReplayLog};
+use crate::frame::skip::Skipped;
 use crate::journal::Disk;
 use crate::journal::reader::Trouble;
 use crate::journal::snapshot::{
@@ -103,6 +105,8 @@ pub struct Snapshotter<D, S> {
     events: VecDeque<SnapshotEvent>,
     /// The recorded results, which a snapshot must not contradict.
     expected: Vec<Checkpoint>,
+    /// See [`Snapshotter::follow_core`].
+    skipped: Option<Arc<Mutex<Skipped>>>,
     /// The results at the newest snapshot, until they are taken for recording.
     checkpoint: Option<Checkpoint>,
 }
@@ -144,6 +148,7 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
             work: None,
             events,
             expected: Vec::new(),
+            skipped: None,
             checkpoint: None,
         })
     }
@@ -158,6 +163,13 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
     #[cfg(any(test, feature = "io", feature = "sim"))]
     pub(crate) fn take_checkpoint(&mut self) -> Option<Checkpoint> {
         self.checkpoint.take()
+    }
+
+    /// Replays only what the core has applied, so that no snapshot holds an entry on which the core panics or pauses. An
+    /// entry must be in `skipped` before the core skips it.
+    #[cfg(feature = "io")]
+    pub(crate) fn follow_core(&mut self, skipped: Arc<Mutex<Skipped>>) {
+        self.skipped = Some(skipped);
     }
 
     /// One is to be taken of what is committed now, whatever the interval: request `number`, counted from 1.
@@ -206,7 +218,8 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
     /// What is committed, and on this disk: a snapshot never is of more than the log that stands beside it.
     fn reach(&self) -> Position {
         let words = self.shared.words();
-        let commit = words.commit.load(Ordering::Acquire);
+        let limit = if self.skipped.is_some() { &words.applied } else { &words.commit };
+        let commit = limit.load(Ordering::Acquire);
         Position(commit.min(words.durable.load(Ordering::Acquire)))
     }
 
@@ -235,6 +248,9 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
         }
         let at = stamp.as_ref().map_or_else(|| Place::genesis(self.settings.group), Place::of);
         state.expect(&self.expected);
+        if let Some(skipped) = &self.skipped {
+            state.skipped_mut().clone_from(&skipped.lock().unwrap_or_else(PoisonError::into_inner));
+        }
         self.work = Some(Work { state, at, goal });
         Ok(1)
     }

@@ -220,6 +220,8 @@ impl Rejection {
     pub const EVENT_TOO_LONG: Self = Self(0xFF07);
     /// The node refuses local queries because its log has diverged from the group's.
     pub const DIVERGED: Self = Self(0xFF08);
+    /// An operator had the group skip the command, because the service panicked on it.
+    pub const SKIPPED: Self = Self(0xFF09);
 
     /// Describes an engine code. Returns `None` for other codes.
     #[must_use]
@@ -230,6 +232,7 @@ impl Rejection {
             Self::DIVERGED => {
                 Some("this node's log has diverged from the group's; ask another node")
             }
+            Self::SKIPPED => Some("an operator had the group skip the command"),
             Self::REPLY_SPACE => Some("the space for stored replies is full"),
             Self::TIMERS_FULL => Some("too many timers are pending"),
             Self::UNIT_TIMERS_FULL => Some("the transaction changes too many timers"),

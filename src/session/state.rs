@@ -19,6 +19,7 @@ use crate::frame::payload::{
     CommandPrefix, EventCursor, GroupSetting, SessionClose, SessionOpen, TermStart, TimerFired,
     batch_items,
 };
+use crate::frame::skip::Skipped;
 use crate::frame::versions::{ApplyStop, SETTING_SERVICE_VERSION, VersionRange};
 use crate::frame::{FrameHeader, Kind};
 use crate::limits::{EVENTS_MAX, REPLY_BYTES_MAX, TIMERS_MAX};
@@ -162,6 +163,8 @@ pub struct State<S> {
     upgraded: bool,
     verifier: Verifier,
     stopped: Option<ApplyStop>,
+    /// Not in snapshots or the state hash: it is known before the entries that say so are applied.
+    skipped: Skipped,
     scratch: Box<[u8]>,
     mutants: Mutants,
 }
@@ -187,6 +190,7 @@ impl<S: Service> State<S> {
             upgraded: false,
             verifier: Verifier::default(),
             stopped: None,
+            skipped: Skipped::default(),
             scratch: vec![0; limits.reply_bytes_max].into_boxed_slice(),
             mutants: Mutants::NONE,
         }
@@ -309,6 +313,11 @@ impl<S: Service> State<S> {
             Err(ApplyStop::Version { version, entry, build })
         }
     }
+    /// The entries that the service must not see. A skip record follows the entry that it names, so
+    /// whoever replays a log fills this in first.
+    pub fn skipped_mut(&mut self) -> &mut Skipped {
+        &mut self.skipped
+    }
     /// Tells the service what this node is now.
     pub fn role_changed(&mut self, role: Role) {
         self.service.role_changed(role);
@@ -331,10 +340,11 @@ impl<S: Service> State<S> {
                 if self.mutants.has(Mutant::ClockGoesBack) { Timestamp(0) } else { self.time };
             self.time = before.max(header.timestamp());
         }
+        let skip = self.skipped.covers(header);
         let outcome = match kind {
-            Kind::SessionOpen => self.open(payload),
-            Kind::SessionClose => self.close(payload),
-            Kind::Command | Kind::CommandBatch => self.command(kind, payload),
+            Kind::SessionOpen => self.open(payload, skip),
+            Kind::SessionClose => self.close(payload, skip),
+            Kind::Command | Kind::CommandBatch => self.command(kind, payload, skip),
             Kind::TermStart => {
                 self.term_started = self.time;
                 if let Ok((start, _)) = TermStart::ref_from_prefix(payload) {
@@ -342,7 +352,7 @@ impl<S: Service> State<S> {
                 }
                 Outcome::None
             }
-            Kind::Timer => self.fire(payload),
+            Kind::Timer => self.fire(payload, skip),
             Kind::EventCursor => self.move_cursor(payload),
             Kind::Membership => {
                 self.members = (self.sequence, MemberList::read(payload));
@@ -514,7 +524,7 @@ impl<S: Service> State<S> {
         Context::alone(self.sequence, self.time, session, number).with_version(version)
     }
 
-    fn open(&mut self, payload: &[u8]) -> Outcome {
+    fn open(&mut self, payload: &[u8], skip: bool) -> Outcome {
         let Ok((open, _name)) = SessionOpen::ref_from_prefix(payload) else {
             return Outcome::Malformed;
         };
@@ -528,10 +538,12 @@ impl<S: Service> State<S> {
             return Outcome::SessionsFull { nonce };
         }
         let context = self.context(id, ClientSequence(0));
-        self.service.session_opened(&context.with(&self.effects));
+        if !skip {
+            self.service.session_opened(&context.with(&self.effects));
+        }
         Outcome::SessionOpened { id, nonce }
     }
-    fn close(&mut self, payload: &[u8]) -> Outcome {
+    fn close(&mut self, payload: &[u8], skip: bool) -> Outcome {
         let Ok((close, _)) = SessionClose::ref_from_prefix(payload) else {
             return Outcome::Malformed;
         };
@@ -540,10 +552,12 @@ impl<S: Service> State<S> {
         let Some(info) = self.sessions.info(id) else { return Outcome::None };
         self.sessions.close(id);
         let context = self.context(id, info.last);
-        self.service.session_closed(&context.with(&self.effects), reason);
+        if !skip {
+            self.service.session_closed(&context.with(&self.effects), reason);
+        }
         Outcome::SessionClosed { id, reason }
     }
-    fn command(&mut self, kind: Kind, payload: &[u8]) -> Outcome {
+    fn command(&mut self, kind: Kind, payload: &[u8], skip: bool) -> Outcome {
         let Ok((prefix, bytes)) = CommandPrefix::ref_from_prefix(payload) else {
             return Outcome::Malformed;
         };
@@ -556,6 +570,7 @@ impl<S: Service> State<S> {
             self.sessions.received_through(session, ClientSequence(received));
         }
         match verdict {
+            Verdict::Apply if skip => self.reject_skipped(session, client_sequence),
             Verdict::Apply => {
                 let answer = self.answer(kind, session, client_sequence, bytes);
                 Outcome::Replied { session, client_sequence, answer }
@@ -572,6 +587,12 @@ impl<S: Service> State<S> {
                 Outcome::Refused { session, client_sequence, why }
             }
         }
+    }
+    #[cold]
+    fn reject_skipped(&mut self, session: SessionId, client_sequence: ClientSequence) -> Outcome {
+        let answer = Answer::Rejected(Rejection::SKIPPED);
+        self.sessions.record(session, client_sequence, answer, self.sequence, self.time, &[]);
+        Outcome::Replied { session, client_sequence, answer }
     }
     /// Nothing, but in tests and in the simulator, where a planted bug lets a command take effect again.
     #[cfg_attr(not(any(test, feature = "sim")), allow(clippy::unused_self))]
@@ -631,7 +652,7 @@ impl<S: Service> State<S> {
         answer
     }
     /// A timer fires, if it is the one that is pending, and due.
-    fn fire(&mut self, payload: &[u8]) -> Outcome {
+    fn fire(&mut self, payload: &[u8], skip: bool) -> Outcome {
         let Ok((fired, _)) = TimerFired::ref_from_prefix(payload) else {
             return Outcome::Malformed;
         };
@@ -647,6 +668,10 @@ impl<S: Service> State<S> {
         effects.begin();
         if !self.mutants.has(Mutant::FireTwice) {
             effects.timers.cancel(id).expect("the first change of a unit has room");
+        }
+        if skip {
+            effects.keep();
+            return Outcome::None;
         }
         let context = self.context(SessionId(0), ClientSequence(0));
         self.service.begin();

@@ -123,6 +123,23 @@ fn a_timer_fires_only_if_that_scheduling_is_pending_and_due() {
     assert_eq!(other.state.state_hash(), log.state.state_hash());
 }
 
+#[test]
+fn skipped_command_is_rejected_and_skipped_timer_is_cancelled() {
+    let mut log = Log::new(Alarm::default(), SessionLimits::default());
+    // Entry 3 is named with another checksum, so it is not skipped.
+    for entry in ["2:64:00000000", "3:128:00000001", "4:192:00000000"] {
+        log.state.skipped_mut().insert(entry.parse().unwrap());
+    }
+    let (who, due) = (opened(log.open(1)), 1000u64.to_le_bytes());
+    assert_eq!(log.command(who, 1, 0, &due), replied(who, 1, Answer::Rejected(Rejection::SKIPPED)));
+    assert!(log.state.effects().timers.first().is_none());
+    assert_eq!(log.command(who, 2, 0, &due), replied(who, 2, Answer::Applied));
+    let schedule = log.state.effects().timers.first().unwrap().schedule;
+    let fired = TimerFired { id: U64::new(7), schedule: U64::new(schedule) };
+    assert_eq!(log.entry(Kind::Timer, fired.as_bytes()), Outcome::None);
+    assert!(log.state.service().fired.is_empty() && log.state.effects().timers.first().is_none());
+}
+
 /// A command that is rejected has scheduled and emitted nothing; a timer that is rejected comes again.
 #[test]
 fn timers_and_events_of_a_rejected_unit_leave_no_trace() {

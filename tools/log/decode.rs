@@ -11,6 +11,7 @@ use quorate::frame::payload::{
     CommandPrefix, EventCursor, GroupSetting, SETTING_GROUP_STOPS, SessionClose, SessionOpen,
     TermStart, TimerFired, batch_items,
 };
+use quorate::frame::skip::Resolution;
 use quorate::frame::versions::{SERVICE_VERSION_NAME, SETTING_SERVICE_VERSION};
 use quorate::journal::reader::Found;
 use quorate::runtime::{members_json, record_json};
@@ -192,6 +193,14 @@ fn location(payload: &[u8]) -> Option<Fields> {
 fn group_setting(payload: &[u8]) -> Option<Fields> {
     let (setting, who) = GroupSetting::read_from_prefix(payload).ok()?;
     let (key, value) = (setting.key.get(), setting.value.get());
+    if let Some(Resolution { entry, skip }) = Resolution::of_setting(payload) {
+        let (key, by) = (if skip { "skip" } else { "resume" }, Who::new(who).to_string());
+        return Some(vec![
+            ("key", json!(key)),
+            ("value", json!(entry.to_string())),
+            ("by", json!(by)),
+        ]);
+    }
     let mut fields = match GroupControl::of_key(key) {
         Some(control) => {
             vec![("key", json!(control.name())), ("value", json!(control.text(value)))]

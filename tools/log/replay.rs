@@ -247,6 +247,7 @@ impl Player {
             require_whole_log(reader)?;
         }
         let known = stamps.iter().map(|stamp| (stamp.before.position, stamp.state_hash)).collect();
+        *state.skipped_mut() = reader.skipped_entries();
         let at = reader.before();
         Ok(Self { kind, state, begun, at, known, compared: 0, differs: false })
     }

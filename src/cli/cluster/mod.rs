@@ -11,6 +11,7 @@ pub(crate) mod node;
 pub(crate) mod readdress;
 pub(crate) mod recover;
 pub(crate) mod set;
+pub(crate) mod skip;
 pub(crate) mod status;
 pub(crate) mod stop;
 pub(crate) mod transfer;

@@ -211,6 +211,9 @@ fn print(out: &mut dyn Write, status: &Status, controls: &Value) -> io::Result<(
         let rate = taking.bytes_per_second / 1_000_000;
         line(out, "catch_up", &format!("{position} of {goal}, from node {from}, {rate} MB/s"))?;
     }
+    if let Some(entry) = &status.paused_before {
+        line(out, "paused_before", &format!("entry {entry} (Q-1271)"))?;
+    }
     print_retention(out, &status.retention)?;
     print_network(out, status)?;
     let data = ["garbage", "version", "group", "truncated", "kernel"];

@@ -50,6 +50,8 @@ objects! {
         since_ms: u64,
         last_transfer: Option<String>,
         diverged: Option<Divergence>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        paused_before: Option<String>,
         snapshot: Snapshots,
         catch_up: CatchUp,
         retention: Retention,

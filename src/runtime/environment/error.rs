@@ -47,6 +47,9 @@ pub enum NodeError {
         /// The snapshots that could have replaced that part of the log, each with the reason why it is unusable.
         refused: Vec<String>,
     },
+    /// The service panicked while its state was rebuilt. The text names the entry.
+    #[error("{0}; fix the service, or see `quorate skip --help`")]
+    Panicked(String),
     /// A file has a format version that this program does not read.
     #[error("{}: {what}", path.display())]
     Version {

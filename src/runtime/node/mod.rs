@@ -6,11 +6,14 @@ pub(crate) mod cycle_timer;
 pub(crate) mod maintenance;
 mod open;
 mod own_address;
+pub(crate) mod panic_guard;
 mod readdress;
 pub(crate) mod recovery;
 pub(crate) mod restart_loop;
 pub(crate) mod run_queue;
 mod settings;
+pub(crate) mod skip_files;
+mod skip_startup;
 #[cfg(test)]
 mod tests;
 pub(crate) mod threads;
@@ -26,16 +29,21 @@ use crossbeam_channel::Receiver;
 
 use self::control::Ended;
 use self::control::service_version::report_stop;
+use self::control::skip::SkipHandler;
 use self::maintenance::recording::read_records;
 use self::maintenance::snapshots::{describe, report_unusable, snapshot_fields, unusable};
 pub use self::open::OWN_NAMES;
 #[cfg(feature = "cli")]
 pub(crate) use self::open::check_service;
 use self::open::{Front, Handles, Opened, Opener};
+use self::panic_guard::{Activity, PanicGuard};
 pub use self::readdress::readdress;
 pub use self::recovery::{discard as giving_up, force_new_cluster as survivor};
 use self::settings::snapshot_settings;
 pub use self::settings::state_limits;
+pub use self::skip_files::{PauseError, pause_before};
+use self::skip_files::{SkipFiles, StoredPause};
+use self::skip_startup::ReplayFailure;
 use self::wiring::{Ready, Wakers, wire};
 use super::config::Settings;
 pub use super::environment::error::NodeError;
@@ -53,7 +61,7 @@ pub use crate::runtime::node::control::address_book::MARKER_NAMES;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink, NodeEvent};
 use crate::service::Service;
 use crate::session::State;
-use crate::types::{Applied, Generation, Leadership, Term};
+use crate::types::{Applied, Commit, Generation, Leadership, Term};
 
 /// Options for starting a node, in addition to its configuration.
 #[derive(Clone, Debug, Default)]
@@ -132,7 +140,18 @@ impl Node {
         let mut front = Front::open(environment, settings, &options, &opened, bells.core_waker())?;
         let pristine = service.clone();
         let mut state = State::new(service, state_limits(settings));
-        let (replayed, records) = bring_up(settings, &opened, &mut state, &mut front.events)?;
+        let BroughtUp { replayed, records, pause, guard } =
+            bring_up(settings, &opened, &mut state, &mut front.events)?;
+        let (skipped, pause) =
+            (state.skipped_mut().clone(), (pause, opened.recovered.tail.position));
+        let skips = SkipHandler::new(
+            settings.node.id,
+            Arc::clone(&guard),
+            skipped,
+            pause,
+            &mut front.events,
+        );
+        let skips = skips.map_err(host("recording the pause"))?;
         if let Err(error) = service_name::record(&opened.disk, name) {
             front.events.host_refused(format!("cannot record the service's name: {error}"));
         }
@@ -144,9 +163,21 @@ impl Node {
             snapshot_settings(settings),
             pristine,
         );
-        let snapshotter = snapshotter.map_err(host("listing the snapshots"))?;
+        let mut snapshotter = snapshotter.map_err(host("listing the snapshots"))?;
+        snapshotter.follow_core(Arc::clone(&skips.for_snapshots));
         let newest = replayed.snapshot;
-        let ready = Ready { opened, front, bells, state, applied, snapshotter, newest, records };
+        let ready = Ready {
+            opened,
+            front,
+            bells,
+            state,
+            applied,
+            snapshotter,
+            newest,
+            records,
+            guard,
+            skips,
+        };
         let (control, others) = wire(settings, &options, ready)?.spawn(settings)?;
         Ok(Self { stop: options.stop, shared, events, control, others })
     }
@@ -185,28 +216,63 @@ impl Node {
     /// Waits until the node has ended.
     #[must_use]
     pub fn wait(self) -> Ended {
-        // A thread that panicked has taken the process with it in release builds; in others it counts as a halt.
+        // With unwinding, a thread that panicked counts as a halt.
         let ended = self.control.join().unwrap_or(Ended::Halted);
         let all = self.others.into_iter().all(|thread| thread.join().is_ok());
         if all { ended } else { Ended::Halted }
     }
 }
 
-/// Restores the newest snapshot that can be used, and applies the log from there on. Also returns the replay hashes, against
-/// which the state checks itself.
+/// What rebuilding the state found.
+struct BroughtUp {
+    replayed: Replayed,
+    /// The replay hashes, against which the state checks itself.
+    records: Records,
+    pause: Option<StoredPause>,
+    guard: Arc<PanicGuard>,
+}
+
+/// Restores the newest snapshot that can be used, and applies the log from there on.
 fn bring_up<E: Storage, S: Service>(
     settings: &Settings,
     opened: &Opened<E>,
     state: &mut State<S>,
     events: &mut EventSink,
-) -> Result<(Replayed, Records), NodeError> {
+) -> Result<BroughtUp, NodeError> {
+    let records = read_records(&opened.disk, events);
+    state.expect(&records.checkpoints());
+    let unapplied = skip_startup::unapplied(settings, opened);
+    let unapplied = unapplied.map_err(host("reading the record of an earlier panic"))?;
+    let guard = PanicGuard::new(events, &opened.shared, unapplied);
+    let files = &guard.unapplied.files;
+    let replayed = guard.run(Activity::Startup, || replay(settings, opened, files, state, events));
+    let (replayed, pause) = replayed.map_err(NodeError::Panicked)??;
+    Ok(BroughtUp { replayed, records, pause, guard })
+}
+
+fn replay<E: Storage, S: Service>(
+    settings: &Settings,
+    opened: &Opened<E>,
+    files: &SkipFiles,
+    state: &mut State<S>,
+    events: &mut EventSink,
+) -> Result<(Replayed, Option<StoredPause>), NodeError> {
     let (group, disk) = (&settings.group, &opened.disk);
     let log = ReplayLog { disk, group: group.id, segment_bytes: group.segment_bytes };
-    let recovered = &opened.recovered;
-    let tail = recovered.tail.position;
-    let records = read_records(disk, events);
-    state.expect(&records.checkpoints());
-    let replayed = log.replay(recovered.known_commit, tail, state).map_err(|trouble| {
+    let tail = opened.recovered.tail.position;
+    // Only the snapshot at first: which entries are applied depends on the log behind it.
+    let restored = log.replay(Commit::default(), tail, state).map_err(ReplayFailure::Log);
+    let replayed = restored.and_then(|restored| {
+        let (at, pause) = skip_startup::replay(&log, opened, files, restored.at, state)?;
+        Ok((Replayed { at, ..restored }, pause))
+    });
+    let (replayed, pause) = replayed.map_err(|failure| {
+        let trouble = match failure {
+            ReplayFailure::Log(trouble) => trouble,
+            ReplayFailure::File(error) => {
+                return host("updating the files about skipped entries")(error);
+            }
+        };
         if let Some(why) = stop_in(&trouble) {
             report_stop(why, events);
         }
@@ -224,7 +290,7 @@ fn bring_up<E: Storage, S: Service>(
         let text = format!("restored the snapshot {}", describe(stamp));
         events.emit(EventCode::NODE_STARTED, text, snapshot_fields(stamp));
     }
-    Ok((replayed, records))
+    Ok((replayed, pause))
 }
 
 /// The generation and term in a node's counters.

@@ -8,6 +8,7 @@ use serde_json::json;
 
 use super::control::{Bell, Sources};
 use super::recovery::startup_repair::{Damaged, mend};
+use super::skip_files::SkipFiles;
 use super::{MARKER_NAMES, NodeError, NodeOptions, host};
 use crate::io::beside::BesideDisk;
 use crate::io::files::{HostDisk, LOCK_NAME, boot_id};
@@ -19,7 +20,7 @@ use crate::journal::recovery::{
     Boot, Recovered, RecoveryError, RecoverySettings, Rollback, recover_with_rollback,
 };
 use crate::journal::snapshot::{SNAPSHOT_FOLDER, SnapshotError, of_another_version};
-use crate::journal::{Disk, service_name};
+use crate::journal::{Disk, HotTier, parse_segment_name, service_name};
 use crate::link::{Shared, Wake};
 use crate::runtime::config::Settings;
 use crate::runtime::environment::{
@@ -105,7 +106,7 @@ pub(super) struct Opened<E: Storage> {
     /// A snapshot of another node that has taken the place of the log.
     installed: Option<Position>,
     /// Recovery found that the data directory may have lost acknowledged entries.
-    rollback: Option<Rollback>,
+    pub(super) rollback: Option<Rollback>,
 }
 
 impl<E: Environment> Opened<E> {
@@ -132,7 +133,9 @@ impl<E: Environment> Opened<E> {
         let store = NodeStateStore::open(&disk, settings.group.id, settings.node.id)
             .map_err(NodeError::NodeState)?;
         let created = store.state().is_none();
-        let (recovery, boot) = (recovery(settings), boot()?);
+        let (mut recovery, boot) = (recovery(settings), boot()?);
+        let paused = paused_bytes(&disk, &hot, settings).map_err(host("reading the pause"))?;
+        recovery.hot_bytes = recovery.hot_bytes.max(paused);
         let incoming = IncomingSettings::new(settings.group.id, settings.group.segment_bytes);
         let epoch = store.state().map_or(CutEpoch(0), |state| state.cut_epoch());
         let installed = install(&disk, &incoming, epoch).map_err(host("installing a snapshot"))?;
@@ -172,6 +175,15 @@ impl<E: Environment> Opened<E> {
             rollback,
         })
     }
+}
+
+/// How much of the log a paused node needs in its hot tier, from which the core applies it later.
+fn paused_bytes(disk: &impl Disk, hot: &impl HotTier, settings: &Settings) -> std::io::Result<u64> {
+    let Some(pause) = SkipFiles::new(&settings.node.data_dir).pause()? else { return Ok(0) };
+    let names = disk.list()?;
+    let last = names.iter().filter_map(|name| parse_segment_name(name)).chain(hot.list()?).max();
+    let end = last.unwrap_or_default().plus(settings.group.segment_bytes);
+    Ok(end.0.saturating_sub(pause.entry.position.0))
 }
 
 /// See [`RecoverySettings::read_back_bytes`]: so much takes a start no time to speak of.

@@ -107,8 +107,8 @@ impl<E: Environment, S: Service> CoreThread<E, S> {
         Self { core, idler, hurry, clock: HostClock, wall, own_cycles, ended, shared }
     }
 
-    /// Runs until the node ends; gives the core back.
-    pub(crate) fn run(mut self) -> CoreOf<E, S> {
+    /// Runs until the node ends.
+    pub(crate) fn run(&mut self) {
         // One reading of the clock serves a duty cycle and the idling before it.
         let mut at = self.clock.now();
         let mut cycles = Cycles::new(ThreadOf::Core);
@@ -117,7 +117,7 @@ impl<E: Environment, S: Service> CoreThread<E, S> {
         loop {
             let work = self.core.step(Now { at, time: self.wall.timestamp(at) });
             if self.ended.load(Ordering::Acquire) {
-                return self.core;
+                return;
             }
             self.hurry.look(self.shared.words());
             if at >= share_at {

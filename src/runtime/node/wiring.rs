@@ -19,12 +19,14 @@ use super::control::network_monitor::NetworkMonitor;
 use super::control::restart::Restart;
 use super::control::service_version::ServiceVersion;
 use super::control::shutdown::GroupStop;
+use super::control::skip::SkipHandler;
 use super::control::{ControlThread, Ended, Sources};
 use super::maintenance::recording::recording;
 use super::maintenance::retention::{RetentionHandler, RetentionWork, archive, retention};
 use super::maintenance::scrub::{RepairHandler, scrubbing};
 use super::maintenance::snapshots::SnapshotThread;
 use super::open::{Front, MODULES_FOLDER, Opened};
+use super::panic_guard::{Activity, PanicGuard};
 use super::run_queue::RunQueueWatch;
 use super::settings::{
     carrier_settings, core_settings, election_settings, group_constants, hot_settings, identity,
@@ -89,13 +91,15 @@ pub(super) struct Ready<E: Environment, S> {
     pub(super) newest: Option<Stamp>,
     /// The replay hashes that earlier runs recorded.
     pub(super) records: Records,
+    pub(super) guard: Arc<PanicGuard>,
+    pub(super) skips: SkipHandler,
 }
 
 /// Builds every thread's machine and shell; nothing runs yet.
 pub(super) fn wire<E: Environment, S: Service + Clone>(
     settings: &Settings,
     options: &NodeOptions,
-    Ready { opened, front, bells, state, applied, snapshotter, newest, records }: Ready<E, S>,
+    Ready { opened, front, bells, state, applied, snapshotter, newest, records, guard, skips }: Ready<E, S>,
 ) -> Result<Threads<E, S>, NodeError> {
     let Opened { lock, disk, hot, store, recovered, shared, .. } = opened;
     let Front { sources, control_waker: waker, network, catch_up, keys, mut events } = front;
@@ -127,6 +131,7 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
     let core = Core::new(core_settings, network, log, state, core_link, words, wakers, start);
     let mut core = equip::<E, S>(core, settings, options);
     core.set_recorder(recorder);
+    core.pause_before(skips.pause());
     let idler = Idler::new(idle_kind(settings.threads.idle), bells.core.0, Arc::clone(&shared_cpu));
     let (common, core_number) = (common(&shared, &ended, &bells.core.1), Arc::default());
     let core_sleep = (idler, Hurry::new(bells.gathering.1));
@@ -148,6 +153,8 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
         settings: cluster_settings,
         service_version,
         recording,
+        skips,
+        guard,
         group_stop: GroupStop::default(),
         restart,
         locations,
@@ -459,7 +466,7 @@ impl<E: Environment, S: Service + Clone + 'static> Threads<E, S> {
 
     fn start(self, settings: &Settings) -> std::io::Result<Running> {
         let Self {
-            core_thread,
+            mut core_thread,
             sync_thread,
             keeper_thread,
             snapshot_thread,
@@ -480,7 +487,7 @@ impl<E: Environment, S: Service + Clone + 'static> Threads<E, S> {
         let named = |name: &str| thread::Builder::new().name(format!("quorate-{name}"));
         let mut others = Vec::new();
         let (core_cpu, fifo) = (placement.core_cpu, placement.scheduling == Scheduling::Fifo);
-        let told = refusals.clone();
+        let (told, guard) = (refusals.clone(), Arc::clone(&control_thread.guard));
         others.push(named("core").spawn(move || {
             core_number.store(cpu::this_thread().0.cast_unsigned(), Ordering::Release);
             pin(core_cpu, &told);
@@ -488,7 +495,7 @@ impl<E: Environment, S: Service + Clone + 'static> Threads<E, S> {
                 let _ = told.try_send(refusal); // it has room for one of each thread
             }
             drop(told);
-            drop(core_thread.run());
+            let _ = guard.run(Activity::Core, || core_thread.run());
         })?);
         let (sync_cpu, told) = (placement.sync_cpu, refusals.clone());
         let (failures, sync_lock) = (control_thread.sync_failures.0.clone(), lock.clone());
@@ -503,13 +510,13 @@ impl<E: Environment, S: Service + Clone + 'static> Threads<E, S> {
             keeper_thread.run();
             drop(lock);
         })?);
-        let told = refusals.clone();
+        let (told, guard) = (refusals.clone(), Arc::clone(&control_thread.guard));
         others.push(named("snapshot").spawn(move || {
             if let Err(refusal) = background::stand_back(background::Work::Paced) {
                 let _ = told.try_send(refusal); // it has room for one of each thread
             }
             drop(told);
-            snapshot_thread.run();
+            let _ = guard.run(Activity::Snapshot, || snapshot_thread.run());
             drop(snapshot_lock);
         })?);
         if let Some(carrier) = carrier {

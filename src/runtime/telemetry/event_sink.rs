@@ -94,6 +94,19 @@ impl EventSink {
         Ok(Self { node, stderr, file, tracing, queue: None, listener: None, counters: None })
     }
 
+    /// Another handle to the same outputs, for another thread.
+    pub(crate) fn duplicate(&self) -> Self {
+        Self {
+            node: self.node,
+            stderr: self.stderr.clone(),
+            file: self.file.clone(),
+            tracing: self.tracing.clone(),
+            queue: self.queue.clone(),
+            listener: None,
+            counters: self.counters.clone(),
+        }
+    }
+
     /// Also counts events by code on the node's page of counters.
     pub fn count_in(&mut self, shared: Shared) {
         self.counters = Some(shared);

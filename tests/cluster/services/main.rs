@@ -6,3 +6,4 @@ mod group;
 
 #[allow(dead_code)]
 mod example;
+mod panics;

@@ -16,6 +16,7 @@ use crate::limits::NODES_MAX;
 use crate::link::{ControlToCore, Wake};
 use crate::runtime::config::{MemberSettings, Settings};
 use crate::runtime::names::{Endpoint, Names, Resolution};
+use crate::runtime::node::skip_files::{PAUSE_NAME, SKIPPED_NAME, UNAPPLIED_NAME};
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::types::{Nanos, NodeId};
 
@@ -29,7 +30,8 @@ pub(crate) const SERVICE_MARKER: &str = "needs-newer-quorate-feature-level-2";
 /// The feature level that adds DNS names to the member list.
 const NAMES_LEVEL: u64 = 1;
 /// Marker files that a data directory may hold, in addition to [`crate::runtime::node::OWN_NAMES`].
-pub const MARKER_NAMES: &[&str] = &[READDRESS_MARKER, FEATURE_MARKER, SERVICE_MARKER];
+pub const MARKER_NAMES: &[&str] =
+    &[READDRESS_MARKER, FEATURE_MARKER, SERVICE_MARKER, UNAPPLIED_NAME, PAUSE_NAME, SKIPPED_NAME];
 
 /// A named member that sends from another address for this long is reported, in nanoseconds.
 const MISPLACED_NS: u64 = 10 * Nanos::SECOND;

@@ -9,6 +9,7 @@ use super::service_version;
 use super::thread::ControlThread;
 use crate::control::election::TransferRefusal;
 use crate::control::lane::{LaneRequest, RangeRequest};
+use crate::frame::members::ListedMember;
 use crate::io::peer::Peer;
 use crate::limits::{FRAME_HEADER_BYTES, LOG_MAX};
 use crate::link::{Layout, Purpose, SharedWords};
@@ -119,6 +120,13 @@ impl<E: Storage> ControlThread<E> {
                 }
                 None => ClusterSettings::set(&mut self.election, argument, who),
             },
+            Command::Skip | Command::Resume if !self.election.leads() => refused(NOT_LEADER),
+            Command::Skip | Command::Resume => {
+                let members = self.members.changes.list().members();
+                let members: Vec<_> = members.map(ListedMember::node).collect();
+                let (skip, words) = (command == Command::Skip, self.shared.words());
+                self.skips.request(skip, (argument, who), &members, words, &self.core)
+            }
             Command::ReloadKeys => self.keys.reload(&mut self.events),
             Command::StepDown => transfer_answer(self.election.step_down(now)),
             Command::Transfer => match argument.trim().parse().map(NodeId) {

@@ -17,8 +17,15 @@ pub(crate) struct CoreLink {
 impl CoreLink {
     /// Sends a message and wakes the core.
     pub(super) fn send(&self, message: ControlToCore) {
-        if self.channels.to_core.send_timeout(message, SEND_TIMEOUT).is_ok() {
+        self.try_send(message);
+    }
+
+    /// Like [`CoreLink::send`], and returns whether the core will get the message.
+    pub(super) fn try_send(&self, message: ControlToCore) -> bool {
+        let sent = self.channels.to_core.send_timeout(message, SEND_TIMEOUT).is_ok();
+        if sent {
             self.waker.wake();
         }
+        sent
     }
 }

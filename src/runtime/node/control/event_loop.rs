@@ -17,7 +17,10 @@ use super::thread::ControlThread;
 use crate::control::election::{Glance, Input, Output};
 use crate::control::holdings::Holdings;
 use crate::control::lane::{LaneInput, LaneOutput};
-use crate::control::message::{ControlDatagram, Envelope, Message, feature_level, is_ours};
+use crate::control::message::{
+    ControlDatagram, Envelope, Message, Standing, feature_level, is_ours,
+};
+use crate::control::skip::{SkipMessage, skip_count, with_skip_count};
 use crate::frame::Predecessor;
 use crate::frame::members::ListedMember;
 use crate::io::clock::wall_time;
@@ -85,6 +88,9 @@ impl<E: Storage> ControlThread<E> {
         refused: &Receiver<Refused>,
         now: Nanos,
     ) -> Option<Ended> {
+        if self.guard.has_panicked() {
+            return Some(Ended::Halted);
+        }
         self.receive_lists(now);
         let (leader, words) = (self.view.leader(), self.shared.words());
         if self.members.follow_addresses(now, leader, words, &self.core, &mut self.events) {
@@ -121,6 +127,7 @@ impl<E: Storage> ControlThread<E> {
         self.catch_up.receive(now, &mut self.forwarded);
         self.receive_forwarded(now);
         self.catch_up.repair(now, &mut self.events);
+        self.drive_skips(&mut sources.network, now);
         sources.serve_admin(|peer, line| self.answer(peer, line, now).to_string());
         self.election.handle(now, Input::Tick);
         let words = self.shared.words();
@@ -148,6 +155,22 @@ impl<E: Storage> ControlThread<E> {
             Ended::Orderly => self.restart.prepare(reason, self.shared.words(), &mut self.events),
             failed => failed,
         })
+    }
+
+    fn drive_skips(&mut self, network: &mut impl ControlNetwork, now: Nanos) {
+        if self.election.standing() == Standing::Clean || !self.election.is_voter() {
+            let tail = Position(self.shared.words().verified.load(Ordering::Acquire));
+            self.guard.unapplied.caught_up(tail);
+        }
+        let (own, addresses) = (self.members.changes.own(), &self.members.addresses);
+        let members = addresses.located().members().map(ListedMember::node);
+        for (node, message) in self.skips.poll(now, members, &self.core, &mut self.events) {
+            if let Some(address) = self.members.address(node) {
+                let mut datagram = message.encode(self.group, own).as_bytes().to_vec();
+                self.keys.guard.append(own, &mut datagram);
+                network.send(address, &datagram);
+            }
+        }
     }
 
     /// The time until the next deadline of any state machine.
@@ -205,6 +228,7 @@ impl<E: Storage> ControlThread<E> {
             self.settings.on_core(&fact);
             self.service_version.on_core(&fact, &mut self.events);
             self.group_stop.on_core(&fact);
+            self.skips.on_core(&fact);
             self.catch_up.repairs.truncations.on_core(&fact);
             self.restart.on_core(&fact, &mut self.events);
             self.view.on_core(&fact);
@@ -275,6 +299,7 @@ impl<E: Storage> ControlThread<E> {
     fn send(&mut self, network: &mut impl ControlNetwork, to: SocketAddr, envelope: Envelope) {
         let datagram = envelope.encode(self.group, self.validator.constants());
         let datagram = datagram.with_versions(self.service_version.build);
+        let datagram = with_skip_count(datagram, self.skips.count());
         let mut datagram = datagram.with_clock(wall_time()).as_bytes().to_vec();
         self.keys.guard.append(envelope.from, &mut datagram);
         network.send(to, &datagram);
@@ -286,6 +311,11 @@ impl<E: Storage> ControlThread<E> {
         let is_ours = |bytes: &[u8]| is_ours(bytes, *group);
         let is_elsewhere = |node| members.is_elsewhere(node, from);
         let Some(bytes) = keys.guard.strip(bytes, is_ours, is_elsewhere) else { return false };
+        if let Some((node, message)) = SkipMessage::decode(bytes, self.group) {
+            let listed = self.members.addresses.control_address(node) == Some(from);
+            self.skips.hear((node, listed), message, &self.core, &mut self.events);
+            return true;
+        }
         let (envelope, constants) = match Envelope::decode(bytes, self.group) {
             Ok(message) => message,
             Err(error) => {
@@ -310,6 +340,9 @@ impl<E: Storage> ControlThread<E> {
                 self.events.event(&event);
             }
             return false;
+        }
+        if !self.skips.admits(now, envelope.from, skip_count(bytes)) {
+            return true;
         }
         if let Some(wall) = ControlDatagram::clock(bytes).filter(|_| listed) {
             self.wall.hear(envelope.from, wall);
@@ -404,7 +437,9 @@ impl<E: Storage> ControlThread<E> {
                 end = Some((tail, commit));
             }
             let durable = self.durable();
-            if self.shared.words().sync_failed.load(Ordering::Relaxed) != 0 {
+            if self.shared.words().sync_failed.load(Ordering::Relaxed) != 0
+                || self.guard.has_panicked()
+            {
                 return Ended::Halted;
             }
             if let Some((tail, commit)) = end

@@ -22,6 +22,7 @@ pub(crate) mod network_monitor;
 pub(crate) mod restart;
 pub(crate) mod service_version;
 pub(crate) mod shutdown;
+pub(crate) mod skip;
 mod sources;
 mod status;
 mod thread;

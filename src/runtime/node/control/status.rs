@@ -62,6 +62,7 @@ impl<E: Storage> ControlThread<E> {
             since_ms: self.view.lasts_ms(now),
             last_transfer: self.view.last_transfer().map(str::to_owned),
             diverged,
+            paused_before: self.skips.pause().map(|(entry, _)| entry.to_string()),
             snapshot: self.snapshots.status(),
             catch_up: self.catch_up.status(now),
             retention: self.retention.status(),

@@ -17,6 +17,7 @@ use super::network_monitor::NetworkMonitor;
 use super::restart::Restart;
 use super::service_version::ServiceVersion;
 use super::shutdown::GroupStop;
+use super::skip::SkipHandler;
 use crate::control::constants::Door;
 use crate::control::election::Election;
 use crate::io::clock::HostClock;
@@ -34,6 +35,7 @@ use crate::runtime::node::catch_up::CatchUpHandler;
 use crate::runtime::node::maintenance::recording::RecordingHandler;
 use crate::runtime::node::maintenance::retention::RetentionHandler;
 use crate::runtime::node::maintenance::snapshots::SnapshotHandler;
+use crate::runtime::node::panic_guard::PanicGuard;
 use crate::runtime::node::run_queue::RunQueueWatch;
 use crate::runtime::telemetry::event_sink::EventSink;
 use crate::types::GroupId;
@@ -48,6 +50,8 @@ pub(crate) struct ControlThread<E: Storage> {
     pub(crate) settings: ClusterSettings,
     pub(crate) service_version: ServiceVersion,
     pub(crate) recording: RecordingHandler,
+    pub(crate) skips: SkipHandler,
+    pub(crate) guard: Arc<PanicGuard>,
     pub(crate) group_stop: GroupStop,
     pub(crate) restart: Restart<E::Disk>,
     pub(crate) locations: LocationHandler,

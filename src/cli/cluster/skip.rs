@@ -1,0 +1,77 @@
+//! `quorate skip`: gets a group past an entry on which its service panics.
+
+use std::time::{Duration, Instant};
+
+use quorate::error::EXIT_DONE;
+use quorate::frame::entry_id::EntryId;
+use quorate::runtime::config::units;
+use quorate::runtime::node::{PauseError, pause_before};
+use quorate::runtime::terminal::with_stdout;
+
+use crate::cli::admin::Admin;
+use crate::cli::failure::{Failure, Outcome};
+use crate::cli::flags::ConfigFlags;
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Skip an entry on which the service panics
+///
+/// Stop every member, run this command with --pause for each, and start them again. Then run it
+/// once without --pause, which needs the role `unsafe`. The group skips the entry only if every
+/// member confirms that it has never applied it; otherwise the command exits with 1.
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    /// Entry to skip, as SEQUENCE:POSITION:CHECKSUM from event Q-1270
+    entry: EntryId,
+    /// Make this stopped node pause before the entry when it starts
+    #[arg(long)]
+    pause: bool,
+    /// End the pause on all nodes, and apply the entry after all
+    #[arg(long, conflicts_with = "pause")]
+    cancel: bool,
+    #[command(flatten)]
+    config: ConfigFlags,
+    /// Wait this long for the members
+    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = units::seconds)]
+    wait: u64,
+}
+
+pub(crate) fn run(args: &Args) -> Outcome {
+    let (settings, entry) = (args.config.settings()?, args.entry);
+    let (node, timeout) = (Admin(&settings.node.admin_socket), Duration::from_secs(args.wait));
+    let report = if args.pause {
+        pause_before(&settings.node.data_dir, entry).map_err(|error| match error {
+            PauseError::Confirmed(_) => Failure::refused(error.to_string()),
+            _ => Failure::failed(error.to_string()),
+        })?;
+        format!("node {} will pause before entry {entry}", settings.node.id)
+    } else if args.cancel {
+        node.accepted(node.ask_leader(&format!("resume {entry}"))?)?;
+        format!("asked the group to resume at entry {entry}; each paused node reports Q-1273")
+    } else {
+        skip(node, entry, timeout)?;
+        format!("skipped entry {entry}")
+    };
+    Ok(with_stdout(|out| {
+        writeln!(out, "{report}")?;
+        Ok(EXIT_DONE)
+    }))
+}
+
+fn skip(node: Admin<'_>, entry: EntryId, timeout: Duration) -> Result<(), Failure> {
+    let begin = Instant::now();
+    loop {
+        let reply = node.ask_leader(&format!("skip {entry}"))?;
+        let expired = begin.elapsed() >= timeout;
+        if (expired || reply["retry"] != true) && node.accepted(reply)?["done"] == true {
+            return Ok(());
+        }
+        if expired {
+            return Err(Failure::refused(
+                "the skip record is not committed yet; check `quorate status` and try again"
+                    .to_owned(),
+            ));
+        }
+        std::thread::sleep(RETRY_INTERVAL);
+    }
+}

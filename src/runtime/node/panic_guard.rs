@@ -1,0 +1,152 @@
+//! Ends a node whose service panics, and reports the entry first.
+//!
+//! A panic hook publishes the event, because the process may abort as soon as the hooks return. With
+//! unwinding the node ends only if the panic reaches [`PanicGuard::run`]: a service may catch its own.
+
+use std::any::Any;
+use std::cell::{Cell, RefCell};
+use std::panic::{self, AssertUnwindSafe, Location, PanicHookInfo};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, Once, PoisonError};
+
+use serde_json::json;
+
+use super::skip_files::Unapplied;
+use crate::link::{Shared, SharedWords};
+use crate::replica::current_entry;
+use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+
+/// The longest panic message in an event, in characters.
+const MESSAGE_CHARS_MAX: usize = 1000;
+
+/// Where the service runs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Activity {
+    Startup,
+    Core,
+    Snapshot,
+}
+
+impl Activity {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Startup => "start-up",
+            Self::Core => "core",
+            Self::Snapshot => "snapshot",
+        }
+    }
+}
+
+thread_local! {
+    static ACTIVE: RefCell<Option<(Arc<PanicGuard>, Activity)>> = const { RefCell::new(None) };
+    /// The event text, if the hook has seen this thread's last panic.
+    static REPORTED: Cell<Option<String>> = const { Cell::new(None) };
+}
+
+/// Shared by the threads of one node.
+#[derive(Debug)]
+pub(crate) struct PanicGuard {
+    events: Mutex<EventSink>,
+    shared: Shared,
+    panicked: AtomicBool,
+    pub(crate) unapplied: Unapplied,
+}
+
+impl PanicGuard {
+    /// The first call in a process installs the hook, which then calls the previous hook.
+    pub(crate) fn new(events: &EventSink, shared: &Shared, unapplied: Unapplied) -> Arc<Self> {
+        static HOOK: Once = Once::new();
+        HOOK.call_once(|| {
+            let previous = panic::take_hook();
+            panic::set_hook(Box::new(move |info| {
+                on_panic(info);
+                previous(info);
+            }));
+        });
+        let (events, shared) = (Mutex::new(events.duplicate()), Arc::clone(shared));
+        Arc::new(Self { events, shared, panicked: AtomicBool::new(false), unapplied })
+    }
+
+    /// Whether the node must end.
+    pub(crate) fn has_panicked(&self) -> bool {
+        self.panicked.load(Ordering::Acquire)
+    }
+
+    /// Runs `work` on this thread. The error describes its panic, which has been reported.
+    pub(crate) fn run<T>(
+        self: &Arc<Self>,
+        activity: Activity,
+        work: impl FnOnce() -> T,
+    ) -> Result<T, String> {
+        ACTIVE.set(Some((Arc::clone(self), activity)));
+        let result = panic::catch_unwind(AssertUnwindSafe(work));
+        ACTIVE.set(None);
+        let reported = REPORTED.take();
+        if activity == Activity::Core {
+            clear_role(self.shared.words());
+        }
+        result.map_err(|payload| {
+            // The program may have replaced the hook.
+            let text = reported.unwrap_or_else(|| self.report(activity, &*payload, None));
+            self.end_node(activity);
+            current_entry::clear();
+            text
+        })
+    }
+
+    fn end_node(&self, activity: Activity) {
+        clear_role(self.shared.words());
+        // The snapshot thread replays only what the core has applied.
+        if let Some(entry) = current_entry::get().filter(|_| activity != Activity::Snapshot)
+            && let Err(error) = self.unapplied.record(entry)
+        {
+            let mut events = self.events.lock().unwrap_or_else(PoisonError::into_inner);
+            events.host_refused(format!("cannot record that entry {entry} is unapplied: {error}"));
+        }
+        self.panicked.store(true, Ordering::Release);
+    }
+
+    fn report(&self, activity: Activity, payload: &dyn Any, at: Option<&Location<'_>>) -> String {
+        let message = payload.downcast_ref::<String>().map(String::as_str);
+        let message = message.or_else(|| payload.downcast_ref::<&str>().copied());
+        let message: String =
+            message.unwrap_or("no message").chars().take(MESSAGE_CHARS_MAX).collect();
+        let (thread, entry, at) =
+            (activity.name(), current_entry::get(), at.map(ToString::to_string));
+        let during = entry.map_or_else(
+            || "outside any entry".to_owned(),
+            |entry| format!("while applying entry {entry}"),
+        );
+        let place = at.as_ref().map(|at| format!(" (at {at})")).unwrap_or_default();
+        let text = format!("the {thread} thread panicked {during}: {message}{place}");
+        let fields = json!({
+            "thread": thread,
+            "id": entry.map(|entry| entry.to_string()),
+            "entry": entry.map(|entry| entry.sequence.0),
+            "position": entry.map(|entry| entry.position.0),
+            "checksum": entry.map(|entry| format!("{:08x}", entry.checksum.0)),
+            "message": message,
+            "location": at,
+        });
+        let mut events = self.events.lock().unwrap_or_else(PoisonError::into_inner);
+        events.emit(EventCode::SERVICE_PANICKED, &text, fields);
+        events.flush();
+        text
+    }
+}
+
+fn on_panic(info: &PanicHookInfo<'_>) {
+    let active = ACTIVE.try_with(|active| active.try_borrow().ok()?.clone());
+    let Ok(Some((guard, activity))) = active else { return };
+    if cfg!(panic = "abort") {
+        guard.end_node(activity);
+    }
+    REPORTED.set(Some(guard.report(activity, info.payload(), info.location())));
+}
+
+/// Shows a node without a role to everything that reads its counters.
+fn clear_role(words: &SharedWords) {
+    for word in [&words.role, &words.quorum, &words.leader] {
+        word.store(0, Ordering::Relaxed);
+    }
+}
