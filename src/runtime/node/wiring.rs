@@ -99,8 +99,10 @@ pub(super) struct Ready<E: Environment, S> {
 pub(super) fn wire<E: Environment, S: Service + Clone>(
     settings: &Settings,
     options: &NodeOptions,
-    Ready { opened, front, bells, state, applied, snapshotter, newest, records, guard, skips }: Ready<E, S>,
+    ready: Ready<E, S>,
 ) -> Result<Threads<E, S>, NodeError> {
+    let Ready { opened, front, bells, state, applied, snapshotter, newest, records, guard, skips } =
+        ready;
     let Opened { lock, disk, hot, store, recovered, shared, .. } = opened;
     let Front { sources, control_waker: waker, network, catch_up, keys, mut events } = front;
     let (sleepers, multicast) = (bells.wakers(), network.is_multicast());
