@@ -17,6 +17,7 @@ use quorate::stream::datagram::{
 };
 use quorate::stream::message::{ANSWER_TO_QUERY, AnswerHeader, AnswerKind, RequestKind};
 use quorate::stream::network::{Destination, Network};
+use quorate::stream::prng::split_mix;
 use quorate::stream::redirect::RedirectText;
 use quorate::stream::{LaneError, LaneIndex, LanesSettings, NodeLanes};
 use quorate::types::{ClientSequence, GroupId, Leadership, Nanos, NodeId, Sequence, SessionId};
@@ -227,7 +228,7 @@ impl World {
     /// Adds a client with the default settings, changed by `change`.
     pub(crate) fn add_user(&mut self, change: impl Fn(&mut ClientSettings)) -> usize {
         let index = self.users.len();
-        let mut settings = ClientSettings::new(GROUP, self.members(), next(&mut self.random));
+        let mut settings = ClientSettings::new(GROUP, self.members(), split_mix(&mut self.random));
         change(&mut settings);
         let wire = Rc::default();
         let client = Client::new(settings, network(&wire)).expect("good settings");
@@ -309,12 +310,12 @@ impl World {
             if let Some(recording) = &mut self.recording {
                 recording.push((from, to, bytes.clone()));
             }
-            if next(&mut self.random) % 1_000 < self.link.loss_per_mille {
+            if split_mix(&mut self.random) % 1_000 < self.link.loss_per_mille {
                 continue;
             }
-            let twice = next(&mut self.random) % 1_000 < self.link.duplicate_per_mille;
+            let twice = split_mix(&mut self.random) % 1_000 < self.link.duplicate_per_mille;
             for _ in 0..=usize::from(twice) {
-                let jitter = next(&mut self.random) % (self.link.jitter_ns + 1);
+                let jitter = split_mix(&mut self.random) % (self.link.jitter_ns + 1);
                 let due = self.now + self.link.delay_ns + jitter;
                 self.queue.push(Reverse((due, self.ticket, from, to, bytes.clone())));
                 self.ticket += 1;
@@ -459,13 +460,4 @@ fn take(host: &mut Host, table: &mut Table, now: Nanos, lane: LaneIndex) -> bool
 
 fn refuse(nonce: u64, reason: RefuseReason) -> RefuseBody {
     RefuseBody { nonce: nonce.into(), reason: (reason as u32).into(), reserved: 0.into() }
-}
-
-/// The next number of a seeded row (`SplitMix64`).
-pub(crate) fn next(random: &mut u64) -> u64 {
-    *random = random.wrapping_add(0x9E37_79B9_7F4A_7C15);
-    let mut mixed = *random;
-    mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-    mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-    mixed ^ (mixed >> 31)
 }

@@ -7,6 +7,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use quorate::stream::datagram::NakRange;
+use quorate::stream::prng::split_mix;
 use quorate::stream::{
     DataOutcome, Receiver, ReceiverOutput, ReceiverSettings, Report, Sender, SenderSettings,
     Transmit,
@@ -102,7 +103,7 @@ impl World {
             overheard: sender.multicast,
             nodes: (0..sender.receivers as u64).map(node).collect(),
             sender: Sender::new(sender, start),
-            source: (0..bytes).map(|_| next(&mut random) as u8).collect(),
+            source: (0..bytes).map(|_| split_mix(&mut random) as u8).collect(),
             link,
             datagram_bytes: 1_344,
             lose: Box::new(|_, _, _| false),
@@ -226,12 +227,12 @@ impl World {
 
     fn put(&mut self, node: usize, packet: &Packet) {
         let lost = (self.lose)(self.now, node, packet);
-        if lost || next(&mut self.random) % 1_000 < self.link.loss_per_mille {
+        if lost || split_mix(&mut self.random) % 1_000 < self.link.loss_per_mille {
             return;
         }
-        let twice = next(&mut self.random) % 1_000 < self.link.duplicate_per_mille;
+        let twice = split_mix(&mut self.random) % 1_000 < self.link.duplicate_per_mille;
         for _ in 0..=usize::from(twice) {
-            let jitter = next(&mut self.random) % (self.link.jitter_ns + 1);
+            let jitter = split_mix(&mut self.random) % (self.link.jitter_ns + 1);
             let due = self.now + self.link.delay_ns + jitter;
             self.queue.push(Reverse((due, self.ticket, node, packet.clone())));
             self.ticket += 1;
@@ -285,13 +286,4 @@ impl World {
 
 fn nak_ranges(ranges: &[(u64, u64)]) -> Vec<NakRange> {
     ranges.iter().map(|&(from, to)| NakRange { from: from.into(), to: to.into() }).collect()
-}
-
-/// The next number of a seeded row (`SplitMix64`).
-pub(crate) fn next(random: &mut u64) -> u64 {
-    *random = random.wrapping_add(0x9E37_79B9_7F4A_7C15);
-    let mut mixed = *random;
-    mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-    mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-    mixed ^ (mixed >> 31)
 }

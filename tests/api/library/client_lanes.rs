@@ -1,10 +1,11 @@
 //! Clients and nodes over lanes on a network that does its worst, in virtual time: each command takes effect once, in
 //! order, and its own reply comes back.
 
-use crate::lane_world::{Link, World, next};
+use crate::lane_world::{Link, World};
 use proptest::prelude::*;
 use quorate::client::{ClientState, CloseCause, Outcome, Refusal, Request};
 use quorate::limits::COMMAND_BYTES_MAX;
+use quorate::stream::prng::split_mix;
 use quorate::stream::{LaneError, LanesSettings};
 use quorate::types::{ClientSequence, Nanos};
 
@@ -64,8 +65,8 @@ fn assert_once(world: &World, user: usize, payloads: &[Vec<u8>]) {
 fn payloads(count: usize, bytes_max: usize, seed: u64) -> Vec<Vec<u8>> {
     let mut random = seed;
     let mut payload = |_| {
-        let bytes = next(&mut random) as usize % (bytes_max + 1);
-        (0..bytes).map(|_| next(&mut random) as u8).collect()
+        let bytes = split_mix(&mut random) as usize % (bytes_max + 1);
+        (0..bytes).map(|_| split_mix(&mut random) as u8).collect()
     };
     (0..count).map(&mut payload).collect()
 }

@@ -1,39 +1,21 @@
 //! `quorate-bench failover` as a program: a real group whose leaders are killed, paused, and hand over.
 
 use std::fs;
-use std::path::PathBuf;
 use std::process::{Command, Output};
 
 use serde_json::Value;
+use tempfile::TempDir;
 
-/// A folder of this test's own, so that what is left behind is seen.
-struct Folder(PathBuf);
-
-impl Folder {
-    fn new(name: &str) -> Self {
-        let name = format!("quorate-failover-{name}-{}", std::process::id());
-        let path = std::env::temp_dir().join(name);
-        fs::create_dir(&path).expect("a writable temp folder");
-        Self(path)
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
-    }
-}
-
-fn bench(folder: &Folder, arguments: &[&str]) -> Output {
+fn bench(folder: &TempDir, arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-bench"));
-    command.arg("failover").args(arguments).arg("--dir").arg(&folder.0);
+    command.arg("failover").args(arguments).arg("--dir").arg(folder.path());
     command.arg("--program").arg(env!("CARGO_BIN_EXE_quorate"));
     command.output().expect("the program starts")
 }
 
 #[test]
 fn cluster_recovers_from_each_fault_and_the_outage_is_reported() {
-    let folder = Folder::new("report");
+    let folder = TempDir::new().unwrap();
     let output = bench(&folder, &["--rounds", "1", "--rate", "300", "--json"]);
     let talk = String::from_utf8_lossy(&output.stderr).into_owned();
     let text = String::from_utf8_lossy(&output.stdout);
@@ -51,7 +33,7 @@ fn cluster_recovers_from_each_fault_and_the_outage_is_reported() {
     assert_eq!(report["sync_ms"]["count"], 100);
     let valid = report["valid"].as_bool().expect("yes or no");
     assert_eq!(output.status.code(), Some(i32::from(!valid)));
-    assert_eq!(fs::read_dir(&folder.0).expect("our own folder").count(), 0, "nothing is left");
+    assert_eq!(fs::read_dir(folder.path()).expect("our own folder").count(), 0, "nothing is left");
 }
 
 #[test]
@@ -59,7 +41,7 @@ fn cluster_recovers_from_a_partitioned_leader() {
     if !crate::programs::installed("ip") {
         return;
     }
-    let folder = Folder::new("partition");
+    let folder = TempDir::new().unwrap();
     let kinds = ["partition", "deaf", "mute"];
     let arguments = ["--kinds", "partition,deaf,mute", "--rounds", "1", "--rate", "300", "--json"];
     let output = bench(&folder, &arguments);
@@ -79,12 +61,12 @@ fn cluster_recovers_from_a_partitioned_leader() {
     let counts = &report["counts"];
     assert_eq!((&counts["answered"], &counts["failed"]), (&counts["sent"], &0.into()), "{report}");
     assert_eq!(report["settings"]["transport"], "unicast");
-    assert_eq!(fs::read_dir(&folder.0).expect("our own folder").count(), 0, "nothing is left");
+    assert_eq!(fs::read_dir(folder.path()).expect("our own folder").count(), 0, "nothing is left");
 }
 
 #[test]
 fn invalid_flags_are_rejected_by_name() {
-    let folder = Folder::new("usage");
+    let folder = TempDir::new().unwrap();
     for wrong in [
         &["--kinds", "flood"][..],
         &["--kinds", "kill,calm,kill"],

@@ -1,11 +1,12 @@
 //! `quorate-bench rtt` as a program: a real group beside the floors.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use tempfile::TempDir;
 
 fn bench(dir: &Path, arguments: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-bench"));
@@ -15,24 +16,8 @@ fn bench(dir: &Path, arguments: &str) -> Command {
     command
 }
 
-/// A folder of this test's own, so that what is left behind is seen.
-struct Folder(PathBuf);
-
-impl Folder {
-    fn new(name: &str) -> Self {
-        let path = std::env::temp_dir().join(format!("quorate-rtt-{name}-{}", std::process::id()));
-        fs::create_dir(&path).expect("a writable temp folder");
-        Self(path)
-    }
-    fn entries(&self) -> usize {
-        fs::read_dir(&self.0).expect("our own folder").count()
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
-    }
+fn entries(folder: &TempDir) -> usize {
+    fs::read_dir(folder).expect("our own folder").count()
 }
 
 fn report(output: &Output) -> Value {
@@ -44,9 +29,9 @@ fn report(output: &Output) -> Value {
 
 #[test]
 fn commit_latency_is_reported_with_its_baselines() {
-    let folder = Folder::new("report");
+    let folder = TempDir::new().unwrap();
     let load = "--rounds 2 --seconds 0.3 --warm-up-ms 100 --rate 500 --json";
-    let output = bench(&folder.0, load).output().expect("the program starts");
+    let output = bench(folder.path(), load).output().expect("the program starts");
     let report = report(&output);
     for name in ["commit", "skeleton", "raw_udp"] {
         let distribution = &report[format!("{name}_us")];
@@ -60,15 +45,15 @@ fn commit_latency_is_reported_with_its_baselines() {
     assert_eq!(report["settings"]["durability"], "memory");
     let valid = report["valid"].as_bool().expect("yes or no");
     assert_eq!(output.status.code(), Some(i32::from(!valid)));
-    assert_eq!(folder.entries(), 0, "nothing is left behind");
+    assert_eq!(entries(&folder), 0, "nothing is left behind");
 }
 
 /// Two groups' worth of confusion, and what it costs beside the same group in peace.
 #[test]
 fn latency_under_foreign_traffic_is_reported_separately() {
-    let folder = Folder::new("beset");
+    let folder = TempDir::new().unwrap();
     let load = "--rounds 1 --seconds 0.5 --warm-up-ms 100 --rate 500 --strangers 2000 --json";
-    let output = bench(&folder.0, load).output().expect("the program starts");
+    let output = bench(folder.path(), load).output().expect("the program starts");
     let report = report(&output);
     for name in ["beset", "commit"] {
         assert_eq!(report[format!("{name}_us")]["count"], 250, "{report}");
@@ -80,9 +65,9 @@ fn latency_under_foreign_traffic_is_reported_separately() {
 
 #[test]
 fn large_commands_go_through_in_a_closed_loop() {
-    let folder = Folder::new("large");
+    let folder = TempDir::new().unwrap();
     let load = "--rounds 1 --seconds 0.3 --warm-up-ms 50 --payload 100000 --json";
-    let output = bench(&folder.0, load).output().expect("the program starts");
+    let output = bench(folder.path(), load).output().expect("the program starts");
     let report = report(&output);
     assert!(report["commit_us"]["count"].as_u64() > Some(0), "{report}");
     assert_eq!(report["settings"]["payload_bytes"], 100_000);
@@ -90,11 +75,11 @@ fn large_commands_go_through_in_a_closed_loop() {
 
 #[test]
 fn startup_failure_shows_the_nodes_error() {
-    let folder = Folder::new("broken");
+    let folder = TempDir::new().unwrap();
     let run = |program: &str| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-bench"));
         command.args(["rtt", "--rounds", "1", "--seconds", "0.05", "--warm-up-ms", "0"]);
-        command.arg("--dir").arg(&folder.0).args(["--program", program]);
+        command.arg("--dir").arg(folder.path()).args(["--program", program]);
         let output = command.output().expect("the program starts");
         assert_eq!(output.status.code(), Some(3));
         String::from_utf8_lossy(&output.stderr).into_owned()
@@ -103,13 +88,13 @@ fn startup_failure_shows_the_nodes_error() {
     assert!(talk.contains("starting quorate init failed: No such file"), "{talk}");
     let talk = run("false");
     assert!(talk.contains("process quorate init"), "{talk}");
-    assert_eq!(folder.entries(), 0, "nothing is left behind");
+    assert_eq!(entries(&folder), 0, "nothing is left behind");
 }
 
 #[test]
 fn nodes_end_with_a_run_that_is_killed() {
-    let folder = Folder::new("killed");
-    let mut parent = bench(&folder.0, "--rounds 100 --seconds 0.05 --warm-up-ms 0")
+    let folder = TempDir::new().unwrap();
+    let mut parent = bench(folder.path(), "--rounds 100 --seconds 0.05 --warm-up-ms 0")
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .spawn()
@@ -122,12 +107,12 @@ fn nodes_end_with_a_run_that_is_killed() {
     assert!(gone.is_some(), "{nodes:?} outlived the run");
 
     // Nobody could clean up; the next run does, also where hot segments were.
-    assert_eq!(folder.entries(), 1);
+    assert_eq!(entries(&folder), 1);
     let mut next = Command::new(env!("CARGO_BIN_EXE_quorate-bench"));
     next.args(["rtt", "--rounds", "1", "--seconds", "0.05", "--warm-up-ms", "0"]);
-    next.args(["--program", "false"]).arg("--dir").arg(&folder.0);
+    next.args(["--program", "false"]).arg("--dir").arg(folder.path());
     assert_eq!(next.output().expect("the program starts").status.code(), Some(3));
-    assert_eq!(folder.entries(), 0);
+    assert_eq!(entries(&folder), 0);
 }
 
 fn within<T>(mut look: impl FnMut() -> Option<T>) -> Option<T> {

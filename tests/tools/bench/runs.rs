@@ -2,40 +2,23 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::thread;
 
 use hdrhistogram::serialization::interval_log::{IntervalLogIterator, LogEntry};
 use serde_json::{Value, json};
+use tempfile::TempDir;
 
 use crate::program::{err, out, shell};
 
-/// A folder of this test's own.
-struct Folder(PathBuf);
-
-impl Folder {
-    fn new(name: &str) -> Self {
-        let name = format!("quorate-runs-{name}-{}", std::process::id());
-        let path = std::env::temp_dir().join(name);
-        fs::create_dir(&path).expect("a writable temp folder");
-        Self(path)
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
-    }
-}
-
 #[test]
 fn a_run_leaves_its_report_percentiles_and_rounds() {
-    let folder = Folder::new("files");
+    let folder = TempDir::new().unwrap();
     let line = "quorate-bench floor --rounds 3 --seconds 0.1 --warm-up-ms 0 --rate 1000 --out run/1 --json";
-    let output = shell(&folder.0, line);
+    let output = shell(folder.path(), line);
     assert!(output.status.code() < Some(2), "{}", err(&output));
-    let run = folder.0.join("run/1");
+    let run = folder.path().join("run/1");
     let text = fs::read_to_string(run.join("run.json")).expect("a report");
     let report: Value = serde_json::from_str(&text).expect("an object");
     let printed = out(&output);
@@ -64,29 +47,29 @@ fn a_run_leaves_its_report_percentiles_and_rounds() {
     let tags: Vec<_> = tags.collect();
     assert_eq!(tags, ["skeleton", "raw_udp"].repeat(3), "in the order they ran");
 
-    let again = shell(&folder.0, line);
+    let again = shell(folder.path(), line);
     assert_eq!(again.status.code(), Some(2), "nothing is written over");
     assert!(err(&again).contains("already contains a run"), "{}", err(&again));
 }
 
 #[test]
 fn an_interrupted_run_keeps_what_it_has_measured() {
-    let folder = Folder::new("interrupted");
+    let folder = TempDir::new().unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-bench"));
     command.args(["floor", "--rounds", "1000", "--seconds", "0.05", "--warm-up-ms", "0", "--out"]);
-    command.arg(folder.0.join("run")).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command.arg(folder.path().join("run")).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut run = command.spawn().expect("the program starts");
     let mut talk = BufReader::new(run.stderr.take().expect("a pipe")).lines();
     // It ends when the program does, whatever that says.
     let third = talk.by_ref().map_while(Result::ok).find(|line| line.starts_with("round   3"));
     let kill = format!("kill -INT {}", run.id());
-    assert!(third.is_some() && shell(&folder.0, &kill).status.success());
+    assert!(third.is_some() && shell(folder.path(), &kill).status.success());
     let rest: Vec<_> = talk.map_while(Result::ok).collect();
     let output = run.wait_with_output().expect("it is ours");
     let text = out(&output);
     assert_eq!(output.status.code(), Some(1), "{text}{rest:?}");
     assert!(text.contains("INVALID: interrupted"), "{text}");
-    let report = fs::read_to_string(folder.0.join("run/run.json")).expect("a report");
+    let report = fs::read_to_string(folder.path().join("run/run.json")).expect("a report");
     let report: Value = serde_json::from_str(&report).expect("an object");
     let rounds = report["rounds"]["raw_udp"]["begin_s"].as_array().map(Vec::len);
     assert!(rounds >= Some(2) && rounds < Some(1_000), "{report}");
@@ -108,13 +91,13 @@ fn write_run(dir: &Path, begin_s: f64, ns: u64, why: &[&str]) {
 
 #[test]
 fn compare_exit_code_shows_a_regression() {
-    let folder = Folder::new("compare");
-    write_run(&folder.0.join("before"), 0.0, 26_000, &[]);
-    write_run(&folder.0.join("same"), 5.0, 26_010, &[]);
-    write_run(&folder.0.join("slower"), 5.0, 32_500, &[]);
-    write_run(&folder.0.join("later/1"), 500.0, 26_000, &[]);
-    write_run(&folder.0.join("later/2"), 900.0, 26_000, &[]);
-    write_run(&folder.0.join("wrong"), 5.0, 26_000, &["debug build"]);
+    let folder = TempDir::new().unwrap();
+    write_run(&folder.path().join("before"), 0.0, 26_000, &[]);
+    write_run(&folder.path().join("same"), 5.0, 26_010, &[]);
+    write_run(&folder.path().join("slower"), 5.0, 32_500, &[]);
+    write_run(&folder.path().join("later/1"), 500.0, 26_000, &[]);
+    write_run(&folder.path().join("later/2"), 900.0, 26_000, &[]);
+    write_run(&folder.path().join("wrong"), 5.0, 26_000, &["debug build"]);
     for (line, code, says) in [
         ("before same", 0, "no difference"),
         ("before slower", 1, "slower"),
@@ -122,7 +105,7 @@ fn compare_exit_code_shows_a_regression() {
         ("before later", 0, "not interleaved"),
         ("before wrong", 1, "INVALID: wrong/run.json: debug build"),
     ] {
-        let output = shell(&folder.0, &format!("quorate-bench compare {line}"));
+        let output = shell(folder.path(), &format!("quorate-bench compare {line}"));
         let text = out(&output);
         assert_eq!(output.status.code(), Some(code), "{line}: {text}{}", err(&output));
         assert!(text.contains(says), "{line}: {text}");
@@ -132,8 +115,8 @@ fn compare_exit_code_shows_a_regression() {
 
 #[test]
 fn invalid_run_files_are_rejected_by_name() {
-    let folder = Folder::new("broken");
-    write_run(&folder.0.join("good"), 0.0, 26_000, &[]);
+    let folder = TempDir::new().unwrap();
+    write_run(&folder.path().join("good"), 0.0, 26_000, &[]);
     for (name, text) in [
         ("torn", "{\"why\": [], \"rou"),
         ("foreign", "{\"a\": 1}"),
@@ -146,8 +129,8 @@ fn invalid_run_files_are_rejected_by_name() {
             r#"{"why":[],"rounds":{"commit":{"is_floor":false,"unit":["us",1000],"begin_s":[1.0],"ns":{"p50":[3]}}}}"#,
         ),
     ] {
-        fs::create_dir(folder.0.join(name)).expect("our own folder");
-        fs::write(folder.0.join(name).join("run.json"), text).expect("our own folder");
+        fs::create_dir(folder.path().join(name)).expect("our own folder");
+        fs::write(folder.path().join(name).join("run.json"), text).expect("our own folder");
     }
     for (name, says) in [
         ("torn", "torn/run.json: EOF while parsing"),
@@ -156,7 +139,7 @@ fn invalid_run_files_are_rejected_by_name() {
         ("few", "at least 10 rounds on each side"),
         ("nowhere", "nowhere: no run.json"),
     ] {
-        let output = shell(&folder.0, &format!("quorate-bench compare good {name}"));
+        let output = shell(folder.path(), &format!("quorate-bench compare good {name}"));
         assert_eq!(output.status.code(), Some(2), "{name}: {}", err(&output));
         assert!(err(&output).contains(says), "{name}: {}", err(&output));
     }
@@ -180,10 +163,10 @@ const QUICK: &[(&str, &str)] = &[
 
 #[test]
 fn every_subcommand_has_two_working_examples() {
-    let folder = Folder::new("examples");
-    write_run(&folder.0.join("before"), 0.0, 26_000, &[]);
-    write_run(&folder.0.join("after"), 5.0, 26_000, &[]);
-    let help = out(&shell(&folder.0, "quorate-bench --help"));
+    let folder = TempDir::new().unwrap();
+    write_run(&folder.path().join("before"), 0.0, 26_000, &[]);
+    write_run(&folder.path().join("after"), 5.0, 26_000, &[]);
+    let help = out(&shell(folder.path(), "quorate-bench --help"));
     let verbs = help.lines().skip_while(|line| !line.starts_with("Usage:"));
     let verbs = verbs.take_while(|line| *line != "Options:");
     let verbs = verbs.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
@@ -193,7 +176,7 @@ fn every_subcommand_has_two_working_examples() {
     for some in verbs.chunks(4) {
         thread::scope(|scope| {
             for verb in some {
-                scope.spawn(|| examples_of(verb, &folder.0));
+                scope.spawn(|| examples_of(verb, folder.path()));
             }
         });
     }

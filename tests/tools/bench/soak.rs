@@ -7,36 +7,32 @@ use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use tempfile::TempDir;
 
 use crate::program::{err, out, shell};
 
-/// A folder of this test's own, so that what is left behind is seen.
-struct Folder(PathBuf);
-
-impl Folder {
-    fn new(name: &str) -> Self {
-        let name = format!("quorate-soak-{name}-{}", std::process::id());
-        let path = std::env::temp_dir().join(name);
-        fs::create_dir_all(path.join("data")).expect("a writable temp folder");
-        Self(path)
-    }
-    fn soak(&self, arguments: &[&str]) -> Child {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-bench"));
-        command.args(["soak", "--rate", "300", "--interval", "1", "--json"]).args(arguments);
-        command.arg("--dir").arg(self.0.join("data")).arg("--out").arg(self.0.join("run"));
-        command.arg("--program").arg(env!("CARGO_BIN_EXE_quorate"));
-        command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the program starts")
-    }
-    fn report(&self) -> Value {
-        let text = fs::read_to_string(self.0.join("run/run.json")).expect("a report");
-        serde_json::from_str(&text).expect("an object")
-    }
+/// A temporary folder with an empty `data` directory.
+fn new_folder() -> TempDir {
+    let folder = TempDir::new().unwrap();
+    fs::create_dir(folder.path().join("data")).unwrap();
+    folder
 }
 
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
-    }
+fn soak(folder: &TempDir, arguments: &[&str]) -> Child {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-bench"));
+    command.args(["soak", "--rate", "300", "--interval", "1", "--json"]).args(arguments);
+    command
+        .arg("--dir")
+        .arg(folder.path().join("data"))
+        .arg("--out")
+        .arg(folder.path().join("run"));
+    command.arg("--program").arg(env!("CARGO_BIN_EXE_quorate"));
+    command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the program starts")
+}
+
+fn saved_report(folder: &TempDir) -> Value {
+    let text = fs::read_to_string(folder.path().join("run/run.json")).expect("a report");
+    serde_json::from_str(&text).expect("an object")
 }
 
 /// Why the run must not be believed, but for what this machine does to it.
@@ -52,11 +48,11 @@ fn ended(child: Child) -> Output {
 
 #[test]
 fn faults_rotate_and_each_command_is_applied_once() {
-    let folder = Folder::new("turns");
+    let folder = new_folder();
     let kinds = ["--kinds", "transfer,snapshot,kill", "--every", "0.5", "--minutes", "0.15"];
-    let output = ended(folder.soak(&kinds));
+    let output = ended(soak(&folder, &kinds));
     let text = out(&output);
-    let report = folder.report();
+    let report = saved_report(&folder);
     assert_eq!(found(&report), [""; 0], "{text}{}", err(&output));
     let printed: Value = serde_json::from_str(text.lines().last().expect("text")).expect("JSON");
     assert_eq!((&printed["verb"], &printed["counts"]), (&"soak".into(), &report["counts"]));
@@ -71,18 +67,22 @@ fn faults_rotate_and_each_command_is_applied_once() {
     assert!(intervals >= Some(3), "{report}");
     assert_eq!(report["uses"].as_array().map(Vec::len), Some(3), "{report}");
     assert!(report["uses"][0][0]["memory_bytes"].as_u64() > Some(1 << 20), "{report}");
-    let log = fs::read_to_string(folder.0.join("run/rounds.hlog")).expect("rounds");
+    let log = fs::read_to_string(folder.path().join("run/rounds.hlog")).expect("rounds");
     let written = log.lines().filter(|line| line.starts_with("Tag=commit,")).count();
     assert_eq!(Some(written), intervals);
-    assert_eq!(fs::read_dir(folder.0.join("data")).expect("our own").count(), 0, "nothing is left");
+    assert_eq!(
+        fs::read_dir(folder.path().join("data")).expect("our own").count(),
+        0,
+        "nothing is left"
+    );
 
     let line = "quorate-bench report run --html run.html";
-    let shown = out(&shell(&folder.0, line));
+    let shown = out(&shell(folder.path(), line));
     assert!(shown.contains("commit over time") && shown.contains("kill, median of"), "{shown}");
-    let page = fs::read_to_string(folder.0.join("run.html")).expect("a page");
+    let page = fs::read_to_string(folder.path().join("run.html")).expect("a page");
     // Percentiles, intervals, the heat map, and a timeline for each kind.
     assert_eq!(page.matches("<svg").count(), 6, "{page}");
-    opens_in_a_browser(&folder.0, &page);
+    opens_in_a_browser(folder.path(), &page);
 }
 
 /// What a real browser makes of the page has all that was drawn, and nothing to complain of.
@@ -105,8 +105,8 @@ fn opens_in_a_browser(folder: &Path, page: &str) {
 
 #[test]
 fn a_command_that_nobody_sent_fails_the_run() {
-    let folder = Folder::new("stray");
-    let mut run = folder.soak(&["--kinds", "calm", "--minutes", "0.08"]);
+    let folder = new_folder();
+    let mut run = soak(&folder, &["--kinds", "calm", "--minutes", "0.08"]);
     let mut rows = BufReader::new(run.stdout.take().expect("a pipe")).lines();
     // The first interval is over: there is a group, somewhere in the folder.
     let row = |line: &String| {
@@ -114,43 +114,43 @@ fn a_command_that_nobody_sent_fails_the_run() {
         minute.is_some_and(|word| word.parse::<f64>().is_ok())
     };
     assert!(rows.by_ref().map_while(Result::ok).any(|line| row(&line)));
-    let config = config_in(&folder.0.join("data"));
+    let config = config_in(&folder.path().join("data"));
     let line = format!("echo stray | quorate send --config {}", config.display());
-    let sent = shell(&folder.0, &line);
+    let sent = shell(folder.path(), &line);
     assert!(sent.status.success(), "{}", err(&sent));
     let rest: Vec<_> = rows.map_while(Result::ok).collect();
     let output = ended(run);
     assert_eq!(output.status.code(), Some(1), "{rest:?}{}", err(&output));
-    let report = folder.report();
+    let report = saved_report(&folder);
     assert!(found(&report).iter().any(|why| why.starts_with("LOST OR DOUBLED")), "{report}");
 }
 
 #[test]
 fn an_interrupted_soak_keeps_what_it_has_seen() {
-    let folder = Folder::new("interrupted");
-    let run = folder.soak(&["--kinds", "calm", "--minutes", "100"]);
-    let file = folder.0.join("run/run.json");
+    let folder = new_folder();
+    let run = soak(&folder, &["--kinds", "calm", "--minutes", "100"]);
+    let file = folder.path().join("run/run.json");
     let end = Instant::now() + Duration::from_secs(60);
     while !file.exists() && Instant::now() < end {
         std::thread::sleep(Duration::from_millis(20));
     }
     assert_eq!(
-        found(&folder.report()),
+        found(&saved_report(&folder)),
         ["the run was still in progress when this file was written"]
     );
-    assert!(shell(&folder.0, &format!("kill -INT {}", run.id())).status.success());
+    assert!(shell(folder.path(), &format!("kill -INT {}", run.id())).status.success());
     let output = ended(run);
     assert_eq!(output.status.code(), Some(1), "{}", err(&output));
-    let report = folder.report();
+    let report = saved_report(&folder);
     assert!(found(&report)[0].starts_with("interrupted"), "{report}");
     assert!(report["rounds"]["commit"]["begin_s"].as_array().map(Vec::len) >= Some(1), "{report}");
 }
 
 #[test]
 fn invalid_flags_are_rejected_by_name() {
-    let folder = Folder::new("usage");
+    let folder = new_folder();
     for wrong in [["--minutes", "0"], ["--kinds", "mute"], ["--retain", "1"], ["--every", "0"]] {
-        let output = ended(folder.soak(&wrong));
+        let output = ended(soak(&folder, &wrong));
         assert_eq!(output.status.code(), Some(2), "{wrong:?}");
         assert!(err(&output).contains(wrong[0]), "{wrong:?}: {}", err(&output));
     }

@@ -1,27 +1,10 @@
 //! `quorate-bench sweep` as a program: a real group at rising rates.
 
 use std::fs;
-use std::path::PathBuf;
 use std::process::{Command, Output};
 
 use serde_json::Value;
-
-struct Folder(PathBuf);
-
-impl Folder {
-    fn new(name: &str) -> Self {
-        let name = format!("quorate-sweep-{name}-{}", std::process::id());
-        let path = std::env::temp_dir().join(name);
-        fs::create_dir(&path).expect("a writable temp folder");
-        Self(path)
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
-    }
-}
+use tempfile::TempDir;
 
 fn bench(arguments: &str) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-bench"));
@@ -31,12 +14,12 @@ fn bench(arguments: &str) -> Output {
 
 #[test]
 fn sweep_stops_at_saturation() {
-    let folder = Folder::new("ladder");
-    let run = folder.0.join("run");
+    let folder = TempDir::new().unwrap();
+    let run = folder.path().join("run");
     // No machine answers ten million commands a second; how far it comes is not for a test to say.
     let line = format!(
         "sweep --payloads 32,288 --rates 10000000,2000 --rounds 1 --seconds 0.5 --warm-up-ms 50 --dir {} --out {} --json",
-        folder.0.display(),
+        folder.path().display(),
         run.display()
     );
     let output = bench(&line);
@@ -61,7 +44,7 @@ fn sweep_stops_at_saturation() {
         assert!(reach["most_per_second"].as_f64() < Some(10_000_000.0), "{reach}");
         assert_eq!(reach["highest_per_second"].as_u64(), (kept.len() == 2).then_some(2_000));
     }
-    let page = folder.0.join("page.html");
+    let page = folder.path().join("page.html");
     let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-bench"));
     let drawn = command.arg("report").arg(&run).arg("--html").arg(&page).output().expect("it runs");
     assert!(drawn.status.code() < Some(2), "{}", String::from_utf8_lossy(&drawn.stderr));
