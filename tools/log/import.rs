@@ -166,16 +166,16 @@ impl Export<'_> {
     }
 }
 
-fn parse_line<T: DeserializeOwned>(line: &str) -> Result<T, String> {
+fn parse_line<T: DeserializeOwned>(line: &str) -> Result<T, Failure> {
     const EXPECTED: &str = "expected one JSON object per line, as `export --format jsonl` writes";
     if !line.starts_with("{\"") && !line.starts_with("{ ") {
-        return Err(format!("{EXPECTED}; found {}", escape::quoted(line)));
+        return Err(Failure::failed(format_args!("{EXPECTED}; found {}", escape::quoted(line))));
     }
     serde_json::from_str(line).map_err(|error| {
         let text = error.to_string();
         let cause = text.rsplit_once(" at line ").map_or(&*text, |(cause, _)| cause);
         let (cause, column) = (escape::excerpt(cause), error.column());
-        if error.is_eof() {
+        Failure::failed(if error.is_eof() {
             "the JSON object is incomplete; the export is probably truncated".to_owned()
         } else if cause.starts_with("missing field") {
             format!("{cause}; {EXPECTED}")
@@ -183,15 +183,17 @@ fn parse_line<T: DeserializeOwned>(line: &str) -> Result<T, String> {
             let before = line.get(..column).unwrap_or(line);
             let key = before.rsplit_once("\":").and_then(|(before, _)| before.rsplit('"').next());
             format!("column {column}, at key {}: {cause}", escape::quoted(key.unwrap_or_default()))
-        }
+        })
     })
 }
 
-fn hex<T: TryFrom<u64>>(key: &str, digits: &str) -> Result<T, String> {
+fn hex<T: TryFrom<u64>>(key: &str, digits: &str) -> Result<T, Failure> {
     let value = u64::from_str_radix(digits, 16).ok().and_then(|value| value.try_into().ok());
     value.ok_or_else(|| {
         let (count, found) = (2 * size_of::<T>(), escape::quoted(digits));
-        format!("{key}: expected up to {count} hexadecimal digits; found {found}")
+        Failure::failed(format_args!(
+            "{key}: expected up to {count} hexadecimal digits; found {found}"
+        ))
     })
 }
 
@@ -210,17 +212,19 @@ struct LogWriter {
 }
 
 impl LogWriter {
-    fn new(line: &FirstLine, directory: &Path) -> Result<Self, String> {
+    fn new(line: &FirstLine, directory: &Path) -> Result<Self, Failure> {
         let FirstLine { quorate_log, segment_bytes, .. } = *line;
         if quorate_log != EXPORT_VERSION {
-            return Err(format!("quorate_log: expected {EXPORT_VERSION}; found {quorate_log}"));
+            return Err(Failure::failed(format_args!(
+                "quorate_log: expected {EXPORT_VERSION}; found {quorate_log}"
+            )));
         }
         let sizes = SEGMENT_BYTES_MIN..=SEGMENT_BYTES_MAX;
         if !segment_bytes.is_power_of_two() || !sizes.contains(&segment_bytes) {
-            return Err(format!(
+            return Err(Failure::failed(format_args!(
                 "segment_bytes: expected a power of two from {SEGMENT_BYTES_MIN} to \
                  {SEGMENT_BYTES_MAX}; found {segment_bytes}"
-            ));
+            )));
         }
         let before = Predecessor {
             position: Position(line.position),
@@ -230,10 +234,10 @@ impl LogWriter {
         };
         let last = u64::MAX - SEGMENT_BYTES_MAX;
         if !before.position.0.is_multiple_of(segment_bytes) || before.position.0 > last {
-            return Err(format!(
+            return Err(Failure::failed(format_args!(
                 "position: expected the start of a segment; found {}. Export from the first entry",
                 line.position
-            ));
+            )));
         }
         let generation = Generation::from_u64(hex("generation", &line.generation)?);
         let group = GroupId(hex("group", &line.group)?);
@@ -251,16 +255,16 @@ impl LogWriter {
     }
 
     /// Checks the next entry and returns its frame, which must then be written.
-    fn frame(&mut self, line: &EntryLine) -> Result<Vec<u8>, String> {
+    fn frame(&mut self, line: &EntryLine) -> Result<Vec<u8>, Failure> {
         let EntryLine { position, length, .. } = *line;
         if position != self.tail.position.0 {
-            return Err(format!(
+            return Err(Failure::failed(format_args!(
                 "position: expected {}; found {position}. A line is missing or out of order",
                 self.tail.position
-            ));
+            )));
         }
         let kind = parse::kind(&line.kind).map_err(|expected| {
-            format!("kind: {expected}; found {}", escape::quoted(&line.kind))
+            Failure::failed(format_args!("kind: {expected}; found {}", escape::quoted(&line.kind)))
         })?;
         let payload = bytes(line.payload.as_deref().unwrap_or_default())?;
         let (sequence, time) = (Sequence(line.sequence), Timestamp(line.time_ns));
@@ -269,13 +273,15 @@ impl LogWriter {
         let stated = if kind == Kind::Padding { FRAME_HEADER_BYTES } else { length as usize };
         let actual = FRAME_HEADER_BYTES + payload.len();
         if stated != actual {
-            return Err(format!("length: expected {actual} for this payload; found {length}"));
+            return Err(Failure::failed(format_args!(
+                "length: expected {actual} for this payload; found {length}"
+            )));
         }
         let mut frame = header.as_bytes().to_vec();
         frame.extend_from_slice(&payload);
         frame.resize(frame.len().next_multiple_of(32), 0);
         let checked = check_frame(self.tail, self.header.segment_bytes, length, &frame);
-        let header = checked.map_err(|error| error.to_string())?;
+        let header = checked.map_err(Failure::failed)?;
         if kind == Kind::TermStart
             && let Ok((start, _)) = <TermStart as zerocopy::FromBytes>::read_from_prefix(&payload)
         {
@@ -339,12 +345,12 @@ impl LogWriter {
 }
 
 /// Decodes a payload.
-fn bytes(digits: &str) -> Result<Vec<u8>, String> {
+fn bytes(digits: &str) -> Result<Vec<u8>, Failure> {
     let value = |digit: u8| char::from(digit).to_digit(16).map(|value| value as u8);
     let (pairs, odd) = digits.as_bytes().as_chunks::<2>();
     let both = |&[high, low]: &[u8; 2]| Some(value(high)? << 4 | value(low)?);
     let bytes: Option<Vec<u8>> = pairs.iter().map(both).collect();
     bytes
         .filter(|_| odd.is_empty())
-        .ok_or_else(|| "payload: expected pairs of hexadecimal digits".to_owned())
+        .ok_or_else(|| Failure::failed("payload: expected pairs of hexadecimal digits"))
 }

@@ -16,7 +16,7 @@ use quorate::types::Generation;
 
 use crate::args::Source;
 use crate::decode::Fields;
-use crate::failure::Exit;
+use crate::failure::{Exit, Failure};
 use crate::ls::saved;
 use crate::render::print_record;
 use crate::walk::{End, lowest, start_at, walk};
@@ -43,7 +43,7 @@ fn info(out: &mut dyn Write, args: &Args, reader: &mut LogReader) -> io::Result<
     let code = if matches!(state, Some(Err(_))) { EXIT_FAILURE } else { EXIT_DONE };
     match state {
         Some(Ok((state, number))) => fields.extend(state_fields(&state, number)),
-        Some(Err(error)) => fields.push(("node_state", json!(error))),
+        Some(Err(error)) => fields.push(("node_state", json!(error.to_string()))),
         None => {}
     }
     print_record(out, args.source.json, fields)?;
@@ -126,7 +126,7 @@ fn live_fields(reader: &LogReader) -> Fields {
 }
 
 /// The newest valid copy of the node state, or what is wrong with it; none where there is no such file.
-pub(crate) fn node_state(data: &Path) -> Option<Result<(NodeState, u64), String>> {
+pub(crate) fn node_state(data: &Path) -> Option<Result<(NodeState, u64), Failure>> {
     let path = data.join(NODE_STATE_NAME);
     let mut bytes = Vec::new();
     // The file starts with two copies of the state.
@@ -135,14 +135,14 @@ pub(crate) fn node_state(data: &Path) -> Option<Result<(NodeState, u64), String>
         Ok(_) => {}
         // Also below a file: a segment has no node state beside it.
         Err(error) if !path.exists() || error.kind() == io::ErrorKind::NotFound => return None,
-        Err(error) => return Some(Err(error.to_string())),
+        Err(error) => return Some(Err(Failure::failed(error))),
     }
     let copies = bytes.chunks(NODE_STATE_COPY_BYTES).map(decode_node_state);
     let (good, bad): (Vec<_>, Vec<_>) = copies.partition(Result::is_ok);
     let newest = good.into_iter().flatten().max_by_key(|&(_, number)| number);
     Some(newest.ok_or_else(|| match bad.into_iter().next() {
-        Some(Err(error)) => error.to_string(),
-        _ => "the node state file is empty".to_owned(),
+        Some(Err(error)) => Failure::failed(error),
+        _ => Failure::failed("the node state file is empty"),
     }))
 }
 

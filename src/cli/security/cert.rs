@@ -91,52 +91,62 @@ pub(crate) fn run(args: &Args) -> Outcome {
             node(args, &settings, path)
         }
     };
-    written.map(print_line).map_err(Failure::refused)
+    written.map(print_line)
 }
 
-fn authority(settings: &Settings, to: &Path) -> Result<String, String> {
+fn authority(settings: &Settings, to: &Path) -> Result<String, Failure> {
     if to.exists() {
-        return Err(format!("{} already exists; nothing was written", to.display()));
+        return Err(Failure::refused(format_args!(
+            "{} already exists; nothing was written",
+            to.display()
+        )));
     }
-    let made = Authority::new(settings.group.id)?;
-    write_certificates(to, &made.text()).map_err(|error| error.to_string())?;
+    let made = Authority::new(settings.group.id).map_err(Failure::refused)?;
+    write_certificates(to, &made.text()).map_err(Failure::refused)?;
     Ok(format!("wrote the certificate authority to {}; store it away from the nodes", to.display()))
 }
 
-fn trust(settings: &Settings, to: &Path) -> Result<String, String> {
+fn trust(settings: &Settings, to: &Path) -> Result<String, Failure> {
     let own = settings.keys.certificate.as_ref();
-    let own = own.ok_or("keys.certificate is not set; the trusted authorities are read from it")?;
-    let text = Trust::text_with_members(own, settings).map_err(|error| error.to_string())?;
-    write_certificates(to, &text).map_err(|error| error.to_string())?;
+    let own = own.ok_or_else(|| {
+        Failure::refused("keys.certificate is not set; the trusted authorities are read from it")
+    })?;
+    let text = Trust::text_with_members(own, settings).map_err(Failure::refused)?;
+    write_certificates(to, &text).map_err(Failure::refused)?;
     Ok(format!("wrote {}; copy it to each edge", to.display()))
 }
 
-fn site(args: &SiteArgs, settings: &Settings) -> Result<String, String> {
+fn site(args: &SiteArgs, settings: &Settings) -> Result<String, Failure> {
     let SiteArgs { location, to, .. } = args;
     let id = RecordId::new(location).filter(is_id);
-    let id =
-        id.ok_or_else(|| format!("{} is not a valid location id", escape::quoted(location)))?;
+    let id = id.ok_or_else(|| {
+        Failure::refused(format_args!("{} is not a valid location id", escape::quoted(location)))
+    })?;
     let caller = LocationCaller::new(&settings.node.admin_socket, TIMEOUT);
-    let found = caller.find("location", location).map_err(|error| error.to_string())?;
+    let found = caller.find("location", location).map_err(Failure::refused)?;
     if !found["verifier"].is_null() {
-        return Err(format!(
+        return Err(Failure::refused(format_args!(
             "location {id:?} already has a secret; replace it with `quorate location secret`"
-        ));
+        )));
     }
     let made = DirBuilder::new().mode(0o700).create(to);
-    made.map_err(|error| format!("{}: {error}; nothing was written", to.display()))?;
+    made.map_err(|error| {
+        Failure::refused(format_args!("{}: {error}; nothing was written", to.display()))
+    })?;
     let [secret, authorities, guard] =
         ["secret", "trust.pem", "guard.key"].map(|name| to.join(name));
     let mut flags = format!("--secret-file {} --trust {}", secret.display(), authorities.display());
     let mut write = || {
         trust(settings, &authorities)?;
         if let Some(all) = &settings.edge.guard_key {
-            GuardKey::read(all)?.of(id)?.write(&guard)?;
+            GuardKey::read(all)
+                .and_then(|all| all.of(id)?.write(&guard))
+                .map_err(Failure::refused)?;
             flags = format!("{flags} --guard-key {}", guard.display());
         }
         let (what, after) = found["entry"].as_u64().map_or(("create", 0), |entry| ("edit", entry));
         let order = location_order(what, ("location", location), after, Map::new());
-        caller.change_with_secret(order, &secret, &mut |_| {}).map_err(|error| error.to_string())
+        caller.change_with_secret(order, &secret, &mut |_| {}).map_err(Failure::refused)
     };
     write().inspect_err(|_| {
         if !secret.exists() {
@@ -147,15 +157,16 @@ fn site(args: &SiteArgs, settings: &Settings) -> Result<String, String> {
     Ok(format!("copy {} to the edge host, and run there:\n  {run}", to.display()))
 }
 
-fn node(args: &NodeArgs, settings: &Settings, path: &Path) -> Result<String, String> {
-    let failed = |error: quorate::runtime::CertificateFileError| error.to_string();
-    let authority = Authority::read(&args.authority, settings.group.id).map_err(failed)?;
+fn node(args: &NodeArgs, settings: &Settings, path: &Path) -> Result<String, Failure> {
+    let authority =
+        Authority::read(&args.authority, settings.group.id).map_err(Failure::refused)?;
     let node = settings.node.id;
-    let mut text = authority.certify(node, SystemTime::now(), args.days)?;
+    let mut text =
+        authority.certify(node, SystemTime::now(), args.days).map_err(Failure::refused)?;
     for other in &args.trust {
-        text += &trusted(other).map_err(failed)?;
+        text += &trusted(other).map_err(Failure::refused)?;
     }
-    write_certificates(path, &text).map_err(failed)?;
+    write_certificates(path, &text).map_err(Failure::refused)?;
     Ok(format!(
         "wrote {}: certificate of node {node} for {} days; restart the node or run `quorate key reload`",
         path.display(),

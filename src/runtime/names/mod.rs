@@ -8,6 +8,7 @@ mod endpoint;
 mod members;
 
 use core::net::{IpAddr, SocketAddr};
+use std::io;
 use std::net::ToSocketAddrs;
 use std::sync::Arc;
 use std::thread;
@@ -54,7 +55,7 @@ pub(crate) struct Resolution {
     pub(crate) rotated: bool,
 }
 
-type Answer = (NodeId, String, Result<Vec<IpAddr>, String>);
+type Answer = (NodeId, String, io::Result<Vec<IpAddr>>);
 
 #[derive(Debug)]
 struct Entry {
@@ -75,7 +76,7 @@ pub(crate) struct Names {
     in_flight: Vec<NodeId>,
     answers: (Sender<Answer>, Receiver<Answer>),
     wake: Option<Arc<dyn Wake>>,
-    lookup: fn(&str) -> Result<Vec<IpAddr>, String>,
+    lookup: fn(&str) -> io::Result<Vec<IpAddr>>,
 }
 
 impl Family {
@@ -84,22 +85,22 @@ impl Family {
     }
 
     /// The addresses of this family among `all`.
-    pub(crate) fn select(self, mut all: Vec<IpAddr>) -> Result<Vec<IpAddr>, String> {
+    pub(crate) fn select(self, mut all: Vec<IpAddr>) -> io::Result<Vec<IpAddr>> {
         all.retain(|ip| !ip.is_unspecified() && !ip.is_multicast());
         let v4 = self == Self::V4 || (self == Self::Any && all.iter().any(IpAddr::is_ipv4));
         all.retain(|ip| ip.is_ipv4() == v4);
         match self {
             _ if !all.is_empty() => Ok(all),
-            Self::V4 => Err("the name has no IPv4 address".to_owned()),
-            Self::V6 => Err("the name has no IPv6 address".to_owned()),
-            Self::Any => Err("the name has no address".to_owned()),
+            Self::V4 => Err(io::Error::other("the name has no IPv4 address")),
+            Self::V6 => Err(io::Error::other("the name has no IPv6 address")),
+            Self::Any => Err(io::Error::other("the name has no address")),
         }
     }
 }
 
 /// Asks the system's resolver. Blocks.
-fn system_lookup(host: &str) -> Result<Vec<IpAddr>, String> {
-    let found = (host, 0).to_socket_addrs().map_err(|error| error.to_string())?;
+fn system_lookup(host: &str) -> io::Result<Vec<IpAddr>> {
+    let found = (host, 0).to_socket_addrs()?;
     Ok(found.map(|address| address.ip()).collect())
 }
 
@@ -218,7 +219,8 @@ impl Names {
             self.entries.iter_mut().find(|entry| entry.node == node && entry.host == host)?;
         entry.due = now.plus(REFRESH_NS);
         let mut rotated = false;
-        let result = result.and_then(|all| self.family.select(all)).map(|mut all| {
+        let result = result.and_then(|all| self.family.select(all));
+        let result = result.map_err(|error| error.to_string()).map(|mut all| {
             all.sort_unstable();
             all.dedup();
             let current = all.iter().position(|ip| Some(*ip) == entry.ip);
@@ -259,7 +261,8 @@ mod tests {
     }
 
     fn answer(names: &mut Names, result: Result<&[u8], &str>) -> Option<Result<IpAddr, String>> {
-        let result = result.map(|all| all.iter().copied().map(ip).collect()).map_err(str::to_owned);
+        let result =
+            result.map(|all| all.iter().copied().map(ip).collect()).map_err(io::Error::other);
         names.take(Nanos(0), (NODE, "a".to_owned(), result)).map(|change| change.result)
     }
 
@@ -312,8 +315,8 @@ mod tests {
     fn only_a_definite_answer_shows_that_a_name_is_gone() {
         let mut names = names(&["a", "gone", "later"]);
         names.lookup = |host| match host {
-            "gone" => Err("Name or service not known".to_owned()),
-            "later" => Err("Temporary failure in name resolution".to_owned()),
+            "gone" => Err(io::Error::other("Name or service not known")),
+            "later" => Err(io::Error::other("Temporary failure in name resolution")),
             _ => Ok(vec![ip(1)]),
         };
         assert_eq!(names.wait_for_all().map(|(host, _)| host), Some("later"));

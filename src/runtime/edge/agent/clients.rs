@@ -230,7 +230,7 @@ impl EdgeAgent<'_> {
                 let text = "applied at the edge and queued for the cluster".to_owned();
                 Told { end: TaskEnd::Done(text), charge: Some(right) }
             }
-            Err(why) => Told::untaken(why),
+            Err(why) => Told::untaken(why.to_string()),
         };
         self.order(ListenerCommand::Answer(link, Response { id, result: Some(told) }));
     }

@@ -10,8 +10,7 @@ use crate::frame::controls::Who;
 use crate::frame::crc::crc32c;
 use crate::frame::locations::{Ordered, Record, RecordId, RecordKind};
 use crate::runtime::edge::api::fields as location_fields;
-use crate::runtime::edge::api::fields::clients_in;
-use crate::runtime::edge::api::fields::fields_of;
+use crate::runtime::edge::api::fields::{FieldError, clients_in, fields_of};
 use crate::types::Sequence;
 
 /// The file of the records, and that of the changes.
@@ -30,15 +29,28 @@ pub(crate) struct EdgeRecords {
     changes: Journal<Change>,
 }
 
+/// Why the edge rejects a module change.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ChangeError {
+    #[error("no such module at this location")]
+    NoModule,
+    #[error(transparent)]
+    Field(#[from] FieldError),
+    #[error("the queue of {JOURNAL_MAX} offline changes is full; reconnect the edge first")]
+    QueueFull,
+    #[error("cannot save the change: {0}")]
+    Save(#[source] io::Error),
+}
+
 fn is_about(change: &Change, record: &Record) -> bool {
     (record.kind(), record.head().id) == (Some(RecordKind::Module), change.target)
 }
 
 /// What a change makes of the records.
-pub(crate) fn change_records(records: &mut [Record], change: &Change) -> Result<(), String> {
+pub(crate) fn change_records(records: &mut [Record], change: &Change) -> Result<(), ChangeError> {
     let kind = RecordKind::Module;
     let record = records.iter_mut().find(|record| is_about(change, record));
-    let record = record.ok_or("no such module at this location")?;
+    let record = record.ok_or(ChangeError::NoModule)?;
     let fields = fields_of(change)?;
     let ordered = Ordered {
         after: Sequence(record.head().after.get()),
@@ -118,18 +130,16 @@ impl EdgeRecords {
     ///
     /// # Errors
     /// Why it is not.
-    pub(crate) fn change(&mut self, folder: &Path, mut change: Change) -> Result<(), String> {
+    pub(crate) fn change(&mut self, folder: &Path, mut change: Change) -> Result<(), ChangeError> {
         let before = self.known.iter().find(|record| is_about(&change, record));
         change.base = before.map_or(0, |record| record.head().order.get());
         change_records(&mut self.known.clone(), &change)?;
         if !self.changes.add(change) {
-            return Err(format!(
-                "the queue of {JOURNAL_MAX} offline changes is full; reconnect the edge first"
-            ));
+            return Err(ChangeError::QueueFull);
         }
         if let Err(error) = self.write_changes(folder) {
             self.changes.forget_last();
-            return Err(format!("cannot save the change: {error}"));
+            return Err(ChangeError::Save(error));
         }
         self.renew();
         Ok(())

@@ -171,7 +171,7 @@ impl ClientFile {
                 "the client file is damaged; create a new one with `quorate client new`",
             ));
         };
-        let trust = Trust::parse(&text.trust).map_err(|error| wrong(&error))?;
+        let trust = Trust::parse(&text.trust).map_err(|error| wrong(&error.to_string()))?;
         let (until_s, changes, proof) = (text.until_s, text.changes, [0; 64]);
         let hail = Hail { location, name, until_s, changes, key: secret.public(), voucher, proof };
         let last = beside(path, ".last");

@@ -8,11 +8,11 @@ use serde_json::{Map, Value};
 use zerocopy::FromZeros;
 
 use crate::edge::Change;
-use crate::edge::{Profile, TIMEOUT_MIN_NS, Window};
+use crate::edge::{Profile, TIMEOUT_MIN_NS, Window, WindowError};
 use crate::frame::locations::LedgerRecord;
 use crate::frame::locations::{
-    Body, ClientsRecord, LocationRecord, ModuleRecord, Ordered, Record, RecordId, RecordKind,
-    STAGES, SecretRecord, SystemRecord, Text, is_id,
+    Body, ClientsRecord, LocationRecord, ModuleRecord, Ordered, Record, RecordError, RecordId,
+    RecordKind, STAGES, SecretRecord, SystemRecord, Text, is_id,
 };
 use crate::frame::members::MemberAddress;
 use crate::io::peer::{group_number, user_number};
@@ -25,6 +25,51 @@ const TIMEOUT_MS_DEFAULT: u32 = 20_000;
 /// Such times, ms.
 const TIMEOUT_MS: RangeInclusive<u32> = 10_000..=24 * 3_600_000;
 
+/// Why the fields of a command do not make a record.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FieldError {
+    #[error("unknown {0} field {1:?}")]
+    Unknown(&'static str, String),
+    #[error("{0} must be {1}")]
+    Rule(String, &'static str),
+    #[error("{0} must be {1}, not {2}")]
+    Type(String, &'static str, Value),
+    #[error("{key} must be {expected}, not {found:?}")]
+    Text { key: String, expected: String, found: String },
+    #[error("{0} must consist of lowercase letters, digits, `-`, `_` or `.`, not {1}")]
+    NotAnId(String, Value),
+    #[error("{0} is empty")]
+    Empty(String),
+    #[error("{0} takes at most {1} items, not {2}")]
+    TooMany(String, usize, usize),
+    #[error("invalid client name {0:?}")]
+    ClientName(String),
+    #[error("window {0:?}: {1}")]
+    Window(String, #[source] WindowError),
+    #[error("window_start requires window_length")]
+    NoWindowLength,
+    #[error("a module needs a system: pass --system")]
+    NoSystem,
+    #[error("a secret record takes exactly one field, `verifier`")]
+    SecretFields,
+    #[error("assignment and ledger records are written only by the leader")]
+    LeaderOnly,
+    #[error("a change must set at least one module field, and cannot set `system`")]
+    BadChange,
+    #[error(transparent)]
+    Record(#[from] RecordError),
+}
+
+impl FieldError {
+    fn must(key: &str, expected: &'static str) -> Self {
+        Self::Rule(key.into(), expected)
+    }
+
+    fn text(key: &str, expected: &str, found: &str) -> Self {
+        Self::Text { key: key.into(), expected: expected.into(), found: found.into() }
+    }
+}
+
 /// The record `id` with `set` changed in it, or in a new one.
 ///
 /// # Errors
@@ -34,7 +79,7 @@ pub(crate) fn record(
     ordered: Ordered,
     now: Option<&Record>,
     set: &Map<String, Value>,
-) -> Result<Record, String> {
+) -> Result<Record, FieldError> {
     let now = now.and_then(Record::body);
     let made = match kind {
         RecordKind::Location => {
@@ -61,7 +106,7 @@ pub(crate) fn record(
             };
             set.iter().try_for_each(|(key, value)| set_module(&mut module, key, value))?;
             if module.system.is_empty() {
-                return Err("a module needs a system: pass --system".into());
+                return Err(FieldError::NoSystem);
             }
             Record::new(id, ordered, &Body::Module(&module))
         }
@@ -75,17 +120,14 @@ pub(crate) fn record(
         }
         RecordKind::Secret => {
             let given = set.get("verifier").filter(|_| set.len() == 1);
-            let given = words(
-                "verifier",
-                given.ok_or("a secret record takes exactly one field, `verifier`")?,
-            )?;
+            let given = words("verifier", given.ok_or(FieldError::SecretFields)?)?;
             Record::new(id, ordered, &Body::Secret(&SecretRecord { verifier: verifier(&given)? }))
         }
         RecordKind::Assignment | RecordKind::Ledger => {
-            return Err("assignment and ledger records are written only by the leader".into());
+            return Err(FieldError::LeaderOnly);
         }
     };
-    made.map_err(|why| why.to_string())
+    Ok(made?)
 }
 
 fn new_location(id: RecordId) -> LocationRecord {
@@ -103,7 +145,7 @@ fn named<const N: usize>(id: RecordId) -> Text<N> {
     Text::new(id.as_str()).unwrap_or_default()
 }
 
-fn set_location(record: &mut LocationRecord, key: &str, value: &Value) -> Result<(), String> {
+fn set_location(record: &mut LocationRecord, key: &str, value: &Value) -> Result<(), FieldError> {
     match key {
         "name" => record.name = name(key, value)?,
         "description" => record.description = text(key, value)?,
@@ -117,29 +159,30 @@ fn set_location(record: &mut LocationRecord, key: &str, value: &Value) -> Result
         "window_length" => {
             let seconds = duration(key, &words(key, value)?)?.as_secs();
             let seconds = u32::try_from(seconds).ok().filter(|seconds| *seconds > 0);
-            record.window_length =
-                seconds.ok_or("window_length must be at least one second")?.into();
+            record.window_length = seconds
+                .ok_or_else(|| FieldError::must("window_length", "at least one second"))?
+                .into();
         }
         "commit" => record.commit = text(key, value)?,
         "verifier" => record.verifier = verifier(&words(key, value)?)?,
         "admins" => fill(&mut record.admins, key, value, admin)?,
         "guards" => fill(&mut record.guards, key, value, |words| host_address(key, words))?,
-        _ => return Err(format!("unknown location field {key:?}")),
+        _ => return Err(FieldError::Unknown("location", key.into())),
     }
     Ok(())
 }
 
-fn set_system(record: &mut SystemRecord, key: &str, value: &Value) -> Result<(), String> {
+fn set_system(record: &mut SystemRecord, key: &str, value: &Value) -> Result<(), FieldError> {
     match key {
         "name" => record.name = name(key, value)?,
         "description" => record.description = text(key, value)?,
         "location" => record.location = text(key, value)?,
-        _ => return Err(format!("unknown system field {key:?}")),
+        _ => return Err(FieldError::Unknown("system", key.into())),
     }
     Ok(())
 }
 
-fn set_module(record: &mut ModuleRecord, key: &str, value: &Value) -> Result<(), String> {
+fn set_module(record: &mut ModuleRecord, key: &str, value: &Value) -> Result<(), FieldError> {
     match key {
         "system" => record.system = text(key, value)?,
         "name" => record.name = name(key, value)?,
@@ -148,78 +191,82 @@ fn set_module(record: &mut ModuleRecord, key: &str, value: &Value) -> Result<(),
         "index" => {
             let index = value.as_u64().and_then(|index| u16::try_from(index).ok());
             let index = index.filter(|index| *index > 0);
-            record.index = index.ok_or("index must be a number from 1 to 65535")?.into();
+            record.index =
+                index.ok_or_else(|| FieldError::must(key, "a number from 1 to 65535"))?.into();
         }
         "stage" => record.stage = one_of(key, value, &STAGES)? + 1,
         "stopped" => record.stopped = flag(key, value)?,
         "always" => record.always = flag(key, value)?,
-        _ => return Err(format!("unknown module field {key:?}")),
+        _ => return Err(FieldError::Unknown("module", key.into())),
     }
     Ok(())
 }
 
-fn set_clients(record: &mut ClientsRecord, key: &str, value: &Value) -> Result<(), String> {
+fn set_clients(record: &mut ClientsRecord, key: &str, value: &Value) -> Result<(), FieldError> {
     match key {
         "edge" => record.edge = host_address(key, &words(key, value)?)?,
         "revoked" => fill(&mut record.revoked, key, value, |words| {
             let name = RecordId::new(words).filter(is_id);
-            name.ok_or_else(|| format!("invalid client name {words:?}"))
+            name.ok_or_else(|| FieldError::ClientName(words.into()))
         })?,
-        _ => return Err(format!("unknown clients field {key:?}")),
+        _ => return Err(FieldError::Unknown("clients", key.into())),
     }
     Ok(())
 }
 
-fn words(key: &str, value: &Value) -> Result<String, String> {
+fn words(key: &str, value: &Value) -> Result<String, FieldError> {
     value
         .as_str()
         .map(ToOwned::to_owned)
-        .ok_or_else(|| format!("{key} must be a string, not {value}"))
+        .ok_or_else(|| FieldError::Type(key.into(), "a string", value.clone()))
 }
 
-fn flag(key: &str, value: &Value) -> Result<u8, String> {
-    value.as_bool().map(u8::from).ok_or_else(|| format!("{key} must be true or false, not {value}"))
+fn flag(key: &str, value: &Value) -> Result<u8, FieldError> {
+    value
+        .as_bool()
+        .map(u8::from)
+        .ok_or_else(|| FieldError::Type(key.into(), "true or false", value.clone()))
 }
 
 /// The place of a word among those that are allowed.
-fn one_of(key: &str, value: &Value, names: &[&str]) -> Result<u8, String> {
+fn one_of(key: &str, value: &Value, names: &[&str]) -> Result<u8, FieldError> {
     let words = words(key, value)?;
     let place = names.iter().position(|name| *name == words);
-    let place =
-        place.ok_or_else(|| format!("{key} must be one of {}, not {words:?}", names.join(", ")))?;
+    let place = place
+        .ok_or_else(|| FieldError::text(key, &format!("one of {}", names.join(", ")), &words))?;
     Ok(place as u8)
 }
 
-fn text<const N: usize>(key: &str, value: &Value) -> Result<Text<N>, String> {
+fn text<const N: usize>(key: &str, value: &Value) -> Result<Text<N>, FieldError> {
     let words = words(key, value)?;
     Text::new(&words)
-        .ok_or_else(|| format!("{key} must be one line of at most {N} bytes, not {words:?}"))
+        .ok_or_else(|| FieldError::text(key, &format!("one line of at most {N} bytes"), &words))
 }
 
-fn name<const N: usize>(key: &str, value: &Value) -> Result<Text<N>, String> {
+fn name<const N: usize>(key: &str, value: &Value) -> Result<Text<N>, FieldError> {
     let name: Text<N> = text(key, value)?;
-    if name.as_str().trim().is_empty() { Err(format!("{key} is empty")) } else { Ok(name) }
+    if name.as_str().trim().is_empty() { Err(FieldError::Empty(key.into())) } else { Ok(name) }
 }
 
-fn duration(key: &str, words: &str) -> Result<SignedDuration, String> {
+fn duration(key: &str, words: &str) -> Result<SignedDuration, FieldError> {
     let duration = words.parse();
-    duration
-        .map_err(|_| format!("{key} must be a duration such as 30s, 2h or 1h 30m, not {words:?}"))
+    duration.map_err(|_| FieldError::text(key, "a duration such as 30s, 2h or 1h 30m", words))
 }
 
-fn timeout(words: &str) -> Result<u32, String> {
+fn timeout(words: &str) -> Result<u32, FieldError> {
     let milliseconds = duration("timeout", words)?.as_millis();
     let allowed = u32::try_from(milliseconds).ok().filter(|ms| TIMEOUT_MS.contains(ms));
-    allowed.ok_or_else(|| format!("timeout must be between 10s and 24h, not {words:?}"))
+    allowed.ok_or_else(|| FieldError::text("timeout", "between 10s and 24h", words))
 }
 
-fn verifier(words: &str) -> Result<[u8; 32], String> {
+fn verifier(words: &str) -> Result<[u8; 32], FieldError> {
     let digits = |at: usize| words.get(2 * at..2 * at + 2);
     let mut bytes = [0; 32];
     for (at, byte) in bytes.iter_mut().enumerate() {
         let read = digits(at).and_then(|digits| u8::from_str_radix(digits, 16).ok());
-        *byte =
-            read.filter(|_| words.len() == 64).ok_or("verifier must be 64 hexadecimal digits")?;
+        *byte = read
+            .filter(|_| words.len() == 64)
+            .ok_or_else(|| FieldError::must("verifier", "64 hexadecimal digits"))?;
     }
     Ok(bytes)
 }
@@ -229,11 +276,11 @@ fn fill<T: FromZeros + Copy, const N: usize>(
     list: &mut [T; N],
     key: &str,
     value: &Value,
-    one: impl Fn(&str) -> Result<T, String>,
-) -> Result<(), String> {
-    let values = value.as_array().ok_or_else(|| format!("{key} must be a list"))?;
+    one: impl Fn(&str) -> Result<T, FieldError>,
+) -> Result<(), FieldError> {
+    let values = value.as_array().ok_or_else(|| FieldError::must(key, "a list"))?;
     if values.len() > N {
-        return Err(format!("{key} takes at most {N} items, not {}", values.len()));
+        return Err(FieldError::TooMany(key.into(), N, values.len()));
     }
     *list = [T::new_zeroed(); N];
     for (place, value) in list.iter_mut().zip(values) {
@@ -242,22 +289,22 @@ fn fill<T: FromZeros + Copy, const N: usize>(
     Ok(())
 }
 
-fn admin(words: &str) -> Result<Text<32>, String> {
+fn admin(words: &str) -> Result<Text<32>, FieldError> {
     let name = words.strip_prefix('@').unwrap_or(words);
     let good = !name.is_empty() && !name.contains(|c: char| c.is_whitespace() || c == '@');
     let admin = Text::new(words).filter(|_| good);
-    admin.ok_or_else(|| format!("admins must be user names or @group names, not {words:?}"))
+    admin.ok_or_else(|| FieldError::text("admins", "user names or @group names", words))
 }
 
-fn host_address(key: &str, words: &str) -> Result<MemberAddress, String> {
+fn host_address(key: &str, words: &str) -> Result<MemberAddress, FieldError> {
     let address: Option<SocketAddr> = words.parse().ok();
     let reachable = |address: &SocketAddr| address.port() != 0 && !address.ip().is_unspecified();
     let address = address.filter(reachable);
-    address.map(Into::into).ok_or_else(|| format!("{key} must be given as IP:PORT, not {words:?}"))
+    address.map(Into::into).ok_or_else(|| FieldError::text(key, "given as IP:PORT", words))
 }
 
 /// `HOST:PORT`, or a URI.
-fn address<const N: usize>(key: &str, value: &Value) -> Result<Text<N>, String> {
+fn address<const N: usize>(key: &str, value: &Value) -> Result<Text<N>, FieldError> {
     let address: Text<N> = text(key, value)?;
     let words = address.as_str();
     let port = |port: &str| port.parse::<u16>().is_ok_and(|port| port != 0);
@@ -267,20 +314,18 @@ fn address<const N: usize>(key: &str, value: &Value) -> Result<Text<N>, String> 
             (None, Some((host, rest))) => !host.is_empty() && port(rest),
             (None, None) => words.is_empty(),
         };
-    if good { Ok(address) } else { Err(format!("{key} must be HOST:PORT or a URI, not {words:?}")) }
+    if good { Ok(address) } else { Err(FieldError::text(key, "HOST:PORT or a URI", words)) }
 }
 
 /// What a host calls one of its programs; empty: none.
-fn driver(key: &str, value: &Value) -> Result<RecordId, String> {
+fn driver(key: &str, value: &Value) -> Result<RecordId, FieldError> {
     let driver: RecordId = text(key, value)?;
     let good = driver.is_empty() || is_id(&driver);
-    good.then_some(driver).ok_or_else(|| {
-        format!("{key} must consist of lowercase letters, digits, `-`, `_` or `.`, not {value}")
-    })
+    good.then_some(driver).ok_or_else(|| FieldError::NotAnId(key.into(), value.clone()))
 }
 
 /// All of a window or nothing of it, and one that comes.
-fn check_window(record: &mut LocationRecord) -> Result<(), String> {
+fn check_window(record: &mut LocationRecord) -> Result<(), FieldError> {
     if record.window_start.is_empty() {
         (record.window_zone, record.window_length) = (Text::default(), 0.into());
         return Ok(());
@@ -289,16 +334,17 @@ fn check_window(record: &mut LocationRecord) -> Result<(), String> {
         record.window_zone = Text::new("UTC").unwrap_or_default();
     }
     if record.window_length.get() == 0 {
-        return Err("window_start requires window_length".into());
+        return Err(FieldError::NoWindowLength);
     }
     window(record).transpose().map(drop)
 }
 
 /// The restore window of a location, if it has one.
-fn window(record: &LocationRecord) -> Option<Result<Window, String>> {
+fn window(record: &LocationRecord) -> Option<Result<Window, FieldError>> {
     let length = SignedDuration::from_secs(record.window_length.get().into());
     let (start, zone) = (record.window_start.as_str(), record.window_zone.as_str());
-    let of = |window: Result<Window, _>| window.map_err(|why| format!("window {start:?}: {why}"));
+    let of =
+        |window: Result<Window, _>| window.map_err(|why| FieldError::Window(start.into(), why));
     (!start.is_empty()).then(|| of(Window::new(start, zone, length, Timestamp::now())))
 }
 
@@ -345,10 +391,8 @@ pub(crate) fn clients_in<'a>(
 }
 
 /// What of a module is to be otherwise. It stays in its system: another one may be somebody else's.
-pub(crate) fn fields_of(change: &Change) -> Result<Map<String, Value>, String> {
+pub(crate) fn fields_of(change: &Change) -> Result<Map<String, Value>, FieldError> {
     let fields: Option<Map<_, _>> = serde_json::from_str(&change.fields).ok();
     let fields = fields.filter(|fields| !fields.is_empty() && !fields.contains_key("system"));
-    fields.ok_or_else(|| {
-        "a change must set at least one module field, and cannot set `system`".into()
-    })
+    fields.ok_or(FieldError::BadChange)
 }

@@ -22,10 +22,12 @@ use self::ownership::wish_of;
 pub(crate) use self::state::{CorePort, LocationHandler};
 use self::state::{Ledgers, Tasks};
 use super::api::fields as location_fields;
-use super::api::fields::warnings;
+use super::api::fields::{FieldError, warnings};
 use crate::edge::{Masters, Wish};
 use crate::frame::controls::Who;
-use crate::frame::locations::{Body, Kept, Ordered, Record, RecordId, RecordKind, is_id};
+use crate::frame::locations::{
+    Body, Kept, Ordered, Record, RecordError, RecordId, RecordKind, is_id,
+};
 use crate::link::ControlLink;
 use crate::runtime::edge::api::views::{Fields, Lookup, Stored, locations_json, to_json};
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
@@ -50,6 +52,33 @@ enum Act {
     Remove,
     /// It is about who has it.
     Want(Wish),
+}
+
+/// Why a `location` command is rejected.
+#[derive(Debug, thiserror::Error)]
+enum CommandError {
+    #[error("the command must be a JSON object: {0}")]
+    Json(#[source] serde_json::Error),
+    #[error("unknown action {0:?}")]
+    Action(String),
+    #[error("unknown kind {0:?}: expected location, system or module")]
+    Kind(String),
+    #[error("invalid ID {0:?}: use 1 to 32 lowercase letters, digits, `-`, `_` or `.`")]
+    Id(String),
+    #[error("the command needs a non-zero `order` ID")]
+    NoOrderId,
+    #[error("this node does not lead")]
+    NotLeader,
+    #[error("{0} {1:?} does not exist")]
+    Missing(&'static str, RecordId),
+    #[error("{0} {1:?} already exists")]
+    Exists(&'static str, RecordId),
+    #[error("{0} {1:?}: {2}")]
+    Refused(&'static str, RecordId, #[source] RecordRefusal),
+    #[error(transparent)]
+    Field(#[from] FieldError),
+    #[error(transparent)]
+    Record(#[from] RecordError),
 }
 
 /// What came of an order.
@@ -152,7 +181,7 @@ impl LocationHandler {
         })
     }
 
-    fn decide(&self, order: &str, who: &str, leads: bool) -> Result<Outcome, String> {
+    fn decide(&self, order: &str, who: &str, leads: bool) -> Result<Outcome, CommandError> {
         let order = ChangeCommand::read(order)?;
         let (kind, name) = (order.kind, order.id);
         let found = self.known.find(kind, &order.id);
@@ -162,13 +191,13 @@ impl LocationHandler {
             return Ok(Outcome::Done(kept.sequence));
         }
         if !leads {
-            return Err("this node does not lead".into());
+            return Err(CommandError::NotLeader);
         }
-        let of = |why: RecordRefusal| format!("{} {name:?}: {why}", kind.name());
-        let missing = || format!("{} {name:?} does not exist", kind.name());
+        let of = |why| CommandError::Refused(kind.name(), name, why);
+        let missing = || CommandError::Missing(kind.name(), name);
         match (order.act, found) {
             (Act::Create, Some(_)) => {
-                return Err(format!("{} {name:?} already exists", kind.name()));
+                return Err(CommandError::Exists(kind.name(), name));
             }
             (Act::Edit | Act::Remove, None) if order.after.0 == 0 => return Err(missing()),
             (Act::Edit | Act::Remove, kept) => {
@@ -183,7 +212,7 @@ impl LocationHandler {
         let by = Who::new(who.as_bytes());
         let ordered = Ordered { after: order.after, order: order.number, by };
         let record = if order.act == Act::Remove {
-            Record::removal(kind, order.id, ordered).map_err(|why| why.to_string())?
+            Record::removal(kind, order.id, ordered)?
         } else {
             let now = found.map(|kept| &kept.record);
             location_fields::record((kind, order.id), ordered, now, &order.set)?
@@ -195,9 +224,8 @@ impl LocationHandler {
 }
 
 impl ChangeCommand {
-    fn read(text: &str) -> Result<Self, String> {
-        let order: Value = serde_json::from_str(text)
-            .map_err(|why| format!("the command must be a JSON object: {why}"))?;
+    fn read(text: &str) -> Result<Self, CommandError> {
+        let order: Value = serde_json::from_str(text).map_err(CommandError::Json)?;
         let word = |key: &str| order[key].as_str().unwrap_or_default();
         let act = match word("do") {
             "create" => Act::Create,
@@ -205,24 +233,22 @@ impl ChangeCommand {
             "remove" => Act::Remove,
             other => match wish_of(other).filter(|_| word("kind") == "location") {
                 Some(wish) => Act::Want(wish),
-                None => return Err(format!("unknown action {other:?}")),
+                None => return Err(CommandError::Action(other.into())),
             },
         };
         let kind = word("kind");
         let id = word("id");
         Ok(Self {
             act,
-            kind: kind_of(kind).filter(|kind| *kind != RecordKind::Ledger).ok_or_else(|| {
-                format!("unknown kind {kind:?}: expected location, system or module")
-            })?,
-            id: RecordId::new(id).filter(is_id).ok_or_else(|| {
-                format!("invalid ID {id:?}: use 1 to 32 lowercase letters, digits, `-`, `_` or `.`")
-            })?,
+            kind: kind_of(kind)
+                .filter(|kind| *kind != RecordKind::Ledger)
+                .ok_or_else(|| CommandError::Kind(kind.into()))?,
+            id: RecordId::new(id).filter(is_id).ok_or_else(|| CommandError::Id(id.into()))?,
             after: Sequence(order["after"].as_u64().unwrap_or_default()),
             number: order["order"]
                 .as_u64()
                 .filter(|order| *order != 0)
-                .ok_or("the command needs a non-zero `order` ID")?,
+                .ok_or(CommandError::NoOrderId)?,
             set: order["set"].as_object().cloned().unwrap_or_default(),
         })
     }
@@ -249,7 +275,7 @@ impl LocationHandler {
                 core.propose(&record);
                 json!({"asked": true, "warnings": warnings})
             }
-            Err(why) => json!({"error": why, "refused": true}),
+            Err(why) => json!({"error": why.to_string(), "refused": true}),
         }
     }
 
@@ -303,7 +329,7 @@ mod tests {
 
     impl Fixture {
         fn give(&mut self, order: &Value) -> Result<(), String> {
-            match self.0.decide(&order.to_string(), "ann", true)? {
+            match self.0.decide(&order.to_string(), "ann", true).map_err(|why| why.to_string())? {
                 Outcome::Wanted(record, _) => {
                     self.1 += 1;
                     self.0.known.apply(&record, Sequence(self.1), Timestamp(0));
@@ -379,7 +405,10 @@ mod tests {
             "",
             false,
         );
-        assert_eq!(elsewhere.err().as_deref(), Some("this node does not lead"));
+        assert_eq!(
+            elsewhere.err().map(|why| why.to_string()).as_deref(),
+            Some("this node does not lead")
+        );
     }
 
     #[test]

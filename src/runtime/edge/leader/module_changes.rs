@@ -62,7 +62,7 @@ impl LocationHandler {
         }
         Ok(json!({
             "do": "edit", "kind": "module", "id": change.target.as_str(), "after": kept.sequence.0,
-            "order": change.order, "set": fields_of(change)?,
+            "order": change.order, "set": fields_of(change).map_err(|why| why.to_string())?,
         }))
     }
 }

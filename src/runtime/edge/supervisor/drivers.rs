@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -18,6 +19,35 @@ const FILE_BYTES_MAX: u64 = 1024 * 1024;
 const SECONDS: core::ops::RangeInclusive<u64> = 1..=3600;
 /// Permissions of everybody but the owner to write.
 const OTHERS_WRITE: u32 = 0o022;
+
+/// Why a driver cannot be looked up.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum DriversError {
+    #[error("no drivers file is configured on this host")]
+    NoFile,
+    #[error("{}: {}", .0.display(), .1)]
+    File(PathBuf, #[source] Defect),
+}
+
+/// What is wrong with a drivers file.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Defect {
+    #[error(transparent)]
+    Read(#[from] io::Error),
+    #[error(
+        "the drivers file must be owned by root or this user and writable only by its owner; \
+         found mode {mode:04o}, user {user}"
+    )]
+    Permissions { mode: u32, user: u32 },
+    #[error("larger than the limit of {FILE_BYTES_MAX} bytes")]
+    TooLarge,
+    #[error("{}", .0.to_string().trim_end())]
+    Syntax(#[from] Box<toml::de::Error>),
+    #[error("driver {name:?}: {fault}")]
+    Driver { name: String, fault: String },
+    #[error("driver {0:?} is not defined")]
+    Undefined(String),
+}
 
 /// A task that this program gives to modules.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
@@ -82,12 +112,11 @@ const fn ten() -> u64 {
 
 impl Driver {
     /// Reads the file, and finds the one of that name.
-    pub(super) fn find(file: Option<&Path>, name: &str) -> Result<Self, String> {
+    pub(super) fn find(file: Option<&Path>, name: &str) -> Result<Self, DriversError> {
         let mut all = Drivers::read(file)?.all;
-        all.remove(name).ok_or_else(|| {
-            let file = file.unwrap_or_else(|| Path::new("")).display();
-            format!("{file}: driver {name:?} is not defined")
-        })
+        let file = file.unwrap_or_else(|| Path::new(""));
+        all.remove(name)
+            .ok_or_else(|| DriversError::File(file.into(), Defect::Undefined(name.into())))
     }
 
     pub(super) fn knows(&self, task: Capability) -> bool {
@@ -119,32 +148,27 @@ impl Driver {
 
 impl Drivers {
     /// Reads this host's file.
-    pub(super) fn read(file: Option<&Path>) -> Result<Self, String> {
-        let file = file.ok_or("no drivers file is configured on this host")?;
-        read(file).map_err(|why| format!("{}: {why}", file.display()))
+    pub(super) fn read(file: Option<&Path>) -> Result<Self, DriversError> {
+        let file = file.ok_or(DriversError::NoFile)?;
+        read(file).map_err(|why| DriversError::File(file.into(), why))
     }
 }
 
 /// What a file says that nobody but its owner can have written.
-fn read(file: &Path) -> Result<Drivers, String> {
-    let found = fs::metadata(file).map_err(|error| error.to_string())?;
+fn read(file: &Path) -> Result<Drivers, Defect> {
+    let found = fs::metadata(file)?;
     let mode = found.mode() & 0o7777;
     if mode & OTHERS_WRITE != 0 || ![0, Peer::own().user].contains(&found.uid()) {
-        return Err(format!(
-            "the drivers file must be owned by root or this user and writable only by its \
-             owner; found mode {mode:04o}, user {}",
-            found.uid()
-        ));
+        return Err(Defect::Permissions { mode, user: found.uid() });
     }
     if found.len() > FILE_BYTES_MAX {
-        return Err(format!("larger than the limit of {FILE_BYTES_MAX} bytes"));
+        return Err(Defect::TooLarge);
     }
-    let text = fs::read_to_string(file).map_err(|error| error.to_string())?;
-    let drivers: Drivers =
-        toml::from_str(&text).map_err(|why| why.to_string().trim_end().to_owned())?;
+    let text = fs::read_to_string(file)?;
+    let drivers: Drivers = toml::from_str(&text).map_err(Box::new)?;
     for (name, driver) in &drivers.all {
         if let Some(fault) = driver.fault() {
-            return Err(format!("driver {name:?}: {fault}"));
+            return Err(Defect::Driver { name: name.clone(), fault });
         }
     }
     Ok(drivers)
@@ -170,7 +194,7 @@ mod tests {
         let screen = Driver::find(Some(&file), "screen").expect("it is there");
         assert_eq!(screen.command, ["/bin/cat", "-u"]);
         assert_eq!(screen.terms(), Terms { stop_ns: 3 * Nanos::SECOND, check_ns: 0 });
-        let why = |name: &str| Driver::find(Some(&file), name).expect_err("refused");
+        let why = |name: &str| Driver::find(Some(&file), name).expect_err("refused").to_string();
         assert!(why("lamp").contains("driver \"lamp\" is not defined"));
         write(text, 0o664);
         assert!(why("screen").contains("mode 0664"), "{}", why("screen"));

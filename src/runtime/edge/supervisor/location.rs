@@ -7,7 +7,7 @@ use std::process::ExitStatus;
 use super::calls::Caller;
 use super::drivers::{Capability, Driver};
 use super::message::{Answer, DesiredState, ModuleSpec, SupervisorEvent};
-use super::module::{ModuleEnvironment, ProtocolLine, Requester, Running, prepared};
+use super::module::{ModuleEnvironment, ProtocolLine, Requester, Running, StartError, prepared};
 use super::output_buffer::OutputBuffer;
 use super::process::{SharedState, remove_token};
 use super::requests::UPDATE_NS;
@@ -262,8 +262,8 @@ impl LocationState {
                     let text = format!("cannot start module {id:?}: {why}");
                     common.tell(&SupervisorEvent::Told { text });
                     if let Some(module) = self.modules.get_mut(&id) {
-                        module.answer_reloads(&Answer::Failed(why.clone()), common);
-                        (module.exit, module.since) = (why, now);
+                        module.answer_reloads(&Answer::Failed(why.to_string()), common);
+                        (module.exit, module.since) = (why.to_string(), now);
                     }
                     self.crew.ended(now, &id);
                 }
@@ -311,8 +311,8 @@ impl LocationState {
         now: Nanos,
         id: &RecordId,
         common: &mut SharedState,
-    ) -> Result<Driver, String> {
-        let module = self.modules.get_mut(id).ok_or("the module was removed")?;
+    ) -> Result<Driver, StartError> {
+        let module = self.modules.get_mut(id).ok_or(StartError::Removed)?;
         let driver = Driver::find(common.options.drivers.as_deref(), &module.order.driver)?;
         let running = around(&self.want, self.token, common, |around| {
             Running::start(&driver, &module.order, around)
@@ -327,8 +327,8 @@ impl LocationState {
         Ok(driver)
     }
 
-    fn check(&mut self, now: Nanos, id: &RecordId, common: &SharedState) -> Result<(), String> {
-        let module = self.modules.get(id).ok_or("the module was removed")?;
+    fn check(&mut self, now: Nanos, id: &RecordId, common: &SharedState) -> Result<(), StartError> {
+        let module = self.modules.get(id).ok_or(StartError::Removed)?;
         let Process::Runs(_, driver) = &module.process else { return Ok(()) };
         if self.checks.values().any(|(checked, _)| checked == id) {
             return Ok(()); // it has its time
@@ -337,7 +337,7 @@ impl LocationState {
             let mut command = prepared(&driver.check, driver, &module.order, around);
             command.stdout(std::process::Stdio::null()).spawn()
         })?;
-        let group = started.map_err(|error| error.to_string())?.id();
+        let group = started?.id();
         self.checks.insert(group, (*id, now.plus(driver.terms().check_ns)));
         Ok(())
     }
@@ -427,8 +427,8 @@ fn around<T>(
     token: Option<Token>,
     common: &SharedState,
     start: impl FnOnce(&ModuleEnvironment<'_>) -> T,
-) -> Result<T, String> {
-    let token = token.ok_or("this side no longer owns the location")?;
+) -> Result<T, StartError> {
+    let token = token.ok_or(StartError::NotOwner)?;
     let folder = &common.options.folder;
     let token_file = folder.join(format!("{}.token", want.location));
     let guards: Vec<_> = want.guards.iter().map(ToString::to_string).collect();

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 
 use mio::unix::pipe::{Receiver, Sender};
 
-use super::drivers::Driver;
+use super::drivers::{Driver, DriversError};
 use super::message::{Answer, CallRequest, ModuleSpec};
 use super::output_buffer::{OutputBuffer, cut};
 use crate::edge::{TASK_TEXT_BYTES_MAX, Token};
@@ -26,6 +26,23 @@ const WAITING_BYTES_MAX: usize = 1024 * 1024;
 const OPEN_MAX: usize = 8192;
 /// A line that begins so is for the program that runs the module.
 const WORD: &str = "quorate: ";
+
+/// Why a module or its health check cannot start.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum StartError {
+    #[error("the module was removed")]
+    Removed,
+    #[error("this side no longer owns the location")]
+    NotOwner,
+    #[error(transparent)]
+    Drivers(#[from] DriversError),
+    #[error("this program has no embedded driver {0:?}")]
+    NotEmbedded(String),
+    #[error("{}: {}", .0.display(), .1)]
+    File(PathBuf, #[source] io::Error),
+    #[error(transparent)]
+    Host(#[from] io::Error),
+}
 
 /// What a module says of itself.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -110,18 +127,19 @@ impl Running {
         driver: &Driver,
         module: &ModuleSpec,
         around: &ModuleEnvironment<'_>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, StartError> {
         let log = Log::open(around.folder.join(format!("{}.log", module.id)));
-        let log = log.map_err(|error| format!("{}: {error}", around.folder.display()))?;
+        let log = log.map_err(|error| StartError::File(around.folder.into(), error))?;
         let mut command = prepared(&driver.command, driver, module, around);
         command.stdin(if driver.tasks { Stdio::piped() } else { Stdio::null() });
         let started = command.stdout(Stdio::piped()).spawn();
-        let mut child = started.map_err(|error| format!("{}: {error}", driver.command[0]))?;
+        let mut child =
+            started.map_err(|error| StartError::File((&driver.command[0]).into(), error))?;
         let output = Receiver::from(child.stdout.take().expect("it was asked for"));
-        output.set_nonblocking(true).map_err(|error| error.to_string())?;
+        output.set_nonblocking(true)?;
         let input = child.stdin.take().map(Sender::from);
         if let Some(input) = &input {
-            input.set_nonblocking(true).map_err(|error| error.to_string())?;
+            input.set_nonblocking(true)?;
         }
         let input = input.map(|input| (input, Vec::new()));
         let (pid, open, line) = (child.id(), BTreeMap::new(), Vec::new());

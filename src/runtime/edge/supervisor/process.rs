@@ -202,7 +202,7 @@ impl Supervisor {
                 let answer = match (Act::of(act), self.places.get_mut(&place)) {
                     (Some(act), Some(_)) if act.is_of_location() => {
                         let taken = self.repository.ask(asker, act, &text, &self.common);
-                        taken.err().map(Answer::Untaken)
+                        taken.err().map(|why| Answer::Untaken(why.to_string()))
                     }
                     (Some(act), Some(place)) => {
                         let (target, method, text) = (&*target, &*method, &*text);
@@ -251,7 +251,7 @@ impl Supervisor {
     fn go_forward(&mut self, (place, fetches): (usize, bool), commit: &str) {
         if let Err(why) = self.repository.go_forward((place, fetches), commit, &self.common) {
             // Most hosts have no repository.
-            self.take_code((place, true), Answer::Untaken(why));
+            self.take_code((place, true), Answer::Untaken(why.to_string()));
         }
     }
 

@@ -2,11 +2,11 @@
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 
-use super::drivers::Drivers;
+use super::drivers::{Drivers, DriversError};
 use super::message::Answer;
 use super::module::Requester;
 use super::output_buffer::cut;
@@ -26,6 +26,23 @@ const OUTPUT_NAME: &str = "repository.out";
 const TOLD_BYTES_MAX: usize = 1024;
 /// What each of them begins with: nothing goes on in the background when it has ended.
 const ALWAYS: [&str; 4] = ["-c", "gc.auto=0", "-c", "maintenance.auto=false"];
+
+/// Why a repository job cannot start.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum GitError {
+    #[error("invalid commit name {0:?}")]
+    Commit(String),
+    #[error("too many queued repository jobs; retry later")]
+    QueueFull,
+    #[error(transparent)]
+    Drivers(#[from] DriversError),
+    #[error("the drivers file has no `repository`")]
+    NoRepository,
+    #[error("`{0}` is not installed on this host")]
+    NotInstalled(String),
+    #[error("{}: {}", .0.display(), .1)]
+    File(PathBuf, #[source] io::Error),
+}
 
 /// The repository of this host.
 #[derive(Debug, Default)]
@@ -47,7 +64,7 @@ struct Job {
 type Steps = VecDeque<Vec<String>>;
 
 /// What is to be asked.
-fn steps(act: Act, text: &str) -> Result<Steps, String> {
+fn steps(act: Act, text: &str) -> Result<Steps, GitError> {
     let to = if text.is_empty() { "@{upstream}" } else { text };
     let all: &[&[&str]] = match act {
         Act::Pull => &[&["pull", "--ff-only", "--quiet"]],
@@ -58,7 +75,7 @@ fn steps(act: Act, text: &str) -> Result<Steps, String> {
 }
 
 /// By which a host comes to a newer commit, and loses nothing of its own.
-fn steps_forward(commit: &str, fetches: bool) -> Result<Steps, String> {
+fn steps_forward(commit: &str, fetches: bool) -> Result<Steps, GitError> {
     let fetch: &[&str] = &["fetch", "--quiet"];
     let merge: &[&str] = &["merge", "--ff-only", "--quiet", commit];
     let all = [fetch, merge];
@@ -66,10 +83,10 @@ fn steps_forward(commit: &str, fetches: bool) -> Result<Steps, String> {
 }
 
 /// These, and what it is at then.
-fn steps_to(commit: &str, all: &[&[&str]]) -> Result<Steps, String> {
+fn steps_to(commit: &str, all: &[&[&str]]) -> Result<Steps, GitError> {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./".contains(&byte);
     if commit.starts_with('-') || !commit.bytes().all(plain) {
-        return Err(format!("invalid commit name {commit:?}"));
+        return Err(GitError::Commit(commit.into()));
     }
     let last: &[&str] = &["rev-parse", "HEAD"];
     let all = all.iter().copied().chain([last]);
@@ -84,7 +101,7 @@ impl Repository {
         act: Act,
         text: &str,
         common: &SharedState,
-    ) -> Result<(), String> {
+    ) -> Result<(), GitError> {
         self.add(asker, steps(act, text)?, common)
     }
 
@@ -94,16 +111,21 @@ impl Repository {
         (place, fetches): (usize, bool),
         commit: &str,
         common: &SharedState,
-    ) -> Result<(), String> {
+    ) -> Result<(), GitError> {
         self.add(Requester::Code(place, fetches), steps_forward(commit, fetches)?, common)
     }
 
-    fn add(&mut self, asker: Requester, steps: Steps, common: &SharedState) -> Result<(), String> {
+    fn add(
+        &mut self,
+        asker: Requester,
+        steps: Steps,
+        common: &SharedState,
+    ) -> Result<(), GitError> {
         if self.jobs.len() == WAITING_MAX {
-            return Err("too many queued repository jobs; retry later".into());
+            return Err(GitError::QueueFull);
         }
         let drivers = Drivers::read(common.options.drivers.as_deref())?;
-        let folder = drivers.repository.ok_or("the drivers file has no `repository`")?;
+        let folder = drivers.repository.ok_or(GitError::NoRepository)?;
         self.jobs.push_back(Job { asker, folder, steps });
         Ok(())
     }
@@ -130,7 +152,7 @@ impl Repository {
                             let step_ns = if waits { CODE_STEP_NS } else { STEP_NS };
                             self.step = Some((group, now.plus(step_ns)));
                         }
-                        Err(why) => self.end(Answer::Failed(why), common),
+                        Err(why) => self.end(Answer::Failed(why.to_string()), common),
                     }
                 }
             }
@@ -155,8 +177,8 @@ impl Repository {
     }
 }
 
-fn start(git: &str, folder: &Path, step: &[String], output: &Path) -> Result<u32, String> {
-    let file = File::create(output).map_err(|error| format!("{}: {error}", output.display()))?;
+fn start(git: &str, folder: &Path, step: &[String], output: &Path) -> Result<u32, GitError> {
+    let file = File::create(output).map_err(|error| GitError::File(output.into(), error))?;
     let mut command = Command::new(git);
     command.args(ALWAYS).arg("-C").arg(folder).args(step);
     // Nobody is there who could be asked for a password.
@@ -165,9 +187,9 @@ fn start(git: &str, folder: &Path, step: &[String], output: &Path) -> Result<u32
     match command.spawn() {
         Ok(child) => Ok(child.id()),
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            Err(format!("`{git}` is not installed on this host"))
+            Err(GitError::NotInstalled(git.into()))
         }
-        Err(error) => Err(format!("{git}: {error}")),
+        Err(error) => Err(GitError::File(git.into(), error)),
     }
 }
 
@@ -180,7 +202,10 @@ mod tests {
     fn a_host_without_git_is_told_so() {
         let folder = TestDirectory::new("no-git");
         let started = start("git-of-nobody", folder.path(), &[], &folder.path().join("out"));
-        assert_eq!(started, Err("`git-of-nobody` is not installed on this host".into()));
+        assert_eq!(
+            started.unwrap_err().to_string(),
+            "`git-of-nobody` is not installed on this host"
+        );
     }
 
     #[test]

@@ -70,7 +70,8 @@ impl LocationState {
                     Ok(folder) => folder,
                     Err(why) => return Some(Answer::Untaken(why)),
                 };
-                return Some(Answer::of(take_part(&folder, text)));
+                let taken = take_part(&folder, text).map_err(|why| why.to_string());
+                return Some(Answer::of(taken.map(|()| String::new())));
             }
             Act::Reload => return self.reload(now, &id, wanted, common),
             Act::Commit | Act::Pull | Act::Reset => {
@@ -112,7 +113,7 @@ impl LocationState {
             match module.files(common) {
                 Ok(folder) => {
                     if let Err(why) = replace_files(&folder, wanted.text) {
-                        return Some(Answer::Failed(why));
+                        return Some(Answer::Failed(why.to_string()));
                     }
                 }
                 Err(why) => return Some(Answer::Untaken(why)),
@@ -203,8 +204,11 @@ impl Module {
 
     /// The folder of its files that may be replaced.
     fn files(&self, common: &SharedState) -> Result<std::path::PathBuf, String> {
-        let driver = Driver::find(common.options.drivers.as_deref(), &self.order.driver)?;
-        driver.files.ok_or_else(|| "the module's driver has no `files` directory".into())
+        let driver = Driver::find(common.options.drivers.as_deref(), &self.order.driver);
+        driver
+            .map_err(|why| why.to_string())?
+            .files
+            .ok_or_else(|| "the module's driver has no `files` directory".into())
     }
 
     pub(super) fn answer_reloads(&mut self, answer: &Answer, common: &mut SharedState) {

@@ -14,6 +14,16 @@ const END_OF_TIME: Duration = Duration::from_secs(253_402_300_799);
 /// The explanation for a certificate of an unknown issuer.
 pub(super) const UNKNOWN_ISSUER: &str = "not issued by a trusted authority: the certificate belongs to another group, the authority was replaced, or an intermediate certificate is missing";
 
+/// A failed verification of a certificate chain.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", describe(.error, .subject, .lacking))]
+pub(crate) struct ChainError {
+    #[source]
+    error: Error,
+    subject: &'static str,
+    lacking: &'static str,
+}
+
 /// A node's certificate and the authorities in its file.
 #[derive(Debug)]
 pub(super) struct Chain {
@@ -66,14 +76,18 @@ impl Chain {
 
     /// Checks what a node needs to start: an authority in the file issued the certificate, for
     /// servers. The current time does not matter.
-    pub(super) fn check_issued(&self) -> Result<(), String> {
+    pub(super) fn check_issued(&self) -> Result<(), ChainError> {
         let anchors = anchors(self.authorities.iter());
         let verified = self.verify(&anchors, since_epoch(self.expiry()), KeyUsage::server_auth());
-        verified.map_err(|error| describe(&error, "the certificate", SERVER_USE))
+        verified.map_err(|error| ChainError {
+            error,
+            subject: "the certificate",
+            lacking: SERVER_USE,
+        })
     }
 
     /// Checks that a peer that trusts only the root accepts the chain at `now`, in both roles.
-    pub(super) fn check_usable(&self, now: SystemTime) -> Result<(), String> {
+    pub(super) fn check_usable(&self, now: SystemTime) -> Result<(), ChainError> {
         let is_top = |authority: &&CertificateDer<'static>| {
             is_root(authority) || self.issuers(authority).next().is_none()
         };
@@ -84,10 +98,16 @@ impl Chain {
             // Without anchors, the search for an issuer is the first step that a good leaf fails.
             match self.verify_path(&[], &[], now, usage) {
                 Ok(()) | Err(Error::UnknownIssuer) => {}
-                Err(error) => return Err(describe(&error, "the certificate", lacking)),
+                Err(error) => {
+                    return Err(ChainError { error, subject: "the certificate", lacking });
+                }
             }
             let verified = self.verify(&tops, now, usage);
-            verified.map_err(|error| describe(&error, "an intermediate certificate", lacking))?;
+            verified.map_err(|error| ChainError {
+                error,
+                subject: "an intermediate certificate",
+                lacking,
+            })?;
         }
         Ok(())
     }

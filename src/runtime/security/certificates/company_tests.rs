@@ -50,6 +50,7 @@ fn hosts(names: &[&str]) -> MemberHosts {
 
 fn load(text: &str, members: &[&str], node: u16) -> Result<Credentials, String> {
     Credentials::parse_with_names(text, MemberNames::new(GROUP, hosts(members)), NodeId(node))
+        .map_err(|error| error.to_string())
 }
 
 /// Runs a handshake in memory. Returns the server's end.
@@ -116,7 +117,7 @@ fn dns_name_identifies_its_member_in_both_directions_and_to_edges() {
     let edge = Trust::parse(&trust).unwrap();
     handshake(&edge.client, edge.name(NodeId(1)), &one.edges).unwrap();
     handshake(&edge.client, edge.name(NodeId(0)), &one.edges).unwrap_err();
-    let damaged = Trust::parse(&trust.replace("member 1 ", "member one ")).unwrap_err();
+    let damaged = Trust::parse(&trust.replace("member 1 ", "member one ")).unwrap_err().to_string();
     assert!(damaged.contains("line 3"), "{damaged}");
 }
 

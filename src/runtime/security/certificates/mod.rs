@@ -23,14 +23,14 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::server::{NoServerSessionStorage, VerifierBuilderError, WebPkiClientVerifier};
 use rustls::version::TLS13;
 use rustls::{CertificateError, ClientConfig, ConfigBuilder, RootCertStore, ServerConfig};
 
 pub(crate) use self::chain::date;
-use self::chain::{Chain, UNKNOWN_ISSUER, system_time};
+use self::chain::{Chain, ChainError, UNKNOWN_ISSUER, system_time};
 pub(crate) use self::names::MemberHosts;
-use self::names::{MemberNames, MemberVerifier, node_name};
+use self::names::{MemberNames, MemberVerifier, NameMismatch, node_name};
 use super::key_file::{KeyFileError, read_secret, write_secret};
 use crate::runtime::config::Settings;
 use crate::text;
@@ -63,6 +63,37 @@ pub enum CertificateFileError {
         /// The defect.
         what: String,
     },
+}
+
+/// A defect in the text of a certificate file or a trust file.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ContentError {
+    #[error("the PEM data is corrupt: {0}")]
+    Pem(&'static str),
+    #[error("the file has no certificate")]
+    NoCertificate,
+    #[error("no CA certificate follows the node's certificate")]
+    OnlyLeaf,
+    #[error("the file has no CA certificate")]
+    NoAuthority,
+    #[error("invalid CA certificate: {0}")]
+    InvalidAuthority(#[source] rustls::Error),
+    #[error("the file has no usable private key")]
+    NoKey,
+    #[error("the private key does not match the certificate: {0}")]
+    WrongKey(#[source] rustls::Error),
+    #[error("line 1 is not `group ID`; create the file with `quorate cert trust`")]
+    GroupLine,
+    #[error("line {0} is not `member ID DNS-NAME`")]
+    MemberLine(usize),
+    #[error(transparent)]
+    Chain(#[from] ChainError),
+    #[error(transparent)]
+    Name(#[from] NameMismatch),
+    #[error(transparent)]
+    Verifier(#[from] VerifierBuilderError),
+    #[error(transparent)]
+    Tls(rustls::Error),
 }
 
 /// What a node presents on a connection, and what it requires of the other side.
@@ -113,8 +144,9 @@ impl Credentials {
         hosts: MemberHosts,
     ) -> Result<Self, CertificateFileError> {
         let text = read_secret(path).map_err(CertificateFileError::File)?;
-        Self::parse_with_names(&text, MemberNames::new(group, hosts), node)
-            .map_err(|what| CertificateFileError::Content { path: path.to_owned(), what })
+        Self::parse_with_names(&text, MemberNames::new(group, hosts), node).map_err(|why| {
+            CertificateFileError::Content { path: path.to_owned(), what: why.to_string() }
+        })
     }
 
     /// As [`Credentials::read`], from the text of a file.
@@ -123,30 +155,35 @@ impl Credentials {
     /// The text lacks a valid key, certificate or authority for this node.
     pub fn parse(text: &str, group: GroupId, node: NodeId) -> Result<Self, String> {
         Self::parse_with_names(text, MemberNames::new(group, Vec::new()), node)
+            .map_err(|error| error.to_string())
     }
 
-    fn parse_with_names(text: &str, names: Arc<MemberNames>, node: NodeId) -> Result<Self, String> {
+    fn parse_with_names(
+        text: &str,
+        names: Arc<MemberNames>,
+        node: NodeId,
+    ) -> Result<Self, ContentError> {
         let mut authorities = parse_certificates(text)?;
         if authorities.is_empty() {
-            return Err("the file has no certificate".to_owned());
+            return Err(ContentError::NoCertificate);
         }
         let leaf = authorities.remove(0);
         if authorities.is_empty() {
-            return Err("no CA certificate follows the node's certificate".to_owned());
+            return Err(ContentError::OnlyLeaf);
         }
         let roots = root_store(&authorities)?;
-        let key = PrivateKeyDer::from_pem_slice(text.as_bytes())
-            .map_err(|_| "the file has no usable private key")?;
+        let key =
+            PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|_| ContentError::NoKey)?;
         let chain = Chain::new(leaf, authorities);
         chain.check_issued()?;
-        names.check(&chain.leaf, node).map_err(|mismatch| mismatch.to_string())?;
+        names.check(&chain.leaf, node)?;
 
-        let wrong = |error| format!("the private key does not match the certificate: {error}");
+        let wrong = ContentError::WrongKey;
         let client = client_builder(&roots, &names)
             .and_then(|builder| builder.with_client_auth_cert(chain.sent(), key.clone_key()));
         let client = without_resumption(client.map_err(wrong)?);
         let nodes = WebPkiClientVerifier::builder_with_provider(roots, Arc::new(provider()));
-        let nodes = nodes.build().map_err(|error| error.to_string())?;
+        let nodes = nodes.build()?;
         let server = server_config(&chain, &key, nodes).map_err(wrong)?;
         let edges = server_config(&chain, &key, WebPkiClientVerifier::no_client_auth());
         let edges = edges.map_err(wrong)?;
@@ -165,7 +202,7 @@ impl Credentials {
     /// The certificate or an intermediate is expired, not yet valid, or for one role only. The
     /// text says which, and what to do.
     pub fn check(&self, now: SystemTime) -> Result<(), String> {
-        self.chain.check_usable(now)
+        self.chain.check_usable(now).map_err(|error| error.to_string())
     }
 
     /// The name to dial a member by.
@@ -179,9 +216,9 @@ impl Credentials {
     }
 
     /// Checks that the node's own certificate identifies `node` among members with these names.
-    pub(crate) fn check_name(&self, hosts: MemberHosts, node: NodeId) -> Result<(), String> {
+    pub(crate) fn check_name(&self, hosts: MemberHosts, node: NodeId) -> Result<(), NameMismatch> {
         let names = MemberNames::new(self.names.group, hosts);
-        names.check(&self.chain.leaf, node).map_err(|mismatch| mismatch.to_string())
+        names.check(&self.chain.leaf, node)
     }
 
     /// The DNS names that identify members.
@@ -202,7 +239,7 @@ pub(crate) fn provider() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
 }
 
-fn parse_certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, String> {
+fn parse_certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, ContentError> {
     let all: Result<_, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
     all.map_err(|error| {
         // The parser's message would quote a line of the file, which also holds the private key.
@@ -211,14 +248,14 @@ fn parse_certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, String
             pem::Error::IllegalSectionStart { .. } => "a BEGIN line is malformed",
             _ => "a section is not valid base64",
         };
-        format!("the PEM data is corrupt: {cause}")
+        ContentError::Pem(cause)
     })
 }
 
-fn root_store(authorities: &[CertificateDer<'static>]) -> Result<Arc<RootCertStore>, String> {
+fn root_store(authorities: &[CertificateDer<'static>]) -> Result<Arc<RootCertStore>, ContentError> {
     let mut roots = RootCertStore::empty();
     for authority in authorities {
-        roots.add(authority.clone()).map_err(|error| format!("invalid CA certificate: {error}"))?;
+        roots.add(authority.clone()).map_err(ContentError::InvalidAuthority)?;
     }
     Ok(Arc::new(roots))
 }
@@ -324,30 +361,28 @@ impl Trust {
     /// The file is unreadable or malformed.
     pub fn read(path: &Path) -> Result<Self, String> {
         let text = File::open(path).and_then(|file| text::read_to_string(file, TRUST_BYTES_MAX));
-        Self::parse(&text.map_err(|error| error.to_string())?)
+        Self::parse(&text.map_err(|error| error.to_string())?).map_err(|error| error.to_string())
     }
 
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str) -> Result<Self, ContentError> {
         let group = text.lines().next().and_then(|line| line.strip_prefix(Self::GROUP));
         let group = group.and_then(|group| u64::from_str_radix(group.trim(), 16).ok());
-        let group = GroupId(
-            group.ok_or("line 1 is not `group ID`; create the file with `quorate cert trust`")?,
-        );
+        let group = GroupId(group.ok_or(ContentError::GroupLine)?);
         let mut hosts = Vec::new();
         for (line, number) in text.lines().zip(1..) {
             let Some(member) = line.strip_prefix(Self::MEMBER) else { continue };
             let host = member.split_once(' ').and_then(|(node, host)| {
                 Some((NodeId(node.parse().ok()?), host.trim().to_owned()))
             });
-            hosts.push(host.ok_or_else(|| format!("line {number} is not `member ID DNS-NAME`"))?);
+            hosts.push(host.ok_or(ContentError::MemberLine(number))?);
         }
         let authorities = parse_certificates(text)?;
         if authorities.is_empty() {
-            return Err("the file has no CA certificate".to_owned());
+            return Err(ContentError::NoAuthority);
         }
         let names = MemberNames::new(group, hosts);
         let client = client_builder(&root_store(&authorities)?, &names);
-        let client = client.map_err(|error| error.to_string())?.with_no_client_auth();
+        let client = client.map_err(ContentError::Tls)?.with_no_client_auth();
         Ok(Self { names, client: without_resumption(client) })
     }
 

@@ -3,7 +3,6 @@
 //! A certificate identifies a member by its node name, `node-N.GROUP.quorate`, or by the DNS name
 //! under which the member is listed. A DNS name counts only if it cannot stand for another member.
 
-use core::fmt;
 use std::sync::{Arc, PoisonError, RwLock};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -33,16 +32,9 @@ pub(super) fn node_name(group: GroupId, node: NodeId) -> String {
 }
 
 /// Why a certificate does not identify the expected member.
-#[derive(Debug)]
-pub(super) struct NameMismatch(String);
-
-impl fmt::Display for NameMismatch {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for NameMismatch {}
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct NameMismatch(String);
 
 /// The names of a group's members. Open connections share it, so they see member list changes.
 #[derive(Debug)]

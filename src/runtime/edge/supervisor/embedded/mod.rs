@@ -21,6 +21,7 @@ use self::calls::{CallChannel, PendingCall};
 pub use self::module::{LocationModule, ModuleCharge, OwnModules};
 use self::running::{ModuleRequest, Parent, Requester, Running};
 use super::message::{Answer, DesiredState, ModuleSpec, SupervisorCommand, SupervisorEvent};
+use super::module::StartError;
 use super::{END_NS, QUEUE, SupervisorHandle, WAKER};
 use crate::edge::{
     Act, Crew, CrewOutput, Epoch, GuardAnswer, GuardQuestion, Job, ModuleState, Terms, Token,
@@ -185,18 +186,18 @@ impl LocationState {
         }
     }
 
-    fn start(&mut self, now: Nanos, id: RecordId, common: &SharedState) -> Result<(), String> {
-        let (order, _) = self.orders.get(&id).ok_or("the module was removed")?;
-        let token = self.token.ok_or("this side no longer owns the location")?;
+    fn start(&mut self, now: Nanos, id: RecordId, common: &SharedState) -> Result<(), StartError> {
+        let (order, _) = self.orders.get(&id).ok_or(StartError::Removed)?;
+        let token = self.token.ok_or(StartError::NotOwner)?;
         let driver = &order.driver;
         let make = common.modules.0.get(driver);
-        let make = make.ok_or_else(|| format!("this program has no embedded driver {driver:?}"))?;
+        let make = make.ok_or_else(|| StartError::NotEmbedded(driver.clone()))?;
         let (calls, waker, ends) =
             (common.calls.clone(), Arc::clone(&common.waker), Arc::default());
         let line = CallChannel { place: self.want.place, calls, waker, ends: Arc::clone(&ends) };
         let charge = ModuleCharge::new(&self.want.location, order, token, line);
         let running = Running::start(now, Arc::clone(make), charge, ends, &common.owner);
-        self.running.insert(id, running.map_err(|error| error.to_string())?);
+        self.running.insert(id, running?);
         *self.starts.entry(id).or_default() += 1;
         Ok(())
     }
