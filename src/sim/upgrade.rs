@@ -118,7 +118,9 @@ impl World {
         let in_force = process.core.state().service_version();
         let list = process.changes.list();
         // A node that may join later cannot report yet, so the operator upgrades it first.
-        let ready = |(spare, build)| build == NEW_VERSION || list.find(NodeId(spare)).is_some();
+        let ready = |(spare, build)| {
+            build == NEW_VERSION || list.members().any(|member| member.node() == NodeId(spare))
+        };
         let due =
             process.control.leads() && in_force < NEW_VERSION && now >= process.ask_version_at;
         if !due || !(0..).zip(builds).all(ready) {

@@ -7,3 +7,4 @@ mod group;
 #[allow(dead_code)]
 mod example;
 mod panics;
+mod upgrade;
