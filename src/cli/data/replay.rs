@@ -11,6 +11,7 @@ use quorate::io::log_reader::{LogReader, ReadOptions, Tiers};
 use quorate::limits::REPLY_BYTES_MAX;
 use quorate::replica::{Place, ReplayLog};
 use quorate::runtime::config::GroupSettings;
+use quorate::runtime::node::check_service;
 use quorate::runtime::state_limits;
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::service::{MessageKind, Rejection, Reply, Service};
@@ -64,10 +65,11 @@ pub(crate) fn run<S: Service + Clone + 'static>(
     let (group, directory) = (&settings.group, &settings.node.data_dir);
     let codec = service.codec(group);
     let queries = parse_queries(args, codec)?;
+    let disk = BesideDisk::new(directory);
+    check_service(&disk, &settings, codec.name()).map_err(Failure::failed)?;
     let end = end_position(directory, args.to)?;
 
     let mut state = State::new(service(group), state_limits(&settings));
-    let disk = BesideDisk::new(directory);
     let log = ReplayLog { disk: &disk, group: group.id, segment_bytes: group.segment_bytes };
     match log.check_against_records(&mut state) {
         Ok(0) => {}
@@ -80,6 +82,8 @@ pub(crate) fn run<S: Service + Clone + 'static>(
         complain(&format_args!("cannot use the snapshot at position {position}: {error}"));
     }
     let from = snapshot.as_ref().map_or_else(|| Place::genesis(group.id), Place::of);
+    // A record beyond `end` can skip an entry before it. Damage on the way to `end` is reported below.
+    let _ = log.find_skipped(from, end_position(directory, None)?, state.skipped_mut());
     let reached = log.apply(from, end, u64::MAX, &mut state).map_err(|trouble| {
         Failure::file(directory, format_args!("cannot replay the log: {trouble}"))
     })?;

@@ -136,6 +136,16 @@ fn replace_for(owner: Owner, fresh: &Path, path: &Path, text: &str) -> io::Resul
 /// Chooses and durably stores the first datagram number of this process. It exceeds every number
 /// that the node has used, so that peers do not drop its datagrams as replays.
 pub(crate) fn first_number(data_dir: &Path) -> io::Result<u64> {
+    choose_number(data_dir, true)
+}
+
+/// Like [`first_number`], for a tool that sends a few datagrams and must leave the directory
+/// unchanged. The clock will have passed its numbers, so they are stored only if it has gone back.
+pub(crate) fn first_probe_number(data_dir: &Path) -> io::Result<u64> {
+    choose_number(data_dir, false)
+}
+
+fn choose_number(data_dir: &Path, always_store: bool) -> io::Result<u64> {
     let path = data_dir.join(NUMBERS_NAME);
     let last = match fs::read_to_string(&path) {
         // If the file is corrupt or out of range, rely on the clock alone.
@@ -144,9 +154,12 @@ pub(crate) fn first_number(data_dir: &Path) -> io::Result<u64> {
         Err(error) => return Err(error),
     };
     let clock = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
-    let first = following(last, u64::try_from(clock).unwrap_or(0));
-    let fresh = data_dir.join(format!("{NUMBERS_NAME}.new"));
-    replace_for(Owner::of_node(data_dir), &fresh, &path, &format!("{first}\n"))?;
+    let clock = u64::try_from(clock).unwrap_or(0);
+    let first = following(last, clock);
+    if always_store || first != clock {
+        let fresh = data_dir.join(format!("{NUMBERS_NAME}.new"));
+        replace_for(Owner::of_node(data_dir), &fresh, &path, &format!("{first}\n"))?;
+    }
     Ok(first)
 }
 
@@ -178,6 +191,8 @@ mod tests {
         let ahead = u64::MAX / 2;
         fs::write(folder.join(NUMBERS_NAME), format!("{ahead}\n")).unwrap();
         assert_eq!(first_number(folder).unwrap(), ahead + PROCESS_DATAGRAMS);
+        assert_eq!(first_probe_number(folder).unwrap(), ahead + 2 * PROCESS_DATAGRAMS);
+        assert_eq!(first_number(folder).unwrap(), ahead + 3 * PROCESS_DATAGRAMS);
         for damaged in ["torn", "18446744073709551615"] {
             fs::write(folder.join(NUMBERS_NAME), damaged).unwrap();
             let next = first_number(folder).unwrap();

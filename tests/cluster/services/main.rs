@@ -7,4 +7,5 @@ mod group;
 #[allow(dead_code)]
 mod example;
 mod panics;
+mod program;
 mod upgrade;

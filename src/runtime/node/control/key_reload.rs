@@ -1,6 +1,6 @@
 //! The keys of a running node: authenticates the control port, reloads the keys of both ports, and reports refusals.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -13,7 +13,7 @@ use crate::runtime::admin::commands::invalid;
 use crate::runtime::admin::status::{self, Counts};
 use crate::runtime::config::Settings;
 use crate::runtime::environment::error::NodeError;
-use crate::runtime::security::key_file::{first_number, read_keys};
+use crate::runtime::security::key_file::{first_number, first_probe_number, read_keys};
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink, Severity};
 use crate::stream::guard::{Guard, KeyRefusal, KeyRefusals};
 use crate::stream::keys::{KeyKind, Keyring};
@@ -48,6 +48,19 @@ impl KeyHandler {
     pub(crate) fn open(
         settings: &Settings,
         wanted: &Arc<AtomicBool>,
+    ) -> Result<(Self, Guard), NodeError> {
+        Self::numbered(settings, wanted, first_number)
+    }
+
+    /// For polling the other members of a stopped node. See [`first_probe_number`].
+    pub(crate) fn for_probe(settings: &Settings) -> Result<Self, NodeError> {
+        Ok(Self::numbered(settings, &Arc::default(), first_probe_number)?.0)
+    }
+
+    fn numbered(
+        settings: &Settings,
+        wanted: &Arc<AtomicBool>,
+        first_number: fn(&Path) -> std::io::Result<u64>,
     ) -> Result<(Self, Guard), NodeError> {
         let (group, file) = (settings.group.id, settings.keys.file.clone());
         let (keys, first) = match &file {

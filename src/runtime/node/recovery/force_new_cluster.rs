@@ -4,7 +4,6 @@
 //! member list. The generation is recorded in the node state first. A crash in between leaves a
 //! node that cannot be elected, and the recovery can be run again.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
@@ -324,7 +323,7 @@ pub(in crate::runtime::node) fn ask_peers(
     resolved.map_err(host("cannot poll the other members"))?;
     let bell = Bell::new().map_err(NodeError::Control)?;
     let mut network = Host.control(settings, bell.waker())?;
-    let (mut keys, _) = KeyHandler::open(settings, &Arc::default())?;
+    let mut keys = KeyHandler::for_probe(settings)?;
     let (own, group) = (settings.node.id, settings.group.id);
     let constants = group_constants(settings, service).listed_by_log();
     let round = random_u64();
