@@ -6,3 +6,6 @@ mod group;
 
 #[allow(dead_code)]
 mod example;
+mod panics;
+mod program;
+mod upgrade;
