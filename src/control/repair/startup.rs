@@ -5,16 +5,18 @@
 //! simulator supply the disk and the network, and run recovery again once the repair is done.
 
 use core::ops::Range;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{RepairOutput, Repairs};
 use crate::control::lane::{LaneInput, Source};
 use crate::frame::members::{ListedMember, MemberList};
-use crate::link::RepairReport;
+use crate::link::{RepairReport, SnapshotTaken};
 use crate::types::{Commit, Nanos, NodeId, Position};
 
-/// The node gives up after this long without a repaired segment, ns. Peers may be starting too.
+/// The node gives up after this long without progress, ns. Peers may be starting too.
 pub(crate) const PATIENCE_NS: u64 = 30 * Nanos::SECOND;
+/// How often a transfer may start over and count the same bytes as progress again.
+const RESTARTS_MAX: u32 = 3;
 
 /// The nodes to ask: the members in the log, and configured nodes that the log does not mention.
 /// The readable part of the log may predate their joining.
@@ -33,12 +35,21 @@ pub(crate) enum Progress {
     GaveUp,
 }
 
+/// How far the transfer of one segment or snapshot has come.
+#[derive(Debug)]
+struct Transfer {
+    reached: u64,
+    restarts: u32,
+}
+
 /// The start-up repair of one node.
 #[derive(Debug)]
 pub(crate) struct StartupRepair {
     repairs: Repairs,
     /// Bases of the segments that are still damaged.
     damaged: BTreeSet<Position>,
+    /// By segment base, and whether a snapshot is fetched in place of the segment.
+    transfers: BTreeMap<(Position, bool), Transfer>,
     certain: Position,
     give_up_at: Nanos,
 }
@@ -63,7 +74,8 @@ impl StartupRepair {
         for &base in &damaged {
             repairs.handle(now, RepairReport::Damaged(base));
         }
-        Self { repairs, damaged, certain, give_up_at: now.plus(PATIENCE_NS) }
+        let transfers = BTreeMap::new();
+        Self { repairs, damaged, transfers, certain, give_up_at: now.plus(PATIENCE_NS) }
     }
 
     /// What this node serves meanwhile, so that nodes with different damage can repair each other.
@@ -76,16 +88,32 @@ impl StartupRepair {
 
     /// Takes a report of the repair worker.
     pub(crate) fn handle(&mut self, now: Nanos, report: RepairReport) {
-        let before = self.damaged.len();
+        let (before, mut advanced) = (self.damaged.len(), false);
         match &report {
             RepairReport::Swapped { base, .. } => self.damaged.retain(|other| other != base),
             RepairReport::Covered { through, .. } => self.damaged.retain(|other| other > through),
+            RepairReport::Needs { base, from, .. } => advanced = self.reach((*base, false), from.0),
+            RepairReport::Took { base, what: SnapshotTaken::Part { end, .. }, .. } => {
+                advanced = self.reach((*base, true), *end);
+            }
             _ => {}
         }
-        if self.damaged.len() < before {
+        if advanced || self.damaged.len() < before {
             self.give_up_at = now.plus(PATIENCE_NS);
         }
         self.repairs.handle(now, report);
+    }
+
+    /// Records that the worker has accepted a transfer up to `at`. Returns whether that is progress.
+    fn reach(&mut self, key: (Position, bool), at: u64) -> bool {
+        let transfer = self.transfers.entry(key).or_insert(Transfer { reached: at, restarts: 0 });
+        let advanced = at > transfer.reached;
+        if advanced {
+            transfer.reached = at;
+        } else if at < transfer.reached && transfer.restarts < RESTARTS_MAX {
+            (transfer.reached, transfer.restarts) = (at, transfer.restarts + 1);
+        }
+        advanced
     }
 
     /// Takes a peer's answer, or the news of a broken connection.
@@ -167,6 +195,33 @@ mod tests {
         repair.handle(Nanos(9), swapped(0));
         assert_eq!(repair.tick(Nanos(PATIENCE_NS + 6)), Progress::Repairing);
         assert_eq!(repair.tick(Nanos(PATIENCE_NS + 7)), Progress::GaveUp);
+    }
+
+    /// Reports one offset every 10 s. Returns how many were reported before the repair gave up.
+    fn reports_survived(snapshot: bool, offsets: impl Iterator<Item = u64>) -> usize {
+        let (mut repair, base) = (repairing(&[(0, SEGMENT)]), Position(0));
+        let survives = |&(step, end): &(u64, u64)| {
+            let now = Nanos(step * 10 * Nanos::SECOND);
+            let what = SnapshotTaken::Part { position: CERTAIN, total: SEGMENT, end };
+            let report = if snapshot {
+                RepairReport::Took { base, node: NodeId(1), what }
+            } else {
+                RepairReport::Needs { base, from: Position(end), to: Position(SEGMENT) }
+            };
+            repair.handle(now, report);
+            repair.tick(now) == Progress::Repairing
+        };
+        (0..).zip(offsets).take_while(survives).count()
+    }
+
+    #[test]
+    fn a_slow_transfer_goes_on_but_repeated_failures_end() {
+        for snapshot in [false, true] {
+            assert_eq!(reports_survived(snapshot, 0..100), 100);
+            assert_eq!(reports_survived(snapshot, (0..50).chain(0..100)), 150, "one restart");
+            assert_eq!(reports_survived(snapshot, [7; 100].into_iter()), 3, "no progress");
+            assert_eq!(reports_survived(snapshot, (0..5).cycle().take(100)), 22);
+        }
     }
 
     #[test]

@@ -141,13 +141,20 @@ impl<E: Environment> Opened<E> {
         let installed = install(&disk, &incoming, epoch).map_err(host("installing a snapshot"))?;
         let outputs = Outputs { dry_run, ..handles.outputs(options.quiet) };
         let mut recovered = recover_with_rollback(&disk, &mut hot, &recovery, &store, boot);
-        if let Err(RecoveryError::Damage { ranges, certain }) = &recovered {
+        // Recovery lists only the first damaged ranges, so repair until a round gets no further.
+        let mut repaired_from = None;
+        while let Err(RecoveryError::Damage { ranges, certain }) = &recovered {
+            let first = ranges.first().map(|range| range.from);
             let state = store.state();
             let generation = state.map(|state| state.leadership.generation).unwrap_or_default();
             let damaged = Damaged { ranges, certain: *certain, generation };
-            if mend(storage, settings, options, &outputs, &disk, &damaged)? {
-                recovered = recover_with_rollback(&disk, &mut hot, &recovery, &store, boot);
+            if first <= repaired_from
+                || !mend(storage, settings, options, &outputs, &disk, &damaged)?
+            {
+                break;
             }
+            repaired_from = first;
+            recovered = recover_with_rollback(&disk, &mut hot, &recovery, &store, boot);
         }
         let (mut recovered, rollback) = recovered
             .map_err(|error| NodeError::Recovery { directory: directory.clone(), error })?;

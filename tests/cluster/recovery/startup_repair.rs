@@ -4,6 +4,7 @@ use std::fs;
 
 use crate::faults::{
     PAGE, add_voter, all_vote, assert_nothing_lost, flip, grown, lead, member, reboot, segments,
+    write,
 };
 
 #[test]
@@ -87,4 +88,24 @@ fn flipped_bit_in_magic_or_version_is_repaired_without_a_peer() {
     flip(files.last().unwrap(), 8);
     group.start_node(0);
     assert_nothing_lost(group, &[&caller]);
+}
+
+#[test]
+fn more_damage_than_one_recovery_lists_is_repaired_in_one_start() {
+    let (mut group, first) = grown(2, &[]);
+    let second = write(&mut group, 400);
+    group.settle();
+    group.stop(1);
+    reboot(&group, 1);
+    // About every fourth entry is damaged, and recovery lists 64 ranges at most.
+    let (files, mut flipped) = (segments(&group, 1), 0);
+    for file in &files[..files.len() - 1] {
+        for offset in (PAGE + 900..fs::metadata(file).unwrap().len() - PAGE).step_by(6400) {
+            flip(file, offset);
+            flipped += 1;
+        }
+    }
+    assert!(flipped > 100, "{flipped}");
+    group.start_node(1);
+    assert_nothing_lost(group, &[&first, &second]);
 }
