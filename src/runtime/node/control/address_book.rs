@@ -276,6 +276,11 @@ impl AddressBook {
         others.find(|node| *node != own && level(*node) < Some(wanted))
     }
 
+    /// The feature level that the log's member lists have used.
+    pub(super) const fn level_in_use(&self) -> u64 {
+        if self.feature_marked { NAMES_LEVEL } else { 0 }
+    }
+
     /// Marks the data directory once the log has a member list with DNS names.
     pub(crate) fn mark_feature_level(&mut self, changes: &Changes, events: &mut EventSink) {
         if self.feature_marked || !changes.is_logged() || changes.list().hosts().next().is_none() {

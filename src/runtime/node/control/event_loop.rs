@@ -341,6 +341,12 @@ impl<E: Storage> ControlThread<E> {
             }
             return false;
         }
+        let in_use = self.members.level_in_use().max(self.service_version.level_in_use());
+        if !self.members.levels.admit((envelope.from, level), in_use, &mut self.events) {
+            self.dropped.count_stranger();
+            self.election.handle(now, Input::Refused(envelope.from));
+            return false;
+        }
         if !self.skips.admits(now, envelope.from, skip_count(bytes)) {
             return true;
         }
@@ -371,6 +377,7 @@ impl<E: Storage> ControlThread<E> {
                     // A fresh time, so that the write does not shorten a timeout that starts now.
                     self.election.handle(self.clock.now(), Input::Persisted);
                 }
+                Output::Send(to, _) if self.members.levels.excludes(to) => {}
                 Output::Send(to, envelope) => {
                     if let Some(address) = self.members.address(to) {
                         self.send(network, address, Holdings::fill_in(envelope, self.durable()));

@@ -1,14 +1,17 @@
 //! Opens a service's [`FeatureGate`] once every member supports its level, and marks the data
-//! directory once the log uses that level.
+//! directory once the log uses that level. Keeps out members whose release is below a level in use.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use serde_json::json;
+
 use super::address_book::{SERVICE_MARKER, write_marker};
+use crate::limits::NODES_MAX;
 use crate::runtime::config::Settings;
-use crate::runtime::telemetry::event_sink::EventSink;
+use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::service::feature_gate::FeatureGate;
-use crate::types::Nanos;
+use crate::types::{Nanos, NodeId};
 
 /// Pause before a failed marker is written again.
 const RETRY_NS: u64 = 10 * Nanos::SECOND;
@@ -28,6 +31,11 @@ impl ServiceFeatures {
         Self { gate, data_dir, marked, retry_at: Nanos(0) }
     }
 
+    /// [`FeatureGate::LEVEL`] once the log uses it, otherwise 0.
+    pub(super) fn level_in_use(&self) -> u64 {
+        if self.marked || self.gate.is_used() { FeatureGate::LEVEL } else { 0 }
+    }
+
     /// `supported`: every member has reported [`FeatureGate::LEVEL`].
     pub(crate) fn poll(&mut self, now: Nanos, supported: bool, events: &mut EventSink) {
         self.gate.set_open(supported || self.marked);
@@ -40,6 +48,68 @@ impl ServiceFeatures {
                 self.retry_at = now.plus(RETRY_NS);
                 events.host_refused(format!("cannot create {SERVICE_MARKER}: {error}"));
             }
+        }
+    }
+}
+
+/// Finds the members whose release would misapply the log. A marker file cannot stop such a release
+/// in an empty data directory, so no control message is accepted from it or sent to it.
+#[derive(Debug, Default)]
+pub(super) struct PeerLevels {
+    announced: [Option<u64>; NODES_MAX],
+    excluded: [bool; NODES_MAX],
+}
+
+impl PeerLevels {
+    /// Judges a member's message, which has a level if it is an announcement. Returns the member's
+    /// level if this message excludes it.
+    fn hear(&mut self, node: NodeId, level: Option<u64>, in_use: u64) -> Option<u64> {
+        let announced = self.announced.get_mut(usize::from(node.0))?;
+        *announced = level.or(*announced);
+        let too_low = announced.filter(|level| *level < in_use);
+        let before = core::mem::replace(&mut self.excluded[usize::from(node.0)], too_low.is_some());
+        too_low.filter(|_| !before)
+    }
+
+    /// Returns whether a member's message may be used. Reports each exclusion once.
+    pub(super) fn admit(
+        &mut self,
+        (node, level): (NodeId, Option<u64>),
+        in_use: u64,
+        events: &mut EventSink,
+    ) -> bool {
+        if let Some(level) = self.hear(node, level, in_use) {
+            let text = format!(
+                "ignoring node {node}: its release supports feature level {level}, but the log \
+                 uses level {in_use}. Stop it, empty its data directory, and start it with this \
+                 release"
+            );
+            let fields = json!({"peer": node.0, "feature_level": level, "in_use": in_use});
+            events.emit(EventCode::PEER_REJECTED, text, fields);
+        }
+        !self.excludes(node)
+    }
+
+    pub(super) fn excludes(&self, node: NodeId) -> bool {
+        self.excluded.get(usize::from(node.0)) == Some(&true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_below_the_level_in_use_is_excluded_until_it_is_upgraded() {
+        for in_use in [1, 2] {
+            let (mut levels, node, old) = (PeerLevels::default(), NodeId(2), in_use - 1);
+            assert_eq!(levels.hear(node, Some(old), old), None);
+            assert!(!levels.excludes(node), "the level is not in use yet");
+            assert_eq!(levels.hear(node, None, in_use), Some(old));
+            assert_eq!(levels.hear(node, Some(old), in_use), None, "reported once");
+            assert!(levels.excludes(node) && !levels.excludes(NodeId(1)));
+            assert_eq!(levels.hear(node, Some(in_use), in_use), None);
+            assert!(!levels.excludes(node));
         }
     }
 }

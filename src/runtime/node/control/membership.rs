@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::address_book::AddressBook;
 pub(crate) use super::address_book::configured;
 use super::core_link::CoreLink;
-use super::feature_level::ServiceFeatures;
+use super::feature_level::{PeerLevels, ServiceFeatures};
 use super::member_request::validate;
 use crate::control::changes::{ChangeOutput, Changes, Fate};
 use crate::control::election::Election;
@@ -45,6 +45,7 @@ pub(crate) struct Membership {
     pub(super) changes: Changes,
     pub(super) addresses: AddressBook,
     features: Option<ServiceFeatures>,
+    pub(super) levels: PeerLevels,
     /// A candidate or leader that is only on a newer list than this node's, and its address.
     unlisted: Option<(NodeId, SocketAddr)>,
     few_voters_report_at: Nanos,
@@ -82,6 +83,7 @@ impl Membership {
                 .service()
                 .feature_gate()
                 .map(|gate| ServiceFeatures::new(gate, settings)),
+            levels: PeerLevels::default(),
             unlisted: None,
             few_voters_report_at: Nanos(0),
             alone_tries,
@@ -90,6 +92,12 @@ impl Membership {
             notify_at: Nanos(0),
             lists_requested: false,
         }
+    }
+
+    /// The highest feature level that member lists and the service's commands have used.
+    pub(super) fn level_in_use(&self) -> u64 {
+        let service = self.features.as_ref().map_or(0, ServiceFeatures::level_in_use);
+        service.max(self.addresses.level_in_use())
     }
 
     /// Switches to a list from the core, and reports it.

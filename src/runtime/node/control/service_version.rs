@@ -100,6 +100,11 @@ impl ServiceVersion {
         self.marker.poll(now, true, events);
     }
 
+    /// The feature level that upgrades of the service have used.
+    pub(super) fn level_in_use(&self) -> u64 {
+        self.marker.level_in_use()
+    }
+
     pub(super) const fn status(&self) -> status::ServiceVersion {
         let VersionRange { oldest, newest } = self.build;
         status::ServiceVersion { in_force: self.in_force, oldest, newest }
