@@ -63,3 +63,13 @@ fn pair(text: &str) -> Result<(String, String), String> {
         _ => Err("expected KEY=VALUE, such as timing.heartbeat_ms=5".into()),
     }
 }
+
+/// Parses a directory to create. Expands a leading `~`, which a shell leaves alone in `--dir=~/x`.
+pub(crate) fn directory() -> impl clap::builder::TypedValueParser<Value = PathBuf> {
+    use clap::builder::{PathBufValueParser, TypedValueParser};
+    PathBufValueParser::new().try_map(|path| {
+        let Ok(rest) = path.strip_prefix("~") else { return Ok(path) };
+        let home = std::env::var_os("HOME").filter(|home| !home.is_empty());
+        home.map(|home| PathBuf::from(home).join(rest)).ok_or("cannot expand ~: HOME is not set")
+    })
+}

@@ -1,10 +1,11 @@
 //! Tells `#` comments from the error values of spreadsheets, which also start with `#`.
 
-/// Error values of Excel, `LibreOffice` and Google Sheets, with common translations of `#N/A`.
-const ERROR_VALUES: [&str; 16] = [
-    "#N/A", "#VALUE!", "#REF!", "#DIV/0!", "#NAME?", "#NUM!", "#NULL!", "#SPILL!", "#CALC!",
-    "#ERROR!", "#NV", "#N/D", "#N/B", "#I/T", "#SAKNAS!", "#Н/Д",
-];
+/// Error values of Excel, `LibreOffice` and Google Sheets, with common translations.
+const ERROR_VALUES: &str = "#N/A #VALUE! #REF! #DIV/0! #NAME? #NUM! #NULL! #SPILL! #CALC! #ERROR! \
+    #NV #N/D #N/B #I/T #SAKNAS! #Н/Д #YOK #PUUTTUU! #HIÁNYZIK #WERT! #BEZUG! #ZAHL! #ÜBERLAUF! \
+    #VALEUR! #NOM? #NOMBRE! #NUL! #VALOR! #NOME? #NÚM! #VALORE! #RIF! #WAARDE! #VERW! #NAAM? \
+    #GETAL! #DEEL/0! #VÄRDEFEL! #REFERENS! #NAMN? #VERDI! #VÆRDI! #NAVN? #ARG! #ADR! #NAZWA? \
+    #DEĞER! #BAŞV! #AD? #ЗНАЧ! #ССЫЛКА! #ИМЯ? #ДЕЛ/0! #ЧИСЛО! #¡VALOR! #¡REF! #¿NOMBRE? #¡DIV/0!";
 
 /// Returns `line` without its comment. A comment starts with `#` outside double quotes, at the
 /// start of the line or after a blank or a separator. An error value is never a comment.
@@ -31,7 +32,13 @@ fn is_value(rest: &[u8], inside_row: bool) -> bool {
     let overflow = hashes && (cell.len() > 2 || (inside_row && cell.len() == end));
     let translated = matches!(cell, [b'#', name @ .., b'!' | b'?']
         if name.iter().all(|byte| !byte.is_ascii_lowercase() && *byte != b' '));
-    ERROR_VALUES.iter().any(|value| value.as_bytes() == first_word)
+    // Any word in capitals, in place of the time of a LOBSTER message.
+    let capitals = cell.len() > 1
+        && cell[1..].iter().all(|byte| byte.is_ascii_uppercase() || *byte == b'/' || *byte > 127);
+    let is_number = |cell: &&[u8]| cell.trim_ascii().last().is_some_and(u8::is_ascii_digit);
+    let numbers = rest.split(|byte| b",;\t".contains(byte)).skip(1).take_while(is_number);
+    ERROR_VALUES.split(' ').any(|value| value.as_bytes() == first_word)
+        || (capitals && !inside_row && numbers.count() == 5)
         || (more_cells && (overflow || translated))
 }
 

@@ -7,6 +7,8 @@ pub mod escape;
 #[cfg(feature = "io")]
 mod lines;
 #[cfg(feature = "io")]
+pub(crate) mod spelling;
+#[cfg(feature = "io")]
 pub(crate) mod table;
 
 #[cfg(feature = "io")]

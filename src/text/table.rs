@@ -41,6 +41,8 @@ struct Header {
     /// For each expected column, its index in the file.
     places: Vec<Option<usize>>,
     width: usize,
+    /// It was found in a comment.
+    commented: bool,
 }
 
 impl Table {
@@ -121,8 +123,38 @@ impl Table {
         }
         let unused = fields.iter().enumerate().filter(|(at, _)| !places.contains(&Some(*at)));
         let unknown = unused.map(|(_, name)| name.clone()).collect();
-        self.header = Some(Header { separator: self.separator, places, width: fields.len() });
+        self.header = Some(Header {
+            separator: self.separator,
+            places,
+            width: fields.len(),
+            commented: false,
+        });
         Ok(Some(unknown))
+    }
+
+    /// Adopts a comment as the header if it lists the columns in another order, as `numpy.savetxt`
+    /// writes it. A header row that is not a comment takes precedence.
+    pub(crate) fn read_commented_header(&mut self, line: &str) -> Result<(), RowError> {
+        let text = line.trim_start_matches(['\u{FEFF}', ' ', '\t']);
+        if !text.starts_with('#') || self.header.as_ref().is_some_and(|header| !header.commented) {
+            return Ok(());
+        }
+        let mut fields = self.split(&clean(text.trim_start_matches('#'))).unwrap_or_default();
+        if let [only] = &fields[..]
+            && only.split_whitespace().all(|word| self.column_named(word).is_some())
+        {
+            fields = only.split_whitespace().map(str::to_owned).collect();
+        }
+        let known: Vec<_> = fields.iter().map(|field| self.column_named(field)).collect();
+        let in_order = known.iter().enumerate().all(|(at, it)| it.is_none_or(|it| it == at));
+        let lists_columns = 2 * known.iter().flatten().count() > self.required;
+        if lists_columns && !(in_order && self.header.is_none()) {
+            self.read_header(&fields)?;
+            if let Some(header) = &mut self.header {
+                header.commented = true;
+            }
+        }
+        Ok(())
     }
 
     fn column_named(&self, field: &str) -> Option<usize> {

@@ -21,7 +21,7 @@ use quorate::types::{GroupId, NodeId};
 
 use super::member_file::{self, ListedNode, MemberFileError};
 use crate::cli::failure::{Failure, Outcome};
-use crate::cli::flags::SetFlags;
+use crate::cli::flags::{SetFlags, directory};
 use crate::cli::program::is_custom;
 use crate::cli::security::cert::DAYS;
 
@@ -50,7 +50,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "FILE", conflicts_with_all = ["nodes", "base_port"])]
     members: Option<PathBuf>,
     /// Directory to write to; created if necessary
-    #[arg(long, value_name = "DIR", env = "QUORATE_CONFIG")]
+    #[arg(long, value_name = "DIR", env = "QUORATE_CONFIG", value_parser = directory())]
     dir: PathBuf,
     /// How the leader replicates the log; auto uses multicast where it works
     #[arg(long, value_name = "KIND", default_value = "auto",

@@ -72,7 +72,7 @@ enum Change {
         #[arg(long)]
         again: bool,
         /// Write a configuration file for the new node, based on this node's, into this directory
-        #[arg(long, value_name = "DIR")]
+        #[arg(long, value_name = "DIR", value_parser = crate::cli::flags::directory())]
         dir: Option<PathBuf>,
     },
     /// Make an observer a voter, once it has all committed entries

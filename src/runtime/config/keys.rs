@@ -11,6 +11,7 @@ use crate::limits::{
     SOCKET_BUFFER_BYTES_DEFAULT, WINDOW_BYTES_DEFAULT,
 };
 use crate::service::ServiceKind;
+use crate::text::spelling::distance;
 
 /// The definition of a configuration key.
 #[derive(Clone, Copy, Debug)]
@@ -652,25 +653,6 @@ pub fn nearest<'a>(name: &str, candidates: impl IntoIterator<Item = &'a str>) ->
         .min_by_key(|&(score, _)| score)
         .filter(|&(score, _)| score <= 2.max(name.len() / 4))
         .map(|(_, candidate)| candidate)
-}
-
-/// The edit distance, counting a swap of adjacent characters as one edit.
-fn distance(from: &str, to: &str) -> usize {
-    let (from, to): (Vec<char>, Vec<char>) = (from.chars().collect(), to.chars().collect());
-    let mut rows = vec![(0..=to.len()).collect::<Vec<_>>()];
-    for i in 1..=from.len() {
-        let mut row = vec![i];
-        for j in 1..=to.len() {
-            let replace = rows[i - 1][j - 1] + usize::from(from[i - 1] != to[j - 1]);
-            let mut best = replace.min(rows[i - 1][j] + 1).min(row[j - 1] + 1);
-            if i > 1 && j > 1 && from[i - 1] == to[j - 2] && from[i - 2] == to[j - 1] {
-                best = best.min(rows[i - 2][j - 2] + 1);
-            }
-            row.push(best);
-        }
-        rows.push(row);
-    }
-    rows[from.len()][to.len()]
 }
 
 #[cfg(test)]

@@ -103,6 +103,8 @@ pub fn read_members_with_notes(
     let header_line = header.map_or(0, |(line, _)| line);
     let mut table = Table::new(COLUMNS, 2);
     let mut members: Vec<MemberLine> = Vec::new();
+    // Columns with unknown names that have had no effect so far: header line, index and name.
+    let mut ignored: Vec<(usize, usize, String)> = Vec::new();
     for (line, content) in lines() {
         let wrong = |error| line_error(path, line, content.trim(), error);
         let syntax = |error| wrong(MemberLineError::Syntax(format!("{error}")));
@@ -111,9 +113,9 @@ pub fn read_members_with_notes(
             continue;
         }
         if let Some(unknown) = table.read_header(&fields).map_err(syntax)? {
-            for name in unknown.iter().filter(|name| !name.is_empty()) {
-                note(line, format!("ignoring the column {}", quoted(name)));
-            }
+            let columns = fields.into_iter().enumerate();
+            let columns = columns.filter(|(_, name)| !name.is_empty() && unknown.contains(name));
+            ignored.extend(columns.map(|(at, name)| (line, at, name)));
             continue;
         }
         let member = parse_member(line, &table.arrange(&fields));
@@ -127,7 +129,15 @@ pub fn read_members_with_notes(
         }
         let mut member = member.map_err(wrong)?;
         // The role may be in a column whose name is not known.
-        member.observer |= fields.iter().any(|it| *it != member.host && is_word(it, OBSERVER));
+        let is_role = |field: &String| *field != member.host && is_word(field, OBSERVER);
+        if !member.observer
+            && let Some(at) = fields.iter().position(is_role)
+        {
+            member.observer = true;
+            for (line, _, name) in ignored.extract_if(.., |column| column.1 == at) {
+                note(line, format!("reading the roles from the column {}", quoted(&name)));
+            }
+        }
         let overlaps = |other: &&MemberLine| {
             is_word(&other.host, &member.host) && other.port.abs_diff(member.port) < 2
         };
@@ -138,6 +148,9 @@ pub fn read_members_with_notes(
             return Err(wrong(MemberLineError::TooMany));
         }
         members.push(member);
+    }
+    for (line, _, name) in ignored {
+        note(line, format!("ignoring the column {}", quoted(&name)));
     }
     if members.is_empty() {
         Err(line_error(path, 0, "", MemberLineError::Empty))

@@ -9,18 +9,15 @@ use crate::text::escape;
 /// Expands a leading `~`, `$NAME`, `${NAME}` and `$$`, and resolves the result against `base`.
 ///
 /// Earlier releases took these characters literally, so a node may keep its data in a directory
-/// named `~`. If the first component that would be expanded exists, the path is used as written.
+/// named `~`. If the whole path exists as written, it is not expanded.
 pub(crate) fn resolve(
     base: &Path,
     text: &str,
     variable: impl Fn(&str) -> Option<OsString>,
 ) -> Result<PathBuf, Rule> {
-    let Some(first) = text.starts_with('~').then_some(0).or_else(|| text.find('$')) else {
-        return Ok(base.join(text));
-    };
-    let component_end = text[first..].find('/').map_or(text.len(), |slash| first + slash);
-    if base.join(&text[..component_end]).symlink_metadata().is_ok() {
-        return Ok(base.join(text));
+    let as_written = base.join(text);
+    if as_written.symlink_metadata().is_ok() {
+        return Ok(as_written);
     }
     expand(text, variable).map(|path| base.join(path))
 }
@@ -111,10 +108,11 @@ mod tests {
     fn a_directory_that_has_the_literal_name_stays_in_use() {
         let base = tempfile::tempdir().unwrap();
         for name in ["~", "${UNSET}"] {
-            std::fs::create_dir(base.path().join(name)).unwrap();
             let text = format!("{name}/data");
+            std::fs::create_dir_all(base.path().join(&text)).unwrap();
             assert_eq!(resolved(base.path(), &text), Ok(base.path().join(text)));
         }
+        assert_eq!(resolved(base.path(), "~/other"), Ok("/home/q/other".into()));
     }
 
     #[test]

@@ -42,7 +42,7 @@ a member list, which then takes precedence. A node rejects a peer whose values d
 | Duration | A number in the key's unit, or text with a unit: `"500ms"`, `"1.5s"`, `"2h"`, `"7d"`. |
 | Address | `"10.0.0.1:7000"`, `"[fd00::1]:7000"` or, for members, a DNS name and port. `010.0.0.1` and `10.1` are refused. |
 | Relative path | Starts at the file's directory; in a flag or variable, at the working directory. |
-| `~/`, `$NAME`, `${NAME}` | Expanded in paths. An unset or empty variable is an error, and `$$` is a literal `$`. If a directory literally named `~` or `${NAME}` exists there, the path is used as written. |
+| `~/`, `$NAME`, `${NAME}` | Expanded in paths. An unset or empty variable is an error, and `$$` is a literal `$`. If the whole path exists as written, it is not expanded. |
 "#;
 
 /// The output of `quorate config show`: every key as TOML, with its origin in a comment.

@@ -5,6 +5,7 @@
 use super::text::{Verb, encode_command, encode_query};
 use crate::service::line::{Expected, LineError};
 use crate::text::escape::quoted;
+use crate::text::spelling::distance;
 use crate::text::table::{
     Column, RowError, TITLE_ROWS_MAX, Table, clean, is_number, may_be_grouped, plain_number,
 };
@@ -85,6 +86,7 @@ impl OrderFile {
         let row_error = |error| FileError(Cause::Row { line: number, error });
         let fields = self.table.split(&line).map_err(row_error)?;
         if fields.is_empty() {
+            self.table.read_commented_header(&original).map_err(row_error)?;
             return Ok(Row::Skipped);
         }
         let verb = Verb::read(first_word(&fields).as_bytes());
@@ -201,9 +203,17 @@ fn looks_like_data(fields: &[String]) -> bool {
     let first = first_word(fields);
     is_number(&fields[0])
         || first.starts_with('#')
+        || (resembles_verb(first) && words.iter().any(|word| is_number(word) || keyword(word)))
         || words.iter().filter(|word| is_number(word)).count() >= 3
         || words.windows(2).any(|pair| (keyword(pair[0]) || pair[0] == "@") && is_number(pair[1]))
         || fields.iter().any(|field| field.matches([',', '|']).count() >= 4)
+}
+
+/// Whether `word` is a verb with a typing error, or with two in a long verb.
+fn resembles_verb(word: &str) -> bool {
+    let word = word.to_ascii_lowercase();
+    let is_near = |name: &str| distance(&word, name) <= name.len() / 3;
+    word.len() < 16 && Verb::ALL.iter().any(|(name, _)| is_near(name))
 }
 
 /// Adds the offending text to an error. Its column counts only where the line was not rewritten.

@@ -98,15 +98,16 @@ pub(super) enum Verb {
 }
 
 impl Verb {
+    pub(super) const ALL: [(&str, Self); 5] = [
+        ("new", Self::New),
+        ("cancel", Self::Cancel),
+        ("replace", Self::Replace),
+        ("delete", Self::Delete),
+        ("seed", Self::Seed),
+    ];
+
     pub(super) fn read(word: &[u8]) -> Option<Self> {
-        let verbs = [
-            ("new", Self::New),
-            ("cancel", Self::Cancel),
-            ("replace", Self::Replace),
-            ("delete", Self::Delete),
-            ("seed", Self::Seed),
-        ];
-        keyword(word, verbs)
+        keyword(word, Self::ALL)
     }
 }
 

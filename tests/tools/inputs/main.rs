@@ -6,6 +6,7 @@ mod group;
 
 mod files;
 mod lobster;
+mod misreads;
 mod pipes;
 
 use std::process::{Command, Output};
