@@ -118,7 +118,7 @@ fn an_order_is_given_to_any_node_and_judged_where_it_is_given() {
 const CONTROLS: [(&str, &str, &str, &str); 3] = [
     ("durability", "disk/memory", "disk/disk", "disk/paper"),
     ("takeover", "manual", "automatic", "sometimes"),
-    ("start-wait", "5s", "7s", "5 minutes"),
+    ("start-wait", "5s", "7s", "5 apples"),
 ];
 
 /// On a leader, a follower, without a quorum, twice, with a bad value, and across a restart.

@@ -231,8 +231,7 @@ fn at_work(demo: &Demo) {
         nodes_of(process).len() == 3
             && fs::read_dir(demo.folder.path()).unwrap().any(|entry| {
                 let log = entry.unwrap().path().join("node-2/events.jsonl");
-                fs::read_to_string(log)
-                    .is_ok_and(|text| text.contains("Q-1010"))
+                fs::read_to_string(log).is_ok_and(|text| text.contains("Q-1010"))
             })
     };
     while !working() {

@@ -371,7 +371,7 @@ fn keys_change_under_load_and_no_datagram_is_refused() {
         assert!(Instant::now() < deadline, "{}", group.told(0));
         thread::sleep(Duration::from_millis(10));
     }
-    assert!(group.told(0).contains("line 1: a secret has 64"), "{}", group.told(0));
+    assert!(group.told(0).contains("line 1: the secret must be 64"), "{}", group.told(0));
     write_keys(&path, &good).unwrap();
     let signs = key(&group, 0, &["remove", "2"]);
     assert_eq!(signs.status.code(), Some(1), "{}", err(&signs));

@@ -151,7 +151,7 @@ fn frames_and_images_of_another_version_are_refused_by_name() {
         write_start(&mut image, *b"TEST", version).unwrap();
         let said = read_start(&mut image.as_slice(), *b"TEST", 2).unwrap_err().to_string();
         assert!(
-            said.contains(&format!("snapshot version {version}, this program reads 2")),
+            said.contains(&format!("format version {version}; this program reads 2")),
             "{said}"
         );
     }

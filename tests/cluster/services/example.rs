@@ -23,7 +23,7 @@ impl Example {
             let name = profile.file_name().unwrap().to_str().unwrap();
             let mut cargo = Command::new(env!("CARGO"));
             cargo.current_dir(env!("CARGO_MANIFEST_DIR"));
-            cargo.args(["build", "--example", LEDGER.0, "--example", LEDGER_V2.0]);
+            cargo.args(["build", "--examples"]);
             // The same profile and features as this test, so that the library is not built again.
             cargo.args(["--profile", if name == "debug" { "test" } else { name }]);
             cargo.args(cfg!(feature = "sim").then_some("--features=sim"));

@@ -4,6 +4,7 @@
 #[path = "../../support/group.rs"]
 mod group;
 
+mod clients;
 #[allow(dead_code)]
 mod example;
 mod panics;
