@@ -119,8 +119,8 @@ catalogue! {
         "A leadership transfer started: on command, by priority failback, or because the leader's disk is unhealthy. Q-1115 or Q-1116 follows."
         "",
     1008 PEER_REJECTED Warning
-        "A peer is not a member at its address, is in another generation, or has a different `[group]` or `[[members]]` setting. Its messages are ignored."
-        "Compare the named key on both nodes, or stop the unknown node.",
+        "A peer is not a member at its address, is in another generation, lacks the feature level in use, or has a different `[group]` or `[[members]]` setting. Its messages are ignored."
+        "Compare the named key on both nodes, upgrade the peer, or stop the unknown node.",
     1009 QUORUM_LOST Error
         "The leader lost its quorum and stepped down. Commands are refused with `NO_QUORUM`."
         "Bring the missing voters back. No committed entry was lost.",

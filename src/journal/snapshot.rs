@@ -272,7 +272,8 @@ impl SnapshotError {
         }
     }
 
-    /// What the host could not read now may be read later, a log that is damaged may be repaired, and another build may run its version: then nothing is wrong
+    /// What the host could not read now may be read later, a log that is damaged may be repaired,
+    /// and another build may run its version: then nothing is wrong
     /// with the snapshot.
     #[must_use]
     pub fn may_pass(&self) -> bool {

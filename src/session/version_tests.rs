@@ -14,6 +14,7 @@ use crate::types::{Chain, Position, Sequence, Term, Timestamp};
 
 /// Adds the version in force for each command. An upgrade multiplies the sum by 100.
 #[derive(Clone, Default)]
+#[allow(clippy::struct_field_names)]
 struct Sum {
     newest: u32,
     told: u32,

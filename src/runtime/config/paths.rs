@@ -9,14 +9,21 @@ use crate::text::escape;
 /// Expands a leading `~`, `$NAME`, `${NAME}` and `$$`, and resolves the result against `base`.
 ///
 /// Earlier releases took these characters literally, so a node may keep its data in a directory
-/// named `~`. If the whole path exists as written, it is not expanded.
+/// named `~`. A path is not expanded if it exists as written, or if its directory does and that
+/// is more than a stray `~`: a socket in such a data directory does not exist before the start.
 pub(crate) fn resolve(
     base: &Path,
     text: &str,
     variable: impl Fn(&str) -> Option<OsString>,
 ) -> Result<PathBuf, Rule> {
     let as_written = base.join(text);
-    if as_written.symlink_metadata().is_ok() {
+    let is_plain = |name: &std::ffi::OsStr| !name.to_string_lossy().contains(['~', '$']);
+    let in_literal_directory = Path::new(text).parent().is_some_and(|directory| {
+        !is_plain(directory.as_os_str())
+            && directory.file_name().is_some_and(is_plain)
+            && base.join(directory).is_dir()
+    });
+    if in_literal_directory || as_written.symlink_metadata().is_ok() {
         return Ok(as_written);
     }
     expand(text, variable).map(|path| base.join(path))
@@ -110,7 +117,9 @@ mod tests {
         for name in ["~", "${UNSET}"] {
             let text = format!("{name}/data");
             std::fs::create_dir_all(base.path().join(&text)).unwrap();
-            assert_eq!(resolved(base.path(), &text), Ok(base.path().join(text)));
+            for text in [format!("{text}/admin.sock"), text] {
+                assert_eq!(resolved(base.path(), &text), Ok(base.path().join(text)));
+            }
         }
         assert_eq!(resolved(base.path(), "~/other"), Ok("/home/q/other".into()));
     }

@@ -280,7 +280,8 @@ fn setting_disk_full_bytes() {
         std::iter::repeat_with(|| group.nodes[0].execute(&[7; 16_000], Duration::from_millis(500)));
     assert!(refused.take(200).any(|answer| answer.is_err()), "the log comes to its end");
     wait_told(&group.nodes[0], 1161);
-    assert_eq!(disk.space_left().unwrap(), Some(left), "nothing was taken");
+    // The replay hashes may take two pages of the reserve; a segment would take 256 KiB.
+    assert!(disk.space_left().unwrap() >= Some(left - 16 * 1024), "no segment was allocated");
     disk.set_space(None);
     wait_told(&group.nodes[0], 1162);
     group.nodes[0].execute(b"it goes on by itself", PATIENCE).unwrap();

@@ -9,10 +9,7 @@ use quorate::Client;
 use crate::example::{Example, LEDGER};
 use crate::group::{Folder, Group, STEADY, err, out};
 
-#[path = "../../../tools/examples/ledger/service.rs"]
-mod service;
-
-use service::{Command, Ledger};
+use crate::ledger::{Command, Ledger};
 
 fn client_file(group: &Group) -> PathBuf {
     let (file, key) = (group.path().join("client.toml"), group.path().join("client.key"));

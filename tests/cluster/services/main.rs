@@ -7,6 +7,8 @@ mod group;
 mod clients;
 #[allow(dead_code)]
 mod example;
+#[path = "../../../tools/examples/ledger/service.rs"]
+mod ledger;
 mod panics;
 mod program;
 mod upgrade;

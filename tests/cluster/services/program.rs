@@ -18,8 +18,7 @@ use serde_json::Value;
 use crate::example::LEDGER;
 use crate::group::{Group, PATIENCE, SMALL, STEADY, err, out};
 
-#[path = "../../../tools/examples/ledger/service.rs"]
-mod ledger;
+use crate::ledger;
 
 const SEGMENT: u64 = 131_072;
 const QUICK: &[&str] = &[
