@@ -103,7 +103,7 @@ fn what_was_unknown_when_a_client_gave_up_is_asked_later_and_was_applied_once() 
     fs::write(&session, "7fffffff-1-1-1\n6869\n").unwrap();
     let lost = group.run(0, "send", &["--input", "/dev/null", "--session", kept]);
     assert_eq!(lost.status.code(), Some(3));
-    assert!(err(&lost).contains("does not know the session any more"), "{}", err(&lost));
+    assert!(err(&lost).contains("the session has expired or was closed"), "{}", err(&lost));
     fs::write(&session, "no ticket\n").unwrap();
     let bad = group.run(0, "send", &["--input", "/dev/null", "--session", kept]);
     assert_eq!(bad.status.code(), Some(2), "{}", err(&bad));
