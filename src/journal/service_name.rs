@@ -20,7 +20,8 @@ const COMPARED_BYTES: usize = 32;
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
     "the data belongs to service {}, but this program runs {}; nothing was changed. Use the \
-     program of that service. If the service was only renamed, write its new name to {FILE}",
+     program of that service. If the service was only renamed, write its new name to {FILE}. If \
+     another program was started here by mistake, also delete snapshots/.replay-hashes",
     quoted(.found),
     quoted(.running)
 )]

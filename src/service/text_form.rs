@@ -26,6 +26,8 @@ pub enum MessageKind {
     Query,
     /// The answer to a query.
     Answer,
+    /// An event that the service emitted.
+    Event,
     /// The payload of a rejection with this code; often empty.
     Rejection(super::Rejection),
 }

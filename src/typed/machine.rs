@@ -33,7 +33,7 @@ pub trait Machine: Replicated + Sized {
     type Query: Message;
     /// The result of a query.
     type Answer: Message;
-    /// A notification for the program that embeds the leader; at most 256 bytes when encoded.
+    /// A notification that the leader delivers to its program; at most 256 bytes when encoded.
     type Event: Message;
 
     /// Applies a command.
@@ -236,6 +236,7 @@ impl<M: Machine> TextForm for Text<M> {
             MessageKind::Reply => M::Reply::decode(message)?.to_text(),
             MessageKind::Query => M::Query::decode(message)?.to_text(),
             MessageKind::Answer => M::Answer::decode(message)?.to_text(),
+            MessageKind::Event => M::Event::decode(message)?.to_text(),
             MessageKind::Rejection(MACHINE_ERROR) => M::Error::decode(message)?.to_text(),
             MessageKind::Rejection(UNKNOWN_MESSAGE) => {
                 Some("the service version in force does not know this message".to_owned())

@@ -10,6 +10,7 @@ pub(crate) mod members;
 pub(crate) mod node;
 pub(crate) mod readdress;
 pub(crate) mod recover;
+mod service_events;
 pub(crate) mod set;
 pub(crate) mod skip;
 pub(crate) mod status;

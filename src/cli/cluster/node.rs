@@ -11,9 +11,10 @@ use quorate::runtime::config::GroupSettings;
 use quorate::runtime::node::restart_loop::Launcher;
 use quorate::runtime::terminal::complain;
 use quorate::runtime::{Ended, Host, NodeOptions};
-use quorate::service::Service;
+use quorate::service::{Service, ServiceKind};
 
 use super::delta_control::contradiction;
+use super::service_events;
 use crate::cli::flags::ConfigFlags;
 
 /// Run a node in the foreground
@@ -51,7 +52,16 @@ pub(crate) fn run<S: Service + Clone + 'static>(
     }
     let service = service(&settings.group);
     let crew = Some(OWN_PROGRAM.into());
-    let options = NodeOptions { quiet: args.quiet, stop, crew, ..NodeOptions::default() };
+    // The built-in services emit no events.
+    let is_custom = service.name().parse::<ServiceKind>().is_err();
+    let outlet = match is_custom.then(|| service_events::print(service.clone())).transpose() {
+        Ok(outlet) => outlet,
+        Err(error) => {
+            complain(&format!("cannot start the thread for service events: {error}"));
+            return EXIT_FAILURE;
+        }
+    };
+    let options = NodeOptions { quiet: args.quiet, stop, crew, outlet, ..NodeOptions::default() };
     // A reload always logs its result, and writing that event reopens a rotated event file.
     let reload = signal_hook::flag::register(SIGHUP, Arc::clone(&options.reload));
     if let Err(error) = reload.and_then(|_| exit_on_mapping_fault()) {

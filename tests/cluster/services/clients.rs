@@ -3,6 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
+use std::process::Command as Process;
 
 use quorate::Client;
 
@@ -37,6 +38,29 @@ fn counter_example_keeps_its_count() {
 fn tokio_example_shares_a_session_between_tasks() {
     let group = LEDGER.start(3, &[]);
     assert_eq!(run("tokio_client", client_file(&group)), "account 101 has Some(50)\n");
+}
+
+#[test]
+fn node_program_prints_more_events_than_the_queue_holds() {
+    const HOLDS: u64 = 4_200;
+    let mut group = LEDGER.start(1, &[]);
+    group.stop(0);
+    let printed = group.path().join("events.out");
+    let mut node = Process::new("sh");
+    node.args(["-c", r#"exec "$@" > "$0""#]).arg(&printed).arg(LEDGER.path());
+    group.start_node_as(0, node, &[]);
+    group.wait_until("the node leads", |statuses| statuses.iter().any(|it| it["quorum"] == true));
+    let client = Client::<Ledger>::connect(client_file(&group)).wait().unwrap();
+    client.execute(&Command::Open { account: 7, balance: 1 }).wait().unwrap();
+    let hold = Command::Hold { account: 7, amount: 0, millis: 0 };
+    for _ in 0..HOLDS / 200 {
+        let pending: Vec<_> = (0..200).map(|_| client.execute(&hold)).collect();
+        assert!(pending.into_iter().all(|reply| reply.wait().is_ok()));
+    }
+    let expected: Vec<_> = (1..=HOLDS).map(|number| format!("{number} 7")).collect();
+    group.wait_until("all events are printed, in order", |_| {
+        fs::read_to_string(&printed).unwrap().lines().eq(&expected)
+    });
 }
 
 #[test]

@@ -45,7 +45,8 @@ impl Machine for Ledger {
     type Error = Reject;
     type Query = u64;
     type Answer = Option<u64>;
-    type Event = ();
+    /// The account of a hold that has expired.
+    type Event = u64;
 
     fn apply(&mut self, cx: &mut Cx<'_, Self>, command: Command) -> Result<u64, Reject> {
         match command {
@@ -74,9 +75,10 @@ impl Machine for Ledger {
         }
     }
 
-    fn timer(&mut self, _: &mut Cx<'_, Self>, id: u64) {
+    fn timer(&mut self, cx: &mut Cx<'_, Self>, id: u64) {
         if let Some((account, amount)) = self.holds.remove(&id) {
             self.balances.update(&account, |balance| *balance += amount);
+            cx.emit(&account);
         }
     }
 
