@@ -39,7 +39,10 @@ impl Bank {
     fn aged(nodes: u16) -> Self {
         let trimming = ["snapshot.interval_bytes=0", "retention.size_bytes=262144"];
         let group = OLD.start(nodes, &[SMALL, &trimming].concat());
-        let client = group.client("bank");
+        // The client is not polled while nodes restart, so its session must outlast that.
+        let mut options = quorate::ConnectOptions::of(&group.nodes[0].settings, "bank");
+        options.session_timeout_ns = 600 * quorate::Nanos::SECOND;
+        let client = Caller::with(options);
         let mut bank = Self { group, client, transfers: 0 };
         for account in 0..3 {
             bank.call(&Command::Open { account, balance: OPENING_BALANCE });

@@ -87,7 +87,7 @@ fn startup_failure_shows_the_nodes_error() {
     let talk = run("/nowhere/quorate");
     assert!(talk.contains("starting quorate init failed: No such file"), "{talk}");
     let talk = run("false");
-    assert!(talk.contains("process quorate init"), "{talk}");
+    assert!(talk.contains("quorate init failed"), "{talk}");
     assert_eq!(entries(&folder), 0, "nothing is left behind");
 }
 
