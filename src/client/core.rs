@@ -209,12 +209,14 @@ impl<'a> Claim<'a> {
     /// Assigns the command its sequence number. The next [`Client::poll`] or [`Client::flush`]
     /// transmits it.
     #[allow(clippy::must_use_candidate)] // the number is needed only by those who keep track
+    #[inline]
     pub fn commit(self) -> ClientSequence {
         match self.put() {
             Request::Command(sequence) => sequence,
             Request::Query(_) => unreachable!("queries are put, not committed"),
         }
     }
+    #[inline]
     fn put(self) -> Request {
         let Self { session, place, kind } = self;
         session.put(place, kind)
@@ -228,6 +230,7 @@ impl core::ops::Deref for Claim<'_> {
     }
 }
 impl core::ops::DerefMut for Claim<'_> {
+    #[inline]
     fn deref_mut(&mut self) -> &mut [u8] {
         self.session.outbox.payload_mut(self.place)
     }

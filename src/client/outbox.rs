@@ -32,6 +32,10 @@ struct Record {
 }
 
 impl Record {
+    #[inline(always)]
+    fn awaits(&self, request: Request) -> bool {
+        !self.answered && self.request == Some(request)
+    }
     fn end(&self) -> Position {
         self.start.plus(self.span as u64)
     }
@@ -68,6 +72,7 @@ impl Outbox {
         }
     }
     /// Room for a message of `length` bytes, header included, in one piece.
+    #[inline(always)]
     pub(crate) fn find_room(&mut self, length: u32) -> Result<Place, OutboxFull> {
         if self.records.len() == self.records_max {
             return Err(OutboxFull);
@@ -93,16 +98,20 @@ impl Outbox {
         &self.memory[place.offset + HEADER_BYTES..place.offset + place.length as usize]
     }
     /// The payload bytes of a place, to be written.
+    #[inline(always)]
     pub(crate) fn payload_mut(&mut self, place: Place) -> &mut [u8] {
         self.memory.part(place.offset + HEADER_BYTES..place.offset + place.length as usize)
     }
     /// The message at `place` is complete but for its header, and is the next one of the lane.
+    #[inline(always)]
     pub(crate) fn push(&mut self, place: Place, header: RequestHeader, request: Option<Request>) {
         let header = RequestHeader { length: place.length.into(), ..header };
         let span = message_span(place.length) as usize;
         let message = self.memory.part(place.offset..place.offset + span);
         message[..HEADER_BYTES].copy_from_slice(header.as_bytes());
-        message[place.length as usize..].fill(0);
+        if span > place.length as usize {
+            message[place.length as usize..].fill(0);
+        }
         let (start, offset, answered) = (self.tail, place.offset, request.is_none());
         self.records.push_back(Record { start, offset, span, request, answered });
         self.unanswered += usize::from(!answered);
@@ -117,9 +126,14 @@ impl Outbox {
         self.unanswered
     }
     /// Marks a request as answered; false if it was not waiting.
+    #[inline(always)]
     pub(crate) fn answer(&mut self, request: Request) -> bool {
-        let waits = |record: &&mut Record| record.request == Some(request) && !record.answered;
-        let Some(record) = self.records.iter_mut().find(waits) else { return false };
+        // Answers come in order, except those to queries.
+        let record = match self.records.front_mut() {
+            Some(first) if first.awaits(request) => Some(first),
+            _ => self.records.iter_mut().find(|record| record.awaits(request)),
+        };
+        let Some(record) = record else { return false };
         record.answered = true;
         self.unanswered -= 1;
         true
@@ -132,6 +146,7 @@ impl Outbox {
         })
     }
     /// Lets go of what is answered and also acknowledged below `acknowledged`.
+    #[inline(always)]
     pub(crate) fn release(&mut self, acknowledged: Position) {
         while let Some(record) = self.records.front() {
             if !record.answered || record.end() > acknowledged {
@@ -164,13 +179,12 @@ impl Outgoing for Outbox {
         let index = self.records.partition_point(|record| record.end() <= from);
         let record = self.records[index];
         let offset = record.offset + from.since(record.start) as usize;
-        let mut end = record.offset + record.span;
-        for next in self.records.range(index + 1..) {
-            if next.offset != end || next.start >= to {
-                break;
-            }
-            end += next.span;
-        }
+        // The ring wraps at most once, and the records after that have lower offsets.
+        let wrap = self
+            .records
+            .partition_point(|other| other.start <= record.start || other.offset > record.offset);
+        let last = self.records[wrap - 1];
+        let end = last.offset + last.span;
         &self.memory[offset..end.min(offset + to.since(from) as usize)]
     }
 }

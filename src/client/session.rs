@@ -151,6 +151,7 @@ impl Session {
         let ticket = SessionTicket { session: self.id, nonce: self.nonce, epoch: self.epoch, next };
         (self.id.0 > 0 && !over).then_some(ticket)
     }
+    #[inline(always)]
     pub(super) fn state(&self) -> ClientState {
         match &self.phase {
             Phase::Closed(cause) => ClientState::Closed(*cause),
@@ -162,6 +163,7 @@ impl Session {
         }
     }
 
+    #[inline(always)]
     pub(super) fn claim(&mut self, bytes: usize, kind: RequestKind) -> Result<Claim<'_>, Refusal> {
         match self.state() {
             ClientState::Open => {}
@@ -179,6 +181,7 @@ impl Session {
         let place = self.outbox.find_room(length).map_err(|_| Refusal::BackPressured)?;
         Ok(Claim::new(self, place, kind))
     }
+    #[inline(always)]
     pub(super) fn put(&mut self, place: Place, kind: RequestKind) -> Request {
         let (number, request) = if kind == RequestKind::Query {
             let number = self.next_query;
@@ -382,53 +385,67 @@ impl Session {
 
     /// Hands out the answers that are whole.
     pub(super) fn deliver(&mut self, now: Nanos, handler: &mut impl FnMut(Answer<'_>)) {
-        while self.is_open() {
-            let Ok(message) = self.end.message(&self.pool) else {
+        while self.is_open() && self.end.has_message() {
+            match self.deliver_run(now, handler) {
                 // The node breaks the protocol: another lane may do better.
-                self.search(now.plus(TRY_AGAIN_NS), None);
-                break;
-            };
-            let Some(message) = message else { break };
-            let header = message.answer();
-            let bytes = message.payload.len();
-            let reply = if let Some(reply) = message.payload.contiguous() {
-                reply
-            } else {
-                message.payload.copy_to(self.reply.part(0..bytes));
-                &self.reply[..bytes]
-            };
-            let verdict = judge(&header);
-            if let Verdict::Final(request, outcome) = verdict {
-                if self.outbox.answer(request) {
-                    let waits = self.outbox.first_waiting_command();
-                    self.answered_through =
-                        ClientSequence(waits.unwrap_or(self.next_command).0 - 1);
-                    self.counters.answers += 1;
-                    if matches!(request, Request::Command(_)) {
-                        self.no_space = None;
-                    }
-                    handler(Answer { request, outcome, sequence: header.sequence(), reply });
-                } else {
-                    self.counters.duplicates += 1;
+                None => self.search(now.plus(TRY_AGAIN_NS), None),
+                Some(Verdict::Final(_, Outcome::TooLong)) => {
+                    self.end_with(CloseCause::TooLong, handler);
                 }
-            }
-            self.waits_since = now;
-            self.end.consume(now, &mut self.pool);
-            match verdict {
-                Verdict::Final(_, Outcome::TooLong) => self.end_with(CloseCause::TooLong, handler),
-                Verdict::Final(..) => self.outbox.release(self.end.acknowledged()),
-                Verdict::TryAgain { why } => {
+                Some(Verdict::Final(..)) => {}
+                Some(Verdict::TryAgain { why }) => {
                     self.hear_of_quorum(now, why == AnswerKind::NoQuorum);
                     self.hear_of_space(now, why == AnswerKind::NoSpace);
                     self.search(now.plus(TRY_AGAIN_NS), None);
                 }
-                Verdict::AskForSession => self.search(now, Some(self.end.peer())),
-                Verdict::Nonsense => self.counters.dropped += 1,
+                Some(Verdict::AskForSession) => self.search(now, Some(self.end.peer())),
+                Some(Verdict::Nonsense) => self.counters.dropped += 1,
             }
         }
         if matches!(self.phase, Phase::Closed(CloseCause::SessionLost)) {
             self.end_with(CloseCause::SessionLost, handler);
         }
+    }
+
+    /// Hands out answers in place, up to and including the first that changes the connection, and
+    /// moves the window once. Returns the verdict on the last one; `None` if there was none.
+    fn deliver_run(&mut self, now: Nanos, handler: &mut impl FnMut(Answer<'_>)) -> Option<Verdict> {
+        let acknowledged = self.end.acknowledged();
+        let (mut bytes, mut last) = (0, None);
+        for message in self.end.messages(&self.pool) {
+            bytes += message.span();
+            let header = message.answer();
+            let verdict = judge(&header);
+            last = Some(verdict);
+            let Verdict::Final(request, outcome) = verdict else { break };
+            if self.outbox.answer(request) {
+                self.outbox.release(acknowledged);
+                self.counters.answers += 1;
+                if matches!(request, Request::Command(_)) {
+                    self.no_space = None;
+                }
+                let reply = if let Some(reply) = message.payload.contiguous() {
+                    reply
+                } else {
+                    let whole = self.reply.part(0..message.payload.len());
+                    message.payload.copy_to(whole);
+                    &*whole
+                };
+                handler(Answer { request, outcome, sequence: header.sequence(), reply });
+            } else {
+                self.counters.duplicates += 1;
+            }
+            if outcome == Outcome::TooLong {
+                break;
+            }
+        }
+        if last.is_some() {
+            let waits = self.outbox.first_waiting_command();
+            self.answered_through = ClientSequence(waits.unwrap_or(self.next_command).0 - 1);
+            self.waits_since = now;
+            self.end.consume_run(now, &mut self.pool, bytes);
+        }
+        last
     }
 
     /// Everything that waits ends as unknown.
@@ -492,7 +509,7 @@ impl Session {
     }
 
     pub(super) fn transmit(&mut self, now: Nanos, network: &mut impl Network) -> usize {
-        if !self.is_open() {
+        if !self.is_open() || now < self.end.deadline() {
             return 0;
         }
         let calls = self.end.transmit(now, network, &self.template, &mut self.outbox);
@@ -615,6 +632,7 @@ enum Verdict {
     Nonsense,
 }
 
+#[inline(always)]
 fn judge(header: &AnswerHeader) -> Verdict {
     let number = header.client_sequence();
     let request =

@@ -1,8 +1,8 @@
 //! The core's log: hot segments in memory, written, sent from, read and cut by one thread.
 //!
-//! One writer. A leader appends in place ([`HotLog::claim`], [`HotLog::commit`]); a follower places the bytes it receives
-//! and lets the frontier advance over frames that chain ([`HotLog::place`], [`HotLog::verify`]). Either way the publish word
-//! of a frame is stored last, and the word at the tail is 0: whoever walks the memory after a crash stops exactly there.
+//! There is one writer. A leader appends in place; a follower places the bytes it receives and verifies their checksum chain
+//! ([`HotLog::place`], [`HotLog::verify`]). Both work on runs of frames. The publish word of a run's first frame is stored
+//! last, and the word after the run is 0, so a scan of the memory after a crash stops exactly at the end of a run.
 //!
 //! Nothing here allocates after construction, blocks, or looks at a clock.
 
@@ -18,7 +18,7 @@ use core::fmt;
 
 use zerocopy::FromBytes;
 
-pub use append::{Appended, ClaimError};
+pub use append::{Appended, ClaimError, Run};
 pub use change::{AddError, AddRefusal, CutError};
 pub use read::{Chunk, Frames};
 pub use receive::{BadFrame, Refusal, Verification};
@@ -139,6 +139,14 @@ struct Claim {
     pads: bool,
 }
 
+/// Whether the log keeps track of frames of this kind.
+#[inline(always)]
+fn is_noted(kind: u8) -> bool {
+    const NOTED: u32 =
+        1 << Kind::Padding as u8 | 1 << Kind::TermStart as u8 | 1 << Kind::Membership as u8;
+    NOTED >> (kind & 31) & 1 != 0
+}
+
 impl<M: SegmentMemory> HotLog<M> {
     /// A log that ends at `tail`, without segments yet.
     #[must_use]
@@ -220,6 +228,11 @@ impl<M: SegmentMemory> HotLog<M> {
         self.list.take()
     }
 
+    /// Whether [`HotLog::take_list`] would return a position.
+    pub(crate) fn has_new_list(&self) -> bool {
+        self.list.is_some()
+    }
+
     /// Starts of terms that are remembered.
     #[must_use]
     pub fn terms(&self) -> &TermTable {
@@ -273,15 +286,13 @@ impl<M: SegmentMemory> HotLog<M> {
         };
     }
 
-    /// Every frame that joins the log passes here, in order, just before its publish word is stored.
+    /// Records a frame in the index and the term table, if they need it, just before it is published.
     #[inline]
     fn note(&mut self, header: FrameHeader) {
-        const NOTED: u32 =
-            1 << Kind::Padding as u8 | 1 << Kind::TermStart as u8 | 1 << Kind::Membership as u8;
         if self.tail.position >= self.here.step_at {
             self.step();
         }
-        if NOTED >> (header.kind & 31) & 1 != 0 {
+        if is_noted(header.kind) {
             self.note_kind(header);
         }
     }

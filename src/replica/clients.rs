@@ -19,11 +19,9 @@ use super::settings::CoreSettings;
 use super::text::Text;
 use super::unapplied;
 use crate::frame::Kind;
-use crate::frame::payload::{CommandPrefix, SessionOpen};
+use crate::frame::payload::SessionOpen;
 use crate::journal::SegmentMemory;
-use crate::limits::{
-    COMMAND_PREFIX_BYTES, LANE_WINDOW_BYTES_DEFAULT, REPLY_BYTES_MAX, REPLY_CHUNK_BYTES,
-};
+use crate::limits::{LANE_WINDOW_BYTES_DEFAULT, REPLY_BYTES_MAX, REPLY_CHUNK_BYTES};
 use crate::mutants::Mutant;
 use crate::service::{CloseReason, Reply, Service};
 use crate::session::{Answer, Outcome, SessionInfo, State, Verdict};
@@ -31,17 +29,15 @@ use crate::stream::datagram::{
     DatagramHeader, DatagramKind, FLAG_LANE, HelloBody, LaneHeader, RefuseBody, RefuseReason,
     WelcomeBody,
 };
-use crate::stream::endpoint::{EndSettings, LaneEnd, LaneError};
+use crate::stream::endpoint::{EndSettings, LaneError};
 use crate::stream::lanes::{LaneIndex, LanesSettings, NodeLanes};
-use crate::stream::message::{
-    ANSWER_TO_QUERY, AnswerHeader, AnswerKind, RequestHeader, RequestKind,
-};
+use crate::stream::message::{ANSWER_TO_QUERY, AnswerHeader, AnswerKind};
 use crate::stream::network::{Destination, Network};
 use crate::types::{ClientSequence, Nanos, Position, Sequence, SessionId};
 
 /// Hellos that wait for their session to be committed, at most: more are answered with back-pressure.
 const HELLOS_MAX: usize = 1024;
-/// Messages of clients taken in one duty cycle, at most.
+/// Messages of clients that are refused in one duty cycle, at most.
 const MESSAGES_MAX: usize = 64;
 /// Lanes that send in one duty cycle, at most.
 pub(super) const LANES_MAX: usize = 64;
@@ -57,7 +53,7 @@ const NAME_BYTES_MAX: usize = 64;
 pub(super) struct Clients {
     pub(super) lanes: NodeLanes,
     /// By lane.
-    ingress: Box<[Ingress]>,
+    pub(super) ingress: Box<[Ingress]>,
     /// Those that came before the term was open.
     pub(super) early: EarlyHellos,
     pub(super) invitations: Invitations,
@@ -75,13 +71,13 @@ pub(super) struct Clients {
 
 /// What a leader knows of one lane's commands.
 #[derive(Clone, Copy, Debug, Default)]
-struct Ingress {
-    session: SessionId,
+pub(super) struct Ingress {
+    pub(super) session: SessionId,
     /// The last command that is in the log.
-    appended: ClientSequence,
+    pub(super) appended: ClientSequence,
     /// The last command whose answer was written to the lane, or that needs none: what comes first tells where they begin. Until
     /// then nothing is answered, or the answers to what comes again would stand behind those to what came later.
-    answered: Option<ClientSequence>,
+    pub(super) answered: Option<ClientSequence>,
     owes: bool,
     /// The message at the front is a query that waits.
     queries: bool,
@@ -185,10 +181,10 @@ impl Clients {
         }
     }
 
-    /// An entry was applied: whoever waits for it is answered.
+    /// Answers the client of an applied entry that was not a new command.
     pub(super) fn answer<S: Service>(&mut self, state: &State<S>, outcome: &Outcome) {
         match *outcome {
-            Outcome::Replied { session, .. } | Outcome::Repeated { session, .. } => {
+            Outcome::Repeated { session, .. } => {
                 if let Some(lane) = self.lanes.find(session) {
                     self.settle(lane, state);
                 }
@@ -207,6 +203,7 @@ impl Clients {
                 }
             }
             Outcome::None
+            | Outcome::Replied { .. }
             | Outcome::SessionOpened { .. }
             | Outcome::SessionsFull { .. }
             | Outcome::TimerFired
@@ -214,16 +211,33 @@ impl Clients {
         }
     }
 
-    /// The lane in which the reply to the command that was applied last stands at the end, if it found room.
-    pub(super) fn replied(&self, outcome: &Outcome) -> Option<&LaneEnd> {
-        let Outcome::Replied { session, client_sequence, .. } = *outcome else { return None };
-        let lane = self.lanes.find(session)?;
-        let written = self.ingress[lane.0 as usize].answered == Some(client_sequence);
-        written.then(|| self.lanes.end(lane))
+    /// Sends the reply of the command that was just applied, straight from the service's buffer.
+    /// Returns the lane if the reply is now its last message.
+    #[inline(always)]
+    pub(super) fn reply<S: Service>(
+        &mut self,
+        state: &State<S>,
+        session: SessionId,
+        command: ClientSequence,
+        answer: Answer,
+    ) -> Option<LaneIndex> {
+        let lane = self.lanes.find_again(session)?;
+        let answered = &mut self.ingress[lane.0 as usize].answered;
+        let header = answer_header(answer, command, state.sequence());
+        if *answered == Some(ClientSequence(command.0 - 1))
+            && self.lanes.answer(lane, header, &[state.last_reply()]).is_ok()
+        {
+            *answered = Some(command);
+            return Some(lane);
+        }
+        // Earlier replies are owed, or the lane is full: the stored replies are sent in order.
+        self.settle(lane, state);
+        (self.ingress[lane.0 as usize].answered == Some(command)).then_some(lane)
     }
 
     /// Writes every answer that a lane is owed, in order, as far as there is room.
-    fn settle<S: Service>(&mut self, lane: LaneIndex, state: &State<S>) {
+    #[inline(never)]
+    pub(super) fn settle<S: Service>(&mut self, lane: LaneIndex, state: &State<S>) {
         let ingress = self.ingress[lane.0 as usize];
         let Some(info) = state.sessions().info(ingress.session) else { return };
         let Some(mut answered) = ingress.answered else { return };
@@ -255,13 +269,7 @@ impl Clients {
             let header = AnswerHeader::new(AnswerKind::Forgotten, command, Sequence(0));
             return self.lanes.answer(lane, header, &[]).is_ok();
         };
-        let header = match reply.answer {
-            Answer::Applied => AnswerHeader::new(AnswerKind::Applied, command, reply.sequence),
-            Answer::Rejected(rejection) => AnswerHeader {
-                code: rejection.0.into(),
-                ..AnswerHeader::new(AnswerKind::Rejected, command, reply.sequence)
-            },
-        };
+        let header = answer_header(reply.answer, command, reply.sequence);
         let bytes = if reply.length <= REPLY_CHUNK_BYTES {
             reply.chunks.next().unwrap_or(&[])
         } else {
@@ -288,6 +296,15 @@ impl Clients {
         }
         Some(())
     }
+}
+
+#[inline(always)]
+fn answer_header(answer: Answer, command: ClientSequence, sequence: Sequence) -> AnswerHeader {
+    let (kind, code) = match answer {
+        Answer::Applied => (AnswerKind::Applied, 0),
+        Answer::Rejected(rejection) => (AnswerKind::Rejected, rejection.0),
+    };
+    AnswerHeader { code: code.into(), ..AnswerHeader::new(kind, command, sequence) }
 }
 
 /// The answer to a command that consumed nothing.
@@ -523,19 +540,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Takes what clients sent and sends what they are owed. Returns how much was done.
     pub(super) fn serve_clients(&mut self, now: Now) -> usize {
-        let mut work = 0;
         let handing = matches!(&self.work, Work::Leader(leading) if leading.pauses());
-        while work < MESSAGES_MAX && !handing {
-            let Some(lane) = self.clients.lanes.next_ready() else { break };
-            work += 1;
-            if !self.take_message(now, lane) {
-                self.clients.lanes.put_back(lane);
-                break;
-            }
-        }
-        if work > 0 {
-            self.appended();
-        }
+        let work = if handing { 0 } else { self.take_requests(now) };
         self.answer_queries(now);
         self.settle_owed();
         let opened = matches!(&self.work, Work::Leader(leading) if leading.opened);
@@ -575,125 +581,19 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// Takes the message at the front of a lane; false: there is no room for it, or for the answer, now.
-    fn take_message(&mut self, now: Now, lane: LaneIndex) -> bool {
-        let request = match self.clients.lanes.message(lane) {
-            Ok(Some(message)) => message.request(),
-            Ok(None) => return true,
-            Err(_) => return self.close_session(now, lane, CloseReason::Protocol),
-        };
-        let taken = match request.kind() {
-            Some(RequestKind::Command | RequestKind::Batch)
-                if self.has_given_up(lane, request.received_through.get()) =>
-            {
-                return self.close_session(now, lane, CloseReason::GivenUp);
-            }
-            Some(kind @ (RequestKind::Command | RequestKind::Batch)) => {
-                self.take_command(now, lane, kind, request)
-            }
-            Some(RequestKind::Query) => return self.take_query(now, lane),
-            Some(RequestKind::Close) => {
-                return self.close_session(now, lane, CloseReason::Asked);
-            }
-            Some(RequestKind::KeepAlive) => true,
-            None => return self.close_session(now, lane, CloseReason::Protocol),
-        };
-        if taken {
-            self.clients.lanes.consume(now.at, lane);
-        }
-        taken
-    }
-
-    /// Whether a client was told of commands that are not here, though all that was before this term is applied: a person has had
-    /// a node go on that lacked them. No command could ever follow.
-    fn has_given_up(&self, lane: LaneIndex, told_through: u64) -> bool {
-        let ingress = &self.clients.ingress[lane.0 as usize];
-        if told_through <= ingress.appended.0 {
-            return false; // so it nearly always is: the session is looked up once for each command, and not here
-        }
-        let known = self.state.sessions().info(ingress.session);
-        let opened = matches!(&self.work, Work::Leader(leading) if leading.opened);
-        opened && known.is_some_and(|info| told_through > ingress.appended.max(info.last).0)
-    }
-
-    /// A command goes into the log, or is answered at once with why not. False: no room for the answer.
-    fn take_command(
-        &mut self,
-        now: Now,
-        lane: LaneIndex,
-        kind: RequestKind,
-        request: RequestHeader,
-    ) -> bool {
-        let ingress = self.clients.ingress[lane.0 as usize];
-        let command = request.client_sequence();
-        let Some(info) = self.state.sessions().info(ingress.session) else {
-            return self.tell_client(lane, AnswerKind::UnknownSession, command);
-        };
-        let appended = ingress.appended.max(info.last);
-        let mutants = self.settings.mutants;
-        let again = command <= appended
-            && (mutants.has(Mutant::ApplyTwice) || mutants.has(Mutant::LogTwice));
-        let answered = &mut self.clients.ingress[lane.0 as usize].answered;
-        answered.get_or_insert(ClientSequence(command.0.saturating_sub(1)));
-        if command <= info.last && !again {
-            self.counters.duplicates += 1;
-            self.clients.settle(lane, &self.state);
-            return true; // what finds no room is owed
-        }
-        if command <= appended && !again {
-            self.counters.duplicates += 1;
-            return true; // in the log already: its answer comes when it is applied
-        }
-        if command.0 != appended.0 + 1 && !again {
-            self.counters.gaps_refused += 1;
-            return self.tell_client(lane, AnswerKind::Gap, command);
-        }
-        let Ok(Some(message)) = self.clients.lanes.message(lane) else { return true };
-        if message.payload.len() > self.settings.command_bytes_max {
-            return self.tell_client(lane, AnswerKind::TooLong, command);
-        }
-        let quorum = match &self.work {
-            Work::Leader(leading) => leading.accepts(now.at),
-            _ => false,
-        };
-        if !quorum {
-            return self.tell_client(lane, AnswerKind::NoQuorum, command);
-        }
-        if appended.0 - info.last.0 >= self.settings.in_flight_max {
-            self.counters.back_pressure += 1;
-            return self.tell_client(lane, AnswerKind::BackPressure, command);
-        }
-        let Ok(space) = self.log.claim(COMMAND_PREFIX_BYTES + message.payload.len()) else {
-            self.out_of_segments();
-            if self.lacks_space(true) {
-                return self.tell_client(lane, AnswerKind::NoSpace, command);
-            }
-            self.counters.back_pressure += 1;
-            return self.tell_client(lane, AnswerKind::BackPressure, command);
-        };
-        let prefix = CommandPrefix {
-            session: U64::new(ingress.session.0),
-            client_sequence: request.client_sequence,
-            received_through: request.received_through,
-        };
-        space[..COMMAND_PREFIX_BYTES].copy_from_slice(prefix.as_bytes());
-        message.payload.copy_to(&mut space[COMMAND_PREFIX_BYTES..]);
-        let kind = if kind == RequestKind::Batch { Kind::CommandBatch } else { Kind::Command };
-        let time = self.cluster_time(now);
-        self.log.commit(kind, self.fence.term, time);
-        self.joined(now);
-        self.clients.ingress[lane.0 as usize].appended = command;
-        true
-    }
-
     /// Whether what found no room finds none because no more segments can be made, and not because the next is on its way.
-    fn lacks_space(&mut self, no_room: bool) -> bool {
+    pub(super) fn lacks_space(&mut self, no_room: bool) -> bool {
         let blocked = self.shared.words().segments_blocked.load(Ordering::Relaxed) != 0;
         self.counters.no_space_refusals += u64::from(no_room && blocked);
         no_room && blocked
     }
 
-    fn tell_client(&mut self, lane: LaneIndex, kind: AnswerKind, command: ClientSequence) -> bool {
+    pub(super) fn tell_client(
+        &mut self,
+        lane: LaneIndex,
+        kind: AnswerKind,
+        command: ClientSequence,
+    ) -> bool {
         let header = AnswerHeader::new(kind, command, Sequence(0));
         let told = self.clients.lanes.answer(lane, header, &[]).is_ok();
         if told {
@@ -703,7 +603,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// A query waits, at the front of its lane, until a quorum has echoed a stamp taken after it came.
-    fn take_query(&mut self, now: Now, lane: LaneIndex) -> bool {
+    pub(super) fn take_query(&mut self, now: Now, lane: LaneIndex) -> bool {
         if self.clients.queries.len() == self.clients.ingress.len() {
             return false; // as many wait as there are lanes
         }
@@ -767,7 +667,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Ends a session through the log; its lane goes when that is applied. False: no room in the log now.
-    fn close_session(&mut self, now: Now, lane: LaneIndex, why: CloseReason) -> bool {
+    pub(super) fn close_session(&mut self, now: Now, lane: LaneIndex, why: CloseReason) -> bool {
         let session = self.clients.ingress[lane.0 as usize].session;
         if !self.append_close(now, session, why) {
             return false;

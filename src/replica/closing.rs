@@ -59,12 +59,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// The leader's part is done when all have everything.
     pub(super) fn see_group_stop(&mut self) {
+        let Work::Leader(leading) = &mut self.work else { return };
+        let Some(closing) = &mut leading.closing else { return };
         let own = self.settings.own_index();
         let here = self.durable.0.min(self.commit.0).min(self.applied.0);
         let sequence = self.log.tail().sequence;
         let peers = self.settings.peers.len();
-        let Work::Leader(leading) = &mut self.work else { return };
-        let Some(closing) = &mut leading.closing else { return };
         closing.settled[own] = here;
         let all = closing.settled[..peers].iter().all(|settled| *settled >= closing.end);
         if all && !core::mem::replace(&mut closing.told, true) {

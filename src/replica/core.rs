@@ -12,6 +12,7 @@ use super::cut::Cutting;
 use super::effects::Outgoing;
 use super::follower::Following;
 use super::forward::Forwarding;
+use super::hash_reports::HashReports;
 use super::leader::Leading;
 use super::local::Locals;
 use super::locations::Placed;
@@ -120,6 +121,7 @@ pub struct Core<N, M, S> {
     pub(super) placed: Placed,
     pub(super) pause: Option<Pause>,
     pub(super) checkpoints: Option<Checkpoints>,
+    pub(super) hash_reports: HashReports,
     wakers: CoreWakers,
     /// There is a fact for control, or bytes for sync, that they were not woken for.
     pub(super) wake_control: bool,
@@ -209,6 +211,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             placed,
             pause: None,
             checkpoints: None,
+            hash_reports: HashReports::default(),
             wakers,
             wake_control: false,
             wake_sync: false,
@@ -232,7 +235,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// One duty cycle. Returns how much was done; 0 means that the thread may idle until [`Core::deadlines`].
     pub fn step(&mut self, now: Now) -> usize {
         self.locals.cycle_begins(now.at);
-        let mut work = self.take_mail(now);
+        let quiet = self.cutting.is_none() && self.list_is_told() && !self.has_mail();
+        let mut work = if quiet { 0 } else { self.take_mail(now) };
         if self.cutting.is_none() {
             work += self.work(now);
         } else {
@@ -265,6 +269,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             self.counters_due = now.at.plus(COUNTERS_INTERVAL_NS);
             self.retire_segments();
             self.publish_counters();
+            self.report_held_hash();
             self.record_checkpoint(now, false);
         }
         work
@@ -301,6 +306,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Whether anything in the mailboxes waits: looked at once more after the parked flag is set.
     #[must_use]
+    #[inline(always)]
     pub fn has_mail(&self) -> bool {
         !self.link.from_control.is_empty()
             || !self.link.from_lane.is_empty()
@@ -320,6 +326,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         (self.network, self.log, self.state)
     }
 
+    #[inline(never)]
     fn take_mail(&mut self, now: Now) -> usize {
         let mut work = 0;
         while let Some(segment) = mail(&self.link.from_keeper) {
@@ -462,6 +469,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.work = Work::Halted;
     }
 
+    #[inline(always)]
     fn receive(&mut self, now: Now) -> usize {
         let mut received = 0;
         for _ in 0..RECEIVE_BATCHES_MAX {
@@ -478,6 +486,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         received
     }
 
+    #[inline(never)]
     fn on_datagram(&mut self, index: usize, now: Now) {
         let (from, bytes) = self.network.datagram(index);
         self.counters.bytes_received += bytes.len() as u64;

@@ -16,7 +16,7 @@ thread_local! {
 }
 
 /// [`State::apply_frame`] for the frame at `position`. A panic leaves the entry recorded.
-#[inline]
+#[inline(always)]
 pub(super) fn apply<S: Service>(
     state: &mut State<S>,
     position: Position,

@@ -36,6 +36,8 @@ const SENDS_MAX: usize = 16;
 pub(super) struct Leading {
     leadership: Leadership,
     pub(super) others: [Progress; PEERS_MAX],
+    /// The number of voters in the member list, this node included.
+    pub(super) voters: usize,
     /// End of the entry that opened the term; only when it is applied are new sessions and queries served.
     pub(super) term_opened: Position,
     /// The term's own entry is committed and applied. Before that, clients whose sessions are known may send commands.
@@ -60,6 +62,8 @@ pub(super) struct Leading {
     pub(super) strictest: Durability,
     /// By peer: those who may have forgotten what they promised.
     pub(super) rejoins: [Option<Rejoin>; PEERS_MAX],
+    /// An element of `rejoins` has been set in this term.
+    any_rejoined: bool,
     /// By peer: observers that are to vote, and so must have forgotten nothing.
     pub(super) wanted: [bool; PEERS_MAX],
     quorum_check_at: Nanos,
@@ -145,6 +149,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.work = Work::Leader(Leading {
             leadership,
             others,
+            voters: self.settings.voters(),
             term_opened: Position(u64::MAX),
             opened: false,
             opened_at: now.at,
@@ -157,6 +162,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             coming: [None; GroupControl::COUNT],
             strictest: self.durability,
             rejoins: [None; PEERS_MAX],
+            any_rejoined: false,
             wanted: [false; PEERS_MAX],
             quorum_check_at: now.at.plus(self.settings.leader_timeout_ns),
             since: now.at,
@@ -243,7 +249,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let mut work = self.serve_clients(now);
         work += self.transmit(now);
         work += self.advance_commit(now);
-        self.see_rejoins(now);
+        if matches!(&self.work, Work::Leader(leading) if leading.any_rejoined) {
+            self.see_rejoins(now);
+        }
         self.see_hand_over();
         self.see_group_stop();
         work
@@ -402,6 +410,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 told: false,
             }),
         };
+        leading.any_rejoined |= leading.rejoins[peer].is_some();
         if flags & STATUS_ENTERING != 0 {
             return;
         }
@@ -449,7 +458,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let term_opened = if counts_old { Position(0) } else { leading.term_opened };
         let side = LeaderSide { promised, term_opened, followers: durability.follower };
         let others = &leading.others[..self.settings.peers.len()];
-        let voters = if mutants.has(Mutant::CommitAlone) { 1 } else { self.settings.voters() };
+        let voters = if mutants.has(Mutant::CommitAlone) { 1 } else { leading.voters };
         let Some(commit) = quorum::commit_position(side, others, voters, self.commit) else {
             return 0;
         };
@@ -462,7 +471,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// more of it.
     pub(super) fn check_quorum(&mut self, now: Now) {
         let timeout = self.settings.leader_timeout_ns;
-        let voters = self.settings.voters();
         let Work::Leader(leading) = &mut self.work else { return };
         if leading.over {
             return;
@@ -471,7 +479,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             leading.quorum_check_at = now.at.plus(timeout / 4);
         }
         let oldest = Nanos(now.at.0.saturating_sub(timeout));
-        let mut heard = quorum::quorum_heard(&leading.others, voters, oldest.max(Nanos(1)));
+        let mut heard = quorum::quorum_heard(&leading.others, leading.voters, oldest.max(Nanos(1)));
         heard |= self.settings.mutants.has(Mutant::NoCheckQuorum) && leading.quorum;
         // One that was never there is missed as one that was lost.
         let in_time = now.at.since(leading.since) < timeout;

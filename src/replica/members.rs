@@ -204,6 +204,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.move_peers(self.settings.own_index(), &from[..=place]);
     }
 
+    /// Whether [`Core::see_list`] has nothing to do.
+    #[inline(always)]
+    pub(super) fn list_is_told(&self) -> bool {
+        self.listed.told && !self.log.has_new_list()
+    }
+
     /// The stream's receivers are the others, in order.
     fn relist_receivers(&mut self, own_before: usize, from: &[Option<usize>]) {
         let own = self.settings.own_index();
@@ -221,6 +227,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let own = self.settings.identity.node;
         let Work::Leader(leading) = &mut self.work else { return };
         moved(&mut leading.others, from, Progress::default());
+        leading.voters = self.settings.voters();
         for (other, peer) in leading.others.iter_mut().zip(&self.settings.peers) {
             other.voter = peer.voter && peer.node != own;
         }

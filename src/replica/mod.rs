@@ -23,6 +23,7 @@ mod follower;
 mod forward;
 #[cfg(test)]
 mod forward_tests;
+mod hash_reports;
 mod invitations;
 mod leader;
 mod local;
@@ -46,6 +47,7 @@ pub mod rejoin;
 #[cfg(test)]
 mod rejoin_tests;
 mod replay;
+mod requests;
 pub mod retainer;
 #[cfg(test)]
 mod role_tests;

@@ -1,8 +1,8 @@
 //! The commit rule: an entry commits once a majority of voters, the leader included, has acknowledged it and the
 //! leader's term start.
 
-use crate::limits::NODES_MAX;
 use crate::link::Rung;
+use crate::stream::flow::nth_highest;
 use crate::types::{Commit, Incarnation, Nanos, Position};
 
 /// What a leader knows of one other node, from its statuses of this leadership.
@@ -78,33 +78,33 @@ pub struct LeaderSide {
 ///
 /// `others` are all nodes but the leader; `voters` counts the leader too.
 #[must_use]
+#[inline]
 pub fn commit_position(
     leader: LeaderSide,
     others: &[Progress],
     voters: usize,
     before: Commit,
 ) -> Option<Commit> {
-    let quorum = majority(voters);
-    let mut counts = [Position(0); NODES_MAX];
-    counts[0] = leader.promised;
-    let mut known = 1;
-    for progress in others.iter().filter(|progress| progress.voter) {
-        counts[known] = progress.counts(leader.followers);
-        known += 1;
+    if leader.promised <= before.0 {
+        return None;
     }
-    let known = &mut counts[..known];
-    known.sort_unstable_by(|a, b| b.cmp(a));
-    let quorum_position = *known.get(quorum - 1)?;
-    let position = quorum_position.min(leader.promised);
+    // The leader is always part of the quorum, so the others make up the rest of it.
+    let counts =
+        others.iter().filter(|other| other.voter).map(|other| other.counts(leader.followers));
+    let position = match majority(voters) - 1 {
+        0 => leader.promised,
+        needed => nth_highest(&counts, needed)?.min(leader.promised),
+    };
     (position >= leader.term_opened && position > before.0).then_some(Commit(position))
 }
 
 /// Whether a quorum of voters (the leader included) echoed a stamp not older than `oldest`. A node without state is no
 /// witness: it may have helped another leader, and forgotten that.
 #[must_use]
+#[inline]
 pub fn quorum_heard(others: &[Progress], voters: usize, oldest: Nanos) -> bool {
-    let heard = others.iter().filter(|o| o.voter && !o.stateless && o.echo >= oldest).count();
-    heard + 1 >= majority(voters)
+    let mut heard = others.iter().filter(|o| o.voter && !o.stateless && o.echo >= oldest);
+    (1..majority(voters)).all(|_| heard.next().is_some())
 }
 
 #[cfg(test)]

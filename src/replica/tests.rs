@@ -579,6 +579,8 @@ fn every_node_tells_the_hash_of_the_same_entries() {
     assert!(world.run(1000, |world| world.all_applied() && world.nodes[0].core.commit.0.0 > 0));
     world.append(64, 32);
     assert!(world.run(5000, |world| world.all_applied()));
+    let applied = world.now;
+    assert!(world.run(50_000, |world| world.now.since(applied) > 20_000_000));
     let hashes = |node: &Node| -> Vec<_> {
         let hash = |fact: &CoreToControl| match fact {
             CoreToControl::StateHash { sequence, hash } => Some((*sequence, *hash)),
@@ -587,7 +589,8 @@ fn every_node_tells_the_hash_of_the_same_entries() {
         node.facts.iter().filter_map(hash).collect()
     };
     let first = hashes(&world.nodes[0]);
-    assert!(first.len() >= 3);
+    let sequences: Vec<_> = first.iter().map(|(sequence, _)| sequence.0).collect();
+    assert_eq!(sequences, [16, 64], "the first of the period, and the last before the pause");
     for node in &world.nodes[1..] {
         assert_eq!(hashes(node), first);
     }

@@ -45,6 +45,7 @@ impl Fingerprint {
     }
     /// Adds a byte string and its length.
     #[must_use]
+    #[inline]
     pub fn bytes(self, bytes: &[u8]) -> Self {
         let mut state = self.word(bytes.len() as u64);
         let (pairs, rest) = bytes.as_chunks::<16>();
@@ -53,10 +54,8 @@ impl Fingerprint {
             state = state.pair(first, second);
         }
         if !rest.is_empty() {
-            let mut last = [0; 16];
-            last[..rest.len()].copy_from_slice(rest);
-            let (first, second) = words_of(&last);
-            state = state.pair(first, second);
+            let (first, second) = rest.split_at(rest.len().min(8));
+            state = state.pair(padded_word(first), padded_word(second));
         }
         state
     }
@@ -67,6 +66,16 @@ impl Fingerprint {
     }
 }
 
+/// Up to 8 bytes as a little-endian word, without a copy through memory.
+#[inline]
+fn padded_word(bytes: &[u8]) -> u64 {
+    match bytes.first_chunk() {
+        Some(whole) => u64::from_le_bytes(*whole),
+        None => bytes.iter().rev().fold(0, |word, &byte| word << 8 | u64::from(byte)),
+    }
+}
+
+#[inline]
 fn words_of(pair: &[u8; 16]) -> (u64, u64) {
     let word = u128::from_le_bytes(*pair);
     (word as u64, (word >> 64) as u64)

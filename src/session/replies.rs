@@ -147,6 +147,7 @@ impl Arena {
         (self.released, self.untouched, self.free) = (NONE, 0, self.links.len());
     }
     /// Keeps a reply; the caller knows that it fits.
+    #[inline(always)]
     pub(super) fn keep(
         &mut self,
         client_sequence: u64,
@@ -186,6 +187,7 @@ impl Arena {
         &mut self.memory.as_chunks_mut().0[chunk as usize]
     }
     /// Gives the chunks of a reply back: one splice, however long it is.
+    #[inline(always)]
     pub(super) fn release(&mut self, kept: &Kept) {
         if kept.first != NONE {
             self.links[kept.last as usize] = self.released;
@@ -198,6 +200,7 @@ impl Arena {
         Chunks { arena: self, next: kept.first, left: kept.length as usize }
     }
 
+    #[inline(always)]
     fn take(&mut self) -> u32 {
         assert!(self.free > 0, "space for a reply is checked before it is kept");
         self.free -= 1;

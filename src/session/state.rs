@@ -11,7 +11,7 @@ use zerocopy::{FromBytes, FromZeros, IntoBytes};
 use super::checkpoints::{Checkpoint, Mismatch, Verifier};
 use super::locations::Locations;
 use super::replies::Answer;
-use super::table::{SessionLimits, Sessions, Verdict};
+use super::table::{SessionLimits, Sessions, SlotIndex, Verdict};
 use crate::frame::controls::{GroupControl, InForce, Who};
 use crate::frame::locations::Record;
 use crate::frame::members::{LIST_IMAGE, ListImage, MemberList};
@@ -166,6 +166,8 @@ pub struct State<S> {
     /// Not in snapshots or the state hash: it is known before the entries that say so are applied.
     skipped: Skipped,
     scratch: Box<[u8]>,
+    /// The length of the reply that the last applied command left in `scratch`.
+    reply_bytes: usize,
     mutants: Mutants,
 }
 
@@ -192,6 +194,7 @@ impl<S: Service> State<S> {
             stopped: None,
             skipped: Skipped::default(),
             scratch: vec![0; limits.reply_bytes_max].into_boxed_slice(),
+            reply_bytes: 0,
             mutants: Mutants::NONE,
         }
     }
@@ -331,6 +334,7 @@ impl<S: Service> State<S> {
     }
     /// Applies one committed entry: `kind` and `payload` are those of `header`. Entries come in order, each once, as
     /// [`check_frame`](crate::frame::check_frame) lets them pass; asserted.
+    #[inline(always)]
     pub fn apply_frame(&mut self, kind: Kind, header: &FrameHeader, payload: &[u8]) -> Applied {
         if kind != Kind::Padding {
             let sequence = header.sequence();
@@ -342,9 +346,22 @@ impl<S: Service> State<S> {
         }
         let skip = self.skipped.covers(header);
         let outcome = match kind {
+            Kind::Command | Kind::CommandBatch => self.command(kind, payload, skip),
+            _ => self.apply_engine_entry(kind, payload, skip),
+        };
+        Applied { sequence: self.sequence, time: self.time, outcome }
+    }
+    /// The reply of the last applied entry, if its outcome was [`Outcome::Replied`].
+    #[inline(always)]
+    pub(crate) fn last_reply(&self) -> &[u8] {
+        &self.scratch[..self.reply_bytes]
+    }
+    #[inline(never)]
+    fn apply_engine_entry(&mut self, kind: Kind, payload: &[u8], skip: bool) -> Outcome {
+        match kind {
             Kind::SessionOpen => self.open(payload, skip),
             Kind::SessionClose => self.close(payload, skip),
-            Kind::Command | Kind::CommandBatch => self.command(kind, payload, skip),
+            Kind::Command | Kind::CommandBatch => unreachable!("clients send these"),
             Kind::TermStart => {
                 self.term_started = self.time;
                 if let Ok((start, _)) = TermStart::ref_from_prefix(payload) {
@@ -367,8 +384,7 @@ impl<S: Service> State<S> {
                 Err(_) => Outcome::Malformed,
             },
             Kind::GroupSetting => self.set(payload),
-        };
-        Applied { sequence: self.sequence, time: self.time, outcome }
+        }
     }
     /// Fingerprint of all of it: equal on all nodes at one sequence.
     #[must_use]
@@ -557,25 +573,41 @@ impl<S: Service> State<S> {
         }
         Outcome::SessionClosed { id, reason }
     }
+    #[inline(always)]
     fn command(&mut self, kind: Kind, payload: &[u8], skip: bool) -> Outcome {
         let Ok((prefix, bytes)) = CommandPrefix::ref_from_prefix(payload) else {
             return Outcome::Malformed;
         };
         let session = SessionId(prefix.session.get());
         let client_sequence = ClientSequence(prefix.client_sequence.get());
-        let verdict = self.sessions.judge(session, client_sequence);
-        if matches!(verdict, Verdict::Apply | Verdict::Stored) {
-            // The client cannot have the reply to a command that it is sending.
-            let received = prefix.received_through.get().min(client_sequence.0 - 1);
-            self.sessions.received_through(session, ClientSequence(received));
-        }
-        match verdict {
-            Verdict::Apply if skip => self.reject_skipped(session, client_sequence),
-            Verdict::Apply => {
-                let answer = self.answer(kind, session, client_sequence, bytes);
-                Outcome::Replied { session, client_sequence, answer }
-            }
+        let received = prefix.received_through.get();
+        let Some(slot) = self.sessions.admit(session, client_sequence, received) else {
+            return self.out_of_order(session, client_sequence, received, bytes);
+        };
+        let answer = if skip {
+            self.reply_bytes = 0;
+            Answer::Rejected(Rejection::SKIPPED)
+        } else {
+            self.answer(kind, slot, (session, client_sequence), bytes)
+        };
+        let (entry, reply) = ((self.sequence, self.time), &self.scratch[..self.reply_bytes]);
+        self.sessions.record_in(slot, client_sequence, answer, entry, reply);
+        Outcome::Replied { session, client_sequence, answer }
+    }
+    /// A command that is not the next one of an open session.
+    #[cold]
+    fn out_of_order(
+        &mut self,
+        session: SessionId,
+        client_sequence: ClientSequence,
+        received: u64,
+        bytes: &[u8],
+    ) -> Outcome {
+        match self.sessions.judge(session, client_sequence) {
             Verdict::Stored => {
+                // The client cannot have the reply to a command that it is sending.
+                let received = ClientSequence(received.min(client_sequence.0 - 1));
+                self.sessions.received_through(session, received);
                 self.sessions.active(session, self.time);
                 self.apply_again(session, client_sequence, bytes);
                 let reply = self.sessions.reply(session, client_sequence);
@@ -587,12 +619,6 @@ impl<S: Service> State<S> {
                 Outcome::Refused { session, client_sequence, why }
             }
         }
-    }
-    #[cold]
-    fn reject_skipped(&mut self, session: SessionId, client_sequence: ClientSequence) -> Outcome {
-        let answer = Answer::Rejected(Rejection::SKIPPED);
-        self.sessions.record(session, client_sequence, answer, self.sequence, self.time, &[]);
-        Outcome::Replied { session, client_sequence, answer }
     }
     /// Nothing, but in tests and in the simulator, where a planted bug lets a command take effect again.
     #[cfg_attr(not(any(test, feature = "sim")), allow(clippy::unused_self))]
@@ -611,17 +637,18 @@ impl<S: Service> State<S> {
     pub fn plant(&mut self, mutants: Mutants) {
         self.mutants = mutants;
     }
-    /// Has the service apply the next command of a session as a whole or not at all, and records the answer.
+    /// Applies the next command of a session in a transaction, and leaves the reply in `scratch`.
+    #[inline(always)]
     fn answer(
         &mut self,
         kind: Kind,
-        session: SessionId,
-        client_sequence: ClientSequence,
+        slot: SlotIndex,
+        (session, client_sequence): (SessionId, ClientSequence),
         bytes: &[u8],
     ) -> Answer {
+        self.effects.get_mut().begin();
         let context = self.context(session, client_sequence);
         let context = context.with(&self.effects);
-        self.effects.borrow_mut().begin();
         let mut reply = Reply::new(&mut self.scratch);
         self.service.begin();
         let result = match kind {
@@ -629,7 +656,7 @@ impl<S: Service> State<S> {
             _ => self.service.apply(&context, bytes, &mut reply),
         };
         let result = result.and_then(|()| {
-            let fits = self.sessions.fits(session, reply.written().len());
+            let fits = self.sessions.fits_in(slot, reply.written().len());
             if fits { Ok(()) } else { Err(Rejection::REPLY_SPACE) }
         });
         let answer = match result {
@@ -643,12 +670,11 @@ impl<S: Service> State<S> {
                 self.effects.get_mut().roll_back();
                 // The payload is optional: without room for it, the code alone is stored.
                 let bytes = reply.rejection_bytes();
-                reply.truncate(if self.sessions.fits(session, bytes) { bytes } else { 0 });
+                reply.truncate(if self.sessions.fits_in(slot, bytes) { bytes } else { 0 });
                 Answer::Rejected(rejection)
             }
         };
-        let (sequence, time) = (self.sequence, self.time);
-        self.sessions.record(session, client_sequence, answer, sequence, time, reply.written());
+        self.reply_bytes = reply.written().len();
         answer
     }
     /// A timer fires, if it is the one that is pending, and due.
@@ -703,6 +729,7 @@ fn value_word(control: Option<InForce>) -> u64 {
 }
 
 /// Applies the commands of a batch. The reply is built as the batch is: each command's reply behind its length, `u32`.
+#[inline(never)]
 fn apply_batch<S: Service>(
     service: &mut S,
     context: &Context<'_>,

@@ -94,8 +94,12 @@ pub struct Sessions {
     /// Slots in the order of their ids, which is that of opening.
     oldest: u32,
     newest: u32,
-    /// Running sum of the sessions' digests.
+    /// The sum of the slots' `digest` fields.
     sum: u64,
+    /// The slots whose `digest` is out of date.
+    stale: Vec<u32>,
+    /// The slot of the last command. The next one is usually of the same session.
+    recent: usize,
     /// The wrapping sum of the digests of all replies ever recorded here: local, not replicated.
     pub(super) all_replies: u64,
     /// Where [`Sessions::expired`] goes on: local, not replicated.
@@ -117,7 +121,13 @@ struct Slot {
     heard: u64,
     /// [`Sessions::expired`] has named it: local, not replicated.
     named: bool,
+    /// It is listed in [`Sessions::stale`].
+    stale: bool,
 }
+
+/// The place of an open session in the table. Valid until that session closes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SlotIndex(usize);
 
 impl Sessions {
     /// An empty table. Panics when a limit is out of its range: configurations are checked before they get here.
@@ -139,6 +149,8 @@ impl Sessions {
             oldest: NONE,
             newest: NONE,
             sum: 0,
+            stale: Vec::with_capacity(limits.sessions_max),
+            recent: 0,
             all_replies: 0,
             cursor: NONE,
         }
@@ -155,6 +167,7 @@ impl Sessions {
     }
     /// One session.
     #[must_use]
+    #[inline]
     pub fn info(&self, session: SessionId) -> Option<SessionInfo> {
         self.by_id.get(session.0).map(|slot| self.slots[slot as usize].info)
     }
@@ -196,6 +209,7 @@ impl Sessions {
     pub fn close(&mut self, session: SessionId) -> bool {
         let Some(slot) = self.by_id.remove(session.0) else { return false };
         let index = slot as usize;
+        self.update_digests();
         let last = self.slots[index].info.last;
         self.forget(index, last);
         let Slot { info, digest, older, newer, .. } = self.slots[index];
@@ -231,15 +245,42 @@ impl Sessions {
             Verdict::Forgotten
         }
     }
+    /// The slot of `session`, if `command` is its next command. Drops the replies through `received`.
+    #[inline(always)]
+    pub(super) fn admit(
+        &mut self,
+        session: SessionId,
+        command: ClientSequence,
+        received: u64,
+    ) -> Option<SlotIndex> {
+        // Vacant slots have id 0.
+        if self.slots[self.recent].info.id != session || session.0 == 0 {
+            self.recent = self.by_id.get(session.0)? as usize;
+        }
+        let index = self.recent;
+        let SessionInfo { last, forgotten_through, .. } = self.slots[index].info;
+        if command.0 != last.0.saturating_add(1) {
+            return None;
+        }
+        // The client cannot have the reply to the command that it is sending.
+        let received = ClientSequence(received).min(last);
+        if received > forgotten_through {
+            self.forget(index, received);
+        }
+        Some(SlotIndex(index))
+    }
     /// Whether a reply of `length` bytes to the session's next command can be kept.
     #[must_use]
     pub fn fits(&self, session: SessionId, length: usize) -> bool {
-        let Some(index) = self.by_id.get(session.0) else { return false };
-        let slot = &self.slots[index as usize];
-        let oldest = ClientSequence(slot.info.forgotten_through.0 + 1);
+        self.by_id.get(session.0).is_some_and(|slot| self.fits_in(SlotIndex(slot as usize), length))
+    }
+    #[inline(always)]
+    pub(super) fn fits_in(&self, SlotIndex(index): SlotIndex, length: usize) -> bool {
+        let slot = &self.slots[index];
         // What `record` is going to drop to make room in the ring.
         let dropped = if self.is_full(slot) {
-            self.kept[self.place(index as usize, oldest)].chunks()
+            let oldest = ClientSequence(slot.info.forgotten_through.0 + 1);
+            self.kept[self.place(index, oldest)].chunks()
         } else {
             0
         };
@@ -260,8 +301,20 @@ impl Sessions {
         bytes: &[u8],
     ) {
         let index = self.by_id.get(session.0).expect("only open sessions record") as usize;
+        let next = self.slots[index].info.last.0 + 1;
+        assert!(command.0 == next, "commands are recorded in their order");
+        self.record_in(SlotIndex(index), command, answer, (sequence, time), bytes);
+    }
+    #[inline(always)]
+    pub(super) fn record_in(
+        &mut self,
+        SlotIndex(index): SlotIndex,
+        command: ClientSequence,
+        answer: Answer,
+        (sequence, time): (Sequence, Timestamp),
+        bytes: &[u8],
+    ) {
         let slot = &self.slots[index];
-        assert!(command.0 == slot.info.last.0 + 1, "commands are recorded in their order");
         if self.is_full(slot) {
             self.forget(index, ClientSequence(slot.info.forgotten_through.0 + 1));
         }
@@ -273,7 +326,7 @@ impl Sessions {
         slot.info.active = time;
         slot.chunks += kept.chunks();
         slot.replies_sum = slot.replies_sum.wrapping_add(kept.digest);
-        self.settle(index);
+        self.mark_stale(index);
     }
     /// The client has every reply through `command`: they are dropped. What is not answered yet stays.
     pub fn received_through(&mut self, session: SessionId, command: ClientSequence) {
@@ -281,7 +334,7 @@ impl Sessions {
             let through = command.min(self.slots[slot as usize].info.last);
             if through > self.slots[slot as usize].info.forgotten_through {
                 self.forget(slot as usize, through);
-                self.settle(slot as usize);
+                self.mark_stale(slot as usize);
             }
         }
     }
@@ -289,7 +342,7 @@ impl Sessions {
     pub fn active(&mut self, session: SessionId, time: Timestamp) {
         if let Some(slot) = self.by_id.get(session.0) {
             self.slots[slot as usize].info.active = time;
-            self.settle(slot as usize);
+            self.mark_stale(slot as usize);
         }
     }
     /// The client was heard at `time`, besides the log: keeps the session from expiring *here*. Local, not replicated.
@@ -356,12 +409,26 @@ impl Sessions {
     /// Fingerprint of the replicated part: sessions, their last commands, their kept replies.
     #[must_use]
     pub fn state_hash(&self) -> u64 {
-        Fingerprint::new(0x5E55).word(self.count() as u64).word(self.sum).finish()
+        let stale = self.stale.iter().map(|&index| &self.slots[index as usize]);
+        let sum = stale.fold(self.sum, |sum, slot| {
+            sum.wrapping_sub(slot.digest).wrapping_add(slot.current_digest())
+        });
+        Fingerprint::new(0x5E55).word(self.count() as u64).word(sum).finish()
+    }
+    /// Makes the next [`Sessions::state_hash`] cost only the sessions that change from now on.
+    pub(crate) fn update_digests(&mut self) {
+        for index in self.stale.drain(..) {
+            let slot = &mut self.slots[index as usize];
+            let digest = slot.current_digest();
+            self.sum = self.sum.wrapping_sub(slot.digest).wrapping_add(digest);
+            (slot.digest, slot.stale) = (digest, false);
+        }
     }
 
     /// Closes all sessions.
     pub(super) fn clear(&mut self) {
         self.by_id.clear();
+        self.stale.clear();
         self.by_nonce.clear();
         self.arena.clear();
         self.slots.fill(Slot::VACANT);
@@ -384,40 +451,35 @@ impl Sessions {
         self.newest = slot;
         self.by_id.set(info.id.0, slot);
         self.by_nonce.set(info.nonce, slot);
-        self.settle(slot as usize);
+        self.mark_stale(slot as usize);
         Ok(())
     }
 
+    #[inline(always)]
     fn place(&self, slot: usize, command: ClientSequence) -> usize {
-        slot * self.ring + (command.0 as usize & (self.ring - 1))
+        slot.wrapping_mul(self.ring) | (command.0 as usize & self.ring.wrapping_sub(1))
     }
+    #[inline(always)]
     fn is_full(&self, slot: &Slot) -> bool {
         slot.info.last.0 - slot.info.forgotten_through.0 >= self.limits.in_flight_max as u64
     }
-    /// Drops replies through `through`, which was applied. The caller settles the session, or closes it.
+    /// Drops replies through `through`, which was applied. The caller marks the session as stale, or closes it.
     fn forget(&mut self, index: usize, through: ClientSequence) {
-        let from = self.slots[index].info.forgotten_through.0 + 1;
-        for command in from..=through.0 {
-            let place = self.place(index, ClientSequence(command));
-            let kept = core::mem::replace(&mut self.kept[place], Kept::EMPTY);
-            self.arena.release(&kept);
-            let slot = &mut self.slots[index];
+        let slot = &mut self.slots[index];
+        let ring = &self.kept[index * self.ring..][..self.ring];
+        for before in slot.info.forgotten_through.0..through.0 {
+            let kept = &ring[before.wrapping_add(1) as usize & ring.len().wrapping_sub(1)];
+            self.arena.release(kept);
             slot.chunks -= kept.chunks();
             slot.replies_sum = slot.replies_sum.wrapping_sub(kept.digest);
         }
-        self.slots[index].info.forgotten_through = through;
+        slot.info.forgotten_through = through;
     }
-    /// Brings the table's sum up to date with a session that changed.
-    fn settle(&mut self, index: usize) {
-        let slot = &mut self.slots[index];
-        let SessionInfo { id, nonce, timeout, last, forgotten_through, active } = slot.info;
-        let digest = Fingerprint::new(id.0)
-            .pair(nonce, timeout)
-            .pair(last.0, forgotten_through.0)
-            .pair(active.0, slot.replies_sum)
-            .finish();
-        self.sum = self.sum.wrapping_sub(slot.digest).wrapping_add(digest);
-        slot.digest = digest;
+    #[inline(always)]
+    fn mark_stale(&mut self, index: usize) {
+        if !core::mem::replace(&mut self.slots[index].stale, true) {
+            self.stale.push(index as u32);
+        }
     }
 }
 
@@ -438,5 +500,15 @@ impl Slot {
         newer: NONE,
         heard: 0,
         named: false,
+        stale: false,
     };
+
+    fn current_digest(&self) -> u64 {
+        let SessionInfo { id, nonce, timeout, last, forgotten_through, active } = self.info;
+        Fingerprint::new(id.0)
+            .pair(nonce, timeout)
+            .pair(last.0, forgotten_through.0)
+            .pair(active.0, self.replies_sum)
+            .finish()
+    }
 }

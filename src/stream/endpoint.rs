@@ -13,7 +13,7 @@ use super::datagram::{
     DatagramHeader, DatagramKind, FLAG_LANE, FLAG_REPAIR, LaneHeader, NakRange, StatusBody,
 };
 use super::flow::{Pace, Report};
-use super::lane::{BadMessage, LaneIn, Message};
+use super::lane::{BadMessage, LaneIn, Message, Messages};
 use super::nak::Medium;
 use super::network::{Destination, Network, Recipients};
 use super::path_mtu::PathMtu;
@@ -233,26 +233,39 @@ impl LaneEnd {
     ///
     /// # Errors
     /// The other end breaks the protocol.
+    #[inline]
     pub fn message<'p>(&self, pool: &'p Pool) -> Result<Option<Message<'p>>, BadMessage> {
         self.input.message(pool, self.receiver.received().position())
     }
     /// Whether [`LaneEnd::message`] has something to say.
     #[must_use]
+    #[inline]
     pub fn has_message(&self) -> bool {
         self.input.has_message(self.receiver.received().position())
     }
     /// The message at the front was taken.
     pub fn consume(&mut self, now: Nanos, pool: &mut Pool) {
-        self.input.consume(pool, self.receiver.received().position());
+        self.consume_run(now, pool, self.input.front_span());
+    }
+    /// All whole messages, from the front.
+    #[inline(always)]
+    pub(crate) fn messages<'p>(&self, pool: &'p Pool) -> Messages<'p> {
+        self.input.messages(pool, self.receiver.received().position())
+    }
+    /// The first messages were taken. `bytes` is the sum of their spans.
+    pub(crate) fn consume_run(&mut self, now: Nanos, pool: &mut Pool, bytes: u64) {
+        self.input.consume_run(pool, self.receiver.received().position(), bytes);
         self.move_window(now, pool);
     }
 
     /// There are bytes to send up to `tail`.
+    #[inline]
     pub fn set_tail(&mut self, tail: Position) {
         self.sender.set_tail(tail);
     }
     /// The other end has everything below.
     #[must_use]
+    #[inline]
     pub fn acknowledged(&self) -> Position {
         self.sender.acknowledged()
     }
@@ -340,6 +353,7 @@ impl LaneEnd {
     }
     /// When [`LaneEnd::transmit`] has something to do; 0: now.
     #[must_use]
+    #[inline]
     pub fn deadline(&self) -> Nanos {
         let nak = self.receiver.deadline().unwrap_or(Nanos(u64::MAX));
         self.sender.deadline().min(nak).min(self.status_due)

@@ -2,7 +2,6 @@
 
 use super::datagram::StatusBody;
 use super::round_trip::RoundTrip;
-use crate::limits::NODES_MAX;
 use crate::types::{Nanos, Position, Received};
 
 /// Who sets the pace of a sender.
@@ -112,24 +111,35 @@ impl Peer {
 }
 
 /// The position that the `pace` of these peers allows, of those that `position` gives: `None` if nobody sets the pace.
+#[inline(always)]
 pub(crate) fn paced(
     peers: &[Peer],
     pace: Pace,
-    position: impl Fn(&Peer) -> Position,
+    position: impl Fn(&Peer) -> Position + Clone,
 ) -> Option<Position> {
-    let mut positions = [Position(0); NODES_MAX];
-    let mut count = 0;
-    for peer in peers.iter().filter(|peer| peer.paces) {
-        positions[count] = position(peer);
-        count += 1;
+    if let ([only], Pace::All) = (peers, pace) {
+        return only.paces.then(|| position(only));
     }
-    let needed = match pace {
-        Pace::All => count,
-        Pace::Fastest(needed) => needed.min(count),
-    };
-    let positions = &mut positions[..count];
-    positions.sort_unstable_by(|a, b| b.cmp(a));
-    needed.checked_sub(1).map(|index| positions[index])
+    let positions = peers.iter().filter(|peer| peer.paces).map(position);
+    match pace {
+        Pace::All => positions.min(),
+        Pace::Fastest(0) => None,
+        Pace::Fastest(needed) => nth_highest(&positions, needed).or_else(|| positions.min()),
+    }
+}
+
+/// The highest position that at least `needed` of `positions` have reached. There are few of them,
+/// so counting is cheaper than sorting.
+#[inline(always)]
+pub(crate) fn nth_highest(
+    positions: &(impl Iterator<Item = Position> + Clone),
+    needed: usize,
+) -> Option<Position> {
+    if needed == 1 {
+        return positions.clone().max();
+    }
+    let reached = |at: &Position| positions.clone().filter(|other| other >= at).count() >= needed;
+    positions.clone().filter(reached).max()
 }
 
 #[cfg(test)]

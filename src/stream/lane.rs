@@ -7,7 +7,7 @@ use super::message::{
     AnswerHeader, RequestHeader, is_message_length, message_length, message_span,
 };
 use super::pool::{Chain, Claim, Parts, Pool, PoolEmpty};
-use crate::limits::LANE_MESSAGE_HEADER_BYTES as HEADER_BYTES;
+use crate::limits::{LANE_MESSAGE_ALIGNMENT, LANE_MESSAGE_HEADER_BYTES as HEADER_BYTES};
 use crate::types::Position;
 
 /// Why a message is not taken. Nothing of it was written.
@@ -46,15 +46,45 @@ pub struct Message<'p> {
 }
 
 impl Message<'_> {
+    /// The bytes that it takes in the lane.
+    #[inline(always)]
+    pub(crate) fn span(&self) -> u64 {
+        message_span(self.request().length.get())
+    }
     /// Its header, if a client sent it.
     #[must_use]
+    #[inline(always)]
     pub fn request(&self) -> RequestHeader {
         zerocopy::transmute!(self.header)
     }
     /// Its header, if a node sent it.
     #[must_use]
+    #[inline(always)]
     pub fn answer(&self) -> AnswerHeader {
         zerocopy::transmute!(self.header)
+    }
+}
+
+/// The whole messages at the front of a lane, read in place. It ends before an incomplete message
+/// or an impossible length.
+#[derive(Clone, Debug)]
+pub(crate) struct Messages<'p>(Parts<'p>);
+
+impl<'p> Iterator for Messages<'p> {
+    type Item = Message<'p>;
+
+    #[inline(always)]
+    fn next(&mut self) -> Option<Message<'p>> {
+        let header: [u8; HEADER_BYTES] = self.0.first_bytes()?;
+        let length = u32::from_le_bytes([header[0], header[1], header[2], header[3]]);
+        let span = message_span(length) as usize;
+        if !is_message_length(length) || span > self.0.len() {
+            return None;
+        }
+        self.0.advance(HEADER_BYTES);
+        let payload = self.0.clone().truncated(length as usize - HEADER_BYTES);
+        self.0.advance(span - HEADER_BYTES);
+        Some(Message { header, payload })
     }
 }
 
@@ -90,6 +120,7 @@ impl LaneIn {
     ///
     /// # Errors
     /// The pool has nothing to spare: the datagram is dropped, and comes again.
+    #[inline]
     pub fn cover(
         &mut self,
         pool: &mut Pool,
@@ -106,14 +137,19 @@ impl LaneIn {
         Ok(())
     }
     /// Places bytes that the receiver says are new.
+    #[inline]
     pub fn place(&mut self, pool: &mut Pool, at: Position, bytes: &[u8]) {
         self.chain.write(pool, at, bytes);
     }
     /// Looks at what is contiguous up to `received`. Returns the end of the message at the front if its length is known:
     /// the window must reach there, or the message could never be taken.
+    #[inline]
     pub fn look(&mut self, pool: &Pool, received: Position) -> Option<Position> {
-        if self.front.is_none() && received >= self.consumed.plus(HEADER_BYTES as u64) {
-            let length = self.header(pool).length.get();
+        if self.front.is_none()
+            && received.since(self.consumed) >= HEADER_BYTES as u64
+            && let Some(length) = self.chain.parts(pool, self.consumed, received).first_bytes()
+        {
+            let length = u32::from_le_bytes(length);
             self.front = Some(if is_message_length(length) {
                 Front::Ends(self.consumed.plus(message_span(length)))
             } else {
@@ -127,6 +163,7 @@ impl LaneIn {
     }
     /// Whether [`LaneIn::message`] has something to say.
     #[must_use]
+    #[inline]
     pub fn has_message(&self, received: Position) -> bool {
         match self.front {
             Some(Front::Ends(end)) => end <= received,
@@ -138,6 +175,7 @@ impl LaneIn {
     ///
     /// # Errors
     /// What is there can be no message; nothing behind it can be understood.
+    #[inline]
     pub fn message<'p>(
         &self,
         pool: &'p Pool,
@@ -145,23 +183,30 @@ impl LaneIn {
     ) -> Result<Option<Message<'p>>, BadMessage> {
         match self.front {
             Some(Front::Bad(bad)) => Err(bad),
-            Some(Front::Ends(end)) if end <= received => {
-                let header = self.header(pool);
-                let start = self.consumed.plus(HEADER_BYTES as u64);
-                let end = self.consumed.plus(u64::from(header.length.get()));
-                let payload = self.chain.parts(pool, start, end);
-                Ok(Some(Message { header: zerocopy::transmute!(header), payload }))
-            }
-            _ => Ok(None),
+            Some(Front::Ends(_)) => Ok(self.messages(pool, received).next()),
+            None => Ok(None),
         }
+    }
+    /// All whole messages, from the front.
+    #[inline(always)]
+    pub(crate) fn messages<'p>(&self, pool: &'p Pool, received: Position) -> Messages<'p> {
+        Messages(self.chain.parts(pool, self.consumed, received))
     }
     /// The message at the front was taken.
     pub fn consume(&mut self, pool: &mut Pool, received: Position) {
-        let Some(Front::Ends(end)) = self.front.take() else {
-            panic!("only a whole message is taken");
-        };
-        assert!(end <= received, "only a whole message is taken");
-        self.consumed = end;
+        self.consume_run(pool, received, self.front_span());
+    }
+    /// The span of the message at the front, whose length has arrived.
+    pub(crate) fn front_span(&self) -> u64 {
+        let Some(Front::Ends(end)) = self.front else { panic!("only a whole message is taken") };
+        end.since(self.consumed)
+    }
+    /// The first messages were taken. `bytes` is the sum of their spans.
+    #[inline]
+    pub(crate) fn consume_run(&mut self, pool: &mut Pool, received: Position, bytes: u64) {
+        let end = self.consumed.plus(bytes);
+        assert!(end <= received, "only whole messages are taken");
+        (self.consumed, self.front) = (end, None);
         if end == self.covered {
             self.chain.clear(pool, end);
         } else {
@@ -181,13 +226,6 @@ impl LaneIn {
         self.chain.clear(pool, start);
         pool.return_permit(self.lane);
         (self.consumed, self.covered, self.front) = (start, start, None);
-    }
-
-    fn header(&self, pool: &Pool) -> RequestHeader {
-        let mut bytes = [0; HEADER_BYTES];
-        let end = self.consumed.plus(HEADER_BYTES as u64);
-        self.chain.parts(pool, self.consumed, end).copy_to(&mut bytes);
-        zerocopy::transmute!(bytes)
     }
 }
 
@@ -216,6 +254,7 @@ impl LaneOut {
     ///
     /// # Errors
     /// [`LaneRefusal`]: nothing was written; later it may be.
+    #[inline(always)]
     pub fn write(
         &mut self,
         pool: &mut Pool,
@@ -233,16 +272,33 @@ impl LaneOut {
         let claim = if held == 0 { Claim::Front(self.lane) } else { Claim::Ordinary };
         self.chain.cover(pool, end, claim)?;
         let header = AnswerHeader { length: length.into(), ..header };
-        let mut at = self.written;
-        let fill = [0_u8; 8];
+        let span = message_span(length) as usize;
+        if let Some(room) = self.chain.slice_mut(pool, self.written, span) {
+            room[span - LANE_MESSAGE_ALIGNMENT..].fill(0);
+            let (front, mut rest) = room.split_at_mut(HEADER_BYTES);
+            front.copy_from_slice(header.as_bytes());
+            for part in parts {
+                let (here, after) = rest.split_at_mut(part.len());
+                here.copy_from_slice(part);
+                rest = after;
+            }
+        } else {
+            self.write_across_chunks(pool, header, parts);
+        }
+        self.written = end;
+        Ok(end)
+    }
+    #[inline(never)]
+    fn write_across_chunks(&mut self, pool: &mut Pool, header: AnswerHeader, parts: &[&[u8]]) {
+        let length = header.length.get();
+        let fill = [0_u8; LANE_MESSAGE_ALIGNMENT];
         let fill = &fill[..(message_span(length) - u64::from(length)) as usize];
+        let mut at = self.written;
         for bytes in core::iter::once(header.as_bytes()).chain(parts.iter().copied()).chain([fill])
         {
             self.chain.write(pool, at, bytes);
             at = at.plus(bytes.len() as u64);
         }
-        self.written = end;
-        Ok(end)
     }
     /// End of what was written.
     #[must_use]
@@ -250,6 +306,7 @@ impl LaneOut {
         self.written
     }
     /// Everything below was received by the other side: its memory is given back.
+    #[inline]
     pub fn acknowledge(&mut self, pool: &mut Pool, received: Position) {
         assert!(received <= self.written, "the sender lets nobody acknowledge the future");
         if received <= self.acknowledged {
@@ -269,6 +326,7 @@ impl LaneOut {
         self.acknowledged
     }
     /// Bytes from `from` on, up to `to`: in place if they lie together, else gathered in `scratch` as far as it goes.
+    #[inline]
     pub fn chunk<'a>(
         &mut self,
         pool: &'a Pool,
@@ -403,7 +461,17 @@ mod tests {
             }
             carry(&mut pool, &mut out, &mut lane_in, Position(0), piece);
             let end = out.written();
-            for (number, &size) in sizes.iter().enumerate() {
+            let run: Vec<Vec<u8>> = (lane_in.messages(&pool, end))
+                .map(|message| message.payload.flatten().copied().collect())
+                .collect();
+            let sent: Vec<_> = (0..).zip(&sizes).map(|(number, &size)| vec![number; size]).collect();
+            prop_assert_eq!(run, sent);
+            let cut_short = lane_in.messages(&pool, Position(end.0 - 1));
+            prop_assert_eq!(cut_short.count(), sizes.len() - 1);
+            let half = sizes.len() / 2;
+            let bytes = lane_in.messages(&pool, end).take(half).map(|message| message.span()).sum();
+            lane_in.consume_run(&mut pool, end, bytes);
+            for (number, &size) in sizes.iter().enumerate().skip(half) {
                 let message = lane_in.message(&pool, end).expect("good").expect("whole");
                 prop_assert_eq!(message.answer().client_sequence().0, number as u64);
                 prop_assert_eq!(message.payload.len(), size);

@@ -16,7 +16,7 @@ use super::datagram::{DatagramHeader, DatagramKind, FLAG_LANE, LaneHeader};
 use super::deadlines::Deadlines;
 use super::endpoint::{EndSettings, LaneEnd, LaneError, Outgoing};
 use super::index::SessionIndex;
-use super::lane::{BadMessage, LaneOut, LaneRefusal, Message};
+use super::lane::{BadMessage, LaneOut, LaneRefusal, Message, Messages};
 use super::message::AnswerHeader;
 use super::network::Network;
 use super::pool::Pool;
@@ -26,7 +26,7 @@ use crate::limits::{
 use crate::types::{Nanos, Position, SessionId};
 
 /// Bytes gathered at once where they do not lie together.
-const SCRATCH_BYTES: usize = 16 * 1024;
+const SCRATCH_BYTES: usize = 60 * 1024;
 
 /// What the lanes of a node are built with.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -118,6 +118,8 @@ pub struct NodeLanes {
     input_pool: Pool,
     output_pool: Pool,
     index: SessionIndex,
+    /// The result of the last [`NodeLanes::find_again`].
+    recent: LaneIndex,
     free: Vec<u32>,
     ready: VecDeque<u32>,
     dirty: VecDeque<u32>,
@@ -143,6 +145,7 @@ impl NodeLanes {
             input_pool: Pool::new(settings.pool_bytes / 2, settings.chunk_bytes),
             output_pool: Pool::new(settings.pool_bytes / 2, settings.chunk_bytes),
             index: SessionIndex::new(settings.lanes),
+            recent: LaneIndex(0),
             free: (0..count).rev().collect(),
             ready: VecDeque::with_capacity(settings.lanes),
             dirty: VecDeque::with_capacity(settings.lanes),
@@ -226,6 +229,15 @@ impl NodeLanes {
     pub fn find(&self, session: SessionId) -> Option<LaneIndex> {
         self.index.find(session.0).map(LaneIndex)
     }
+    /// As [`NodeLanes::find`], but tries the lane of the previous call first.
+    #[inline(always)]
+    pub(crate) fn find_again(&mut self, session: SessionId) -> Option<LaneIndex> {
+        let recent = &self.lanes[self.recent.0 as usize];
+        if recent.life == Life::Closed || recent.end.session() != session {
+            self.recent = self.find(session)?;
+        }
+        Some(self.recent)
+    }
     /// All open lanes.
     pub fn open_lanes(&self) -> impl Iterator<Item = LaneIndex> + '_ {
         let numbers = (0..).zip(&self.lanes);
@@ -260,7 +272,7 @@ impl NodeLanes {
         }
         let (prefix, body) = LaneHeader::ref_from_prefix(body).map_err(|_| LaneError::Body)?;
         let session = SessionId(prefix.session.get());
-        let lane = self.find(session).ok_or(LaneError::UnknownSession { session })?;
+        let lane = self.find_again(session).ok_or(LaneError::UnknownSession { session })?;
         let slot = &mut self.lanes[lane.0 as usize];
         if slot.end.epoch() != prefix.epoch.get() {
             return Err(LaneError::StaleEpoch);
@@ -280,6 +292,7 @@ impl NodeLanes {
 
     /// The next lane with a whole message, each in turn. It stands in the list again after [`NodeLanes::consume`] if there
     /// is another message, or after [`NodeLanes::put_back`].
+    #[inline]
     pub fn next_ready(&mut self) -> Option<LaneIndex> {
         let number = self.ready.pop_front()?;
         self.lanes[number as usize].ready = false;
@@ -307,8 +320,22 @@ impl NodeLanes {
     }
     /// The message at the front was taken.
     pub fn consume(&mut self, now: Nanos, lane: LaneIndex) {
+        self.lanes[lane.0 as usize].end.consume(now, &mut self.input_pool);
+        self.after_consume(now, lane);
+    }
+    /// All whole messages of a lane, from the front.
+    #[inline(always)]
+    pub(crate) fn messages(&self, lane: LaneIndex) -> Messages<'_> {
+        self.lane(lane).end.messages(&self.input_pool)
+    }
+    /// The first messages of a lane were taken. `bytes` is the sum of their spans.
+    pub(crate) fn consume_run(&mut self, now: Nanos, lane: LaneIndex, bytes: u64) {
+        self.lanes[lane.0 as usize].end.consume_run(now, &mut self.input_pool, bytes);
+        self.after_consume(now, lane);
+    }
+    #[inline]
+    fn after_consume(&mut self, now: Nanos, lane: LaneIndex) {
         let slot = &mut self.lanes[lane.0 as usize];
-        slot.end.consume(now, &mut self.input_pool);
         if slot.end.has_message() && !slot.ready {
             slot.ready = true;
             self.ready.push_back(lane.0);
@@ -320,6 +347,7 @@ impl NodeLanes {
     ///
     /// # Errors
     /// [`LaneRefusal`]: nothing was written; after the client has acknowledged something it may be.
+    #[inline(always)]
     pub fn answer(
         &mut self,
         lane: LaneIndex,
@@ -357,6 +385,9 @@ impl NodeLanes {
         lanes_max: usize,
         mut sent: impl FnMut(&LaneEnd),
     ) -> usize {
+        if self.deadline().is_none_or(|due| due > now) {
+            return 0;
+        }
         let room = lanes_max.saturating_sub(self.dirty.len());
         for _ in 0..room {
             let Some(number) = self.deadlines.pop(now) else { break };
@@ -384,6 +415,7 @@ impl NodeLanes {
     }
     /// When [`NodeLanes::transmit`] has something to do; 0: now. `None`: not before something happens.
     #[must_use]
+    #[inline]
     pub fn deadline(&self) -> Option<Nanos> {
         if self.dirty.is_empty() { self.deadlines.earliest() } else { Some(Nanos(0)) }
     }

@@ -214,7 +214,8 @@ impl AnswerHeader {
 /// Bytes from the start of a message of `length` bytes to the next one.
 #[must_use]
 pub const fn message_span(length: u32) -> u64 {
-    (length as u64).next_multiple_of(LANE_MESSAGE_ALIGNMENT as u64)
+    const MASK: u64 = LANE_MESSAGE_ALIGNMENT as u64 - 1;
+    (length as u64 + MASK) & !MASK
 }
 
 /// The length word of a message with `payload_bytes`, if that is allowed.

@@ -25,6 +25,8 @@ pub struct Pool {
     /// Behind each chunk of a chain, or of the free list, the next one.
     links: Box<[u32]>,
     chunk_bytes: usize,
+    /// The base-2 logarithm of `chunk_bytes`.
+    chunk_shift: u32,
     free: u32,
     free_count: usize,
     /// Chunks kept for the lane that holds the permit.
@@ -57,6 +59,7 @@ impl Pool {
             memory: Room::new(count * chunk_bytes),
             links,
             chunk_bytes,
+            chunk_shift: chunk_bytes.trailing_zeros(),
             free: 0,
             free_count: count,
             reserve,
@@ -91,7 +94,7 @@ impl Pool {
         self.free = self.links[chunk as usize];
         self.links[chunk as usize] = NONE;
         self.free_count -= 1;
-        self.bytes_mut(chunk); // from now on it can be read
+        self.part_mut(chunk, 0, self.chunk_bytes); // from now on it can be read
         chunk
     }
     fn give_back(&mut self, chunk: u32) {
@@ -99,15 +102,22 @@ impl Pool {
         self.free = chunk;
         self.free_count += 1;
     }
-    fn bytes(&self, chunk: u32) -> &[u8] {
-        let start = chunk as usize * self.chunk_bytes;
-        &self.memory[start..start + self.chunk_bytes]
+    /// `length` bytes of a chunk from `offset`. The caller keeps the range inside the chunk.
+    #[inline(always)]
+    fn part(&self, chunk: u32, offset: usize, length: usize) -> &[u8] {
+        &self.memory[self.start(chunk, offset)..][..length]
     }
-    fn bytes_mut(&mut self, chunk: u32) -> &mut [u8] {
-        let start = chunk as usize * self.chunk_bytes;
-        self.memory.part(start..start + self.chunk_bytes)
+    #[inline(always)]
+    fn part_mut(&mut self, chunk: u32, offset: usize, length: usize) -> &mut [u8] {
+        let start = self.start(chunk, offset);
+        self.memory.part(start..start + length)
+    }
+    #[inline(always)]
+    fn start(&self, chunk: u32, offset: usize) -> usize {
+        (chunk as usize).wrapping_shl(self.chunk_shift) | offset
     }
     /// The reserve is free for others again.
+    #[inline]
     pub(crate) fn return_permit(&mut self, lane: u32) {
         if self.permit == Some(lane) {
             self.permit = None;
@@ -129,21 +139,26 @@ pub(crate) struct Chain {
 
 impl Chain {
     /// An empty chain at `start`.
+    #[inline]
     pub(crate) fn new(start: Position) -> Self {
         Self { base: start, first: NONE, last: NONE, count: 0, recent: (0, NONE) }
     }
     /// Makes sure that positions up to `to` have a chunk. All or nothing.
+    #[inline]
     pub(crate) fn cover(
         &mut self,
         pool: &mut Pool,
         to: Position,
         claim: Claim,
     ) -> Result<(), PoolEmpty> {
-        let needed = to.since(self.base).div_ceil(pool.chunk_bytes as u64) as usize;
-        let more = needed.saturating_sub(self.count);
-        if more == 0 {
+        let (needed, held) =
+            (to.since(self.base) as usize, self.count.wrapping_shl(pool.chunk_shift));
+        if needed <= held {
             return Ok(());
         }
+        self.extend(pool, ((needed - held - 1) >> pool.chunk_shift) + 1, claim)
+    }
+    fn extend(&mut self, pool: &mut Pool, more: usize, claim: Claim) -> Result<(), PoolEmpty> {
         if !pool.allows(self.count, more) {
             let Claim::Front(lane) = claim else { return Err(PoolEmpty) };
             if pool.permit.is_some_and(|holder| holder != lane) || more > pool.free_count {
@@ -165,30 +180,46 @@ impl Chain {
         Ok(())
     }
     /// Copies `bytes` to where `at` lies; the chain covers it.
+    #[inline]
     pub(crate) fn write(&mut self, pool: &mut Pool, at: Position, mut bytes: &[u8]) {
         let mut at = at;
         while !bytes.is_empty() {
             let (chunk, offset) = self.find(pool, at);
             let room = pool.chunk_bytes - offset;
             let (now, rest) = bytes.split_at(room.min(bytes.len()));
-            pool.bytes_mut(chunk)[offset..offset + now.len()].copy_from_slice(now);
+            pool.part_mut(chunk, offset, now.len()).copy_from_slice(now);
             at = at.plus(now.len() as u64);
             bytes = rest;
         }
     }
+    /// The `length` bytes at `at`, to be written, if one chunk holds them all.
+    #[inline(always)]
+    pub(crate) fn slice_mut<'p>(
+        &mut self,
+        pool: &'p mut Pool,
+        at: Position,
+        length: usize,
+    ) -> Option<&'p mut [u8]> {
+        let (_, chunk, offset) = self.locate(pool, at);
+        (length <= pool.chunk_bytes.wrapping_sub(offset))
+            .then(|| pool.part_mut(chunk, offset, length))
+    }
     /// The bytes from `from` on that lie together, at most up to `to`.
+    #[inline]
     pub(crate) fn slice<'p>(&mut self, pool: &'p Pool, from: Position, to: Position) -> &'p [u8] {
         let (chunk, offset) = self.find(pool, from);
-        let end = pool.chunk_bytes.min(offset + to.since(from) as usize);
-        &pool.bytes(chunk)[offset..end]
+        pool.part(chunk, offset, (pool.chunk_bytes - offset).min(to.since(from) as usize))
     }
     /// All bytes of `from..to`, piece by piece.
+    #[inline(always)]
     pub(crate) fn parts<'p>(&self, pool: &'p Pool, from: Position, to: Position) -> Parts<'p> {
         if from == to {
-            return Parts { pool, chunk: NONE, offset: 0, left: 0 };
+            return Parts { pool, front: &[], chunk: NONE, later: 0 };
         }
-        let (chunk, offset) = self.locate(pool, from);
-        Parts { pool, chunk, offset, left: to.since(from) as usize }
+        let (_, chunk, offset) = self.locate(pool, from);
+        let length = to.since(from) as usize;
+        let front = pool.part(chunk, offset, length.min(pool.chunk_bytes.wrapping_sub(offset)));
+        Parts { pool, front, chunk, later: length - front.len() }
     }
     /// Gives back the chunks that lie wholly below `position`.
     pub(crate) fn release(&mut self, pool: &mut Pool, position: Position) {
@@ -209,6 +240,7 @@ impl Chain {
         }
     }
     /// Gives back everything and starts over at `start`.
+    #[inline]
     pub(crate) fn clear(&mut self, pool: &mut Pool, start: Position) {
         while self.count > 0 {
             let next = pool.links[self.first as usize];
@@ -219,21 +251,25 @@ impl Chain {
         *self = Self::new(start);
     }
 
+    #[inline(always)]
     fn find(&mut self, pool: &Pool, at: Position) -> (u32, usize) {
-        let (chunk, offset) = self.locate(pool, at);
-        self.recent = ((at.since(self.base) / pool.chunk_bytes as u64) as usize, chunk);
+        let (index, chunk, offset) = self.locate(pool, at);
+        self.recent = (index, chunk);
         (chunk, offset)
     }
-    fn locate(&self, pool: &Pool, at: Position) -> (u32, usize) {
+    /// The index in the chain of the chunk that holds `at`, that chunk, and the offset in it.
+    #[inline(always)]
+    fn locate(&self, pool: &Pool, at: Position) -> (usize, u32, usize) {
         let offset = at.since(self.base) as usize;
-        let (index, offset) = (offset / pool.chunk_bytes, offset % pool.chunk_bytes);
-        assert!(index < self.count, "the chain does not cover {at:?}");
-        let (mut at, mut chunk) = if index < self.recent.0 { (0, self.first) } else { self.recent };
-        while at < index {
-            chunk = pool.links[chunk as usize];
-            at += 1;
-        }
-        (chunk, offset)
+        let index = offset.wrapping_shr(pool.chunk_shift);
+        let chunk =
+            if index.wrapping_add(1) == self.count { self.last } else { self.walk(pool, index) };
+        (index, chunk, offset & pool.chunk_bytes.wrapping_sub(1))
+    }
+    fn walk(&self, pool: &Pool, index: usize) -> u32 {
+        assert!(index < self.count, "the chain has no chunk {index}");
+        let (at, chunk) = if index < self.recent.0 { (0, self.first) } else { self.recent };
+        (at..index).fold(chunk, |chunk, _| pool.links[chunk as usize])
     }
 }
 
@@ -241,40 +277,80 @@ impl Chain {
 #[derive(Clone, Debug)]
 pub struct Parts<'p> {
     pool: &'p Pool,
+    /// The first piece. It is empty only if `later` is 0.
+    front: &'p [u8],
+    /// The chunk that holds `front`.
     chunk: u32,
-    offset: usize,
-    left: usize,
+    /// Bytes in the following chunks.
+    later: usize,
 }
 
 impl<'p> Parts<'p> {
     /// Bytes left.
+    #[inline]
     #[must_use]
     pub fn len(&self) -> usize {
-        self.left
+        self.front.len().wrapping_add(self.later)
     }
     /// Whether none are left.
+    #[inline]
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.left == 0
+        self.front.is_empty()
     }
     /// All that is left in one slice, if it lies together.
+    #[inline]
     #[must_use]
     pub fn contiguous(&self) -> Option<&'p [u8]> {
-        match self.left {
-            0 => Some(&[]),
-            left if self.offset + left <= self.pool.chunk_bytes => {
-                Some(&self.pool.bytes(self.chunk)[self.offset..self.offset + left])
-            }
-            _ => None,
-        }
+        (self.later == 0).then_some(self.front)
     }
     /// Copies all that is left to the front of `buffer`, which has room for it.
+    #[inline(always)]
     pub fn copy_to(self, buffer: &mut [u8]) {
-        let mut at = 0;
-        for part in self {
-            buffer[at..at + part.len()].copy_from_slice(part);
-            at += part.len();
+        let (front, rest) = buffer.split_at_mut(self.front.len());
+        front.copy_from_slice(self.front);
+        if self.later > 0 {
+            copy_after(self.pool, self.chunk, &mut rest[..self.later]);
         }
+    }
+    /// A copy of the first `N` bytes, if there are so many. `N` is at most the size of a chunk.
+    #[inline(always)]
+    pub(crate) fn first_bytes<const N: usize>(&self) -> Option<[u8; N]> {
+        if let Some(bytes) = self.front.first_chunk() {
+            return Some(*bytes);
+        }
+        (self.len() >= N).then(|| {
+            let mut bytes = [0; N];
+            self.clone().truncated(N).copy_to(&mut bytes);
+            bytes
+        })
+    }
+    /// The first `length` bytes. There are at least so many.
+    #[inline(always)]
+    pub(crate) fn truncated(self, length: usize) -> Self {
+        match self.front.get(..length) {
+            Some(front) => Self { front, later: 0, ..self },
+            None => Self { later: length - self.front.len(), ..self },
+        }
+    }
+    /// Drops the first `length` bytes. There are at least so many.
+    #[inline(always)]
+    pub(crate) fn advance(&mut self, mut length: usize) {
+        while length >= self.front.len() && self.later > 0 {
+            length -= self.front.len();
+            self.chunk = self.pool.links[self.chunk as usize];
+            self.front = self.pool.part(self.chunk, 0, self.later.min(self.pool.chunk_bytes));
+            self.later -= self.front.len();
+        }
+        self.front = &self.front[length..];
+    }
+}
+
+/// Fills `buffer` from the chunks that follow `chunk`.
+fn copy_after(pool: &Pool, mut chunk: u32, buffer: &mut [u8]) {
+    for piece in buffer.chunks_mut(pool.chunk_bytes) {
+        chunk = pool.links[chunk as usize];
+        piece.copy_from_slice(pool.part(chunk, 0, piece.len()));
     }
 }
 
@@ -282,14 +358,8 @@ impl<'p> Iterator for Parts<'p> {
     type Item = &'p [u8];
 
     fn next(&mut self) -> Option<&'p [u8]> {
-        if self.left == 0 {
-            return None;
-        }
-        let end = self.pool.chunk_bytes.min(self.offset + self.left);
-        let part = &self.pool.bytes(self.chunk)[self.offset..end];
-        self.left -= part.len();
-        self.offset = 0;
-        self.chunk = self.pool.links[self.chunk as usize];
+        let part = Some(self.front).filter(|front| !front.is_empty())?;
+        self.advance(part.len());
         Some(part)
     }
 }

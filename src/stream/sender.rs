@@ -202,6 +202,7 @@ impl Sender {
     }
 
     /// There are bytes up to `tail`.
+    #[inline]
     pub fn set_tail(&mut self, tail: Position) {
         assert!(tail >= self.tail, "a stream never shrinks");
         self.tail = tail;
@@ -284,8 +285,15 @@ impl Sender {
     }
 
     /// What to send now; call until `None`.
+    #[inline(always)]
     pub fn poll(&mut self, now: Nanos) -> Option<Transmit> {
-        if let Some(repair) = self.next_repair(now) {
+        if now < self.deadline() { None } else { self.next_transmit(now) }
+    }
+    #[inline]
+    fn next_transmit(&mut self, now: Nanos) -> Option<Transmit> {
+        if !self.repairs.is_empty()
+            && let Some(repair) = self.next_repair(now)
+        {
             return Some(repair);
         }
         let end = self.tail.min(self.limit);
@@ -308,6 +316,7 @@ impl Sender {
     }
     /// When [`Sender::poll`] has something to give out, if nothing happens before; 0: now.
     #[must_use]
+    #[inline]
     pub fn deadline(&self) -> Nanos {
         let due = !self.repairs.is_empty() || self.next < self.tail.min(self.limit);
         if due { Nanos(0) } else { self.heartbeat_due }
@@ -345,6 +354,7 @@ impl Sender {
     }
     /// Everything below has been received by those who set the pace.
     #[must_use]
+    #[inline]
     pub fn acknowledged(&self) -> Position {
         paced(&self.peers, self.settings.pace, |peer| peer.received).unwrap_or(self.next)
     }

@@ -1,6 +1,6 @@
 //! The leader's half: frames written in place.
 
-use super::{Claim, HotLog};
+use super::{Claim, Here, HotLog};
 use crate::frame::{FrameHeader, Kind, Predecessor, crc, span};
 use crate::journal::memory::SegmentMemory;
 use crate::limits::{FRAME_ALIGNMENT, FRAME_HEADER_BYTES};
@@ -39,7 +39,118 @@ pub enum ClaimError {
     },
 }
 
+/// Commands that are appended together: see [`HotLog::append_run`].
+#[derive(Debug)]
+pub struct Run<'a> {
+    /// The rest of the segment, from `tail`.
+    room: &'a mut [u8],
+    tail: Predecessor,
+    timestamp: Timestamp,
+    /// No frame of the run starts at or after this position, which the index must record.
+    step_at: Position,
+    payload_bytes_max: usize,
+    /// The length of the first frame, which is stored last. 0 while the run is empty.
+    first: u32,
+}
+
+impl Run<'_> {
+    /// Appends a command or batch whose payload `fill` writes. Returns false, and appends nothing,
+    /// if it must start another run.
+    #[inline(always)]
+    pub fn push(&mut self, kind: Kind, payload_bytes: usize, fill: impl FnOnce(&mut [u8])) -> bool {
+        let before = self.tail;
+        if payload_bytes > self.payload_bytes_max || before.position >= self.step_at {
+            return false;
+        }
+        let length = (FRAME_HEADER_BYTES as u32).wrapping_add(payload_bytes as u32);
+        let span = span(length) as usize;
+        if span > self.room.len() {
+            return false;
+        }
+        let room = core::mem::take(&mut self.room);
+        let end = room.len().min(span + WORD_BYTES);
+        clear_end(&mut room[FRAME_HEADER_BYTES..end]);
+        let (frame, rest) = room.split_at_mut(span);
+        let frame = &mut frame[..length as usize];
+        fill(&mut frame[FRAME_HEADER_BYTES..]);
+        let header =
+            FrameHeader::new(length, kind, before.term, before.sequence.next(), self.timestamp);
+        self.tail = write_header(frame, &header, before);
+        if self.first == 0 {
+            self.first = length;
+        } else {
+            frame[..WORD_BYTES].copy_from_slice(&length.to_le_bytes());
+        }
+        self.room = rest;
+        true
+    }
+}
+
+/// Zeroes the alignment fill of a frame's body and the next publish word, before the payload is
+/// written. A whole block is cheaper than the few bytes that they take.
+#[inline(always)]
+fn clear_end(body: &mut [u8]) {
+    if let Some(end) = body.last_chunk_mut::<{ FRAME_ALIGNMENT + WORD_BYTES }>() {
+        *end = [0; FRAME_ALIGNMENT + WORD_BYTES];
+    } else {
+        body.fill(0);
+    }
+}
+
+/// Writes the header, except its publish word, in front of the payload in `frame`. Returns the new
+/// end of the log.
+#[inline(always)]
+fn write_header(frame: &mut [u8], header: &FrameHeader, before: Predecessor) -> Predecessor {
+    let (head, payload) = frame.split_at_mut(FRAME_HEADER_BYTES);
+    let chain = crc::chain(before.chain, header, before.position, payload);
+    let [first, sequence, timestamp] = header.words();
+    head[4..8].copy_from_slice(&chain.0.to_le_bytes());
+    head[8..16].copy_from_slice(&first.to_le_bytes());
+    head[16..24].copy_from_slice(&sequence.to_le_bytes());
+    head[24..32].copy_from_slice(&timestamp.to_le_bytes());
+    let position = before.position.plus(header.span());
+    Predecessor { position, sequence: header.sequence(), term: header.term(), chain }
+}
+
 impl<M: SegmentMemory> HotLog<M> {
+    /// Appends the commands that `write` pushes, and publishes them with one store: after a crash
+    /// the log has all of them or none. The first push always succeeds if its payload has
+    /// `first_bytes`, and `write` must make it.
+    ///
+    /// # Errors
+    /// The first payload does not fit; nothing has changed.
+    #[inline(always)]
+    pub fn append_run(
+        &mut self,
+        (term, timestamp): (Term, Timestamp),
+        first_bytes: usize,
+        write: impl FnOnce(&mut Run<'_>),
+    ) -> Result<(), ClaimError> {
+        assert!(term >= self.tail.term);
+        if self.claimed.is_some() {
+            self.drop_claim();
+        }
+        let (_, pads) = self.place_for(first_bytes)?;
+        if pads {
+            self.pad(term, timestamp);
+        }
+        if self.tail.position >= self.here.step_at {
+            self.step();
+        }
+        let tail = Predecessor { term, ..self.tail };
+        let Here { room_end, step_at, .. } = self.here;
+        let (offset, payload_bytes_max) = (self.offset(tail.position), self.payload_bytes_max);
+        let memory = &mut self.slot().memory;
+        let room = memory.bytes_mut(offset, room_end.since(tail.position) as usize);
+        let mut run = Run { room, tail, timestamp, step_at, payload_bytes_max, first: 0 };
+        write(&mut run);
+        let Run { tail, first, .. } = run;
+        assert!(first != 0, "a run has a frame");
+        memory.publish(offset, first);
+        self.advance(tail);
+        Ok(())
+    }
+
     /// Largest payload of a frame, in bytes: of any frame, and in segments this small.
     #[must_use]
     pub fn payload_bytes_max(&self) -> usize {
@@ -71,13 +182,7 @@ impl<M: SegmentMemory> HotLog<M> {
         let memory = &mut self.segments.numbered(number).memory;
         let body = span as usize - FRAME_HEADER_BYTES + if last { 0 } else { WORD_BYTES };
         let body = memory.bytes_mut(offset + FRAME_HEADER_BYTES as u64, body);
-        // What follows the payload is zero up to the next publish word, and that word is, too. A whole block is cheaper than
-        // the few bytes it takes.
-        if let Some(end) = body.last_chunk_mut::<{ FRAME_ALIGNMENT + WORD_BYTES }>() {
-            *end = [0; FRAME_ALIGNMENT + WORD_BYTES];
-        } else {
-            body.fill(0);
-        }
+        clear_end(body);
         Ok(&mut body[..payload_bytes])
     }
 
@@ -175,21 +280,17 @@ impl<M: SegmentMemory> HotLog<M> {
         self.note(header);
         let before = self.tail;
         let offset = self.offset(before.position);
-        let end = before.position.plus(header.span());
         let memory = &mut self.slot().memory;
         let frame = memory.bytes_mut(offset, FRAME_HEADER_BYTES + payload_bytes);
-        let (head, payload) = frame.split_at_mut(FRAME_HEADER_BYTES);
-        let chain = crc::chain(before.chain, &header, before.position, payload);
-        let [first, sequence, timestamp] = header.words();
-        head[4..8].copy_from_slice(&chain.0.to_le_bytes());
-        head[8..16].copy_from_slice(&first.to_le_bytes());
-        head[16..24].copy_from_slice(&sequence.to_le_bytes());
-        head[24..32].copy_from_slice(&timestamp.to_le_bytes());
+        let tail = write_header(frame, &header, before);
         memory.publish(offset, header.length());
-        let (sequence, term) = (header.sequence(), header.term());
-        self.tail = Predecessor { position: end, sequence, term, chain };
-        self.frontier = [0; 4];
-        if end == self.here.room_end {
+        self.advance(tail);
+    }
+
+    #[inline(always)]
+    fn advance(&mut self, tail: Predecessor) {
+        (self.tail, self.frontier) = (tail, [0; 4]);
+        if tail.position == self.here.room_end {
             self.settle();
         }
     }

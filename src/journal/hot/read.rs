@@ -48,7 +48,7 @@ impl<M: SegmentMemory> HotLog<M> {
     /// them, without a payload.
     #[must_use]
     pub fn frames(&self, from: Position, to: Position) -> Frames<'_, M> {
-        Frames { log: self, at: from, to: to.min(self.tail.position) }
+        Frames { log: self, rest: &[], at: from, to: to.min(self.tail.position) }
     }
 
     /// What stands before the frame that starts at `position`. None: no frame starts there, or it is not held. At most one
@@ -100,6 +100,8 @@ impl<M: SegmentMemory> HotLog<M> {
 #[derive(Debug)]
 pub struct Frames<'a, M> {
     log: &'a HotLog<M>,
+    /// The log from `at` to its tail or the end of that segment; empty until it is looked up.
+    rest: &'a [u8],
     at: Position,
     to: Position,
 }
@@ -107,20 +109,25 @@ pub struct Frames<'a, M> {
 impl<'a, M: SegmentMemory> Iterator for Frames<'a, M> {
     type Item = (Position, FrameHeader, &'a [u8]);
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<Self::Item> {
         if self.at >= self.to {
             return None;
         }
-        let log = self.log;
         let position = self.at;
-        let header = log.header_at(position)?;
+        if self.rest.is_empty() {
+            let log = self.log;
+            let offset = log.offset(position);
+            let length = log.tail.position.since(position).min(log.segments.bytes() - offset);
+            self.rest = log.segments.at(position)?.memory.bytes(offset, length as usize);
+        }
+        let (header, _) = FrameHeader::read_from_prefix(self.rest).ok()?;
+        let (frame, rest) = self.rest.split_at(header.span() as usize);
+        self.rest = rest;
         let payload = if header.kind == Kind::Padding as u8 {
             &[]
         } else {
-            let offset = log.offset(position) + FRAME_HEADER_BYTES as u64;
-            let memory = &log.segments.at(position)?.memory;
-            memory.bytes(offset, header.length() as usize - FRAME_HEADER_BYTES)
+            &frame[FRAME_HEADER_BYTES..header.length() as usize]
         };
         self.at = position.plus(header.span());
         Some((position, header, payload))

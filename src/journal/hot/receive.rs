@@ -2,9 +2,9 @@
 
 use zerocopy::FromBytes;
 
-use super::HotLog;
+use super::{HotLog, is_noted};
 use crate::frame::payload::TermStart;
-use crate::frame::{FrameError, FrameHeader, Kind, check_frame, span};
+use crate::frame::{FrameError, FrameHeader, Kind, check_frame, check_in_place, span};
 use crate::journal::memory::SegmentMemory;
 use crate::limits::{FRAME_ALIGNMENT, FRAME_HEADER_BYTES};
 use crate::mutants::Mutant;
@@ -63,7 +63,9 @@ impl<M: SegmentMemory> HotLog<M> {
     /// The four bytes at the tail itself are kept beside the map until their frame is verified, so that memory never shows a
     /// frame that was not.
     pub fn place(&mut self, from: Position, bytes: &[u8]) {
-        self.drop_claim();
+        if self.claimed.is_some() {
+            self.drop_claim();
+        }
         let tail = self.tail.position;
         assert!(from >= tail && from.plus(bytes.len() as u64) <= self.end_of_room());
         let mut at = from;
@@ -96,11 +98,10 @@ impl<M: SegmentMemory> HotLog<M> {
         highest_term: Term,
     ) -> Verification {
         let mut done = Verification { frames: 0, bad: None, incomplete: None };
-        while done.frames < frames_max {
+        while done.frames < frames_max && self.tail.position < received.0 {
             match self.next_frame(received.0, highest_term) {
-                Ok(Some(header)) => {
-                    self.accept(&header);
-                    done.frames += 1;
+                Ok(Some(first)) => {
+                    done.frames += self.accept_run(&first, received.0, frames_max - done.frames);
                 }
                 Ok(None) => break,
                 Err(Refusal::Frame(FrameError::Short { needed })) => {
@@ -175,21 +176,39 @@ impl<M: SegmentMemory> HotLog<M> {
         Ok(Some(header))
     }
 
-    /// Publishes a frame that was verified. The publish word behind it leaves memory first.
-    fn accept(&mut self, header: &FrameHeader) {
+    /// Accepts the verified frame `first` and the good frames after it, up to one that must start
+    /// another run. One store publishes them, after the word behind the run has been taken out of
+    /// memory. Returns their number, at most `frames_max`.
+    fn accept_run(&mut self, first: &FrameHeader, received: Position, frames_max: usize) -> usize {
         let offset = self.offset(self.tail.position);
-        if header.kind == Kind::Padding as u8 {
+        if first.kind == Kind::Padding as u8 {
             self.clear_padding_body();
         }
-        let after = self.tail.after(header);
+        self.note(*first);
+        let (mut after, mut frames) = (self.tail.after(first), 1);
+        let (end, step_at) = (received.min(self.here.room_end), self.here.step_at);
+        if after.position < end {
+            let (segment_bytes, start) = (self.segments.bytes(), self.offset(after.position));
+            let mut rest = self.slot().memory.bytes(start, end.since(after.position) as usize);
+            while frames < frames_max
+                && after.position < step_at
+                && let Some(word) = rest.first_chunk().copied().map(u32::from_le_bytes)
+                && let Ok(header) = check_in_place(after, segment_bytes, word, rest)
+                && header.term() == after.term
+                && !is_noted(header.kind)
+            {
+                rest = &rest[header.span() as usize..];
+                (after, frames) = (after.after(header), frames + 1);
+            }
+        }
         let frontier = self.take_word(after.position);
-        self.note(*header);
-        self.slot().memory.publish(offset, header.length());
+        self.slot().memory.publish(offset, first.length());
         self.tail = after;
         self.frontier = frontier;
         if after.position >= self.here.room_end {
             self.settle();
         }
+        frames
     }
 
     /// The publish word at `position`, taken out of memory.

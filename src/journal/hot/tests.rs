@@ -1,5 +1,6 @@
 //! The hot log against a plain model: appended, sent, received in any order, cut, retired, found again.
 mod receiving;
+mod runs;
 
 use zerocopy::IntoBytes;
 

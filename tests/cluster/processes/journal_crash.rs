@@ -26,6 +26,8 @@ use quorate::types::{GroupId, Incarnation, Leadership, Nanos, NodeId, Position, 
 const GROUP: GroupId = GroupId(0xABCD);
 const NODE: NodeId = NodeId(0);
 const DIRECTORY: &str = "QUORATE_TEST_JOURNAL";
+/// Set for a child that aborts in the middle of a run.
+const ABORT: &str = "QUORATE_TEST_ABORT_IN_RUN";
 const ROUNDS: u64 = 6;
 
 #[test]
@@ -36,7 +38,9 @@ fn what_a_killed_process_said_of_its_log_is_there() {
     let scratch = Scratch::new();
     let mut last = Said::default();
     for round in 0..ROUNDS {
-        let said = run_and_kill(&scratch.0, Duration::from_millis(60 + 40 * round));
+        let in_run = round % 2 == 1;
+        let kill_after = (!in_run).then(|| Duration::from_millis(60 + 40 * round));
+        let said = run_and_kill(&scratch.0, kill_after);
         assert!(said.tail >= last.tail, "a new life begins where the old one ended");
         last = said;
         let opened = Opened::open(&scratch.0);
@@ -44,6 +48,9 @@ fn what_a_killed_process_said_of_its_log_is_there() {
         let report = &recovered.report;
         assert!(recovered.tail.position.0 >= said.tail, "{said:?} {report}");
         assert!(recovered.tail.sequence.0 >= said.sequence, "{said:?} {report}");
+        if in_run {
+            assert_eq!(recovered.tail.position.0, said.tail, "nothing of an unfinished run");
+        }
         assert!(report.hot_intact && !report.provisional, "{report}");
         assert_eq!(recovered.durable.position(), recovered.tail.position);
         assert!(report.cut.is_none(), "a kill tears nothing: {report}");
@@ -60,7 +67,7 @@ struct Said {
     durable: u64,
 }
 
-fn run_and_kill(directory: &Path, time: Duration) -> Said {
+fn run_and_kill(directory: &Path, time: Option<Duration>) -> Said {
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args([
             "--exact",
@@ -68,6 +75,7 @@ fn run_and_kill(directory: &Path, time: Duration) -> Said {
             "--nocapture",
         ])
         .env(DIRECTORY, directory)
+        .envs(time.is_none().then_some((ABORT, "1")))
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
@@ -81,7 +89,7 @@ fn run_and_kill(directory: &Path, time: Duration) -> Said {
         let mut next = || numbers.next().unwrap();
         said = Said { tail: next(), sequence: next(), durable: next() };
         // What is still in the pipe when it is dead counts, too.
-        if began.get_or_insert_with(Instant::now).elapsed() > time {
+        if time.is_some_and(|time| began.get_or_insert_with(Instant::now).elapsed() > time) {
             child.kill().unwrap();
         }
     }
@@ -156,8 +164,24 @@ fn write_until_killed(directory: &Path) -> ! {
         let durable = shared.durable.load(Ordering::Acquire);
         writeln!(out, "said {} {} {durable}", tail.position, tail.sequence).unwrap();
         out.flush().unwrap();
+        if turn >= 300 && std::env::var_os(ABORT).is_some() {
+            abort_in_run(&mut log);
+        }
     }
     unreachable!("it goes on until it is killed")
+}
+
+/// Dies after writing several frames of a run, unless the segment is nearly full.
+fn abort_in_run(log: &mut HotLog<MappedMemory>) {
+    let left = SEGMENT - log.tail().position.0 % SEGMENT;
+    if left >= 1024 && log.room_for(32) {
+        let _ = log.append_run((Term(1), Timestamp(1)), 32, |run| {
+            for _ in 0..3 {
+                run.push(Kind::Command, 32, |payload| payload.fill(0xEE));
+            }
+            std::process::abort();
+        });
+    }
 }
 
 type Views = Vec<(Position, MappedView)>;
@@ -193,11 +217,14 @@ fn core_turn(
         assert!(log.add_segment(ready.base, ready.memory).is_ok());
     }
     while core.from_sync.try_recv().is_ok() {}
-    for size in [0, 40, 1000, 7, 2500] {
-        let payload = vec![log.tail().sequence.0 as u8 | 1; size];
-        // No segment is ready: the next turn, then.
-        let _ = log.append(Kind::Command, Term(1), Timestamp(1), &[&payload]);
-    }
+    let fill = log.tail().sequence.0 as u8 | 1;
+    // If no segment is ready, the next turn tries again.
+    let _ = log.append(Kind::Command, Term(1), Timestamp(1), &[&[fill; 2500]]);
+    let _ = log.append_run((Term(1), Timestamp(1)), 0, |run| {
+        for size in [0, 40, 1000, 7] {
+            run.push(Kind::Command, size, |payload| payload.fill(fill));
+        }
+    });
     let durable = Position(shared.durable.load(Ordering::Acquire));
     while let Some((base, memory)) = log.retire(durable) {
         core.to_keeper.try_send(SegmentRetired { base, memory }).unwrap();

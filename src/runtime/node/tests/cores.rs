@@ -83,14 +83,18 @@ fn setting_group_durability_follower() {
     assert!(commits(&[("group.durability.follower", "disk")], &[1]), "one of them is enough");
 }
 
-/// Hashes that a node reports for 64 entries.
+/// Hashes that a node reports for 64 entries that arrive slowly.
 fn hashes(interval: &str) -> usize {
     let mut world = group(&[("group.state_hash_interval", interval)]);
     for node in &mut world.nodes {
         node.facts.clear();
     }
-    world.append(64, 10);
-    assert!(world.run(5000, |world| world.all_applied()));
+    for _ in 0..16 {
+        world.append(4, 10);
+        assert!(world.run(5000, |world| world.all_applied()));
+        let applied = world.now;
+        assert!(world.run(50_000, |world| world.now.since(applied) > 20_000_000));
+    }
     let of = |node: &crate::replica::tests::Node| {
         let hashes =
             node.facts.iter().filter(|fact| matches!(fact, CoreToControl::StateHash { .. }));
