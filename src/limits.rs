@@ -128,6 +128,24 @@ pub const UNIT_TIMERS_MAX: usize = 4096;
 pub const EVENTS_MAX: usize = 4096;
 /// Largest event of a service, in bytes.
 pub const EVENT_BYTES_MAX: usize = 256;
+/// Largest message of an output stream, in bytes.
+pub const MESSAGE_BYTES_MAX: usize = 32 * 1024;
+/// Bytes that one log entry may publish, counting [`MESSAGE_OVERHEAD_BYTES`] for each message.
+pub const ENTRY_OUTPUT_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// What each message counts toward [`ENTRY_OUTPUT_BYTES_MAX`] besides its length, in bytes.
+pub const MESSAGE_OVERHEAD_BYTES: usize = 16;
+/// Messages that a rolled-back transaction may publish.
+pub const REJECTION_MESSAGES_MAX: usize = 64;
+/// Their total length, in bytes.
+pub const REJECTION_BYTES_MAX: usize = 2 * MESSAGE_BYTES_MAX;
+/// Public and private output streams of one group. A stream exists from its first message on.
+pub const STREAMS_MAX: usize = 32 * 1024;
+/// Earlier generations from which a subscriber can resume.
+pub const GENERATIONS_KEPT: usize = 16;
+/// Longest name of a public stream, in bytes.
+pub const PUBLIC_STREAM_NAME_BYTES_MAX: usize = 8;
+/// Longest name of a client identity, in bytes.
+pub const IDENTITY_NAME_BYTES_MAX: usize = 31;
 /// Kinds of events for operators that a node counts.
 pub const EVENT_KINDS_MAX: usize = 128;
 /// Of the first event of a kind, bytes of the text that a node shows beside the count.

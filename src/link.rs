@@ -117,6 +117,10 @@ pub enum ControlToCore {
         /// The operator.
         by: Who,
     },
+    /// The feature level to record if this node writes the first entry of the log.
+    FoundingLevel(u64),
+    /// A leader appends the entry that raises the feature level. Every member has reported it.
+    RaiseLevel(u64),
     /// Lead no more, at once: others are asked to. Clients are turned away until one of them does.
     GiveUp,
     /// Take over another node's log, and ask where the logs part: [`LaneFact::Asks`].

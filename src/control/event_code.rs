@@ -381,4 +381,7 @@ catalogue! {
     1280 RESTART_FAILED Error
         "The node could not continue alone and will try again, or an embedded node could not restart and has stopped."
         "Correct the cause that the text names.",
+    1315 FEATURE_LEVEL_RAISED Info
+        "The log has enabled a higher cluster feature level. Older releases refuse the data directory from now on."
+        "",
 }

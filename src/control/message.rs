@@ -19,7 +19,8 @@ pub const CONTROL_VERSION: u8 = 4;
 /// Highest cluster feature level that this build understands. Level 1 adds DNS names to the
 /// member list.
 /// Level 2 adds the book's LOBSTER command that drops stale orders, and service upgrades.
-pub(crate) const FEATURE_LEVEL: u64 = 2;
+/// Level 3 adds output streams and client identities.
+pub(crate) const FEATURE_LEVEL: u64 = 3;
 /// Bytes of every control datagram.
 pub const CONTROL_BYTES: usize = 64 + 8 * GroupConstants::COUNT;
 

@@ -16,6 +16,8 @@ pub mod event_code;
 pub mod hashes;
 pub mod holdings;
 pub mod lane;
+#[cfg(any(feature = "io", feature = "sim"))]
+pub(crate) mod levels;
 pub mod membership;
 pub mod message;
 pub mod rejoin;

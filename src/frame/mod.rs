@@ -19,6 +19,7 @@ mod kind;
 pub mod locations;
 pub mod loss;
 pub mod members;
+pub mod output;
 pub mod payload;
 pub mod skip;
 pub mod versions;

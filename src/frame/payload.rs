@@ -20,7 +20,7 @@ pub struct TermStart {
     pub service_version: U32,
     /// Who leads.
     pub leader: U16,
-    /// Reserved, 0.
+    /// In the first entry of a log, the feature level of the new cluster; otherwise 0.
     pub reserved: U16,
 }
 

@@ -254,6 +254,8 @@ shared_words! {
     state_hash,
     /// See `state_hash` (core).
     hash_sequence,
+    /// 3 once output streams are enabled, and 0 before (core).
+    feature_level,
     /// Generation of the last frame of the log (core).
     last_generation,
     /// Term of the last frame of the log (core).

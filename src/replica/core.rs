@@ -14,6 +14,7 @@ use super::follower::Following;
 use super::forward::Forwarding;
 use super::hash_reports::HashReports;
 use super::leader::Leading;
+use super::levels::Levels;
 use super::local::Locals;
 use super::locations::Placed;
 use super::members::Listed;
@@ -94,6 +95,7 @@ pub struct Core<N, M, S> {
     pub(super) paths: Paths,
     pub(super) clients: Clients,
     pub(super) outgoing: Outgoing,
+    pub(super) levels: Levels,
     pub(super) forwarding: Forwarding,
     pub(super) locals: Locals,
     pub(super) stages: Stages,
@@ -190,6 +192,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             paths,
             clients,
             outgoing: Outgoing::default(),
+            levels: Levels::default(),
             forwarding: Forwarding::new(),
             locals,
             stages: Stages::every(0, || Nanos(0)),
@@ -426,6 +429,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             ControlToCore::Weigh { node, to_vote } => self.weigh(node, to_vote),
             ControlToCore::Set { control, value, by } => self.set_control(control, value, by, now),
             ControlToCore::RaiseVersion { version, by } => self.raise_version(version, by, now),
+            ControlToCore::FoundingLevel(level) => self.levels.founding = level,
+            ControlToCore::RaiseLevel(level) => self.raise_level(level, now),
             ControlToCore::TakeOver { number, last, purpose } => {
                 self.take_over(number, last, purpose);
             }

@@ -26,6 +26,7 @@ mod forward_tests;
 mod hash_reports;
 mod invitations;
 mod leader;
+mod levels;
 mod local;
 #[cfg(test)]
 mod local_tests;

@@ -1,11 +1,13 @@
-//! The context of a log entry, and the timers and events that a service creates through it.
+//! The context of a log entry, and the timers, events and messages that a service creates through it.
 
 use core::cell::RefCell;
 use std::io::{self, Read, Write};
 
 use super::Rejection;
 use super::outbox::Outbox;
+use super::output::{Output, OutputRecorder};
 use super::timers::Timers;
+use crate::frame::output::StreamName;
 use crate::types::{ClientSequence, Sequence, SessionId, Timestamp};
 
 /// Timers and events of a service: replicated state that the engine keeps for it.
@@ -55,7 +57,8 @@ impl Effects {
     }
 }
 
-/// What a service knows about the entry being applied, and its access to timers and events.
+/// What a service knows about the entry being applied, and its access to timers, events and
+/// output streams.
 #[derive(Clone, Copy, Debug)]
 pub struct Context<'a> {
     /// The entry's sequence number. It is unique, except that the commands of a batch share one.
@@ -68,11 +71,13 @@ pub struct Context<'a> {
     pub client_sequence: ClientSequence,
     version: u32,
     effects: Option<&'a RefCell<Effects>>,
+    output: Option<&'a RefCell<Output>>,
 }
 
 impl<'a> Context<'a> {
     /// Creates a context for calling a service without an engine, as in a unit test. Scheduling a
-    /// timer or emitting an event fails.
+    /// timer or emitting an event fails. Published messages are discarded, unless you call
+    /// [`Context::with_output`].
     #[must_use]
     pub fn alone(
         sequence: Sequence,
@@ -80,7 +85,7 @@ impl<'a> Context<'a> {
         session: SessionId,
         client_sequence: ClientSequence,
     ) -> Self {
-        Self { sequence, time, session, client_sequence, version: 1, effects: None }
+        Self { sequence, time, session, client_sequence, version: 1, effects: None, output: None }
     }
     /// Sets the version that [`Context::version`] returns, for a unit test. It is 1 otherwise.
     #[must_use]
@@ -97,6 +102,44 @@ impl<'a> Context<'a> {
     #[must_use]
     pub fn with(self, effects: &'a RefCell<Effects>) -> Self {
         Self { effects: Some(effects), ..self }
+    }
+    /// Makes `recorder` collect the published messages, for a unit test.
+    #[must_use]
+    pub fn with_output(self, recorder: &'a OutputRecorder) -> Self {
+        self.publishing(&recorder.0)
+    }
+    #[inline]
+    pub(crate) fn publishing(self, output: &'a RefCell<Output>) -> Self {
+        Self { output: Some(output), ..self }
+    }
+    /// Appends a message of up to 32 KiB to an output stream. The message is part of the
+    /// transaction: a rollback discards it and frees its number.
+    ///
+    /// Messages are covered by the state hash, so changing what a service publishes needs a new
+    /// [`Service::version`](super::Service::version). Until an upgraded cluster has reached feature
+    /// level 3, the call does nothing and succeeds.
+    ///
+    /// # Errors
+    /// [`Rejection::MESSAGE_TOO_LONG`], [`Rejection::OUTPUT_FULL`], [`Rejection::STREAMS_FULL`] or
+    /// [`Rejection::STREAM_RESERVED`].
+    #[inline]
+    pub fn publish(&self, stream: StreamName, message: &[u8]) -> Result<(), Rejection> {
+        self.output.map_or(Ok(()), |output| output.borrow_mut().publish(stream, message))
+    }
+    /// Like [`Context::publish`], but the message is published only if the transaction is rolled
+    /// back. Call it before returning a [`Rejection`]. Session callbacks and upgrades are never
+    /// rolled back.
+    ///
+    /// # Errors
+    /// As [`Context::publish`]. A transaction may have 64 such messages, of 64 KiB in total.
+    pub fn publish_rejection(&self, stream: StreamName, message: &[u8]) -> Result<(), Rejection> {
+        self.output.map_or(Ok(()), |output| output.borrow_mut().publish_rejection(stream, message))
+    }
+    /// Returns the number of the stream's last message, including those of this transaction, or 0.
+    /// Put it into a reply to tell the client where to subscribe.
+    #[must_use]
+    pub fn last_published(&self, stream: StreamName) -> u64 {
+        self.output.map_or(0, |output| output.borrow().last(stream))
     }
     /// Schedules a call of [`Service::timer`](super::Service::timer) with `id` at cluster time
     /// `due` or soon after. A pending timer with the same id is rescheduled. Timers survive

@@ -34,6 +34,8 @@ pub mod lobster;
 #[doc(hidden)]
 pub mod outbox;
 #[doc(hidden)]
+pub mod output;
+#[doc(hidden)]
 pub mod sequencer;
 mod text_form;
 #[doc(hidden)]
@@ -50,10 +52,12 @@ pub use effects::Context;
 pub use effects::Effects;
 pub use hash::Fingerprint;
 pub use image::{read_words, write_words};
+pub use output::{OutputRecorder, Published};
 pub use sequencer::Sequencer;
 pub use text_form::{MessageKind, TextForm};
 pub use timers::TIMER_RETRY_NS;
 
+pub use crate::frame::output::{IdentityName, NameError, StreamName};
 pub use crate::frame::payload::batch_items;
 
 /// A deterministic state machine. Every node applies committed commands to its own copy, in log
@@ -222,6 +226,14 @@ impl Rejection {
     pub const DIVERGED: Self = Self(0xFF08);
     /// An operator had the group skip the command, because the service panicked on it.
     pub const SKIPPED: Self = Self(0xFF09);
+    /// The published message exceeds 32 KiB.
+    pub const MESSAGE_TOO_LONG: Self = Self(0xFF10);
+    /// The transaction has published too much.
+    pub const OUTPUT_FULL: Self = Self(0xFF11);
+    /// The message would start a new stream, and the maximum number of streams exists.
+    pub const STREAMS_FULL: Self = Self(0xFF12);
+    /// The service published to [`StreamName::LOG`].
+    pub const STREAM_RESERVED: Self = Self(0xFF13);
 
     /// Describes an engine code. Returns `None` for other codes.
     #[must_use]
@@ -238,6 +250,10 @@ impl Rejection {
             Self::UNIT_TIMERS_FULL => Some("the transaction changes too many timers"),
             Self::EVENTS_FULL => Some("the queue of service events is full"),
             Self::EVENT_TOO_LONG => Some("the event is too long"),
+            Self::MESSAGE_TOO_LONG => Some("a published message is too long"),
+            Self::OUTPUT_FULL => Some("the transaction publishes too much"),
+            Self::STREAMS_FULL => Some("too many output streams exist"),
+            Self::STREAM_RESERVED => Some("a service cannot publish to the stream `log`"),
             _ => None,
         }
     }

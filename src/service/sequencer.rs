@@ -4,13 +4,15 @@ use std::io::{self, Read, Write};
 
 use super::hash::Fingerprint;
 use super::image::{read_start, read_words, write_start, write_words};
-use super::{Context, Rejection, Reply, Service};
+use super::{Context, Rejection, Reply, Service, StreamName};
+use crate::limits::MESSAGE_BYTES_MAX;
 
 const MAGIC: [u8; 4] = *b"QSEQ";
 const VERSION: u32 = 1;
 
-/// A service that only orders commands. Other processes tail the committed log and interpret them.
-/// The reply is the command's sequence number as a little-endian `u64`.
+/// A service that only orders commands. It publishes each on [`Sequencer::STREAM`], where other
+/// processes read and interpret them. The reply is the command's sequence number as a little-endian
+/// `u64`.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Sequencer {
     ordered: u64,
@@ -19,6 +21,10 @@ pub struct Sequencer {
 }
 
 impl Sequencer {
+    /// The public stream `commands`. A message is a command's bytes, unchanged. A command of more
+    /// than 32 KiB is split into consecutive messages of 32 KiB and a remainder.
+    pub const STREAM: StreamName = StreamName::public("commands");
+
     /// Creates the service in its initial state.
     #[must_use]
     pub fn new() -> Self {
@@ -47,10 +53,17 @@ impl Service for Sequencer {
     fn apply(
         &mut self,
         context: &Context<'_>,
-        _command: &[u8],
+        command: &[u8],
         reply: &mut Reply<'_>,
     ) -> Result<(), Rejection> {
         reply.write(&context.sequence.0.to_le_bytes())?;
+        let mut rest = command;
+        while rest.len() > MESSAGE_BYTES_MAX {
+            let (part, after) = rest.split_at(MESSAGE_BYTES_MAX);
+            context.publish(Self::STREAM, part)?;
+            rest = after;
+        }
+        context.publish(Self::STREAM, rest)?;
         self.ordered += 1;
         self.last = context.sequence.0;
         Ok(())

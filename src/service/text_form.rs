@@ -12,6 +12,12 @@ pub trait TextForm {
     /// Describes a message in one line. Returns `None` if the bytes are not such a message; they
     /// are then printed as opaque bytes. The caller escapes control characters.
     fn describe(&self, kind: MessageKind, message: &[u8]) -> Option<String>;
+
+    /// Describes a message of an output stream in one line. With `None`, the default, it is
+    /// printed as opaque bytes. The caller escapes control characters.
+    fn message_text(&self, _stream: super::StreamName, _message: &[u8]) -> Option<String> {
+        None
+    }
 }
 
 /// The kinds of messages that a client and a service exchange.

@@ -15,6 +15,7 @@ use super::table::{SessionLimits, Sessions, SlotIndex, Verdict};
 use crate::frame::controls::{GroupControl, InForce, Who};
 use crate::frame::locations::Record;
 use crate::frame::members::{LIST_IMAGE, ListImage, MemberList};
+use crate::frame::output::{LevelRecord, OUTPUT_LEVEL, SETTING_FEATURE_LEVEL};
 use crate::frame::payload::{
     CommandPrefix, EventCursor, GroupSetting, SessionClose, SessionOpen, TermStart, TimerFired,
     batch_items,
@@ -28,23 +29,38 @@ use crate::service::hash::Fingerprint;
 use crate::service::image::{
     ImageError, read_limit, read_start, read_words, require, write_start, write_words,
 };
+use crate::service::output::Output;
 use crate::service::timers::TIMER_RETRY_NS;
 use crate::service::{CloseReason, Context, Effects, Rejection, Reply, Role, Service};
-use crate::types::{Chain, ClientSequence, Position, Sequence, SessionId, Timestamp};
+use crate::types::{Chain, ClientSequence, Generation, Position, Sequence, SessionId, Timestamp};
 
 const MAGIC: [u8; 4] = *b"QSTA";
-const VERSION: u32 = 6;
+/// The image version from feature level 3 on.
+const VERSION: u32 = 7;
+/// The image version below feature level 3, which older releases read.
+const VERSION_WITHOUT_OUTPUT: u32 = 6;
 const _: () = assert!(LIST_IMAGE.start == MAGIC.len() + size_of_val(&VERSION));
 /// What stands between the start of an image and its locations: the member list, five words, and seven for each control.
 const BEFORE_LOCATIONS_BYTES: usize =
     size_of::<ListImage>() + size_of::<u64>() * (5 + 7 * GroupControl::COUNT);
+
+/// Reads the start of an image, and returns the feature level that its version stands for.
+fn read_level(reader: &mut dyn Read) -> io::Result<u64> {
+    let mut start = [0; LIST_IMAGE.start];
+    reader.read_exact(&mut start)?;
+    let is_old = start[MAGIC.len()..] == VERSION_WITHOUT_OUTPUT.to_le_bytes();
+    let (version, level) =
+        if is_old { (VERSION_WITHOUT_OUTPUT, 0) } else { (VERSION, OUTPUT_LEVEL) };
+    read_start(&mut &start[..], MAGIC, version)?;
+    Ok(level)
+}
 
 /// The locations in what [`State::snapshot`] wrote, whichever service the rest of it is of.
 ///
 /// # Errors
 /// As [`State::restore`].
 pub fn read_locations(reader: &mut dyn Read) -> io::Result<Locations> {
-    read_start(reader, MAGIC, VERSION)?;
+    read_level(reader)?;
     let mut before = [0; BEFORE_LOCATIONS_BYTES];
     reader.read_exact(&mut before)?;
     let mut locations = Locations::default();
@@ -151,6 +167,9 @@ pub struct State<S> {
     service: S,
     /// Borrowed by the service for the time of a call, and by nobody else.
     effects: RefCell<Effects>,
+    output: RefCell<Output>,
+    /// 0 or [`OUTPUT_LEVEL`]. The state does not record the levels in between.
+    feature_level: u64,
     sequence: Sequence,
     time: Timestamp,
     term_started: Timestamp,
@@ -182,6 +201,8 @@ impl<S: Service> State<S> {
             sessions: Sessions::new(limits.sessions),
             service,
             effects: RefCell::new(Effects::new(limits.timers_max, limits.events_max)),
+            output: RefCell::default(),
+            feature_level: 0,
             sequence: Sequence(0),
             time: Timestamp(0),
             term_started: Timestamp(0),
@@ -225,6 +246,20 @@ impl<S: Service> State<S> {
     /// Timers and events of the service.
     pub fn effects(&self) -> Ref<'_, Effects> {
         self.effects.borrow()
+    }
+    /// The output streams' counters, and the messages of the last entry applied.
+    pub fn output(&self) -> Ref<'_, Output> {
+        self.output.borrow()
+    }
+    /// Whether the last entry applied has published a message.
+    #[inline]
+    pub fn has_published(&mut self) -> bool {
+        self.output.get_mut().entry_bytes() > 0
+    }
+    /// [`OUTPUT_LEVEL`] from the entry that enables output streams on, and 0 before.
+    #[must_use]
+    pub fn feature_level(&self) -> u64 {
+        self.feature_level
     }
     /// The last entry applied.
     #[must_use]
@@ -344,6 +379,7 @@ impl<S: Service> State<S> {
                 if self.mutants.has(Mutant::ClockGoesBack) { Timestamp(0) } else { self.time };
             self.time = before.max(header.timestamp());
         }
+        self.output.get_mut().start_entry();
         let skip = self.skipped.covers(header);
         let outcome = match kind {
             Kind::Command | Kind::CommandBatch => self.command(kind, payload, skip),
@@ -365,7 +401,7 @@ impl<S: Service> State<S> {
             Kind::TermStart => {
                 self.term_started = self.time;
                 if let Ok((start, _)) = TermStart::ref_from_prefix(payload) {
-                    self.start_term(start.service_version.get());
+                    self.start_term(start);
                 }
                 Outcome::None
             }
@@ -389,7 +425,7 @@ impl<S: Service> State<S> {
     /// Fingerprint of all of it: equal on all nodes at one sequence.
     #[must_use]
     pub fn state_hash(&self) -> u64 {
-        Fingerprint::new(0x57A7)
+        let mut hash = Fingerprint::new(0x57A7)
             .word(self.sequence.0)
             .word(self.time.0)
             .word(self.term_started.0)
@@ -398,17 +434,21 @@ impl<S: Service> State<S> {
             .word(self.sessions.state_hash())
             .word(self.effects.borrow().timers.state_hash())
             .word(self.effects.borrow().outbox.state_hash())
-            .word(self.service.state_hash())
-            .finish()
+            .word(self.service.state_hash());
+        if self.feature_level >= OUTPUT_LEVEL {
+            hash = hash.word(self.output.borrow().state_hash());
+        }
+        hash.finish()
     }
     /// Writes all of it: `"QSTA" | version u32 | member list | reply_bytes_max u64 | sequence u64 | time u64 | term started u64 |
-    /// service version u64 | controls | locations | sessions | timers | events | service | state hash u64`. Of each control, in
-    /// the order of their keys: `value u64 (plus one; 0: not set yet) | sequence u64 | time u64 | who 32 bytes`.
+    /// service version u64 | controls | locations | sessions | timers | events | output (version 7) | service | state hash u64`.
+    /// Of each control, in the order of their keys: `value u64 (plus one; 0: not set yet) | sequence u64 | time u64 | who 32 bytes`.
     ///
     /// # Errors
     /// The writer's.
     pub fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()> {
-        write_start(writer, MAGIC, VERSION)?;
+        let is_old = self.feature_level < OUTPUT_LEVEL;
+        write_start(writer, MAGIC, if is_old { VERSION_WITHOUT_OUTPUT } else { VERSION })?;
         writer.write_all(ListImage::new(self.members).as_bytes())?;
         write_words(
             writer,
@@ -428,6 +468,9 @@ impl<S: Service> State<S> {
         self.locations.snapshot(writer)?;
         self.sessions.snapshot(writer)?;
         self.effects.borrow().snapshot(writer)?;
+        if self.feature_level >= OUTPUT_LEVEL {
+            self.output.borrow().snapshot(writer)?;
+        }
         self.service.snapshot(writer)?;
         write_words(writer, &[self.state_hash()])
     }
@@ -437,7 +480,7 @@ impl<S: Service> State<S> {
     /// # Errors
     /// The reader's, or `InvalidData` with an [`ImageError`].
     pub fn restore(&mut self, reader: &mut dyn Read) -> io::Result<()> {
-        read_start(reader, MAGIC, VERSION)?;
+        self.feature_level = read_level(reader)?;
         let mut image = ListImage::new_zeroed();
         reader.read_exact(image.as_mut_bytes())?;
         self.members = image.read().ok_or(ImageError::Field { name: "member list", found: 0 })?;
@@ -468,6 +511,10 @@ impl<S: Service> State<S> {
         self.sessions.restore(reader)?;
         self.verifier.restored(self.sequence, self.sessions.all_replies);
         self.effects.get_mut().restore(reader)?;
+        self.output.get_mut().reset();
+        if self.feature_level >= OUTPUT_LEVEL {
+            self.output.get_mut().restore(reader)?;
+        }
         self.service.restore(reader)?;
         let [found] = read_words(reader)?;
         let computed = self.state_hash();
@@ -493,6 +540,12 @@ impl<S: Service> State<S> {
             let Ok(version) = u32::try_from(value) else { return Outcome::Malformed };
             self.raise_version(version);
         }
+        if setting.key.get() == SETTING_FEATURE_LEVEL {
+            let Ok((record, _)) = LevelRecord::ref_from_prefix(payload) else {
+                return Outcome::Malformed;
+            };
+            self.raise_level(value, Generation::from_u64(record.generation.get()));
+        }
         if let Some(control) = GroupControl::of_key(setting.key.get())
             && self.control(control).is_none_or(|before| before.value != value)
         {
@@ -505,11 +558,22 @@ impl<S: Service> State<S> {
     /// The first entry of a log says with which version the group was founded. Later terms can only raise it, as leaders of
     /// release 0.1.0 do after a new build.
     #[cold]
-    fn start_term(&mut self, version: u32) {
+    fn start_term(&mut self, start: &TermStart) {
+        let (version, generation) =
+            (start.service_version.get(), Generation::from_u64(start.generation.get()));
+        self.output.get_mut().start_term(generation, Sequence(self.sequence.0 - 1));
+        self.raise_level(start.reserved.get().into(), generation);
         if self.sequence.0 > 1 {
             self.raise_version(version);
         } else if version != 0 || self.service.versions().contains(&0) {
             self.enter_version(version);
+        }
+    }
+    #[cold]
+    fn raise_level(&mut self, level: u64, generation: Generation) {
+        if level >= OUTPUT_LEVEL && self.feature_level < OUTPUT_LEVEL {
+            self.feature_level = OUTPUT_LEVEL;
+            self.output.get_mut().start(self.sequence, generation);
         }
     }
     #[cold]
@@ -519,7 +583,7 @@ impl<S: Service> State<S> {
             self.upgraded = true;
             let context = self.context(SessionId(0), ClientSequence(0));
             self.effects.get_mut().begin();
-            self.service.upgrade(&context.with(&self.effects), from);
+            self.service.upgrade(&context.with(&self.effects).publishing(&self.output), from);
             self.effects.get_mut().keep();
         }
     }
@@ -555,7 +619,7 @@ impl<S: Service> State<S> {
         }
         let context = self.context(id, ClientSequence(0));
         if !skip {
-            self.service.session_opened(&context.with(&self.effects));
+            self.service.session_opened(&context.with(&self.effects).publishing(&self.output));
         }
         Outcome::SessionOpened { id, nonce }
     }
@@ -569,7 +633,8 @@ impl<S: Service> State<S> {
         self.sessions.close(id);
         let context = self.context(id, info.last);
         if !skip {
-            self.service.session_closed(&context.with(&self.effects), reason);
+            self.service
+                .session_closed(&context.with(&self.effects).publishing(&self.output), reason);
         }
         Outcome::SessionClosed { id, reason }
     }
@@ -648,7 +713,7 @@ impl<S: Service> State<S> {
     ) -> Answer {
         self.effects.get_mut().begin();
         let context = self.context(session, client_sequence);
-        let context = context.with(&self.effects);
+        let context = context.with(&self.effects).publishing(&self.output);
         let mut reply = Reply::new(&mut self.scratch);
         self.service.begin();
         let result = match kind {
@@ -668,6 +733,7 @@ impl<S: Service> State<S> {
             Err(rejection) => {
                 self.service.roll_back();
                 self.effects.get_mut().roll_back();
+                self.output.get_mut().roll_back();
                 // The payload is optional: without room for it, the code alone is stored.
                 let bytes = reply.rejection_bytes();
                 reply.truncate(if self.sessions.fits_in(slot, bytes) { bytes } else { 0 });
@@ -701,7 +767,7 @@ impl<S: Service> State<S> {
         }
         let context = self.context(SessionId(0), ClientSequence(0));
         self.service.begin();
-        let fired = self.service.timer(&context.with(&self.effects), id);
+        let fired = self.service.timer(&context.with(&self.effects).publishing(&self.output), id);
         let effects = self.effects.get_mut();
         if fired.is_ok() {
             self.service.keep();
@@ -710,6 +776,7 @@ impl<S: Service> State<S> {
         }
         self.service.roll_back();
         effects.roll_back();
+        self.output.get_mut().roll_back();
         let again = Timestamp(self.time.0.saturating_add(TIMER_RETRY_NS));
         effects.timers.schedule(id, again).expect("it is pending, so it only moves");
         Outcome::None

@@ -21,6 +21,7 @@ use crate::control::closing::Closing;
 use crate::control::disk::{DiskSettings, DiskWatch};
 use crate::control::election::{Election, ElectionSettings, Glance, Member};
 use crate::control::lane::Lane;
+use crate::control::levels::LevelSwitch;
 use crate::control::message::Standing;
 use crate::control::repair::Repairs;
 use crate::control::versions::VersionReports;
@@ -112,6 +113,7 @@ pub(super) struct Process {
     pub(super) control: Election,
     /// In a world with an upgrade: the members' builds, when a leader asks next, and the replay hashes.
     pub(super) versions: VersionReports,
+    pub(super) levels: LevelSwitch,
     pub(super) ask_version_at: Nanos,
     pub(super) recorder: Option<Recorder<MemoryDisk>>,
     /// Its monotonic clock is the world's, so that drift does not change timestamps.
@@ -496,8 +498,11 @@ impl Machine {
         });
         let mut versions = VersionReports::default();
         versions.hear(own, Some((1..=self.build).into()));
+        let mut levels = LevelSwitch::default();
+        levels.hear(own, plan.feature_level(self.build));
         Ok(Process {
             versions,
+            levels,
             ask_version_at: Nanos(0),
             recorder,
             locations: core.state().locations().clone(),

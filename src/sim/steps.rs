@@ -218,6 +218,7 @@ impl World {
         self.checks.cuts_are_kept(node, &self.machines[node].disk)?;
         self.process(node).control.handle(local, Input::Tick);
         self.upgrade_service(node)?;
+        self.switch_level(node, local);
         self.agree_on_solo(node, local);
         self.change_members(node, local);
         self.charge_locations(node, local)?;
@@ -285,6 +286,7 @@ impl World {
         }
         if matches!(envelope.message, Message::Announce(_)) {
             self.process(node).versions.hear(envelope.from, ControlDatagram::versions(bytes));
+            self.hear_level(node, envelope.from, ControlDatagram::versions(bytes));
         }
         self.trace.line(self.now, || format!("node {node}: hears {envelope:?}"));
         self.hear(node, local, envelope)
@@ -352,6 +354,9 @@ impl World {
                     self.trace.line(self.now, || format!("node {node}: core is told {order:?}"));
                     if let ControlToCore::Fence(to) = order {
                         self.checks.fence_sent(node, to);
+                    }
+                    if let ControlToCore::Lead(_) = order {
+                        self.send_founding_level(node);
                     }
                     // The core takes its mail every duty cycle: a full mailbox means that it stands still.
                     if self.process(node).control_link.to_core.try_send(order).is_err() {

@@ -1,6 +1,7 @@
 //! A service upgrade amid the faults: each node restarts with a build that runs versions 1 and 2,
 //! and leaders ask for version 2 until it is in force. Nodes also record replay hashes, which must
-//! never raise a false alarm.
+//! never raise a false alarm. The old build reports feature level 2, so these worlds also switch to
+//! level 3 in the middle of the log.
 //!
 //! The times come from a random stream of their own, and only in worlds that ask for an upgrade.
 
@@ -10,6 +11,8 @@ use super::plan::Plan;
 use super::world::World;
 use crate::frame::controls::Who;
 use crate::frame::members::ListedMember;
+use crate::frame::output::OUTPUT_LEVEL;
+use crate::frame::versions::VersionRange;
 use crate::link::ControlToCore;
 use crate::mutants::Mutant;
 use crate::stream::prng::Prng;
@@ -26,6 +29,7 @@ pub const UPGRADE_STATES: &[&str] = &[
     "build-replaced",
     "version-refused",
     "version-raised",
+    "level-switch-requested",
     "started-after-upgrade",
     "hashes-recorded",
 ];
@@ -46,6 +50,11 @@ impl Plan {
     #[must_use]
     pub fn needs_upgrade(&self) -> bool {
         matches!(self.mutant, Some(Mutant::UpgradeUnasked | Mutant::NewestRules))
+    }
+
+    /// The feature level that a node reports if its newest service version is `build`.
+    pub(super) fn feature_level(&self, build: u32) -> u64 {
+        OUTPUT_LEVEL - u64::from(self.upgrade && build < NEW_VERSION)
     }
 
     /// When `node` gets the new build: in the first two thirds of the faults.
@@ -93,6 +102,28 @@ impl World {
             self.ask_for_new_version(node);
         }
         Ok(())
+    }
+
+    pub(super) fn hear_level(&mut self, node: usize, from: NodeId, build: Option<VersionRange>) {
+        let level = build.map_or(0, |build| self.plan.feature_level(build.newest));
+        self.process(node).levels.hear(from, level);
+    }
+
+    pub(super) fn send_founding_level(&mut self, node: usize) {
+        let process = self.process(node);
+        let order = process.levels.founding_order(process.changes.list());
+        // If the mailbox is full, the order to lead fails too and ends the process.
+        let _ = process.control_link.to_core.try_send(order);
+    }
+
+    pub(super) fn switch_level(&mut self, node: usize, local: Nanos) {
+        let process = self.process(node);
+        let (in_force, members) = (process.core.state().feature_level(), process.changes.list());
+        if let Some(order) = process.levels.poll(local, in_force, &process.control, members) {
+            let _ = process.control_link.to_core.try_send(order); // asked again if it is lost
+            self.coverage.hit("level-switch-requested", 1);
+            self.wake_soon(node, super::machine::Part::Core);
+        }
     }
 
     pub(super) fn record_hashes(&mut self, node: usize) {

@@ -7,6 +7,7 @@ use quorate::frame::Kind;
 use quorate::frame::controls::{GroupControl, Who};
 use quorate::frame::locations::Record;
 use quorate::frame::members::MemberList;
+use quorate::frame::output::SETTING_FEATURE_LEVEL;
 use quorate::frame::payload::{
     CommandPrefix, EventCursor, GroupSetting, SETTING_GROUP_STOPS, SessionClose, SessionOpen,
     TermStart, TimerFired, batch_items,
@@ -109,12 +110,16 @@ pub(crate) fn fields_with(
 
 fn term_start(payload: &[u8]) -> Option<Fields> {
     let (start, _) = TermStart::read_from_prefix(payload).ok()?;
-    Some(vec![
+    let mut fields = vec![
         ("leader", json!(start.leader.get())),
         ("generation", json!(Generation::from_u64(start.generation.get()).to_string())),
         ("base", json!(start.base.get())),
         ("service_version", json!(start.service_version.get())),
-    ])
+    ];
+    if start.reserved.get() != 0 {
+        fields.push(("feature_level", json!(start.reserved.get())));
+    }
+    Some(fields)
 }
 
 fn session_open(found: &Found<'_>) -> Option<Fields> {
@@ -200,6 +205,9 @@ fn group_setting(payload: &[u8]) -> Option<Fields> {
             ("value", json!(entry.to_string())),
             ("by", json!(by)),
         ]);
+    }
+    if key == SETTING_FEATURE_LEVEL {
+        return Some(vec![("key", json!("feature-level")), ("value", json!(value))]);
     }
     let mut fields = match GroupControl::of_key(key) {
         Some(control) => {

@@ -16,6 +16,7 @@ use super::control::disk_health::DiskHealth;
 use super::control::drop_stats::DropStats;
 use super::control::membership::Membership;
 use super::control::network_monitor::NetworkMonitor;
+use super::control::output_level::OutputLevel;
 use super::control::restart::Restart;
 use super::control::service_version::ServiceVersion;
 use super::control::shutdown::GroupStop;
@@ -154,6 +155,7 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
         members,
         settings: cluster_settings,
         service_version,
+        feature_level: OutputLevel::new(settings),
         recording,
         skips,
         guard,

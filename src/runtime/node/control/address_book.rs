@@ -27,11 +27,20 @@ pub(crate) const READDRESS_MARKER: &str = "readdress-pending";
 const FEATURE_MARKER: &str = "needs-newer-quorate-feature-level-1";
 /// Written once the log has a command of feature level 2, which older releases would misapply.
 pub(crate) const SERVICE_MARKER: &str = "needs-newer-quorate-feature-level-2";
+/// Written once the log has enabled output streams.
+pub(super) const OUTPUT_MARKER: &str = "needs-newer-quorate-feature-level-3";
 /// The feature level that adds DNS names to the member list.
 const NAMES_LEVEL: u64 = 1;
 /// Marker files that a data directory may hold, in addition to [`crate::runtime::node::OWN_NAMES`].
-pub const MARKER_NAMES: &[&str] =
-    &[READDRESS_MARKER, FEATURE_MARKER, SERVICE_MARKER, UNAPPLIED_NAME, PAUSE_NAME, SKIPPED_NAME];
+pub const MARKER_NAMES: &[&str] = &[
+    READDRESS_MARKER,
+    FEATURE_MARKER,
+    SERVICE_MARKER,
+    OUTPUT_MARKER,
+    UNAPPLIED_NAME,
+    PAUSE_NAME,
+    SKIPPED_NAME,
+];
 
 /// A named member that sends from another address for this long is reported, in nanoseconds.
 const MISPLACED_NS: u64 = 10 * Nanos::SECOND;

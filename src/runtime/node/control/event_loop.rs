@@ -17,9 +17,7 @@ use super::thread::ControlThread;
 use crate::control::election::{Glance, Input, Output};
 use crate::control::holdings::Holdings;
 use crate::control::lane::{LaneInput, LaneOutput};
-use crate::control::message::{
-    ControlDatagram, Envelope, Message, Standing, feature_level, is_ours,
-};
+use crate::control::message::{ControlDatagram, Envelope, Standing, feature_level, is_ours};
 use crate::control::skip::{SkipMessage, skip_count, with_skip_count};
 use crate::frame::Predecessor;
 use crate::frame::members::ListedMember;
@@ -67,6 +65,7 @@ impl<E: Storage> ControlThread<E> {
                 break ended;
             }
         };
+        self.feature_level.follow(now, self.shared.words(), &mut self.events);
         let failed = matches!(ended, Ended::Unsynced | Ended::Halted);
         self.events.emit_as(
             if failed { Severity::Error } else { Severity::Info },
@@ -114,6 +113,7 @@ impl<E: Storage> ControlThread<E> {
         self.recording.report(&mut self.events);
         self.receive_from_core(now);
         self.service_version.mark_directory(now, &mut self.events);
+        self.drive_feature_level(now);
         if self.service_version.stopped {
             // The log is intact: after a clean stop, another build starts as a full voter.
             self.stop_core(now);
@@ -155,6 +155,15 @@ impl<E: Storage> ControlThread<E> {
             Ended::Orderly => self.restart.prepare(reason, self.shared.words(), &mut self.events),
             failed => failed,
         })
+    }
+
+    fn drive_feature_level(&mut self, now: Nanos) {
+        self.feature_level.follow(now, self.shared.words(), &mut self.events);
+        let (in_force, members) = (self.feature_level.in_force(), self.members.changes.list());
+        if let Some(order) = self.feature_level.switch.poll(now, in_force, &self.election, members)
+        {
+            self.core.send(order);
+        }
     }
 
     fn drive_skips(&mut self, network: &mut impl ControlNetwork, now: Nanos) {
@@ -342,6 +351,7 @@ impl<E: Storage> ControlThread<E> {
             return false;
         }
         let in_use = self.members.level_in_use().max(self.service_version.level_in_use());
+        let in_use = in_use.max(self.feature_level.level_in_use());
         if !self.members.levels.admit((envelope.from, level), in_use, &mut self.events) {
             self.dropped.count_stranger();
             self.election.handle(now, Input::Refused(envelope.from));
@@ -353,7 +363,8 @@ impl<E: Storage> ControlThread<E> {
         if let Some(wall) = ControlDatagram::clock(bytes).filter(|_| listed) {
             self.wall.hear(envelope.from, wall);
         }
-        if listed && matches!(envelope.message, Message::Announce(_)) {
+        if let Some(level) = level.filter(|_| listed) {
+            self.feature_level.switch.hear(envelope.from, level);
             self.service_version.reports.hear(envelope.from, ControlDatagram::versions(bytes));
         }
         self.retention.hear(&envelope);
@@ -366,7 +377,13 @@ impl<E: Storage> ControlThread<E> {
     fn drive_election(&mut self, network: &mut impl ControlNetwork, now: Nanos) -> bool {
         while let Some(output) = self.election.poll() {
             match output {
-                Output::ToCore(message) => self.core.send(message),
+                Output::ToCore(message) => {
+                    if let ControlToCore::Lead(_) = message {
+                        let members = self.members.changes.list();
+                        self.core.send(self.feature_level.switch.founding_order(members));
+                    }
+                    self.core.send(message);
+                }
                 Output::Persist(promise) => {
                     // Term and vote are durable before anything follows from them.
                     let durable = self.durable();

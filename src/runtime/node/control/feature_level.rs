@@ -19,6 +19,8 @@ const RETRY_NS: u64 = 10 * Nanos::SECOND;
 #[derive(Debug)]
 pub(crate) struct ServiceFeatures {
     gate: Arc<FeatureGate>,
+    level: u64,
+    marker: &'static str,
     data_dir: PathBuf,
     marked: bool,
     retry_at: Nanos,
@@ -26,27 +28,36 @@ pub(crate) struct ServiceFeatures {
 
 impl ServiceFeatures {
     pub(crate) fn new(gate: Arc<FeatureGate>, settings: &Settings) -> Self {
+        Self::of_level(gate, (FeatureGate::LEVEL, SERVICE_MARKER), settings)
+    }
+
+    /// For a gate that stands for another level, with another marker file.
+    pub(super) fn of_level(
+        gate: Arc<FeatureGate>,
+        (level, marker): (u64, &'static str),
+        settings: &Settings,
+    ) -> Self {
         let data_dir = settings.node.data_dir.clone();
-        let marked = data_dir.join(SERVICE_MARKER).exists();
-        Self { gate, data_dir, marked, retry_at: Nanos(0) }
+        let exists = data_dir.join(marker).exists();
+        Self { gate, level, marker, data_dir, marked: exists, retry_at: Nanos(0) }
     }
 
-    /// [`FeatureGate::LEVEL`] once the log uses it, otherwise 0.
+    /// The level once the log uses it, otherwise 0.
     pub(super) fn level_in_use(&self) -> u64 {
-        if self.marked || self.gate.is_used() { FeatureGate::LEVEL } else { 0 }
+        if self.marked || self.gate.is_used() { self.level } else { 0 }
     }
 
-    /// `supported`: every member has reported [`FeatureGate::LEVEL`].
+    /// `supported`: every member has reported the level.
     pub(crate) fn poll(&mut self, now: Nanos, supported: bool, events: &mut EventSink) {
         self.gate.set_open(supported || self.marked);
         if self.marked || !self.gate.is_used() || now < self.retry_at {
             return;
         }
-        match write_marker(&self.data_dir, SERVICE_MARKER) {
+        match write_marker(&self.data_dir, self.marker) {
             Ok(()) => self.marked = true,
             Err(error) => {
                 self.retry_at = now.plus(RETRY_NS);
-                events.host_refused(format!("cannot create {SERVICE_MARKER}: {error}"));
+                events.host_refused(format!("cannot create {}: {error}", self.marker));
             }
         }
     }

@@ -19,6 +19,7 @@ pub(crate) mod key_reload;
 mod member_request;
 pub(crate) mod membership;
 pub(crate) mod network_monitor;
+pub(crate) mod output_level;
 pub(crate) mod restart;
 pub(crate) mod service_version;
 pub(crate) mod shutdown;

@@ -14,6 +14,7 @@ use super::drop_stats::DropStats;
 use super::key_reload::KeyHandler;
 use super::membership::Membership;
 use super::network_monitor::NetworkMonitor;
+use super::output_level::OutputLevel;
 use super::restart::Restart;
 use super::service_version::ServiceVersion;
 use super::shutdown::GroupStop;
@@ -49,6 +50,7 @@ pub(crate) struct ControlThread<E: Storage> {
     pub(crate) members: Membership,
     pub(crate) settings: ClusterSettings,
     pub(crate) service_version: ServiceVersion,
+    pub(crate) feature_level: OutputLevel,
     pub(crate) recording: RecordingHandler,
     pub(crate) skips: SkipHandler,
     pub(crate) guard: Arc<PanicGuard>,
