@@ -18,12 +18,11 @@ mod table;
 mod tcp;
 
 use std::env;
-use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode};
+use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use group::Group;
-use serde_json::Value;
+use quorate_peers::Bench;
 use streams::Streams;
 use table::{Table, Times};
 
@@ -49,43 +48,35 @@ struct Settings {
     turn: Duration,
     spins: bool,
     loss: f64,
-    bench: PathBuf,
+    bench: Bench,
 }
 
 impl Settings {
     fn read(words: impl Iterator<Item = String>) -> Result<Self, String> {
-        let bench =
-            Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/release/quorate-bench");
-        let mut settings =
-            Self { rounds: 5, turn: Duration::from_secs(1), spins: false, loss: 0.0, bench };
+        let (mut rounds, mut turn) = (5, Duration::from_secs(1));
+        let (mut spins, mut loss, mut bench) = (false, 0.0, None);
         let mut words = words;
         while let Some(flag) = words.next() {
             let value = words.next().ok_or(USAGE)?;
             let wrong = || format!("{flag} {value}: not a number that can be\n{USAGE}");
             match flag.as_str() {
                 "--rounds" => {
-                    settings.rounds = value.parse().ok().filter(|n| *n > 0).ok_or_else(wrong)?;
+                    rounds = value.parse().ok().filter(|n| *n > 0).ok_or_else(wrong)?;
                 }
                 "--seconds" => {
                     let seconds = value.parse().ok().filter(|s| (0.05..=60.0).contains(s));
-                    settings.turn = Duration::from_secs_f64(seconds.ok_or_else(wrong)?);
+                    turn = Duration::from_secs_f64(seconds.ok_or_else(wrong)?);
                 }
-                "--wait" if ["yield", "spin"].contains(&&*value) => {
-                    settings.spins = value == "spin"
-                }
+                "--wait" if ["yield", "spin"].contains(&&*value) => spins = value == "spin",
                 "--loss" => {
-                    let loss = value.parse().ok().filter(|loss| (0.0..=0.5).contains(loss));
-                    settings.loss = loss.ok_or_else(wrong)?;
+                    let share = value.parse().ok().filter(|loss| (0.0..=0.5).contains(loss));
+                    loss = share.ok_or_else(wrong)?;
                 }
-                "--bench" => settings.bench = value.into(),
+                "--bench" => bench = Some(value.into()),
                 _ => return Err(USAGE.to_owned()),
             }
         }
-        if settings.bench.is_file() {
-            return Ok(settings);
-        }
-        let text = "is not there: `cargo build --release` makes it, --bench names another one";
-        Err(format!("{} {text}", settings.bench.display()))
+        Ok(Self { rounds, turn, spins, loss, bench: Bench::find(bench)? })
     }
 
     /// Flags of `quorate-bench`.
@@ -149,12 +140,12 @@ fn commits(settings: &Settings, doubts: &mut Vec<String>) -> Result<(), String> 
     };
     for round in 1..=settings.rounds {
         eprintln!("round {round} of {}", settings.rounds);
-        let rtt = bench(settings, &format!("rtt --payload {BYTES} {turn}"), doubts)?;
+        let rtt = settings.bench.run(&format!("rtt --payload {BYTES} {turn}"), doubts)?;
         back.add("shared memory, a word", Times::told(&rtt["shared_memory_ns"], 1e-3));
         back.add("UDP", Times::told(&rtt["raw_udp_us"], 1.0));
         back.add("TCP", tcp::turn(settings.turn).map_err(|error| format!("TCP: {error}"))?);
         let stream = format!("stream --media unicast --rates 0 --payloads {BYTES} {turn}");
-        let own = &bench(settings, &stream, doubts)?["streams"][0];
+        let own = &settings.bench.run(&stream, doubts)?["streams"][0];
         back.add("quorate, the stream under the log", Times::told(&own["us"], 1.0));
         commit.add(
             "the bare skeleton: forwards, and keeps nothing",
@@ -187,21 +178,4 @@ fn timed(turn: Duration, mut commit: impl FnMut()) -> Times {
         last = now;
     }
     Times::of(times)
-}
-
-/// The report of `quorate-bench` with this command line; `doubts` is told why it is not to be believed.
-fn bench(settings: &Settings, line: &str, doubts: &mut Vec<String>) -> Result<Value, String> {
-    let report = last_line(Command::new(&settings.bench).args(line.split(' ')).arg("--json"));
-    let report = report.map_err(|why| format!("{} {line}: {why}", settings.bench.display()))?;
-    let why = report["why"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    doubts.extend(why.map(|why| format!("{line}: {why}")));
-    Ok(report)
-}
-
-/// The object with which a program ends, or what it says instead.
-fn last_line(command: &mut Command) -> Result<Value, String> {
-    let output = command.output().map_err(|error| error.to_string())?;
-    let text = String::from_utf8_lossy(&output.stdout);
-    let told = text.lines().last().and_then(|line| serde_json::from_str(line).ok());
-    told.ok_or_else(|| format!("{}: {}", output.status, String::from_utf8_lossy(&output.stderr)))
 }

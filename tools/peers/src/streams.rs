@@ -4,10 +4,10 @@ use std::process::Command;
 use std::time::Duration;
 use std::{env, fmt};
 
+use quorate_peers::{last_line, median};
 use serde_json::Value;
 
-use crate::table::median;
-use crate::{Settings, bench, last_line};
+use crate::Settings;
 
 /// Names the case of which this program is to play Aeron's turn: its loss generator is set once for a process.
 pub(crate) const TURN_VARIABLE: &str = "QUORATE_PEERS_AERON_TURN";
@@ -82,7 +82,7 @@ fn own_turn(settings: &Settings, case: Case, doubts: &mut Vec<String>) -> Result
         "--payloads {bytes} --media {medium} --loss {loss} --wait {wait} {}",
         settings.one_turn()
     );
-    let mut bench = |line: String| bench(settings, &line, doubts);
+    let mut bench = |line: String| settings.bench.run(&line, doubts);
     Ok(match (case.medium, case.floods) {
         (Medium::Memory, false) => Value::Null,
         (Medium::Memory, true) => {

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use quorate_peers::median;
 use serde_json::Value;
 
 /// Percentiles of a turn, in microseconds; none, where it had too few samples.
@@ -54,13 +55,6 @@ impl Table {
             None => self.rows.push((name, vec![times])),
         }
     }
-}
-
-/// The middle one of those that are known.
-pub(crate) fn median(values: impl Iterator<Item = Option<f64>>) -> Option<f64> {
-    let mut values: Vec<f64> = values.flatten().collect();
-    values.sort_by(f64::total_cmp);
-    values.get(values.len() / 2).copied()
 }
 
 impl fmt::Display for Table {
