@@ -1,6 +1,9 @@
-//! The demo's client: sends commands, at a fixed rate or unthrottled, and records each outcome.
+//! The demo's client: sends commands and records each outcome.
+//!
+//! Without a fixed rate, it sends the first commands one at a time to measure latency, and the rest
+//! as fast as possible to measure throughput.
 
-use std::collections::HashMap;
+use std::collections::VecDeque;
 use std::io::{self, IsTerminal};
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -9,6 +12,7 @@ use hdrhistogram::Histogram;
 
 use quorate::client::{Answer, ClientState, Outcome, Refusal, Request};
 use quorate::error::EXIT_USAGE;
+use quorate::io::clock::HostClock;
 use quorate::limits::COMMAND_BYTES_MAX;
 use quorate::runtime::config::Settings;
 use quorate::runtime::{ConnectOptions, HostClient};
@@ -27,8 +31,12 @@ use crate::cli::data::codec::Codec;
 use crate::cli::data::input::{Format, Input, Next, Requests};
 use crate::cli::failure::Failure;
 
-/// Commands in flight when no rate is given: enough to keep batches full.
+/// Commands in flight at a fixed rate or while leaders are killed.
 const OUTSTANDING_MAX: usize = 64;
+/// Commands that are sent one at a time, at most. They are also at most half of all commands.
+const SINGLE_COMMANDS_MAX: u64 = 2_000;
+/// How long commands are sent one at a time, at most.
+const SINGLE_NS_MAX: u64 = 400 * Nanos::MILLISECOND;
 /// How long to look for a leader.
 const CONNECT_NS: u64 = 30 * Nanos::SECOND;
 /// How long to wait for the last replies.
@@ -131,8 +139,13 @@ pub(super) struct Load {
     pub(super) unknown: u64,
     pub(super) stale_dropped: u64,
     pub(super) bytes: u64,
-    pub(super) elapsed_ns: u64,
+    /// The most commands in flight.
+    pub(super) in_flight: usize,
+    /// Replies per second, without the commands that were sent one at a time.
+    pub(super) per_second: u64,
+    /// The latency of all commands, and of those that were sent one at a time.
     pub(super) latency_ns: Histogram<u64>,
+    pub(super) single_latency_ns: Histogram<u64>,
     /// For each kill, the longest wait for a reply while a command was due.
     pub(super) outages_ns: Vec<u64>,
 }
@@ -148,8 +161,11 @@ impl Load {
     ) -> Result<Self, DemoError> {
         let rate = args.rate();
         let mut options = ConnectOptions::of(settings, "quorate demo");
-        options.in_flight_max = OUTSTANDING_MAX.min(options.in_flight_max);
-        let in_flight_max = if rate == 0 { OUTSTANDING_MAX } else { usize::MAX };
+        let measures = rate == 0 && args.kills() == 0;
+        if !measures {
+            options.in_flight_max = OUTSTANDING_MAX.min(options.in_flight_max);
+        }
+        let in_flight = options.in_flight_max;
         let fail = |error: &dyn core::fmt::Display| DemoError::Failed(error.to_string());
         let mut client = HostClient::new(options).map_err(|error| fail(&error))?;
         let deadline = client.now().plus(CONNECT_NS);
@@ -165,6 +181,10 @@ impl Load {
         progress.connect();
         let total = source.total().filter(|_| args.kills() == 0);
         let mut sending = Sending::new(args.service, total, client.now())?;
+        sending.load.in_flight = in_flight;
+        if measures {
+            sending.singles = total.map_or(u64::MAX, |total| total / 2).min(SINGLE_COMMANDS_MAX);
+        }
         let mut command = Vec::new();
         let kills_left = || args.kills() > 0 && !progress.kills_done();
         let mut supply = Supply::Pending;
@@ -176,13 +196,14 @@ impl Load {
                 break;
             }
             let due = sending.due(rate);
-            let has_room = client.client.unanswered() < in_flight_max;
-            if supply == Supply::Ready && client.now() >= due && has_room {
+            let now = client.now();
+            let has_room =
+                client.client.unanswered() < if sending.is_single() { 1 } else { in_flight };
+            if supply == Supply::Ready && now >= due && has_room {
                 match client.client.send(&command) {
                     Ok(number) => {
-                        sending.sent(number, due.max(sending.start), command.len(), client.now());
+                        sending.sent(number, due.max(sending.start), command.len(), now);
                         supply = Supply::Pending;
-                        client.client.flush(client.now());
                         continue;
                     }
                     Err(Refusal::TooLong { bytes, bytes_max }) => {
@@ -202,7 +223,7 @@ impl Load {
             sending.wait(&mut client, progress, stop)?;
         }
         sending.load.session = client.client.session();
-        sending.load.elapsed_ns = sending.last_answer.since(sending.start).max(1);
+        sending.load.per_second = sending.per_second();
         let mut unknown = 0;
         client.client.give_up(|answer| unknown += u64::from(answer.outcome == Outcome::Unknown));
         sending.load.unknown += unknown;
@@ -226,7 +247,12 @@ struct Sending {
     service: ServiceKind,
     start: Nanos,
     last_answer: Nanos,
-    due_from: HashMap<ClientSequence, Nanos>,
+    /// When each unanswered command was due. Replies arrive in this order.
+    due_from: VecDeque<(ClientSequence, Nanos)>,
+    /// Commands that are still to be sent one at a time.
+    singles: u64,
+    /// When the last of those was answered.
+    singles_end: Nanos,
     total: Option<u64>,
     shown: Nanos,
     shown_count: u64,
@@ -247,18 +273,34 @@ impl Sending {
                 unknown: 0,
                 stale_dropped: 0,
                 bytes: 0,
-                elapsed_ns: 0,
+                in_flight: 0,
+                per_second: 0,
+                single_latency_ns: latency_ns.clone(),
                 latency_ns,
                 outages_ns: Vec::new(),
             },
             start,
             last_answer: start,
-            due_from: HashMap::new(),
+            due_from: VecDeque::new(),
+            singles: 0,
+            singles_end: start,
             total,
             shown: start,
             shown_count: 0,
             terminal: io::stderr().is_terminal(),
         })
+    }
+
+    fn is_single(&self) -> bool {
+        self.singles > 0
+    }
+
+    /// The rate after the one-at-a-time phase, or of that phase if the input ended with it.
+    fn per_second(&self) -> u64 {
+        let (all, singles) = (self.load.acknowledged.count(), self.load.single_latency_ns.len());
+        let (count, from) =
+            if all > singles { (all - singles, self.singles_end) } else { (all, self.start) };
+        count.saturating_mul(Nanos::SECOND) / self.last_answer.since(from).max(1)
     }
 
     /// When the next command is to be sent: at its intended time, or now.
@@ -274,20 +316,22 @@ impl Sending {
         self.load.sent += 1;
         self.load.bytes += bytes as u64;
         let from = if due > self.start { due } else { now };
-        self.due_from.insert(number, from);
+        self.due_from.push_back((number, from));
     }
 
-    /// Takes answers, or waits a little for them.
+    /// Flushes the queued commands, then takes answers or waits a little for them.
     fn wait(
         &mut self,
         client: &mut HostClient,
         progress: &Progress,
         stop: &AtomicBool,
     ) -> Result<(), DemoError> {
-        let (now, kills) = (client.now(), progress.kills());
-        let mut recorded = Ok(());
+        client.client.flush(client.now());
+        let kills = progress.kills();
+        let (mut recorded, mut arrival) = (Ok(()), None);
         client.turn_within(100 * Nanos::MICROSECOND, |answer| {
             if recorded.is_ok() {
+                let now = *arrival.get_or_insert_with(|| HostClock.now());
                 recorded = self.answered(now, kills, &answer);
             }
             progress.connect();
@@ -303,7 +347,7 @@ impl Sending {
 
     fn answered(&mut self, now: Nanos, kills: usize, answer: &Answer<'_>) -> io::Result<()> {
         let Request::Command(number) = answer.request else { return Ok(()) };
-        let due = self.due_from.remove(&number);
+        let due = self.due_from.pop_front().filter(|(first, _)| *first == number);
         match answer.outcome {
             Outcome::Applied if self.service == ServiceKind::Book => {
                 self.load.stale_dropped += stale_dropped(answer.reply);
@@ -316,9 +360,15 @@ impl Sending {
             }
         }
         let before = core::mem::replace(&mut self.last_answer, now);
-        if let Some(from) = due {
+        if let Some((_, from)) = due {
             let waited_ns = now.since(from).max(1);
             self.load.latency_ns.saturating_record(waited_ns);
+            if self.is_single() {
+                self.load.single_latency_ns.saturating_record(waited_ns);
+                let has_time = now.since(self.start) < SINGLE_NS_MAX;
+                (self.singles, self.singles_end) =
+                    (if has_time { self.singles - 1 } else { 0 }, now);
+            }
             self.load.outages_ns.resize(kills, 0);
             if let Some(outage_ns) = self.load.outages_ns.last_mut() {
                 *outage_ns = now.since(from.max(before)).max(*outage_ns);

@@ -1,12 +1,11 @@
 //! The demo's final report.
 
+use std::fmt;
 use std::io::{self, Write};
 
 use hdrhistogram::Histogram;
 use serde::Serialize;
 use serde_json::Value;
-
-use quorate::types::Nanos;
 
 use super::Args;
 use super::load::Load;
@@ -30,13 +29,20 @@ pub(super) struct Report {
     agree: bool,
     sequence: u64,
     state_hash: String,
+    /// Without the commands that were sent one at a time.
     per_second: u64,
+    in_flight: usize,
+    /// Of all commands.
     latency_us: Latency,
+    one_at_a_time_us: Latency,
     bytes: u64,
     repairs: u64,
     naks: u64,
     outages_ms: Vec<f64>,
     seed: u64,
+    /// The fixed rate; 0 is unthrottled.
+    #[serde(skip)]
+    rate: u64,
     #[serde(skip)]
     differences: Vec<String>,
 }
@@ -81,13 +87,16 @@ impl Report {
             agree: verified.agree,
             sequence: verified.sequence.0,
             state_hash: format!("{:016x}", verified.state_hash),
-            per_second: acknowledged.saturating_mul(Nanos::SECOND) / load.elapsed_ns,
+            per_second: load.per_second,
+            in_flight: load.in_flight,
             latency_us: Latency::of(&load.latency_ns),
+            one_at_a_time_us: Latency::of(&load.single_latency_ns),
             bytes: load.bytes,
             repairs: counter("repairs_sent"),
             naks: counter("naks_sent"),
             outages_ms: load.outages_ns.iter().copied().map(ms).collect(),
             seed,
+            rate: args.rate(),
             differences: verified.differences,
         }
     }
@@ -122,15 +131,16 @@ impl Report {
                 self.stale_dropped
             )?;
         }
-        writeln!(
-            out,
-            "rate         {} per second, {} bytes in total",
-            self.per_second, self.bytes
-        )?;
-        let Latency { p50, p90, p99, p99_9, max, .. } = self.latency_us;
-        let [p50, p90, p99, top, max] =
-            [p50, p90, p99, p99_9, max].map(|us| us.map_or("-".into(), |us| format!("{us:.1}")));
-        writeln!(out, "latency      p50 {p50} us, p90 {p90}, p99 {p99}, p99.9 {top}, max {max}")?;
+        let Self { per_second, in_flight, bytes, .. } = self;
+        let (load, latency) = match self.rate {
+            0 => (format!("saturated, {in_flight} in flight"), "all commands, with queueing"),
+            rate => (format!("fixed rate of {rate}"), "at that rate"),
+        };
+        if self.one_at_a_time_us.count > 0 {
+            writeln!(out, "latency      one at a time: {}", self.one_at_a_time_us)?;
+        }
+        writeln!(out, "throughput   {load}: {per_second} per second, {bytes} bytes in total")?;
+        writeln!(out, "under load   {latency}: {}", self.latency_us)?;
         if let Some(outages) = outages(&self.outages_ms) {
             writeln!(out, "outages      {outages}")?;
         }
@@ -160,6 +170,14 @@ fn outages(list: &[f64]) -> Option<String> {
     let each: Vec<String> = list.iter().map(ToString::to_string).collect();
     let each = each.join(", ");
     Some(format!("{count} kills, median {median:.1} ms, worst {worst} ms: {each}"))
+}
+
+impl fmt::Display for Latency {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [p50, p90, p99, top, max] = [self.p50, self.p90, self.p99, self.p99_9, self.max]
+            .map(|us| us.map_or("-".into(), |us| format!("{us:.1}")));
+        write!(f, "p50 {p50} us, p90 {p90}, p99 {p99}, p99.9 {top}, max {max}")
+    }
 }
 
 impl Latency {

@@ -90,6 +90,9 @@ fn demo_of_the_book_agrees() {
     assert_eq!((&report["service"], &report["durability"]), (&"book".into(), &"disk".into()));
     assert_eq!(report["latency_us"]["count"], 2000);
     assert!(report["latency_us"]["p99"].as_f64() >= report["latency_us"]["p50"].as_f64());
+    let singles = report["one_at_a_time_us"]["count"].as_u64().unwrap();
+    assert!((1..=1000).contains(&singles), "{report}");
+    assert_eq!(report["in_flight"], 256);
 }
 
 #[test]
@@ -134,6 +137,7 @@ fn demo_at_a_rate_keeps_it() {
     let report = good(&["--commands", "400", "--rate", "400"]);
     let rate = report["per_second"].as_u64().unwrap();
     assert!((100..=480).contains(&rate), "{report}");
+    assert_eq!(report["one_at_a_time_us"]["count"], 0, "{report}");
 }
 
 #[test]
