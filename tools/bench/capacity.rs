@@ -1,5 +1,5 @@
 //! `capacity`: closed-loop throughput and the cost of each command, by number of nodes, sessions
-//! and bytes.
+//! and bytes. Each round also measures the batched baseline.
 
 use std::fs::{self, File};
 use std::io;
@@ -18,7 +18,8 @@ use quorate::runtime::ask_value;
 use quorate::runtime::config::{RungName, Settings};
 use serde_json::{Map, Value, json};
 
-use crate::crowd::Crowd;
+use crate::batched::{self, Shape};
+use crate::crowd::{Crowd, SATURATING};
 use crate::distribution::{Distribution, PERCENTILES, Unit, median};
 use crate::environment::Environment;
 use crate::failure::Failure;
@@ -31,7 +32,7 @@ use crate::settings::{GroupArgs, TurnArgs, distinct, within};
 use crate::troubles::settings_of;
 
 /// What is told of a case: the key for programs, the heading for people, and digits behind the point.
-const COLUMNS: [(&str, &str, usize); 11] = [
+const COLUMNS: [(&str, &str, usize); 13] = [
     ("per_second", "commands/s", 0),
     ("megabytes_per_second", "MB/s", 1),
     ("p50_us", "p50 us", 0),
@@ -43,6 +44,8 @@ const COLUMNS: [(&str, &str, usize); 11] = [
     ("leader_datagrams", "datagrams", 2),
     ("memory_mib", "MiB", 0),
     ("bare_disk_ratio", "bare disk x", 2),
+    ("floor_per_second", "floor/s", 0),
+    ("floor_ratio", "of floor", 2),
 ];
 /// Zeros are written ahead of the bare loop so many at a time, as a node's are.
 const PAGE_BYTES: usize = 4096;
@@ -50,24 +53,28 @@ const PAGE_BYTES: usize = 4096;
 type Figures = [Option<f64>; COLUMNS.len()];
 
 #[derive(Clone, Debug, clap::Args)]
-#[command(mut_arg("rounds", |arg| arg.default_value("3")), mut_arg("wait", |arg| arg.hide(true)))]
+#[command(mut_arg("wait", |arg| arg.hide(true)))]
 #[command(after_help = "\
 Examples:
-  quorate-bench capacity --sessions 4,100
+  quorate-bench capacity --dir /dev/shm --payloads 32,65536
+  quorate-bench capacity --sessions 4,100 --no-floor
   quorate-bench capacity --durability disk --sessions 1 --in-flight 1,256")]
 pub(crate) struct CapacityArgs {
     /// Command sizes in bytes
     #[arg(long, value_delimiter = ',', default_values_t = [32])]
     payloads: Vec<usize>,
     /// Numbers of client sessions, each with its own socket
-    #[arg(long, value_delimiter = ',', default_values_t = [4])]
+    #[arg(long, value_delimiter = ',', default_values_t = [SATURATING])]
     sessions: Vec<usize>,
     /// Maximum number of sessions that send at the same time
-    #[arg(long, default_value_t = 4)]
+    #[arg(long, default_value_t = SATURATING)]
     active: usize,
     /// Numbers of commands that each active session keeps in flight
     #[arg(long, value_delimiter = ',', default_values_t = [SESSION_IN_FLIGHT_MAX])]
     in_flight: Vec<usize>,
+    /// Skip the batched baseline
+    #[arg(long)]
+    no_floor: bool,
     #[command(flatten)]
     turns: TurnArgs,
     #[command(flatten)]
@@ -81,6 +88,8 @@ struct Case {
     active: usize,
     in_flight: usize,
     rounds: Vec<(When, Distribution, Figures)>,
+    /// Why the batched baseline is not measured.
+    floor_skipped: Option<String>,
 }
 
 /// Runs the subcommand. Returns whether the run is valid.
@@ -113,6 +122,9 @@ pub(crate) fn run(args: &CapacityArgs, stop: &AtomicBool) -> Result<bool, Failur
     );
     for case in &cases {
         println!("{}", case.to_text());
+        if let Some(why) = &case.floor_skipped {
+            println!("{:>7}floor skipped: {why}", "");
+        }
         if case.rounds.iter().any(|(_, times, _)| times.count() == 0) {
             validity.add(format!("{}: a round had no replies", case.name()));
         }
@@ -152,8 +164,14 @@ impl CapacityArgs {
         for &payload in &self.payloads {
             for &sessions in &self.sessions {
                 let active = self.active.min(sessions);
-                let case =
-                    |&in_flight| Case { payload, sessions, active, in_flight, rounds: vec![] };
+                let case = |&in_flight| Case {
+                    payload,
+                    sessions,
+                    active,
+                    in_flight,
+                    rounds: Vec::new(),
+                    floor_skipped: self.no_floor.then(|| "--no-floor".to_owned()),
+                };
                 cases.extend(self.in_flight.iter().map(case));
             }
         }
@@ -188,6 +206,7 @@ impl Case {
         let rate = times.count() as f64 / when.lasted.as_secs_f64();
         let waits_for_disk = settings.durability[0] == RungName::Disk.name();
         let bare = waits_for_disk.then(|| self.bare_disk(&settings.dir, plan, stop)).transpose()?;
+        let floor = self.floor(settings, plan, stop);
         let each = |all: u64| all as f64 / times.count().max(1) as f64;
         let [leader_ns, follower_ns] = [leader, follower].map(|spent| Some(each(spent?.core_ns?)));
         let cycles = |ns: Option<f64>| Some(ns? * gigahertz()?);
@@ -204,6 +223,8 @@ impl Case {
             leader.map(|spent| each(spent.datagrams)),
             memory.map(|bytes| bytes as f64 / f64::from(1 << 20)),
             bare.map(|bare| bare / rate.max(1.0)),
+            floor,
+            floor.map(|floor| rate / floor.max(1.0)),
         ];
         self.rounds.push((when, times, figures));
         Ok(())
@@ -228,6 +249,16 @@ impl Case {
         let spent: Vec<_> = spent.collect();
         let of = |leads| spent.iter().find(|spent| spent.leads == leads).copied();
         Ok((when, times, [true, false].map(of)))
+    }
+
+    /// Commands per second of the batched baseline. A host that cannot run it still measures the cluster.
+    fn floor(&mut self, settings: &GroupSettings, plan: &Plan, stop: &AtomicBool) -> Option<f64> {
+        if self.floor_skipped.is_some() {
+            return None;
+        }
+        let shape = Shape::new(self.payload, self.active, self.in_flight);
+        let rate = batched::measure(shape, settings, plan, stop);
+        rate.map_err(|failure| self.floor_skipped = Some(failure.to_string())).ok()
     }
 
     /// Commands a second of a loop that only writes the frames of all that are under way, and syncs them.
@@ -272,6 +303,7 @@ impl Case {
         for (at, (key, ..)) in COLUMNS.iter().enumerate() {
             told[key] = self.figure(at).into();
         }
+        told["floor_skipped"] = json!(self.floor_skipped);
         told
     }
 

@@ -4,6 +4,7 @@
 //! input stays open and silent: its end means that the parent is gone. A child ends with its parent (by the kernel's signal
 //! and by that end of input, whichever works first) and after its lifetime in any case.
 
+use std::ffi::OsString;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::SocketAddr;
 use std::process::{Child, ChildStdin, Command, Stdio};
@@ -47,10 +48,19 @@ pub(crate) struct Running {
 impl Running {
     /// Starts this program with a hidden subcommand and reads the child's address.
     pub(crate) fn start(verb: &'static str, args: &ChildArgs) -> Result<Self, Failure> {
+        Self::start_with(verb, args, &[])
+    }
+
+    /// Like [`Running::start`], with more arguments.
+    pub(crate) fn start_with(
+        verb: &'static str,
+        args: &ChildArgs,
+        more: &[OsString],
+    ) -> Result<Self, Failure> {
         let failed = |what: String| Failure::Child { verb, what };
         let program = std::env::current_exe().map_err(|error| failed(error.to_string()))?;
         let mut command = Command::new(program);
-        command.arg(verb);
+        command.arg(verb).args(more);
         command.args(["--parent", &args.parent.to_string()]);
         command.args(["--lifetime-s", &args.lifetime_s.to_string()]);
         command.args(["--wait", args.wait.name()]);

@@ -14,6 +14,8 @@ use crate::commit::{connect, failed};
 use crate::distribution::Distribution;
 use crate::failure::Failure;
 
+/// Sessions that saturate a cluster when each has the most commands in flight.
+pub(crate) const SATURATING: usize = 4;
 /// So many look for the group at once.
 const OPENING_MAX: usize = 64;
 /// How long the group may take to let them in, ns.
@@ -23,8 +25,9 @@ const SETTLE_NS: u64 = 100 * Nanos::MICROSECOND;
 
 struct Member {
     client: Client<UdpNetwork>,
-    /// When those commands were sent that are not answered.
-    sent: VecDeque<Nanos>,
+    /// The unanswered commands, by batch: when it was sent, and how many remain. Timing whole
+    /// batches keeps the harness's cost per command to one comparison.
+    sent: VecDeque<(Nanos, usize)>,
 }
 
 /// The clients.
@@ -115,7 +118,7 @@ impl Crowd {
 
 impl Member {
     fn hear(&mut self, command: &[u8], times: &mut Distribution) -> Result<usize, Failure> {
-        let (mut answers, mut wrong) = (0, None);
+        let (mut answers, mut wrong) = (0_usize, None);
         let work = self.client.poll(HostClock.now(), |answer| {
             answers += 1;
             if answer.outcome != Outcome::Applied || answer.reply != command {
@@ -128,20 +131,32 @@ impl Member {
             )));
         }
         let now = HostClock.now();
-        self.sent.drain(..answers).for_each(|sent| times.record_ns(now.since(sent)));
+        while let Some((sent, left)) = self.sent.front_mut().filter(|_| answers > 0) {
+            let count = answers.min(*left);
+            times.record_many_ns(now.since(*sent), count as u64);
+            answers -= count;
+            *left -= count;
+            if *left == 0 {
+                self.sent.pop_front();
+            }
+        }
         Ok(work)
     }
 
     fn send(&mut self, command: &[u8], under_way: usize) -> Result<(), Failure> {
         let now = HostClock.now();
-        while self.sent.len() < under_way {
+        let mut count = 0;
+        for _ in self.client.unanswered()..under_way {
             match self.client.send(command) {
-                Ok(_) => self.sent.push_back(now),
+                Ok(_) => count += 1,
                 Err(refusal @ (Refusal::TooLong { .. } | Refusal::Closed)) => {
                     return Err(failed(refusal.to_string()));
                 }
                 Err(_) => break,
             }
+        }
+        if count > 0 {
+            self.sent.push_back((now, count));
         }
         self.client.flush(now);
         Ok(())

@@ -89,6 +89,11 @@ impl Distribution {
         self.histogram.saturating_record(duration_ns);
     }
 
+    /// Records the same duration `count` times.
+    pub(crate) fn record_many_ns(&mut self, duration_ns: u64, count: u64) {
+        self.histogram.saturating_record_n(duration_ns, count);
+    }
+
     /// All of the other's too.
     pub(crate) fn merge(&mut self, other: &Self) {
         self.histogram.add(&other.histogram).expect("all distributions have the same bounds");

@@ -16,7 +16,7 @@ use quorate::runtime::ConnectOptions;
 use quorate::runtime::config::{Idle, RungName, TransportKind};
 use serde_json::{Map, Value, json};
 
-use crate::distribution::{Distribution, PERCENTILES, Unit};
+use crate::distribution::{Distribution, PERCENTILES, Unit, median};
 use crate::environment::Environment;
 use crate::failure::Failure;
 use crate::group::{Group, GroupSettings, program_beside};
@@ -110,8 +110,13 @@ pub(crate) fn run(args: &FailoverArgs, stop: &AtomicBool) -> Result<bool, Failur
     let ratio = kill_to_transfer(&outages);
     let text = ratio.map_or_else(|| "-".to_owned(), |ratio| format!("{ratio:.1} x"));
     println!("kill / transfer at p50: {text}");
+    let to_pause = kill_to_pause(&outages);
+    if let Some(ratio) = to_pause {
+        println!("kill / pause, median over rounds: {ratio:.2} x");
+    }
     print!("{}", validity.to_text());
     let mut report = report(args, &outages, ratio, &counts, &environment);
+    report.insert("kill_to_pause".to_owned(), json!({"p50": to_pause}));
     report.insert("troubles".to_owned(), troubles.iter().map(Trouble::to_json).collect());
     report.insert("sync_ms".to_owned(), sync.to_json(UNIT));
     report.insert("hiccups_ms".to_owned(), hiccups.to_json(UNIT));
@@ -317,10 +322,18 @@ fn of_kind(outages: &Outages, kind: Kind) -> Option<Distribution> {
 
 /// How many times shorter a hand-over is than a failover, at the median.
 fn kill_to_transfer(outages: &Outages) -> Option<f64> {
-    let [median, ..] = &PERCENTILES;
+    let [p50, ..] = &PERCENTILES;
     let [kill, transfer] =
-        [Kind::Kill, Kind::Transfer].map(|kind| of_kind(outages, kind)?.at_ns(median));
+        [Kind::Kill, Kind::Transfer].map(|kind| of_kind(outages, kind)?.at_ns(p50));
     Some(kill? as f64 / transfer?.max(1) as f64)
+}
+
+/// The outage after a crash, divided by the outage after a stall in the same round.
+fn kill_to_pause(outages: &Outages) -> Option<f64> {
+    let [kill, pause] =
+        [Kind::Kill, Kind::Pause].map(|kind| outages.iter().find(|(of, _)| *of == kind));
+    let rounds = kill?.1.iter().zip(&pause?.1);
+    median(rounds.map(|(kill, pause)| *kill as f64 / (*pause).max(1) as f64).collect())
 }
 
 fn report(

@@ -27,6 +27,7 @@ macro_rules! println {
 
 mod append;
 mod bare;
+mod batched;
 mod bootstrap;
 mod capacity;
 mod children;
@@ -65,6 +66,7 @@ mod stages;
 mod strangers;
 mod stream_end;
 mod subject;
+mod sustain;
 mod svg;
 mod sweep;
 mod tag;
@@ -87,12 +89,13 @@ use page::ReportArgs;
 use ping_pong::StreamArgs;
 use settings::{LoadArgs, RttArgs};
 use soak::SoakArgs;
+use sustain::SustainArgs;
 use sweep::SweepArgs;
 use tag::TagArgs;
 
 const GROUPS: Groups = &[
     ("Check the host", &["doctor", "jitter", "clock", "floor"]),
-    ("Measure a cluster", &["rtt", "sweep", "capacity", "failover", "soak"]),
+    ("Measure a cluster", &["rtt", "sweep", "capacity", "sustain", "failover", "soak"]),
     ("Measure a component", &["stream", "flood", "journal", "tag"]),
     ("Analyse saved runs", &["compare", "report"]),
     ("Shell and manual", &["completions", "man"]),
@@ -128,8 +131,10 @@ Examples:
     Rtt(RttArgs),
     /// Measure latency at increasing rates until the cluster saturates
     Sweep(SweepArgs),
-    /// Measure peak throughput and the CPU cost of each command
+    /// Measure peak throughput against the batched baseline, and the CPU cost of each command
     Capacity(CapacityArgs),
+    /// Measure a long run at full rate, with snapshots and retention, against short runs
+    Sustain(SustainArgs),
     /// Measure round trips over the replication transport, with optional loss
     Stream(StreamArgs),
     /// Measure one-way throughput of the replication transport
@@ -160,6 +165,8 @@ Examples:
     Echo(ChildArgs),
     #[command(name = floor::FORWARD, hide = true)]
     Forward(ChildArgs),
+    #[command(name = batched::NODE, hide = true)]
+    Batched(batched::NodeArgs),
     #[command(name = group::BECOME, hide = true)]
     Become(group::BecomeArgs),
 }
@@ -190,6 +197,7 @@ fn run(verb: &Verb) -> Result<u8, Failure> {
         Verb::Stream(args) => ping_pong::run(args, &*stop_on_signal()?),
         Verb::Flood(args) => flood::run(args, &*stop_on_signal()?),
         Verb::Capacity(args) => capacity::run(args, &*stop_on_signal()?),
+        Verb::Sustain(args) => sustain::run(args, &*stop_on_signal()?),
         Verb::Failover(args) => failover::run(args, &*stop_on_signal()?),
         Verb::Soak(args) => soak::run(args, &*stop_on_signal()?),
         Verb::Journal(args) => journal::run(args, &*stop_on_signal()?),
@@ -198,6 +206,7 @@ fn run(verb: &Verb) -> Result<u8, Failure> {
         Verb::Report(args) => page::run(args),
         Verb::Echo(args) => floor::run_echo(args).map(|()| true),
         Verb::Forward(args) => floor::run_forward(args).map(|()| true),
+        Verb::Batched(args) => batched::run_node(args).map(|()| true),
         Verb::Become(args) => Err(group::run_become(args)),
     }?;
     Ok(if is_valid { EXIT_DONE } else { EXIT_FINDINGS })

@@ -133,6 +133,16 @@ pub(crate) fn ratio_row(name: &str, ratios: &[(&'static str, Option<f64>)]) -> S
     })
 }
 
+/// One line for each figure, named by its JSON key.
+pub(crate) fn figures_text(figures: &[(&str, Option<f64>)]) -> String {
+    figures.iter().fold(String::new(), |mut text, (key, value)| {
+        let digits = if *value < Some(100.0) { 2 } else { 0 };
+        let value = value.map_or("-".to_owned(), |value| format!("{value:.digits$}"));
+        let _ = writeln!(text, "{key:<30}{value:>12}");
+        text
+    })
+}
+
 /// Ratios for a report.
 pub(crate) fn ratios_json(ratios: &[(&'static str, Option<f64>)]) -> Value {
     let entries = ratios.iter();

@@ -30,10 +30,10 @@ pub(crate) struct TurnArgs {
     #[arg(long, default_value_t = 3)]
     pub(crate) nodes: usize,
     /// Number of rounds; each measures every series once
-    #[arg(long, default_value_t = 5)]
+    #[arg(long, default_value_t = 7)]
     pub(crate) rounds: usize,
     /// Seconds to measure each series in each round
-    #[arg(long, default_value_t = 2.0)]
+    #[arg(long, default_value_t = 1.0)]
     pub(crate) seconds: f64,
     /// Milliseconds of unmeasured load before each measurement
     #[arg(long, default_value_t = 300, value_parser = units::milliseconds)]

@@ -1,4 +1,4 @@
-//! `quorate-bench capacity` as a program.
+//! `quorate-bench capacity` and `sustain` as programs.
 
 use crate::stream::one_round;
 
@@ -12,4 +12,31 @@ fn capacity_reports_throughput_and_cost_per_command() {
         assert!(case[key].as_f64() > Some(0.0), "{key}: {case}");
     }
     assert!(case["follower_ns"].is_null(), "there is none: {case}");
+}
+
+#[test]
+fn capacity_is_compared_with_the_batched_baseline() {
+    let told = one_round("capacity", "--payloads 32,65536 --seconds 0.5");
+    for case in told["cases"].as_array().unwrap() {
+        if case["floor_skipped"].as_str().is_some_and(|why| why.contains("rmem_max")) {
+            println!("SKIPPED: {}", case["floor_skipped"]);
+            return;
+        }
+        let [own, floor, ratio] =
+            ["per_second", "floor_per_second", "floor_ratio"].map(|key| case[key].as_f64());
+        assert!(floor > Some(1.0), "{case}");
+        assert!((own.unwrap() / floor.unwrap() - ratio.unwrap()).abs() < 1e-6, "{case}");
+    }
+    let told = one_round("capacity", "--nodes 1 --seconds 0.05 --no-floor");
+    assert!(told["cases"][0]["floor_ratio"].is_null(), "{told}");
+}
+
+#[test]
+fn sustained_run_that_ends_before_retention_starts_is_invalid() {
+    let told = one_round("sustain", "--nodes 1 --long-seconds 2 --retain 100000");
+    for key in ["short_per_second", "long_to_short", "peak_disk_mib", "peak_memory_mib"] {
+        assert!(told[key].as_f64() > Some(0.0), "{key}: {told}");
+    }
+    assert_eq!(told["each_second"].as_array().unwrap().len(), 2, "{told}");
+    assert!(told["why"].to_string().contains("retention deleted nothing on node 0"), "{told}");
 }

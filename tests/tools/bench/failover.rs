@@ -27,6 +27,9 @@ fn cluster_recovers_from_each_fault_and_the_outage_is_reported() {
         assert_eq!(each.len(), 1, "{report}");
         assert!(each[0].as_f64() > Some(0.0), "{report}");
     }
+    let [kill, pause] = ["kill", "pause"].map(|kind| report["kinds"][kind]["each_ms"][0].as_f64());
+    let ratio = report["kill_to_pause"]["p50"].as_f64().expect("a ratio");
+    assert!((kill.unwrap() / pause.unwrap() / ratio - 1.0).abs() < 0.05, "{report}");
     let counts = &report["counts"];
     assert!(counts["sent"].as_u64() > Some(300), "{report}");
     assert_eq!((&counts["answered"], &counts["failed"]), (&counts["sent"], &0.into()), "{report}");
