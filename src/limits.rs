@@ -2,6 +2,16 @@
 //!
 //! A *limit* is what the format or the memory plan cannot exceed; a *default* is what a setting has when nobody sets it.
 
+/// The default leader timeout, for which the waits of elections and clients are stated.
+pub(crate) const LEADER_TIMEOUT_NS_DEFAULT: u64 = 150_000_000;
+
+/// Shortens a wait in proportion to a leader timeout below the default, to no less than 1 ms.
+/// A longer timeout tolerates longer stalls, which is no reason to retry more slowly.
+pub(crate) fn scaled_wait_ns(default_ns: u64, leader_timeout_ns: u64) -> u64 {
+    let timeout_ns = leader_timeout_ns.min(LEADER_TIMEOUT_NS_DEFAULT);
+    (default_ns * timeout_ns / LEADER_TIMEOUT_NS_DEFAULT).max(1_000_000)
+}
+
 /// Frames start at multiples of this many bytes.
 pub const FRAME_ALIGNMENT: usize = 32;
 /// Bytes of a frame header.

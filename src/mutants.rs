@@ -152,6 +152,8 @@ pub enum Mutant {
     UpgradeUnasked,
     /// Commands run under the build's newest rules instead of those in force.
     NewestRules,
+    /// A voter gives up its leader on a crash hint, without probing it.
+    TrustCrashHint,
 }
 
 impl Mutant {
@@ -173,6 +175,7 @@ impl Mutant {
         (Self::PriorityBeatsRecency, "priority-beats-recency", &["liveness"]),
         (Self::ReadmitAnyLife, "readmit-any-life", &["readmitted_early"]),
         (Self::IgnoreLeader, "ignore-leader", &["heard_leader_deposed"]),
+        (Self::TrustCrashHint, "trust-crash-hint", &["heard_leader_deposed"]),
         (Self::NoLeaderSync, "no-leader-sync", &["liveness"]),
         (Self::CountOldAcks, "count-old-acks", &["committed_on_a_quorum"]),
         (Self::CommitOldTerm, "commit-old-term", &["own_term_commit"]),

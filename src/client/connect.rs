@@ -4,6 +4,7 @@
 
 use core::net::SocketAddr;
 
+use crate::limits::{LEADER_TIMEOUT_NS_DEFAULT, scaled_wait_ns};
 use crate::types::Nanos;
 
 /// First wait for an answer to a hello, in nanoseconds; it doubles with each round.
@@ -40,6 +41,7 @@ pub(crate) struct Search {
     round: u32,
     redirects: u32,
     next: Nanos,
+    leader_timeout_ns: u64,
 }
 
 /// Whom to say hello to now.
@@ -71,7 +73,12 @@ impl Search {
             round: 0,
             redirects: 0,
             next: now,
+            leader_timeout_ns: LEADER_TIMEOUT_NS_DEFAULT,
         }
+    }
+    /// Shortens the waits during an election to suit the group's leader timeout.
+    pub(crate) fn with_leader_timeout(self, leader_timeout_ns: u64) -> Self {
+        Self { leader_timeout_ns, ..self }
     }
     /// Who passes on what is said now.
     pub(crate) fn through(&self) -> Option<SocketAddr> {
@@ -87,8 +94,8 @@ impl Search {
             return None;
         }
         let later = self.round.saturating_sub(ROUNDS_QUICK + ROUNDS_STEADY);
-        let doublings = self.round.min(ROUNDS_QUICK) + later.min(8);
-        let wait = (WAIT_MIN_NS << doublings).min(WAIT_MAX_NS);
+        let quick = WAIT_MIN_NS << self.round.min(ROUNDS_QUICK);
+        let wait = (scaled_wait_ns(quick, self.leader_timeout_ns) << later.min(9)).min(WAIT_MAX_NS);
         self.next = now.plus(wait * 3 / 4 + random % (wait / 2));
         self.redirects = 0;
         let first = self.round == 0;

@@ -19,6 +19,7 @@ mod core;
 mod obstacle;
 mod outbox;
 mod reader;
+mod scout;
 mod session;
 mod settings;
 mod ticket;

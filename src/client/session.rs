@@ -8,6 +8,7 @@ use super::connect::{Ask, Search};
 use super::core::Claim;
 use super::obstacle::Obstacle;
 use super::outbox::{Outbox, Place};
+use super::scout::Scout;
 use super::settings::ClientSettings;
 use super::ticket::SessionTicket;
 use super::{Answer, ClientCounters, ClientState, CloseCause, Outcome, Refusal, Request};
@@ -32,8 +33,6 @@ const POOL_BYTES: usize = 4 * 1024 * 1024;
 const POOL_CHUNK_BYTES: usize = 64 * 1024;
 /// Messages without an answer of their own (close) that may be under way beside the requests.
 const RECORDS_SPARE: usize = 4;
-/// After a refusal that may pass, a new lane is asked for this much later, in nanoseconds.
-const TRY_AGAIN_NS: u64 = 5 * Nanos::MILLISECOND;
 /// A close that is not acknowledged is believed after this long, in nanoseconds: the session then ends by its time-out.
 const CLOSE_NS: u64 = Nanos::SECOND;
 
@@ -91,6 +90,7 @@ pub(super) struct Session {
     /// When bytes last moved, either way, or the lane began, or the first request was made after quiet.
     waits_since: Nanos,
     probes: Option<Probes>,
+    scout: Scout,
     pub(super) counters: ClientCounters,
 }
 
@@ -133,6 +133,7 @@ impl Session {
             in_flight_max: settings.in_flight_max,
             waits_since: Nanos(0),
             probes: None,
+            scout: Scout::new(),
             counters: ClientCounters::default(),
             settings,
         }
@@ -237,8 +238,14 @@ impl Session {
     ) -> Option<Reaction> {
         let (lane, body) = LaneHeader::ref_from_prefix(body).ok()?;
         let ours = lane.session.get() == self.id.0 && lane.epoch.get() == self.end.epoch();
-        if !ours || from != self.end.peer() || !self.is_open() {
+        if !ours || !self.is_open() {
             return None;
+        }
+        if from != self.end.peer() {
+            if let Some(leader) = self.scout.successor(from, header, kind, body) {
+                self.search(now, Some(leader));
+            }
+            return self.scout.has_asked().then_some(Reaction::None);
         }
         match kind {
             DatagramKind::Redirect | DatagramKind::Refuse if !self.end.is_new(header) => {
@@ -252,7 +259,7 @@ impl Session {
                 let (refuse, _) = RefuseBody::ref_from_prefix(body).ok()?;
                 let reason = RefuseReason::from_u32(refuse.reason.get())?;
                 self.hear_of_quorum(now, reason == RefuseReason::NoQuorum);
-                self.search(now.plus(TRY_AGAIN_NS), None);
+                self.search(now.plus(self.scout.retry_ns()), None);
             }
             _ => {
                 let acknowledged = self.end.acknowledged();
@@ -289,6 +296,7 @@ impl Session {
                     return None;
                 }
                 self.forwarded = search.through() == Some(from);
+                self.scout = Scout::welcomed(header);
                 self.begin_lane(now, from, welcome);
             }
             DatagramKind::Redirect => {
@@ -380,7 +388,7 @@ impl Session {
         let patient = !self.forwarded || settings.forward_after_ns == u64::MAX;
         let forward_after_ns = if patient { settings.forward_after_ns } else { 0 };
         let search = Search::new(begin, self.epoch, preferred, forward_after_ns);
-        self.phase = Phase::Searching(search);
+        self.phase = Phase::Searching(search.with_leader_timeout(self.scout.leader_timeout_ns()));
     }
 
     /// Hands out the answers that are whole.
@@ -388,7 +396,7 @@ impl Session {
         while self.is_open() && self.end.has_message() {
             match self.deliver_run(now, handler) {
                 // The node breaks the protocol: another lane may do better.
-                None => self.search(now.plus(TRY_AGAIN_NS), None),
+                None => self.search(now.plus(self.scout.retry_ns()), None),
                 Some(Verdict::Final(_, Outcome::TooLong)) => {
                     self.end_with(CloseCause::TooLong, handler);
                 }
@@ -396,7 +404,7 @@ impl Session {
                 Some(Verdict::TryAgain { why }) => {
                     self.hear_of_quorum(now, why == AnswerKind::NoQuorum);
                     self.hear_of_space(now, why == AnswerKind::NoSpace);
-                    self.search(now.plus(TRY_AGAIN_NS), None);
+                    self.search(now.plus(self.scout.retry_ns()), None);
                 }
                 Some(Verdict::AskForSession) => self.search(now, Some(self.end.peer())),
                 Some(Verdict::Nonsense) => self.counters.dropped += 1,
@@ -470,7 +478,7 @@ impl Session {
         }
         self.tick_close(now, handler);
         if self.is_open() && self.may_be_silent(now) {
-            self.check_node(now);
+            self.check_node(now, network);
         }
         let mut ask = None;
         if let Phase::Searching(search) = &mut self.phase {
@@ -544,21 +552,34 @@ impl Session {
     /// A cheap test that is true whenever [`Session::check_node`] has work.
     fn may_be_silent(&self, now: Nanos) -> bool {
         let settings = &self.settings;
-        now.since(self.end.heard()) >= settings.end.heartbeat_ns.min(settings.reconnect_ns)
+        let shortest = settings.end.heartbeat_ns.min(settings.reconnect_ns);
+        now.since(self.end.heard()) >= shortest.min(self.scout.silence_ns())
             || now.since(self.waits_since) >= settings.answer_timeout_ns
     }
 
     /// Probes a silent node, or gives it up.
     #[cold]
-    fn check_node(&mut self, now: Nanos) {
+    fn check_node(&mut self, now: Nanos, network: &mut impl Network) {
         let owed = self.outbox.tail() > self.end.acknowledged();
         if now >= self.patience_ends(owed) {
-            self.search(now, None);
-        } else if now >= self.probe_due(owed) {
+            return self.search(now, None);
+        }
+        if now >= self.scout_due() {
+            self.scout.ask(now, (&self.end, &self.template), &self.settings.members, network);
+        }
+        if now >= self.probe_due(owed) {
             let first = self.unanswered_probes().map_or(now, |probes| probes.first);
             self.probes = Some(Probes { first, last: now });
             self.end.probe();
         }
+    }
+
+    /// When to ask the other members for a newer leader.
+    fn scout_due(&self) -> Nanos {
+        if self.outbox.unanswered() == 0 {
+            return Nanos(u64::MAX);
+        }
+        self.scout.due(&self.end, self.waits_since)
     }
 
     /// The probes sent since the node was last heard.
@@ -607,7 +628,7 @@ impl Session {
             Phase::Open => {
                 let owed = self.outbox.tail() > self.end.acknowledged();
                 let silence = self.patience_ends(owed).min(self.probe_due(owed));
-                self.end.deadline().min(silence).min(closing)
+                self.end.deadline().min(silence).min(self.scout_due()).min(closing)
             }
         }
     }

@@ -32,7 +32,8 @@ pub struct ClientSettings {
     pub resume: Option<SessionTicket>,
     /// Silence after which the group may close the session, in nanoseconds.
     pub session_timeout_ns: u64,
-    /// Nanoseconds of silence, with requests in flight, after which the client looks for the leader.
+    /// Nanoseconds of silence, with requests in flight, after which the client gives up its channel.
+    /// A failover does not wait for this: the client leaves as soon as a member names a newer leader.
     pub reconnect_ns: u64,
     /// Nanoseconds that a request waits on a live channel before the client looks for the leader.
     pub answer_timeout_ns: u64,

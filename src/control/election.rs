@@ -19,6 +19,7 @@ mod controls;
 mod disk;
 #[cfg(any(test, feature = "sim"))]
 mod explored;
+mod hint;
 mod intent;
 mod lead;
 mod members;
@@ -33,6 +34,8 @@ mod vote;
 mod founding_tests;
 #[cfg(test)]
 mod generation_tests;
+#[cfg(test)]
+mod hint_tests;
 #[cfg(test)]
 mod lead_tests;
 #[cfg(test)]
@@ -53,6 +56,7 @@ pub use self::members::{ElectionSettings, Member};
 pub use crate::mutants::{Mutant, Mutants};
 
 use self::canvass::Looking;
+use self::hint::Hint;
 use self::intent::Intent;
 use self::lead::Reign;
 use self::members::Known;
@@ -64,11 +68,14 @@ use super::event::{Event, TransferFailure};
 use super::hashes::StateHashes;
 use super::message::{Envelope, Message, Standing};
 use super::rejoin::next_generation;
+use crate::limits::scaled_wait_ns;
 use crate::link::{ControlToCore, CoreEvent, CoreToControl, Promise, Recency, Rung, SharedWords};
 use crate::types::{Generation, Leadership, Nanos, NodeId, Position, Tail, Term};
 
-/// A node that has no role yet says what it is, and a leader calls who does not follow, this often, ns.
+/// Interval of the announcements of a node without a role, and of a leader's calls, at the default leader timeout.
 const CALL_NS: u64 = 50 * Nanos::MILLISECOND;
+/// Heartbeat intervals in a leader timeout, unless the interval is set.
+const HEARTBEATS_PER_TIMEOUT: u64 = 15;
 
 /// What happens to it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -226,6 +233,14 @@ pub struct Election {
     announce_at: Nanos,
     call_at: Nanos,
     may_not_lead_told: bool,
+    heartbeat_ns: u64,
+    hint: Option<Hint>,
+    /// When the timeout of a leader that was given up on a hint ends.
+    heard_until: Nanos,
+    /// Until when the previous leader may still serve, if this node wins.
+    predecessor_until: Nanos,
+    /// The end of the log, if its last entry stops the group.
+    group_stops_at: Option<Position>,
 }
 
 impl Election {
@@ -275,6 +290,11 @@ impl Election {
             announce_at: Nanos(0),
             call_at: Nanos(0),
             may_not_lead_told: false,
+            heartbeat_ns: settings.leader_timeout_ns / HEARTBEATS_PER_TIMEOUT,
+            hint: None,
+            heard_until: Nanos(0),
+            predecessor_until: Nanos(0),
+            group_stops_at: None,
             settings,
         }
     }
@@ -290,7 +310,8 @@ impl Election {
         }
         match input {
             Input::Glance(glance) if !self.keeps_old_positions() => self.glance = glance,
-            Input::Tick | Input::Glance(_) => {}
+            Input::Glance(_) => {}
+            Input::Tick => self.check_hint(now),
             Input::Core(fact) => self.on_core(now, fact),
             Input::Message(envelope) => self.on_message(now, envelope),
             Input::Refused(node) => self.forget(node),
@@ -320,7 +341,7 @@ impl Election {
             | Phase::Persisting { .. }
             | Phase::Pulling => Nanos(u64::MAX),
         };
-        phase.min(self.announce_at)
+        phase.min(self.announce_at).min(self.hint_deadline())
     }
 
     /// Members that answered lately, this node included.
@@ -352,11 +373,15 @@ impl Election {
         matches!(self.phase, Phase::Leading(_))
     }
 
-    /// Whether a leader is heard, this node itself included.
+    /// Whether this node leads, or heard its leader within the leader timeout. Crash hints do not affect the answer.
     #[must_use]
     pub fn hears(&self, now: Nanos) -> bool {
-        let Phase::Following { since, .. } = &self.phase else { return self.leads() };
-        now.since((*since).max(self.glance.heard)) < self.settings.leader_timeout_ns
+        self.backs_leader(now) || now < self.heard_until
+    }
+
+    /// A wait that is `default_ns` at the default leader timeout.
+    fn wait_ns(&self, default_ns: u64) -> u64 {
+        scaled_wait_ns(default_ns, self.settings.leader_timeout_ns)
     }
 
     /// Whether this node follows that one.
@@ -466,10 +491,10 @@ impl Election {
                 self.on_control(control, before, now);
             }
             CoreToControl::HandOver { to, behind } => self.on_hand_over(now, to, behind),
+            CoreToControl::GroupStops { position, .. } => self.group_stops_at = Some(position),
             CoreToControl::Lane(_)
             | CoreToControl::Opened(_)
             | CoreToControl::Weighed(_)
-            | CoreToControl::GroupStops { .. }
             | CoreToControl::ServiceVersion { .. }
             | CoreToControl::ApplyStopped(_)
             | CoreToControl::Paused { .. }
@@ -671,6 +696,7 @@ impl Election {
         self.may_ack(self.settings.durability.follower);
         self.outputs.push_back(Output::ToCore(ControlToCore::Follow { leadership, leader }));
         self.phase = Phase::Following { target, since: now };
+        self.hint = None;
         self.announce_at = Nanos(0);
         if let Some(to) = self.handing.take() {
             self.event(if to == leader {
@@ -683,6 +709,7 @@ impl Election {
 
     fn on_message(&mut self, now: Nanos, envelope: Envelope) {
         let Envelope { from, leadership, message } = envelope;
+        self.weigh_against_hint(now, from, message);
         let Some(index) = self.settings.index_of(from) else {
             return self.on_stranger(now, envelope);
         };

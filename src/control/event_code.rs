@@ -381,6 +381,9 @@ catalogue! {
     1280 RESTART_FAILED Error
         "The node could not continue alone and will try again, or an embedded node could not restart and has stopped."
         "Correct the cause that the text names.",
+    1305 LEADER_PROCESS_GONE Info
+        "The leader's host closed its connection, and the leader did not answer for two heartbeat intervals. This voter does not wait for the leader timeout."
+        "If the leader was not stopped on purpose, read its events.",
     1315 FEATURE_LEVEL_RAISED Info
         "The log has enabled a higher cluster feature level. Older releases refuse the data directory from now on."
         "",

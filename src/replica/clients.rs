@@ -444,7 +444,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             command_bytes_max: U32::new(self.settings.command_bytes_max as u32),
             in_flight_max: U32::new(self.settings.in_flight_max as u32),
         };
-        let header = self.header(DatagramKind::Welcome, now);
+        let mut header = self.header(DatagramKind::Welcome, now);
+        header.position = U64::new(self.settings.leader_timeout_ns);
         self.send(Destination::Address(hello.from), &header, body.as_bytes());
         true
     }

@@ -114,6 +114,7 @@ impl World {
     pub(super) fn crash(&mut self, node: usize) {
         self.count_process(node);
         self.machines[node].crash_process();
+        self.hint_at_crash(node);
     }
 
     /// It holds no state of an earlier life, or will not when it starts; or some of its log has rotted.

@@ -7,6 +7,8 @@ pub const STATES: &[&str] = &[
     "follower-matched",
     "observer-follows",
     "quorum-lost",
+    "false-hint",
+    "hint-confirmed",
     "cut",
     "torn-tail",
     "provisional",

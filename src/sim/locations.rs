@@ -66,7 +66,8 @@ impl World {
         self.see_locations(node, local)?;
         let process = self.process(node);
         process.masters.lead(leadership);
-        process.masters.see_all(local, process.locations.placed(), false);
+        let start = process.control.edge_waits_start(local);
+        process.masters.see_all(start, process.locations.placed(), false);
         Ok(())
     }
 

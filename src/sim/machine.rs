@@ -508,7 +508,7 @@ impl Machine {
             locations: core.state().locations().clone(),
             masters: Masters::default(),
             core,
-            control: Election::new(settings),
+            control: Election::new(settings).with_heartbeat(plan.heartbeat_ns),
             clock_guard: ClockGuard::new(own, Nanos(0), self.clock.wall(Nanos(0))),
             incoming: Incoming::new(incoming_settings(plan)),
             worker: Worker::of(plan, self, &shared),

@@ -19,6 +19,7 @@ mod coverage;
 mod doors;
 mod edges;
 mod faults;
+mod hints;
 mod host_faults;
 mod keyed;
 mod lane;

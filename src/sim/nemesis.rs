@@ -63,6 +63,7 @@ impl World {
         self.draw_hand_over();
         self.draw_rot();
         self.draw_host_fault();
+        self.draw_false_hints();
         for (at, strike) in faults::draw_ladder(&self.plan) {
             self.memory_may_count = true;
             self.schedule(Nanos(at), Event::Strike(strike));

@@ -105,6 +105,8 @@ pub struct Plan {
     pub odd_network: Option<OddNetwork>,
     /// Segment files are lost or damaged, and a wall clock steps by a year. Drawn for no seed.
     pub host_faults: bool,
+    /// Voters get true and false crash hints: in two thirds of the seeds.
+    pub crash_hints: bool,
     /// See [`Plan::with_upgrade`]. Drawn for no seed.
     pub upgrade: bool,
 }
@@ -209,6 +211,7 @@ impl Plan {
             loses_quorum: false,
             odd_network: None,
             host_faults: false,
+            crash_hints: Prng::new(seed ^ 0x4849_4E53).below(3) > 0,
             upgrade: false,
         };
         plan.calm_down(&mut random);

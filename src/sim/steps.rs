@@ -216,7 +216,7 @@ impl World {
             self.see_group_stop(node, local);
         }
         self.checks.cuts_are_kept(node, &self.machines[node].disk)?;
-        self.process(node).control.handle(local, Input::Tick);
+        self.tick_election(node, local, glance)?;
         self.upgrade_service(node)?;
         self.switch_level(node, local);
         self.agree_on_solo(node, local);
@@ -573,9 +573,10 @@ impl World {
         if let Some(worker) = &mut self.process(node).worker {
             worker.holdings.hear(&envelope);
         }
+        self.hints.heard(node, envelope.from, local);
         let control = &mut self.process(node).control;
         // A leader that learns of a newer term stands again, above it: that is no follower that gives its leader up.
-        let follows = control.hears(local) && !control.leads();
+        let follows = control.backs_leader(local) && !control.leads();
         let before = follows && !control.is_led_by(envelope.from);
         control.handle(local, Input::Message(envelope));
         if let Message::StateHash { sequence, hash } = envelope.message {
@@ -583,7 +584,7 @@ impl World {
         }
         let control = &mut self.process(node).control;
         let asked = matches!(envelope.message, Message::VoteRequest { transfer: false, .. });
-        if asked && before && !control.hears(local) {
+        if asked && before && !control.backs_leader(local) {
             let text = format!("node {node} hears its leader, and gives it up for {envelope:?}");
             return Err(Violation::deposed(text));
         }

@@ -12,6 +12,7 @@ use super::clock::Clock;
 use super::closing::GroupEnd;
 use super::coverage::Coverage;
 use super::faults::Strike;
+use super::hints::Hints;
 use super::keyed::is_whole;
 use super::lane::LaneLetter;
 use super::machine::{GROUP, Machine, Part};
@@ -90,6 +91,10 @@ pub(super) enum Event {
     Nap(Strike),
     /// Bytes of a node that runs change on its disk, and the next time is drawn.
     Rot,
+    /// A node is told that the process of another node is gone.
+    Hint { node: usize, about: usize },
+    /// Followers get false crash hints, and the next time is drawn.
+    FalseHints,
     /// A host fault strikes, and the next one is drawn.
     HostFault,
     /// A node that repairs its log before it starts has a turn.
@@ -121,6 +126,7 @@ pub(super) struct World {
     pub(super) hand_over_random: Prng,
     pub(super) rot_random: Prng,
     pub(super) host_random: Prng,
+    pub(super) hints: Hints,
     /// How far the one bad wall clock is off, ns.
     pub(super) clock_error_ns: i64,
     /// When a start-up repair last had a turn.
@@ -242,6 +248,7 @@ impl World {
             hand_over_random: Prng::new(plan.seed ^ 0x4F56_4552),
             rot_random: Prng::new(plan.seed ^ 0x524F_5421),
             host_random: Prng::new(plan.seed ^ 0x484F_5354),
+            hints: Hints::new(plan.seed, plan.nodes),
             clock_error_ns: 0,
             repair_seen_at: Nanos(0),
             rotten: vec![None; plan.nodes],
@@ -343,6 +350,11 @@ impl World {
             Event::Rot => {
                 self.draw_rot();
                 self.rot_running();
+            }
+            Event::Hint { node, about } => self.hint_arrives(node, about),
+            Event::FalseHints => {
+                self.draw_false_hints();
+                self.give_false_hints();
             }
             Event::HostFault => {
                 self.draw_host_fault();

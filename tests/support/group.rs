@@ -359,7 +359,10 @@ impl Group {
     }
     /// Stops all at once: those left over would elect another leader, who begins with an entry of its own.
     pub(crate) fn stop_all(&mut self) {
-        let running: Vec<_> = self.runs().collect();
+        let mut running: Vec<_> = self.runs().collect();
+        // The leader comes last, because the others notice its exit at once.
+        running
+            .sort_by_cached_key(|node| self.status(*node).is_some_and(|it| it["role"] == "leader"));
         for node in &running {
             self.ask_to_stop(*node);
         }

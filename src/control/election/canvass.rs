@@ -7,9 +7,9 @@ use crate::control::message::{Envelope, Message, Opinion, Standing};
 use crate::link::Recency;
 use crate::types::Nanos;
 
-/// Whoever has not answered, or still heard a leader, is asked again after this, ns; doubling up to the leader timeout.
+/// First interval between canvass requests, at the default leader timeout. It doubles up to the timeout.
 const ASK_AGAIN_NS: u64 = 10 * Nanos::MILLISECOND;
-/// How long the answers of the living are waited for, ns.
+/// How long a canvass waits for all answers, at the default leader timeout.
 const COLLECT_NS: u64 = 20 * Nanos::MILLISECOND;
 /// A pull of a more recent log that failed is tried again after this, ns.
 const PULL_AGAIN_NS: u64 = 500 * Nanos::MILLISECOND;
@@ -158,20 +158,20 @@ impl Election {
             round: self.round,
             since: now,
             ask_at: now,
-            ask_ns: ASK_AGAIN_NS,
+            ask_ns: self.wait_ns(ASK_AGAIN_NS),
             opinions: vec![None; self.settings.members.len()],
             stand: None,
             lost,
             collected: false,
         });
-        self.announce_at = self.announce_at.min(now.plus(super::CALL_NS));
+        self.announce_at = self.announce_at.min(now.plus(self.wait_ns(super::CALL_NS)));
         self.consider(now);
     }
 
     pub(super) fn own_opinion(&self, now: Nanos, round: u64) -> Opinion {
         Opinion {
             round,
-            hears: self.hears(now),
+            hears: self.backs_leader(now),
             seen_leader: self.seen_leader,
             standing: self.standing,
             recency: self.glance.recency,
@@ -186,6 +186,13 @@ impl Election {
         self.known[from].following = None;
         let node = self.settings.members[from].node;
         self.send(node, self.promised, Message::Opinion(opinion));
+        // The sender backed a leader when it last answered, but has given that leader up since.
+        if let Phase::Looking(looking) = &mut self.phase
+            && looking.opinions[from].take_if(|theirs| theirs.hears).is_some()
+        {
+            let round = looking.round;
+            self.send(node, self.promised, Message::Canvass { round });
+        }
         if matches!(self.phase, Phase::Following { .. }) && !opinion.hears && self.is_electable() {
             self.look(now); // the other's clock ran out a little earlier: the best should not come late
         }
@@ -203,7 +210,7 @@ impl Election {
     /// How long it waits for those who may be gone. The only voter waits longer, since no vote can tell it what it missed.
     fn collect_ns(&self) -> u64 {
         let alone = self.settings.voters() == 1;
-        if alone { self.settings.leader_timeout_ns } else { COLLECT_NS }
+        if alone { self.settings.leader_timeout_ns } else { self.wait_ns(COLLECT_NS) }
     }
 
     /// Asks again who has not answered; stands when it is this node's turn.
@@ -247,6 +254,9 @@ impl Election {
         };
         looking.stand = Some((at, place));
         if now >= at {
+            if looking.opinions.iter().flatten().any(|opinion| opinion.seen_leader) {
+                self.predecessor_until = now.plus(self.settings.leader_timeout_ns);
+            }
             let leadership = self.next_leadership();
             self.stand(leadership, false);
         }

@@ -145,7 +145,7 @@ impl Election {
         if now < self.call_at {
             return;
         }
-        self.call_at = now.plus(CALL_NS);
+        self.call_at = now.plus(self.wait_ns(CALL_NS));
         let Phase::Leading(Reign { leadership, founding, .. }) = self.phase else { return };
         for index in 0..self.known.len() {
             let node = self.settings.members[index].node;

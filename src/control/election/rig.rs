@@ -205,6 +205,7 @@ impl Rig {
             if node.up && !node.paused {
                 let glance = Glance { heard: node.heard, recency: node.recency };
                 node.machine.handle(now, Input::Glance(glance));
+                node.machine.handle(now, Input::Tick);
                 self.obey(index);
             }
         }

@@ -39,7 +39,8 @@ impl Election {
         }
         if now >= self.announce_at {
             let settled = matches!(self.phase, Phase::Leading(_) | Phase::Following { .. });
-            self.announce_at = now.plus(if settled { SIGN_OF_LIFE_NS } else { CALL_NS });
+            let interval_ns = if settled { SIGN_OF_LIFE_NS } else { self.wait_ns(CALL_NS) };
+            self.announce_at = now.plus(interval_ns);
             let announce = self.announcement();
             self.broadcast(announce);
         }

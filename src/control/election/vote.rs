@@ -5,7 +5,7 @@ use crate::control::message::{Message, Standing};
 use crate::link::Recency;
 use crate::types::{Incarnation, Leadership, Nanos, NodeId};
 
-/// Votes that are missing are asked for again after this, ns.
+/// Interval between requests for missing votes, at the default leader timeout.
 const ASK_AGAIN_NS: u64 = 10 * Nanos::MILLISECOND;
 /// Retries are spread over this part of the leader timeout, at first.
 pub(super) const STAND_SPREAD_PARTS: u64 = 8;
@@ -89,6 +89,7 @@ impl Election {
 
     /// Asks for the votes that are missing; gives up when its time is over.
     pub(super) fn campaign(&mut self, now: Nanos) {
+        let ask_again_ns = self.wait_ns(ASK_AGAIN_NS);
         let Phase::Standing(candidacy) = &mut self.phase else { return };
         if now >= candidacy.until {
             return self.failed(now);
@@ -96,7 +97,7 @@ impl Election {
         if now < candidacy.ask_at {
             return;
         }
-        candidacy.ask_at = now.plus(ASK_AGAIN_NS);
+        candidacy.ask_at = now.plus(ask_again_ns);
         let Candidacy { leadership, recency, transfer, .. } = *candidacy;
         let instance = self.settings.instance;
         let missing: Vec<_> = candidacy
@@ -206,7 +207,7 @@ impl Election {
         }
         // Nobody helps to depose a leader that it hears, but for a leader that asks for it.
         let own_leader = self.leader() == Some(candidate);
-        if self.hears(now) && !transfer && !own_leader && !self.has(Mutant::IgnoreLeader) {
+        if self.backs_leader(now) && !transfer && !own_leader && !self.has(Mutant::IgnoreLeader) {
             return self.answer(candidate, false, instance);
         }
         if self.is_outlived() {

@@ -157,6 +157,9 @@ impl ControlNetwork for HostControl {
     fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         core::iter::once(self.socket.as_fd())
     }
+    fn has_tcp_catch_up(&self) -> bool {
+        true
+    }
 }
 
 /// Hot segments that must fit for the next one to be ready in time: the previous, the current and the next segment. If the core

@@ -158,6 +158,11 @@ pub trait ControlNetwork: Send + 'static {
     fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         core::iter::empty()
     }
+    /// Returns whether the members listen on TCP at their catch-up addresses. If so, a voter keeps
+    /// a connection to the leader, and notices a crash before the leader timeout. The default is false.
+    fn has_tcp_catch_up(&self) -> bool {
+        false
+    }
 }
 
 /// Stores the log, the snapshots and the node state.

@@ -12,6 +12,7 @@ use super::control::clock_monitor::ClockMonitor;
 use super::control::cluster_settings::ClusterSettings;
 use super::control::cluster_view::ClusterView;
 use super::control::core_link::CoreLink;
+use super::control::crash_watch::CrashWatch;
 use super::control::disk_health::DiskHealth;
 use super::control::drop_stats::DropStats;
 use super::control::membership::Membership;
@@ -151,6 +152,7 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
         group: settings.group.id,
         identity,
         election: machine,
+        crash_watch: CrashWatch::new(settings),
         view: ClusterView::new(HostClock.now()),
         members,
         settings: cluster_settings,
@@ -223,7 +225,7 @@ fn election<M, V, S: Service>(
             of.take(control, set.value);
         }
     }
-    Election::new(of)
+    Election::new(of).with_heartbeat(settings.timing.heartbeat_ns)
 }
 
 fn common(shared: &Shared, ended: &Arc<AtomicBool>, core_waker: &Waker) -> Common {

@@ -7,6 +7,7 @@ mod clocks;
 mod disks;
 mod elections;
 mod failures;
+mod hints;
 mod holes;
 mod ladder;
 mod locations;
@@ -60,6 +61,7 @@ impl Script {
         (plan.chaos_ns, plan.fault_gap_ns) = (SCRIPT_NS, u64::MAX / 4);
         (plan.look_ns, plan.start_wait_ns) = (0, Nanos::SECOND);
         (plan.stories, plan.solo, plan.stops) = (Vec::new(), false, false);
+        plan.crash_hints = false;
         Self { plan, strikes: Vec::new() }
     }
 

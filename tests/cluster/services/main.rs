@@ -7,6 +7,7 @@ mod group;
 mod clients;
 #[allow(dead_code)]
 mod example;
+mod failover;
 #[path = "../../../tools/examples/ledger/service.rs"]
 mod ledger;
 mod panics;

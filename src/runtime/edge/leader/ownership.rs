@@ -40,11 +40,11 @@ fn charge_text(kept: &Kept) -> String {
 
 impl LocationHandler {
     /// This node leads, and knows what was before.
-    fn lead(&mut self, now: Nanos, leadership: Leadership) {
-        self.led_at = now;
+    fn lead(&mut self, waits_start: Nanos, leadership: Leadership) {
+        self.led_at = waits_start;
         self.masters.lead(leadership);
         let boots = !core::mem::replace(&mut self.booted, true);
-        self.masters.see_all(now, self.known.placed(), boots);
+        self.masters.see_all(waits_start, self.known.placed(), boots);
         self.ledgers.clear();
         let ledgers =
             self.known.all().filter(|kept| kept.record.kind() == Some(RecordKind::Ledger));
@@ -213,16 +213,17 @@ impl LocationHandler {
 }
 
 impl LocationHandler {
-    /// This node leads, and its core has told all that was before.
+    /// Starts leading the locations, once the core has passed on all earlier records. The waits for
+    /// edges and for earlier leaders count from `waits_start`.
     pub(crate) fn lead_locations(
         &mut self,
-        now: Nanos,
+        (now, waits_start): (Nanos, Nanos),
         leadership: Leadership,
         link: &ControlLink,
         events: &mut EventSink,
     ) {
         self.take_locations(now, link, events);
-        self.lead(now, leadership);
+        self.lead(waits_start, leadership);
     }
 
     /// Decides who is in charge of the locations, as long as this node leads.

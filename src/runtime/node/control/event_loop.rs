@@ -129,7 +129,12 @@ impl<E: Storage> ControlThread<E> {
         self.catch_up.repair(now, &mut self.events);
         self.drive_skips(&mut sources.network, now);
         sources.serve_admin(|peer, line| self.answer(peer, line, now).to_string());
+        if sources.network.has_tcp_catch_up() {
+            let members = self.members.addresses.located();
+            self.crash_watch.poll(now, &mut self.election, members, |stream| sources.watch(stream));
+        }
         self.election.handle(now, Input::Tick);
+        self.crash_watch.report(&self.election, &mut self.events);
         let words = self.shared.words();
         self.members.advance(now, &mut self.election, words, &self.core, &mut self.events);
         let (link, waker) = (&self.core.channels, &*self.core.waker);
@@ -243,8 +248,8 @@ impl<E: Storage> ControlThread<E> {
             self.view.on_core(&fact);
             self.catch_up.on_core(now, &fact);
             if let CoreToControl::Opened(leadership) = fact {
-                let link = &self.core.channels;
-                self.locations.lead_locations(now, leadership, link, &mut self.events);
+                let (link, start) = (&self.core.channels, self.election.edge_waits_start(now));
+                self.locations.lead_locations((now, start), leadership, link, &mut self.events);
             }
             self.election.handle(now, Input::Core(fact));
         }

@@ -10,6 +10,7 @@ pub(crate) mod cluster_settings;
 pub(crate) mod cluster_view;
 mod commands;
 pub(crate) mod core_link;
+pub(crate) mod crash_watch;
 pub(crate) mod disk_health;
 pub(crate) mod drop_stats;
 mod ended;

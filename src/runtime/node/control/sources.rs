@@ -77,6 +77,12 @@ impl<C> Sources<C> {
         }
     }
 
+    /// Makes `stream` end a wait when it becomes readable or closes.
+    pub(super) fn watch(&self, stream: &impl AsRawFd) -> io::Result<()> {
+        let registry = self.poll.registry();
+        registry.register(&mut SourceFd(&stream.as_raw_fd()), SOCKET, Interest::READABLE)
+    }
+
     /// Accepts admin connections, and calls `answer` for each complete request line.
     pub(super) fn serve_admin(&mut self, mut answer: impl FnMut(&Peer, &str) -> String) {
         for event in &self.ready {

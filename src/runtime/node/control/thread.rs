@@ -9,6 +9,7 @@ use super::clock_monitor::ClockMonitor;
 use super::cluster_settings::ClusterSettings;
 use super::cluster_view::ClusterView;
 use super::core_link::CoreLink;
+use super::crash_watch::CrashWatch;
 use super::disk_health::DiskHealth;
 use super::drop_stats::DropStats;
 use super::key_reload::KeyHandler;
@@ -46,6 +47,7 @@ pub(crate) struct ControlThread<E: Storage> {
     pub(crate) group: GroupId,
     pub(crate) identity: Identity,
     pub(crate) election: Election,
+    pub(crate) crash_watch: CrashWatch,
     pub(crate) view: ClusterView,
     pub(crate) members: Membership,
     pub(crate) settings: ClusterSettings,

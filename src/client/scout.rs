@@ -1,0 +1,154 @@
+//! Finds a new leader while the channel to a silent one stays open.
+//!
+//! The client sends an empty heartbeat of its channel to the other members. A follower answers with
+//! a redirect and a leader with a refusal, and both answers name a term. Only a term newer than the
+//! channel's makes the client leave, so a slow leader costs a few datagrams and no reconnect.
+
+use core::net::SocketAddr;
+
+use zerocopy::IntoBytes;
+
+use crate::limits::{LEADER_TIMEOUT_NS_DEFAULT, scaled_wait_ns};
+use crate::stream::LaneEnd;
+use crate::stream::datagram::{DatagramHeader, DatagramKind, FLAG_LANE, LaneHeader};
+use crate::stream::network::{Destination, Network};
+use crate::stream::redirect::parse_redirect;
+use crate::types::{Leadership, Nanos};
+
+/// Silence before the first question, at the default leader timeout. No election ends sooner.
+const SILENCE_NS: u64 = 18 * Nanos::MILLISECOND;
+/// Questions are repeated after this fraction of the silence so far.
+const REPEAT_PARTS: u64 = 12;
+/// Wait before a new channel after a temporary refusal, at the default leader timeout.
+const RETRY_NS: u64 = 5 * Nanos::MILLISECOND;
+
+/// What the last welcome said about the leader, and when the other members were last asked.
+#[derive(Debug)]
+pub(super) struct Scout {
+    leadership: Leadership,
+    leader_timeout_ns: u64,
+    silence_ns: u64,
+    asked_at: Option<Nanos>,
+}
+
+impl Scout {
+    /// Before the first welcome.
+    pub(super) fn new() -> Self {
+        Self::with(Leadership::default(), LEADER_TIMEOUT_NS_DEFAULT)
+    }
+
+    /// For the channel that this welcome opens. Version 0.1.0 does not send its leader timeout.
+    pub(super) fn welcomed(header: &DatagramHeader) -> Self {
+        let sent = header.position.get();
+        Self::with(header.leadership(), if sent == 0 { LEADER_TIMEOUT_NS_DEFAULT } else { sent })
+    }
+
+    fn with(leadership: Leadership, leader_timeout_ns: u64) -> Self {
+        let silence_ns = scaled_wait_ns(SILENCE_NS, leader_timeout_ns);
+        Self { leadership, leader_timeout_ns, silence_ns, asked_at: None }
+    }
+
+    pub(super) fn leader_timeout_ns(&self) -> u64 {
+        self.leader_timeout_ns
+    }
+
+    /// The shortest silence after which the other members are asked.
+    pub(super) fn silence_ns(&self) -> u64 {
+        self.silence_ns
+    }
+
+    /// The wait before a new channel after a temporary refusal.
+    pub(super) fn retry_ns(&self) -> u64 {
+        scaled_wait_ns(RETRY_NS, self.leader_timeout_ns)
+    }
+
+    /// When to ask next, if a reply has been awaited since `waits_since`.
+    pub(super) fn due(&self, end: &LaneEnd, waits_since: Nanos) -> Nanos {
+        let since = end.heard().max(waits_since);
+        match self.asked_at.filter(|at| *at > since) {
+            Some(at) => at.plus((at.since(since) / REPEAT_PARTS).max(Nanos::MILLISECOND)),
+            None => since.plus(self.silence_ns).plus(end.sender().round_trip(0).smoothed_ns()),
+        }
+    }
+
+    /// Asks every member except the channel's peer.
+    pub(super) fn ask(
+        &mut self,
+        now: Nanos,
+        (end, template): (&LaneEnd, &DatagramHeader),
+        members: &[SocketAddr],
+        network: &mut impl Network,
+    ) {
+        self.asked_at = Some(now);
+        let lane = LaneHeader { session: end.session().0.into(), epoch: end.epoch().into() };
+        let mut header = *template;
+        header.kind = DatagramKind::Heartbeat as u8;
+        header.flags |= FLAG_LANE;
+        for member in members.iter().filter(|member| **member != end.peer()) {
+            network.send(Destination::Address(*member), &header, lane.as_bytes(), &[]);
+        }
+    }
+
+    /// Whether other members may send datagrams about this channel.
+    pub(super) fn has_asked(&self) -> bool {
+        self.asked_at.is_some()
+    }
+
+    /// The address of a newer leader, if another member's answer reveals one.
+    pub(super) fn successor(
+        &self,
+        from: SocketAddr,
+        header: &DatagramHeader,
+        kind: DatagramKind,
+        body: &[u8],
+    ) -> Option<SocketAddr> {
+        let theirs = header.leadership();
+        if theirs.generation != self.leadership.generation || theirs <= self.leadership {
+            return None;
+        }
+        match kind {
+            DatagramKind::Redirect => parse_redirect(body).ok()?,
+            DatagramKind::Refuse => Some(from),
+            _ => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::stream::EndSettings;
+    use crate::types::{GroupId, Term};
+
+    const MS: u64 = Nanos::MILLISECOND;
+
+    fn header(term: u32, leader_timeout_ns: u64) -> DatagramHeader {
+        let leadership = Leadership { term: Term(term), ..Leadership::default() };
+        let mut header = DatagramHeader::new(DatagramKind::Welcome, GroupId(1), None, leadership);
+        header.position = leader_timeout_ns.into();
+        header
+    }
+
+    #[test]
+    fn only_an_answer_with_a_newer_term_names_a_successor() {
+        let scout = Scout::welcomed(&header(4, 0));
+        let from = SocketAddr::from(([127, 0, 0, 1], 1));
+        let named = |term, kind, body: &[u8]| scout.successor(from, &header(term, 0), kind, body);
+        assert_eq!(named(4, DatagramKind::Redirect, b"127.0.0.1:2"), None);
+        assert_eq!(named(3, DatagramKind::Refuse, b""), None);
+        assert_eq!(named(5, DatagramKind::Redirect, b""), None);
+        assert_eq!(named(5, DatagramKind::Redirect, b"127.0.0.1:2"), "127.0.0.1:2".parse().ok());
+        assert_eq!(named(5, DatagramKind::Refuse, b""), Some(from));
+    }
+
+    #[test]
+    fn waits_shrink_with_the_leader_timeout_and_never_grow() {
+        let end = LaneEnd::new(&EndSettings::default(), 0, 1);
+        let waits = |timeout_ms| {
+            let scout = Scout::welcomed(&header(1, timeout_ms * MS));
+            (scout.due(&end, Nanos(0)).0 / MS, scout.retry_ns() / MS)
+        };
+        assert_eq!([0, 150, 60_000].map(waits), [(18, 5); 3]);
+        assert_eq!([50, 3].map(waits), [(6, 1), (1, 1)]);
+    }
+}

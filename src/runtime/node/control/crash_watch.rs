@@ -1,0 +1,179 @@
+//! Turns the end of the leader's process into a crash hint for the election.
+//!
+//! A voter keeps an idle TCP connection to the leader's catch-up port. When the process ends, the
+//! leader's kernel closes that connection and refuses the next one. The connection carries no data,
+//! so it works with every transport setting, with TLS, and with leaders of version 0.1.0.
+
+use std::io::{self, ErrorKind, Read};
+use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::time::Duration;
+
+use serde_json::json;
+use socket2::SockRef;
+
+use crate::control::election::Election;
+use crate::frame::members::MemberList;
+use crate::runtime::config::Settings;
+use crate::runtime::environment::lane::dial;
+use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::types::{Leadership, Nanos, NodeId};
+
+/// Lifetime of one connection. The leader closes a connection that is silent for three seconds.
+const RENEW_NS: u64 = 2 * Nanos::SECOND;
+/// Connections that must end in a row for a hint. A live leader may close one, for example when it
+/// reloads its certificates.
+const FAILURES_FOR_HINT: u32 = 2;
+
+/// The watch over the current leader.
+#[derive(Debug)]
+pub(crate) struct CrashWatch {
+    /// The leader accepts connections only from members' addresses.
+    own_ip: IpAddr,
+    watched: Option<(Leadership, SocketAddr)>,
+    stream: Option<TcpStream>,
+    renew_at: Nanos,
+    failures: u32,
+    reported: Option<Leadership>,
+}
+
+impl CrashWatch {
+    pub(crate) fn new(settings: &Settings) -> Self {
+        Self::from_ip(settings.bound(settings.own().catch_up).ip())
+    }
+
+    fn from_ip(own_ip: IpAddr) -> Self {
+        Self {
+            own_ip,
+            watched: None,
+            stream: None,
+            renew_at: Nanos(0),
+            failures: 0,
+            reported: None,
+        }
+    }
+
+    /// Passes a hint to `election` if the leader's process seems to be gone. `register` makes a new
+    /// connection wake the control thread.
+    pub(super) fn poll(
+        &mut self,
+        now: Nanos,
+        election: &mut Election,
+        members: &MemberList,
+        register: impl Fn(&TcpStream) -> io::Result<()>,
+    ) {
+        let leader = election.watched_leader();
+        let locate = |(node, leadership): (NodeId, Leadership)| {
+            Some((leadership, SocketAddr::from(members.find(node)?.catch_up)))
+        };
+        if self.is_gone(now, leader.and_then(locate), register)
+            && let Some((node, _)) = leader
+        {
+            election.crash_hint(now, node);
+        }
+    }
+
+    /// Reports a confirmed hint, once for each leadership.
+    pub(super) fn report(&mut self, election: &Election, events: &mut EventSink) {
+        if let Some(node) = election.suspected_leader()
+            && let Some((_, leadership)) = election.watched_leader()
+            && self.reported.replace(leadership) != Some(leadership)
+        {
+            let text = format!(
+                "the leader, node {node}, closed its connection and does not answer; \
+                 not waiting for the leader timeout"
+            );
+            events.emit(EventCode::LEADER_PROCESS_GONE, text, json!({"peer": node.0}));
+        }
+    }
+
+    /// True once for each series of failures, so a port that is always closed gives one hint.
+    fn is_gone(
+        &mut self,
+        now: Nanos,
+        leader: Option<(Leadership, SocketAddr)>,
+        register: impl Fn(&TcpStream) -> io::Result<()>,
+    ) -> bool {
+        if self.watched != leader {
+            (self.watched, self.stream, self.renew_at, self.failures) = (leader, None, now, 0);
+        }
+        let Some((_, address)) = leader else { return false };
+        loop {
+            let error = if let Some(stream) = &mut self.stream {
+                match stream.read(&mut [0]) {
+                    Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                        if now < self.renew_at {
+                            return false;
+                        }
+                        (self.stream, self.failures) = (None, 0);
+                        continue;
+                    }
+                    Err(error) => error.kind(),
+                    // A node never writes first, so data also means that the leader is not there.
+                    Ok(_) => ErrorKind::ConnectionReset,
+                }
+            } else if now >= self.renew_at {
+                self.renew_at = now.plus(RENEW_NS);
+                match self.connect(address, &register) {
+                    Ok(()) => continue,
+                    Err(error) => error.kind(),
+                }
+            } else {
+                return false;
+            };
+            self.stream = None;
+            // An unreachable host or a local error says nothing about the process.
+            if !matches!(error, ErrorKind::ConnectionReset | ErrorKind::ConnectionRefused) {
+                return false;
+            }
+            self.failures = self.failures.saturating_add(1);
+            if self.failures >= FAILURES_FOR_HINT {
+                return self.failures == FAILURES_FOR_HINT;
+            }
+            self.renew_at = now;
+        }
+    }
+
+    fn connect(
+        &mut self,
+        address: SocketAddr,
+        register: impl Fn(&TcpStream) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let stream = dial(address, Some(self.own_ip))?;
+        // Closing with a reset leaves no socket in TIME_WAIT.
+        SockRef::from(&stream).set_linger(Some(Duration::ZERO))?;
+        register(&stream)?;
+        self.stream = Some(stream);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+
+    /// Polls at one virtual time until there is a hint, at most `polls` times.
+    fn hints(watch: &mut CrashWatch, now: Nanos, address: SocketAddr, polls: u32) -> bool {
+        (0..polls).any(|_| {
+            std::thread::sleep(Duration::from_millis(1));
+            watch.is_gone(now, Some((Leadership::default(), address)), |_| Ok(()))
+        })
+    }
+
+    #[test]
+    fn closed_port_gives_one_hint_and_a_closed_connection_gives_none() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let mut watch = CrashWatch::from_ip(address.ip());
+        assert!(!hints(&mut watch, Nanos(0), address, 5));
+        drop(listener.accept().unwrap());
+        assert!(!hints(&mut watch, Nanos(0), address, 50));
+        assert_eq!(watch.failures, 1);
+        assert!(!hints(&mut watch, Nanos(RENEW_NS), address, 5));
+        assert_eq!(watch.failures, 0, "a connection that lasts ends the series");
+        drop(listener);
+        assert!(hints(&mut watch, Nanos(RENEW_NS), address, 10_000));
+        assert!(!hints(&mut watch, Nanos(3 * RENEW_NS), address, 20));
+    }
+}

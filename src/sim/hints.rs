@@ -1,0 +1,128 @@
+//! Crash hints, true and false, and the check that a hint alone never turns a voter against its leader.
+
+use super::check::Violation;
+use super::machine::Part;
+use super::world::{Event, World};
+use crate::control::election::{Glance, Input};
+use crate::stream::prng::Prng;
+use crate::types::{Nanos, NodeId};
+
+/// Mean time between two bursts of false hints, in leader timeouts.
+const GAP_TIMEOUTS: u64 = 2;
+/// One true hint in this many is lost.
+const LOST_ONE_IN: u64 = 8;
+
+/// The hints of a run. They have their own random numbers, so they do not change a seed's faults.
+pub(super) struct Hints {
+    random: Prng,
+    nodes: Vec<Inbox>,
+}
+
+/// What one node's control thread was given. Times are on that node's clock.
+#[derive(Clone, Default)]
+struct Inbox {
+    /// The nodes that undelivered hints are about.
+    waiting: Vec<usize>,
+    /// By node: the last hint that started a probe.
+    hinted_at: Vec<Option<Nanos>>,
+    /// By node: the last control message.
+    heard_at: Vec<Nanos>,
+}
+
+impl Hints {
+    pub(super) fn new(seed: u64, nodes: usize) -> Self {
+        let (hinted_at, heard_at) = (vec![None; nodes], vec![Nanos(0); nodes]);
+        let inbox = Inbox { waiting: Vec::new(), hinted_at, heard_at };
+        Self { random: Prng::new(seed ^ 0x4849_4E54), nodes: vec![inbox; nodes] }
+    }
+
+    /// Records a control message that `node` received.
+    pub(super) fn heard(&mut self, node: usize, from: NodeId, local: Nanos) {
+        if let Some(at) = self.nodes[node].heard_at.get_mut(usize::from(from.0)) {
+            *at = local;
+        }
+    }
+}
+
+impl World {
+    /// Stories depend on the order of their elections, so they run without hints.
+    fn has_hints(&self) -> bool {
+        self.plan.crash_hints && self.plan.stories.is_empty()
+    }
+
+    /// The process of `node` has ended, and its host tells most of the other nodes.
+    pub(super) fn hint_at_crash(&mut self, about: usize) {
+        if !self.has_hints() {
+            return;
+        }
+        for node in 0..self.plan.nodes {
+            let random = &mut self.hints.random;
+            let at = self.now.plus(random.below(self.plan.heartbeat_ns));
+            if node != about && random.below(LOST_ONE_IN) > 0 {
+                self.schedule(at, Event::Hint { node, about });
+            }
+        }
+    }
+
+    pub(super) fn draw_false_hints(&mut self) {
+        let gap_ns = GAP_TIMEOUTS * self.plan.leader_timeout_ns;
+        let at = self.now.plus(self.hints.random.below(2 * gap_ns) + 1);
+        if self.has_hints() && at.0 < self.plan.chaos_ns {
+            self.schedule(at, Event::FalseHints);
+        }
+    }
+
+    /// Most nodes are told at the same moment that their leader is gone.
+    pub(super) fn give_false_hints(&mut self) {
+        for node in 0..self.plan.nodes {
+            let process = self.machines[node].process.as_ref();
+            if let Some((leader, _)) = process.and_then(|process| process.control.watched_leader())
+                && self.hints.random.below(4) > 0
+            {
+                let about = usize::from(leader.0);
+                self.coverage.hit("false-hint", self.machines[about].process.is_some().into());
+                self.hint_arrives(node, about);
+            }
+        }
+    }
+
+    pub(super) fn hint_arrives(&mut self, node: usize, about: usize) {
+        if self.machines[node].process.is_some() {
+            self.hints.nodes[node].waiting.push(about);
+            self.wake(node, Part::Control, self.now);
+        }
+    }
+
+    /// Delivers waiting hints and ticks the election. A follower may give up its leader before the
+    /// timeout only two heartbeat intervals after both its own hint and the leader's last message.
+    pub(super) fn tick_election(
+        &mut self,
+        node: usize,
+        local: Nanos,
+        glance: Glance,
+    ) -> Result<(), Violation> {
+        let control = &mut self.machines[node].process.as_mut().expect("it runs").control;
+        let inbox = &mut self.hints.nodes[node];
+        let backed = control.watched_leader().filter(|_| control.backs_leader(local));
+        for about in inbox.waiting.drain(..) {
+            if control.crash_hint(local, NodeId(about as u16)) {
+                inbox.hinted_at[about] = Some(local);
+            }
+        }
+        control.handle(local, Input::Tick);
+        let Some((leader, _)) = backed.filter(|_| !control.backs_leader(local)) else {
+            return Ok(());
+        };
+        let index = usize::from(leader.0);
+        let heard = glance.heard.max(inbox.heard_at[index]);
+        let silent_ns = inbox.hinted_at[index].map_or(0, |at| local.since(at.max(heard)));
+        if silent_ns < 2 * self.plan.heartbeat_ns {
+            let text =
+                format!("node {node} gives up node {leader} after {silent_ns} ns of probing");
+            return Err(Violation::deposed(text));
+        }
+        self.coverage.hit("hint-confirmed", 1);
+        self.trace.line(self.now, || format!("node {node}: suspects node {leader}"));
+        Ok(())
+    }
+}
