@@ -13,7 +13,7 @@ use crate::types::Generation;
 /// The cluster feature level that adds output streams and client identities.
 pub const OUTPUT_LEVEL: u64 = 3;
 /// The [`GroupSetting::key`] of a [`LevelRecord`].
-pub const SETTING_FEATURE_LEVEL: u32 = 0x102;
+pub const SETTING_FEATURE_LEVEL: u32 = 0x104;
 /// The size of a stored name, which is padded with zeros.
 pub const NAME_BYTES: usize = 32;
 
