@@ -417,6 +417,7 @@ impl Session {
 
     /// Hands out answers in place, up to and including the first that changes the connection, and
     /// moves the window once. Returns the verdict on the last one; `None` if there was none.
+    #[inline(never)]
     fn deliver_run(&mut self, now: Nanos, handler: &mut impl FnMut(Answer<'_>)) -> Option<Verdict> {
         let acknowledged = self.end.acknowledged();
         let (mut bytes, mut last) = (0, None);
@@ -520,6 +521,11 @@ impl Session {
         if !self.is_open() || now < self.end.deadline() {
             return 0;
         }
+        self.transmit_due(now, network)
+    }
+
+    #[inline(never)]
+    fn transmit_due(&mut self, now: Nanos, network: &mut impl Network) -> usize {
         let calls = self.end.transmit(now, network, &self.template, &mut self.outbox);
         usize::from(calls > 0)
     }
@@ -550,6 +556,7 @@ impl Session {
     }
 
     /// A cheap test that is true whenever [`Session::check_node`] has work.
+    #[inline]
     fn may_be_silent(&self, now: Nanos) -> bool {
         let settings = &self.settings;
         let shortest = settings.end.heartbeat_ns.min(settings.reconnect_ns);

@@ -31,6 +31,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.apply_up_to(end, now)
     }
 
+    #[inline(never)]
     fn apply_up_to(&mut self, end: Position, now: Now) -> usize {
         let leads = matches!(self.work, Work::Leader(_));
         let (mut applied, mut commands) = (0, 0);

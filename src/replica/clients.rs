@@ -142,6 +142,7 @@ impl Clients {
         self.owing.clear();
     }
 
+    #[inline]
     pub(super) fn deadline(&self) -> Nanos {
         self.lanes.deadline().unwrap_or(Nanos(u64::MAX))
     }
@@ -543,8 +544,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub(super) fn serve_clients(&mut self, now: Now) -> usize {
         let handing = matches!(&self.work, Work::Leader(leading) if leading.pauses());
         let work = if handing { 0 } else { self.take_requests(now) };
-        self.answer_queries(now);
-        self.settle_owed();
+        if !self.clients.queries.is_empty() {
+            self.answer_queries(now);
+        }
+        if !self.clients.owing.is_empty() {
+            self.settle_owed();
+        }
         let opened = matches!(&self.work, Work::Leader(leading) if leading.opened);
         if now.at >= self.clients.expiry_at && opened && !handing {
             self.clients.expiry_at = now.at.plus(EXPIRY_INTERVAL_NS);
@@ -554,6 +559,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// This node leads no more, and nobody may know who does: every command is answered so.
+    #[cold]
     pub(super) fn turn_clients_away(&mut self, now: Now) -> usize {
         let mut work = self.tell_lanes_of_no_quorum(now);
         while work < MESSAGES_MAX {
@@ -570,6 +576,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         work
     }
 
+    #[inline(never)]
     fn settle_owed(&mut self) {
         for _ in 0..self.clients.owing.len() {
             let Some(lane) = self.clients.owing.pop_front() else { return };
@@ -622,6 +629,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         true
     }
 
+    #[inline(never)]
     fn answer_queries(&mut self, now: Now) {
         while let Some(&query) = self.clients.queries.front() {
             let Work::Leader(leading) = &self.work else { return };

@@ -269,13 +269,18 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             work += self.transmit_lanes(now);
         }
         if now.at >= self.counters_due {
-            self.counters_due = now.at.plus(COUNTERS_INTERVAL_NS);
-            self.retire_segments();
-            self.publish_counters();
-            self.report_held_hash();
-            self.record_checkpoint(now, false);
+            self.housekeeping(now);
         }
         work
+    }
+
+    #[cold]
+    fn housekeeping(&mut self, now: Now) {
+        self.counters_due = now.at.plus(COUNTERS_INTERVAL_NS);
+        self.retire_segments();
+        self.publish_counters();
+        self.report_held_hash();
+        self.record_checkpoint(now, false);
     }
 
     /// Wakes control for facts, not oftener than every so often, and sync for bytes, if it sleeps.

@@ -247,7 +247,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if let Work::Follower(Following { echo: (_, heard), .. }) = self.work {
             self.publish_heard(heard);
         }
-        let work = self.verify(now);
+        let arrived = self.receiver.received().0 > self.log.tail().position;
+        let work = if arrived { self.verify(now) } else { 0 };
         self.advance_follower_commit();
         self.send_naks(now);
         self.send_status(now);
@@ -385,6 +386,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
+    #[inline(never)]
     fn verify(&mut self, now: Now) -> usize {
         let Work::Follower(following) = &mut self.work else { return 0 };
         let (term, whole_end) = (following.leadership.term, following.whole_end);

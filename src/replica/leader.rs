@@ -176,6 +176,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Appends the term start (and, in a new log, the group's settings); waits for a segment if none is ready.
+    #[cold]
     fn open_term(&mut self, now: Now) -> bool {
         let first = self.log.tail().sequence.0 == 0;
         let opening = TermStart {
@@ -321,6 +322,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         header
     }
 
+    #[inline(never)]
     fn send_heartbeat(&mut self, now: Now, tail: Position) {
         let header = self.heartbeat(now, tail);
         self.paths.send(&mut self.network, Destination::Members, &header, &[]);
@@ -336,6 +338,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Sends `from..to` of the log; below what is held in memory, says so instead.
+    #[inline(never)]
     fn send_range(
         &mut self,
         now: Now,
@@ -498,6 +501,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Those who may have forgotten what they promised: each needs an entry appended after it came back, and when that is
     /// committed and everything before is on its disk, control makes it a voter again.
+    #[cold]
     fn see_rejoins(&mut self, now: Now) {
         for peer in 0..self.settings.peers.len() {
             let Work::Leader(leading) = &mut self.work else { return };

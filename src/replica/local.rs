@@ -277,7 +277,17 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// One duty cycle: finds out what is asked for, and answers what can be. Returns how many.
+    #[inline(always)]
     pub(super) fn serve_locals(&mut self, now: Now) -> usize {
+        if self.locals.askers_count == 0 && self.locals.is_quiet() {
+            0
+        } else {
+            self.serve_waiting(now)
+        }
+    }
+
+    #[inline(never)]
+    fn serve_waiting(&mut self, now: Now) -> usize {
         self.confirm(now);
         if self.locals.is_quiet() {
             return 0;

@@ -48,11 +48,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Takes the request at the front of a lane, and the rest of its run. Returns the number of
     /// requests, or `None` if there is no room for the request or its answer now.
+    #[inline(never)]
     fn take_front(&mut self, now: Now, lane: LaneIndex) -> Option<usize> {
-        let request = match self.clients.lanes.message(lane) {
-            Ok(Some(message)) => message.request(),
-            Ok(None) => return Some(1),
-            Err(_) => return self.close_session(now, lane, CloseReason::Protocol).then_some(1),
+        let Some(request) = self.clients.lanes.messages(lane).next().map(|first| first.request())
+        else {
+            let malformed = self.clients.lanes.message(lane).is_err();
+            return (!malformed || self.close_session(now, lane, CloseReason::Protocol))
+                .then_some(1);
         };
         let taken = match request.kind() {
             Some(RequestKind::Command | RequestKind::Batch)
@@ -146,6 +148,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Appends the admitted command `first`, and the following ones that need no decision of their
     /// own, up to `room` in all. Returns their number.
+    #[inline(never)]
     fn append_run(
         &mut self,
         now: Now,

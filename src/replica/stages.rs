@@ -187,6 +187,14 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Sends answers and acknowledgements. Returns for how many lanes.
     pub(super) fn transmit_lanes(&mut self, now: Now) -> usize {
+        if now.at < self.clients.deadline() {
+            return 0;
+        }
+        self.transmit_due_lanes(now)
+    }
+
+    #[inline(never)]
+    fn transmit_due_lanes(&mut self, now: Now) -> usize {
         let template = self.header(DatagramKind::Data, now);
         let Self { clients, network, stages, shared, .. } = self;
         let sent = |lane: &LaneEnd| stages.sent(lane, shared);

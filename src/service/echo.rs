@@ -54,6 +54,7 @@ impl Service for Echo {
     fn roll_back(&mut self) {
         self.seen = self.before;
     }
+    #[inline]
     fn apply(
         &mut self,
         _context: &Context<'_>,

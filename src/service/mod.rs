@@ -278,6 +278,7 @@ impl<'a> Reply<'a> {
     ///
     /// # Errors
     /// [`Rejection::REPLY_TOO_LONG`] if they do not fit.
+    #[inline]
     pub fn claim(&mut self, length: usize) -> Result<&mut [u8], Rejection> {
         let end = self.length.checked_add(length).filter(|&end| end <= self.buffer.len());
         let end = end.ok_or(Rejection::REPLY_TOO_LONG)?;
@@ -288,6 +289,7 @@ impl<'a> Reply<'a> {
     ///
     /// # Errors
     /// [`Rejection::REPLY_TOO_LONG`] if they do not fit.
+    #[inline]
     pub fn write(&mut self, bytes: &[u8]) -> Result<(), Rejection> {
         self.claim(bytes.len())?.copy_from_slice(bytes);
         Ok(())
@@ -328,6 +330,7 @@ impl<'a> Reply<'a> {
     }
     /// Returns the bytes written so far.
     #[must_use]
+    #[inline]
     pub fn written(&self) -> &[u8] {
         &self.buffer[..self.length]
     }

@@ -50,6 +50,7 @@ impl Service for Sequencer {
     fn roll_back(&mut self) {
         (self.ordered, self.last) = self.before;
     }
+    #[inline]
     fn apply(
         &mut self,
         context: &Context<'_>,

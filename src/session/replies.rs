@@ -110,7 +110,7 @@ impl Kept {
 
 /// Chunks that a reply of `length` bytes takes: none if it is empty.
 pub(super) const fn chunks_of(length: usize) -> usize {
-    length.div_ceil(REPLY_CHUNK_BYTES)
+    length.saturating_add(REPLY_CHUNK_BYTES - 1) / REPLY_CHUNK_BYTES
 }
 
 /// Chunks for the bytes of all replies. Which chunk holds what is of no consequence: only how many are free is.
@@ -192,7 +192,7 @@ impl Arena {
         if kept.first != NONE {
             self.links[kept.last as usize] = self.released;
             self.released = kept.first;
-            self.free += kept.chunks();
+            self.free = self.free.wrapping_add(kept.chunks());
         }
     }
     /// The bytes of a kept reply.

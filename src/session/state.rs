@@ -11,7 +11,7 @@ use zerocopy::{FromBytes, FromZeros, IntoBytes};
 use super::checkpoints::{Checkpoint, Mismatch, Verifier};
 use super::locations::Locations;
 use super::replies::Answer;
-use super::table::{SessionLimits, Sessions, SlotIndex, Verdict};
+use super::table::{SessionLimits, Sessions, Verdict};
 use crate::frame::controls::{GroupControl, InForce, Who};
 use crate::frame::locations::Record;
 use crate::frame::members::{LIST_IMAGE, ListImage, MemberList};
@@ -646,17 +646,36 @@ impl<S: Service> State<S> {
         let session = SessionId(prefix.session.get());
         let client_sequence = ClientSequence(prefix.client_sequence.get());
         let received = prefix.received_through.get();
-        let Some(slot) = self.sessions.admit(session, client_sequence, received) else {
+        let context = self.context(session, client_sequence);
+        let Some(mut open) =
+            self.sessions.edit(session).filter(|open| open.expects(client_sequence))
+        else {
             return self.out_of_order(session, client_sequence, received, bytes);
         };
-        let answer = if skip {
-            self.reply_bytes = 0;
-            Answer::Rejected(Rejection::SKIPPED)
+        open.forget_through(ClientSequence(received));
+        self.effects.get_mut().begin();
+        let context = context.with(&self.effects).publishing(&self.output);
+        let mut reply = Reply::new(&mut self.scratch);
+        let result = if skip {
+            Err(Rejection::SKIPPED)
         } else {
-            self.answer(kind, slot, (session, client_sequence), bytes)
+            let fits = |length| open.fits(length);
+            transaction(&mut self.service, (kind, bytes), &context, &mut reply, fits)
         };
-        let (entry, reply) = ((self.sequence, self.time), &self.scratch[..self.reply_bytes]);
-        self.sessions.record_in(slot, client_sequence, answer, entry, reply);
+        let answer = match result {
+            Ok(()) => Answer::Applied,
+            Err(rejection) => {
+                self.effects.get_mut().roll_back();
+                self.output.get_mut().roll_back();
+                // The payload is optional: without room for it, the code alone is stored.
+                let bytes = reply.rejection_bytes();
+                reply.truncate(if open.fits(bytes) { bytes } else { 0 });
+                Answer::Rejected(rejection)
+            }
+        };
+        self.effects.get_mut().keep();
+        self.reply_bytes = reply.written().len();
+        open.record(client_sequence, answer, (self.sequence, self.time), reply.written());
         Outcome::Replied { session, client_sequence, answer }
     }
     /// A command that is not the next one of an open session.
@@ -701,47 +720,6 @@ impl<S: Service> State<S> {
     /// Takes a rule out, to prove that this is noticed.
     pub fn plant(&mut self, mutants: Mutants) {
         self.mutants = mutants;
-    }
-    /// Applies the next command of a session in a transaction, and leaves the reply in `scratch`.
-    #[inline(always)]
-    fn answer(
-        &mut self,
-        kind: Kind,
-        slot: SlotIndex,
-        (session, client_sequence): (SessionId, ClientSequence),
-        bytes: &[u8],
-    ) -> Answer {
-        self.effects.get_mut().begin();
-        let context = self.context(session, client_sequence);
-        let context = context.with(&self.effects).publishing(&self.output);
-        let mut reply = Reply::new(&mut self.scratch);
-        self.service.begin();
-        let result = match kind {
-            Kind::CommandBatch => apply_batch(&mut self.service, &context, bytes, &mut reply),
-            _ => self.service.apply(&context, bytes, &mut reply),
-        };
-        let result = result.and_then(|()| {
-            let fits = self.sessions.fits_in(slot, reply.written().len());
-            if fits { Ok(()) } else { Err(Rejection::REPLY_SPACE) }
-        });
-        let answer = match result {
-            Ok(()) => {
-                self.service.keep();
-                self.effects.get_mut().keep();
-                Answer::Applied
-            }
-            Err(rejection) => {
-                self.service.roll_back();
-                self.effects.get_mut().roll_back();
-                self.output.get_mut().roll_back();
-                // The payload is optional: without room for it, the code alone is stored.
-                let bytes = reply.rejection_bytes();
-                reply.truncate(if self.sessions.fits_in(slot, bytes) { bytes } else { 0 });
-                Answer::Rejected(rejection)
-            }
-        };
-        self.reply_bytes = reply.written().len();
-        answer
     }
     /// A timer fires, if it is the one that is pending, and due.
     fn fire(&mut self, payload: &[u8], skip: bool) -> Outcome {
@@ -793,6 +771,29 @@ impl<S: Service> State<S> {
 /// A control's value in an image and in the fingerprint.
 fn value_word(control: Option<InForce>) -> u64 {
     control.map_or(0, |control| control.value.saturating_add(1))
+}
+
+/// Has the service apply a command or batch, and keeps its changes if the reply `fits`.
+#[inline(always)]
+fn transaction<S: Service>(
+    service: &mut S,
+    (kind, bytes): (Kind, &[u8]),
+    context: &Context<'_>,
+    reply: &mut Reply<'_>,
+    fits: impl FnOnce(usize) -> bool,
+) -> Result<(), Rejection> {
+    service.begin();
+    let result = match kind {
+        Kind::CommandBatch => apply_batch(service, context, bytes, reply),
+        _ => service.apply(context, bytes, reply),
+    };
+    let result = result
+        .and_then(|()| fits(reply.written().len()).then_some(()).ok_or(Rejection::REPLY_SPACE));
+    match result {
+        Ok(()) => service.keep(),
+        Err(_) => service.roll_back(),
+    }
+    result
 }
 
 /// Applies the commands of a batch. The reply is built as the batch is: each command's reply behind its length, `u32`.

@@ -125,9 +125,76 @@ struct Slot {
     stale: bool,
 }
 
-/// The place of an open session in the table. Valid until that session closes.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct SlotIndex(usize);
+/// One open session with its replies, borrowed from the table so that a command looks it up once.
+#[derive(Debug)]
+pub(super) struct OpenSession<'a> {
+    slot: &'a mut Slot,
+    ring: &'a mut [Kept],
+    arena: &'a mut Arena,
+    all_replies: &'a mut u64,
+    limits: &'a SessionLimits,
+}
+
+impl OpenSession<'_> {
+    /// Whether `command` is the session's next one.
+    #[inline(always)]
+    pub(super) fn expects(&self, command: ClientSequence) -> bool {
+        command.0 == self.slot.info.last.0.saturating_add(1)
+    }
+    /// Drops the replies through `command`, as far as there are any.
+    #[inline(always)]
+    pub(super) fn forget_through(&mut self, command: ClientSequence) {
+        let Self { slot, ring, arena, .. } = self;
+        while slot.info.forgotten_through < command.min(slot.info.last) {
+            slot.info.forgotten_through.0 += 1;
+            let kept = &ring[place(ring, slot.info.forgotten_through)];
+            arena.release(kept);
+            slot.chunks = slot.chunks.wrapping_sub(kept.chunks());
+            slot.replies_sum = slot.replies_sum.wrapping_sub(kept.digest);
+        }
+    }
+    /// Whether a reply of `length` bytes to the next command can be kept.
+    #[inline(always)]
+    pub(super) fn fits(&self, length: usize) -> bool {
+        fits(self.slot, self.ring, self.arena, self.limits, length)
+    }
+    /// Keeps the reply to the next command. It [fits](Self::fits).
+    #[inline(always)]
+    pub(super) fn record(
+        &mut self,
+        command: ClientSequence,
+        answer: Answer,
+        (sequence, time): (Sequence, Timestamp),
+        bytes: &[u8],
+    ) {
+        if let Some(oldest) = self.slot.displaced(self.limits) {
+            self.forget_through(oldest);
+        }
+        let kept = self.arena.keep(command.0, sequence.0, answer, bytes);
+        self.ring[place(self.ring, command)] = kept;
+        *self.all_replies = self.all_replies.wrapping_add(kept.digest);
+        let slot = &mut *self.slot;
+        (slot.info.last, slot.info.active) = (command, time);
+        slot.chunks = slot.chunks.wrapping_add(kept.chunks());
+        slot.replies_sum = slot.replies_sum.wrapping_add(kept.digest);
+    }
+}
+
+/// Where a session's ring, whose length is a power of two, keeps the reply to `command`.
+#[inline(always)]
+fn place(ring: &[Kept], command: ClientSequence) -> usize {
+    command.0 as usize & ring.len().wrapping_sub(1)
+}
+
+#[inline(always)]
+fn fits(slot: &Slot, ring: &[Kept], arena: &Arena, limits: &SessionLimits, length: usize) -> bool {
+    let dropped = slot.displaced(limits).map_or(0, |oldest| ring[place(ring, oldest)].chunks());
+    let more = chunks_of(length);
+    length <= REPLY_BYTES_MAX
+        && more <= arena.free().wrapping_add(dropped)
+        && slot.chunks.wrapping_sub(dropped).wrapping_add(more)
+            <= limits.session_reply_bytes / REPLY_CHUNK_BYTES
+}
 
 impl Sessions {
     /// An empty table. Panics when a limit is out of its range: configurations are checked before they get here.
@@ -209,9 +276,8 @@ impl Sessions {
     pub fn close(&mut self, session: SessionId) -> bool {
         let Some(slot) = self.by_id.remove(session.0) else { return false };
         let index = slot as usize;
+        self.edit_slot(index).forget_through(ClientSequence(u64::MAX));
         self.update_digests();
-        let last = self.slots[index].info.last;
-        self.forget(index, last);
         let Slot { info, digest, older, newer, .. } = self.slots[index];
         self.sum = self.sum.wrapping_sub(digest);
         self.by_nonce.remove(info.nonce);
@@ -245,49 +311,21 @@ impl Sessions {
             Verdict::Forgotten
         }
     }
-    /// The slot of `session`, if `command` is its next command. Drops the replies through `received`.
+    /// Borrows an open session, to change it.
     #[inline(always)]
-    pub(super) fn admit(
-        &mut self,
-        session: SessionId,
-        command: ClientSequence,
-        received: u64,
-    ) -> Option<SlotIndex> {
+    pub(super) fn edit(&mut self, session: SessionId) -> Option<OpenSession<'_>> {
         // Vacant slots have id 0.
         if self.slots[self.recent].info.id != session || session.0 == 0 {
             self.recent = self.by_id.get(session.0)? as usize;
         }
-        let index = self.recent;
-        let SessionInfo { last, forgotten_through, .. } = self.slots[index].info;
-        if command.0 != last.0.saturating_add(1) {
-            return None;
-        }
-        // The client cannot have the reply to the command that it is sending.
-        let received = ClientSequence(received).min(last);
-        if received > forgotten_through {
-            self.forget(index, received);
-        }
-        Some(SlotIndex(index))
+        Some(self.edit_slot(self.recent))
     }
     /// Whether a reply of `length` bytes to the session's next command can be kept.
     #[must_use]
     pub fn fits(&self, session: SessionId, length: usize) -> bool {
-        self.by_id.get(session.0).is_some_and(|slot| self.fits_in(SlotIndex(slot as usize), length))
-    }
-    #[inline(always)]
-    pub(super) fn fits_in(&self, SlotIndex(index): SlotIndex, length: usize) -> bool {
-        let slot = &self.slots[index];
-        // What `record` is going to drop to make room in the ring.
-        let dropped = if self.is_full(slot) {
-            let oldest = ClientSequence(slot.info.forgotten_through.0 + 1);
-            self.kept[self.place(index, oldest)].chunks()
-        } else {
-            0
-        };
-        let (needed, own) = (chunks_of(length), slot.chunks - dropped);
-        length <= REPLY_BYTES_MAX
-            && needed <= self.arena.free() + dropped
-            && own + needed <= self.limits.session_reply_bytes / REPLY_CHUNK_BYTES
+        self.by_id.get(session.0).is_some_and(|slot| {
+            fits(&self.slots[slot as usize], self.ring_of(slot), &self.arena, &self.limits, length)
+        })
     }
     /// Records that the session's next command, `command`, was answered, and keeps the reply. Panics unless
     /// [`Sessions::judge`] says [`Verdict::Apply`] and [`Sessions::fits`] says yes (an empty reply always fits).
@@ -300,49 +338,20 @@ impl Sessions {
         time: Timestamp,
         bytes: &[u8],
     ) {
-        let index = self.by_id.get(session.0).expect("only open sessions record") as usize;
-        let next = self.slots[index].info.last.0 + 1;
-        assert!(command.0 == next, "commands are recorded in their order");
-        self.record_in(SlotIndex(index), command, answer, (sequence, time), bytes);
-    }
-    #[inline(always)]
-    pub(super) fn record_in(
-        &mut self,
-        SlotIndex(index): SlotIndex,
-        command: ClientSequence,
-        answer: Answer,
-        (sequence, time): (Sequence, Timestamp),
-        bytes: &[u8],
-    ) {
-        let slot = &self.slots[index];
-        if self.is_full(slot) {
-            self.forget(index, ClientSequence(slot.info.forgotten_through.0 + 1));
-        }
-        let kept = self.arena.keep(command.0, sequence.0, answer, bytes);
-        self.kept[self.place(index, command)] = kept;
-        self.all_replies = self.all_replies.wrapping_add(kept.digest);
-        let slot = &mut self.slots[index];
-        slot.info.last = command;
-        slot.info.active = time;
-        slot.chunks += kept.chunks();
-        slot.replies_sum = slot.replies_sum.wrapping_add(kept.digest);
-        self.mark_stale(index);
+        let mut session = self.edit(session).expect("only open sessions record");
+        assert!(session.expects(command), "commands are recorded in their order");
+        session.record(command, answer, (sequence, time), bytes);
     }
     /// The client has every reply through `command`: they are dropped. What is not answered yet stays.
     pub fn received_through(&mut self, session: SessionId, command: ClientSequence) {
-        if let Some(slot) = self.by_id.get(session.0) {
-            let through = command.min(self.slots[slot as usize].info.last);
-            if through > self.slots[slot as usize].info.forgotten_through {
-                self.forget(slot as usize, through);
-                self.mark_stale(slot as usize);
-            }
+        if let Some(mut session) = self.edit(session) {
+            session.forget_through(command);
         }
     }
     /// The log has an entry of this session: it is alive, on every node.
     pub fn active(&mut self, session: SessionId, time: Timestamp) {
-        if let Some(slot) = self.by_id.get(session.0) {
-            self.slots[slot as usize].info.active = time;
-            self.mark_stale(slot as usize);
+        if let Some(session) = self.edit(session) {
+            session.slot.info.active = time;
         }
     }
     /// The client was heard at `time`, besides the log: keeps the session from expiring *here*. Local, not replicated.
@@ -363,8 +372,8 @@ impl Sessions {
         if self.judge(session, command) != Verdict::Stored {
             return None;
         }
-        let index = self.by_id.get(session.0)?;
-        let kept = &self.kept[self.place(index as usize, command)];
+        let ring = self.ring_of(self.by_id.get(session.0)?);
+        let kept = &ring[place(ring, command)];
         Some(StoredReply {
             answer: Answer::from_u32(kept.answer)?,
             sequence: Sequence(kept.sequence),
@@ -451,34 +460,27 @@ impl Sessions {
         self.newest = slot;
         self.by_id.set(info.id.0, slot);
         self.by_nonce.set(info.nonce, slot);
-        self.mark_stale(slot as usize);
+        self.edit_slot(slot as usize);
         Ok(())
     }
 
-    #[inline(always)]
-    fn place(&self, slot: usize, command: ClientSequence) -> usize {
-        slot.wrapping_mul(self.ring) | (command.0 as usize & self.ring.wrapping_sub(1))
+    fn ring_of(&self, slot: u32) -> &[Kept] {
+        &self.kept[slot as usize * self.ring..][..self.ring]
     }
+    /// Borrows a slot, and marks its digest as out of date.
     #[inline(always)]
-    fn is_full(&self, slot: &Slot) -> bool {
-        slot.info.last.0 - slot.info.forgotten_through.0 >= self.limits.in_flight_max as u64
-    }
-    /// Drops replies through `through`, which was applied. The caller marks the session as stale, or closes it.
-    fn forget(&mut self, index: usize, through: ClientSequence) {
+    fn edit_slot(&mut self, index: usize) -> OpenSession<'_> {
         let slot = &mut self.slots[index];
-        let ring = &self.kept[index * self.ring..][..self.ring];
-        for before in slot.info.forgotten_through.0..through.0 {
-            let kept = &ring[before.wrapping_add(1) as usize & ring.len().wrapping_sub(1)];
-            self.arena.release(kept);
-            slot.chunks -= kept.chunks();
-            slot.replies_sum = slot.replies_sum.wrapping_sub(kept.digest);
-        }
-        slot.info.forgotten_through = through;
-    }
-    #[inline(always)]
-    fn mark_stale(&mut self, index: usize) {
-        if !core::mem::replace(&mut self.slots[index].stale, true) {
+        if !slot.stale {
+            slot.stale = true;
             self.stale.push(index as u32);
+        }
+        OpenSession {
+            slot,
+            ring: &mut self.kept[index.wrapping_mul(self.ring)..][..self.ring],
+            arena: &mut self.arena,
+            all_replies: &mut self.all_replies,
+            limits: &self.limits,
         }
     }
 }
@@ -502,6 +504,14 @@ impl Slot {
         named: false,
         stale: false,
     };
+
+    /// The command whose reply must make room for the next one, if the ring is full.
+    #[inline(always)]
+    fn displaced(&self, limits: &SessionLimits) -> Option<ClientSequence> {
+        let SessionInfo { last, forgotten_through, .. } = self.info;
+        let full = last.0.wrapping_sub(forgotten_through.0) >= limits.in_flight_max as u64;
+        full.then(|| ClientSequence(forgotten_through.0 + 1))
+    }
 
     fn current_digest(&self) -> u64 {
         let SessionInfo { id, nonce, timeout, last, forgotten_through, active } = self.info;

@@ -156,6 +156,7 @@ const _: () = assert!(size_of::<DatagramHeader>() == DATAGRAM_HEADER_BYTES);
 impl DatagramHeader {
     /// A header of this kind, otherwise zero but for magic and version.
     #[must_use]
+    #[inline]
     pub fn new(
         kind: DatagramKind,
         group: GroupId,

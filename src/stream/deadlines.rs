@@ -21,6 +21,7 @@ impl Deadlines {
     }
     /// Looks at `lane` at `due` at the latest. A later time than the one it has is not noted: when that one comes the lane
     /// is asked again, which is cheaper than moving it each time something happens.
+    #[inline]
     pub(crate) fn by(&mut self, lane: u32, due: Nanos) {
         match self.places[lane as usize] {
             ABSENT if due == Nanos(u64::MAX) => {}
@@ -37,6 +38,7 @@ impl Deadlines {
         }
     }
     /// The earliest time of all.
+    #[inline]
     pub(crate) fn earliest(&self) -> Option<Nanos> {
         self.heap.first().map(|&(due, _)| due)
     }

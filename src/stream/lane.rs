@@ -40,7 +40,8 @@ pub struct BadMessage {
 /// A whole message at the front of a lane.
 #[derive(Clone, Debug)]
 pub struct Message<'p> {
-    header: [u8; HEADER_BYTES],
+    /// In words, so that it stays in registers.
+    header: [u64; HEADER_BYTES / 8],
     /// The payload.
     pub payload: Parts<'p>,
 }
@@ -75,15 +76,15 @@ impl<'p> Iterator for Messages<'p> {
 
     #[inline(always)]
     fn next(&mut self) -> Option<Message<'p>> {
-        let header: [u8; HEADER_BYTES] = self.0.first_bytes()?;
-        let length = u32::from_le_bytes([header[0], header[1], header[2], header[3]]);
-        let span = message_span(length) as usize;
-        if !is_message_length(length) || span > self.0.len() {
+        let header: [u64; HEADER_BYTES / 8] =
+            zerocopy::transmute!(self.0.first_bytes::<HEADER_BYTES>()?);
+        let request: RequestHeader = zerocopy::transmute!(header);
+        let length = request.length.get();
+        if !is_message_length(length) {
             return None;
         }
-        self.0.advance(HEADER_BYTES);
-        let payload = self.0.clone().truncated(length as usize - HEADER_BYTES);
-        self.0.advance(span - HEADER_BYTES);
+        let payload =
+            self.0.split_front(message_span(length) as usize, HEADER_BYTES..length as usize)?;
         Some(Message { header, payload })
     }
 }
@@ -274,7 +275,9 @@ impl LaneOut {
         let header = AnswerHeader { length: length.into(), ..header };
         let span = message_span(length) as usize;
         if let Some(room) = self.chain.slice_mut(pool, self.written, span) {
-            room[span - LANE_MESSAGE_ALIGNMENT..].fill(0);
+            if let Some(end) = room.last_chunk_mut() {
+                *end = [0; LANE_MESSAGE_ALIGNMENT];
+            }
             let (front, mut rest) = room.split_at_mut(HEADER_BYTES);
             front.copy_from_slice(header.as_bytes());
             for part in parts {

@@ -385,9 +385,6 @@ impl NodeLanes {
         lanes_max: usize,
         mut sent: impl FnMut(&LaneEnd),
     ) -> usize {
-        if self.deadline().is_none_or(|due| due > now) {
-            return 0;
-        }
         let room = lanes_max.saturating_sub(self.dirty.len());
         for _ in 0..room {
             let Some(number) = self.deadlines.pop(now) else { break };

@@ -7,6 +7,8 @@
 //! * room for one message of the largest size is kept apart, for one lane at a time, so that messages that arrived in part
 //!   never block each other for ever.
 
+use core::ops::Range;
+
 use super::room::Room;
 use crate::limits::LANE_MESSAGE_BYTES_MAX;
 use crate::types::Position;
@@ -201,8 +203,10 @@ impl Chain {
         length: usize,
     ) -> Option<&'p mut [u8]> {
         let (_, chunk, offset) = self.locate(pool, at);
-        (length <= pool.chunk_bytes.wrapping_sub(offset))
-            .then(|| pool.part_mut(chunk, offset, length))
+        if length > pool.chunk_bytes.wrapping_sub(offset) {
+            return None;
+        }
+        Some(pool.part_mut(chunk, offset, length))
     }
     /// The bytes from `from` on that lie together, at most up to `to`.
     #[inline]
@@ -316,26 +320,44 @@ impl<'p> Parts<'p> {
     /// A copy of the first `N` bytes, if there are so many. `N` is at most the size of a chunk.
     #[inline(always)]
     pub(crate) fn first_bytes<const N: usize>(&self) -> Option<[u8; N]> {
-        if let Some(bytes) = self.front.first_chunk() {
-            return Some(*bytes);
+        match self.front.first_chunk() {
+            Some(bytes) => Some(*bytes),
+            None if self.later == 0 => None,
+            None => self.clone().gather(),
         }
-        (self.len() >= N).then(|| {
-            let mut bytes = [0; N];
-            self.clone().truncated(N).copy_to(&mut bytes);
-            bytes
-        })
     }
-    /// The first `length` bytes. There are at least so many.
+    #[cold]
+    fn gather<const N: usize>(self) -> Option<[u8; N]> {
+        let mut bytes = [0; N];
+        self.split_across(N, 0..N)?.0.copy_to(&mut bytes);
+        Some(bytes)
+    }
+    /// Removes the first `length` bytes, if there are so many, and returns the range `part` of them.
     #[inline(always)]
-    pub(crate) fn truncated(self, length: usize) -> Self {
-        match self.front.get(..length) {
-            Some(front) => Self { front, later: 0, ..self },
-            None => Self { later: length - self.front.len(), ..self },
+    pub(crate) fn split_front(&mut self, length: usize, part: Range<usize>) -> Option<Self> {
+        if length < self.front.len() || (length == self.front.len() && self.later == 0) {
+            let (taken, rest) = self.front.split_at(length);
+            self.front = rest;
+            return Some(Self { front: &taken[part], later: 0, ..*self });
         }
+        let (part, rest) = self.clone().split_across(length, part)?;
+        *self = rest;
+        Some(part)
+    }
+    /// Returns the range `part`, and the bytes after the first `length`.
+    #[inline(never)]
+    fn split_across(mut self, length: usize, part: Range<usize>) -> Option<(Self, Self)> {
+        if length > self.len() {
+            return None;
+        }
+        self.advance(part.start);
+        let front = &self.front[..part.len().min(self.front.len())];
+        let taken = Self { front, later: part.len() - front.len(), ..self };
+        self.advance(length - part.start);
+        Some((taken, self))
     }
     /// Drops the first `length` bytes. There are at least so many.
-    #[inline(always)]
-    pub(crate) fn advance(&mut self, mut length: usize) {
+    fn advance(&mut self, mut length: usize) {
         while length >= self.front.len() && self.later > 0 {
             length -= self.front.len();
             self.chunk = self.pool.links[self.chunk as usize];

@@ -222,6 +222,7 @@ impl Receiver {
 
     /// End of what is contiguous.
     #[must_use]
+    #[inline]
     pub fn received(&self) -> Received {
         Received(self.gaps.first().map_or(self.highest, |gap| gap.from))
     }
@@ -262,11 +263,13 @@ impl Receiver {
 
     /// When [`Receiver::poll`] has something to say, if nothing arrives before.
     #[must_use]
+    #[inline]
     pub fn deadline(&self) -> Option<Nanos> {
         (!self.gaps.is_empty()).then_some(self.next_due)
     }
 
     /// What to send now; call until `None`.
+    #[inline]
     pub fn poll(&mut self, now: Nanos) -> Option<ReceiverOutput<'_>> {
         if now < self.next_due || self.gaps.is_empty() {
             return None;

@@ -27,9 +27,17 @@ fn by_words(_: X64V2Token, before: u32, covered: &Covered, payload: &[u8]) -> u3
     for &word in &covered.words {
         crc = _mm_crc32_u64(crc, word);
     }
-    let (words, rest) = payload.as_chunks();
-    for word in words {
-        crc = _mm_crc32_u64(crc, u64::from_le_bytes(*word));
+    let word = |crc, word: &[u8; 8]| _mm_crc32_u64(crc, u64::from_le_bytes(*word));
+    // Blocks of fixed size need no loop, which would cost more than the checksum of a small frame.
+    let (blocks, mut rest) = payload.as_chunks::<32>();
+    for block in blocks {
+        crc = block.as_chunks().0.iter().fold(crc, word);
+    }
+    if let Some((block, after)) = rest.split_first_chunk::<16>() {
+        (crc, rest) = (block.as_chunks().0.iter().fold(crc, word), after);
+    }
+    if let Some((block, after)) = rest.split_first_chunk() {
+        (crc, rest) = (word(crc, block), after);
     }
     !rest.iter().fold(crc as u32, |crc, byte| _mm_crc32_u8(crc, *byte))
 }
