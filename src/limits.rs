@@ -95,6 +95,10 @@ pub const SESSIONS_MAX: usize = 16_384;
 pub const SESSION_IN_FLIGHT_MAX: usize = 256;
 /// Default of how many sessions may be open at once.
 pub const SESSIONS_DEFAULT: usize = 2048;
+/// The most client identities that have a credential at once.
+pub const IDENTITIES_MAX: usize = 16_384;
+/// The most read grants of all identities together.
+pub const GRANTS_MAX: usize = 16_384;
 /// Kept replies lie in chunks of this many bytes: the unit in which reply space is counted.
 pub const REPLY_CHUNK_BYTES: usize = 64;
 /// Default of the bytes of replies kept for all sessions together. A group constant: all nodes run out at the same command.

@@ -121,6 +121,8 @@ pub enum ControlToCore {
     FoundingLevel(u64),
     /// A leader appends the entry that raises the feature level. Every member has reported it.
     RaiseLevel(u64),
+    /// The identity handler has sent something on its own channels.
+    Identities,
     /// Lead no more, at once: others are asked to. Clients are turned away until one of them does.
     GiveUp,
     /// Take over another node's log, and ask where the logs part: [`LaneFact::Asks`].

@@ -26,7 +26,7 @@ use self::data::{backup, events, query, replay, restore, send, snapshot, tail};
 use self::edge::{agent, client, guard, location, supervisor};
 use self::failure::{Exit, Failure};
 use self::program::Program;
-use self::security::{cert, key};
+use self::security::{cert, identity, key};
 
 const GROUPS: Groups = &[
     ("Get started", &["demo", "init", "node", "config"]),
@@ -34,7 +34,7 @@ const GROUPS: Groups = &[
     ("Monitor", &["status", "members", "events", "doctor"]),
     ("Operate", &["transfer", "step-down", "set", "member", "readdress", "stop"]),
     ("Back up and recover", &["snapshot", "backup", "restore", "recover", "skip"]),
-    ("Secure", &["key", "cert"]),
+    ("Secure", &["key", "cert", "identity"]),
     ("Run edge locations", &["location", "edge", "client", "guard"]),
     ("Set up the shell", &["completions", "man"]),
 ];
@@ -86,6 +86,7 @@ enum Command {
     Key(key::Args),
     #[command(subcommand)]
     Cert(cert::Args),
+    Identity(identity::Args),
     #[command(subcommand)]
     Config(config::Args),
     Completions(Completions),
@@ -133,7 +134,7 @@ fn run(program: &dyn Program) -> ExitCode {
         Command::Demo(args) => demo::run(&args).exit_code(),
         Command::Node(args) => program.node(&args),
         Command::Send(args) => send::run(&args, program).exit_code(),
-        Command::Query(args) => query::run(&args, program).exit_code(),
+        Command::Query(args) => query::run(args, program).exit_code(),
         Command::Tail(args) => tail::run(&args, program).exit_code(),
         Command::Replay(args) => program.replay(&args).exit_code(),
         Command::Snapshot(args) => snapshot::run(&args).exit_code(),
@@ -157,6 +158,7 @@ fn run(program: &dyn Program) -> ExitCode {
         Command::Guard(args) => guard::run(&args).exit_code(),
         Command::Crew(args) => supervisor::run(args).exit_code(),
         Command::Key(args) => key::run(&args).exit_code(),
+        Command::Identity(args) => identity::run(&args).exit_code(),
         Command::Cert(args) => cert::run(&args).exit_code(),
         Command::Config(args) => config::run(&args).exit_code(),
         Command::Completions(args) => args.run::<Cli>(),

@@ -30,6 +30,11 @@ impl<N: Network> Client<N> {
         settings.check()?;
         Ok(Self { network, session: Session::new(settings) })
     }
+    /// Authenticates the session. Call it before the first [`Client::poll`].
+    #[cfg(feature = "io")]
+    pub(crate) fn set_prover(&mut self, prover: crate::stream::proof::Prover) {
+        self.session.set_prover(prover);
+    }
     /// Returns the state of the connection.
     #[must_use]
     pub fn state(&self) -> ClientState {

@@ -37,8 +37,8 @@ pub use ticket::{BadTicket, SessionTicket};
 
 #[cfg(feature = "io")]
 pub use crate::runtime::{
-    ClientConfig, ClientError, ClientFileError, ConnectError, ConnectOptions, HostClient,
-    HostReader, Pending, Read, ReadError, Untyped, idle::IdleKind,
+    ClientConfig, ClientError, ClientFileError, ConnectError, ConnectOptions, Credential,
+    CredentialError, HostClient, HostReader, Pending, Read, ReadError, Untyped, idle::IdleKind,
 };
 use crate::types::{ClientSequence, Sequence};
 

@@ -3,7 +3,10 @@
 use core::fmt;
 
 use crate::limits::NODES_MAX;
-use crate::stream::datagram::{REFUSE_BAD_KEY, REFUSE_BOOTSTRAPPING, RefuseBody, RefuseReason};
+use crate::stream::datagram::{
+    REFUSE_BAD_CREDENTIAL, REFUSE_BAD_KEY, REFUSE_BOOTSTRAPPING, REFUSE_NO_IDENTITY_KEY,
+    RefuseBody, RefuseReason,
+};
 
 /// Why the nodes refuse to open or resume a session. The client keeps trying in every case.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -27,14 +30,21 @@ pub enum Obstacle {
     NoSpace,
     /// The node is stopping, or has halted.
     Stopping,
+    /// The leader does not accept the client's credential.
+    BadCredential,
+    /// The leader's key file lacks the identity key of the client's credential.
+    NoIdentityKey,
 }
 
 impl Obstacle {
     /// The obstacle in a refusal; `None` for refusals that pass at once.
     pub(super) fn of(refusal: &RefuseBody) -> Option<Self> {
         let (reason, detail) = (refusal.reason.get(), refusal.reserved.get());
-        if reason == REFUSE_BAD_KEY {
-            return Some(Self::WrongKey);
+        match reason {
+            REFUSE_BAD_KEY => return Some(Self::WrongKey),
+            REFUSE_BAD_CREDENTIAL => return Some(Self::BadCredential),
+            REFUSE_NO_IDENTITY_KEY => return Some(Self::NoIdentityKey),
+            _ => {}
         }
         let (absent, bootstrapping) = (detail as u16, detail & REFUSE_BOOTSTRAPPING != 0);
         match RefuseReason::from_u32(reason)? {
@@ -66,6 +76,14 @@ impl fmt::Display for Obstacle {
             Self::WrongKey => f.write_str(
                 "the nodes are running but do not accept this client's key: check that keys.file \
                  has the group's current client key",
+            ),
+            Self::BadCredential => f.write_str(
+                "the leader does not accept this credential: it was revoked, replaced or altered; \
+                 check `quorate identity list`",
+            ),
+            Self::NoIdentityKey => f.write_str(
+                "the leader's keys.file lacks the identity key of this credential: copy the key \
+                 file to every node, and run `quorate key reload` on each",
             ),
             Self::SessionsFull => f.write_str(
                 "the session table is full (group.sessions_max): close other clients, or wait for \

@@ -24,6 +24,7 @@ use crate::stream::message::{
 use crate::stream::network::{Destination, Network};
 use crate::stream::pool::Pool;
 use crate::stream::prng::Prng;
+use crate::stream::proof::Prover;
 use crate::stream::redirect::parse_redirect;
 use crate::stream::room::Room;
 use crate::types::{ClientSequence, Leadership, Nanos, Sequence, SessionId};
@@ -73,6 +74,8 @@ pub(super) struct Session {
     epoch: u64,
     /// With which the next hello is to be said; 0: none.
     invitation: u64,
+    /// Of an authenticated session.
+    prover: Option<Prover>,
     random: Prng,
     template: DatagramHeader,
     pub(super) end: LaneEnd,
@@ -120,6 +123,7 @@ impl Session {
             nonce,
             epoch,
             invitation: 0,
+            prover: None,
             random,
             template,
             end: LaneEnd::new(&settings.end, 0, nonce),
@@ -137,6 +141,14 @@ impl Session {
             counters: ClientCounters::default(),
             settings,
         }
+    }
+    #[cfg(feature = "io")]
+    pub(super) fn set_prover(&mut self, prover: Prover) {
+        self.prover = Some(prover);
+        // The epoch is the client's share of a channel's key. It must differ between two clients
+        // that resume from one ticket, or the second would accept replies recorded from the first.
+        self.epoch = self.epoch.saturating_add(self.random.next_u64() >> 33);
+        self.search(Nanos(0), None);
     }
     pub(super) fn set_members(&mut self, members: impl IntoIterator<Item = SocketAddr>) {
         self.settings.members.clear();
@@ -289,15 +301,22 @@ impl Session {
         let Phase::Searching(search) = &mut self.phase else { return None };
         match kind {
             DatagramKind::Welcome => {
-                let (welcome, _) = WelcomeBody::ref_from_prefix(body).ok()?;
+                let (welcome, proof) = WelcomeBody::ref_from_prefix(body).ok()?;
                 let ours = welcome.nonce.get() == self.nonce && welcome.epoch.get() == search.epoch;
                 let known = self.id.0 == 0 || self.id.0 == welcome.session.get();
                 if !ours || !known || welcome.session.get() == 0 {
                     return None;
                 }
+                let mac = match &self.prover {
+                    Some(prover) => Some(prover.accept(welcome, proof)?),
+                    None => None,
+                };
                 self.forwarded = search.through() == Some(from);
                 self.scout = Scout::welcomed(header);
                 self.begin_lane(now, from, welcome);
+                if let Some(mac) = mac {
+                    self.end.protect(mac);
+                }
             }
             DatagramKind::Redirect => {
                 let leader = parse_redirect(body).ok()?;
@@ -541,7 +560,8 @@ impl Session {
         let mut header = self.template;
         header.kind = DatagramKind::Hello as u8;
         header.stamp = core::mem::take(&mut self.invitation).into();
-        let name = self.settings.name.as_bytes();
+        let proof = self.prover.map(|prover| prover.prove(&hello, header.stamp.get()));
+        let name = proof.as_ref().map_or(self.settings.name.as_bytes(), IntoBytes::as_bytes);
         if let Ask::Through(_) = ask {
             header.flags |= FLAG_FORWARD;
         }

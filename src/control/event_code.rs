@@ -387,4 +387,7 @@ catalogue! {
     1315 FEATURE_LEVEL_RAISED Info
         "The log has enabled a higher cluster feature level. Older releases refuse the data directory from now on."
         "",
+    1340 IDENTITY_KEY_MISSING Warning
+        "The key file lacks the identity key of an issued credential, so this node cannot authenticate that client."
+        "Copy the current key file to this node and run `quorate key reload`, or replace the credential.",
 }

@@ -116,6 +116,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         if set {
             self.controls_applied(at);
+            self.follow_identities(now);
         }
         if let Some((sequence, term)) = last {
             self.last_entry_applied(at, sequence, term);

@@ -13,6 +13,7 @@ use zerocopy::{FromBytes, IntoBytes};
 use super::core::{Core, HelloBytes, Now, Work};
 use super::counters::Counters;
 use super::early::EarlyHellos;
+use super::identities::Caller;
 use super::invitations::Invitations;
 use super::quorum;
 use super::settings::CoreSettings;
@@ -33,6 +34,7 @@ use crate::stream::endpoint::{EndSettings, LaneError};
 use crate::stream::lanes::{LaneIndex, LanesSettings, NodeLanes};
 use crate::stream::message::{ANSWER_TO_QUERY, AnswerHeader, AnswerKind};
 use crate::stream::network::{Destination, Network};
+use crate::stream::proof::WelcomeProof;
 use crate::types::{ClientSequence, Nanos, Position, Sequence, SessionId};
 
 /// Hellos that wait for their session to be committed, at most: more are answered with back-pressure.
@@ -88,6 +90,7 @@ struct PendingHello {
     nonce: u64,
     epoch: u64,
     from: SocketAddr,
+    caller: Caller,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -288,14 +291,17 @@ impl Clients {
         session: SessionId,
         appended: ClientSequence,
         hello: PendingHello,
-    ) -> Option<()> {
+    ) -> Option<LaneIndex> {
         let opened = self.lanes.open(now, session, hello.epoch, hello.from).ok()?;
         if let crate::stream::lanes::Opened::New(lane) = opened {
+            if let Caller::Authenticated { mac, .. } = hello.caller {
+                self.lanes.protect(lane, mac);
+            }
             // What an older lane in this place asked is not in this one: its client asks again.
             self.queries.retain(|query| query.lane != lane);
             self.ingress[lane.0 as usize] = Ingress { session, appended, ..Ingress::default() };
         }
-        Some(())
+        Some(opened.lane())
     }
 }
 
@@ -352,7 +358,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 return self.refuse(now, from, body.nonce, RefuseReason::NoQuorum);
             }
         };
-        let pending = PendingHello { nonce: body.nonce.get(), epoch: body.epoch.get(), from };
+        let Some(caller) = self.authenticate(now, from, hello, (&body, name)) else { return };
+        let pending =
+            PendingHello { nonce: body.nonce.get(), epoch: body.epoch.get(), from, caller };
         let session = SessionId(body.session.get());
         let known = self.state.sessions().info(session);
         if known.is_some_and(|info| info.nonce == pending.nonce) {
@@ -386,7 +394,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             .get()
             .clamp(self.settings.session_timeout_ns.0, self.settings.session_timeout_ns.1);
         let open = SessionOpen { nonce: body.nonce, timeout: U64::new(timeout) };
-        let name = &name[..name.len().min(NAME_BYTES_MAX)];
+        let name = self.logged_name(&caller, name, NAME_BYTES_MAX);
         let full = self.clients.hellos.len() == HELLOS_MAX;
         if full || !self.append_entry(now, Kind::SessionOpen, &[open.as_bytes(), name]) {
             let reason = if self.lacks_space(!full) {
@@ -425,6 +433,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let Some(SessionInfo { last, .. }) = self.state.sessions().info(session) else {
             return false;
         };
+        // Anyone who sees the traffic knows the nonce, so it does not prove who opened the session.
+        if self.state.identities().of_session(session) != hello.caller.credential() {
+            self.refuse(now, hello.from, U64::new(hello.nonce), RefuseReason::UnknownSession);
+            return true;
+        }
         let appended = if let Some(old) = self.clients.lanes.find(session) {
             Some(self.clients.ingress[old.0 as usize].appended.max(last))
         } else {
@@ -432,10 +445,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             unapplied::last_command(frames, session, last)
         };
         let Some(appended) = appended else { return false };
-        if self.clients.begin(now.at, session, appended, hello).is_none() {
+        let Some(lane) = self.clients.begin(now.at, session, appended, hello) else {
             self.refuse(now, hello.from, U64::new(hello.nonce), RefuseReason::BackPressure);
             return true;
-        }
+        };
         self.state.sessions_mut().hear(session, now.at);
         let body = WelcomeBody {
             nonce: U64::new(hello.nonce),
@@ -447,7 +460,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         };
         let mut header = self.header(DatagramKind::Welcome, now);
         header.position = U64::new(self.settings.leader_timeout_ns);
-        self.send(Destination::Address(hello.from), &header, body.as_bytes());
+        let proof = self.clients.lanes.end(lane).mac().map(|mac| WelcomeProof::new(mac, &body));
+        let proof = proof.as_ref().map_or(&[][..], IntoBytes::as_bytes);
+        self.network.send(Destination::Address(hello.from), &header, body.as_bytes(), proof);
         true
     }
 

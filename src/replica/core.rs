@@ -13,6 +13,7 @@ use super::effects::Outgoing;
 use super::follower::Following;
 use super::forward::Forwarding;
 use super::hash_reports::HashReports;
+use super::identities::IdentityState;
 use super::leader::Leading;
 use super::levels::Levels;
 use super::local::Locals;
@@ -42,6 +43,7 @@ use crate::stream::datagram::{
     MatchRequest, NakRange, StatusBody, parse,
 };
 use crate::stream::network::{Destination, Network};
+use crate::stream::proof::HelloProof;
 use crate::stream::{Receiver, Sender};
 use crate::types::{Applied, Commit, CutEpoch, Durable, Leadership, Nanos, Position, Timestamp};
 
@@ -121,6 +123,7 @@ pub struct Core<N, M, S> {
     pub(super) durability: Durability,
     pub(super) listed: Listed,
     pub(super) placed: Placed,
+    pub(super) identities: IdentityState,
     pub(super) pause: Option<Pause>,
     pub(super) checkpoints: Option<Checkpoints>,
     pub(super) hash_reports: HashReports,
@@ -212,6 +215,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             durability,
             listed,
             placed,
+            identities: IdentityState::default(),
             pause: None,
             checkpoints: None,
             hash_reports: HashReports::default(),
@@ -281,6 +285,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.publish_counters();
         self.report_held_hash();
         self.record_checkpoint(now, false);
+        self.follow_identities(now);
     }
 
     /// Wakes control for facts, not oftener than every so often, and sync for bytes, if it sleeps.
@@ -430,6 +435,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             ControlToCore::StopGroup(by) => self.stop_group(by, now),
             ControlToCore::Propose { record, tail, by } => self.propose(record, tail, by, now),
             ControlToCore::Resolve(record) => self.resolve(record),
+            ControlToCore::Identities => self.on_identity_mail(now),
             ControlToCore::GiveUp => self.give_up(),
             ControlToCore::Weigh { node, to_vote } => self.weigh(node, to_vote),
             ControlToCore::Set { control, value, by } => self.set_control(control, value, by, now),
@@ -777,8 +783,8 @@ pub(super) struct HelloBytes {
     length: usize,
 }
 
-/// Longest hello: its fixed part and a name.
-const HELLO_BYTES_MAX: usize = 32 + 64;
+/// Longest hello: its fixed part and a proof, which is longer than any name.
+const HELLO_BYTES_MAX: usize = 32 + size_of::<HelloProof>();
 
 impl HelloBytes {
     pub(super) fn copy(body: &[u8]) -> Self {

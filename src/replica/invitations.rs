@@ -11,8 +11,9 @@ use zerocopy::little_endian::{U32, U64};
 use super::core::{Core, HelloBytes, Now, Work};
 use crate::journal::SegmentMemory;
 use crate::service::Service;
-use crate::stream::datagram::{DatagramHeader, DatagramKind, RefuseBody, RefuseReason};
+use crate::stream::datagram::{DatagramHeader, DatagramKind, HelloBody, RefuseBody, RefuseReason};
 use crate::stream::network::{Destination, Network};
+use crate::stream::proof::HelloProof;
 use crate::stream::replay::NodeWindow;
 
 /// The invitations of one life of a node. As many are good at once as fit in a window.
@@ -50,8 +51,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         header: &DatagramHeader,
         hello: &HelloBytes,
     ) -> bool {
-        let (leads, invitation) = (matches!(self.work, Work::Leader(_)), header.stamp.get());
-        if header.key_id == 0 || !leads || self.clients.invitations.take(invitation) {
+        // A proof covers its own copy of the invitation, but not the header.
+        let proof = hello.bytes().get(size_of::<HelloBody>()..).and_then(HelloProof::read);
+        let invitation = proof.map_or(header.stamp.get(), |(proof, ..)| proof.invitation());
+        let (leads, plain) = (matches!(self.work, Work::Leader(_)), header.key_id == 0);
+        if (plain && proof.is_none()) || !leads || self.clients.invitations.take(invitation) {
             return true;
         }
         // The first one of a client comes without.

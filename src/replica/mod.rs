@@ -24,6 +24,7 @@ mod forward;
 #[cfg(test)]
 mod forward_tests;
 mod hash_reports;
+pub(crate) mod identities;
 mod invitations;
 mod leader;
 mod levels;

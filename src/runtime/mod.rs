@@ -48,6 +48,9 @@ pub use node::{Node, NodeError, NodeOptions, state_limits};
 pub use security::certificates::{
     Authority, CertificateFileError, Credentials, Trust, trusted, write_certificates,
 };
+pub use security::credential::{Credential, CredentialError};
 pub use security::key_file::{KeyFileError, draw_key, read_keys, write_keys};
+#[cfg(feature = "cli")]
+pub(crate) use security::key_file::{draw_secret, write_secret};
 pub use telemetry::event_reader::EventReader;
 pub use telemetry::{counters, event_sink as events, stages};

@@ -4,10 +4,11 @@ use core::cell::RefCell;
 use std::io::{self, Read, Write};
 
 use super::Rejection;
+use super::identities::Identities;
 use super::outbox::Outbox;
 use super::output::{Output, OutputRecorder};
 use super::timers::Timers;
-use crate::frame::output::StreamName;
+use crate::frame::output::{IdentityName, StreamName};
 use crate::types::{ClientSequence, Sequence, SessionId, Timestamp};
 
 /// Timers and events of a service: replicated state that the engine keeps for it.
@@ -17,13 +18,16 @@ pub struct Effects {
     pub timers: Timers,
     /// What waits for delivery.
     pub outbox: Outbox,
+    /// The state writes its snapshot and hash, from feature level 3 on.
+    pub(crate) identities: Identities,
 }
 
 impl Effects {
     /// None yet, with room for so many timers and events (a power of two).
     #[must_use]
     pub fn new(timers_max: usize, events_max: usize) -> Self {
-        Self { timers: Timers::new(timers_max), outbox: Outbox::new(events_max) }
+        let (timers, outbox) = (Timers::new(timers_max), Outbox::new(events_max));
+        Self { timers, outbox, identities: Identities::default() }
     }
     /// A unit begins.
     pub fn begin(&mut self) {
@@ -70,6 +74,7 @@ pub struct Context<'a> {
     /// The client's own number for the command; 0 for a timer.
     pub client_sequence: ClientSequence,
     version: u32,
+    identity: Option<IdentityName>,
     effects: Option<&'a RefCell<Effects>>,
     output: Option<&'a RefCell<Output>>,
 }
@@ -85,7 +90,16 @@ impl<'a> Context<'a> {
         session: SessionId,
         client_sequence: ClientSequence,
     ) -> Self {
-        Self { sequence, time, session, client_sequence, version: 1, effects: None, output: None }
+        Self {
+            sequence,
+            time,
+            session,
+            client_sequence,
+            version: 1,
+            identity: None,
+            effects: None,
+            output: None,
+        }
     }
     /// Sets the version that [`Context::version`] returns, for a unit test. It is 1 otherwise.
     #[must_use]
@@ -96,6 +110,18 @@ impl<'a> Context<'a> {
     #[must_use]
     pub fn version(&self) -> u32 {
         self.version
+    }
+    /// Sets the name that [`Context::identity`] returns, for a unit test.
+    #[must_use]
+    pub fn with_identity(self, identity: IdentityName) -> Self {
+        Self { identity: Some(identity), ..self }
+    }
+    /// Returns the authenticated name of the session's client, in commands and session callbacks.
+    /// Returns `None` for a client without a credential, and in timers and upgrades.
+    #[must_use]
+    pub fn identity(&self) -> Option<IdentityName> {
+        self.identity
+            .or_else(|| Some(self.effects?.borrow().identities.of_session(self.session)?.0))
     }
     /// Attaches the engine's timers and event queue.
     #[doc(hidden)]

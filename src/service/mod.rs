@@ -23,6 +23,8 @@ pub mod generator;
 #[doc(hidden)]
 pub mod hash;
 #[doc(hidden)]
+pub mod identities;
+#[doc(hidden)]
 pub mod image;
 #[doc(hidden)]
 pub mod index;

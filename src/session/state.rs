@@ -13,6 +13,7 @@ use super::locations::Locations;
 use super::replies::Answer;
 use super::table::{SessionLimits, Sessions, Verdict};
 use crate::frame::controls::{GroupControl, InForce, Who};
+use crate::frame::identities::{Change, SessionCredential};
 use crate::frame::locations::Record;
 use crate::frame::members::{LIST_IMAGE, ListImage, MemberList};
 use crate::frame::output::{LevelRecord, OUTPUT_LEVEL, SETTING_FEATURE_LEVEL};
@@ -26,6 +27,7 @@ use crate::frame::{FrameHeader, Kind};
 use crate::limits::{EVENTS_MAX, REPLY_BYTES_MAX, TIMERS_MAX};
 use crate::mutants::{Mutant, Mutants};
 use crate::service::hash::Fingerprint;
+use crate::service::identities::Identities;
 use crate::service::image::{
     ImageError, read_limit, read_start, read_words, require, write_start, write_words,
 };
@@ -261,6 +263,10 @@ impl<S: Service> State<S> {
     pub fn feature_level(&self) -> u64 {
         self.feature_level
     }
+    /// Client credentials, grants and authenticated sessions.
+    pub(crate) fn identities(&self) -> Ref<'_, Identities> {
+        Ref::map(self.effects.borrow(), |effects| &effects.identities)
+    }
     /// The last entry applied.
     #[must_use]
     pub fn sequence(&self) -> Sequence {
@@ -436,12 +442,13 @@ impl<S: Service> State<S> {
             .word(self.effects.borrow().outbox.state_hash())
             .word(self.service.state_hash());
         if self.feature_level >= OUTPUT_LEVEL {
-            hash = hash.word(self.output.borrow().state_hash());
+            hash =
+                hash.word(self.output.borrow().state_hash()).word(self.identities().state_hash());
         }
         hash.finish()
     }
     /// Writes all of it: `"QSTA" | version u32 | member list | reply_bytes_max u64 | sequence u64 | time u64 | term started u64 |
-    /// service version u64 | controls | locations | sessions | timers | events | output (version 7) | service | state hash u64`.
+    /// service version u64 | controls | locations | sessions | timers | events | output, identities (version 7) | service | state hash u64`.
     /// Of each control, in the order of their keys: `value u64 (plus one; 0: not set yet) | sequence u64 | time u64 | who 32 bytes`.
     ///
     /// # Errors
@@ -470,6 +477,7 @@ impl<S: Service> State<S> {
         self.effects.borrow().snapshot(writer)?;
         if self.feature_level >= OUTPUT_LEVEL {
             self.output.borrow().snapshot(writer)?;
+            self.identities().snapshot(writer)?;
         }
         self.service.snapshot(writer)?;
         write_words(writer, &[self.state_hash()])
@@ -514,6 +522,9 @@ impl<S: Service> State<S> {
         self.output.get_mut().reset();
         if self.feature_level >= OUTPUT_LEVEL {
             self.output.get_mut().restore(reader)?;
+            self.effects.get_mut().identities = Identities::read(reader)?;
+        } else {
+            self.effects.get_mut().identities = Identities::default();
         }
         self.service.restore(reader)?;
         let [found] = read_words(reader)?;
@@ -545,6 +556,11 @@ impl<S: Service> State<S> {
                 return Outcome::Malformed;
             };
             self.raise_level(value, Generation::from_u64(record.generation.get()));
+        }
+        if self.feature_level >= OUTPUT_LEVEL
+            && let Some((change, _)) = Change::read(payload)
+        {
+            self.effects.get_mut().identities.apply(&change, self.sequence, self.time);
         }
         if let Some(control) = GroupControl::of_key(setting.key.get())
             && self.control(control).is_none_or(|before| before.value != value)
@@ -605,7 +621,7 @@ impl<S: Service> State<S> {
     }
 
     fn open(&mut self, payload: &[u8], skip: bool) -> Outcome {
-        let Ok((open, _name)) = SessionOpen::ref_from_prefix(payload) else {
+        let Ok((open, name)) = SessionOpen::ref_from_prefix(payload) else {
             return Outcome::Malformed;
         };
         let (nonce, timeout) = (open.nonce.get(), open.timeout.get());
@@ -614,8 +630,17 @@ impl<S: Service> State<S> {
             return Outcome::SessionOpened { id, nonce };
         }
         let id = SessionId(self.sequence.0);
-        if self.sessions.open(id, nonce, timeout, self.time).is_err() {
+        let identities = &mut self.effects.get_mut().identities;
+        let credential =
+            SessionCredential::read(name).filter(|_| self.feature_level >= OUTPUT_LEVEL);
+        // Revoked since the leader checked it. The client's next hello gets the exact reason.
+        let revoked =
+            credential.is_some_and(|(name, id)| identities.registry().current(name, id).is_none());
+        if revoked || self.sessions.open(id, nonce, timeout, self.time).is_err() {
             return Outcome::SessionsFull { nonce };
+        }
+        if let Some((name, credential)) = credential {
+            identities.open(id, name, credential);
         }
         let context = self.context(id, ClientSequence(0));
         if !skip {
@@ -636,6 +661,7 @@ impl<S: Service> State<S> {
             self.service
                 .session_closed(&context.with(&self.effects).publishing(&self.output), reason);
         }
+        self.effects.get_mut().identities.close(id);
         Outcome::SessionClosed { id, reason }
     }
     #[inline(always)]

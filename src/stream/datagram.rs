@@ -41,6 +41,10 @@ pub(crate) const FLAG_MTU_PROBE: u8 = 128;
 /// [`RefuseBody::reason`] for a request whose tag the node could not verify. It is not a
 /// [`RefuseReason`], because the client usually cannot verify the refusal either.
 pub(crate) const REFUSE_BAD_KEY: u32 = 8;
+/// [`RefuseBody::reason`] for a hello whose credential is unknown, revoked or wrongly proved.
+pub(crate) const REFUSE_BAD_CREDENTIAL: u32 = 9;
+/// [`RefuseBody::reason`] for a hello whose credential the leader has no identity key for.
+pub(crate) const REFUSE_NO_IDENTITY_KEY: u32 = 10;
 
 /// In [`RefuseBody::reserved`] of a refusal for lack of a quorum: the group has never had a
 /// leader. The lower 16 bits are the voters that the node does not hear.

@@ -9,6 +9,7 @@ use core::net::SocketAddr;
 
 use zerocopy::{FromBytes, IntoBytes};
 
+use super::channel_mac::ChannelMac;
 use super::datagram::{
     DatagramHeader, DatagramKind, FLAG_LANE, FLAG_REPAIR, LaneHeader, NakRange, StatusBody,
 };
@@ -96,6 +97,8 @@ pub struct LaneEnd {
     window_bytes: u64,
     status_delay_ns: u64,
     came: LaneWindow,
+    /// Of an authenticated session.
+    mac: Option<ChannelMac>,
     receiver: Receiver,
     input: LaneIn,
     sender: Sender,
@@ -142,6 +145,7 @@ impl LaneEnd {
             window_bytes: settings.window_bytes,
             status_delay_ns: settings.status_delay_ns,
             came: LaneWindow::default(),
+            mac: None,
             receiver: Receiver::new(receiver, Position(0)),
             input: LaneIn::new(lane),
             sender: Sender::new(sender, Position(0)),
@@ -162,7 +166,7 @@ impl LaneEnd {
         }
         self.path.restart();
         (self.session, self.epoch, self.peer) = (session, epoch, peer);
-        self.came = LaneWindow::default();
+        (self.came, self.mac) = (LaneWindow::default(), None);
         self.receiver.restart(Position(0));
         self.receiver.set_limit(now, Position(self.window_bytes));
         self.sender.restart(Position(0), Position(0));
@@ -173,6 +177,13 @@ impl LaneEnd {
         self.status_sent = now;
         self.told_window_end = self.receiver.window_end();
     }
+    /// Makes the lane that has just begun send and require this MAC.
+    pub(crate) fn protect(&mut self, mac: ChannelMac) {
+        self.mac = Some(mac);
+    }
+    pub(crate) fn mac(&self) -> Option<&ChannelMac> {
+        self.mac.as_ref()
+    }
     /// Gives back what the input holds.
     pub fn clear_input(&mut self, pool: &mut Pool) {
         self.input.clear(pool);
@@ -180,7 +191,8 @@ impl LaneEnd {
 
     /// Whether a datagram of this lane comes for the first time, as far as its tag vouches for its number.
     pub fn is_new(&mut self, header: &DatagramHeader) -> bool {
-        self.came.take_datagram(header)
+        // On a lane with a MAC the window holds the counters that the MAC covers.
+        self.mac.is_some() || self.came.take_datagram(header)
     }
 
     /// Takes a datagram of this lane: `body` is what follows the [`LaneHeader`].
@@ -195,7 +207,14 @@ impl LaneEnd {
         body: &[u8],
         pool: &mut Pool,
     ) -> Result<(), LaneError> {
-        if !self.is_new(header) {
+        let (is_new, body) = match &self.mac {
+            None => (self.came.take_datagram(header), body),
+            Some(mac) => {
+                let (counter, body) = mac.open(header, body).ok_or(LaneError::Body)?;
+                (self.came.take(counter), body)
+            }
+        };
+        if !is_new {
             return Err(LaneError::Replayed);
         }
         if header.commit() > self.sender.next() {
@@ -299,7 +318,9 @@ impl LaneEnd {
         let mut calls = 0;
         let limit = self.path.datagram_bytes();
         let mut send = |header: &DatagramHeader, bytes: &[u8]| {
-            if limit == usize::MAX {
+            if let Some(mac) = &mut self.mac {
+                mac.send(network, (to, limit), header, &lane, bytes);
+            } else if limit == usize::MAX {
                 network.send(to, header, lane.as_bytes(), bytes);
             } else {
                 let path = (Recipients::Destination(to), limit);
@@ -344,7 +365,10 @@ impl LaneEnd {
             header.kind = DatagramKind::Status as u8;
             header.position = header.commit;
             let (status, window_end) = self.status(now);
-            network.send(to, &header, lane.as_bytes(), status.as_bytes());
+            match &mut self.mac {
+                Some(mac) => mac.send(network, (to, limit), &header, &lane, status.as_bytes()),
+                None => network.send(to, &header, lane.as_bytes(), status.as_bytes()),
+            }
             calls += 1;
             (self.status_sent, self.told_window_end) = (now, window_end);
             self.status_due = Nanos(u64::MAX);

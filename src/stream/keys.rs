@@ -11,6 +11,7 @@ use core::fmt::{self, Write};
 use highway::{HighwayHash, HighwayHasher};
 
 use super::datagram::{DatagramHeader, DatagramKind, FLAG_LANE};
+use super::identity_keys::{IDENTITY_KEY_KIND, IdentityKeys};
 
 /// Bytes of a tag, at the end of a datagram.
 pub const TAG_BYTES: usize = 8;
@@ -102,7 +103,7 @@ impl fmt::Debug for Key {
 
 /// All keys that are in use.
 #[derive(Clone, Debug, Default)]
-pub struct Keyring([Option<Key>; KEYS_MAX]);
+pub struct Keyring([Option<Key>; KEYS_MAX], IdentityKeys);
 
 /// Why a text is no key file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -124,7 +125,9 @@ pub enum KeyFault {
 impl fmt::Display for KeyFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Line => f.write_str("expected `group` or `client`, a key number and a secret"),
+            Self::Line => {
+                f.write_str("expected `group`, `client` or `identity`, a key number and a secret")
+            }
             Self::Number => f.write_str("the key number must be from 1 to 255"),
             Self::Secret => write!(f, "the secret must be {} hexadecimal digits", 2 * SECRET_BYTES),
             Self::Twice => f.write_str("another key of this kind already has this number"),
@@ -144,8 +147,11 @@ impl Keyring {
         for (line, number) in text.lines().zip(1..) {
             let line = line.split('#').next().unwrap_or_default().trim();
             if !line.is_empty() {
-                let key = parse_key(line).map_err(|fault| (number, fault))?;
-                keys.add(key).map_err(|fault| (number, fault))?;
+                let added = parse_key(line).and_then(|(kind, id, secret)| match kind {
+                    Some(kind) => keys.add(Key::new(kind, id, secret)),
+                    None => keys.1.add(id, secret),
+                });
+                added.map_err(|fault| (number, fault))?;
             }
         }
         Ok(keys)
@@ -197,13 +203,29 @@ impl Keyring {
         self.0.iter().flatten().filter(move |key| key.kind == kind)
     }
 
-    /// The text of a key file with these keys of these kinds.
+    /// The keys from which client credentials are derived.
+    #[must_use]
+    pub const fn identity(&self) -> &IdentityKeys {
+        &self.1
+    }
+
+    /// The same, to change them.
+    pub const fn identity_mut(&mut self) -> &mut IdentityKeys {
+        &mut self.1
+    }
+
+    /// The text of a key file with the keys of these kinds. The identity keys go with the group keys.
     #[must_use]
     pub fn text(&self, kinds: &[KeyKind]) -> String {
+        let keys = kinds.iter().flat_map(|&kind| self.of(kind));
+        let identity = self.1.iter().filter(|_| kinds.contains(&KeyKind::Group));
+        let lines = keys
+            .map(|key| (key.kind.name(), key.id, key.secret))
+            .chain(identity.map(|(id, secret)| (IDENTITY_KEY_KIND, id, secret)));
         let mut text = String::new();
-        for key in kinds.iter().flat_map(|&kind| self.of(kind)) {
-            let _ = write!(text, "{} {} ", key.kind.name(), key.id); // a string takes everything
-            for byte in key.secret {
+        for (kind, id, secret) in lines {
+            let _ = write!(text, "{kind} {id} "); // a string takes everything
+            for byte in secret {
                 let _ = write!(text, "{byte:02x}");
             }
             text.push('\n');
@@ -212,14 +234,18 @@ impl Keyring {
     }
 }
 
-fn parse_key(line: &str) -> Result<Key, KeyFault> {
+/// Parses a line into kind, number and secret. An identity key has no [`KeyKind`].
+fn parse_key(line: &str) -> Result<(Option<KeyKind>, u8, [u8; SECRET_BYTES]), KeyFault> {
     let mut words = line.split_ascii_whitespace();
     let (Some(kind), Some(id), Some(secret), None) =
         (words.next(), words.next(), words.next(), words.next())
     else {
         return Err(KeyFault::Line);
     };
-    let kind = KeyKind::ALL.into_iter().find(|known| known.name() == kind).ok_or(KeyFault::Line)?;
+    let known = KeyKind::ALL.into_iter().find(|known| known.name() == kind);
+    if known.is_none() && kind != IDENTITY_KEY_KIND {
+        return Err(KeyFault::Line);
+    }
     let id = id.parse().ok().filter(|&id| id != 0).ok_or(KeyFault::Number)?;
     let mut bytes = [0; SECRET_BYTES];
     if secret.len() != 2 * SECRET_BYTES || !secret.bytes().all(|digit| digit.is_ascii_hexdigit()) {
@@ -228,7 +254,7 @@ fn parse_key(line: &str) -> Result<Key, KeyFault> {
     for (n, byte) in bytes.iter_mut().enumerate() {
         *byte = u8::from_str_radix(&secret[2 * n..2 * n + 2], 16).map_err(|_| KeyFault::Secret)?;
     }
-    Ok(Key::new(kind, id, bytes))
+    Ok((known, id, bytes))
 }
 
 #[cfg(test)]

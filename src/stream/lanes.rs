@@ -12,6 +12,7 @@ use std::collections::VecDeque;
 
 use zerocopy::FromBytes;
 
+use super::channel_mac::ChannelMac;
 use super::datagram::{DatagramHeader, DatagramKind, FLAG_LANE, LaneHeader};
 use super::deadlines::Deadlines;
 use super::endpoint::{EndSettings, LaneEnd, LaneError, Outgoing};
@@ -182,6 +183,10 @@ impl NodeLanes {
         self.index.insert(session.0, number);
         self.deadlines.by(number, lane.end.deadline());
         Ok(Opened::New(LaneIndex(number)))
+    }
+    /// Makes a lane that has just been opened send and require this MAC.
+    pub(crate) fn protect(&mut self, lane: LaneIndex, mac: ChannelMac) {
+        self.lanes[lane.0 as usize].end.protect(mac);
     }
     /// Forgets a lane and all it holds.
     pub fn close(&mut self, lane: LaneIndex) {

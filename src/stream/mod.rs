@@ -3,12 +3,14 @@
 //! [`Sender`] and [`Receiver`] know positions only. The same pair carries leader → followers (the log itself), client →
 //! leader (commands) and leader → client (replies); on the last two the bytes lie in a [`lane`] buffer instead of the journal.
 
+pub mod channel_mac;
 pub mod datagram;
 mod deadlines;
 pub mod endpoint;
 pub mod flow;
 mod gaps;
 pub mod guard;
+pub mod identity_keys;
 mod index;
 pub mod keys;
 pub mod lane;
@@ -21,6 +23,7 @@ pub mod network;
 pub(crate) mod path_mtu;
 pub mod pool;
 pub mod prng;
+pub mod proof;
 pub mod receiver;
 pub mod redirect;
 pub mod replay;

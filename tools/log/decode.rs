@@ -5,6 +5,7 @@ use zerocopy::FromBytes;
 
 use quorate::frame::Kind;
 use quorate::frame::controls::{GroupControl, Who};
+use quorate::frame::identities::{Action, Change, SessionCredential};
 use quorate::frame::locations::Record;
 use quorate::frame::members::MemberList;
 use quorate::frame::output::SETTING_FEATURE_LEVEL;
@@ -124,12 +125,42 @@ fn term_start(payload: &[u8]) -> Option<Fields> {
 
 fn session_open(found: &Found<'_>) -> Option<Fields> {
     let (open, name) = SessionOpen::read_from_prefix(found.payload).ok()?;
-    Some(vec![
+    let mut fields = vec![
         ("session", json!(found.header.sequence().0)),
-        ("name", json!(String::from_utf8_lossy(name))),
+        ("name", json!(client_name(name))),
         ("timeout_ns", json!(open.timeout.get())),
         ("nonce", json!(format!("{:016x}", open.nonce.get()))),
-    ])
+    ];
+    if let Some((_, id)) = SessionCredential::read(name) {
+        fields.push(("credential", json!(format!("{id:016x}"))));
+    }
+    Some(fields)
+}
+
+/// The name in a session-open entry: an identity, or what an anonymous client calls itself.
+pub(crate) fn client_name(bytes: &[u8]) -> String {
+    let identity = SessionCredential::read(bytes).map(|(name, _)| name.to_string());
+    identity.unwrap_or_else(|| String::from_utf8_lossy(bytes).into_owned())
+}
+
+fn identity_change(Change { name, id, action }: Change, who: &[u8]) -> Fields {
+    let (key, owner) = match action {
+        Action::Issue { .. } => ("identity-issue", None),
+        Action::Revoke => ("identity-revoke", None),
+        Action::Grant(owner) => ("identity-grant", Some(owner)),
+        Action::Withdraw(owner) => ("identity-withdraw", Some(owner)),
+        _ => ("identity", None),
+    };
+    let mut fields = vec![
+        ("key", json!(key)),
+        ("value", json!(name.as_str())),
+        ("credential", json!(format!("{id:016x}"))),
+    ];
+    if let Some(owner) = owner {
+        fields.push(("owner", json!(owner.as_ref().map_or("*", |owner| owner.as_str()))));
+    }
+    fields.push(("by", json!(Who::new(who).to_string())));
+    fields
 }
 
 fn session_close(payload: &[u8]) -> Option<Fields> {
@@ -198,6 +229,9 @@ fn location(payload: &[u8]) -> Option<Fields> {
 fn group_setting(payload: &[u8]) -> Option<Fields> {
     let (setting, who) = GroupSetting::read_from_prefix(payload).ok()?;
     let (key, value) = (setting.key.get(), setting.value.get());
+    if let Some((change, who)) = Change::read(payload) {
+        return Some(identity_change(change, who));
+    }
     if let Some(Resolution { entry, skip }) = Resolution::of_setting(payload) {
         let (key, by) = (if skip { "skip" } else { "resume" }, Who::new(who).to_string());
         return Some(vec![

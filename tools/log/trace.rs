@@ -97,7 +97,7 @@ fn trace(args: &Args, reader: &mut LogReader) -> Result<Option<Vec<Event>>, Trou
         && let Ok((_, name)) = SessionOpen::read_from_prefix(found.payload)
         && found.header.kind() == Some(Kind::SessionOpen)
     {
-        let detail = json!({ "session": session, "name": String::from_utf8_lossy(name) });
+        let detail = json!({ "session": session, "name": crate::decode::client_name(name) });
         events.push(Event { what: "session opened", time: Some(found.header.timestamp()), detail });
     }
     let header = command.header;

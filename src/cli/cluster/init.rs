@@ -15,7 +15,7 @@ use quorate::runtime::config::{
     Founding, FoundingMember, SERVICES, TransportKind, certificate_name, write_members,
 };
 use quorate::runtime::terminal::{complain, with_stdout};
-use quorate::runtime::{Authority, Endpoint, draw_key};
+use quorate::runtime::{Authority, Endpoint, draw_key, draw_secret};
 use quorate::stream::keys::{KeyKind, Keyring};
 use quorate::types::{GroupId, NodeId};
 
@@ -118,6 +118,8 @@ fn new_keys() -> Result<String, Failure> {
         let key = draw_key(kind, 1).map_err(|error| Failure::file(Path::new(KEY_FILE), error))?;
         keys.add(key).expect("the first of its kind");
     }
+    let secret = draw_secret().map_err(|error| Failure::file(Path::new(KEY_FILE), error))?;
+    keys.identity_mut().add(1, secret).expect("the first of its kind");
     Ok(keys.text(&KeyKind::ALL))
 }
 

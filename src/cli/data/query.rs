@@ -17,15 +17,17 @@ use quorate::types::{Nanos, NodeId, Sequence};
 
 use super::codec::Codec;
 use super::input::{Format, Input, InputFlags, Next};
-use super::send::reply_json;
+use super::send::{self, reply_json};
 use crate::cli::failure::{Exit, Failure, Outcome};
 use crate::cli::flags::ConfigFlags;
 use crate::cli::program::Program;
+use crate::cli::security::credential::CredentialFlag;
 
 /// Query one node's local state and print the answers
 ///
 /// Each input line is one query. Any node can answer, so an answer may be stale unless you set --within-ms or --at-least. To
-/// query the leader, use `quorate send --query`.
+/// query the leader, use `quorate send --query`. With --credential this command does the same, because
+/// only a session can be authenticated.
 ///
 /// Exit code 1 if the node refused a query, 2 if the input is invalid, 3 if the node did not answer.
 #[derive(clap::Args)]
@@ -34,14 +36,16 @@ pub(crate) struct Args {
     config: ConfigFlags,
     #[command(flatten)]
     input: InputFlags,
+    #[command(flatten)]
+    credential: CredentialFlag,
     /// Ask this node [default: the node of the configuration file]
-    #[arg(long, value_name = "ID")]
+    #[arg(long, value_name = "ID", conflicts_with = "credential")]
     node: Option<u16>,
     /// Limit the staleness of an answer; 0 gives a linearizable read [default: no limit]
     #[arg(long, value_name = "MILLISECONDS", value_parser = units::milliseconds)]
     within_ms: Option<u64>,
     /// Require that the node has applied this log entry
-    #[arg(long, value_name = "SEQUENCE", default_value_t = 0)]
+    #[arg(long, value_name = "SEQUENCE", default_value_t = 0, conflicts_with = "credential")]
     at_least: u64,
     /// Let the node wait this long to meet --within-ms and --at-least
     #[arg(long, value_name = "MILLISECONDS", default_value_t = 1000)]
@@ -63,7 +67,11 @@ impl Args {
     }
 }
 
-pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
+pub(crate) fn run(args: Args, program: &dyn Program) -> Outcome {
+    if args.credential.is_set() {
+        let queries = send::Args::queries(args.config, args.input, args.credential, args.json);
+        return send::run(&queries, program);
+    }
     let settings = args.config.settings()?;
     let kind = program.codec(&settings.group);
     let format = Format {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use zerocopy::IntoBytes;
 
-use quorate::client::{Answer, ClientState, Outcome, Refusal, Request};
+use quorate::client::{Answer, ClientState, ConnectError, Credential, Outcome, Refusal, Request};
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
 use quorate::runtime::config::{Settings, units};
 use quorate::runtime::terminal::complain;
@@ -25,6 +25,7 @@ use super::session_file::SavedSession;
 use crate::cli::failure::{Exit, Failure};
 use crate::cli::flags::ConfigFlags;
 use crate::cli::program::Program;
+use crate::cli::security::credential::CredentialFlag;
 
 /// How often an idle client is polled while it waits for input.
 const IDLE_POLL: Duration = Duration::from_millis(10);
@@ -42,6 +43,8 @@ pub(crate) struct Args {
     config: ConfigFlags,
     #[command(flatten)]
     input: InputFlags,
+    #[command(flatten)]
+    credential: CredentialFlag,
     /// Send the lines as linearizable queries to the leader
     #[arg(long)]
     query: bool,
@@ -57,6 +60,18 @@ pub(crate) struct Args {
     /// Print one JSON object per reply
     #[arg(long)]
     json: bool,
+}
+
+impl Args {
+    /// The arguments of `send --query` with its default timeout.
+    pub(super) fn queries(
+        config: ConfigFlags,
+        input: InputFlags,
+        credential: CredentialFlag,
+        json: bool,
+    ) -> Self {
+        Self { config, input, credential, query: true, timeout: 10, session: None, json }
+    }
 }
 
 pub(crate) fn run(args: &Args, program: &dyn Program) -> Result<u8, Failure> {
@@ -81,7 +96,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Result<u8, Failure> {
         (options.session_timeout_ns, options.resume) = (u64::MAX, saved.ticket);
     }
     let timeout_ns = args.timeout.saturating_mul(Nanos::SECOND);
-    let client = connect(options, &settings, timeout_ns)?;
+    let client = connect(options, args.credential.load()?.as_ref(), &settings, timeout_ns)?;
     let (mut requests, output) = (input.start()?, Output::start());
     let output = output.map_err(|e| Failure::failed(format_args!("cannot start a thread: {e}")))?;
     let replies = Replies {
@@ -113,12 +128,19 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Result<u8, Failure> {
 /// Opens a session, or returns the most specific reason why that failed.
 fn connect(
     options: ConnectOptions,
+    credential: Option<&Credential>,
     settings: &Settings,
     timeout_ns: u64,
 ) -> Result<HostClient, Failure> {
     let mut client = HostClient::new(options).map_err(Failure::failed)?;
     client.configure(settings);
+    if let Some(credential) = credential {
+        client.authenticate(credential).map_err(Failure::usage)?;
+    }
     let Err(error) = client.connect(timeout_ns) else { return Ok(client) };
+    if let ConnectError::Credential(refusal) = error {
+        return Err(Failure::failed(refusal));
+    }
     let closed = matches!(client.client.state(), ClientState::Closed(_));
     Err(Failure::failed(match client.diagnosis().filter(|_| !closed) {
         Some(cause) => format!("no session after {} ms: {cause}", timeout_ns / Nanos::MILLISECOND),

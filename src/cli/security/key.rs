@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use quorate::runtime::config::Settings;
-use quorate::runtime::{draw_key, read_keys, write_keys};
+use quorate::runtime::{draw_key, draw_secret, read_keys, write_keys};
 use quorate::stream::keys::{KeyKind, Keyring};
 
 use crate::cli::admin::Admin;
@@ -36,6 +36,11 @@ pub(crate) struct KindArgs {
     /// Change the keys shared with clients, instead of those used between nodes
     #[arg(long)]
     client: bool,
+    /// Change the keys from which client credentials are derived
+    ///
+    /// New credentials come from the key in use. Removing a key invalidates its credentials.
+    #[arg(long, conflicts_with = "client")]
+    identity: bool,
 }
 
 #[derive(clap::Args)]
@@ -49,7 +54,27 @@ pub(crate) struct KeyArgs {
 pub(crate) fn run(args: &Args) -> Outcome {
     let missing =
         |kind: KeyKind, id| Failure::refused(format!("there is no {} key {id}", kind.name()));
+    let no_identity_key = |id| Failure::refused(format!("there is no identity key {id}"));
     match args {
+        Args::Add(args) if args.identity => change(args, |keys, _| {
+            let id = (1..=u8::MAX).find(|&id| !keys.identity().contains(id)).unwrap_or(1);
+            let secret = draw_secret().map_err(Failure::refused)?;
+            keys.identity_mut().add(id, secret).map_err(Failure::refused)?;
+            Ok(format!("added identity key {id}"))
+        }),
+        Args::Use(KeyArgs { id, of }) if of.identity => change(of, |keys, _| {
+            let done = format!("new credentials now come from identity key {id}");
+            keys.identity_mut().put_first(*id).then_some(done).ok_or_else(|| no_identity_key(id))
+        }),
+        Args::Remove(KeyArgs { id, of }) if of.identity => change(of, |keys, _| {
+            if keys.identity().iter().next().is_some_and(|(first, _)| first == *id) {
+                return Err(Failure::refused(format!(
+                    "identity key {id} is in use; select another with `quorate key use` first"
+                )));
+            }
+            let done = format!("removed identity key {id}");
+            keys.identity_mut().remove(*id).then_some(done).ok_or_else(|| no_identity_key(id))
+        }),
         Args::Add(args) => change(args, |keys, kind| {
             let id = (1..=u8::MAX).find(|&id| keys.find(kind, id).is_none()).unwrap_or(1);
             keys.add(draw_key(kind, id).map_err(Failure::refused)?).map_err(Failure::refused)?;

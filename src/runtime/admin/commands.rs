@@ -52,6 +52,10 @@ pub(crate) enum Command {
     Relayed,
     Frame,
     Stages,
+    Identities,
+    Identity,
+    /// Derives a new credential. The answer is secret.
+    Credential,
 }
 
 const COMMANDS: &[(&str, Command, Role)] = &[
@@ -75,10 +79,16 @@ const COMMANDS: &[(&str, Command, Role)] = &[
     ("relayed", Command::Relayed, Role::View),
     ("frame", Command::Frame, Role::View),
     ("stages", Command::Stages, Role::View),
+    ("identities", Command::Identities, Role::View),
+    ("identity", Command::Identity, Role::Operate),
+    ("credential", Command::Credential, Role::Operate),
 ];
 
 /// The error of a command that only the leader runs. Released tools look for these words.
 pub(crate) const NOT_LEADER: &str = "this node does not lead";
+
+/// The owner in a grant of all private streams.
+pub(crate) const ALL_STREAMS: &str = "*";
 
 /// A parsed request line.
 #[derive(Clone, Copy, Debug)]
@@ -110,6 +120,8 @@ impl<'a> Request<'a> {
         match self.command {
             Stop => self.argument == "group",
             Snapshot | ReloadKeys | Relayed | Frame | Stages => false,
+            // A forwarded answer is limited in size, and any viewer can fetch it.
+            Command::Identities | Command::Credential => false,
             _ => true,
         }
     }

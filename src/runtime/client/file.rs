@@ -12,6 +12,7 @@ use crate::limits::{NODES_MAX, SESSION_IN_FLIGHT_MAX};
 use crate::runtime::config::{Settings, paths};
 use crate::runtime::idle::IdleKind;
 use crate::runtime::names::{Endpoint, Family, MemberAddresses};
+use crate::runtime::security::credential::Credential;
 use crate::text::escape;
 use crate::types::{GroupId, NodeId};
 
@@ -27,6 +28,7 @@ const RESOLVE_MAX: Duration = Duration::from_secs(5);
 /// group = "5f1c0a7be2d94c63"
 /// members = ["0=10.0.0.1:7000", "1=10.0.0.2:7000", "2=node2.example.com:7000"]
 /// key_file = "client.key"   # relative to this file
+/// credential_file = "alice.credential"   # optional
 /// ```
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -35,6 +37,9 @@ pub struct ClientConfig {
     pub name: String,
     /// How long connecting, and then each request, may take. The default is 10 seconds.
     pub timeout: Duration,
+    /// The file with the client's [`Credential`], which is read for each new session. Without one
+    /// the client is anonymous. The file's optional key is `credential_file`.
+    pub credential_file: Option<PathBuf>,
     group: GroupId,
     members: Vec<(NodeId, Endpoint)>,
     key_file: Option<PathBuf>,
@@ -55,6 +60,7 @@ struct Fields {
     group: String,
     members: Vec<String>,
     key_file: Option<String>,
+    credential_file: Option<String>,
     name: Option<String>,
     datagram_bytes: Option<usize>,
 }
@@ -87,6 +93,7 @@ impl ClientConfig {
         Self {
             name: "client".to_owned(),
             timeout: Duration::from_secs(10),
+            credential_file: None,
             group: settings.group.id,
             members: settings.members.iter().map(data).collect(),
             key_file: settings.keys.file.clone(),
@@ -102,6 +109,7 @@ impl ClientConfig {
             group: format!("{:016x}", self.group.0),
             members: self.members.iter().map(|(id, at)| format!("{id}={at}")).collect(),
             key_file: key_file.map(|name| name.replace('$', "$$")),
+            credential_file: None,
             name: None,
             datagram_bytes: self.datagram_bytes,
         };
@@ -140,7 +148,13 @@ impl ClientConfig {
         let key_file = fields.key_file.map(|text| {
             paths::resolve(path.parent().unwrap_or(path), &text, |name| std::env::var_os(name))
         });
+        let credential_file = fields.credential_file.map(|text| {
+            paths::resolve(path.parent().unwrap_or(path), &text, |name| std::env::var_os(name))
+        });
         Ok(Self {
+            credential_file: credential_file
+                .transpose()
+                .map_err(|why| format!("credential_file: {why}"))?,
             name: fields.name.unwrap_or_else(|| "client".to_owned()),
             timeout: Duration::from_secs(10),
             group: GroupId(group),
@@ -150,10 +164,19 @@ impl ClientConfig {
         })
     }
 
+    /// Reads [`ClientConfig::credential_file`], if it is set.
+    ///
+    /// # Errors
+    /// [`ConnectError::Credential`].
+    pub fn credential(&self) -> Result<Option<Credential>, ConnectError> {
+        let credential = self.credential_file.as_ref().map(Credential::load);
+        credential.transpose().map_err(ConnectError::Credential)
+    }
+
     /// Creates a polled client. Call [`HostClient::connect`] next.
     ///
     /// # Errors
-    /// If no member's name resolves, the key file cannot be read or the socket cannot be opened.
+    /// If no member's name resolves, the key or credential file cannot be read, or the socket cannot be opened.
     pub fn polled_client(&self) -> Result<HostClient, ConnectError> {
         let literal = self.members.iter().find(|(_, at)| at.host().is_none());
         let family = literal.map_or(Family::Any, |(_, at)| Family::of(at.address().ip()));
@@ -177,6 +200,9 @@ impl ClientConfig {
             idle: IdleKind::Adaptive,
         })?;
         client.set_path(self.datagram_bytes, addresses);
+        if let Some(credential) = self.credential()? {
+            client.authenticate(&credential)?;
+        }
         Ok(client)
     }
 }

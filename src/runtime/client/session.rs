@@ -20,6 +20,7 @@ use crate::runtime::config::Settings;
 use crate::runtime::environment::{Host, LiveNetwork, Transport};
 use crate::runtime::idle::{Deadlines, IdleKind, Idler};
 use crate::runtime::names::MemberAddresses;
+use crate::runtime::security::credential::{Credential, CredentialError};
 use crate::runtime::security::key_file::{KeyFileError, read_keys};
 use crate::stream::guard::Guard;
 use crate::stream::keys::KeyKind;
@@ -123,6 +124,9 @@ pub enum ConnectError {
         /// How long the client waited, in nanoseconds.
         waited_ns: u64,
     },
+    /// The credential is unreadable, belongs to another group, or was refused by the leader.
+    #[error("{0}")]
+    Credential(#[source] CredentialError),
 }
 
 /// Replies that cannot be authenticated mean that the nodes have another key than this client.
@@ -150,6 +154,7 @@ fn no_leader(state: ClientState, waited_ns: u64) -> String {
 pub struct HostClient<N = UdpNetwork> {
     /// The underlying client, with `send`, `query` and `close`.
     pub client: Client<N>,
+    group: GroupId,
     /// The members, if some have DNS names.
     named: Option<MemberAddresses>,
     idler: Idler,
@@ -190,7 +195,33 @@ impl<N: LiveNetwork> HostClient<N> {
         let client = Client::new(settings, network).map_err(ConnectError::Settings)?;
         // A client's thread has nothing to say about its CPU: it shares it until told otherwise.
         let idler = Idler::new(options.idle, parker, Arc::new(AtomicBool::new(true)));
-        Ok(Self { client, named: None, idler, clock: HostClock })
+        Ok(Self { client, group: options.group, named: None, idler, clock: HostClock })
+    }
+
+    /// Makes the client prove an identity, which the service sees as
+    /// [`Context::identity`](crate::Context::identity). The identity's name replaces
+    /// [`ConnectOptions::name`]. To resume a session, pass the credential that opened it.
+    ///
+    /// # Errors
+    /// If the credential belongs to another group, or the client has already been polled.
+    pub fn authenticate(&mut self, credential: &Credential) -> Result<(), ConnectError> {
+        if self.client.counters().hellos > 0 {
+            let why = "call `authenticate` before the client connects".to_owned();
+            return Err(ConnectError::Credential(CredentialError(why)));
+        }
+        let prover = credential.prover(self.group).map_err(ConnectError::Credential)?;
+        self.client.set_prover(prover);
+        Ok(())
+    }
+
+    /// An error if the leader has refused the credential, which no retry will change.
+    pub(super) fn check_credential(&self) -> Result<(), ConnectError> {
+        match self.client.obstacle() {
+            Some(refusal @ Obstacle::BadCredential) => {
+                Err(ConnectError::Credential(CredentialError(refusal.to_string())))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Applies the settings that [`ConnectOptions`] does not carry: `transport.datagram_bytes`,
@@ -237,10 +268,11 @@ impl<N: LiveNetwork> HostClient<N> {
     ///
     /// # Errors
     /// [`ConnectError::NoLeader`] after `timeout_ns` nanoseconds, or if the session to be resumed
-    /// has ended.
+    /// has ended. [`ConnectError::Credential`] as soon as the leader refuses the credential.
     pub fn connect(&mut self, timeout_ns: u64) -> Result<(), ConnectError> {
         let deadline = self.clock.now().plus(timeout_ns);
         while self.client.state() != ClientState::Open {
+            self.check_credential()?;
             let ended = matches!(self.client.state(), ClientState::Closed(_));
             if ended || self.clock.now() >= deadline {
                 let state = self.client.state();

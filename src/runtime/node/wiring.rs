@@ -15,6 +15,7 @@ use super::control::core_link::CoreLink;
 use super::control::crash_watch::CrashWatch;
 use super::control::disk_health::DiskHealth;
 use super::control::drop_stats::DropStats;
+use super::control::identities::IdentityHandler;
 use super::control::membership::Membership;
 use super::control::network_monitor::NetworkMonitor;
 use super::control::output_level::OutputLevel;
@@ -113,6 +114,8 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
         Door::new(group_constants(settings, state.service().name())),
     );
     let cluster_settings = ClusterSettings::new(&state, settings.group.durability);
+    let (identities, identity_link) =
+        IdentityHandler::new(settings.group.id, state.identities().registry(), keys.guard.keys());
     let service_version = ServiceVersion::new(&state, settings);
     let (recording_work, recording, recorder) = recording(disk.clone(), records);
     let (core_link, control_link, sync_link, keeper_link) = link();
@@ -135,6 +138,7 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
     let core = Core::new(core_settings, network, log, state, core_link, words, wakers, start);
     let mut core = equip::<E, S>(core, settings, options);
     core.set_recorder(recorder);
+    core.link_identities(identity_link);
     core.pause_before(skips.pause());
     let idler = Idler::new(idle_kind(settings.threads.idle), bells.core.0, Arc::clone(&shared_cpu));
     let (common, core_number) = (common(&shared, &ended, &bells.core.1), Arc::default());
@@ -174,6 +178,7 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
         validator,
         dropped: DropStats::default(),
         keys,
+        identities,
         responder: Responder::new(settings),
         access: Access::new(settings.access.clone()),
         forwarded: Forwarded::default(),

@@ -95,9 +95,13 @@ pub fn read_keys(path: &Path, kinds: &[KeyKind]) -> Result<Keyring, KeyFileError
 /// # Errors
 /// The operating system provides no random numbers.
 pub fn draw_key(kind: KeyKind, id: u8) -> io::Result<Key> {
+    Ok(Key::new(kind, id, draw_secret()?))
+}
+
+pub(crate) fn draw_secret() -> io::Result<[u8; SECRET_BYTES]> {
     let mut secret = [0; SECRET_BYTES];
     getrandom::getrandom(&mut secret)?;
-    Ok(Key::new(kind, id, secret))
+    Ok(secret)
 }
 
 /// Writes a key file atomically. A new file gets mode 0600; a replaced file keeps its owner, group and their permissions.

@@ -8,6 +8,7 @@ mod clients;
 #[allow(dead_code)]
 mod example;
 mod failover;
+mod identities;
 #[path = "../../../tools/examples/ledger/service.rs"]
 mod ledger;
 mod panics;

@@ -198,6 +198,11 @@ impl Driver {
             self.queue.extend(self.inbox.try_iter());
             self.fail_queue("the session ended");
             self.in_flight.clear();
+        } else if session.client.session().is_none()
+            && let Err(refusal) = session.check_credential()
+        {
+            self.session = None;
+            self.fail_queue(&refusal.to_string());
         }
         work
     }

@@ -133,6 +133,13 @@ impl<E: Storage> ControlThread<E> {
                 Ok(node) => transfer_answer(self.election.transfer(now, node).map(|()| node)),
                 Err(_) => usage("transfer NODE", argument),
             },
+            Command::Identities => self.identities.view(argument).unwrap_or_else(|error| error),
+            Command::Credential => self.identities.derive(argument).unwrap_or_else(|error| error),
+            Command::Identity => {
+                let node = (self.election.leads(), self.feature_level.in_force());
+                let answer = self.identities.request((argument, who), node, &self.core);
+                answer.unwrap_or_else(|error| error)
+            }
             Command::Relayed => self.forwarded.answer(now, argument),
             Command::Frame => self.request_frame(argument, now),
             Command::Stages => self.request_stages(who, argument, now),

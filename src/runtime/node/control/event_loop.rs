@@ -128,6 +128,7 @@ impl<E: Storage> ControlThread<E> {
         self.receive_forwarded(now);
         self.catch_up.repair(now, &mut self.events);
         self.drive_skips(&mut sources.network, now);
+        self.identities.poll(self.keys.guard.keys(), &self.core, &mut self.events);
         sources.serve_admin(|peer, line| self.answer(peer, line, now).to_string());
         if sources.network.has_tcp_catch_up() {
             let members = self.members.addresses.located();

@@ -16,6 +16,7 @@ pub(crate) mod drop_stats;
 mod ended;
 mod event_loop;
 mod feature_level;
+pub(crate) mod identities;
 pub(crate) mod key_reload;
 mod member_request;
 pub(crate) mod membership;

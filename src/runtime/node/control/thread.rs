@@ -12,6 +12,7 @@ use super::core_link::CoreLink;
 use super::crash_watch::CrashWatch;
 use super::disk_health::DiskHealth;
 use super::drop_stats::DropStats;
+use super::identities::IdentityHandler;
 use super::key_reload::KeyHandler;
 use super::membership::Membership;
 use super::network_monitor::NetworkMonitor;
@@ -70,6 +71,7 @@ pub(crate) struct ControlThread<E: Storage> {
     pub(crate) validator: Door,
     pub(crate) dropped: DropStats,
     pub(crate) keys: KeyHandler,
+    pub(crate) identities: IdentityHandler,
     /// Answers `quorate doctor`.
     pub(crate) responder: Responder,
     pub(crate) access: Access,

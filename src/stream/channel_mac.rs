@@ -1,0 +1,120 @@
+//! The end-to-end MAC of an authenticated client channel.
+//!
+//! ```text
+//! datagram header | lane header | counter u64 | MAC u64 | bytes | MAC under the shared client key
+//! ```
+//!
+//! A forwarding follower replaces the header's counter and the outer MAC, so the channel has its
+//! own.
+
+use core::fmt;
+
+use highway::{HighwayHash, HighwayHasher};
+use zerocopy::little_endian::U64;
+use zerocopy::{FromBytes, IntoBytes};
+
+use super::datagram::{DatagramHeader, LaneHeader, WelcomeBody};
+use super::network::{Destination, Network};
+
+/// An end of a channel. It is part of each MAC, so that a datagram cannot be sent back to its sender.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Side {
+    Client = 1,
+    Leader = 2,
+}
+
+/// The counterpart of [`Side`] in the MAC of a welcome.
+const WELCOME: u8 = 3;
+
+/// One end's key and counter.
+#[derive(Clone, Copy)]
+pub struct ChannelMac {
+    key: [u64; 4],
+    side: Side,
+    invitation: u64,
+    sent: u64,
+}
+
+impl fmt::Debug for ChannelMac {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ChannelMac").field("sent", &self.sent).finish_non_exhaustive()
+    }
+}
+
+impl ChannelMac {
+    pub(super) fn new(key: [u8; 32], side: Side, invitation: u64) -> Self {
+        let (words, _) = key.as_chunks::<8>();
+        let key = core::array::from_fn(|n| u64::from_le_bytes(words[n]));
+        Self { key, side, invitation, sent: 0 }
+    }
+
+    /// The invitation from which the key was derived.
+    pub(super) const fn invitation(&self) -> u64 {
+        self.invitation
+    }
+
+    pub(super) fn welcome_tag(&self, welcome: &WelcomeBody) -> u64 {
+        self.tag(&[&[WELCOME], welcome.as_bytes()])
+    }
+
+    /// As [`Network::send`], in datagrams of at most `datagram_bytes` that each have a MAC.
+    #[inline(never)]
+    pub(super) fn send(
+        &mut self,
+        network: &mut impl Network,
+        (to, datagram_bytes): (Destination, usize),
+        header: &DatagramHeader,
+        lane: &LaneHeader,
+        mut bytes: &[u8],
+    ) {
+        let largest = network.path_options().map_or(0, |path| path.datagram_bytes);
+        let room = network.body_bytes(size_of::<[U64; 4]>());
+        let room = room.saturating_sub(largest.saturating_sub(datagram_bytes)).max(1);
+        let mut header = *header;
+        loop {
+            let (part, rest) = bytes.split_at(bytes.len().min(room));
+            self.sent += 1;
+            let tag = self.datagram_tag(self.side, &header, self.sent.into(), part);
+            let prefix = [lane.session, lane.epoch, self.sent.into(), tag.into()];
+            network.send(to, &header, prefix.as_bytes(), part);
+            if rest.is_empty() {
+                return;
+            }
+            header.position = header.position().plus(part.len() as u64).0.into();
+            bytes = rest;
+        }
+    }
+
+    /// Verifies the bytes after the lane header. Returns the counter and the remaining bytes.
+    #[inline(never)]
+    pub(super) fn open<'a>(
+        &self,
+        header: &DatagramHeader,
+        body: &'a [u8],
+    ) -> Option<(u64, &'a [u8])> {
+        let ([counter, tag], bytes) = <[U64; 2]>::read_from_prefix(body).ok()?;
+        let sender = if self.side == Side::Client { Side::Leader } else { Side::Client };
+        let valid = self.datagram_tag(sender, header, counter, bytes) == tag.get();
+        valid.then_some((counter.get(), bytes))
+    }
+
+    /// The lane header needs no cover: the key belongs to one session and epoch.
+    fn datagram_tag(
+        &self,
+        sender: Side,
+        header: &DatagramHeader,
+        counter: U64,
+        bytes: &[u8],
+    ) -> u64 {
+        let header = DatagramHeader { key_id: 0, counter, ..*header };
+        self.tag(&[&[sender as u8], header.as_bytes(), bytes])
+    }
+
+    fn tag(&self, parts: &[&[u8]]) -> u64 {
+        let mut hasher = HighwayHasher::new(highway::Key(self.key));
+        for part in parts {
+            hasher.append(part);
+        }
+        hasher.finalize64()
+    }
+}

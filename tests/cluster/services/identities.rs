@@ -1,0 +1,379 @@
+//! Client identities in groups of real processes.
+
+use std::fs;
+use std::io::{self, Read, Write};
+use std::net::{SocketAddr, UdpSocket};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Output;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use quorate::client::{ClientState, CloseCause, ConnectError, Credential, SessionTicket};
+use quorate::log::{LogReader, ReadOptions};
+use quorate::runtime::state_limits;
+use quorate::session::State;
+use quorate::stream::datagram::{DatagramHeader, DatagramKind};
+use quorate::{
+    Client, CloseReason, ConnectOptions, Context, HostClient, Rejection, Reply, Service,
+};
+use serde_json::Value;
+use zerocopy::{FromBytes, IntoBytes};
+
+use crate::group::{Group, PATIENCE, STEADY, err, out};
+
+fn identity(group: &Group, node: usize, args: &[&str]) -> Output {
+    group.run(node, "identity", &[args, &["--wait", "40"]].concat())
+}
+
+#[track_caller]
+fn ok(output: &Output) -> String {
+    assert!(output.status.success(), "{}", err(output));
+    out(output)
+}
+
+#[track_caller]
+fn fails(output: &Output, code: i32, message: &str) {
+    assert!(output.status.code() == Some(code) && err(output).contains(message), "{output:?}");
+}
+
+fn issue(group: &Group, node: usize, args: &[&str]) -> Output {
+    identity(group, node, &[&["issue", "--dir", group.path().to_str().unwrap()], args].concat())
+}
+
+fn file(group: &Group, name: &str) -> PathBuf {
+    group.path().join(format!("{name}.credential"))
+}
+
+fn write_secret(path: &Path, text: &str) {
+    fs::write(path, text).unwrap();
+    fs::set_permissions(path, fs::Permissions::from_mode(0o600)).unwrap();
+}
+
+fn key(group: &Group, args: &[&str]) -> String {
+    let mut command = crate::group::quorate();
+    ok(&command.arg("key").args(args).arg("--config").arg(&group.nodes[0].file).output().unwrap())
+}
+
+fn leader(group: &mut Group) -> usize {
+    let statuses = group.wait_until("there is a leader", |all| {
+        all.iter().any(|status| status["quorum"] == true)
+            && all.iter().all(|status| status["role"] != "none")
+    });
+    let at = statuses.iter().position(|status| status["quorum"] == true).unwrap();
+    group.runs().nth(at).unwrap()
+}
+
+/// Runs `send` or `query` with one line of input.
+fn send(group: &Group, subcommand: &str, name: &str, line: &str) -> Output {
+    let (input, credential) = (group.path().join("input"), file(group, name));
+    fs::write(&input, line).unwrap();
+    let mut command = crate::group::quorate();
+    command
+        .args([subcommand, "--credential"])
+        .arg(credential)
+        .stdin(fs::File::open(input).unwrap());
+    command.arg("--config").arg(&group.nodes[0].file).output().unwrap()
+}
+
+fn options(group: &Group, resume: Option<SessionTicket>) -> ConnectOptions {
+    let options = ConnectOptions::of(&group.nodes[0].settings, "alice");
+    ConnectOptions { resume, session_timeout_ns: u64::MAX, ..options }
+}
+
+fn connect(
+    group: &Group,
+    options: ConnectOptions,
+    name: Option<&str>,
+) -> Result<HostClient, ConnectError> {
+    let mut client = HostClient::new(options).unwrap();
+    if let Some(name) = name {
+        client.authenticate(&Credential::load(file(group, name)).unwrap())?;
+    }
+    client.connect(PATIENCE.as_nanos() as u64).map(|()| client)
+}
+
+fn call(client: &mut HostClient, command: &[u8]) -> Vec<u8> {
+    let (deadline, mut sent, mut reply) = (Instant::now() + PATIENCE, false, None);
+    while reply.is_none() {
+        assert!(Instant::now() < deadline, "{:?}", client.client.state());
+        sent = sent || client.client.send(command).is_ok();
+        client.turn(|answer| reply = Some(answer.reply.to_vec()));
+    }
+    reply.unwrap()
+}
+
+/// Records the identity of each call.
+#[derive(Default)]
+struct Witness(Vec<String>);
+
+impl Witness {
+    fn note(&mut self, context: &Context<'_>, what: &str) {
+        let name = context.identity().map_or("anonymous".to_owned(), |name| name.to_string());
+        self.0.push(format!("{name} {what}"));
+    }
+}
+
+impl Service for Witness {
+    fn name(&self) -> &'static str {
+        "echo"
+    }
+    fn begin(&mut self) {}
+    fn keep(&mut self) {}
+    fn roll_back(&mut self) {}
+    fn apply(
+        &mut self,
+        at: &Context<'_>,
+        bytes: &[u8],
+        _: &mut Reply<'_>,
+    ) -> Result<(), Rejection> {
+        self.note(at, &String::from_utf8_lossy(bytes));
+        Ok(())
+    }
+    fn query(&self, _: &[u8], _: &mut Reply<'_>) -> Result<(), Rejection> {
+        Ok(())
+    }
+    fn session_opened(&mut self, context: &Context<'_>) {
+        self.note(context, "opened");
+    }
+    fn session_closed(&mut self, context: &Context<'_>, why: CloseReason) {
+        self.note(context, &format!("closed {why:?}"));
+    }
+    fn snapshot(&self, _: &mut dyn Write) -> io::Result<()> {
+        Ok(())
+    }
+    fn restore(&mut self, _: &mut dyn Read) -> io::Result<()> {
+        Ok(())
+    }
+    fn state_hash(&self) -> u64 {
+        0
+    }
+}
+
+/// What a service sees when it is given a node's log.
+fn witnessed(group: &mut Group, node: usize) -> Vec<String> {
+    group.settle();
+    let options = ReadOptions { uncommitted: true, ..ReadOptions::default() };
+    let mut reader = LogReader::open(group.data(node), options).unwrap();
+    let mut state = State::new(Witness::default(), state_limits(&group.nodes[node].settings));
+    while let Ok(Some(found)) = reader.next_frame() {
+        state.apply_frame(found.header.kind().unwrap(), &found.header, found.payload);
+    }
+    state.into_service().0
+}
+
+fn contains(bytes: &[u8], part: &[u8]) -> Option<usize> {
+    bytes.windows(part.len()).position(|window| window == part)
+}
+
+/// The first 64 KiB of every file below `folder`, which is more than these tests write to any.
+fn stored(folder: &Path, bytes: &mut Vec<u8>) {
+    for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
+        if path.is_dir() {
+            stored(&path, bytes);
+        } else if path.is_file() {
+            fs::File::open(path).unwrap().take(65_536).read_to_end(bytes).unwrap();
+        }
+    }
+}
+
+#[test]
+fn only_its_credential_resumes_a_session_and_revocation_ends_it() {
+    let mut group = Group::start(3, "echo", STEADY);
+    let first = leader(&mut group);
+    let follower = (first + 1) % 3;
+    ok(&issue(&group, follower, &["alice", "bob"]));
+    let mut alice = connect(&group, options(&group, None), Some("alice")).unwrap();
+    assert_eq!(call(&mut alice, b"one"), b"one");
+    // It calls itself alice.
+    let mut anonymous = connect(&group, options(&group, None), None).unwrap();
+    call(&mut anonymous, b"two");
+
+    let refuses_others = |group: &Group, ticket| {
+        for name in [None, Some("bob")] {
+            let error = connect(group, options(group, ticket), name).unwrap_err();
+            assert_eq!(error.to_string(), "the session has expired or was closed", "{name:?}");
+        }
+    };
+    refuses_others(&group, alice.client.ticket());
+    group.kill(first);
+    leader(&mut group);
+    refuses_others(&group, alice.client.ticket());
+    assert_eq!(call(&mut alice, b"three"), b"three");
+    let mut alice = connect(&group, options(&group, alice.client.ticket()), Some("alice")).unwrap();
+    call(&mut alice, b"four");
+
+    assert_eq!(ok(&identity(&group, follower, &["revoke", "alice"])), "revoked alice\n");
+    let deadline = Instant::now() + PATIENCE;
+    while alice.client.state() != ClientState::Closed(CloseCause::SessionLost) {
+        assert!(Instant::now() < deadline, "{:?}", alice.client.state());
+        alice.turn(|_| {});
+    }
+    fails(&send(&group, "send", "alice", "five"), 3, "does not accept this credential");
+    fails(&send(&group, "query", "alice", "five"), 3, "does not accept this credential");
+    call(&mut anonymous, b"six");
+    assert_eq!(
+        witnessed(&mut group, follower),
+        [
+            "alice opened",
+            "alice one",
+            "anonymous opened",
+            "anonymous two",
+            "alice three",
+            "alice four",
+            "alice closed Operator",
+            "anonymous six",
+        ]
+    );
+    assert!(group.events(follower).contains("identity revoke alice"), "it is audited");
+}
+
+#[test]
+fn credentials_survive_snapshots_and_key_rotation_and_are_not_stored() {
+    let mut group = Group::start(1, "echo", &[]);
+    ok(&issue(&group, 0, &["alice", "drop-copy"]));
+    ok(&identity(&group, 0, &["grant", "drop-copy", "alice"]));
+    let mut alice = connect(&group, options(&group, None), Some("alice")).unwrap();
+    call(&mut alice, b"one");
+    ok(&group.run(0, "snapshot", &[]));
+    let listed = ok(&identity(&group, 0, &["list", "--json"]));
+    assert!(listed.contains(r#""reads":["alice"]"#), "{listed}");
+    group.stop(0);
+
+    let (text, mut bytes) = (fs::read_to_string(file(&group, "alice")).unwrap(), Vec::new());
+    let field = |key| text.split(key).nth(1).unwrap().split('"').nth(1).unwrap();
+    let binary = |hex: &str| -> Vec<u8> {
+        (0..hex.len())
+            .step_by(2)
+            .map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap())
+            .collect()
+    };
+    stored(group.data(0), &mut bytes);
+    let id: Vec<u8> = binary(field("\nid =")).into_iter().rev().collect();
+    assert!(contains(&bytes, &id).is_some(), "the search finds the public id");
+    let (secret, password) = (field("secret ="), field("soup_password ="));
+    for secret in [&binary(secret), secret.as_bytes(), password.as_bytes()] {
+        assert_eq!(contains(&bytes, secret), None);
+    }
+
+    for kind in [&[][..], &["--client"]] {
+        for step in [&["add"][..], &["use", "2"], &["remove", "1"]] {
+            key(&group, &[step, kind].concat());
+        }
+    }
+    group.start_node(0);
+    leader(&mut group);
+    assert_eq!(ok(&identity(&group, 0, &["list", "--json"])), listed);
+    assert!(connect(&group, options(&group, alice.client.ticket()), None).is_err());
+    connect(&group, options(&group, alice.client.ticket()), Some("alice")).unwrap();
+
+    // The shared client, with a client file.
+    let keys = key(&group, &["clients"]);
+    assert!(!keys.contains("identity"));
+    write_secret(&group.path().join("client.key"), &keys);
+    let mut config = crate::group::quorate();
+    config.args(["config", "client", "--config"]).arg(&group.nodes[0].file);
+    let config = format!("credential_file = 'alice.credential'\n{}", ok(&config.output().unwrap()));
+    let path = group.path().join("client.toml");
+    fs::write(&path, config).unwrap();
+    let shared: Client = Client::connect(&path).wait().unwrap();
+    assert_eq!(shared.execute(b"shared").wait().unwrap(), b"shared");
+    assert!(witnessed(&mut group, 0).contains(&"alice shared".to_owned()));
+
+    // Removing the identity key invalidates its credentials until they are replaced.
+    for step in [&["add"][..], &["use", "2"], &["remove", "1"]] {
+        key(&group, &[step, &["--identity"]].concat());
+    }
+    key(&group, &["reload"]);
+    group.wait_for_event(0, "Q-1340");
+    ok(&issue(&group, 0, &["alice", "--replace"]));
+    assert_eq!(ok(&send(&group, "send", "alice", "new")), "new\n");
+    write_secret(&file(&group, "alice"), &text);
+    let error = Client::<quorate::client::Untyped>::connect(&path).wait().unwrap_err().to_string();
+    assert!(error.contains("does not accept this credential"), "{error}");
+}
+
+#[test]
+fn invalid_requests_and_credentials_are_refused() {
+    let group = Group::start(1, "echo", &[]);
+    let names: Vec<_> = (0..260).map(|number| format!("trader{number}")).collect();
+    ok(&issue(&group, 0, &names.iter().map(String::as_str).collect::<Vec<_>>()));
+    let listed: Value =
+        serde_json::from_str(&ok(&identity(&group, 0, &["list", "--json"]))).unwrap();
+    assert_eq!(listed["identities"].as_array().unwrap().len(), names.len());
+
+    let text = fs::read_to_string(file(&group, "trader1")).unwrap();
+    fails(&issue(&group, 0, &["trader1"]), 1, "exists; use --replace");
+    fs::remove_file(file(&group, "trader1")).unwrap();
+    fails(&issue(&group, 0, &["trader1"]), 1, "trader1 already has a credential");
+    fails(&issue(&group, 0, &["Alice"]), 2, "an identity's name has");
+    fails(&identity(&group, 0, &["revoke", "nobody"]), 1, "nobody has no credential");
+    fails(&identity(&group, 0, &["withdraw", "trader1", "--all"]), 1, "has no grant");
+
+    // Another identity's public name and id do not make a credential.
+    let other = fs::read_to_string(file(&group, "trader2")).unwrap();
+    let line = |text: &str, at| text.lines().nth(at).unwrap().to_owned();
+    write_secret(&file(&group, "mixed"), &other.replace(&line(&other, 4), &line(&text, 4)));
+    fails(&send(&group, "send", "mixed", "x"), 3, "does not accept this credential");
+    let foreign = other.replace(&line(&other, 1), "group = '0000000000000001'");
+    write_secret(&file(&group, "foreign"), &foreign);
+    fails(&send(&group, "send", "foreign", "x"), 2, "is for group 0000000000000001");
+    assert_eq!(ok(&send(&group, "send", "trader2", "x")), "x\n");
+    fs::set_permissions(file(&group, "trader2"), fs::Permissions::from_mode(0o644)).unwrap();
+    fails(&send(&group, "send", "trader2", "x"), 2, "gives every user access");
+}
+
+/// Relays datagrams between a client and `node`, and authenticates them again with the shared client
+/// key. Before each one that contains `genuine` it sends a copy that says `altered`. Redirects point
+/// to a silent socket, so a follower has to forward.
+fn relay(socket: &UdpSocket, node: SocketAddr, options: &ConnectOptions, done: &AtomicBool) {
+    let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let (mut guard, mut client, mut buffer) = (options.guard().unwrap(), node, vec![0; 65_536]);
+    let deadline = Instant::now() + PATIENCE;
+    socket.set_read_timeout(Some(Duration::from_millis(20))).unwrap();
+    while !done.load(Ordering::Relaxed) && Instant::now() < deadline {
+        let Ok((length, from)) = socket.recv_from(&mut buffer) else { continue };
+        let to = if from == node { client } else { node };
+        client = if from == node { client } else { from };
+        let (mut header, body) = DatagramHeader::read_from_prefix(&buffer[..length - 8]).unwrap();
+        let mut bodies = vec![body.to_vec()];
+        if header.kind == DatagramKind::Redirect as u8 {
+            bodies[0] = silent.local_addr().unwrap().to_string().into_bytes();
+        } else if let Some(at) = contains(body, b"genuine") {
+            bodies.insert(0, [&body[..at], b"altered", &body[at + 7..]].concat());
+        }
+        for body in bodies {
+            guard.number(&mut header);
+            let tag = guard.tag(&header, [&body, &[]]);
+            socket.send_to(&[header.as_bytes(), &body, tag.as_bytes()].concat(), to).unwrap();
+        }
+    }
+}
+
+#[test]
+fn shared_key_cannot_alter_an_authenticated_session_directly_or_through_a_follower() {
+    let mut group = Group::start(3, "echo", &[]);
+    let leader = leader(&mut group);
+    ok(&issue(&group, leader, &["alice"]));
+    let long = b"genuine".repeat(3000);
+    for node in [leader, (leader + 1) % 3] {
+        // The anonymous session shows that the relay's datagrams are otherwise valid.
+        for (name, expected) in [(None, b"altered"), (Some("alice"), b"genuine")] {
+            let (direct, done) = (options(&group, None), AtomicBool::new(false));
+            let (socket, (id, address)) =
+                (UdpSocket::bind("127.0.0.1:0").unwrap(), direct.members[node]);
+            let members = vec![(id, socket.local_addr().unwrap())];
+            let relayed = ConnectOptions { members, ..direct.clone() };
+            std::thread::scope(|scope| {
+                scope.spawn(|| relay(&socket, address, &direct, &done));
+                let mut client = connect(&group, relayed, name).unwrap();
+                assert_eq!(call(&mut client, b"genuine"), expected);
+                assert!(name.is_none() || call(&mut client, &long) == long);
+                assert_eq!(client.client.counters().forwarded > 0, node != leader);
+                done.store(true, Ordering::Relaxed);
+            });
+        }
+    }
+    let seen = witnessed(&mut group, leader);
+    assert!(!seen.iter().any(|line| line.starts_with("alice") && line.contains("altered")));
+}
