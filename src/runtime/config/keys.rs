@@ -280,7 +280,7 @@ pub const KEYS: &[Key] = &[
         "keys.file",
         Takes::Path,
         Default::Absent("datagrams are not authenticated"),
-        "File with the group and client keys, identical on all nodes. If set, every datagram carries a MAC, and datagrams without a valid one are dropped. The file must not be world-accessible.",
+        "File with the group, client and identity keys, identical on all nodes. If set, every datagram carries a MAC, and datagrams without a valid one are dropped. The file must not be world-accessible.",
     ),
     key(
         "keys.certificate",
