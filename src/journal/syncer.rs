@@ -233,7 +233,8 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
         }
         let gathered = self.gathering_since.map(|since| since.plus(self.settings.group_delay_ns));
         let retry = self.cut.as_ref().map(|cut| cut.retry_at);
-        [gathered, retry, self.settle_at].into_iter().flatten().min()
+        // `step` serves only the first of these that is set. The time of a later one may be in the past.
+        retry.or(gathered).or(self.settle_at)
     }
 
     /// End of the log if all of it is durable and certain: what a clean mark may say after the core has stopped.
@@ -383,6 +384,12 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
                 view.bytes(offset + FRAME_HEADER_BYTES as u64, length)
             });
             batch.end = next;
+            if !padding {
+                let limit = end.min(base.plus(segment_bytes));
+                let enough = self.durable.position.plus(self.settings.batch_bytes_max);
+                batch.end = pass_plain_frames(view, base, next, enough, limit);
+                batch.pieces.last_mut().expect("pushed above").2 = batch.end.position;
+            }
         }
         batch
     }
@@ -558,6 +565,32 @@ impl Outbox {
         }
         sent
     }
+}
+
+/// Passes the frames after `before` that need no bookkeeping: those of the same term that are neither padding nor a term start.
+/// Stops at the first other frame, at `limit`, or once `enough` is reached. The caller checks the frame at which it stops.
+fn pass_plain_frames(
+    view: &impl SegmentView,
+    base: Position,
+    before: Predecessor,
+    enough: Position,
+    limit: Position,
+) -> Predecessor {
+    let bytes = view.bytes(before.position.since(base), limit.since(before.position) as usize);
+    let wanted = enough.0.saturating_sub(before.position.0) as usize;
+    let (mut offset, mut last) = (0, None);
+    while offset < wanted
+        && let Ok((header, _)) = FrameHeader::ref_from_prefix(&bytes[offset..])
+        && header.kind != Kind::Padding as u8
+        && header.kind != Kind::TermStart as u8
+        && header.term() == before.term
+        && (1..=bytes.len() - offset).contains(&(header.span() as usize))
+    {
+        offset += header.span() as usize;
+        last = Some(header);
+    }
+    let position = before.position.plus(offset as u64);
+    last.map_or(before, |header| Predecessor { position, ..before.after(header) })
 }
 
 fn view_of<V>(views: &VecDeque<(Position, V)>, base: Position) -> Option<&V> {

@@ -70,6 +70,18 @@ fn bytes_are_gathered_as_long_as_they_may_be() {
 }
 
 #[test]
+fn the_deadline_is_never_in_the_past_while_bytes_are_gathered() {
+    let mut rig = Rig::started();
+    rig.append(b"one");
+    assert!(rig.step_sync() > 0);
+    let settle_at = rig.node().syncer.deadline().unwrap();
+    rig.node().syncer.set_group_delay_ns(5 * Nanos::MILLISECOND);
+    rig.append(b"two");
+    assert_eq!(rig.node().syncer.step(settle_at), 0);
+    assert_eq!(rig.node().syncer.deadline(), Some(settle_at.plus(5 * Nanos::MILLISECOND)));
+}
+
+#[test]
 fn many_commands_share_one_sync_and_each_is_as_durable_as_with_one_of_its_own() {
     for commands in [1, 100] {
         for seed in 0..8 {
