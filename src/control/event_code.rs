@@ -384,6 +384,13 @@ catalogue! {
     1305 LEADER_PROCESS_GONE Info
         "The leader's host closed its connection, and the leader did not answer for two heartbeat intervals. This voter does not wait for the leader timeout."
         "If the leader was not stopped on purpose, read its events.",
+    1310 INTAKE_SLOWED Warning
+        "The leader slows commands, because the snapshots of the named member fall behind the log."
+        "None for a burst. Otherwise give that member more CPU or a faster disk, or raise its `snapshot.backlog_bytes`.",
+    1311 INTAKE_RESTORED Info "The leader has not slowed commands for 5 s." "",
+    1312 SNAPSHOTS_BEHIND Warning
+        "This node's snapshot backlog is over twice `snapshot.backlog_bytes`. Retention cannot delete that log yet."
+        "None after a catch-up. Otherwise look for failed snapshots, and watch the free disk space.",
     1315 FEATURE_LEVEL_RAISED Info
         "The log has enabled a higher cluster feature level. Older releases refuse the data directory from now on."
         "",

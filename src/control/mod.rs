@@ -3,6 +3,8 @@
 //! A caller passes an input to `handle(now, input)`, then calls `poll()` until it returns `None`. A machine never reads a clock,
 //! sends, writes or sleeps.
 
+#[cfg(feature = "io")]
+pub(crate) mod backlog;
 pub mod changes;
 #[cfg(any(test, feature = "io", feature = "sim"))]
 pub(crate) mod clock;

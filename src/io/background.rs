@@ -1,14 +1,17 @@
-//! Work that nobody waits for, on a CPU that it may share with threads that poll.
+//! Lets background work share a CPU with threads that poll.
 //!
-//! A core that yields its CPU gets it back when the other thread's time slice is over, milliseconds later, however nice that one
-//! is: only a thread that wakes up takes a CPU away, and one that polls never slept. So such work hands the CPU back by itself,
-//! wherever it reads or writes.
+//! A polling thread never sleeps, so it cannot preempt another thread, whatever the priorities. It waits for the other's time
+//! slice to end, which takes milliseconds. Three rules prevent that:
 //!
-//! A program of another login session or control group, as a person's is beside a node, has a share of the CPU of its own however
-//! nice it is, and most of its yields let nobody run (sched(7), "The autogroup feature"). So a guest remembers that it has
-//! company, and sleeps.
+//! 1. A background thread reads and writes in small pieces, and yields the CPU after each short *stint*.
+//! 2. Next to CPU-bound threads every yield costs a whole time slice, so its stints grow to match. Otherwise it would starve.
+//! 3. A tool in another login session or control group has its own CPU share, and most of its yields let nobody run (sched(7),
+//!    "The autogroup feature"). Such a *guest* remembers that it has met polling threads, and sleeps between stints.
+//!
+//! `benches/background.rs` measures the effect. With `threads.placement = "dedicated"` no rule applies.
 
 use core::cell::Cell;
+use core::sync::atomic::{AtomicUsize, Ordering};
 use core::time::Duration;
 use std::thread;
 
@@ -16,41 +19,31 @@ use super::clock::HostClock;
 use super::cpu::{self, Refused};
 use crate::types::{Nanos, Position};
 
-/// It works so long at a time, ns: a command meets it once at each hop.
+/// Rule 1: the length of a stint, ns, and the most bytes in one read or write.
 const STINT_NS: u64 = 10 * Nanos::MICROSECOND;
-/// Who keeps the CPU for longer than this, twice in a row, does not poll but works, ns. A guest wants to be surer:
-/// a nice thread is kept away for hundreds of microseconds now and then, whoever the others are.
+pub(super) const PIECE_BYTES: usize = 16 * 1024;
+/// Rule 2: two yields in a row that take longer than this have met a CPU-bound thread, ns. A guest has the lowest priority, so
+/// its yields take longer next to any thread.
 const BUSY_NS: u64 = 200 * Nanos::MICROSECOND;
 const BUSY_FOR_GUEST_NS: u64 = Nanos::MILLISECOND;
-/// Beside such threads every other stint is longer by what it was away beyond that, and so long at most, ns.
+/// Rule 2: the longest stint, ns.
 const STINT_NS_MAX: u64 = 8 * Nanos::MILLISECOND;
-/// A yield that took longer than this has let somebody else run, ns.
+/// Rule 3: a yield that takes longer than this has let another thread run, ns.
 const ALONE_NS: u64 = 3 * Nanos::MICROSECOND;
-/// Beside threads that poll a guest works so long, and then sleeps so long, ns. A command meets one stint or none. If it wakes
-/// more often the host counts it as load, and moves those threads together to make room for it.
-const GUEST_STINT_NS: u64 = 20 * Nanos::MICROSECOND;
+/// Rule 3: the sleep after two stints of work, ns. With shorter sleeps the kernel counts the guest as load, and moves the
+/// polling threads together to make room for it.
 const GUEST_REST_NS: u64 = Nanos::MILLISECOND;
-/// Each time that a guest finds such threads it rests twice as often before it looks again, and so often at most.
+/// Rule 3: each meeting doubles the number of sleeps before the next yield, up to this.
 const RESTS_MAX: u16 = 256;
-/// After so many yields in a row that did not find any it is alone. They must outlast its time slice.
+/// Rule 3: after this many yields without a meeting the guest is alone. They must outlast its time slice.
 const MISSES_MAX: u8 = 32;
-/// A thread that has time to spare stays away so many times as long as it has worked, and so long at most, ns; it saves up so
-/// much of that time at most, ns.
-const SPREAD_PER_STINT: u64 = 4;
-const SPREAD_NS_MAX: u64 = 500 * Nanos::MICROSECOND;
-const SLACK_NS_MAX: u64 = 250 * Nanos::MILLISECOND;
-/// It reads or writes so much at a time.
-pub(super) const PIECE_BYTES: usize = 16 * 1024;
-/// And so much while it stands back for threads that poll: to touch a page for the first time can take a whole stint.
-const SMALL_PIECE_BYTES: usize = 4 * 1024;
 
-/// Who stands back.
+/// The kind of background work.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Work {
-    /// The node's own, which keeps to a rate by itself, and has to keep up with the log.
+    /// The node's own work, which has a rate limit. It keeps its priority, because it must keep up with the log.
     Paced,
-    /// That of a program beside the node, which would take all the time it can get. Of a CPU on which others poll it gets
-    /// about a fiftieth.
+    /// A tool next to the node. It gets the lowest priority, and about a fiftieth of a CPU on which other threads poll.
     Guest,
 }
 
@@ -82,150 +75,142 @@ impl Company {
     }
 }
 
-/// A thread's time on the CPU.
+/// A thread's time on the CPU between two yields.
 #[derive(Clone, Copy)]
 struct Stint {
     until: Nanos,
     is_long: bool,
-    /// How long others had the CPU before it, ns.
+    /// How long the yield before it took, ns.
     away_ns: u64,
-    stands_back: Option<Work>,
-    /// How long it has had nothing to do, less what it has rested since, ns.
-    slack_ns: u64,
-    company: Company,
+    /// `None` unless the thread is a guest.
+    company: Option<Company>,
 }
 
 impl Stint {
     fn first(now: Nanos) -> Self {
-        let (until, company) = (now.plus(STINT_NS), Company::default());
-        Self { until, is_long: false, away_ns: 0, stands_back: None, slack_ns: 0, company }
+        Self { until: now.plus(STINT_NS), is_long: false, away_ns: 0, company: None }
     }
 
     fn next(self, left: Nanos, back: Nanos) -> Self {
         let away_ns = back.since(left);
-        // After a long stint the scheduler keeps a nice thread away for longer, whoever the others are: only a short one tells.
+        let busy_ns = if self.company.is_some() { BUSY_FOR_GUEST_NS } else { BUSY_NS };
+        // The scheduler answers a long stint with a long wait next to any thread, so only a short stint is evidence.
         let twice_ns = if self.is_long { 0 } else { away_ns.min(self.away_ns) };
-        let ns = twice_ns.saturating_sub(self.busy_ns()).clamp(STINT_NS, STINT_NS_MAX);
-        let next = Self { until: back.plus(ns), is_long: ns > STINT_NS, away_ns, ..self };
-        let company = self.company.after_yield(self.is_guest() && next.is_beside_polling());
-        Self { company, ..next }
-    }
-
-    fn after_waiting(self, now: Nanos, ns: u64) -> Self {
-        let slack_ns = self.slack_ns.saturating_add(ns).min(SLACK_NS_MAX);
-        Self { until: now.plus(STINT_NS), is_long: false, slack_ns, ..self }
-    }
-
-    fn is_guest(self) -> bool {
-        self.stands_back == Some(Work::Guest)
-    }
-
-    fn busy_ns(self) -> u64 {
-        if self.is_guest() { BUSY_FOR_GUEST_NS } else { BUSY_NS }
-    }
-
-    /// Not on a CPU of its own, nor beside threads that work.
-    fn is_beside_polling(self) -> bool {
-        (ALONE_NS..self.busy_ns()).contains(&self.away_ns)
-    }
-
-    /// How long a thread with time to spare sleeps before it, if the one before took `worked_ns`.
-    fn rest_ns(self, worked_ns: u64) -> Option<u64> {
-        let ns = worked_ns.saturating_mul(SPREAD_PER_STINT).min(self.slack_ns);
-        ns.min(SPREAD_NS_MAX).checked_sub(self.away_ns).filter(|_| self.is_beside_polling())
-    }
-
-    fn piece_bytes(self) -> usize {
-        let is_sparing = self.stands_back.is_some() && self.is_beside_polling();
-        if is_sparing { SMALL_PIECE_BYTES } else { PIECE_BYTES }
+        let ns = twice_ns.saturating_sub(busy_ns).clamp(STINT_NS, STINT_NS_MAX);
+        let has_met_polling = (ALONE_NS..busy_ns).contains(&away_ns);
+        let company = self.company.map(|company| company.after_yield(has_met_polling));
+        Self { until: back.plus(ns), is_long: ns > STINT_NS, away_ns, company }
     }
 }
 
 thread_local! {
-    /// None: this thread is not in the background.
+    /// `None`: this thread does not yield.
     static STINT: Cell<Option<Stint>> = const { Cell::new(None) };
 }
 
-/// As [`enter`], for a thread that nobody ever waits for: it gets the host's lowest priority, and works in smaller pieces.
-///
-/// # Errors
-/// The host refuses the priority. The thread gives way all the same.
-pub fn stand_back(work: Work) -> Result<(), Refused> {
-    STINT.set(Some(Stint { stands_back: Some(work), ..Stint::first(HostClock.now()) }));
-    cpu::stand_back()
-}
+/// The number of [`Unthrottled`] values in this process.
+static UNTHROTTLED: AtomicUsize = AtomicUsize::new(0);
 
-/// The calling thread gives way from now on.
-pub fn enter() {
-    STINT.set(STINT.get().or_else(|| Some(Stint::first(HostClock.now()))));
-}
+/// While a value of this type exists, no thread of the process enters the background.
+#[derive(Debug)]
+pub(crate) struct Unthrottled(());
 
-/// For a thread that somebody waits for at times: it gives way from now on, or no longer.
-pub fn enter_if(nobody_waits: bool) {
-    if nobody_waits {
-        enter();
-    } else {
-        STINT.set(None);
+impl Unthrottled {
+    pub(crate) fn new() -> Self {
+        UNTHROTTLED.fetch_add(1, Ordering::Relaxed);
+        Self(())
+    }
+
+    fn exists() -> bool {
+        UNTHROTTLED.load(Ordering::Relaxed) > 0
     }
 }
 
-/// The calling thread has had nothing to do for so long, ns. If it gives way, it spreads what comes next over as much time:
-/// a command then meets one stint, not one at each hop. Who is never idle is not slowed by it.
-pub fn has_waited(ns: u64) {
-    STINT.set(STINT.get().map(|stint| stint.after_waiting(HostClock.now(), ns)));
+impl Drop for Unthrottled {
+    fn drop(&mut self) {
+        UNTHROTTLED.fetch_sub(1, Ordering::Relaxed);
+    }
 }
 
-/// Whether the calling thread gives way.
+/// Like [`enter`], and the calling thread no longer preempts other threads when it wakes up.
+///
+/// # Errors
+/// The host refuses the scheduling policy. The thread still yields.
+pub fn stand_back(work: Work) -> Result<(), Refused> {
+    if Unthrottled::exists() {
+        return Ok(());
+    }
+    let company = (work == Work::Guest).then(Company::default);
+    STINT.set(Some(Stint { company, ..Stint::first(HostClock.now()) }));
+    match work {
+        Work::Paced => cpu::schedule_batch(),
+        Work::Guest => cpu::stand_back(),
+    }
+}
+
+/// Makes the calling thread yield in [`give_way`] from now on.
+pub fn enter() {
+    enter_if(true);
+}
+
+/// Starts or stops yielding, for a thread that other threads sometimes wait for.
+pub fn enter_if(nobody_waits: bool) {
+    let yields = nobody_waits && !Unthrottled::exists();
+    STINT.set(yields.then(|| STINT.get().unwrap_or_else(|| Stint::first(HostClock.now()))));
+}
+
+/// Begins a new stint after a sleep of any length.
+#[doc(hidden)]
+pub fn has_waited(_ns: u64) {
+    let restart = |stint| Stint { until: HostClock.now().plus(STINT_NS), is_long: false, ..stint };
+    STINT.set(STINT.get().map(restart));
+}
+
+/// Whether the calling thread yields.
 #[must_use]
 pub fn is_entered() -> bool {
     STINT.get().is_some()
 }
 
-/// Lets those go first who wait for this CPU, if the calling thread is in the background and has had its turn.
+/// Yields the CPU if the calling thread is in the background and its stint is over.
 pub fn give_way() {
-    let Some(stint) = STINT.get() else { return };
+    let Some(mut stint) = STINT.get() else { return };
     let left = HostClock.now();
     if left < stint.until {
         return;
     }
-    let mut next = stint;
-    if stint.company.rests_left == 0 {
+    if stint.company.is_none_or(|company| company.rests_left == 0) {
         thread::yield_now();
-        next = stint.next(left, HostClock.now());
+        stint = stint.next(left, HostClock.now());
     }
-    if let Some(company) = next.company.after_rest() {
+    if let company @ Some(_) = stint.company.and_then(Company::after_rest) {
         thread::sleep(Duration::from_nanos(GUEST_REST_NS));
-        next = Stint { until: HostClock.now().plus(GUEST_STINT_NS), company, ..next };
-    } else if let Some(ns) = next.rest_ns(STINT_NS + left.since(stint.until)) {
-        thread::sleep(Duration::from_nanos(ns));
-        let back = HostClock.now();
-        next.until = back.plus(STINT_NS);
-        next.slack_ns = next.slack_ns.saturating_sub(back.since(left));
+        stint = Stint { until: HostClock.now().plus(2 * STINT_NS), company, ..stint };
     }
-    STINT.set(Some(next));
+    STINT.set(Some(stint));
 }
 
-/// For whoever walks a log: a look at the clock for each entry would cost more than a short entry does.
+/// Calls [`give_way`] during a walk over a log. Reading the clock for each entry would cost more than a short entry does.
 #[derive(Default, Debug)]
 pub struct Pace {
     due: Position,
 }
 
 impl Pace {
-    /// [`give_way`], once in a small piece of the log.
+    /// Calls [`give_way`] once in every 4 KiB of log.
     #[inline(always)]
     pub fn give_way_at(&mut self, position: Position) {
         if position >= self.due {
-            self.due = position.plus(SMALL_PIECE_BYTES as u64);
+            self.due = position.plus(4096);
             give_way();
         }
     }
 }
 
-/// Gives way, and returns how many of `bytes` are to be read or written before it is asked again.
+/// Calls [`give_way`], and returns how many of `bytes` to read or write before the next call.
 pub(crate) fn piece(bytes: usize) -> usize {
     give_way();
-    STINT.get().map_or(bytes, |stint| bytes.min(stint.piece_bytes()))
+    if is_entered() { bytes.min(PIECE_BYTES) } else { bytes }
 }
 
 #[cfg(test)]
@@ -245,17 +230,13 @@ mod tests {
     }
 
     #[test]
-    fn beside_threads_that_poll_who_stands_back_takes_small_pieces_and_a_guest_rests() {
-        let after = |stands_back, away| {
-            Stint { stands_back, ..Stint::first(Nanos(0)) }.next(Nanos(0), Nanos(away))
-        };
-        let guest = |away| after(Some(Work::Guest), away);
-        let does = |stint: Stint| (stint.company.rests_left, stint.piece_bytes());
-        assert_eq!([guest(10_000), guest(400_000)].map(does), [(1, SMALL_PIECE_BYTES); 2]);
-        assert_eq!(does(after(Some(Work::Paced), 10_000)), (0, SMALL_PIECE_BYTES));
-        for other in [after(None, 10_000), guest(500), guest(3_000_000)] {
-            assert_eq!(does(other), (0, PIECE_BYTES));
-        }
+    fn only_a_guest_rests_and_only_next_to_polling_threads() {
+        let after =
+            |company, away| Stint { company, ..Stint::first(Nanos(0)) }.next(Nanos(0), Nanos(away));
+        let guest = |away| after(Some(Company::default()), away);
+        let rests = |stint: Stint| stint.company.map_or(0, |company| company.rests_left);
+        assert_eq!([guest(10_000), guest(400_000)].map(rests), [1; 2]);
+        assert_eq!([after(None, 10_000), guest(500), guest(3_000_000)].map(rests), [0; 3]);
         let twice = |away| guest(away).next(Nanos(0), Nanos(away)).is_long;
         assert_eq!([600_000, 3_000_000].map(twice), [false, true]);
     }
@@ -278,20 +259,6 @@ mod tests {
             assert_eq!(rests(one_in(yields)), [1, 2, 4, 8, 16, 32, 64, 128, 256, 256]);
         }
         assert_eq!(rests(one_in(33)), [1; 10]);
-    }
-
-    #[test]
-    fn a_thread_rests_no_longer_than_it_has_had_nothing_to_do() {
-        let rest = |waited, away| {
-            let stint = Stint::first(Nanos(0)).after_waiting(Nanos(0), waited);
-            stint.next(Nanos(0), Nanos(away)).rest_ns(20_000)
-        };
-        assert_eq!(rest(0, 10_000), None);
-        assert_eq!(rest(30_000, 10_000), Some(20_000));
-        assert_eq!(rest(Nanos::SECOND, 10_000), Some(70_000));
-        assert_eq!(rest(Nanos::SECOND, 500), None, "it has the CPU to itself");
-        let long_idle = Stint::first(Nanos(0)).after_waiting(Nanos(0), u64::MAX);
-        assert_eq!(long_idle.slack_ns, SLACK_NS_MAX);
     }
 
     #[test]

@@ -64,21 +64,36 @@ const CPUS_MAX: usize = libc::CPU_SETSIZE as usize;
 /// # Errors
 /// There is no such CPU, or this process may not use it.
 pub fn pin_thread(cpu: usize) -> Result<(), Refused> {
-    let what = || format!("running on CPU {cpu}");
-    if cpu >= CPUS_MAX {
-        return Err(Refused { what: what(), why: format!("CPUs are 0 to {}", CPUS_MAX - 1) });
-    }
+    set_affinity(&[cpu]).map_err(|why| Refused { what: format!("running on CPU {cpu}"), why })
+}
+
+/// Keeps the calling thread, and the threads that it starts, on `cpus`, which are in ascending order.
+///
+/// # Errors
+/// The process may not use all of them. If it may use some, the thread runs on those.
+pub(crate) fn confine_thread(cpus: &[usize]) -> Result<(), Refused> {
+    let refused = |why| Refused { what: format!("running on CPUs {cpus:?}"), why };
+    set_affinity(cpus).map_err(refused)?;
+    let granted = allowed_cpus();
+    if granted == cpus { Ok(()) } else { Err(refused(format!("only {granted:?} are available"))) }
+}
+
+fn set_affinity(cpus: &[usize]) -> Result<(), String> {
     // SAFETY: a plain bit set, for which zeros are a value.
     let mut set: libc::cpu_set_t = unsafe { zeroed() };
-    // SAFETY: the number is below the size of the set, as just checked.
-    unsafe { libc::CPU_SET(cpu, &mut set) };
+    for &cpu in cpus {
+        if cpu >= CPUS_MAX {
+            return Err(format!("CPUs are 0 to {}", CPUS_MAX - 1));
+        }
+        // SAFETY: the number is below the size of the set, as just checked.
+        unsafe { libc::CPU_SET(cpu, &mut set) };
+    }
     // SAFETY: the pointer and the length are those of a live set; the host only reads it.
     if unsafe { libc::sched_setaffinity(0, size_of::<libc::cpu_set_t>(), &raw const set) } == 0 {
         return Ok(());
     }
     let error = io::Error::last_os_error();
-    let allowed = allowed_cpus();
-    Err(Refused { what: what(), why: format!("{error}; this process may use CPUs {allowed:?}") })
+    Err(format!("{error}; this process may use CPUs {:?}", allowed_cpus()))
 }
 
 /// Keeps all memory of the process in RAM, now and later.
@@ -116,6 +131,18 @@ pub fn schedule_fifo(priority: u8) -> Result<(), Refused> {
     }
     let error = io::Error::last_os_error();
     Err(Refused::host(format!("scheduling class fifo at priority {priority}"), &error))
+}
+
+/// The calling thread no longer preempts other threads when it wakes up. It keeps its priority: an unprivileged thread could not
+/// get that back.
+pub(super) fn schedule_batch() -> Result<(), Refused> {
+    // SAFETY: a plain C structure of integers, for which zeros are a value.
+    let parameters: libc::sched_param = unsafe { zeroed() };
+    // SAFETY: the pointer is to a live structure; the host only reads it.
+    if unsafe { libc::sched_setscheduler(0, libc::SCHED_BATCH, &raw const parameters) } == 0 {
+        return Ok(());
+    }
+    Err(Refused::host("batch scheduling", &io::Error::last_os_error()))
 }
 
 /// The calling thread takes the CPU from nobody when it wakes up, is as nice as can be, and has the shortest time slices there

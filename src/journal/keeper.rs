@@ -1,6 +1,6 @@
 //! The keeper's machine: the next segments are made before anybody needs them, and the old ones are cleared away.
 //!
-//! A segment is two files: the durable one, created, zero-filled and synced with its directory, and the hot one, created,
+//! A segment is two files: the durable one, created, zero-filled or reserved, and synced with its directory, and the hot one, created,
 //! populated and mapped. Both are made in pieces, one per step, so that the disk stays free for the sync thread. A full disk
 //! or memory is an error here and nowhere else; the keeper reports it, clears away what it has begun, and tries again.
 //!
@@ -16,7 +16,7 @@ use std::io;
 use super::memory::{Disk, DurableFile, HotTier, segment_name};
 use super::segment_file::{file_bytes, write_zeroes};
 use crate::limits::HOT_SEGMENTS_MAX;
-use crate::link::{KeeperLink, SegmentOpened, SegmentReady, Shared, mail};
+use crate::link::{Durability, KeeperLink, Rung, SegmentOpened, SegmentReady, Shared, mail};
 use crate::types::{Nanos, Position};
 
 /// How the keeper works.
@@ -315,7 +315,7 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
         let mut end = bytes.min(offset + self.settings.piece_bytes);
         // Zeroes that were written make later syncs quicker, but take half of what the disk can write.
         let is_bulk = self.next.plus(self.settings.segment_bytes) <= self.catch_up_to;
-        if (is_bulk || self.is_behind()) && file.reserve(bytes) {
+        if (is_bulk || self.is_behind() || !self.commits_wait_for_disk()) && file.reserve(bytes) {
             end = bytes;
         } else {
             write_zeroes(&mut file, offset, end)?;
@@ -328,6 +328,12 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
         drop(file);
         self.disk.sync_directory()?;
         Ok(Stage::Hot(0))
+    }
+
+    /// Whether any role's acknowledgement waits for a sync. A follower may lead before it has filled the segment.
+    fn commits_wait_for_disk(&self) -> bool {
+        let durability = self.shared.words().durability.load(Ordering::Relaxed);
+        durability != Durability { leader: Rung::Memory, follower: Rung::Memory }.value()
     }
 
     fn populate(&mut self, offset: u64) -> io::Result<Stage<D::File, H::Memory, H::View>> {

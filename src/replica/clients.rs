@@ -558,7 +558,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Takes what clients sent and sends what they are owed. Returns how much was done.
     pub(super) fn serve_clients(&mut self, now: Now) -> usize {
         let handing = matches!(&self.work, Work::Leader(leading) if leading.pauses());
-        let work = if handing { 0 } else { self.take_requests(now) };
+        let work = if self.holds_intake(now) || handing { 0 } else { self.take_requests(now) };
         if !self.clients.queries.is_empty() {
             self.answer_queries(now);
         }

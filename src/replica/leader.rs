@@ -5,6 +5,7 @@ use zerocopy::little_endian::{U16, U32, U64};
 
 use super::closing::Closing;
 use super::core::{Core, Deadlines, Now, Work};
+use super::intake::Intake;
 use super::matching;
 use super::members::pace;
 use super::quorum::{self, LeaderSide, Progress};
@@ -66,6 +67,7 @@ pub(super) struct Leading {
     any_rejoined: bool,
     /// By peer: observers that are to vote, and so must have forgotten nothing.
     pub(super) wanted: [bool; PEERS_MAX],
+    pub(super) intake: Intake,
     quorum_check_at: Nanos,
     since: Nanos,
     young_ns: u64,
@@ -164,6 +166,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             rejoins: [None; PEERS_MAX],
             any_rejoined: false,
             wanted: [false; PEERS_MAX],
+            intake: Intake::new(tail.position),
             quorum_check_at: now.at.plus(self.settings.leader_timeout_ns),
             since: now.at,
             young_ns: self.settings.leader_timeout_ns,
@@ -269,7 +272,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let clients = self.clients.deadline();
         let (sharp, soft) = if settled { (clients, stream) } else { (clients.min(stream), stream) };
         let soft = soft.min(leading.quorum_check_at).min(leading.commit_due.unwrap_or(soft));
-        let soft = soft.min(self.paths.deadline());
+        let soft = soft.min(self.paths.deadline()).min(leading.intake.deadline().unwrap_or(soft));
         let due = self.outgoing.due;
         let sooner = |one: Nanos, other: Option<Nanos>| other.map_or(one, |at| one.min(at));
         Deadlines { sharp: Some(sooner(sharp, due.sharp)), soft: Some(sooner(soft, due.soft)) }

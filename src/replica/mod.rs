@@ -25,6 +25,7 @@ mod forward;
 mod forward_tests;
 mod hash_reports;
 pub(crate) mod identities;
+mod intake;
 mod invitations;
 mod leader;
 mod levels;

@@ -172,6 +172,18 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
         self.skipped = Some(skipped);
     }
 
+    /// How far the log has been replayed: the position of the snapshot in progress, or else of the newest one.
+    #[cfg(feature = "io")]
+    pub(crate) fn replayed(&self) -> Position {
+        self.work.as_ref().map_or(self.newest, |work| work.at.before.position)
+    }
+
+    /// Whether there is a request on which work has not begun.
+    #[cfg(feature = "io")]
+    pub(crate) const fn has_new_request(&self) -> bool {
+        self.asked > self.answers
+    }
+
     /// One is to be taken of what is committed now, whatever the interval: request `number`, counted from 1.
     pub fn ask(&mut self, number: u64) {
         if number > self.asked {

@@ -8,6 +8,7 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_USAGE};
 use quorate::io::bus_error::exit_on_mapping_fault;
 use quorate::runtime::config::GroupSettings;
+use quorate::runtime::node::placement::Placement;
 use quorate::runtime::node::restart_loop::Launcher;
 use quorate::runtime::terminal::complain;
 use quorate::runtime::{Ended, Host, NodeOptions};
@@ -54,7 +55,11 @@ pub(crate) fn run<S: Service + Clone + 'static>(
     let crew = Some(OWN_PROGRAM.into());
     // The built-in services emit no events.
     let is_custom = service.name().parse::<ServiceKind>().is_err();
-    let outlet = match is_custom.then(|| service_events::print(service.clone())).transpose() {
+    let print_events = || {
+        let _background = Placement::enter(&settings.threads);
+        service_events::print(service.clone())
+    };
+    let outlet = match is_custom.then(print_events).transpose() {
         Ok(outlet) => outlet,
         Err(error) => {
             complain(&format!("cannot start the thread for service events: {error}"));

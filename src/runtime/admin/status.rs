@@ -117,6 +117,8 @@ objects! {
         newest: Option<Snapshot>,
         answered: u64,
         failure: Option<String>,
+        backlog_bytes: u64,
+        slowed_by: Option<u16>,
     }
 
     struct Snapshot {

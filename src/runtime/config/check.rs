@@ -4,6 +4,7 @@ use core::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use super::addresses::{ADDRESS_FIELDS, endpoint};
+use super::cpu_list;
 use super::enums::{Idle, RungName, Scheduling, TransportKind};
 use super::error::{ConfigError, ConfigErrors, Rule};
 use super::keys::{Default, KEYS, Key, find};
@@ -115,6 +116,13 @@ fn fit(layers: &Layers, values: &Values, errors: &mut Vec<ConfigError>) {
     }
     if values.edge.listen.is_some() && values.keys.certificate.is_none() {
         wrong("keys.certificate", Rule::EdgeCertificate);
+    }
+    let (background, key) = (&values.threads.background_cpus, "threads.background.cpus");
+    if background.is_empty() && layers.get(key).is_some() {
+        wrong(key, Rule::CpuList);
+    }
+    if let Some(cpu) = values.threads.core_cpu.filter(|cpu| background.contains(cpu)) {
+        wrong(key, Rule::CoreCpu { cpu });
     }
     let disk = &values.disk;
     if disk.low_bytes < disk.full_bytes {
@@ -260,6 +268,7 @@ impl Reader<'_> {
                 interval_bytes: self.number("snapshot.interval_bytes"),
                 kept: self.number("snapshot.kept") as usize,
                 bytes_per_second: self.number("snapshot.bytes_per_second"),
+                backlog_bytes: self.number("snapshot.backlog_bytes"),
             },
             retention: RetentionSettings {
                 limits: RetentionLimits {
@@ -398,6 +407,11 @@ impl Reader<'_> {
             busy_poll_us: self.number("threads.busy_poll_us") as u32,
             own_cycles: self.flag("threads.own_cycles"),
             scheduling: self.word("threads.scheduling", Scheduling::from_name),
+            dedicated: self.text("threads.placement") == "dedicated",
+            background_cpus: match self.value("threads.background.cpus") {
+                Some(Value::Text(list)) => cpu_list::parse(&list).unwrap_or_default(),
+                _ => Vec::new(),
+            },
         }
     }
 

@@ -181,6 +181,13 @@ pub enum Rule {
         /// The other key.
         because: &'static str,
     },
+    /// The value must be a list of CPU numbers and ranges.
+    CpuList,
+    /// The background CPUs must not include the core thread's CPU.
+    CoreCpu {
+        /// The value of `threads.core.cpu`.
+        cpu: usize,
+    },
 }
 
 /// Why there is no configuration file to read.
@@ -285,6 +292,8 @@ impl fmt::Display for Rule {
             ),
             Self::ErrorLimit => write!(f, "too many errors; the rest of the file was not checked"),
             Self::EdgeCertificate => write!(f, "must be set if edge.listen is: edges require TLS"),
+            Self::CpuList => write!(f, "expected CPUs from 0 to 1023, as a list such as \"0-3,8\""),
+            Self::CoreCpu { cpu } => write!(f, "must not include threads.core.cpu = {cpu}"),
             Self::AtLeast { min, because } => {
                 write!(f, "must be at least {min}, because of {because}")
             }

@@ -343,6 +343,18 @@ pub const KEYS: &[Key] = &[
         "Send several datagrams per system call (UDP segmentation offload) where the kernel supports it.",
     ),
     key(
+        "threads.placement",
+        Takes::Word(&["shared", "dedicated"]),
+        Default::Text("shared"),
+        "Whether the node has CPUs of its own. With `shared`, background threads yield the CPU to the core thread. With `dedicated`, they never yield and stay off its CPU, and the idle strategy `adaptive` always spins.",
+    ),
+    key(
+        "threads.background.cpus",
+        Takes::Text(256),
+        Default::Absent("any CPU, or with `dedicated` any but threads.core.cpu"),
+        "Keep every thread except the core and other pinned threads on these CPUs, given as a list such as `0-3,8`. The core thread stays off them.",
+    ),
+    key(
         "threads.core.cpu",
         Takes::Cpu,
         Default::Text("any"),
@@ -466,7 +478,13 @@ pub const KEYS: &[Key] = &[
         "snapshot.bytes_per_second",
         bytes(64 << 10, 1 << 40),
         Default::Number(64 << 20),
-        "Rate limit for reading the log and writing a snapshot, which leaves disk bandwidth to the log.",
+        "Rate limit for reading the log and writing a snapshot, which leaves disk bandwidth to the log. It is lifted while snapshots fall behind the log.",
+    ),
+    key(
+        "snapshot.backlog_bytes",
+        bytes(0, 1 << 50),
+        Default::Number(256 << 20),
+        "How much log may be overdue for a snapshot. As this node's backlog approaches this size, the leader slows commands to the speed of its replay. With 0, this node never slows the group.",
     ),
     key(
         "retention.size_bytes",

@@ -19,6 +19,7 @@
 mod addresses;
 mod bootstrap;
 mod check;
+mod cpu_list;
 mod enums;
 mod error;
 mod keys;

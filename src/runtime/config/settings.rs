@@ -196,6 +196,10 @@ pub struct ThreadSettings {
     pub own_cycles: bool,
     /// Scheduling class of the core thread.
     pub scheduling: Scheduling,
+    /// Whether `threads.placement` is `dedicated`.
+    pub(crate) dedicated: bool,
+    /// The CPUs of all threads that are not pinned, except the core; empty if not set.
+    pub(crate) background_cpus: Vec<usize>,
 }
 
 /// The `[timing]` section, in nanoseconds.
@@ -250,6 +254,8 @@ pub struct SnapshotSettings {
     pub kept: usize,
     /// The rate limit for reading the log and writing a snapshot.
     pub bytes_per_second: u64,
+    /// The backlog at which the leader is slowed to this node's replay speed; 0 never slows it.
+    pub(crate) backlog_bytes: u64,
 }
 
 /// The `[retention]` section.

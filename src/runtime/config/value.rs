@@ -37,7 +37,7 @@ pub enum Value {
 }
 
 /// The highest CPU number in the kernel's affinity mask.
-const CPU_MAX: u64 = 1023;
+pub(super) const CPU_MAX: u64 = 1023;
 
 /// Converts a TOML value.
 pub(super) fn from_file(takes: Takes, value: &DeValue<'_>) -> Result<Value, Rule> {

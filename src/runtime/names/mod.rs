@@ -19,6 +19,7 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 pub use self::endpoint::{BadEndpoint, Endpoint};
 pub(crate) use self::members::MemberAddresses;
 use crate::io::clock::HostClock;
+use crate::io::cpu;
 use crate::limits::NODES_MAX;
 use crate::link::Wake;
 use crate::types::{Nanos, NodeId};
@@ -71,6 +72,8 @@ struct Entry {
 /// The named members of a group and their current addresses.
 #[derive(Debug)]
 pub(crate) struct Names {
+    /// Lookups run on the CPUs of the thread that created this, not on those of a pinned caller.
+    cpus: Vec<usize>,
     family: Family,
     entries: Vec<Entry>,
     in_flight: Vec<NodeId>,
@@ -108,7 +111,15 @@ impl Names {
     /// No names yet. `wake` is called whenever a lookup ends.
     pub(crate) fn new(family: Family, wake: Option<Arc<dyn Wake>>) -> Self {
         let (entries, in_flight, answers) = (Vec::new(), Vec::new(), bounded(NODES_MAX));
-        Self { family, entries, in_flight, answers, wake, lookup: system_lookup }
+        Self {
+            cpus: cpu::allowed_cpus(),
+            family,
+            entries,
+            in_flight,
+            answers,
+            wake,
+            lookup: system_lookup,
+        }
     }
 
     /// Replaces the set of names. A member whose name is unchanged keeps its address.
@@ -168,8 +179,10 @@ impl Names {
             }
             entry.due = now.plus(REFRESH_NS);
             let (node, host, lookup) = (entry.node, entry.host.clone(), self.lookup);
-            let (answers, wake) = (self.answers.0.clone(), self.wake.clone());
+            let (answers, wake, cpus) =
+                (self.answers.0.clone(), self.wake.clone(), self.cpus.clone());
             let thread = thread::Builder::new().name("quorate-dns".to_owned()).spawn(move || {
+                let _ = cpu::confine_thread(&cpus); // otherwise it runs on the caller's CPUs
                 let result = lookup(&host);
                 // The channel has a slot for each lookup, so this fails only if the owner is gone.
                 let _ = answers.try_send((node, host, result));

@@ -7,6 +7,7 @@ pub(crate) mod maintenance;
 mod open;
 mod own_address;
 pub(crate) mod panic_guard;
+pub(crate) mod placement;
 mod readdress;
 pub(crate) mod recovery;
 pub(crate) mod restart_loop;
@@ -37,6 +38,7 @@ pub use self::open::OWN_NAMES;
 pub(crate) use self::open::check_service;
 use self::open::{Front, Handles, Opened, Opener};
 use self::panic_guard::{Activity, PanicGuard};
+use self::placement::Placement;
 pub use self::readdress::readdress;
 pub use self::recovery::{discard as giving_up, force_new_cluster as survivor};
 use self::settings::snapshot_settings;
@@ -131,6 +133,7 @@ impl Node {
         options: NodeOptions,
         handles: &Handles,
     ) -> Result<Self, NodeError> {
+        let placement = Placement::enter(&settings.threads);
         let settings = &own_address::resolve(settings, &options)?;
         let name = service.name();
         let by = Opener { service: name, options: &options, handles, dry_run: false };
@@ -138,6 +141,9 @@ impl Node {
         Parting::forget(&opened.disk).map_err(host("removing the recorded divergence point"))?;
         let bells = Wakers::new()?;
         let mut front = Front::open(environment, settings, &options, &opened, bells.core_waker())?;
+        if let Some(refused) = &placement.refused {
+            front.events.host_refused(refused.to_string());
+        }
         let pristine = service.clone();
         let mut state = State::new(service, state_limits(settings));
         let BroughtUp { replayed, records, pause, guard } =
@@ -178,7 +184,8 @@ impl Node {
             guard,
             skips,
         };
-        let (control, others) = wire(settings, &options, ready)?.spawn(settings)?;
+        let (control, others) =
+            wire(settings, &options, ready)?.spawn(settings, placement.core())?;
         Ok(Self { stop: options.stop, shared, events, control, others })
     }
 

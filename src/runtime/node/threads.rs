@@ -28,7 +28,7 @@ const MEMORY_GROUP_DELAY_NS: u64 = 5 * Nanos::MILLISECOND;
 /// More bytes than this it writes there as background work.
 const BULK_BYTES: u64 = 32 * 1024;
 /// But with more than this it does not keep up: neither it nor the keeper gives way.
-const BACKLOG_BYTES: u64 = 32 * 1024 * 1024;
+const BACKLOG_BYTES: u64 = 8 * 1024 * 1024;
 /// The shared word `role` of a leader.
 const ROLE_LEADER: u64 = 2;
 /// How often the keeper looks by itself what the core gave back, ns.
@@ -343,15 +343,15 @@ impl<E: Storage> SegmentAllocatorThread<E> {
             if self.parker.park(core::iter::empty(), Some(sleep_ns), mail) == Woke::Bell {
                 quiet = 0;
             }
-            background::has_waited(self.clock.now().since(now));
         }
     }
 }
 
-/// The idle strategy that a word of the configuration names.
-pub(crate) fn idle_kind(idle: crate::runtime::config::Idle) -> IdleKind {
+/// The core thread's idle strategy.
+pub(crate) fn idle_kind(settings: &ThreadSettings) -> IdleKind {
     use crate::runtime::config::Idle;
-    match idle {
+    match settings.idle {
+        Idle::Adaptive if settings.dedicated => IdleKind::Spin,
         Idle::Adaptive => IdleKind::Adaptive,
         Idle::Spin => IdleKind::Spin,
         Idle::Yield => IdleKind::Yield,
@@ -372,25 +372,33 @@ mod tests {
     use crate::link::link;
 
     #[test]
-    fn segments_that_a_catch_up_fills_are_reserved_and_the_one_in_which_it_ends_is_written() {
-        let directory = TestDirectory::new("keeper-bulk");
-        let disk = HostDisk::open(directory.path()).expect("a folder");
-        if !disk.create("trial").expect("a file").reserve(1) {
-            return eprintln!("SKIPPED: this file system reserves nothing");
-        }
+    fn segments_are_reserved_during_a_catch_up_and_while_no_commit_waits_for_the_disk() {
         let settings =
             KeeperSettings { piece_bytes: 4096, ..KeeperSettings::new(SEGMENT_BYTES_MIN) };
-        let (core, _, _sync, link) = link();
-        let (hot, words) = (HeapHotTier::new(SEGMENT_BYTES_MIN, 1), SharedWords::default());
-        let start = Position(0);
-        let mut keeper = Keeper::new(disk, hot, link, Arc::new(words), settings, start, start);
-        keeper.catches_up_to(Position(2 * SEGMENT_BYTES_MIN - 32));
-        let steps = [0; 3].map(|_| {
-            let made = |_: &u64| keeper.step(Nanos(0)) > 0 && core.from_keeper.try_recv().is_ok();
-            (0..1_000).find(made).expect("a segment")
-        });
-        let spared = SEGMENT_BYTES_MIN / settings.piece_bytes;
-        assert_eq!(steps, [steps[2] - spared, steps[2], steps[2]]);
+        // The steps that each of three segments takes; `None` if the file system cannot reserve.
+        let steps = |leader| {
+            let directory = TestDirectory::new("keeper-bulk");
+            let disk = HostDisk::open(directory.path()).expect("a folder");
+            disk.create("trial").expect("a file").reserve(1).then_some(())?;
+            let (core, _, _sync, link) = link();
+            let (hot, words) = (HeapHotTier::new(SEGMENT_BYTES_MIN, 1), SharedWords::default());
+            let durability = Durability { leader, follower: Rung::Memory };
+            words.durability.store(durability.value(), Ordering::Relaxed);
+            let start = Position(0);
+            let mut keeper = Keeper::new(disk, hot, link, Arc::new(words), settings, start, start);
+            keeper.catches_up_to(Position(2 * SEGMENT_BYTES_MIN - 32));
+            Some([0; 3].map(|_| {
+                let made =
+                    |_: &u64| keeper.step(Nanos(0)) > 0 && core.from_keeper.try_recv().is_ok();
+                (0..1_000).find(made).expect("a segment")
+            }))
+        };
+        let Some(on_disk) = steps(Rung::Disk) else {
+            return eprintln!("SKIPPED: this file system reserves nothing");
+        };
+        let (written, spared) = (on_disk[2], SEGMENT_BYTES_MIN / settings.piece_bytes);
+        assert_eq!(on_disk, [written - spared, written, written]);
+        assert_eq!(steps(Rung::Memory), Some([written - spared; 3]));
     }
 
     #[test]

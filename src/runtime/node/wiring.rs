@@ -30,6 +30,7 @@ use super::maintenance::scrub::{RepairHandler, scrubbing};
 use super::maintenance::snapshots::SnapshotThread;
 use super::open::{Front, MODULES_FOLDER, Opened};
 use super::panic_guard::{Activity, PanicGuard};
+use super::placement::CorePlacement;
 use super::run_queue::RunQueueWatch;
 use super::settings::{
     carrier_settings, core_settings, election_settings, group_constants, hot_settings, identity,
@@ -140,7 +141,7 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
     core.set_recorder(recorder);
     core.link_identities(identity_link);
     core.pause_before(skips.pause());
-    let idler = Idler::new(idle_kind(settings.threads.idle), bells.core.0, Arc::clone(&shared_cpu));
+    let idler = Idler::new(idle_kind(&settings.threads), bells.core.0, Arc::clone(&shared_cpu));
     let (common, core_number) = (common(&shared, &ended, &bells.core.1), Arc::default());
     let core_sleep = (idler, Hurry::new(bells.gathering.1));
     let core_thread = CoreThread::new(core, core_sleep, wall.reader(), &common, &settings.threads);
@@ -148,10 +149,9 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
     let sync_thread = SyncThread::new(syncer, sync_sleep, bells.keeper.1, settings, &common);
     let (keeper_thread, from_keeper) =
         SegmentAllocatorThread::new(keeper, bells.keeper.0, lane.coming(), &common);
-    let (rate, others) =
-        (settings.snapshot.bytes_per_second, (retention_work, scrub, recording_work));
+    let (limits, others) = (&settings.snapshot, (retention_work, scrub, recording_work));
     let (snapshot_thread, snapshots) =
-        SnapshotThread::new(snapshotter, others, newest, &common, rate, bells.snapshot);
+        SnapshotThread::new(snapshotter, others, newest, &common, limits, bells.snapshot);
     let control_thread = ControlThread {
         group: settings.group.id,
         identity,
@@ -471,11 +471,15 @@ pub(super) type Running = (JoinHandle<Ended>, Vec<JoinHandle<()>>);
 
 impl<E: Environment, S: Service + Clone + 'static> Threads<E, S> {
     /// Starts the threads, each where the settings want it; what the host refuses is one warning.
-    pub(super) fn spawn(self, settings: &Settings) -> Result<Running, NodeError> {
-        self.start(settings).map_err(host("starting a thread"))
+    pub(super) fn spawn(
+        self,
+        settings: &Settings,
+        core: CorePlacement,
+    ) -> Result<Running, NodeError> {
+        self.start(settings, core).map_err(host("starting a thread"))
     }
 
-    fn start(self, settings: &Settings) -> std::io::Result<Running> {
+    fn start(self, settings: &Settings, core: CorePlacement) -> std::io::Result<Running> {
         let Self {
             mut core_thread,
             sync_thread,
@@ -501,6 +505,7 @@ impl<E: Environment, S: Service + Clone + 'static> Threads<E, S> {
         let (told, guard) = (refusals.clone(), Arc::clone(&control_thread.guard));
         others.push(named("core").spawn(move || {
             core_number.store(cpu::this_thread().0.cast_unsigned(), Ordering::Release);
+            core.leave_background();
             pin(core_cpu, &told);
             if fifo && let Err(refusal) = cpu::schedule_fifo(FIFO_PRIORITY) {
                 let _ = told.try_send(refusal); // it has room for one of each thread

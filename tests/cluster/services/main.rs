@@ -4,6 +4,7 @@
 #[path = "../../support/group.rs"]
 mod group;
 
+mod backlog;
 mod clients;
 #[allow(dead_code)]
 mod example;
@@ -12,5 +13,6 @@ mod identities;
 #[path = "../../../tools/examples/ledger/service.rs"]
 mod ledger;
 mod panics;
+mod placement;
 mod program;
 mod upgrade;

@@ -217,14 +217,13 @@ impl<D: Disk> CatchUpTransport<D> {
     pub(crate) fn run(mut self) {
         let mut polled = Events::with_capacity(64);
         while !self.ended.load(Ordering::Acquire) {
-            let (sleep, before) = (self.sleep_ns(), self.clock.now());
+            let sleep = self.sleep_ns();
             // What the poll could not do it is asked again after a while; nothing depends on it but this thread.
             let _ = self.poll.poll(&mut polled, Some(Duration::from_nanos(sleep)));
             let now = self.clock.now();
             // A node that neither leads nor follows may be what an election waits for.
             let has_role = self.shared.words().role.load(Ordering::Relaxed) != 0;
             background::enter_if(has_role && self.pace.leaves_time());
-            background::has_waited(now.since(before));
             self.pace.log_ends_at(now, Source::of(self.shared.words()).committed.0);
             for event in &polled {
                 if event.token() == LISTENER {

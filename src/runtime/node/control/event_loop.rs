@@ -14,6 +14,7 @@ use super::network_monitor::NetworkMonitor;
 use super::restart::RestartReason;
 use super::sources::Sources;
 use super::thread::ControlThread;
+use crate::control::backlog::{LIMIT_FEATURE_LEVEL, decode_limit, encode_limit};
 use crate::control::election::{Glance, Input, Output};
 use crate::control::holdings::Holdings;
 use crate::control::lane::{LaneInput, LaneOutput};
@@ -129,6 +130,7 @@ impl<E: Storage> ControlThread<E> {
         self.catch_up.repair(now, &mut self.events);
         self.drive_skips(&mut sources.network, now);
         self.identities.poll(self.keys.guard.keys(), &self.core, &mut self.events);
+        self.limit_intake(&mut sources.network, now);
         sources.serve_admin(|peer, line| self.answer(peer, line, now).to_string());
         if sources.network.has_tcp_catch_up() {
             let members = self.members.addresses.located();
@@ -185,6 +187,19 @@ impl<E: Storage> ControlThread<E> {
                 self.keys.guard.append(own, &mut datagram);
                 network.send(address, &datagram);
             }
+        }
+    }
+
+    /// Slows the leader, whether it is this node or another, while snapshots are behind.
+    fn limit_intake(&mut self, network: &mut impl ControlNetwork, now: Nanos) {
+        let (own, leads) = (self.members.changes.own(), self.election.leads());
+        if let Some(limit) = self.snapshots.backlog.poll(now, own, leads, &mut self.events)
+            && self.members.addresses.member_below(LIMIT_FEATURE_LEVEL, own).is_none()
+            && let Some(leader) = self.view.leader().and_then(|node| self.members.address(node))
+        {
+            let mut datagram = encode_limit(self.group, own, limit).as_bytes().to_vec();
+            self.keys.guard.append(own, &mut datagram);
+            network.send(leader, &datagram);
         }
     }
 
@@ -330,6 +345,13 @@ impl<E: Storage> ControlThread<E> {
             let listed = self.members.addresses.control_address(node) == Some(from);
             self.skips.hear((node, listed), message, &self.core, &mut self.events);
             return true;
+        }
+        if let Some((node, limit)) = decode_limit(bytes, self.group) {
+            let listed = self.members.addresses.control_address(node) == Some(from);
+            if listed {
+                self.snapshots.backlog.hear(now, node, limit);
+            }
+            return listed;
         }
         let (envelope, constants) = match Envelope::decode(bytes, self.group) {
             Ok(message) => message,

@@ -1,5 +1,6 @@
 //! Background work on stored data: snapshots, retention, scrubbing and truncation reports.
 
+pub(crate) mod backlog;
 pub(crate) mod recording;
 pub(crate) mod retention;
 pub(crate) mod scrub;

@@ -68,6 +68,11 @@ pub(crate) fn archive<D: Disk>(folder: ArchiveFolder) -> Archive<D> {
 }
 
 impl<D: Disk> RetentionWork<D> {
+    /// Where the log began at the last step.
+    pub(crate) fn first(&self) -> crate::types::Position {
+        self.machine.view().first
+    }
+
     /// Does what is to be done now; returns how much it was, and whether snapshots were moved away.
     pub(crate) fn step(
         &mut self,

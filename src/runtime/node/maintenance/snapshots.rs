@@ -8,9 +8,11 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use serde_json::{Value, json};
 
+use super::backlog::{BacklogHandler, BacklogMeter, backlog};
 use super::recording::Recording;
 use super::retention::RetentionWork;
 use super::scrub::ScrubWorker;
+use crate::control::backlog::BacklogPolicy;
 use crate::io::background;
 use crate::io::clock::HostClock;
 use crate::io::wake::{Parker, Waker};
@@ -20,6 +22,7 @@ use crate::link::{Shared, ThreadOf};
 use crate::replica::snapshotter::{SnapshotEvent, Snapshotter};
 use crate::runtime::admin::commands::answer;
 use crate::runtime::admin::status::{Snapshot, Snapshots};
+use crate::runtime::config::SnapshotSettings;
 use crate::runtime::environment::Storage;
 use crate::runtime::node::cycle_timer::Cycles;
 use crate::runtime::node::threads::Common;
@@ -50,6 +53,7 @@ pub(crate) struct SnapshotThread<E: Storage, S> {
     ended: Arc<AtomicBool>,
     shared: Shared,
     bytes_per_second: u64,
+    backlog: BacklogMeter,
     asked: Asked,
     events: Sender<SnapshotEvent>,
     parker: Parker,
@@ -63,6 +67,7 @@ pub(crate) struct SnapshotHandler {
     newest: Option<Stamp>,
     answered: u64,
     failure: Option<String>,
+    pub(crate) backlog: BacklogHandler,
 }
 
 impl<E: Storage, S: Service + Clone> SnapshotThread<E, S> {
@@ -72,15 +77,23 @@ impl<E: Storage, S: Service + Clone> SnapshotThread<E, S> {
         (retention, scrub, recording): OtherWork<E::Disk>,
         newest: Option<Stamp>,
         common: &Common,
-        bytes_per_second: u64,
+        settings: &SnapshotSettings,
         (parker, waker): (Parker, Waker),
     ) -> (Self, SnapshotHandler) {
         let (ended, shared) = (Arc::clone(&common.ended), Arc::clone(&common.shared));
         let asked = Asked::default();
         let (send, events) = bounded(EVENTS_MAX);
-        let to_worker = Arc::clone(&asked);
-        let desk =
-            SnapshotHandler { asked: to_worker, waker, events, newest, answered: 0, failure: None };
+        let policy = BacklogPolicy::new(settings.interval_bytes, settings.backlog_bytes);
+        let (meter, backlog) = backlog(policy, Arc::clone(&shared), machine.replayed());
+        let handler = SnapshotHandler {
+            asked: Arc::clone(&asked),
+            waker,
+            events,
+            newest,
+            answered: 0,
+            failure: None,
+            backlog,
+        };
         let thread = Self {
             machine,
             retention,
@@ -88,12 +101,13 @@ impl<E: Storage, S: Service + Clone> SnapshotThread<E, S> {
             recording,
             ended,
             shared,
-            bytes_per_second,
+            bytes_per_second: settings.bytes_per_second,
+            backlog: meter,
             asked,
             events: send,
             parker,
         };
-        (thread, desk)
+        (thread, handler)
     }
 
     /// Runs until the node ends.
@@ -107,24 +121,17 @@ impl<E: Storage, S: Service + Clone> SnapshotThread<E, S> {
             let asked = self.asked.load(Ordering::Acquire);
             self.machine.ask(asked);
             self.recording.exchange(&mut self.machine);
-            let mut done = self.machine.step(clock.now(), &mut |bytes| {
-                self.recording.poll(); // a large snapshot takes minutes
-                pace.take(bytes as u64)
-            });
-            while let Some(event) = self.machine.poll_event() {
-                if let SnapshotEvent::Failed { error, .. } = &event
-                    && let Some(position) = trouble_in(error)
-                {
-                    self.scrub.suspect(position);
-                }
-                // Control takes them every 50 ms; there are a few an hour.
-                let _ = self.events.try_send(event);
-            }
+            // Retention goes first, because under load the next snapshot is always due.
+            let mut done = if self.machine.has_new_request() { 0 } else { self.purge(&mut pace) };
             if done == 0 {
-                done = self.let_go(clock.now(), &mut pace);
+                done = self.snapshot(&mut pace);
             }
-            let waited =
-                if done > 0 { pace.take(done) } else { self.scrub_some(clock, &mut slow, asked) };
+            let waited = if done > 0 {
+                pace.take(done, || self.backlog.hurry())
+            } else {
+                background::enter();
+                self.scrub_some(clock, &mut slow, asked)
+            };
             if waited.is_err() {
                 break;
             }
@@ -138,9 +145,40 @@ impl<E: Storage, S: Service + Clone> SnapshotThread<E, S> {
 }
 
 impl<E: Storage, S: Service + Clone> SnapshotThread<E, S> {
-    /// Between two snapshots: what may leave the log leaves.
-    fn let_go(&mut self, now: Nanos, pace: &mut Pace<'_>) -> u64 {
-        let (done, moved) = self.retention.step(now, &mut |bytes| pace.take(bytes as u64));
+    /// One step towards the next snapshot. Returns the bytes that it handled; 0 if none is due.
+    fn snapshot(&mut self, pace: &mut Pace<'_>) -> u64 {
+        let (began, from) = (HostClock.now(), self.machine.replayed());
+        let done = self.machine.step(began, &mut |bytes| {
+            self.recording.poll(); // a large snapshot takes minutes
+            pace.take(bytes as u64, || self.backlog.hurry())
+        });
+        self.backlog.stepped(began, from, self.machine.replayed());
+        while let Some(event) = self.machine.poll_event() {
+            match &event {
+                SnapshotEvent::Failed { error, .. } => {
+                    self.backlog.set_failing(true);
+                    if let Some(position) = trouble_in(error) {
+                        self.scrub.suspect(position);
+                    }
+                }
+                SnapshotEvent::Taken { .. } => self.backlog.set_failing(false),
+                SnapshotEvent::Current { .. } | SnapshotEvent::Damaged { .. } => {}
+            }
+            // The control thread empties the channel every 50 ms.
+            let _ = self.events.try_send(event);
+        }
+        done
+    }
+
+    /// One step of retention. Returns 0 if there is nothing to do.
+    fn purge(&mut self, pace: &mut Pace<'_>) -> u64 {
+        let (began, first) = (HostClock.now(), self.retention.first());
+        let (done, moved) = self
+            .retention
+            .step(began, &mut |bytes| pace.take(bytes as u64, || self.backlog.hurry()));
+        if done > 0 && self.retention.first() > first && first > Position(0) {
+            self.backlog.purged(began, self.retention.first().since(first));
+        }
         if moved {
             // What cannot be looked at now is looked at when the next one is taken.
             let _ = self.machine.look_again();
@@ -170,7 +208,7 @@ impl<E: Storage, S: Service + Clone> SnapshotThread<E, S> {
             };
             pace.napping(|| self.parker.park(core::iter::empty(), Some(LOOK_NS), mail));
         }
-        pace.take(done)
+        pace.take(done, || false)
     }
 }
 
@@ -198,8 +236,8 @@ impl<'a> Pace<'a> {
         core::mem::take(&mut self.napped_ns)
     }
 
-    /// Waits as long as `bytes` take. An error says that the node ends.
-    fn take(&mut self, bytes: u64) -> io::Result<()> {
+    /// Waits as long as `bytes` take at the rate, or until `is_urgent`. An error says that the node ends.
+    fn take(&mut self, bytes: u64, mut is_urgent: impl FnMut() -> bool) -> io::Result<()> {
         background::give_way();
         let wait_ns =
             u128::from(bytes) * u128::from(Nanos::SECOND) / u128::from(self.bytes_per_second);
@@ -208,7 +246,7 @@ impl<'a> Pace<'a> {
             if self.ended.load(Ordering::Acquire) {
                 return Err(ErrorKind::Interrupted.into());
             }
-            if left.is_zero() {
+            if is_urgent() || left.is_zero() {
                 return Ok(());
             }
             let nap = left.min(PACE_NAP);
@@ -256,8 +294,13 @@ impl SnapshotHandler {
     }
 
     pub(crate) fn status(&self) -> Snapshots {
-        let (answered, failure) = (self.answered, self.failure.clone());
-        Snapshots { newest: self.newest.as_ref().map(summary), answered, failure }
+        Snapshots {
+            newest: self.newest.as_ref().map(summary),
+            answered: self.answered,
+            failure: self.failure.clone(),
+            backlog_bytes: self.backlog.bytes(),
+            slowed_by: self.backlog.slowed_by().map(|node| node.0),
+        }
     }
 }
 

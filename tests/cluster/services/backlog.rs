@@ -1,0 +1,128 @@
+//! A follower whose snapshots cannot keep up with the log.
+
+use std::io::{self, Read, Write};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use quorate::config::Layers;
+use quorate::service::{Context, Echo, Rejection, Reply};
+use quorate::{Engine, Service};
+use serde_json::Value;
+
+use crate::group::{Caller, Group, PATIENCE};
+
+const COMMAND_BYTES: usize = 32 * 1024;
+const MIB: u64 = 1024 * 1024;
+
+/// The echo service, whose copy on the snapshot thread replays at most 4 MiB a second, or hangs.
+#[derive(Clone, Default)]
+struct SlowReplay {
+    echo: Echo,
+    hangs: Arc<AtomicBool>,
+}
+
+impl Service for SlowReplay {
+    fn name(&self) -> &'static str {
+        self.echo.name()
+    }
+    fn begin(&mut self) {
+        self.echo.begin();
+    }
+    fn keep(&mut self) {
+        self.echo.keep();
+    }
+    fn roll_back(&mut self) {
+        self.echo.roll_back();
+    }
+    fn apply(
+        &mut self,
+        context: &Context<'_>,
+        command: &[u8],
+        reply: &mut Reply<'_>,
+    ) -> Result<(), Rejection> {
+        if thread::current().name() == Some("quorate-snapshot") {
+            let deadline = Instant::now() + PATIENCE;
+            thread::sleep(Duration::from_millis(8));
+            while self.hangs.load(Ordering::Relaxed) && Instant::now() < deadline {
+                thread::sleep(Duration::from_millis(8));
+            }
+        }
+        self.echo.apply(context, command, reply)
+    }
+    fn query(&self, request: &[u8], reply: &mut Reply<'_>) -> Result<(), Rejection> {
+        self.echo.query(request, reply)
+    }
+    fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()> {
+        self.echo.snapshot(writer)
+    }
+    fn restore(&mut self, reader: &mut dyn Read) -> io::Result<()> {
+        self.echo.restore(reader)
+    }
+    fn state_hash(&self) -> u64 {
+        self.echo.state_hash()
+    }
+}
+
+/// Sends commands without a break until the status of `node` is as wanted.
+fn load_until(
+    group: &Group,
+    caller: &mut Caller,
+    (node, what): (usize, &str),
+    wanted: impl Fn(&Value) -> bool,
+) {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        caller.load(16, COMMAND_BYTES);
+        let status = group.status(node).unwrap();
+        if wanted(&status) {
+            return;
+        }
+        assert!(Instant::now() < deadline, "waiting until {what}: {status:#}");
+    }
+}
+
+#[test]
+fn setting_snapshot_backlog_bytes() {
+    let set = [
+        "group.command_bytes_max=65536",
+        "group.window_bytes=1MiB",
+        "group.segment_bytes=2MiB",
+        "group.durability.leader=memory",
+        "members.1.priority=0",
+        "snapshot.interval_bytes=1MiB",
+        "snapshot.bytes_per_second=64KiB",
+        "snapshot.backlog_bytes=2MiB",
+        "retention.size_bytes=2MiB",
+    ];
+    let mut group = Group::found(2, "echo", &set);
+    group.start_node_with(0, &["snapshot.backlog_bytes=0"]);
+    let service = SlowReplay::default();
+    let hangs = Arc::clone(&service.hangs);
+    let _follower =
+        Engine::node_of(Layers::new().file(&group.nodes[1].file)).open(service).unwrap();
+    group.wait_until("node 0 leads", |statuses| statuses[0]["quorum"] == true);
+    let mut caller = group.client("load");
+
+    load_until(&group, &mut caller, (0, "the follower slows the leader"), |status| {
+        let limit = status["words"]["intake_limit"].as_u64().unwrap();
+        status["snapshot"]["slowed_by"] == 1 && (MIB / 2..=8 * MIB).contains(&limit)
+    });
+    assert!(group.events_with(0, "Q-1310") > 0);
+    // The next snapshot is always due, and the rate limit alone would need minutes to get here.
+    load_until(&group, &mut caller, (1, "the follower purges under load"), |status| {
+        status["retention"]["first"].as_u64() >= Some(4 * MIB)
+    });
+
+    hangs.store(true, Ordering::Relaxed);
+    load_until(&group, &mut caller, (0, "the limit lapses"), |status| {
+        status["words"]["intake_limit"] == 0
+    });
+    load_until(&group, &mut caller, (1, "the backlog grows freely"), |status| {
+        status["snapshot"]["backlog_bytes"].as_u64() > Some(16 * MIB)
+    });
+    assert!(group.events_with(1, "Q-1312") > 0);
+    hangs.store(false, Ordering::Relaxed);
+    caller.assert_all_applied();
+}
