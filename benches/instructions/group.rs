@@ -17,7 +17,6 @@ use quorate::link::{
 };
 use quorate::mutants::Mutants;
 use quorate::replica::{Core, CoreSettings, Now, Peer, Start};
-use quorate::service::Sequencer;
 use quorate::session::{State, StateLimits};
 use quorate::stream::datagram::{DatagramHeader, FLAG_PADS};
 use quorate::stream::network::{Destination, Network};
@@ -28,6 +27,7 @@ use zerocopy::IntoBytes;
 
 use crate::counted;
 use crate::memory::{Memory, log};
+use crate::numbering::Numbering;
 
 const GROUP: GroupId = GroupId(3);
 const NODES: u16 = 3;
@@ -62,7 +62,7 @@ struct End {
 }
 
 struct Node {
-    core: Core<End, Memory, Sequencer>,
+    core: Core<End, Memory, Numbering>,
     control: ControlLink,
     /// Nobody is at these ends: nothing waits for a disk, and one segment is enough.
     _others: (SyncLink<()>, KeeperLink<Memory, ()>),
@@ -169,7 +169,7 @@ impl Node {
         let settings = settings(node);
         let shared: Shared = Arc::new(SharedWords::default());
         let wakers = CoreWakers { control: Arc::new(NoWake), sync: Arc::new(NoWake) };
-        let state = State::new(Sequencer::new(), settings.limits);
+        let state = State::new(Numbering::default(), settings.limits);
         let start = Start { tail: Predecessor::genesis(GROUP), ..Start::default() };
         let log = log(GROUP);
         let core = Core::new(settings, end, log, state, core_link, shared, wakers, start);

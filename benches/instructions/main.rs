@@ -8,6 +8,7 @@
 
 mod group;
 mod memory;
+mod numbering;
 mod operations;
 mod transfers;
 

@@ -2,23 +2,24 @@
 
 use std::hint::black_box;
 
-use quorate::frame::payload::{CommandPrefix, SessionOpen};
+use quorate::frame::payload::{CommandPrefix, SessionOpen, TermStart};
 use quorate::frame::{FrameHeader, Kind, Predecessor};
 use quorate::journal::hot::HotLog;
 use quorate::journal::reader::{SliceBytes, Walker};
 use quorate::limits::{DATAGRAM_HEADER_BYTES, FRAME_HEADER_BYTES, SEGMENT_BYTES_DEFAULT};
 use quorate::link::Rung;
 use quorate::replica::quorum::{LeaderSide, Progress, commit_position};
-use quorate::service::Sequencer;
+use quorate::service::{Sequencer, Service};
 use quorate::session::{Outcome, State, StateLimits};
 use quorate::stream::datagram::{DatagramHeader, DatagramKind};
 use quorate::stream::guard::Guard;
 use quorate::stream::keys::{Key, KeyKind, Keyring, SECRET_BYTES};
 use quorate::types::{Commit, GroupId, Leadership, NodeId, Position, SessionId, Term, Timestamp};
-use zerocopy::IntoBytes;
+use zerocopy::{FromZeros, IntoBytes};
 
 use crate::group::{COMMAND_BYTES, Group, Party};
 use crate::memory::{Memory, log};
+use crate::numbering::Numbering;
 use crate::{counted, transfers};
 
 /// Something that a node does again and again.
@@ -49,7 +50,13 @@ pub(crate) const OPERATIONS: &[Operation] = &[
         name: "apply",
         what: "Apply it in one of 1,000 sessions",
         times: 20_000,
-        run: apply,
+        run: |times| apply(Numbering::default(), times),
+    },
+    Operation {
+        name: "apply and publish",
+        what: "The same, and publish the command on a stream",
+        times: 20_000,
+        run: |times| apply(Sequencer::new(), times),
     },
     Operation {
         name: "sign",
@@ -168,15 +175,19 @@ fn read(times: u64) {
     assert_eq!(frames, times);
 }
 
-fn apply(times: u64) {
+fn apply(service: impl Service, times: u64) {
     const SESSIONS: u64 = 1000;
-    let mut state = State::new(Sequencer::new(), StateLimits::default());
+    let mut state = State::new(service, StateLimits::default());
     let mut entry = |kind, payload: &[u8]| {
         let sequence = state.sequence().next();
         let length = (FRAME_HEADER_BYTES + payload.len()) as u32;
         let header = FrameHeader::new(length, kind, Term(1), sequence, Timestamp(sequence.0));
         state.apply_frame(kind, &header, payload).outcome
     };
+    // The first entry of a new group carries the feature level that enables streams.
+    let start =
+        TermStart { service_version: 1.into(), reserved: 3.into(), ..TermStart::new_zeroed() };
+    entry(Kind::TermStart, start.as_bytes());
     let sessions: Vec<SessionId> = (0..SESSIONS)
         .map(|n| {
             let open = SessionOpen { nonce: (n + 1).into(), timeout: 1000.into() };

@@ -172,7 +172,7 @@ pub const KEYS: &[Key] = &[
         "group.state_hash_interval",
         number(1, 1 << 32, "entries"),
         Default::Number(256),
-        "Compare the nodes' state hashes every N entries. A node that disagrees with the majority stops.",
+        "Hash the state every N entries. Nodes compare one hash per 8 ms, and the last before a pause. A node that disagrees with the majority stops.",
     ),
     key(
         "group.sessions_max",
