@@ -185,6 +185,7 @@ impl Drop for Measuring<'_> {
 /// Sends until the watch is over; from the intended time on each answer is late.
 fn send(options: ConnectOptions, rate: u64, watch: &Watch) {
     let mut client = HostClient::new(options).unwrap();
+    client.set_shared_memory(false);
     client.connect(PATIENCE.as_nanos() as u64).unwrap();
     let (start, mut sent) = (client.now(), 0);
     let mut waiting: VecDeque<(ClientSequence, Nanos)> = VecDeque::new();
@@ -280,6 +281,7 @@ impl Nodes {
     fn load(&self, megabytes: u64) {
         let options = ConnectOptions::of(&self.group.nodes[0].settings, "load");
         let mut client = HostClient::new(options).unwrap();
+        client.set_shared_memory(false);
         client.connect(PATIENCE.as_nanos() as u64).unwrap();
         let (all, until) = (megabytes * (1 << 20) / BULK_BYTES as u64, Instant::now() + PATIENCE);
         let (mut sent, mut answered) = (0, 0);

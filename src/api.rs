@@ -35,7 +35,7 @@ pub mod environment {
     pub use crate::journal::{Disk, DurableFile, HotTier, SegmentMemory, SegmentView};
     pub use crate::runtime::environment::{
         ControlNetwork, Environment, Host, InMemory, InProcess, LaneNet, LaneStream, LiveNetwork,
-        Storage, Transport,
+        SharedMemoryCounters, Storage, Transport,
     };
     pub use crate::stream::network::{Destination, Network};
 }

@@ -33,6 +33,7 @@ mod ring;
 pub mod screen;
 pub(crate) mod send_sockets;
 pub mod shared_page;
+pub(crate) mod shm;
 mod spares;
 #[cfg(test)]
 pub(crate) mod test_directory;

@@ -3,6 +3,8 @@
 //! One socket receives on the data address, and every datagram is sent from that address, so answers come back to it. A node
 //! also has send-only sockets on the same address (see `send_sockets`) and, with multicast, a socket that receives the group.
 
+mod shared_memory;
+
 use core::net::SocketAddr;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -10,6 +12,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 use zerocopy::{FromBytes, IntoBytes};
 
+use self::shared_memory::SharedMemory;
 use super::batch::{self, Batcher, Run};
 use super::clock::HostClock;
 use super::cpu::Refused;
@@ -19,6 +22,7 @@ use super::network_error::{NetworkError, SocketOwner};
 pub use super::network_settings::{Gso, Transport, UdpSettings};
 use super::ring::{Ring, UDP_GRO};
 use super::send_sockets::SendSockets;
+use super::shm::Inbox;
 use super::{option, port};
 use crate::limits::{DATAGRAM_BYTES_MAX, DATAGRAM_BYTES_MIN, DATAGRAM_HEADER_BYTES, NODES_MAX};
 use crate::stream::datagram::{
@@ -83,6 +87,8 @@ pub struct UdpNetwork {
     clock: HostClock,
     refused: Vec<Refused>,
     bad_key_reply_at: Nanos,
+    /// Its datagrams follow the `admitted` ones in a batch.
+    shared_memory: SharedMemory,
 }
 
 /// The sockets without faults.
@@ -134,6 +140,7 @@ impl UdpNetwork {
             clock: HostClock,
             refused,
             bad_key_reply_at: Nanos(0),
+            shared_memory: SharedMemory::Off,
         })
     }
 
@@ -200,6 +207,11 @@ impl UdpNetwork {
         if let Some(faults) = &self.faults {
             counters.faults = faults.counters();
         }
+        if let Some(inbox) = self.shared_memory.inbox() {
+            counters.datagrams_received += inbox.datagrams_received;
+            counters.bytes_received += inbox.bytes_received;
+            counters.receive_failures += inbox.corrupt_rings;
+        }
         counters
     }
 
@@ -212,8 +224,14 @@ impl UdpNetwork {
         address.as_socket().ok_or_else(|| io::ErrorKind::Unsupported.into())
     }
 
-    /// The sockets, to be waited for while parked.
+    /// The sockets to wait on. A client that takes them without calling `LiveNetwork::waits` first stops using shared memory.
     pub fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
+        // Lazily, because an idle strategy builds the iterator in every cycle and consumes it only to sleep.
+        let shared_memory = core::iter::once_with(|| self.shared_memory.descriptor());
+        shared_memory.flatten().chain(self.udp_descriptors())
+    }
+
+    fn udp_descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         let multicast = self.sockets.multicast.iter().map(|endpoint| endpoint.socket.as_fd());
         core::iter::once(self.sockets.unicast.socket.as_fd()).chain(multicast)
     }
@@ -233,7 +251,7 @@ impl UdpNetwork {
     /// Datagrams that the host dropped because a receive buffer was full, if it says. A system call per socket.
     #[must_use]
     pub fn host_drops(&self) -> Option<u64> {
-        self.descriptors().map(|descriptor| kernel_drops(&descriptor)).sum()
+        self.udp_descriptors().map(|descriptor| kernel_drops(&descriptor)).sum()
     }
 
     /// An option of the data socket, as the host has it.
@@ -251,8 +269,8 @@ impl UdpNetwork {
 
 impl Network for UdpNetwork {
     fn poll(&mut self) -> usize {
-        let Self { sockets, faults, guard, admitted, clock, .. } = self;
-        let mut received = sockets.poll();
+        let Self { sockets, faults, guard, admitted, clock, shared_memory, .. } = self;
+        let mut received = if shared_memory.skips_socket() { 0 } else { sockets.poll() };
         if let Some(faults) = faults {
             received = faults.filter(sockets, received, clock.now());
         }
@@ -262,13 +280,17 @@ impl Network for UdpNetwork {
         let mut refused = None;
         for index in 0..received {
             let (from, bytes) = arrived(sockets, faults.as_deref(), index);
+            if shared_memory.takes_doorbell(from, bytes) {
+                continue;
+            }
             let length = guard.admit(bytes, |node| sockets.is_elsewhere(node, from));
             match length {
+                Some(length) if shared_memory.takes_offer(sockets, from, &bytes[..length]) => {}
                 Some(length) => admitted.push((index as u32, length as u32)),
                 None => refused = Some(index),
             }
         }
-        let count = admitted.len();
+        let count = admitted.len() + shared_memory.poll(guard, admitted.len());
         if let Some(index) = refused {
             self.reply_to_bad_key(index);
         }
@@ -276,12 +298,17 @@ impl Network for UdpNetwork {
     }
     fn expects_more(&self) -> bool {
         let Sockets { unicast, multicast, .. } = &self.sockets;
-        unicast.ring.expects_more() || multicast.iter().any(|group| group.ring.expects_more())
+        unicast.ring.expects_more()
+            || multicast.iter().any(|group| group.ring.expects_more())
+            || self.shared_memory.inbox().is_some_and(Inbox::is_full)
     }
     fn datagram(&self, index: usize) -> (SocketAddr, &[u8]) {
         let faults = self.faults.as_deref();
         let Some(admitted) = &self.admitted else { return arrived(&self.sockets, faults, index) };
-        let (index, length) = admitted[index];
+        let Some(&(index, length)) = admitted.get(index) else {
+            let inbox = self.shared_memory.inbox().expect("the index is within the batch");
+            return inbox.datagram(index - admitted.len());
+        };
         let (from, bytes) = arrived(&self.sockets, faults, index as usize);
         (from, &bytes[..length as usize])
     }
@@ -298,6 +325,16 @@ impl Network for UdpNetwork {
         prefix: &[u8],
         bytes: &[u8],
     ) {
+        let (mut header, mut bytes) = (header, bytes);
+        let mut rest;
+        if let Recipients::Destination(Destination::Address(peer)) = to {
+            let Some(offset) = self.send_through_rings(peer, header, prefix, bytes) else { return };
+            if offset > 0 {
+                rest = *header;
+                rest.position += offset as u64;
+                (header, bytes) = (&rest, &bytes[offset..]);
+            }
+        }
         let spared = self.sockets.datagram_bytes.saturating_sub(datagram_bytes);
         let each = self.body_bytes(prefix.len()).saturating_sub(spared);
         assert!(each > 0, "a prefix that leaves no room for a body");

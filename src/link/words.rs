@@ -374,6 +374,10 @@ shared_words! {
     multicasts_received,
     /// Bit N: voter N is silent. Bit 16: the group has never had a leader (control).
     absent_voters,
+    /// Clients that are connected through shared memory (core).
+    shared_memory_clients,
+    /// Datagrams received through shared memory (core).
+    shared_memory_datagrams,
     /// Bytes a second by which the leader lets the log grow, so that snapshots keep up; 0: no limit (control).
     intake_limit,
     /// Times that the leader paused its intake for that limit (core).

@@ -97,6 +97,9 @@ impl Watch for Spy {
 
 type Spied = Watched<BuiltIn, Spy>;
 
+/// A little loss, so that NAKs and repairs are counted too. It turns shared memory off.
+const LOSS: &str = "0.01";
+
 /// 1 while allocations count.
 static COUNTING: AtomicU64 = AtomicU64::new(0);
 
@@ -181,7 +184,12 @@ fn free_port() -> u16 {
 }
 
 impl Group {
-    fn start(name: &str, nodes: usize, service: impl Fn() -> Box<dyn FnOnce() -> Spied>) -> Self {
+    fn start(
+        name: &str,
+        nodes: usize,
+        loss: &str,
+        service: impl Fn() -> Box<dyn FnOnce() -> Spied>,
+    ) -> Self {
         let name = format!("quorate-test-{name}-{}", std::process::id());
         let folder = std::env::temp_dir().join(&name);
         let memory = PathBuf::from("/dev/shm");
@@ -208,8 +216,7 @@ impl Group {
                 // A busy host must not cause an election.
                 ("timing.leader_timeout_ms", "3000"),
                 ("timing.session_timeout_min_ms", "6000"),
-                // A little loss, so that NAKs and repairs are counted too.
-                ("faults.loss", "0.01"),
+                ("faults.loss", loss),
                 ("faults.seed", "7"),
             ]
             .map(|(key, value)| (key.to_owned(), value.to_owned()))
@@ -348,7 +355,7 @@ fn spy(segments: &'static SegmentRanges) -> Box<dyn FnOnce() -> Spied> {
 #[test]
 fn the_core_thread_allocates_nothing_and_applies_what_lies_in_the_map() {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
-    let group = Group::start("allocations", 3, || spy(&SEGMENTS));
+    let group = Group::start("allocations", 3, LOSS, || spy(&SEGMENTS));
     let mut client = group.client();
     let mut orders = Generator::new(1);
     send_orders(&mut client, &mut orders, 640);
@@ -406,19 +413,65 @@ fn the_core_thread_allocates_nothing_and_applies_what_lies_in_the_map() {
     group.stop();
 }
 
+/// A new client attaches through shared memory, sends and leaves.
+fn visit_through_shared_memory(group: &Group, orders: &mut Generator) {
+    let mut client = group.client();
+    let deadline = client.now().plus(60 * Nanos::SECOND);
+    while !client.uses_shared_memory() {
+        send_orders(&mut client, orders, 1);
+        assert!(client.now() < deadline, "the client stays on UDP");
+    }
+    send_orders(&mut client, orders, 300);
+    drop(client);
+    let maps = || fs::read_to_string("/proc/self/maps").unwrap();
+    let started = std::time::Instant::now();
+    while maps().contains("memfd:quorate-rings") {
+        assert!(started.elapsed().as_secs() < 60, "the node keeps the rings");
+        std::thread::sleep(std::time::Duration::from_millis(1));
+    }
+}
+
+#[test]
+fn the_core_thread_allocates_nothing_for_shared_memory_clients() {
+    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+    COUNTING.store(1, Ordering::SeqCst);
+    let group = Group::start("rings", 1, "0", || spy(&SEGMENTS));
+    let mut client = group.client();
+    client.set_shared_memory(false);
+    let mut orders = Generator::new(1);
+    send_orders(&mut client, &mut orders, 10);
+    let core = threads("quorate-core")[0] % ALLOCATIONS.len();
+    let before = ALLOCATIONS[core].load(Ordering::SeqCst);
+    (0..3).for_each(|_| visit_through_shared_memory(&group, &mut orders));
+    assert_eq!(ALLOCATIONS[core].load(Ordering::SeqCst), before);
+    COUNTING.store(0, Ordering::SeqCst);
+    group.stop();
+}
+
 /// What a core may ask of the host after its start: datagrams, its sleep, its bell, its place in the run queue.
 const ALLOWED: [&str; 8] =
     ["recvmmsg", "recvmsg", "sendmsg", "sendmmsg", "ppoll", "sched_yield", "read", "write"];
 
 #[test]
 fn the_core_thread_makes_only_the_system_calls_of_the_list() {
+    assert_only_listed_calls(LOSS, |_, _| {});
+}
+
+#[test]
+fn shared_memory_clients_add_no_system_call_to_the_list() {
+    assert_only_listed_calls("0", visit_through_shared_memory);
+}
+
+/// Traces the core threads while a UDP client sends, and while `more` runs.
+fn assert_only_listed_calls(loss: &str, more: impl FnOnce(&Group, &mut Generator)) {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     if !programs::installed("strace") {
         return;
     }
     COUNTING.store(1, Ordering::SeqCst);
-    let group = Group::start("calls", 3, || spy(&SEGMENTS));
+    let group = Group::start("calls", 3, loss, || spy(&SEGMENTS));
     let mut client = group.client();
+    client.set_shared_memory(false);
     let mut orders = Generator::new(1);
     send_orders(&mut client, &mut orders, 100);
     let trace = group.folders[0].join("calls.strace");
@@ -434,6 +487,7 @@ fn the_core_thread_makes_only_the_system_calls_of_the_list() {
         return;
     }
     send_orders(&mut client, &mut orders, 1_500);
+    more(&group, &mut orders);
     std::thread::sleep(std::time::Duration::from_millis(100));
     // SAFETY: sends a signal to a child of ours, which is not reaped yet.
     unsafe { libc::kill(strace.id().cast_signed(), libc::SIGINT) };

@@ -130,6 +130,7 @@ pub(crate) fn send(
     each: &mut dyn FnMut(Nanos, Nanos),
 ) -> Result<Counts, Failure> {
     let mut client = HostClient::new(options).map_err(|error| failed(error.to_string()))?;
+    client.set_shared_memory(false);
     client.connect(PATIENCE_NS).map_err(|error| failed(error.to_string()))?;
     let start = client.now();
     let mut steady = Steady {

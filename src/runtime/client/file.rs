@@ -37,6 +37,9 @@ pub struct ClientConfig {
     pub name: String,
     /// How long connecting, and then each request, may take. The default is 10 seconds.
     pub timeout: Duration,
+    /// Whether to use shared memory while the leader is on the same host. The file's optional key is
+    /// `shared_memory`, and the default is `true`.
+    pub shared_memory: bool,
     /// The file with the client's [`Credential`], which is read for each new session. Without one
     /// the client is anonymous. The file's optional key is `credential_file`.
     pub credential_file: Option<PathBuf>,
@@ -62,6 +65,7 @@ struct Fields {
     key_file: Option<String>,
     credential_file: Option<String>,
     name: Option<String>,
+    shared_memory: Option<bool>,
     datagram_bytes: Option<usize>,
 }
 
@@ -94,6 +98,7 @@ impl ClientConfig {
             name: "client".to_owned(),
             timeout: Duration::from_secs(10),
             credential_file: None,
+            shared_memory: settings.transport.shared_memory,
             group: settings.group.id,
             members: settings.members.iter().map(data).collect(),
             key_file: settings.keys.file.clone(),
@@ -111,6 +116,8 @@ impl ClientConfig {
             key_file: key_file.map(|name| name.replace('$', "$$")),
             credential_file: None,
             name: None,
+            // Clients of 0.1.0 reject keys that they do not know.
+            shared_memory: (!self.shared_memory).then_some(false),
             datagram_bytes: self.datagram_bytes,
         };
         toml::to_string(&fields).expect("all fields are text or numbers")
@@ -157,6 +164,7 @@ impl ClientConfig {
                 .map_err(|why| format!("credential_file: {why}"))?,
             name: fields.name.unwrap_or_else(|| "client".to_owned()),
             timeout: Duration::from_secs(10),
+            shared_memory: fields.shared_memory.unwrap_or(true),
             group: GroupId(group),
             members: fields.members.iter().map(member).collect::<Result<_, _>>()?,
             key_file: key_file.transpose().map_err(|why| format!("key_file: {why}"))?,
@@ -199,6 +207,7 @@ impl ClientConfig {
             faults: None,
             idle: IdleKind::Adaptive,
         })?;
+        client.set_shared_memory(self.shared_memory);
         client.set_path(self.datagram_bytes, addresses);
         if let Some(credential) = self.credential()? {
             client.authenticate(&credential)?;

@@ -148,8 +148,9 @@ fn no_leader(state: ClientState, waited_ns: u64) -> String {
     }
 }
 
-/// A client session over UDP. Queue requests on [`client`](Self::client), and call
-/// [`turn`](Self::turn) or [`poll`](Self::poll) to transmit them and receive the answers.
+/// A client session over UDP, or over shared memory while the leader is on the same host. Queue
+/// requests on [`client`](Self::client), and call [`turn`](Self::turn) or [`poll`](Self::poll) to
+/// transmit them and receive the answers.
 #[derive(Debug)]
 pub struct HostClient<N = UdpNetwork> {
     /// The underlying client, with `send`, `query` and `close`.
@@ -181,7 +182,8 @@ impl<N: LiveNetwork> HostClient<N> {
         options: ConnectOptions,
     ) -> Result<Self, ConnectError> {
         let (parker, waker) = parking().map_err(ConnectError::Host)?;
-        let network = options.network(transport, Arc::new(waker))?;
+        let mut network = options.network(transport, Arc::new(waker))?;
+        network.set_shared_memory(true);
         let members: Vec<SocketAddr> = options.members.iter().map(|(_, at)| *at).collect();
         let seed = crate::io::random::random_u64();
         let settings = ClientSettings {
@@ -225,9 +227,25 @@ impl<N: LiveNetwork> HostClient<N> {
     }
 
     /// Applies the settings that [`ConnectOptions`] does not carry: `transport.datagram_bytes`,
-    /// and the members' DNS names, which are resolved again while the client has no leader.
+    /// `transport.shared_memory = false`, and the members' DNS names, which are resolved again while
+    /// the client has no leader.
     pub fn configure(&mut self, settings: &Settings) {
+        if !settings.transport.shared_memory {
+            self.set_shared_memory(false);
+        }
         self.set_path(Some(settings.transport.datagram_bytes), settings.data_addresses());
+    }
+
+    /// Allows or forbids shared memory, at any time. It is allowed by default.
+    pub fn set_shared_memory(&mut self, enabled: bool) {
+        self.client.network_mut().set_shared_memory(enabled);
+    }
+
+    /// Returns whether requests travel through shared memory now, instead of UDP. A client on its
+    /// leader's host switches shortly after its first request.
+    #[must_use]
+    pub fn uses_shared_memory(&self) -> bool {
+        self.client.network().shared_memory().peers > 0
     }
 
     pub(super) fn set_path(&mut self, datagram_bytes: Option<usize>, members: MemberAddresses) {

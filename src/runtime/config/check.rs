@@ -377,6 +377,7 @@ impl Reader<'_> {
             socket_buffer_bytes: self.number("transport.socket_buffer_bytes") as usize,
             client_pool_bytes: self.number("transport.client_pool_bytes") as usize,
             gso: self.flag("transport.gso"),
+            shared_memory: self.flag("transport.shared_memory"),
         }
     }
 

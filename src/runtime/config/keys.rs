@@ -343,6 +343,12 @@ pub const KEYS: &[Key] = &[
         "Send several datagrams per system call (UDP segmentation offload) where the kernel supports it.",
     ),
     key(
+        "transport.shared_memory",
+        Takes::Flag,
+        Default::Flag(true),
+        "Connect a client and a node on the same host through shared memory. If either sets `false`, they use UDP.",
+    ),
+    key(
         "threads.placement",
         Takes::Word(&["shared", "dedicated"]),
         Default::Text("shared"),

@@ -174,6 +174,8 @@ pub struct TransportSettings {
     pub client_pool_bytes: usize,
     /// Whether to use UDP segmentation offload where the kernel supports it.
     pub gso: bool,
+    /// Whether clients on the node's host use shared memory.
+    pub(crate) shared_memory: bool,
 }
 
 /// The `[threads]` section. A CPU of `None` leaves the thread unpinned.

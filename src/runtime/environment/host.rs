@@ -11,7 +11,7 @@ use socket2::{SockRef, Socket};
 use super::error::{NodeError, SourceError};
 use super::lane::TcpLane;
 use super::udp::udp_settings;
-use super::{ControlNetwork, LaneNet, LiveNetwork, Storage, Transport};
+use super::{ControlNetwork, LaneNet, LiveNetwork, SharedMemoryCounters, Storage, Transport};
 use crate::io::cpu::Refused;
 use crate::io::files::HostDisk;
 use crate::io::hot_tier::{HostHotTier, HotTierSettings};
@@ -25,7 +25,7 @@ use crate::runtime::config::Settings;
 use crate::runtime::environment::tls::TlsLane;
 use crate::runtime::security::certificates::Credentials;
 use crate::stream::guard::Guard;
-use crate::types::Nanos;
+use crate::types::{GroupId, Nanos};
 
 /// Send buffer of each control socket, in bytes: more than the kernel queues for a dead host.
 const CONTROL_BUFFER_BYTES: usize = 256 * 1024;
@@ -108,6 +108,9 @@ impl LiveNetwork for UdpNetwork {
     fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         Self::descriptors(self)
     }
+    fn waits(&self) -> bool {
+        Self::waits(self)
+    }
     fn next_release(&self) -> Option<Nanos> {
         Self::next_release(self)
     }
@@ -126,6 +129,15 @@ impl LiveNetwork for UdpNetwork {
     fn set_guard(&mut self, guard: Guard) -> bool {
         Self::set_guard(self, guard);
         true
+    }
+    fn set_shared_memory(&mut self, enabled: bool) {
+        Self::set_shared_memory(self, enabled);
+    }
+    fn serve_shared_memory(&mut self, group: GroupId, wake: Arc<dyn Wake>) -> io::Result<()> {
+        Self::serve_shared_memory(self, group, wake)
+    }
+    fn shared_memory(&self) -> SharedMemoryCounters {
+        Self::shared_memory(self)
     }
     fn warnings(&self) -> Vec<String> {
         self.refused().iter().map(ToString::to_string).collect()

@@ -21,13 +21,14 @@ pub use self::in_process::{InProcess, ProcessControl, ProcessNetwork, Taken};
 pub use self::lane::{LaneNet, LaneStream};
 use super::config::{FoundingMember, Settings};
 use crate::io::files::HostDisk;
+pub use crate::io::shm::SharedMemoryCounters;
 use crate::io::udp::NetworkCounters;
 use crate::journal::{Disk, DurableFile, HotTier};
 use crate::link::{Shared, SharedWords, Wake};
 use crate::runtime::client::session::{ConnectError, ConnectOptions};
 use crate::stream::guard::Guard;
 use crate::stream::network::Network;
-use crate::types::Nanos;
+use crate::types::{GroupId, Nanos};
 
 /// A [`Transport`] and a [`Storage`]. It is implemented for every type that is both, and for pairs
 /// `(transport, storage)`.
@@ -139,6 +140,21 @@ pub trait LiveNetwork: Network + Send + 'static {
     /// outsider can reach.
     fn set_guard(&mut self, _guard: Guard) -> bool {
         false
+    }
+    /// Allows or forbids a client's network to reach a node on the same host through shared memory.
+    /// Call it after [`set_guard`](Self::set_guard). The default does nothing.
+    fn set_shared_memory(&mut self, _enabled: bool) {}
+    /// Lets a node's network serve clients on the same host through shared memory. The node calls
+    /// it after [`set_guard`](Self::set_guard). `wake` wakes the core. The default does nothing.
+    ///
+    /// # Errors
+    /// The operating system's error. The node reports it and runs without shared memory.
+    fn serve_shared_memory(&mut self, _group: GroupId, _wake: Arc<dyn Wake>) -> io::Result<()> {
+        Ok(())
+    }
+    /// Returns how the network uses shared memory.
+    fn shared_memory(&self) -> SharedMemoryCounters {
+        SharedMemoryCounters::default()
     }
     /// Returns warnings from opening the network. Each becomes an event.
     fn warnings(&self) -> Vec<String> {

@@ -250,7 +250,7 @@ impl<E: Environment> Front<E> {
             bell.sources(control, &settings.node.admin_socket, settings.access.names_somebody());
         let sources = sources.map_err(NodeError::Control)?;
         let catch_up = environment.catch_up(settings)?;
-        let mut network = environment.network(settings, core_waker)?;
+        let mut network = environment.network(settings, Arc::clone(&core_waker))?;
         let (keys, guard) = KeyHandler::open(settings, &options.reload)?;
         let guarded = network.set_guard(guard);
         let mut events = opened.outputs.open(settings).map_err(host("opening events.jsonl"))?;
@@ -259,6 +259,11 @@ impl<E: Environment> Front<E> {
         }
         events.count_in(Arc::clone(&opened.shared));
         announce(&mut events, opened, &network);
+        if settings.transport.shared_memory
+            && let Err(error) = network.serve_shared_memory(settings.group.id, core_waker)
+        {
+            events.host_refused(format!("shared memory for clients: {error}; they use UDP"));
+        }
         if keys.guard.is_keyed() && !guarded {
             events.host_refused(
                 "the transport does not authenticate datagrams, although keys are set",

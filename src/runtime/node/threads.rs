@@ -147,6 +147,9 @@ fn share(cycles: &Cycles, network: &impl LiveNetwork, shared: &Shared) {
     let words = shared.words();
     let errno = network.last_send_errno().map_or(0, i32::unsigned_abs);
     words.send_errno.store(errno.into(), Ordering::Relaxed);
+    let rings = network.shared_memory();
+    words.shared_memory_clients.store(rings.peers, Ordering::Relaxed);
+    words.shared_memory_datagrams.store(rings.datagrams_received, Ordering::Relaxed);
     let network = network.counters();
     cycles.share(words);
     words.dropped_truncated.store(network.truncated, Ordering::Relaxed);

@@ -16,7 +16,7 @@ use crate::text::escape;
 /// How often is looked again, where that is wanted.
 const WATCH: Duration = Duration::from_secs(1);
 /// Words that do not grow by what the node does: they have no rate.
-const STATES: [&str; 22] = [
+const STATES: [&str; 23] = [
     "cut_epoch",
     "generation",
     "term",
@@ -39,6 +39,7 @@ const STATES: [&str; 22] = [
     "started",
     "stages_every",
     "cluster_time",
+    "shared_memory_clients",
 ];
 /// What an operator looks at first: positions and what they were called in.
 const POSITIONS: [&str; 6] =

@@ -5,6 +5,7 @@
 
 mod network;
 mod service;
+mod shared_memory;
 mod stream;
 
 use std::alloc::{GlobalAlloc, Layout, System};

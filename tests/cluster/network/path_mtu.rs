@@ -62,7 +62,8 @@ fn a_node_receives_larger_datagrams_than_it_sends() {
     std::fs::write(&input, "x".repeat(30_000)).unwrap();
     let mut client = quorate();
     client.args(["send", "--set", "transport.datagram_bytes=20000", "--timeout", "40", "--config"]);
-    let sent = client.arg(&group.nodes[0].file).arg("--input").arg(input).output().unwrap();
+    client.arg(&group.nodes[0].file).args(["--set", "transport.shared_memory=false"]);
+    let sent = client.arg("--input").arg(input).output().unwrap();
     assert!(sent.status.success() && err(&sent).is_empty(), "{}", err(&sent));
     assert_eq!(group.word(0, "dropped_truncated"), 0);
 }

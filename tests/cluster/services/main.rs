@@ -15,4 +15,5 @@ mod ledger;
 mod panics;
 mod placement;
 mod program;
+mod shared_memory;
 mod upgrade;

@@ -13,7 +13,6 @@ use crate::io::clock::HostClock;
 use crate::io::wake::{Parker, Waker, parking};
 use crate::runtime::client::file::ClientConfig;
 use crate::runtime::client::session::HostClient;
-use crate::runtime::environment::LiveNetwork;
 use crate::types::Nanos;
 
 /// The most memory that requests may occupy while they wait to be sent.

@@ -1,0 +1,159 @@
+//! How a client's memory file reaches its node.
+//!
+//! ```text
+//! client                                            node
+//!   | listens on a random abstract Unix socket       |
+//!   |--- UDP, with a MAC: socket name and secret --->|   proves the client's key and address
+//!   |<-- Unix socket: the secret --------------------|   proves that this is the node
+//!   |--- Unix socket: the memory file -------------->|
+//! ```
+//!
+//! The connection then stays open and silent, so that each side learns when the other has died. There is no well-known name
+//! for an impostor to take, and abstract names are private to a network namespace.
+#![allow(unsafe_code)]
+
+use core::mem::{MaybeUninit, zeroed};
+use core::net::{IpAddr, SocketAddr};
+use std::fs::File;
+use std::io::{self, IoSlice, Read};
+use std::net::UdpSocket;
+use std::os::fd::{AsRawFd, FromRawFd};
+
+use socket2::{Domain, MsgHdr, SockAddr, Socket, Type};
+use zerocopy::little_endian::{U16, U64};
+use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes};
+
+use crate::io::random::random_u64;
+use crate::stream::datagram::{DatagramHeader, DatagramKind, FLAG_LANE, LaneHeader};
+
+/// Identifies an offer, and the version of the handshake and of the rings.
+const MAGIC: [u8; 6] = *b"Qring1";
+/// Connections to a client's socket that are examined at a time.
+pub(super) const CALLERS_MAX: usize = 8;
+
+/// The body of a channel heartbeat that offers shared memory. A node without this feature ignores it.
+#[derive(Clone, Copy, FromBytes, IntoBytes, Immutable)]
+#[repr(C)]
+pub(in crate::io) struct Offer {
+    magic: [u8; 6],
+    /// The client's UDP port. A proxy or NAT in between changes the source port, and must not be bypassed.
+    port: U16,
+    name: U64,
+    secret: [U64; 2],
+}
+
+impl core::fmt::Debug for Offer {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.debug_struct("Offer").field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+impl Offer {
+    pub(super) fn new(port: u16) -> Self {
+        let [name, secret @ ..] = [(); 3].map(|()| U64::new(random_u64()));
+        Self { magic: MAGIC, port: port.into(), name, secret }
+    }
+
+    /// Reads the offer in a datagram without its MAC, if it has one.
+    pub(in crate::io) fn parse(datagram: &[u8]) -> Option<Self> {
+        let (header, body) = DatagramHeader::ref_from_prefix(datagram).ok()?;
+        let offer = Self::read_from_bytes(body.get(size_of::<LaneHeader>()..)?).ok()?;
+        let is_heartbeat =
+            (header.kind, header.flags) == (DatagramKind::Heartbeat as u8, FLAG_LANE);
+        (is_heartbeat && offer.magic == MAGIC).then_some(offer)
+    }
+
+    /// Whether it came straight from the client.
+    pub(super) fn is_from(&self, source: SocketAddr) -> bool {
+        self.port.get() == source.port()
+    }
+
+    fn socket(&self) -> io::Result<(Socket, SockAddr)> {
+        let socket = Socket::new(Domain::UNIX, Type::SEQPACKET.nonblocking(), None)?;
+        Ok((socket, SockAddr::unix(format!("\0quorate-client-{:016x}", self.name.get()))?))
+    }
+
+    /// Opens the client's socket.
+    pub(super) fn listen(&self) -> io::Result<Socket> {
+        let (socket, address) = self.socket()?;
+        socket.bind(&address)?;
+        socket.listen(i32::try_from(CALLERS_MAX).expect("a small number"))?;
+        Ok(socket)
+    }
+
+    /// Connects the node to the client, and presents the secret.
+    pub(super) fn connect(&self) -> io::Result<Socket> {
+        let (socket, address) = self.socket()?;
+        socket.connect(&address)?;
+        socket.send_with_flags(self.secret.as_bytes(), libc::MSG_NOSIGNAL)?;
+        Ok(socket)
+    }
+
+    /// Whether a caller has presented the secret. `None` if it has sent nothing yet.
+    pub(super) fn is_answered_by(&self, mut caller: &Socket) -> Option<bool> {
+        let mut secret = [U64::ZERO; 2];
+        match caller.read(secret.as_mut_bytes()) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => None,
+            result => Some(result.is_ok() && secret == self.secret),
+        }
+    }
+
+    #[cfg(test)]
+    pub(super) fn with_wrong_secret(self) -> Self {
+        Self { secret: [self.secret[1], self.secret[0]], ..self }
+    }
+}
+
+/// Whether an address belongs to this host and network namespace.
+pub(super) fn is_local(ip: IpAddr) -> bool {
+    ip.is_loopback() || UdpSocket::bind((ip, 0)).is_ok()
+}
+
+/// Whether the peer has closed the connection, or has broken its silence.
+pub(super) fn has_ended(connection: &Socket) -> bool {
+    let result = connection.recv_with_flags(&mut [MaybeUninit::uninit()], libc::MSG_DONTWAIT);
+    !result.is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+}
+
+/// A `cmsghdr` with one file descriptor.
+#[derive(FromBytes, IntoBytes, Immutable)]
+#[repr(C)]
+struct Rights {
+    length: usize,
+    level: i32,
+    kind: i32,
+    descriptor: i32,
+    padding: u32,
+}
+
+/// The length of [`Rights`] without its padding, where the kernel could put a second descriptor.
+const RIGHTS_BYTES: usize = 20;
+
+pub(super) fn send_file(connection: &Socket, file: &File) -> io::Result<()> {
+    let (level, kind, descriptor) = (libc::SOL_SOCKET, libc::SCM_RIGHTS, file.as_raw_fd());
+    let rights = Rights { length: RIGHTS_BYTES, level, kind, descriptor, padding: 0 };
+    let buffers = [IoSlice::new(&[0])];
+    let message = MsgHdr::new().with_buffers(&buffers).with_control(rights.as_bytes());
+    connection.sendmsg(&message, libc::MSG_NOSIGNAL).map(drop)
+}
+
+pub(super) fn receive_file(connection: &Socket) -> io::Result<File> {
+    let (mut byte, mut rights) = (0_u8, Rights::new_zeroed());
+    let mut buffer = libc::iovec { iov_base: (&raw mut byte).cast(), iov_len: 1 };
+    // SAFETY: a C structure of integers and pointers, for which zeros are valid.
+    let mut message = unsafe { zeroed::<libc::msghdr>() };
+    (message.msg_iov, message.msg_iovlen) = (&raw mut buffer, 1);
+    message.msg_control = (&raw mut rights).cast();
+    message.msg_controllen = RIGHTS_BYTES as _;
+    let flags = libc::MSG_DONTWAIT | libc::MSG_CMSG_CLOEXEC;
+    // SAFETY: the message points to live locals of the stated lengths, for which any bytes are valid.
+    if unsafe { libc::recvmsg(connection.as_raw_fd(), &raw mut message, flags) } < 0 {
+        return Err(io::Error::last_os_error());
+    }
+    let expected = (RIGHTS_BYTES, libc::SOL_SOCKET, libc::SCM_RIGHTS);
+    if (rights.length, rights.level, rights.kind) != expected {
+        return Err(io::ErrorKind::InvalidData.into());
+    }
+    // SAFETY: the kernel has just installed this descriptor, and it has no other owner.
+    Ok(unsafe { File::from_raw_fd(rights.descriptor) })
+}

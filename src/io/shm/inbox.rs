@@ -1,0 +1,93 @@
+//! The private copy of the datagrams that one poll took from the rings.
+
+use core::net::SocketAddr;
+use core::ops::Range;
+
+use zerocopy::FromBytes;
+
+use super::rings::{Corrupt, DATAGRAM_BYTES_MAX, RING_BYTES, Rings};
+use crate::stream::datagram::{DatagramHeader, FLAG_LANE};
+use crate::stream::guard::Guard;
+
+/// The most datagrams in one batch.
+const DATAGRAMS_MAX: usize = 256;
+
+/// A batch of authenticated datagrams, without their MACs.
+#[derive(Debug)]
+pub(in crate::io) struct Inbox {
+    bytes: Box<[u8]>,
+    used: usize,
+    datagrams: Vec<(SocketAddr, Range<usize>)>,
+    /// Totals since the start.
+    pub(in crate::io) datagrams_received: u64,
+    pub(in crate::io) bytes_received: u64,
+    pub(in crate::io) corrupt_rings: u64,
+}
+
+impl Inbox {
+    pub(super) fn new() -> Self {
+        Self {
+            bytes: vec![0; RING_BYTES].into_boxed_slice(),
+            used: 0,
+            datagrams: Vec::with_capacity(DATAGRAMS_MAX),
+            datagrams_received: 0,
+            bytes_received: 0,
+            corrupt_rings: 0,
+        }
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.datagrams.clear();
+        self.used = 0;
+    }
+
+    pub(in crate::io) fn len(&self) -> usize {
+        self.datagrams.len()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.used
+    }
+
+    pub(in crate::io) fn is_full(&self) -> bool {
+        self.datagrams.len() == DATAGRAMS_MAX || self.used + DATAGRAM_BYTES_MAX > self.bytes.len()
+    }
+
+    pub(in crate::io) fn datagram(&self, index: usize) -> (SocketAddr, &[u8]) {
+        let (from, range) = &self.datagrams[index];
+        (*from, &self.bytes[range.clone()])
+    }
+
+    /// Takes datagrams from `rings` while there is room. Only authentic channel datagrams belong in a ring.
+    pub(super) fn fill(
+        &mut self,
+        rings: &mut Rings,
+        from: SocketAddr,
+        guard: &mut Guard,
+    ) -> Result<(), Corrupt> {
+        self.try_fill(rings, from, guard).inspect_err(|_| self.corrupt_rings += 1)
+    }
+
+    fn try_fill(
+        &mut self,
+        rings: &mut Rings,
+        from: SocketAddr,
+        guard: &mut Guard,
+    ) -> Result<(), Corrupt> {
+        while !self.is_full() {
+            let buffer = &mut self.bytes[self.used..];
+            let Some(length) = rings.read(buffer)? else { break };
+            let datagram = &buffer[..length];
+            let header = DatagramHeader::ref_from_prefix(datagram);
+            if !header.is_ok_and(|(header, _)| header.flags & FLAG_LANE != 0) {
+                return Err(Corrupt);
+            }
+            let admitted = guard.admit(datagram, |_| true).ok_or(Corrupt)?;
+            self.datagrams.push((from, self.used..self.used + admitted));
+            self.used += admitted;
+            self.datagrams_received += 1;
+            self.bytes_received += length as u64;
+        }
+        Ok(())
+    }
+}
