@@ -34,7 +34,8 @@ pub struct Passed {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Failure {
-    /// Two instances with the same input differ in a reply, the state hash, a timer or an event.
+    /// Two instances with the same input differ in a reply, the state hash, a timer, an event or a
+    /// published message.
     #[error("two instances differ after command {command}: the service is not deterministic")]
     Differs {
         /// The command's index; the number of commands means the final timers and session closes.
@@ -95,8 +96,9 @@ pub enum Failure {
     },
 }
 
-/// Checks that replies, state, events and timers are deterministic, that rollback is complete (also
-/// in a batch), that the state hash covers the state, and that a snapshot restores it.
+/// Checks that replies, state, events, timers and published messages are deterministic, that
+/// rollback is complete (also in a batch), that the state hash covers the state, and that a snapshot
+/// restores it. The commands come from three sessions: `client-1`, `client-2` and an anonymous one.
 ///
 /// `factory` creates the service in its initial state. Equal states must write identical snapshots,
 /// so sort unordered data.
@@ -133,7 +135,7 @@ pub(super) fn check_subjects<S: Service>(
         }
         subject.begin();
         let rolled_back = subject.apply(entry, command);
-        subject.end(false);
+        subject.undo();
         if subject.state(index)? != before {
             return Err(Failure::Trace { command: index });
         }
@@ -195,7 +197,7 @@ fn check_batch<S: Service>(
     subject.begin();
     // The engine stops a batch at the first rejection.
     let _ = batch.iter().try_for_each(|command| subject.apply(entry, command).map(drop));
-    subject.end(false);
+    subject.undo();
     if subject.state(first)? == before {
         Ok(())
     } else {
@@ -231,7 +233,7 @@ mod tests {
     use std::io::{self, Read, Write};
 
     use super::*;
-    use crate::service::{Context, Rejection, Reply};
+    use crate::service::{Context, Rejection, Reply, StreamName};
     use crate::types::Timestamp;
 
     /// A sum of the commands' lengths that breaks one rule.
@@ -246,6 +248,10 @@ mod tests {
         Cut,
         /// Correct: a timer is due just after the rejected command.
         EarlyTimer,
+        /// Correct: the rejected command publishes a rejection.
+        Publishes,
+        RandomMessage,
+        RandomRejection,
         RandomEvent,
         RandomDueTime,
         RandomLateTimer,
@@ -282,7 +288,18 @@ mod tests {
             _: &mut Reply<'_>,
         ) -> Result<(), Rejection> {
             let after = |nanos| Timestamp(context.time.0 + nanos);
+            let stream = context.identity().map_or(StreamName::public("all"), StreamName::private);
             match self.fault {
+                Fault::Publishes => {
+                    context.publish(stream, command)?;
+                    context.publish_rejection(stream, b"rejected")?;
+                }
+                Fault::RandomMessage if stream.is_private() => {
+                    context.publish(stream, &self.salt.to_le_bytes())?;
+                }
+                Fault::RandomRejection => {
+                    context.publish_rejection(stream, &self.salt.to_le_bytes())?;
+                }
                 Fault::Address => self.sum += self.salt,
                 Fault::EarlyTimer => context.schedule(1, after(500))?,
                 Fault::RandomEvent => drop(context.emit(&self.salt.to_le_bytes())?),
@@ -336,7 +353,10 @@ mod tests {
         let passed = judge(Fault::None).expect("nothing is broken");
         assert_eq!((passed.applied, passed.rejected, passed.batches), (18, 1, 5));
         assert_eq!(judge(Fault::EarlyTimer), Ok(passed));
+        assert_eq!(judge(Fault::Publishes), Ok(passed));
         let named = [
+            (Fault::RandomMessage, Failure::Differs { command: 0 }),
+            (Fault::RandomRejection, Failure::Differs { command: 4 }),
             (Fault::Address, Failure::Differs { command: 0 }),
             (Fault::Undo, Failure::BatchTrace { first: 0, count: 7 }),
             (Fault::UndoInBatch, Failure::BatchTrace { first: 0, count: 7 }),

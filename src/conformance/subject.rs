@@ -4,11 +4,12 @@ use core::cell::RefCell;
 
 use super::service::Failure;
 use crate::limits::REPLY_BYTES_MAX;
+use crate::service::output::Output;
 use crate::service::timers::{TIMER_RETRY_NS, Timer};
 use crate::service::{CloseReason, Context, Effects, Rejection, Reply, Service};
-use crate::types::{ClientSequence, Sequence, SessionId, Timestamp};
+use crate::types::{ClientSequence, Generation, Sequence, SessionId, Timestamp};
 
-/// Sessions that the commands are spread over.
+/// Sessions that the commands are spread over. All but the last have an identity.
 pub(super) const SESSIONS: u64 = 3;
 /// Timers fired in one step, at most. A periodic timer would never end.
 const FIRINGS_MAX: usize = 256;
@@ -21,6 +22,7 @@ pub(super) struct Subject<S> {
     version: u32,
     /// Its timers and events. Events count as delivered when their transaction commits.
     effects: RefCell<Effects>,
+    output: RefCell<Output>,
     /// A hash of all events delivered so far.
     events: u64,
     /// Cluster time does not go back, also after it has jumped to a timer.
@@ -39,10 +41,14 @@ impl<S: Service> Subject<S> {
         service.set_version(version);
         let buffer = vec![0; REPLY_BYTES_MAX].into_boxed_slice();
         let effects = RefCell::default();
-        let mut subject = Self { service, version, effects, events: 0, time: Timestamp(0), buffer };
+        let mut output = Output::default();
+        output.start(Sequence(1), Generation::default());
+        let (output, time) = (RefCell::new(output), Timestamp(0));
+        let mut subject = Self { service, version, effects, output, events: 0, time, buffer };
         for session in 1..=SESSIONS {
             let context = subject.context(0, session).with(&subject.effects);
-            subject.service.session_opened(&context);
+            subject.service.session_opened(&context.publishing(&subject.output));
+            subject.output.get_mut().start_entry();
         }
         subject
     }
@@ -58,18 +64,19 @@ impl<S: Service> Subject<S> {
         read.map_err(|error| Failure::Snapshot { commands, error: error.to_string() })?;
         let Self { version, events, time, .. } = *self;
         let (effects, buffer) = (self.effects.clone(), self.buffer.clone());
-        Ok(Subject { service, version, effects, events, time, buffer })
+        Ok(Subject { service, version, effects, output: self.output.clone(), events, time, buffer })
     }
 
     pub(super) fn version(&self) -> u32 {
         self.version
     }
 
-    /// Everything that must be equal on all nodes: the state hash, the timers and the events.
-    pub(super) fn hashes(&self) -> [u64; 4] {
+    /// Everything that must be equal on all nodes: the state hash, the timers, the events and the
+    /// published messages.
+    pub(super) fn hashes(&self) -> [u64; 5] {
         let effects = self.effects.borrow();
         let (timers, outbox) = (effects.timers.state_hash(), effects.outbox.state_hash());
-        [self.service.state_hash(), timers, outbox, self.events]
+        [self.service.state_hash(), timers, outbox, self.events, self.output.borrow().state_hash()]
     }
 
     pub(super) fn snapshot(&self, commands: usize) -> Result<Vec<u8>, Failure> {
@@ -92,7 +99,10 @@ impl<S: Service> Subject<S> {
 
     /// Applies a command within the current transaction.
     pub(super) fn apply(&mut self, index: usize, command: &[u8]) -> Answer {
-        let context = self.context(index, index as u64 % SESSIONS + 1).with(&self.effects);
+        let context = self
+            .context(index, index as u64 % SESSIONS + 1)
+            .with(&self.effects)
+            .publishing(&self.output);
         let mut reply = Reply::new(&mut self.buffer);
         match self.service.apply(&context, command, &mut reply) {
             Ok(()) => Ok(reply.written().to_vec()),
@@ -120,7 +130,13 @@ impl<S: Service> Subject<S> {
         self.effects.get_mut().begin();
     }
 
-    pub(super) fn end(&mut self, commits: bool) {
+    /// Rolls back a transaction that other instances do not run, so it publishes no rejection.
+    pub(super) fn undo(&mut self) {
+        self.output.get_mut().forget_rejections();
+        self.end(false);
+    }
+
+    fn end(&mut self, commits: bool) {
         let effects = self.effects.get_mut();
         if commits {
             self.service.keep();
@@ -130,7 +146,9 @@ impl<S: Service> Subject<S> {
         } else {
             self.service.roll_back();
             effects.roll_back();
+            self.output.get_mut().roll_back();
         }
+        self.output.get_mut().start_entry();
     }
 
     pub(super) fn fire_due(&mut self, index: usize) {
@@ -152,7 +170,8 @@ impl<S: Service> Subject<S> {
             let context = self.context(index, 0);
             self.begin();
             assert_eq!(self.effects.get_mut().timers.cancel(id), Ok(true));
-            let fired = self.service.timer(&context.with(&self.effects), id);
+            let fired =
+                self.service.timer(&context.with(&self.effects).publishing(&self.output), id);
             self.end(fired.is_ok());
             if fired.is_err() {
                 let again = Timestamp(context.time.0 + TIMER_RETRY_NS);
@@ -162,22 +181,29 @@ impl<S: Service> Subject<S> {
     }
 
     pub(super) fn close(&mut self, session: u64, index: usize) {
-        let context = self.context(index, session).with(&self.effects);
+        let context = self.context(index, session).with(&self.effects).publishing(&self.output);
         self.service.session_closed(&context, CloseReason::Silent);
+        self.output.get_mut().start_entry();
     }
 
     /// Moves to the service's newest version.
     pub(super) fn upgrade(&mut self, index: usize) {
         let from = core::mem::replace(&mut self.version, self.service.version());
         self.service.set_version(self.version);
-        let context = self.context(index, 0).with(&self.effects);
+        let context = self.context(index, 0).with(&self.effects).publishing(&self.output);
         self.service.upgrade(&context, from);
+        self.output.get_mut().start_entry();
     }
 
     fn context(&self, index: usize, session: u64) -> Context<'static> {
         let number = index as u64 + 1;
         let time = self.time.max(Timestamp(index as u64 * 1000));
-        Context::alone(Sequence(number), time, SessionId(session), ClientSequence(number))
-            .with_version(self.version)
+        let context =
+            Context::alone(Sequence(number), time, SessionId(session), ClientSequence(number))
+                .with_version(self.version);
+        if !(1..SESSIONS).contains(&session) {
+            return context;
+        }
+        context.with_identity(format!("client-{session}").parse().expect("a valid name"))
     }
 }

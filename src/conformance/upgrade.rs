@@ -13,7 +13,8 @@ pub enum Failure {
     /// The new build has another name, or cannot run the old build's version.
     #[error("the new build must have the old build's name and list version {0} in its versions")]
     Incompatible(u32),
-    /// Under the old version, the builds differ in a reply, the state hash, a timer or an event.
+    /// Under the old version, the builds differ in a reply, the state hash, a timer, an event or a
+    /// published message.
     #[error(
         "before the upgrade, the builds differ at command {0}; make the change depend on the version"
     )]

@@ -116,6 +116,14 @@ impl ServiceKind {
             },
         }
     }
+    /// Decodes a message of an output stream for display.
+    #[must_use]
+    pub fn describe_published(self, bytes: &[u8]) -> Description {
+        match self {
+            Self::Book => describe::describe_published(bytes),
+            Self::Echo | Self::Sequencer => Description::of_bytes(bytes),
+        }
+    }
     /// Explains a rejection code.
     #[must_use]
     pub fn describe_rejection(self, rejection: Rejection) -> String {

@@ -1,5 +1,6 @@
 //! Helpers for snapshots made of little-endian numbers.
 
+use core::ops::RangeInclusive;
 use std::io::{self, ErrorKind, Read, Write};
 
 /// Why bytes are not a snapshot of this kind of state.
@@ -96,16 +97,25 @@ pub fn write_start(writer: &mut dyn Write, magic: [u8; 4], version: u32) -> io::
 /// # Errors
 /// The reader's, or [`ImageError`] for anything else than that.
 pub fn read_start(reader: &mut dyn Read, magic: [u8; 4], version: u32) -> io::Result<()> {
+    read_start_of(reader, magic, version..=version).map(drop)
+}
+
+/// As [`read_start`], for a format with several readable versions. Returns the one found.
+pub(crate) fn read_start_of(
+    reader: &mut dyn Read,
+    magic: [u8; 4],
+    versions: RangeInclusive<u32>,
+) -> io::Result<u32> {
     let [word] = read_words(reader)?;
     let (found_magic, found_version) = (word as u32, (word >> 32) as u32);
     let expected = u32::from_le_bytes(magic);
     if found_magic != expected {
         return Err(ImageError::Magic { found: found_magic, expected }.into());
     }
-    if found_version != version {
-        return Err(ImageError::Version { found: found_version, expected: version }.into());
+    if !versions.contains(&found_version) {
+        return Err(ImageError::Version { found: found_version, expected: *versions.end() }.into());
     }
-    Ok(())
+    Ok(found_version)
 }
 
 /// Reads a bound and compares it.

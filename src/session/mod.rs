@@ -17,6 +17,8 @@
 
 mod checkpoints;
 mod locations;
+#[cfg(test)]
+mod output_tests;
 mod replies;
 mod snapshot;
 mod state;

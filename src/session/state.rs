@@ -29,7 +29,7 @@ use crate::mutants::{Mutant, Mutants};
 use crate::service::hash::Fingerprint;
 use crate::service::identities::Identities;
 use crate::service::image::{
-    ImageError, read_limit, read_start, read_words, require, write_start, write_words,
+    ImageError, read_limit, read_start_of, read_words, require, write_start, write_words,
 };
 use crate::service::output::Output;
 use crate::service::timers::TIMER_RETRY_NS;
@@ -48,13 +48,8 @@ const BEFORE_LOCATIONS_BYTES: usize =
 
 /// Reads the start of an image, and returns the feature level that its version stands for.
 fn read_level(reader: &mut dyn Read) -> io::Result<u64> {
-    let mut start = [0; LIST_IMAGE.start];
-    reader.read_exact(&mut start)?;
-    let is_old = start[MAGIC.len()..] == VERSION_WITHOUT_OUTPUT.to_le_bytes();
-    let (version, level) =
-        if is_old { (VERSION_WITHOUT_OUTPUT, 0) } else { (VERSION, OUTPUT_LEVEL) };
-    read_start(&mut &start[..], MAGIC, version)?;
-    Ok(level)
+    let version = read_start_of(reader, MAGIC, VERSION_WITHOUT_OUTPUT..=VERSION)?;
+    Ok(if version == VERSION { OUTPUT_LEVEL } else { 0 })
 }
 
 /// The locations in what [`State::snapshot`] wrote, whichever service the rest of it is of.

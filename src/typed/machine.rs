@@ -6,8 +6,10 @@ use core::time::Duration;
 use std::io::{self, ErrorKind, Read, Write};
 
 use super::{Message, Replicated};
-use crate::limits::EVENT_BYTES_MAX;
-use crate::service::{CloseReason, Context, MessageKind, Rejection, Reply, Service, TextForm};
+use crate::limits::{EVENT_BYTES_MAX, MESSAGE_BYTES_MAX};
+use crate::service::{
+    CloseReason, Context, MessageKind, Rejection, Reply, Service, StreamName, TextForm,
+};
 
 /// The rejection code of a [`Machine::Error`]. The reply holds the encoded error.
 pub const MACHINE_ERROR: Rejection = Rejection(1);
@@ -39,7 +41,7 @@ pub trait Machine: Replicated + Sized {
     /// Applies a command.
     ///
     /// # Errors
-    /// An error rolls back every change, timer and event of the command.
+    /// An error rolls back every change, timer, event and message of the command.
     fn apply(
         &mut self,
         cx: &mut Cx<'_, Self>,
@@ -66,9 +68,16 @@ pub trait Machine: Replicated + Sized {
 
     /// Migrates the state from version `from` to `cx.version()`, at the same entry on every node.
     fn upgrade(&mut self, _cx: &mut Cx<'_, Self>, _from: u32) {}
+
+    /// Returns the text that `subscribe` prints for a published message, usually
+    /// `Type::decode(message)?.to_text()`. With `None` it prints the bytes.
+    fn message_text(_stream: StreamName, _message: &[u8]) -> Option<String> {
+        None
+    }
 }
 
-/// A [`Machine`]'s access to timers and events. It dereferences to the entry's [`Context`].
+/// A [`Machine`]'s access to timers, events and output streams. It dereferences to the entry's
+/// [`Context`].
 ///
 /// If an engine limit is reached, such as a full event queue, the command is rejected with the
 /// engine's code and rolled back, and a timer fires again later. The session and upgrade hooks
@@ -91,6 +100,17 @@ impl<'a, M: Machine> Cx<'a, M> {
         let mut bytes = Reply::new(&mut buffer);
         let encoded = encode(event, &mut bytes).map_err(|_| Rejection::EVENT_TOO_LONG);
         self.record(encoded.and_then(|()| self.context.emit(bytes.written())));
+    }
+
+    /// Publishes a message of at most 32 KiB when encoded. See [`Context::publish`]. Subscribers
+    /// read it with [`Message::decode`].
+    pub fn publish(&mut self, stream: StreamName, message: &impl Message) {
+        self.record(with_encoded(message, |bytes| self.context.publish(stream, bytes)));
+    }
+
+    /// Publishes a message only if the command is rejected. See [`Context::publish_rejection`].
+    pub fn publish_rejection(&mut self, stream: StreamName, message: &impl Message) {
+        self.record(with_encoded(message, |bytes| self.context.publish_rejection(stream, bytes)));
     }
 
     /// Schedules [`Machine::timer`] with `id` after `delay`, replacing a pending timer of that id.
@@ -217,6 +237,27 @@ fn encode(message: &impl Message, reply: &mut Reply<'_>) -> Result<(), Rejection
     message.encode(Sink(reply)).map_err(|_| Rejection::REPLY_TOO_LONG)
 }
 
+/// Encodes a message on the stack and passes it to `publish`. Most messages fit a small buffer,
+/// which is cheaper to initialize.
+fn with_encoded(
+    message: &impl Message,
+    publish: impl Fn(&[u8]) -> Result<(), Rejection>,
+) -> Result<(), Rejection> {
+    #[inline(never)]
+    fn attempt<const BYTES: usize>(
+        message: &impl Message,
+        publish: &impl Fn(&[u8]) -> Result<(), Rejection>,
+    ) -> Option<Result<(), Rejection>> {
+        let mut buffer = [0; BYTES];
+        let mut bytes = Reply::new(&mut buffer);
+        encode(message, &mut bytes).ok().map(|()| publish(bytes.written()))
+    }
+
+    attempt::<256>(message, &publish)
+        .or_else(|| attempt::<MESSAGE_BYTES_MAX>(message, &publish))
+        .unwrap_or(Err(Rejection::MESSAGE_TOO_LONG))
+}
+
 /// The text form of a machine's messages.
 struct Text<M>(PhantomData<fn(M)>);
 
@@ -243,5 +284,9 @@ impl<M: Machine> TextForm for Text<M> {
             }
             MessageKind::Rejection(_) => None,
         }
+    }
+
+    fn message_text(&self, stream: StreamName, message: &[u8]) -> Option<String> {
+        M::message_text(stream, message)
     }
 }

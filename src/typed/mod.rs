@@ -69,5 +69,7 @@ pub mod prelude {
     #[doc(no_inline)]
     pub use super::{Cell, Cx, Machine, Map, OrderedMap, Queue, Raw};
     #[doc(no_inline)]
+    pub use crate::service::StreamName;
+    #[doc(no_inline)]
     pub use crate::{CloseReason, SessionId, Timestamp, state};
 }

@@ -234,3 +234,49 @@ fn errors_carry_their_payload_and_engine_limits_reject() {
     assert_eq!(apply(r#"{"Add":4}"#), (crate::Rejection::EVENTS_FULL, None));
     assert_eq!(apply("nonsense"), (UNKNOWN_MESSAGE, None));
 }
+
+#[test]
+fn a_machine_publishes_encoded_messages_and_rejections() {
+    use crate::service::{OutputRecorder, StreamName};
+
+    const NOTES: StreamName = StreamName::public("notes");
+    crate::state! {
+        struct Notes {
+            unused: Cell<u8>,
+        }
+    }
+    impl Machine for Notes {
+        const NAME: &'static str = "notes";
+        type Command = String;
+        type Reply = ();
+        type Error = ();
+        type Query = ();
+        type Answer = ();
+        type Event = ();
+
+        fn apply(&mut self, cx: &mut Cx<'_, Self>, note: String) -> Result<(), ()> {
+            cx.publish(NOTES, &note);
+            cx.publish_rejection(NOTES, &"refused".to_owned());
+            Ok(())
+        }
+        fn query(&self, (): ()) {}
+    }
+
+    let output = OutputRecorder::new();
+    let apply = |note: &String| {
+        let context = Context::alone(Sequence(1), Timestamp(0), SessionId(1), ClientSequence(1));
+        let (context, mut command) = (context.with_output(&output), Vec::new());
+        note.encode(&mut command).unwrap();
+        let mut reply = Reply::new(&mut []);
+        let result = crate::Service::apply(&mut Notes::default(), &context, &command, &mut reply);
+        let published = if result.is_ok() { output.keep() } else { output.roll_back() };
+        let notes = published.iter().map(|it| (it.number, String::decode(&it.bytes).unwrap()));
+        (result, notes.collect::<Vec<_>>())
+    };
+    // The length takes three bytes, so the second note encodes to exactly 32 KiB.
+    for (number, note) in (1..).zip(["a".to_owned(), "b".repeat(32_765)]) {
+        assert_eq!(apply(&note), (Ok(()), vec![(number, note.clone())]));
+    }
+    let refused = (Err(crate::Rejection::MESSAGE_TOO_LONG), vec![(3, "refused".to_owned())]);
+    assert_eq!(apply(&"c".repeat(32_766)), refused);
+}

@@ -1,4 +1,4 @@
-//! Decodes the book's commands and replies for display.
+//! Decodes the book's commands, replies and published messages for display.
 
 use core::fmt::Write;
 
@@ -6,6 +6,7 @@ use super::command::{
     Command, FLAG_CANCEL_ON_CLOSE, FLAG_IMMEDIATE, FLAG_POST_ONLY, KIND_LOBSTER_DROP_STALE,
     Lobster, New, SeedLevel, Side,
 };
+use super::feed::FeedMessage;
 use super::report::{
     Depth, DepthLevel, END_CANCELLED, Fill, OrderState, Placed, Reduced, Report, reports,
 };
@@ -78,6 +79,50 @@ pub fn describe_reply(bytes: &[u8]) -> Description {
         }
     }
     Description::of_bytes(bytes)
+}
+
+/// Decodes a message of the public stream or of a private one.
+#[must_use]
+pub fn describe_published(bytes: &[u8]) -> Description {
+    let Some(message) = FeedMessage::parse(bytes) else { return Description::of_bytes(bytes) };
+    let quote = |kind: &str, side_number: u8, size: u64, price: u64| {
+        let fields = vec![
+            ("message", text(kind)),
+            ("side", text(side(side_number))),
+            ("size", Value::Number(size)),
+            ("price", Value::Price(price)),
+        ];
+        (format!("{} {size} @ {}", side(side_number), Price(price)), fields)
+    };
+    let (text, fields) = match message {
+        FeedMessage::Trade(it) => {
+            let (quote, mut fields) = quote("trade", it.side, it.size.get().into(), it.price.get());
+            fields.push(("trade", Value::Number(it.trade.get())));
+            (format!("trade {} {quote}", it.trade), fields)
+        }
+        FeedMessage::Level(it) => {
+            let (quote, mut fields) = quote("level", it.side, it.size.get(), it.price.get());
+            fields.push(("orders", Value::Number(it.orders.get().into())));
+            (format!("level {quote} orders {}", it.orders), fields)
+        }
+        FeedMessage::Status(it) => {
+            let state = trading(it.trading);
+            (format!("status {state}"), vec![("message", text("status")), ("state", text(state))])
+        }
+        FeedMessage::Execution(it) => {
+            let (quote, mut fields) = quote("fill", it.side, it.size.get().into(), it.price.get());
+            let role = if it.maker == 0 { "taker" } else { "maker" };
+            fields.extend([
+                ("order", Value::Number(it.order.get())),
+                ("left", Value::Number(it.left.get().into())),
+                ("role", text(role)),
+                ("trade", Value::Number(it.trade.get())),
+            ]);
+            let (order, left, trade) = (it.order, it.left, it.trade);
+            (format!("fill id {order} {quote} left {left} {role} trade {trade}"), fields)
+        }
+    };
+    Description { text, fields }
 }
 
 fn describe_new(new: &New) -> Description {

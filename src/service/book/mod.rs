@@ -8,6 +8,8 @@
 //! * Clients choose order ids, which are unique in the book. An order belongs to the session that placed it, and other
 //!   sessions cannot change it. When the session closes, its orders are deleted if they have [`FLAG_CANCEL_ON_CLOSE`], and
 //!   otherwise have no owner. There is no self-trade prevention.
+//! * An order of an authenticated client keeps that identity after its session closes. Only the same identity can then change
+//!   it, and its fills still reach the identity's private stream. See [`feed`] for what the book publishes.
 //! * A **LOBSTER message** reports an event on an exchange. It matches nothing, and its orders have no owner. Types 1 to 4
 //!   change orders; 5 (hidden execution) and 6 (cross trade) change none. Type 7 halts trading (new and replaced orders are
 //!   rejected), resumes quoting (they are rejected only if they would match), or resumes trading.
@@ -25,6 +27,9 @@
 
 pub mod command;
 pub mod describe;
+pub mod feed;
+#[cfg(test)]
+mod feed_tests;
 #[cfg(feature = "io")]
 #[doc(hidden)]
 pub mod file;
@@ -81,6 +86,8 @@ impl Default for BookLimits {
 pub struct Book {
     store: Store,
     gate: Arc<FeatureGate>,
+    /// Room for the side and price of each order of a session that closes.
+    cancelled: Box<[(Side, u64)]>,
 }
 
 /// A copy of a price level.
@@ -158,7 +165,8 @@ impl Book {
         assert!(range.contains(&orders_max) && range.contains(&(2 * levels_max)), "book limits");
         assert!(range.contains(&changes_max), "book limits");
         assert!(range.contains(&session_orders_max), "book limits");
-        Self { store: Store::new(limits), gate: Arc::default() }
+        let cancelled = vec![(Side::Buy, 0); session_orders_max.min(orders_max)].into();
+        Self { store: Store::new(limits), gate: Arc::default(), cancelled }
     }
     /// The best level of a side.
     #[must_use]
@@ -214,7 +222,7 @@ impl Service for Book {
         command: &[u8],
         reply: &mut Reply<'_>,
     ) -> Result<(), Rejection> {
-        rules::apply(&mut self.store, &self.gate, context.session.0, command, reply)
+        rules::apply(&mut self.store, &self.gate, context, command, reply)
     }
     /// Answers a [`Query`].
     fn query(&self, request: &[u8], reply: &mut Reply<'_>) -> Result<(), Rejection> {
@@ -228,12 +236,22 @@ impl Service for Book {
     }
     /// At most [`BookLimits::session_orders_max`] steps.
     fn session_closed(&mut self, context: &Context<'_>, _why: CloseReason) {
+        let mut count = 0;
         while let Some(slot) = self.store.first_of(context.session.0) {
             if self.store.order(slot).flags & FLAG_CANCEL_ON_CLOSE == 0 {
                 self.store.disown(slot);
             } else {
-                self.store.unlink(slot).expect("nothing bounds it outside of a unit");
+                let order = self.store.unlink(slot).expect("nothing bounds it outside of a unit");
+                self.cancelled[count] = (order.side, order.price);
+                count += 1;
             }
+        }
+        // A snapshot does not keep the order of a session's orders, but the messages must not differ.
+        let cancelled = &mut self.cancelled[..count];
+        cancelled.sort_unstable_by_key(|&(side, price)| (side as u8, price));
+        for &(side, price) in cancelled.chunk_by(PartialEq::eq).map(|level| &level[0]) {
+            // A close cannot be rejected. One entry has room for 100,000 levels.
+            let _ = feed::level(context, &self.store, side, price);
         }
     }
     fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()> {

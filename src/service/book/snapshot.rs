@@ -4,36 +4,47 @@
 //! ```text
 //! "QBOK" | version u32 | orders_max | levels_max | changes_max | session_orders_max
 //! next arrival | trades | volume | last price | trading | orders
-//! per order: id | owner | arrival | price | size, flags << 32, side << 40
+//! per order: id | owner | arrival | price | size, flags << 32, side << 40, has an identity << 48 | the identity, 32 bytes
 //! state hash
 //! ```
+//!
+//! A book without identities is written as version 2, which older releases read.
 
 use std::io::{self, Read, Write};
 
 use super::command::{FLAGS, ORDER_ID_MAX, PRICE_MAX, SESSION_ORDERS_FULL, Side};
 use super::rules::{STOPPED, seed_id};
 use super::store::{FLAG_SEEDED, Order, Scalars, Store};
+use crate::frame::output::{IdentityName, NAME_BYTES};
 use crate::service::image::{
-    ImageError, read_limit, read_start, read_words, require, write_start, write_words,
+    ImageError, read_limit, read_start_of, read_words, require, write_start, write_words,
 };
 
 const MAGIC: [u8; 4] = *b"QBOK";
-const VERSION: u32 = 2;
+const VERSION: u32 = 3;
+const VERSION_WITHOUT_IDENTITIES: u32 = 2;
+const HAS_IDENTITY: u64 = 1 << 48;
 
 /// Writes the book.
 pub(super) fn write(store: &Store, writer: &mut dyn Write) -> io::Result<()> {
-    write_start(writer, MAGIC, VERSION)?;
+    let levels = || [Side::Buy, Side::Sell].into_iter().flat_map(|side| store.levels(side));
+    let orders = || levels().flat_map(|level| store.queue(level));
+    let has_identities = orders().any(Order::has_identity);
+    write_start(writer, MAGIC, if has_identities { VERSION } else { VERSION_WITHOUT_IDENTITIES })?;
     for (_, limit) in limits(store) {
         write_words(writer, &[limit])?;
     }
     let Scalars { next_arrival, trades, volume, last_price, trading } = store.scalars;
     let count = store.count() as u64;
     write_words(writer, &[next_arrival, trades, volume, last_price, u64::from(trading), count])?;
-    for side in [Side::Buy, Side::Sell] {
-        for order in store.levels(side).flat_map(|level| store.queue(level)) {
-            let Order { id, owner, arrival, price, size, flags, side, .. } = *order;
-            let packed = u64::from(size) | u64::from(flags) << 32 | (side as u64) << 40;
-            write_words(writer, &[id, owner, arrival, price, packed])?;
+    for order in orders() {
+        let Order { id, owner, arrival, price, size, flags, side, .. } = *order;
+        let packed = u64::from(size) | u64::from(flags) << 32 | (side as u64) << 40;
+        let identity = order.has_identity().then(|| store.identity(store.find(id)?)).flatten();
+        let packed = packed | identity.map_or(0, |_| HAS_IDENTITY);
+        write_words(writer, &[id, owner, arrival, price, packed])?;
+        if let Some(identity) = identity {
+            writer.write_all(&identity.to_bytes())?;
         }
     }
     write_words(writer, &[store.hash()])
@@ -46,7 +57,7 @@ pub(super) fn read(store: &mut Store, reader: &mut dyn Read) -> io::Result<()> {
 }
 
 fn read_into(store: &mut Store, reader: &mut dyn Read) -> io::Result<()> {
-    read_start(reader, MAGIC, VERSION)?;
+    let version = read_start_of(reader, MAGIC, VERSION_WITHOUT_IDENTITIES..=VERSION)?;
     for (name, limit) in limits(store) {
         read_limit(reader, name, limit)?;
     }
@@ -55,14 +66,17 @@ fn read_into(store: &mut Store, reader: &mut dyn Read) -> io::Result<()> {
     require(count <= store.limits().orders_max as u64, "order count", count)?;
     let trading = trading as u8;
     store.scalars = Scalars { next_arrival, trades, volume, last_price, trading };
+    let mut has_identities = false;
     for _ in 0..count {
-        let order = read_order(store, reader)?;
-        let linked = store.link_restored(order);
+        let (order, identity) = read_order(store, reader)?;
+        has_identities |= identity.is_some();
+        let linked = store.link_restored(order, identity);
         linked.map_err(|why| match why {
             SESSION_ORDERS_FULL => ImageError::Field { name: "order owner", found: order.owner },
             _ => ImageError::Field { name: "price levels", found: order.price },
         })?;
     }
+    require(has_identities == (version == VERSION), "format version", version.into())?;
     let crossed = match (store.best(Side::Buy), store.best(Side::Sell)) {
         (Some(bid), Some(ask)) => bid.price >= ask.price,
         _ => false,
@@ -73,9 +87,9 @@ fn read_into(store: &mut Store, reader: &mut dyn Read) -> io::Result<()> {
     if found == computed { Ok(()) } else { Err(ImageError::Hash { found, computed }.into()) }
 }
 
-fn read_order(store: &Store, reader: &mut dyn Read) -> io::Result<Order> {
+fn read_order(store: &Store, reader: &mut dyn Read) -> io::Result<(Order, Option<IdentityName>)> {
     let [id, owner, arrival, price, packed] = read_words(reader)?;
-    let (size, flags, side) = (packed as u32, (packed >> 32) as u8, packed >> 40);
+    let (size, flags, side) = (packed as u32, (packed >> 32) as u8, (packed & !HAS_IDENTITY) >> 40);
     let side = u8::try_from(side).ok().and_then(Side::from_u8);
     let side = side.ok_or(ImageError::Field { name: "order side", found: packed })?;
     require((1..=PRICE_MAX).contains(&price), "order price", price)?;
@@ -91,7 +105,13 @@ fn read_order(store: &Store, reader: &mut dyn Read) -> io::Result<Order> {
     require(before.is_none_or(|before| before.arrival < arrival), "order arrival", arrival)?;
     let mut order = Order::new(id, owner, side, price, size, flags);
     order.arrival = arrival;
-    Ok(order)
+    if packed & HAS_IDENTITY == 0 {
+        return Ok((order, None));
+    }
+    let mut name = [0; NAME_BYTES];
+    reader.read_exact(&mut name)?;
+    let invalid = ImageError::Field { name: "identity of order", found: id };
+    Ok((order, Some(IdentityName::from_bytes(name).ok_or(invalid)?)))
 }
 
 fn limits(store: &Store) -> [(&'static str, u64); 4] {

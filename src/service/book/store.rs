@@ -8,9 +8,10 @@
 
 use super::BookLimits;
 use super::command::{LEVELS_FULL, ORDERS_FULL, SESSION_ORDERS_FULL, Side, UNIT_TOO_LARGE};
-use crate::service::Rejection;
+use crate::frame::output::NAME_BYTES;
 use crate::service::hash::Fingerprint;
 use crate::service::index::Index;
+use crate::service::{IdentityName, Rejection};
 
 /// No slot.
 pub(super) const NONE: u32 = u32::MAX;
@@ -29,6 +30,8 @@ pub(super) struct Order {
     pub(super) arrival: u64,
     pub(super) price: u64,
     pub(super) size: u32,
+    /// A hash of the owner's identity; 0: the owner is anonymous.
+    identity: u32,
     level: u32,
     ahead: u32,
     behind: u32,
@@ -49,6 +52,7 @@ impl Order {
             arrival: 0,
             price,
             size,
+            identity: 0,
             level: NONE,
             ahead: NONE,
             behind: NONE,
@@ -58,9 +62,14 @@ impl Order {
             flags,
         }
     }
+    pub(super) fn has_identity(&self) -> bool {
+        self.identity != 0
+    }
     fn digest(&self) -> u64 {
         let packed = u64::from(self.size) | u64::from(self.flags) << 32 | (self.side as u64) << 40;
-        Fingerprint::new(self.id).pair(self.owner, self.arrival).pair(self.price, packed).finish()
+        let hash =
+            Fingerprint::new(self.id).pair(self.owner, self.arrival).pair(self.price, packed);
+        hash.finish() ^ u64::from(self.identity)
     }
 }
 
@@ -90,6 +99,8 @@ pub(super) struct Scalars {
 pub(super) struct Store {
     limits: BookLimits,
     orders: Box<[Order]>,
+    /// The identity of each slot's order, if it has one. Unused parts are not resident.
+    names: Box<[u8]>,
     vacant_orders: Vec<u32>,
     levels: Box<[Level]>,
     vacant_levels: Vec<u32>,
@@ -123,9 +134,19 @@ struct Before {
 /// What a step changed, so that it can be undone.
 #[derive(Clone, Copy, Debug)]
 enum Change {
-    Linked { slot: u32 },
-    Unlinked { slot: u32, order: Order },
-    Resized { slot: u32, size: u32 },
+    /// `name` is what the slot had in [`Store::names`], if the new order has replaced it.
+    Linked {
+        slot: u32,
+        name: Option<[u8; NAME_BYTES]>,
+    },
+    Unlinked {
+        slot: u32,
+        order: Order,
+    },
+    Resized {
+        slot: u32,
+        size: u32,
+    },
 }
 
 impl Store {
@@ -137,6 +158,7 @@ impl Store {
         Self {
             limits,
             orders: vec![Order::new(0, 0, Side::Buy, 0, 0, 0); orders_max].into_boxed_slice(),
+            names: vec![0; orders_max * NAME_BYTES].into_boxed_slice(),
             vacant_orders: (0..orders_max as u32).rev().collect(),
             levels: vec![level; 2 * levels_max].into_boxed_slice(),
             vacant_levels: (0..2 * levels_max as u32).rev().collect(),
@@ -193,12 +215,20 @@ impl Store {
             self.orders.get(order.behind as usize)
         })
     }
-    /// The last order at a price.
-    pub(super) fn last_at(&self, side: Side, price: u64) -> Option<&Order> {
+    /// The identity of the owner of the order in a slot, unless it is anonymous.
+    pub(super) fn identity(&self, slot: u32) -> Option<IdentityName> {
+        let name = || self.names.as_chunks().0[slot as usize];
+        (self.order(slot).identity != 0).then(name).and_then(IdentityName::from_bytes)
+    }
+    /// The level at a price.
+    pub(super) fn level_at(&self, side: Side, price: u64) -> Option<&Level> {
         let key = key_of(side, price);
         let at = self.ladder(side).binary_search_by_key(&key, |rung| rung.key).ok()?;
-        let level = &self.levels[self.ladder(side)[at].level as usize];
-        Some(self.order(level.last))
+        Some(&self.levels[self.ladder(side)[at].level as usize])
+    }
+    /// The last order at a price.
+    pub(super) fn last_at(&self, side: Side, price: u64) -> Option<&Order> {
+        self.level_at(side, price).map(|level| self.order(level.last))
     }
     /// Orders in front of this one at its price.
     pub(super) fn ahead_of(&self, slot: u32) -> usize {
@@ -245,8 +275,11 @@ impl Store {
         let Some(before) = self.unit.take() else { return };
         while let Some(change) = self.changes.pop() {
             match change {
-                Change::Linked { slot } => {
+                Change::Linked { slot, name } => {
                     self.detach(slot);
+                    if let Some(name) = name {
+                        self.replace_name(slot, name);
+                    }
                 }
                 Change::Unlinked { slot, order } => self.reattach(slot, order),
                 Change::Resized { slot, size } => self.put_size(slot, size),
@@ -259,7 +292,11 @@ impl Store {
     ///
     /// # Errors
     /// [`ORDERS_FULL`], [`SESSION_ORDERS_FULL`], [`LEVELS_FULL`], [`UNIT_TOO_LARGE`]; nothing changed then.
-    pub(super) fn link(&mut self, mut order: Order) -> Result<(), Rejection> {
+    pub(super) fn link(
+        &mut self,
+        mut order: Order,
+        identity: Option<IdentityName>,
+    ) -> Result<(), Rejection> {
         self.check_unit()?;
         let &slot = self.vacant_orders.last().ok_or(ORDERS_FULL)?;
         if order.owner != 0 && self.count_of(order.owner) >= self.limits.session_orders_max {
@@ -271,14 +308,22 @@ impl Store {
         self.scalars.next_arrival += 1;
         order.ahead = self.levels[order.level as usize].last;
         order.behind = NONE;
+        let name = identity.map(|identity| {
+            order.identity = Fingerprint::new(0).bytes(&identity.to_bytes()).finish() as u32 | 1;
+            self.replace_name(slot, identity.to_bytes())
+        });
         self.attach(slot, order);
-        self.note(Change::Linked { slot });
+        self.note(Change::Linked { slot, name });
         Ok(())
     }
     /// As [`Store::link`], with the arrival that the order has: for restoring, level by level in the order of arrival.
-    pub(super) fn link_restored(&mut self, order: Order) -> Result<(), Rejection> {
+    pub(super) fn link_restored(
+        &mut self,
+        order: Order,
+        identity: Option<IdentityName>,
+    ) -> Result<(), Rejection> {
         let next = core::mem::replace(&mut self.scalars.next_arrival, order.arrival);
-        let linked = self.link(order);
+        let linked = self.link(order, identity);
         self.scalars.next_arrival = next;
         linked
     }
@@ -312,6 +357,9 @@ impl Store {
         self.sum = self.sum.wrapping_add(order.digest());
     }
 
+    fn replace_name(&mut self, slot: u32, name: [u8; NAME_BYTES]) -> [u8; NAME_BYTES] {
+        core::mem::replace(&mut self.names.as_chunks_mut().0[slot as usize], name)
+    }
     fn check_unit(&self) -> Result<(), Rejection> {
         let fits = self.unit.is_none() || self.changes.len() < self.limits.changes_max;
         if fits { Ok(()) } else { Err(UNIT_TOO_LARGE) }

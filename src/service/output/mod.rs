@@ -235,6 +235,10 @@ impl Output {
         Ok(())
     }
 
+    pub(crate) fn forget_rejections(&mut self) {
+        self.rejections.0.clear();
+    }
+
     /// Replaces the current entry's messages by its rejection messages.
     pub(crate) fn roll_back(&mut self) {
         let Some((digest, streams)) = self.before else { return };

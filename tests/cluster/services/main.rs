@@ -15,5 +15,6 @@ mod ledger;
 mod panics;
 mod placement;
 mod program;
+mod publishing;
 mod shared_memory;
 mod upgrade;
