@@ -235,6 +235,8 @@ pub struct Election {
     may_not_lead_told: bool,
     heartbeat_ns: u64,
     hint: Option<Hint>,
+    /// When the last control message of the followed leader arrived.
+    leader_message_at: Nanos,
     /// When the timeout of a leader that was given up on a hint ends.
     heard_until: Nanos,
     /// Until when the previous leader may still serve, if this node wins.
@@ -292,6 +294,7 @@ impl Election {
             may_not_lead_told: false,
             heartbeat_ns: settings.leader_timeout_ns / HEARTBEATS_PER_TIMEOUT,
             hint: None,
+            leader_message_at: Nanos(0),
             heard_until: Nanos(0),
             predecessor_until: Nanos(0),
             group_stops_at: None,

@@ -93,8 +93,8 @@ impl World {
         }
     }
 
-    /// Delivers waiting hints and ticks the election. A follower may give up its leader before the
-    /// timeout only two heartbeat intervals after both its own hint and the leader's last message.
+    /// Delivers waiting hints and ticks the election. A follower may give up its leader early only
+    /// one heartbeat interval after its own hint, and two after the leader's last message.
     pub(super) fn tick_election(
         &mut self,
         node: usize,
@@ -114,11 +114,13 @@ impl World {
             return Ok(());
         };
         let index = usize::from(leader.0);
-        let heard = glance.heard.max(inbox.heard_at[index]);
-        let silent_ns = inbox.hinted_at[index].map_or(0, |at| local.since(at.max(heard)));
-        if silent_ns < 2 * self.plan.heartbeat_ns {
-            let text =
-                format!("node {node} gives up node {leader} after {silent_ns} ns of probing");
+        let silent_ns = local.since(glance.heard.max(inbox.heard_at[index]));
+        let probed_ns = inbox.hinted_at[index].map_or(0, |at| local.since(at));
+        if silent_ns < 2 * self.plan.heartbeat_ns || probed_ns < self.plan.heartbeat_ns {
+            let text = format!(
+                "node {node} gives up node {leader} after {silent_ns} ns of silence \
+                 and {probed_ns} ns of probing"
+            );
             return Err(Violation::deposed(text));
         }
         self.coverage.hit("hint-confirmed", 1);

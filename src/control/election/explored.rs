@@ -64,7 +64,7 @@ impl Election {
         (self.announce_at, self.call_at) = (never, never);
         (self.not_before, self.pull_not_before) = (Nanos(0), Nanos(0));
         (self.relieve_at, self.led_at) = (Nanos(0), Nanos(0));
-        self.predecessor_until = Nanos(0);
+        (self.predecessor_until, self.leader_message_at) = (Nanos(0), Nanos(0));
         self.giving_way = GivingWay::default();
         (self.seen_leader, self.may_not_lead_told) = (true, true);
         // Whom it is about to ask.

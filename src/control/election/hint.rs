@@ -1,9 +1,9 @@
 //! Crash hints: an unauthenticated report that the leader's process is gone.
 //!
-//! A hint makes a voter probe the leader. If two heartbeat intervals then pass without an
-//! authenticated message, the voter *suspects* the leader: it starts and grants pre-votes and votes
-//! before the leader timeout. Nothing else changes. [`Election::hears`] stays true until that
-//! timeout, so the solo wait and every other user of it keep their timing.
+//! A hint makes a voter probe the leader for at least one heartbeat interval. After two intervals
+//! without an authenticated message, the voter *suspects* the leader: it starts and grants pre-votes
+//! and votes before the leader timeout. Nothing else changes. [`Election::hears`] stays true until
+//! that timeout, so the solo wait and every other user of it keep their timing.
 
 use super::{Election, Mutant, Phase, Target};
 use crate::control::message::{Message, Opinion};
@@ -23,8 +23,6 @@ pub(super) struct Hint {
     /// When this node began to follow `target`.
     since: Nanos,
     at: Nanos,
-    /// The leader's last control message, or `at`.
-    heard: Nanos,
     /// The canvass round of the probes.
     round: u64,
     probe_at: Nanos,
@@ -56,8 +54,8 @@ impl Election {
         let starts = watched && self.hint.is_none_or(|hint| hint.target != target);
         if starts {
             self.round += 1;
-            let (at, heard, probe_at, round) = (now, now, now, self.round);
-            self.hint = Some(Hint { target, since, at, heard, round, probe_at, confirmed: None });
+            let (at, probe_at, round) = (now, now, self.round);
+            self.hint = Some(Hint { target, since, at, round, probe_at, confirmed: None });
         }
         starts
     }
@@ -132,12 +130,12 @@ impl Election {
 
     /// Notes a message from the leader. An answer to a probe or to a later canvass refutes the hint.
     pub(super) fn weigh_against_hint(&mut self, now: Nanos, from: NodeId, message: Message) {
-        let Some(hint) = self.hint.as_mut().filter(|hint| hint.target.leader == from) else {
-            return;
-        };
-        hint.heard = now;
+        let hint = self.hint.filter(|hint| hint.target.leader == from);
+        if hint.is_some() || self.is_led_by(from) {
+            self.leader_message_at = now;
+        }
         if let Message::Opinion(Opinion { hears: true, round, .. }) = message
-            && (hint.round..=self.round).contains(&round)
+            && hint.is_some_and(|hint| (hint.round..=self.round).contains(&round))
         {
             self.refute_hint();
         }
@@ -153,13 +151,17 @@ impl Election {
         }
     }
 
-    /// The start of the silence that counts towards confirming `hint`.
+    /// When the leader's last authenticated message arrived, at the core or at this thread.
     fn silent_since(&self, hint: &Hint) -> Nanos {
-        self.glance.heard.max(hint.heard)
+        hint.since.max(self.glance.heard).max(self.leader_message_at)
     }
 
+    /// Silence alone proves nothing, because an idle leader skips heartbeats. So the probe always
+    /// gets one interval. The silence before the hint counts, because the kernel takes about as long
+    /// to free a killed node's memory before it closes the sockets.
     fn confirms_at(&self, hint: &Hint) -> Nanos {
-        self.silent_since(hint).plus(SILENT_HEARTBEATS * self.heartbeat_ns)
+        let silent = self.silent_since(hint).plus(SILENT_HEARTBEATS * self.heartbeat_ns);
+        silent.max(hint.at.plus(self.heartbeat_ns))
     }
 
     pub(super) fn hint_deadline(&self) -> Nanos {

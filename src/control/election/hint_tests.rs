@@ -47,13 +47,22 @@ fn hinted_voters_elect_after_two_silent_heartbeat_intervals() {
 }
 
 #[test]
+fn late_hint_still_gives_the_probe_one_heartbeat_interval() {
+    let mut rig = group(&[1; 3]);
+    rig.kill(0);
+    rig.run(50);
+    hint(&mut rig, &[1]);
+    assert_eq!(rig.until(100, |rig| suspects(rig, 1)), Some(10));
+}
+
+#[test]
 fn best_candidate_asks_again_as_soon_as_a_later_voter_suspects() {
     let mut rig = group(&[1; 3]);
     rig.kill(0);
     hint(&mut rig, &[1]);
     rig.run(32);
     hint(&mut rig, &[2]);
-    assert!(failover_ms(&mut rig) <= 26);
+    assert!(failover_ms(&mut rig) <= 16);
     assert_eq!(rig.leader(), Some(1));
 }
 
