@@ -633,8 +633,10 @@ impl Caller {
         options.faults = None;
         Self::with(options)
     }
+    /// Connects over UDP, as a client on another host would.
     pub(crate) fn with(options: ConnectOptions) -> Self {
         let mut host = HostClient::new(options).unwrap();
+        host.set_shared_memory(false);
         host.connect(PATIENCE.as_nanos() as u64).unwrap();
         let session = host.client.session();
         Self { host, done: BTreeMap::new(), session }

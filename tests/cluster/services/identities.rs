@@ -377,3 +377,20 @@ fn shared_key_cannot_alter_an_authenticated_session_directly_or_through_a_follow
     let seen = witnessed(&mut group, leader);
     assert!(!seen.iter().any(|line| line.starts_with("alice") && line.contains("altered")));
 }
+
+#[test]
+fn authenticated_session_uses_shared_memory_until_it_is_revoked() {
+    let group = Group::start(1, "echo", &[]);
+    ok(&issue(&group, 0, &["alice"]));
+    let mut alice = connect(&group, options(&group, None), Some("alice")).unwrap();
+    let deadline = Instant::now() + PATIENCE;
+    while group.word(0, "shared_memory_datagrams") < 20 {
+        assert_eq!(call(&mut alice, &[7; 3_000]), [7; 3_000]);
+        assert!(Instant::now() < deadline, "the client stays on UDP");
+    }
+    ok(&identity(&group, 0, &["revoke", "alice"]));
+    while !matches!(alice.client.state(), ClientState::Closed(_)) {
+        alice.turn(|_| {});
+        assert!(Instant::now() < deadline, "the session outlives its credential");
+    }
+}

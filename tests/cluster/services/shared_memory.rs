@@ -35,6 +35,7 @@ fn repeat_for(time: Duration, mut step: impl FnMut()) {
 }
 
 fn attach(caller: &mut Caller) {
+    caller.host.set_shared_memory(true);
     repeat_until("the client uses shared memory", || {
         caller.load(1, 32);
         caller.host.uses_shared_memory()
