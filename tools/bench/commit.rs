@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use quorate::client::{Answer, Client, ClientSettings, ClientState, Outcome, Refusal, Request};
+use quorate::environment::LiveNetwork;
 use quorate::io::clock::HostClock;
 use quorate::io::udp::{UdpNetwork, UdpSettings};
 use quorate::runtime::ConnectOptions;
@@ -30,6 +31,8 @@ pub(crate) struct Commit {
     payload: Vec<u8>,
     /// Strangers send it so many datagrams a second; 0: nobody does.
     strangers: u64,
+    /// The client uses shared memory instead of UDP.
+    shared_memory: bool,
     round: Option<Round>,
 }
 
@@ -50,29 +53,41 @@ impl Commit {
     pub(crate) const NAME: &str = "commit";
     /// And while strangers send to it.
     pub(crate) const BESET: &str = "beset";
+    /// And with a shared-memory client.
+    pub(crate) const LOCAL: &str = "shm_commit";
 
     /// Commands of `payload_bytes` to the echo service.
     pub(crate) fn new(settings: GroupSettings, payload_bytes: usize) -> Self {
         let payload = (0..payload_bytes).map(|n| (n % 251) as u8).collect();
-        Self { settings, payload, strangers: 0, round: None }
+        Self { settings, payload, strangers: 0, shared_memory: false, round: None }
     }
 
     /// The same while strangers send the group so many datagrams a second.
     pub(crate) fn beset(self, strangers: u64) -> Self {
         Self { strangers, ..self }
     }
+
+    /// The same with a client that uses shared memory.
+    pub(crate) fn local(self) -> Self {
+        Self { shared_memory: true, ..self }
+    }
 }
 
 impl Subject for Commit {
     fn name(&self) -> &'static str {
-        if self.strangers > 0 { Self::BESET } else { Self::NAME }
+        match self {
+            Self { shared_memory: true, .. } => Self::LOCAL,
+            Self { strangers: 0, .. } => Self::NAME,
+            _ => Self::BESET,
+        }
     }
 
     fn begin(&mut self) -> Result<(), Failure> {
         let group = Group::start(&self.settings)?;
         let settings = Layers::new().file(&group.config()).check();
         let settings = settings.map_err(|errors| failed(errors.to_string()))?;
-        let client = connect(&settings)?;
+        let mut client = connect(&settings)?;
+        LiveNetwork::set_shared_memory(client.network_mut(), self.shared_memory);
         let calls = Calls::new(settings.node.stages_every);
         let mut round = Round { strangers: None, client, offset: None, calls, group };
         round.wait_until_open()?;
@@ -140,6 +155,15 @@ impl Subject for Commit {
         self.round = None;
     }
 
+    fn verify(&self) -> Result<(), Failure> {
+        let round = self.round.as_ref().expect("between begin and end");
+        if (LiveNetwork::shared_memory(round.client.network()).peers > 0) == self.shared_memory {
+            return Ok(());
+        }
+        let wanted = if self.shared_memory { "shared memory" } else { "UDP" };
+        Err(failed(format!("{} did not reach the leader through {wanted}", self.name())))
+    }
+
     fn stages(&self, since: Nanos) -> Option<Stages> {
         let Round { calls, group, .. } = self.round.as_ref()?;
         Some(Stages::of(calls, &group.stages(), since))
@@ -180,7 +204,7 @@ fn number(answer: &Answer<'_>) -> Option<u64> {
     }
 }
 
-/// A client that looks for the group when it is polled.
+/// A UDP client that looks for the group when it is polled.
 pub(crate) fn connect(settings: &Settings) -> Result<Client<UdpNetwork>, Failure> {
     let members: Vec<_> = settings.members.iter().map(|member| (member.id, member.data)).collect();
     let bind = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));

@@ -13,7 +13,7 @@ use crate::failure::Failure;
 use crate::floor::Floor;
 use crate::report::{Validity, heading, ratio_row, ratios_json, row, series_json};
 use crate::rounds::{Series, ratios, run};
-use crate::settings::{FLOOR_PAYLOAD_MAX, GroupArgs, LoadArgs, RATE_MAX, RttArgs, within};
+use crate::settings::{FLOOR_PAYLOAD_MAX, LoadArgs, RATE_MAX, RttArgs, within};
 use crate::shared_memory;
 use crate::stages;
 use crate::subject::Subject;
@@ -28,18 +28,18 @@ pub(crate) fn floor(args: &LoadArgs, stop: &AtomicBool) -> Result<bool, Failure>
 pub(crate) fn rtt(args: &RttArgs, stop: &AtomicBool) -> Result<bool, Failure> {
     within("--payload", args.load.payload as u64, 0, COMMAND_BYTES_MAX as u64)?;
     within("--strangers", args.strangers, 0, RATE_MAX)?;
-    measure("rtt", &args.load, Some((&args.group, args.strangers)), stop)
+    measure("rtt", &args.load, Some(args), stop)
 }
 
-/// Runs the floors and `group`, in turn.
+/// Runs the floors and the cluster of `rtt`, in turn.
 fn measure(
     verb: &'static str,
     args: &LoadArgs,
-    group: Option<(&GroupArgs, u64)>,
+    rtt: Option<&RttArgs>,
     stop: &AtomicBool,
 ) -> Result<bool, Failure> {
-    let strangers = group.map_or(0, |(_, strangers)| strangers);
-    let group = group.map(|(group, _)| group);
+    let strangers = rtt.map_or(0, |rtt| rtt.strangers);
+    let group = rtt.map(|rtt| &rtt.group);
     let plan = args.plan()?;
     let turns = &args.turns;
     turns.output.prepare()?;
@@ -59,7 +59,10 @@ fn measure(
             let commit = Commit::new(settings.clone(), args.payload);
             subjects.push(Box::new(commit.beset(strangers)));
         }
-        subjects.push(Box::new(Commit::new(settings, args.payload)));
+        subjects.push(Box::new(Commit::new(settings.clone(), args.payload)));
+        if rtt.is_some_and(|rtt| rtt.shared_memory) {
+            subjects.push(Box::new(Commit::new(settings, args.payload).local()));
+        }
     }
     let all = run(&mut subjects, &plan, &cpus, stop, |round, name, outcome| {
         let p50 = Unit::Microseconds.to_text(outcome.response.at_ns(&PERCENTILES[0]));
@@ -106,7 +109,8 @@ fn measure(
     }
     report.insert("settings".to_owned(), Value::Object(settings));
     report.insert("environment".to_owned(), environment.to_json());
-    let is_floor = |series: &Series| ![Commit::NAME, Commit::BESET].contains(&series.name);
+    let is_floor =
+        |series: &Series| ![Commit::NAME, Commit::BESET, Commit::LOCAL].contains(&series.name);
     let recorded: Vec<_> = all.iter().map(|series| series.recorded(is_floor(series))).collect();
     turns.output.give(report, &recorded)?;
     Ok(validity.is_valid())
@@ -115,9 +119,13 @@ fn measure(
 /// Every series against the one below it: what it costs above its floor.
 fn pairs(all: &[Series]) -> Vec<(&Series, &Series)> {
     let named = |name| all.iter().find(|series| series.name == name);
-    let order = [Commit::BESET, Commit::NAME, "skeleton", "raw_udp"];
-    let found: Vec<&Series> = order.iter().filter_map(|name| named(*name)).collect();
-    found.iter().zip(found.iter().skip(1)).map(|(subject, base)| (*subject, *base)).collect()
+    let pairs = [
+        (Commit::BESET, Commit::NAME),
+        (Commit::LOCAL, Commit::NAME),
+        (Commit::NAME, "skeleton"),
+        ("skeleton", "raw_udp"),
+    ];
+    pairs.into_iter().filter_map(|(subject, base)| named(subject).zip(named(base))).collect()
 }
 
 fn insert_series(report: &mut Map<String, Value>, all: &[Series], open: bool) {

@@ -103,6 +103,7 @@ fn turn(
         lasted: Duration::from_nanos(clock.now_ns().saturating_sub(plan.warm_up_ns)),
     };
     let hiccups = hiccups.end();
+    subject.verify()?;
     Ok((outcome, Beside { when, hiccups, stages: subject.stages(warm) }))
 }
 

@@ -87,6 +87,7 @@ pub(crate) struct GroupArgs {
 #[command(after_help = "\
 Examples:
   quorate-bench rtt --rate 10000
+  quorate-bench rtt --dir /dev/shm --shared-memory
   quorate-bench rtt --payload 288 --transport multicast --out run
   quorate-bench rtt --rate 1000 --strangers 5000")]
 pub(crate) struct RttArgs {
@@ -96,6 +97,9 @@ pub(crate) struct RttArgs {
     /// a wrong key or cluster ID
     #[arg(long, default_value_t = 0)]
     pub(crate) strangers: u64,
+    /// Also measure a client that uses shared memory instead of UDP (as `shm_commit`)
+    #[arg(long)]
+    pub(crate) shared_memory: bool,
     #[command(flatten)]
     pub(crate) group: GroupArgs,
 }

@@ -34,6 +34,10 @@ pub(crate) trait Subject {
     fn poll(&mut self, answered: &mut dyn FnMut(u64)) -> Result<usize, Failure>;
     /// Waits a little, the way this subject's processes wait: nothing came back and nothing is due.
     fn idle(&mut self);
+    /// After a round: fails if the subject did not run the way its name says.
+    fn verify(&self) -> Result<(), Failure> {
+        Ok(())
+    }
     /// Where the time went of what was sent at `since` or later, if it can tell. Between the round and its end.
     fn stages(&self, _since: Nanos) -> Option<Stages> {
         None

@@ -64,6 +64,15 @@ fn latency_under_foreign_traffic_is_reported_separately() {
 }
 
 #[test]
+fn shared_memory_client_is_compared_with_the_udp_client() {
+    let folder = TempDir::new().unwrap();
+    let load = "--rounds 1 --seconds 0.3 --warm-up-ms 200 --rate 500 --shared-memory --json";
+    let report = report(&bench(folder.path(), load).output().expect("the program starts"));
+    assert_eq!(report["shm_commit_us"]["count"], 150, "{report}");
+    assert!(report["ratios"]["shm_commit_to_commit"]["p50"].is_number(), "{report}");
+}
+
+#[test]
 fn large_commands_go_through_in_a_closed_loop() {
     let folder = TempDir::new().unwrap();
     let load = "--rounds 1 --seconds 0.3 --warm-up-ms 50 --payload 100000 --json";
