@@ -110,6 +110,7 @@ pub fn quorum_heard(others: &[Progress], voters: usize, oldest: Nanos) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::limits::NODES_MAX;
 
     fn voter(promised: u64) -> Progress {
         Progress { voter: true, promised: Position(promised), ..Progress::default() }
