@@ -154,6 +154,12 @@ pub enum Mutant {
     NewestRules,
     /// A voter gives up its leader on a crash hint, without probing it.
     TrustCrashHint,
+    /// A reader of output files skips a message.
+    SkipOutput,
+    /// Start-up replay stores messages that the output files already have.
+    RepeatOutput,
+    /// The messages of a rolled-back command are published.
+    PublishRolledBack,
 }
 
 impl Mutant {
@@ -232,6 +238,9 @@ impl Mutant {
         (Self::TakeReplays, "take-replays", &["keyed"]),
         (Self::UpgradeUnasked, "upgrade-unasked", &["service_version"]),
         (Self::NewestRules, "newest-rules", &["replay_hash", "state_hash"]),
+        (Self::SkipOutput, "skip-output", &["output"]),
+        (Self::RepeatOutput, "repeat-output", &["output"]),
+        (Self::PublishRolledBack, "publish-rolled-back", &["output"]),
     ];
 
     /// The one with this name.

@@ -394,6 +394,22 @@ catalogue! {
     1315 FEATURE_LEVEL_RAISED Info
         "The log has enabled a higher cluster feature level. Older releases refuse the data directory from now on."
         "",
+    1320 OUTPUT_FAILED Error
+        "An output file cannot be written, synced or deleted. The node tries again every second, and keeps the log that would rebuild the file."
+        "Free disk space, or check the disk.",
+    1321 OUTPUT_DROPPED Error
+        "Output messages could not be written and no longer fit in memory. This node drops them so that commands continue."
+        "Free disk space, or check the disk. Other nodes still serve the messages.",
+    1322 OUTPUT_CORRUPT Error
+        "A subscriber's read found a corrupt output file. An index is rebuilt; corrupt messages are not served."
+        "Check the disk, and run `quorate-log streams --verify`. Other nodes still serve the messages.",
+    1323 OUTPUT_REPAIRED Info
+        "At start: output that was torn, corrupt or of a discarded history was removed, or lost output was rebuilt from the log."
+        "",
+    1324 OUTPUT_MISSING Warning
+        "At start: the log cannot rebuild some output messages, as after a snapshot install or a restore. Subscribers must read them from another node."
+        "",
+    1325 OUTPUT_PURGED Info "Retention deleted output segments." "",
     1340 IDENTITY_KEY_MISSING Warning
         "The key file lacks the identity key of an issued credential, so this node cannot authenticate that client."
         "Copy the current key file to this node and run `quorate key reload`, or replace the credential.",

@@ -17,6 +17,7 @@ pub mod memory_disk;
 pub mod mender;
 pub mod node_state;
 pub mod opening;
+pub mod output;
 #[cfg(feature = "io")]
 pub(crate) mod overlay;
 pub mod parting;

@@ -19,7 +19,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     #[inline(always)]
     pub(super) fn apply_committed(&mut self, now: Now) -> usize {
         let mut end = self.commit.0.min(self.log.tail().position);
-        if self.applied.0 >= end || self.state.stopped().is_some() {
+        if self.output.is_full() || self.applied.0 >= end || self.state.stopped().is_some() {
             return 0;
         }
         if let Some(pause) = self.pause {
@@ -50,6 +50,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             (term, chain) = (header.term(), header.chain());
             let kind = header.kind().expect("only verified frames are applied");
             let done = current_entry::apply(&mut self.state, position, kind, &header, payload);
+            if self.state.has_published() && !self.output.append(&self.state, at, chain) {
+                pause_at = at;
+            }
             let chosen = self.stages.reached(Stage::Applied, at, &self.shared);
             if let Outcome::Replied { session, client_sequence, answer } = done.outcome {
                 commands += 1;
@@ -71,7 +74,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                     _ => {}
                 }
                 if matches!(kind, Kind::GroupSetting | Kind::TermStart)
-                    && (self.state.service_version() != version || self.state.stopped().is_some())
+                    && (!self.output.note_generation(&self.state, at, chain)
+                        || self.state.service_version() != version
+                        || self.state.stopped().is_some())
                 {
                     pause_at = at;
                 }
@@ -108,6 +113,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if self.state.service_version() != version {
             self.version_changed(version);
         }
+        self.output.commit();
         self.applied = Applied(at);
         self.locals.applied_term = term;
         self.share_applied();

@@ -19,6 +19,7 @@ use super::levels::Levels;
 use super::local::Locals;
 use super::locations::Placed;
 use super::members::Listed;
+use super::output::OutputTap;
 use super::paths::Paths;
 use super::pause::Pause;
 use super::rejoin::Answerable;
@@ -97,6 +98,7 @@ pub struct Core<N, M, S> {
     pub(super) paths: Paths,
     pub(super) clients: Clients,
     pub(super) outgoing: Outgoing,
+    pub(super) output: OutputTap,
     pub(super) levels: Levels,
     pub(super) forwarding: Forwarding,
     pub(super) locals: Locals,
@@ -195,6 +197,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             paths,
             clients,
             outgoing: Outgoing::default(),
+            output: OutputTap::default(),
             levels: Levels::default(),
             forwarding: Forwarding::new(),
             locals,
@@ -290,6 +293,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Wakes control for facts, not oftener than every so often, and sync for bytes, if it sleeps.
     fn wake_others(&mut self, now: Now) {
+        self.output.announce();
         if self.wake_control && now.at >= self.wake_control_at {
             self.wake_control = false;
             self.wake_control_at = now.at.plus(WAKE_INTERVAL_NS);
@@ -326,7 +330,14 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             || !self.link.from_lists.is_empty()
             || !self.link.from_locations.is_empty()
             || !self.link.from_keeper.is_empty()
+            || self.output.is_unblocked()
             || !self.link.from_sync.is_empty()
+    }
+
+    /// Connects the core to the output store, which must match the state.
+    #[cfg(any(test, feature = "io", feature = "sim"))]
+    pub(crate) fn set_output(&mut self, output: OutputTap) {
+        self.output = output;
     }
 
     /// The network, for the idle strategy to wait on.

@@ -38,6 +38,9 @@ pub mod matching;
 mod matching_tests;
 pub mod members;
 mod observe;
+pub(crate) mod output;
+#[cfg(any(test, feature = "io", feature = "sim"))]
+pub(crate) mod output_start;
 mod paths;
 mod pause;
 mod pull;

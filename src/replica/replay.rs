@@ -98,6 +98,18 @@ impl<D: Disk> ReplayLog<'_, D> {
         bytes: u64,
         state: &mut State<S>,
     ) -> Result<Place, Trouble> {
+        self.apply_with(from, limit, bytes, state, |_, _| {})
+    }
+
+    /// As [`ReplayLog::apply`], and calls `applied` with the end of each entry.
+    pub(crate) fn apply_with<S: Service>(
+        &self,
+        from: Place,
+        limit: Position,
+        bytes: u64,
+        state: &mut State<S>,
+        mut applied: impl FnMut(&mut State<S>, Predecessor),
+    ) -> Result<Place, Trouble> {
         let log = LogFiles::new(self.disk, self.segment_bytes);
         let mut walker = Walker::new(log, self.segment_bytes, from.before);
         let mut generation = from.generation;
@@ -120,6 +132,7 @@ impl<D: Disk> ReplayLog<'_, D> {
                 found.leadership(generation).map_or(generation, |opened| opened.generation);
             let kind = found.header.kind().expect("the walk lets only known kinds pass");
             current_entry::apply(state, found.position, kind, &found.header, found.payload);
+            applied(state, walker.before());
         }
         Ok(Place { before: walker.before(), generation })
     }

@@ -15,6 +15,7 @@ use zerocopy::FromBytes;
 
 use crate::frame::FrameHeader;
 use crate::journal::files::LogFiles;
+use crate::journal::output::OutputFloor;
 use crate::journal::reader::LogBytes;
 use crate::journal::retention::{Pin, Retention, RetentionLimits, SegmentHeld};
 use crate::journal::snapshot::{SnapshotError, set_aside, snapshots, verify};
@@ -101,6 +102,7 @@ pub struct Retainer<D> {
     archive: Option<Archive<D>>,
     /// Snapshots that were read to their end and found good, oldest first.
     verified: Vec<Position>,
+    output: OutputFloor,
     look_at: Nanos,
     /// Segments that have left since it was last told.
     left: u64,
@@ -122,11 +124,17 @@ impl<D: Disk> Retainer<D> {
             settings,
             archive,
             verified: Vec::new(),
+            output: OutputFloor::default(),
             look_at: Nanos(0),
             left: 0,
             view: RetentionView::default(),
             events: VecDeque::new(),
         }
+    }
+
+    /// Keeps the log until the outputs up to the oldest snapshot are durable.
+    pub fn wait_for(&mut self, output: OutputFloor) {
+        self.output = output;
     }
 
     /// Takes the oldest event that was not taken yet.
@@ -192,7 +200,8 @@ impl<D: Disk> Retainer<D> {
         let retention =
             Retention { limits, segment_bytes, now: time, end, snapshots: &kept, members };
         let segment = SegmentHeld { base, closed: self.closed(base, time)? };
-        self.view.pin = retention.pin(&segment);
+        let unsynced = kept.first().is_some_and(|&oldest| !self.output.covers(oldest));
+        self.view.pin = retention.pin(&segment).or(unsynced.then_some(Pin::Snapshots));
         let uncovered = mutants.has(Mutant::TrimUncovered)
             && matches!(self.view.pin, Some(Pin::Snapshots | Pin::Member(_)));
         if self.view.pin.is_some() && !uncovered {

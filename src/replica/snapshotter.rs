@@ -17,6 +17,7 @@ use self::first_state::{FirstState, Pace};
 use super::replay::{Place, ReplayLog};
 use crate::frame::skip::Skipped;
 use crate::journal::Disk;
+use crate::journal::output::OutputFloor;
 use crate::journal::reader::Trouble;
 use crate::journal::snapshot::{
     SnapshotError, SnapshotReader, SnapshotWriter, Stamp, remove_unfinished, set_aside,
@@ -109,6 +110,7 @@ pub struct Snapshotter<D, S> {
     skipped: Option<Arc<Mutex<Skipped>>>,
     /// The results at the newest snapshot, until they are taken for recording.
     checkpoint: Option<Checkpoint>,
+    output: OutputFloor,
 }
 
 /// A state on its way.
@@ -150,6 +152,7 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
             expected: Vec::new(),
             skipped: None,
             checkpoint: None,
+            output: OutputFloor::default(),
         })
     }
 
@@ -182,6 +185,11 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
     #[cfg(feature = "io")]
     pub(crate) const fn has_new_request(&self) -> bool {
         self.asked > self.answers
+    }
+
+    /// Keeps an old snapshot as long as a restart would need it to rebuild unsynced outputs.
+    pub fn wait_for(&mut self, output: OutputFloor) {
+        self.output = output;
     }
 
     /// One is to be taken of what is committed now, whatever the interval: request `number`, counted from 1.
@@ -378,8 +386,8 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
     fn remove_old(&self) -> io::Result<()> {
         let positions = snapshots(&self.disk)?;
         let old = positions.len().saturating_sub(self.settings.kept);
-        for &position in &positions[..old] {
-            self.disk.remove(&snapshot_name(position))?;
+        for pair in positions.windows(2).take(old).take_while(|pair| self.output.covers(pair[1])) {
+            self.disk.remove(&snapshot_name(pair[0]))?;
         }
         Ok(())
     }

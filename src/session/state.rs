@@ -687,7 +687,9 @@ impl<S: Service> State<S> {
             Ok(()) => Answer::Applied,
             Err(rejection) => {
                 self.effects.get_mut().roll_back();
-                self.output.get_mut().roll_back();
+                if !self.mutants.has(Mutant::PublishRolledBack) {
+                    self.output.get_mut().roll_back();
+                }
                 // The payload is optional: without room for it, the code alone is stored.
                 let bytes = reply.rejection_bytes();
                 reply.truncate(if open.fits(bytes) { bytes } else { 0 });

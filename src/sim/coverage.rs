@@ -58,6 +58,10 @@ pub const STATES: &[&str] = &[
     "timer-fired",
     "event-out",
     "event-after-failover",
+    "message-received",
+    "subscriber-resumed",
+    "output-purged",
+    "message-too-old",
     "local-answered",
     "local-fresh",
     "local-too-stale",
@@ -67,6 +71,8 @@ pub const STATES: &[&str] = &[
 /// Faults and states that short worlds are too short for.
 pub const TAKE_LONG: &[&str] = &[
     "client-nap",
+    "output-purged",
+    "message-too-old",
     "session-lost",
     "disk-stall-told",
     "lead-given-up",

@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
+use super::plan::Plan;
+use crate::frame::output::{IdentityName, StreamName};
 use crate::service::hash::Fingerprint;
 use crate::service::image::{read_start, read_words, write_start, write_words};
 use crate::service::{Context, Rejection, Reply, Service};
@@ -34,6 +36,8 @@ pub(super) struct Ledger {
     wrong: Option<(u64, Timestamp)>,
     /// It uses timers and events.
     effects: bool,
+    /// It publishes each command on [`Ledger::ALL`] and on a private stream.
+    publishes: bool,
     /// What its hash is made to go wrong by; 0: nothing.
     twist: Arc<AtomicU64>,
     /// The newest version that this build runs, and the one in force. Version 2 hashes commands
@@ -45,9 +49,31 @@ pub(super) struct Ledger {
 }
 
 impl Ledger {
+    /// The public stream of all commands.
+    pub(super) const ALL: StreamName = StreamName::public("all");
+
     /// An empty one, which goes wrong by what `twist` says.
-    pub(super) fn new(twist: Arc<AtomicU64>, effects: bool, build: u32) -> Self {
-        Self { effects, twist, build, in_force: build, ..Self::default() }
+    pub(super) fn of(plan: &Plan, twist: Arc<AtomicU64>, build: u32) -> Self {
+        let (effects, publishes) = (plan.effects(), plan.publishes());
+        Self { effects, publishes, twist, build, in_force: build, ..Self::default() }
+    }
+
+    /// The private stream of the command with this number.
+    pub(super) fn private(number: u64) -> StreamName {
+        StreamName::private(IdentityName::parse(&[b'a' + (number % 5) as u8]).expect("a letter"))
+    }
+
+    /// A command's place and number, and padding whose length depends on the number.
+    fn message(place: usize, number: u64) -> Vec<u8> {
+        let mut message = [(place as u64).to_le_bytes(), number.to_le_bytes()].concat();
+        message.resize(message.len() + (number % 61) as usize, number as u8);
+        message
+    }
+
+    /// The place and number in a message, if all its bytes are right.
+    pub(super) fn parse_message(message: &[u8]) -> Option<(usize, u64)> {
+        let (place, number) = (Self::number(message)? as usize, Self::number(message.get(8..)?)?);
+        (message == Self::message(place, number)).then_some((place, number))
     }
 
     /// The commands that took effect.
@@ -139,6 +165,11 @@ impl Service for Ledger {
     ) -> Result<(), Rejection> {
         let number = Self::number(command).ok_or(REFUSED)?;
         reply.write(&(self.entries.len() as u64).to_le_bytes())?;
+        if self.publishes {
+            let message = Self::message(self.entries.len(), number);
+            context.publish(Self::ALL, &message)?;
+            context.publish(Self::private(number), &message)?;
+        }
         self.entries.push(number);
         let hashed = if context.version() > 1 { !number } else { number };
         self.hash = Fingerprint::new(self.hash).word(hashed).finish();
@@ -187,9 +218,8 @@ impl Service for Ledger {
             let [id, due] = read_words(reader)?;
             pending.insert(id, Timestamp(due));
         }
-        let (twist, effects) = (Arc::clone(&self.twist), self.effects);
-        let (in_force, empty) = (self.in_force, Self::new(twist, effects, self.build));
-        *self = Self { entries, hash, pending, fired, in_force, inherited, ..empty };
+        let (wrong, before) = (None, core::mem::take(self));
+        *self = Self { entries, hash, pending, fired, inherited, wrong, ..before };
         self.begin();
         Ok(())
     }

@@ -11,6 +11,7 @@ use super::keyed::{Witness, guard};
 use super::lane::LaneLetter;
 use super::ledger::Ledger;
 use super::members::changes;
+use super::output::{SimOutput, output_failed};
 use super::plan::Plan;
 use super::retention::Worker;
 use super::startup_repair::Repairing;
@@ -35,6 +36,7 @@ use crate::journal::keeper::{Keeper, KeeperSettings};
 use crate::journal::memory_disk::{MemoryDisk, MemoryFile};
 use crate::journal::mender::Mender;
 use crate::journal::node_state::{BootId, NodeState, NodeStateStore};
+use crate::journal::output::OUTPUT_FOLDER;
 use crate::journal::recovery::{
     Boot, Recovered, RecoveryError, RecoverySettings, recover_with_rollback,
 };
@@ -47,9 +49,10 @@ use crate::link::{
 };
 use crate::replica::alone::agreed;
 use crate::replica::controls::in_force;
+use crate::replica::output_start::StartedOutput;
 use crate::replica::recorder::{Recorder, Records};
 use crate::replica::stop_in;
-use crate::replica::{Core, CoreSettings, Peer, ReplayLog, Start};
+use crate::replica::{Core, CoreSettings, Peer, ReplayLog, Replayed, Start};
 use crate::session::{Locations, SessionLimits, State, StateLimits};
 use crate::stream::guard::Guard;
 use crate::types::{
@@ -105,6 +108,7 @@ impl Bell {
     }
 }
 
+type BroughtUp = (State<Ledger>, Start, Option<StartedOutput<MemoryDisk>>);
 pub(super) type SimCore = Core<SimNetwork, HeapMemory, Ledger>;
 
 /// A process: the machines of its threads, joined by their mailboxes.
@@ -152,6 +156,7 @@ pub(super) struct Process {
     pub(super) inlet: Inlet,
     /// The last of them that came out in this life.
     pub(super) event_seen: u64,
+    pub(super) output: Option<SimOutput>,
     /// Of the control thread's socket.
     pub(super) guard: Guard,
     /// Of what that has let in.
@@ -248,6 +253,8 @@ pub(super) struct Machine {
     pub(super) alone: Option<Alone>,
     /// What it was about to open, or has; a disk that was full then may have held it up behind its hot memory.
     pub(super) opening: Option<Opened>,
+    /// Its output store has dropped messages, or its files have rotted.
+    pub(super) output_lost: bool,
 }
 
 impl Machine {
@@ -274,6 +281,7 @@ impl Machine {
             stopped: None,
             alone: None,
             opening: None,
+            output_lost: false,
         }
     }
 
@@ -338,7 +346,8 @@ impl Machine {
             settings.read_back_bytes = 0;
         }
         settings.mutants = plan.mutants();
-        settings.known_names = vec![SNAPSHOT_FOLDER.to_owned(), INCOMING_FOLDER.to_owned()];
+        settings.known_names =
+            [SNAPSHOT_FOLDER, INCOMING_FOLDER, OUTPUT_FOLDER].map(str::to_owned).into();
         settings
     }
 
@@ -391,19 +400,32 @@ impl Machine {
         Ok(started)
     }
 
-    /// The state as a start makes it, and what the core is told of it.
+    /// The state as a start makes it, and what the core is told of it. With a bell, also the output store.
     pub(super) fn bring_up(
         &mut self,
         plan: &Plan,
         recovered: &Recovered<HeapMemory, HeapView>,
         limits: StateLimits,
-    ) -> Result<(State<Ledger>, Start), RecoveryError> {
-        let ledger = Ledger::new(Arc::clone(&self.twist), plan.effects(), self.build);
+        output_bell: Option<&Arc<Bell>>,
+    ) -> Result<BroughtUp, RecoveryError> {
+        let ledger = Ledger::of(plan, Arc::clone(&self.twist), self.build);
         let mut state = State::new(ledger, limits);
         state.expect(&self.records(plan).unwrap_or_default().checkpoints());
         state.plant(plan.mutants());
         let log = ReplayLog { disk: &self.disk, group: GROUP, segment_bytes: plan.segment_bytes };
-        let replayed = log.replay(recovered.known_commit, recovered.tail.position, &mut state);
+        let mut replayed = log.replay(Commit::default(), recovered.tail.position, &mut state);
+        let (commit, mut output) = (recovered.known_commit.position(), None);
+        if let (Ok(restored), Some(bell)) = (&replayed, output_bell) {
+            output = Some(self.open_output(plan, (&state, restored.at), commit, bell)?);
+        }
+        replayed = replayed.and_then(|restored| {
+            let at = log.apply_with(restored.at, commit, u64::MAX, &mut state, |state, end| {
+                if let Some(output) = &mut output {
+                    output.entry(state, end);
+                }
+            })?;
+            Ok(Replayed { at, ..restored })
+        });
         if let Some(why) = replayed.as_ref().err().and_then(stop_in) {
             self.stopped = Some(why);
             let (action, error) = ("replaying".to_owned(), std::io::Error::other(why));
@@ -424,7 +446,8 @@ impl Machine {
             cut_epoch: recovered.sync.epoch,
             tail: recovered.tail,
         };
-        Ok((state, start))
+        let output = output.map(|output| output.finish(&state, replayed.at)).transpose();
+        Ok((state, start, output.map_err(output_failed)?))
     }
 
     /// Its replay hashes, in a world that records them.
@@ -456,7 +479,10 @@ impl Machine {
         let (core_link, control_link, sync_link, keeper_link) = link();
         let shared: Shared = Arc::new(SharedWords::default());
         let core_settings = core_settings(plan, seed, recovered.identity());
-        let (state, start) = self.bring_up(plan, &recovered, core_settings.limits)?;
+        let bell = plan.publishes().then(Arc::<Bell>::default);
+        let (state, start, output) =
+            self.bring_up(plan, &recovered, core_settings.limits, bell.as_ref())?;
+        self.output_lost |= self.is_failing();
         let mut settings = control_settings(plan, self.node, seed, &recovered);
         let durability = in_force(&state, plan.durability)[GroupControl::Durability.index()];
         settings.take(GroupControl::Durability, durability);
@@ -491,6 +517,11 @@ impl Machine {
         let nodes = || (0..plan.nodes as u16).map(NodeId);
         let (outlet, inlet) = outlet();
         core.set_outlet(Some(outlet));
+        let output = output.zip(bell).map(|(output, bell)| {
+            core.set_output(output.tap);
+            SimOutput::new(output.store, bell)
+        });
+        let floor = output.as_ref().map(|output| output.store.floor()).unwrap_or_default();
         let recorder = self.records(plan).map(|records| {
             let (recorder, for_core) = Recorder::new(self.disk.clone(), records);
             core.set_recorder(for_core);
@@ -511,7 +542,7 @@ impl Machine {
             control: Election::new(settings).with_heartbeat(plan.heartbeat_ns),
             clock_guard: ClockGuard::new(own, Nanos(0), self.clock.wall(Nanos(0))),
             incoming: Incoming::new(incoming_settings(plan)),
-            worker: Worker::of(plan, self, &shared),
+            worker: Worker::of(plan, self, &shared, &floor),
             lane: Lane::new(seed, NodeId(self.node as u16), nodes()),
             changes: changes(plan, self.node, granted),
             change: None,
@@ -532,6 +563,7 @@ impl Machine {
             renews: None,
             inlet,
             event_seen: 0,
+            output,
             guard: guard(plan, self.life),
             witness: Witness::default(),
         })

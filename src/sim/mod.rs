@@ -31,6 +31,7 @@ mod mend;
 mod naps;
 mod nemesis;
 mod odd_network;
+mod output;
 mod paths;
 mod plan;
 mod reader;

@@ -11,6 +11,7 @@ use crate::control::lane::{Fetched, LaneAnswer, LaneInput, SnapshotRequest};
 use crate::frame::versions::ApplyStop;
 use crate::journal::incoming::{IncomingSettings, Piece, adopt, read_piece};
 use crate::journal::memory_disk::MemoryDisk;
+use crate::journal::output::OutputFloor;
 use crate::journal::retention::RetentionLimits;
 use crate::limits::LANE_PIECE_BYTES;
 use crate::link::Shared;
@@ -30,7 +31,12 @@ pub(super) struct Worker {
 
 impl Worker {
     /// Of a node in a world in which segments leave.
-    pub(super) fn of(plan: &Plan, machine: &Machine, shared: &Shared) -> Option<Self> {
+    pub(super) fn of(
+        plan: &Plan,
+        machine: &Machine,
+        shared: &Shared,
+        output: &OutputFloor,
+    ) -> Option<Self> {
         let Machine { node, disk, build, .. } = machine;
         let bytes = Some(plan.retention_bytes).filter(|&bytes| bytes > 0)?;
         let settings = SnapshotSettings {
@@ -40,7 +46,7 @@ impl Worker {
             interval_bytes: bytes,
             kept: 2,
         };
-        let first = Ledger::new(Arc::default(), plan.effects(), *build);
+        let first = Ledger::of(plan, Arc::default(), *build);
         let (disk, shared) = (disk.clone(), Arc::clone(shared));
         let snapshotter = Snapshotter::new(disk.clone(), Arc::clone(&shared), settings, first);
         let settings = RetainerSettings {
@@ -50,9 +56,13 @@ impl Worker {
             mutants: plan.mutants(),
         };
         let nodes = (0..plan.nodes as u16).map(NodeId);
+        let mut snapshotter = snapshotter.ok()?;
+        let mut retainer = Retainer::new(disk, shared, settings, None);
+        snapshotter.wait_for(output.clone());
+        retainer.wait_for(output.clone());
         Some(Self {
-            snapshotter: snapshotter.ok()?,
-            retainer: Retainer::new(disk, shared, settings, None),
+            snapshotter,
+            retainer,
             stopped: None,
             holdings: Holdings::new(NodeId(*node as u16), nodes),
         })

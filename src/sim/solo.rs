@@ -43,7 +43,7 @@ impl Machine {
         why: Alone,
     ) -> Result<Log, RecoveryError> {
         let own = NodeId(self.node as u16);
-        let (state, start) = self.bring_up(plan, &recovered, limits(plan))?;
+        let (state, start, _) = self.bring_up(plan, &recovered, limits(plan), None)?;
         let mut log: HotLog<HeapMemory> = hot_log(plan, &recovered);
         for (base, memory, _) in recovered.segments.drain(..) {
             assert!(log.add_segment(base, memory).is_ok(), "recovery hands segments over in order");

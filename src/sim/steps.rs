@@ -74,6 +74,7 @@ impl World {
         Violation::keyed(machine.port.borrow_mut().witness.wrong())?;
         self.checks.core_stepped(self.now, node, &process.core, &observed, &process.shared)?;
         self.checks.effects(node, self.now, process, &mut self.coverage)?;
+        self.follow_output(node)?;
         self.check_cluster_time(node)?;
         match observed.doing {
             Doing::Leads { quorum, .. } => {
@@ -147,6 +148,7 @@ impl World {
         if self.waits_for_disk(node, Part::Keeper) {
             return;
         }
+        self.step_output(node, local);
         self.step_worker(node, local);
         let Some(process) = &mut self.machines[node].process else { return };
         let worked = process.keeper.step(local) > 0;

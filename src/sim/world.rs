@@ -6,7 +6,7 @@ use std::rc::Rc;
 use zerocopy::FromBytes;
 
 use super::agenda::{Agenda, Next, Sleeper};
-use super::check::{Checks, Violation};
+use super::check::{Checks, Subscribers, Violation};
 use super::client::SimClient;
 use super::clock::Clock;
 use super::closing::GroupEnd;
@@ -146,6 +146,7 @@ pub(super) struct World {
     pub(super) readers: Vec<SimReader>,
     pub(super) paths: Paths,
     pub(super) checks: Checks,
+    pub(super) subscribers: Subscribers,
     pub(super) coverage: Coverage,
     pub(super) pace: Pace,
     pub(super) trace: Trace,
@@ -263,6 +264,7 @@ impl World {
             readers,
             paths: Paths::new(plan),
             checks: Checks::new(plan),
+            subscribers: Subscribers::new(plan),
             coverage: Coverage::default(),
             pace: Pace::default(),
             trace: Trace::new(text),

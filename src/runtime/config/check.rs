@@ -17,6 +17,7 @@ use super::settings::{
 use super::value::Value;
 use crate::control::disk::DiskSettings;
 use crate::io::faults::FaultSettings;
+use crate::journal::output::OutputRetention;
 use crate::journal::retention::RetentionLimits;
 use crate::limits::{COMMAND_PREFIX_BYTES, FRAME_ALIGNMENT, FRAME_HEADER_BYTES, NODES_MAX};
 use crate::link::Durability;
@@ -277,6 +278,10 @@ impl Reader<'_> {
                     member_bytes: self.number("retention.member_bytes"),
                 },
                 archive: self.path("retention.archive_dir"),
+            },
+            output_retention: OutputRetention {
+                size_bytes: self.number("output.retention_bytes"),
+                age_ns: self.number("output.retention_age_s") * Nanos::SECOND,
             },
             disk: DiskSettings {
                 low_bytes: self.number("disk.low_bytes"),

@@ -517,6 +517,18 @@ pub const KEYS: &[Key] = &[
         "Copy each segment to this directory before deleting it. A segment that cannot be copied is kept. Each node needs its own directory.",
     ),
     key(
+        "output.retention_bytes",
+        bytes(0, 1 << 50),
+        Default::Number(1 << 30),
+        "Delete this node's oldest output messages while its output segments are larger than this. 0 disables.",
+    ),
+    key(
+        "output.retention_age_s",
+        number(0, 1 << 32, "s"),
+        Default::Number(0),
+        "Delete output segments whose messages are all older than this. 0 disables.",
+    ),
+    key(
         "disk.low_bytes",
         Takes::Bytes { min: 0, max: 1 << 50, power_of_two: false },
         Default::Number(DISK_LOW_BYTES_DEFAULT),

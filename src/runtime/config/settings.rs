@@ -8,6 +8,7 @@ use super::enums::{Idle, Scheduling, TransportKind};
 use super::layers::Assigned;
 use crate::control::disk::DiskSettings;
 use crate::io::faults::FaultSettings;
+use crate::journal::output::OutputRetention;
 use crate::journal::retention::RetentionLimits;
 use crate::link::Durability;
 use crate::service::ServiceKind;
@@ -59,6 +60,8 @@ pub struct Values {
     pub snapshot: SnapshotSettings,
     /// When old log segments are deleted.
     pub retention: RetentionSettings,
+    /// When old output messages are deleted.
+    pub output_retention: OutputRetention,
     /// Thresholds for free space and stalls.
     pub disk: DiskSettings,
     /// The background check for corruption.

@@ -5,6 +5,7 @@ pub(crate) mod control;
 pub(crate) mod cycle_timer;
 pub(crate) mod maintenance;
 mod open;
+mod output;
 mod own_address;
 pub(crate) mod panic_guard;
 pub(crate) mod placement;
@@ -37,6 +38,7 @@ pub use self::open::OWN_NAMES;
 #[cfg(feature = "cli")]
 pub(crate) use self::open::check_service;
 use self::open::{Front, Handles, Opened, Opener};
+use self::output::OutputReplay;
 use self::panic_guard::{Activity, PanicGuard};
 use self::placement::Placement;
 pub use self::readdress::readdress;
@@ -146,8 +148,12 @@ impl Node {
         }
         let pristine = service.clone();
         let mut state = State::new(service, state_limits(settings));
+        let fresh = || State::new(pristine.clone(), state_limits(settings));
+        let mut output = OutputReplay::new(settings, (&bells.output, bells.core_waker()), &fresh);
         let BroughtUp { replayed, records, pause, guard } =
-            bring_up(settings, &opened, &mut state, &mut front.events)?;
+            bring_up(settings, &opened, &mut state, &mut front.events, Some(&mut output))?;
+        let output = output.finish(&state, replayed.at, &mut front.events);
+        let output = output.map_err(host("opening the output files"))?;
         let (skipped, pause) =
             (state.skipped_mut().clone(), (pause, opened.recovered.tail.position));
         let skips = SkipHandler::new(
@@ -171,6 +177,7 @@ impl Node {
         );
         let mut snapshotter = snapshotter.map_err(host("listing the snapshots"))?;
         snapshotter.follow_core(Arc::clone(&skips.for_snapshots));
+        snapshotter.wait_for(output.store.floor());
         let newest = replayed.snapshot;
         let ready = Ready {
             opened,
@@ -183,6 +190,7 @@ impl Node {
             records,
             guard,
             skips,
+            output,
         };
         let (control, others) =
             wire(settings, &options, ready)?.spawn(settings, placement.core())?;
@@ -245,6 +253,7 @@ fn bring_up<E: Storage, S: Service>(
     opened: &Opened<E>,
     state: &mut State<S>,
     events: &mut EventSink,
+    output: Option<&mut OutputReplay<'_, E::Disk, S>>,
 ) -> Result<BroughtUp, NodeError> {
     let records = read_records(&opened.disk, events);
     state.expect(&records.checkpoints());
@@ -252,7 +261,8 @@ fn bring_up<E: Storage, S: Service>(
     let unapplied = unapplied.map_err(host("reading the record of an earlier panic"))?;
     let guard = PanicGuard::new(events, &opened.shared, unapplied);
     let files = &guard.unapplied.files;
-    let replayed = guard.run(Activity::Startup, || replay(settings, opened, files, state, events));
+    let replayed =
+        guard.run(Activity::Startup, || replay(settings, opened, files, state, events, output));
     let (replayed, pause) = replayed.map_err(NodeError::Panicked)??;
     Ok(BroughtUp { replayed, records, pause, guard })
 }
@@ -263,6 +273,7 @@ fn replay<E: Storage, S: Service>(
     files: &SkipFiles,
     state: &mut State<S>,
     events: &mut EventSink,
+    output: Option<&mut OutputReplay<'_, E::Disk, S>>,
 ) -> Result<(Replayed, Option<StoredPause>), NodeError> {
     let (group, disk) = (&settings.group, &opened.disk);
     let log = ReplayLog { disk, group: group.id, segment_bytes: group.segment_bytes };
@@ -270,12 +281,13 @@ fn replay<E: Storage, S: Service>(
     // Only the snapshot at first: which entries are applied depends on the log behind it.
     let restored = log.replay(Commit::default(), tail, state).map_err(ReplayFailure::Log);
     let replayed = restored.and_then(|restored| {
-        let (at, pause) = skip_startup::replay(&log, opened, files, restored.at, state)?;
+        let (at, pause) = skip_startup::replay(&log, opened, files, restored.at, state, output)?;
         Ok((Replayed { at, ..restored }, pause))
     });
     let (replayed, pause) = replayed.map_err(|failure| {
         let trouble = match failure {
             ReplayFailure::Log(trouble) => trouble,
+            ReplayFailure::Output(error) => return host("opening the output files")(error),
             ReplayFailure::File(error) => {
                 return host("updating the files about skipped entries")(error);
             }

@@ -3,6 +3,7 @@
 use std::io;
 
 use super::open::Opened;
+use super::output::OutputReplay;
 use super::skip_files::{
     PAUSE_NAME, SKIPPED_NAME, SkipFiles, StoredPause, UNAPPLIED_NAME, Unapplied,
 };
@@ -36,6 +37,7 @@ pub(super) fn unapplied<E: Storage>(
 pub(super) enum ReplayFailure {
     Log(Trouble),
     File(io::Error),
+    Output(io::Error),
 }
 
 /// Applies the committed log from `at` on, up to a pause. Returns the place reached and the pause.
@@ -45,8 +47,9 @@ pub(super) fn replay<E: Storage, S: Service>(
     files: &SkipFiles,
     at: Place,
     state: &mut State<S>,
+    mut output: Option<&mut OutputReplay<'_, E::Disk, S>>,
 ) -> Result<(Place, Option<StoredPause>), ReplayFailure> {
-    use ReplayFailure::{File, Log};
+    use ReplayFailure::{File, Log, Output};
     let (commit, tail) = (opened.recovered.known_commit.position(), opened.recovered.tail.position);
     let mut skipped = files.skipped().map_err(File)?;
     let stored = skipped.entries().len();
@@ -63,6 +66,17 @@ pub(super) fn replay<E: Storage, S: Service>(
         files.remove(PAUSE_NAME).map_err(File)?;
     }
     let limit = pause.map_or(tail, |pause| pause.entry.position);
+    if let Some(output) = &mut output {
+        output.open(log, state, at, commit.min(limit)).map_err(Output)?;
+    }
+    let mut apply = |from, to| {
+        let applied = log.apply_with(from, to, u64::MAX, state, |state, end| {
+            if let Some(output) = &mut output {
+                output.entry(state, end);
+            }
+        });
+        applied.map_err(Log)
+    };
     let mut at = at;
     let proof = files.unapplied().map_err(File)?;
     if let Some(entry) = proof.filter(|entry| pause.is_none() || entry.position < limit) {
@@ -70,12 +84,12 @@ pub(super) fn replay<E: Storage, S: Service>(
         // it again, and keeps short the time in which a kill would lose the proof.
         let end = log.end_of(at, entry, tail);
         if end.is_some() {
-            at = log.apply(at, entry.position, u64::MAX, state).map_err(Log)?;
+            at = apply(at, entry.position)?;
         }
         files.remove(UNAPPLIED_NAME).map_err(File)?;
         if let Some(end) = end {
-            at = log.apply(at, end.min(limit), u64::MAX, state).map_err(Log)?;
+            at = apply(at, end.min(limit))?;
         }
     }
-    Ok((log.apply(at, commit.min(limit), u64::MAX, state).map_err(Log)?, pause))
+    Ok((apply(at, commit.min(limit))?, pause))
 }

@@ -29,6 +29,7 @@ use super::maintenance::retention::{RetentionHandler, RetentionWork, archive, re
 use super::maintenance::scrub::{RepairHandler, scrubbing};
 use super::maintenance::snapshots::SnapshotThread;
 use super::open::{Front, MODULES_FOLDER, Opened};
+use super::output::{KeeperThread, OutputBells, WriterThread, output_threads};
 use super::panic_guard::{Activity, PanicGuard};
 use super::placement::CorePlacement;
 use super::run_queue::RunQueueWatch;
@@ -53,10 +54,12 @@ use crate::journal::Disk;
 use crate::journal::hot::HotLog;
 use crate::journal::keeper::{Keeper, KeeperSettings};
 use crate::journal::node_state::NodeStateStore;
+use crate::journal::output::OutputFloor;
 use crate::journal::recovery::Recovered;
 use crate::journal::snapshot::Stamp;
 use crate::journal::syncer::Syncer;
 use crate::link::{CoreWakers, KeeperLink, Shared, SyncLink, Wake, link};
+use crate::replica::output_start::StartedOutput;
 use crate::replica::recorder::Records;
 use crate::replica::retainer::Retainer;
 use crate::replica::snapshotter::Snapshotter;
@@ -97,6 +100,7 @@ pub(super) struct Ready<E: Environment, S> {
     pub(super) records: Records,
     pub(super) guard: Arc<PanicGuard>,
     pub(super) skips: SkipHandler,
+    pub(super) output: StartedOutput<E::Disk>,
 }
 
 /// Builds every thread's machine and shell; nothing runs yet.
@@ -105,8 +109,19 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
     options: &NodeOptions,
     ready: Ready<E, S>,
 ) -> Result<Threads<E, S>, NodeError> {
-    let Ready { opened, front, bells, state, applied, snapshotter, newest, records, guard, skips } =
-        ready;
+    let Ready {
+        opened,
+        front,
+        bells,
+        state,
+        applied,
+        snapshotter,
+        newest,
+        records,
+        guard,
+        skips,
+        output,
+    } = ready;
     let Opened { lock, disk, hot, store, recovered, shared, .. } = opened;
     let Front { sources, control_waker: waker, network, catch_up, keys, mut events } = front;
     let (sleepers, multicast) = (bells.wakers(), network.is_multicast());
@@ -128,7 +143,8 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
     let wakers = CoreWakers { control: Arc::clone(&waker), sync: Arc::new(bells.sync.1) };
     let core_settings = core_settings(settings, recovered.identity(), multicast);
     let (machine, tries) = (election(settings, &recovered, &state), options.alone_tries);
-    let (retention_work, retention) = retention_parts::<E>(settings, &disk, &shared);
+    let (retention_work, retention) =
+        retention_parts::<E>(settings, &disk, &shared, output.store.floor());
     let restart = Restart::new(disk.clone(), core_settings.segment_bytes);
     let tiers = Durable::<E> { disk, hot, store: &store, shared: &shared, sync_link, keeper_link };
     let Machines { log, syncer, keeper, start } =
@@ -139,6 +155,7 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
     let core = Core::new(core_settings, network, log, state, core_link, words, wakers, start);
     let mut core = equip::<E, S>(core, settings, options);
     core.set_recorder(recorder);
+    core.set_output(output.tap);
     core.link_identities(identity_link);
     core.pause_before(skips.pause());
     let idler = Idler::new(idle_kind(&settings.threads), bells.core.0, Arc::clone(&shared_cpu));
@@ -152,6 +169,7 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
     let (limits, others) = (&settings.snapshot, (retention_work, scrub, recording_work));
     let (snapshot_thread, snapshots) =
         SnapshotThread::new(snapshotter, others, newest, &common, limits, bells.snapshot);
+    let (output_threads, output) = output_threads(output.store, bells.output, &ended);
     let control_thread = ControlThread {
         group: settings.group.id,
         identity,
@@ -163,6 +181,7 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
         service_version,
         feature_level: OutputLevel::new(settings),
         recording,
+        output,
         skips,
         guard,
         group_stop: GroupStop::default(),
@@ -198,6 +217,7 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
         sync_thread,
         keeper_thread,
         snapshot_thread,
+        output_threads,
         carrier,
         edges,
         control_thread,
@@ -243,11 +263,13 @@ fn retention_parts<E: Environment>(
     settings: &Settings,
     disk: &E::Disk,
     shared: &Shared,
+    output: OutputFloor,
 ) -> (RetentionWork<E::Disk>, RetentionHandler) {
     let folder = settings.retention.archive.as_deref().map(ArchiveFolder::new);
     let archive = folder.map(archive);
-    let machine =
+    let mut machine =
         Retainer::new(disk.clone(), Arc::clone(shared), retainer_settings(settings), archive);
+    machine.wait_for(output);
     retention(machine, settings.node.id, settings.members.iter().map(|member| member.id))
 }
 
@@ -352,6 +374,7 @@ pub(super) struct Wakers {
     gathering: (Parker, Waker),
     keeper: (Parker, Waker),
     snapshot: (Parker, Waker),
+    pub(super) output: OutputBells,
 }
 
 impl Wakers {
@@ -363,6 +386,7 @@ impl Wakers {
             gathering: bell()?,
             keeper: bell()?,
             snapshot: bell()?,
+            output: OutputBells::new().map_err(host("creating an eventfd"))?,
         })
     }
 
@@ -370,7 +394,9 @@ impl Wakers {
     fn wakers(&self) -> Vec<Waker> {
         [&self.core, &self.sync, &self.keeper, &self.snapshot]
             .map(|(_, waker)| waker.clone())
-            .into()
+            .into_iter()
+            .chain(self.output.wakers())
+            .collect()
     }
 
     /// What ends a sleep of the core.
@@ -457,6 +483,7 @@ pub(super) struct Threads<E: Environment, S> {
     sync_thread: SyncThread<E>,
     keeper_thread: SegmentAllocatorThread<E>,
     snapshot_thread: SnapshotThread<E, S>,
+    output_threads: (WriterThread<E::Disk>, KeeperThread<E::Disk>),
     carrier: Option<CatchUpTransport<E::Disk>>,
     edges: Edges<E::Disk>,
     control_thread: ControlThread<E>,
@@ -485,6 +512,7 @@ impl<E: Environment, S: Service + Clone + 'static> Threads<E, S> {
             sync_thread,
             keeper_thread,
             snapshot_thread,
+            output_threads: (output_writer, output_keeper),
             carrier,
             edges,
             mut control_thread,
@@ -520,6 +548,15 @@ impl<E: Environment, S: Service + Clone + 'static> Threads<E, S> {
             drop(told);
             sync_thread.run(&failures);
             drop(sync_lock);
+        })?);
+        let (writer_lock, keeper_lock) = (lock.clone(), lock.clone());
+        others.push(named("output").spawn(move || {
+            output_writer.run();
+            drop(writer_lock);
+        })?);
+        others.push(named("outsync").spawn(move || {
+            output_keeper.run();
+            drop(keeper_lock);
         })?);
         let snapshot_lock = lock.clone();
         others.push(named("keeper").spawn(move || {

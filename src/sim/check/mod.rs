@@ -6,6 +6,7 @@ mod history;
 mod leadership;
 mod local;
 mod log;
+mod output;
 
 use commands::Commands;
 use effects::Effects;
@@ -13,6 +14,7 @@ use history::History;
 use leadership::Leaderships;
 use local::Locals;
 use log::Logs;
+pub(super) use output::Subscribers;
 
 use super::client::Ended;
 use super::coverage::Coverage;
@@ -86,6 +88,7 @@ pub const CHECKERS: &[&str] = &[
     "cluster_time",
     "timers",
     "events",
+    "output",
     "cut_kept",
     "fence",
     "log_matching",

@@ -15,6 +15,7 @@ mod lost_segments;
 mod member_changes;
 mod nemesis;
 mod networks;
+mod output;
 mod planted;
 mod power;
 mod power_storage;

@@ -31,8 +31,9 @@ pub(crate) const SERVICE_MARKER: &str = "needs-newer-quorate-feature-level-2";
 pub(super) const OUTPUT_MARKER: &str = "needs-newer-quorate-feature-level-3";
 /// The feature level that adds DNS names to the member list.
 const NAMES_LEVEL: u64 = 1;
-/// Marker files that a data directory may hold, in addition to [`crate::runtime::node::OWN_NAMES`].
+/// Marker files and folders that a data directory may hold, in addition to [`crate::runtime::node::OWN_NAMES`].
 pub const MARKER_NAMES: &[&str] = &[
+    crate::journal::output::OUTPUT_FOLDER,
     READDRESS_MARKER,
     FEATURE_MARKER,
     SERVICE_MARKER,

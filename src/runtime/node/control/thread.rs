@@ -38,6 +38,7 @@ use crate::runtime::node::catch_up::CatchUpHandler;
 use crate::runtime::node::maintenance::recording::RecordingHandler;
 use crate::runtime::node::maintenance::retention::RetentionHandler;
 use crate::runtime::node::maintenance::snapshots::SnapshotHandler;
+use crate::runtime::node::output::OutputHandler;
 use crate::runtime::node::panic_guard::PanicGuard;
 use crate::runtime::node::run_queue::RunQueueWatch;
 use crate::runtime::telemetry::event_sink::EventSink;
@@ -55,6 +56,7 @@ pub(crate) struct ControlThread<E: Storage> {
     pub(crate) service_version: ServiceVersion,
     pub(crate) feature_level: OutputLevel,
     pub(crate) recording: RecordingHandler,
+    pub(crate) output: OutputHandler,
     pub(crate) skips: SkipHandler,
     pub(crate) guard: Arc<PanicGuard>,
     pub(crate) group_stop: GroupStop,

@@ -266,7 +266,7 @@ impl<E: Environment> StoppedNode<E> {
         let mut events = opened.outputs.open(settings).map_err(host("opening events.jsonl"))?;
         let mut state = State::new(service, state_limits(settings));
         let applied =
-            bring_up(settings, &opened, &mut state, &mut events)?.replayed.at.before.position;
+            bring_up(settings, &opened, &mut state, &mut events, None)?.replayed.at.before.position;
         let recovered = &mut opened.recovered;
         let mut log = HotLog::new(hot_settings(settings, recovered), recovered.tail);
         for (base, memory, _) in recovered.segments.drain(..) {

@@ -1,0 +1,140 @@
+//! Reads the output files of a data directory without changing them, for `quorate-log`.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use super::format::encode_index;
+use super::scan::Scan;
+use super::{index_name, output_segment_name, segments_among};
+use crate::frame::output::StreamName;
+use crate::journal::{Disk, DurableFile};
+use crate::types::Position;
+
+/// What the files hold of one stream.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct StreamSummary {
+    /// The first and last number of each unbroken range of stored messages.
+    pub ranges: Vec<(u64, u64)>,
+    /// The number of the stream's next message.
+    pub next: u64,
+    /// The total size of the stored messages.
+    pub bytes: u64,
+}
+
+/// A place at which a file is invalid.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Damage {
+    /// The file's name in the data directory.
+    pub file: String,
+    /// The byte offset.
+    pub offset: u64,
+    /// What is wrong.
+    pub problem: String,
+    /// Whether the newest segment merely ends early, as it does during a write or after a crash.
+    pub torn_tail: bool,
+}
+
+/// The result of reading the files.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct Inspection {
+    /// The streams, by name.
+    pub streams: BTreeMap<StreamName, StreamSummary>,
+    /// The number of segments.
+    pub segments: u64,
+    /// The log position up to which outputs are stored.
+    pub position: Position,
+    /// Invalid places. The rest of a segment after one is not read.
+    pub damage: Vec<Damage>,
+}
+
+/// Reads and checks every segment and index. Each message is passed to `visit` with its stream and
+/// number, in order within each stream; the inspection stops early when `visit` returns false.
+///
+/// # Errors
+/// The files cannot be listed or opened.
+pub fn inspect(
+    disk: &impl Disk,
+    mut visit: impl FnMut(StreamName, u64, &[u8]) -> bool,
+) -> io::Result<Inspection> {
+    let segments = segments_among(&disk.list()?);
+    let (mut found, mut stopped) = (Inspection::default(), false);
+    let mut previous: Option<(u64, Scan)> = None;
+    for &number in &segments {
+        let group = previous.as_ref().and_then(|(_, scan)| Some(scan.blocks.first()?.0.group));
+        let scan = Scan::visiting(disk, group, number, u64::MAX, |name, run| {
+            let stream = found.streams.entry(name).or_default();
+            let last = run.first + u64::from(run.count - 1);
+            match stream.ranges.last_mut() {
+                Some((_, end)) if *end + 1 == run.first => *end = last,
+                _ => stream.ranges.push((run.first, last)),
+            }
+            stopped = !run.messages().all(|(number, bytes)| {
+                stream.bytes += bytes.len() as u64;
+                visit(name, number, bytes)
+            });
+            !stopped
+        });
+        let scan = match scan {
+            // A running node has purged it.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            scan => scan?,
+        };
+        if stopped {
+            break;
+        }
+        if let Some((earlier, before)) = &previous {
+            found.damage.extend(check_sequence((*earlier, before), (number, &scan)));
+        }
+        if let Some((offset, error)) = &scan.damage {
+            let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+            let truncated = cause == Some(&super::format::FormatError::Truncated);
+            let (file, problem) = (output_segment_name(number), error.to_string());
+            let torn_tail = truncated && Some(&number) == segments.last();
+            found.damage.push(Damage { file, offset: *offset, problem, torn_tail });
+        } else {
+            found.damage.extend(check_index(disk, number, &scan)?);
+        }
+        for (name, span) in scan.names.iter().zip(&scan.spans) {
+            found.streams.entry(*name).or_default().next = span.next;
+        }
+        found.segments += 1;
+        found.position = found.position.max(scan.mark().position);
+        previous = Some((number, scan));
+    }
+    Ok(found)
+}
+
+/// Checks that a segment continues the one before.
+fn check_sequence((earlier, before): (u64, &Scan), (number, scan): (u64, &Scan)) -> Option<Damage> {
+    let follows = scan.blocks.first()?.0.follows;
+    let (segment, offset, problem) = if number != earlier + 1 {
+        (earlier + 1, 0, "the file is missing".to_owned())
+    } else if before.damage.is_none() && before.bytes() < follows {
+        (earlier, before.bytes(), format!("the file ends early; it had {follows} bytes"))
+    } else {
+        return None;
+    };
+    Some(Damage { file: output_segment_name(segment), offset, problem, torn_tail: false })
+}
+
+/// Compares an index file, if there is one, with its segment.
+fn check_index(disk: &impl Disk, segment: u64, scan: &Scan) -> io::Result<Option<Damage>> {
+    let name = index_name(segment);
+    let file = match disk.open(&name) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        file => file?,
+    };
+    let expected = encode_index(&scan.spans, scan.mark().time);
+    let mut stored = vec![0; expected.len() + 1];
+    let read = file.read_at(&mut stored, 0)?;
+    let equal = stored[..read].iter().zip(&expected).take_while(|(a, b)| a == b).count();
+    Ok((stored[..read] != expected).then(|| Damage {
+        file: name,
+        offset: equal as u64,
+        problem: "the index does not match its segment".to_owned(),
+        torn_tail: false,
+    }))
+}

@@ -1,0 +1,186 @@
+//! A node's store of output streams: segment files in `output/`, and the newest messages in memory.
+//!
+//! ```text
+//! core --queue--> catalog (memory) --writer--> segment files <--keeper: sync, index, purge
+//!                     ^                             ^
+//!                     +---------- readers ----------+
+//! ```
+//!
+//! The files are derived from the log. A start truncates them to the entries that the log confirms
+//! and replays the rest, so nothing waits for their sync except retention of the log.
+
+mod catalog;
+#[doc(hidden)]
+pub mod format;
+#[doc(hidden)]
+pub mod inspect;
+mod keeper;
+mod queue;
+mod reader;
+mod recovery;
+#[cfg(test)]
+pub(crate) mod rig;
+mod scan;
+#[cfg(test)]
+mod tests;
+mod writer;
+
+use std::io;
+
+pub use self::keeper::OutputKeeper;
+pub use self::queue::{OutputFloor, Producer, QueueWakers};
+pub use self::reader::{Cursor, OutputReader, ReadError};
+pub use self::recovery::{OutputStore, Reopened};
+pub use self::writer::OutputWriter;
+use super::memory::parse_position;
+use crate::limits::{ENTRY_OUTPUT_BYTES_MAX, STREAMS_MAX};
+use crate::mutants::Mutants;
+use crate::types::{Chain, Generation, GroupId, Nanos, Position, Sequence, Timestamp};
+
+/// The folder of the output files in a data directory.
+pub const OUTPUT_FOLDER: &str = "output/";
+/// Segments that may be without an index file. Older segments are therefore durable.
+const UNINDEXED_SEGMENTS_MAX: usize = 3;
+/// The delay before a failed disk operation is tried again, ns.
+const RETRY_NS: u64 = Nanos::SECOND;
+const KIB: usize = 1024;
+const MIB: usize = 1024 * KIB;
+
+/// How much output a node keeps. Whole segments are deleted, and never the newest.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct OutputRetention {
+    /// The total size of the segments; 0 is unlimited.
+    pub size_bytes: u64,
+    /// The age of a segment's newest message, ns; 0 is unlimited.
+    pub age_ns: u64,
+}
+
+/// The sizes and intervals of a store.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct OutputSettings {
+    /// The group whose outputs these are.
+    pub group: GroupId,
+    /// When segments are deleted.
+    pub retention: OutputRetention,
+    /// A new segment starts once the current one is this large.
+    pub segment_bytes: u64,
+    /// Messages are written once this many bytes are waiting...
+    pub block_bytes: usize,
+    /// ...or the oldest has waited this long, ns.
+    pub write_delay_ns: u64,
+    /// The minimum interval between syncs of the current segment, ns.
+    pub sync_interval_ns: u64,
+    /// With this many unwritten bytes, the queue is no longer emptied.
+    pub backlog_bytes: usize,
+    /// The size of the queue; a power of two.
+    pub queue_bytes: usize,
+    /// The room that the queue must have before an entry is applied.
+    pub entry_bytes: usize,
+    /// Planted bugs.
+    pub mutants: Mutants,
+}
+
+impl OutputSettings {
+    /// The settings of a real node.
+    #[must_use]
+    pub fn new(group: GroupId, retention: OutputRetention) -> Self {
+        let share = if retention.size_bytes == 0 { u64::MAX } else { retention.size_bytes / 8 };
+        let segment_bytes = share.clamp(8 * KIB as u64, 64 * MIB as u64);
+        Self {
+            group,
+            retention,
+            segment_bytes,
+            block_bytes: MIB.min(segment_bytes as usize),
+            write_delay_ns: 100 * Nanos::MILLISECOND,
+            sync_interval_ns: Nanos::SECOND,
+            backlog_bytes: 4 * MIB,
+            queue_bytes: 8 * MIB,
+            entry_bytes: ENTRY_OUTPUT_BYTES_MAX + STREAMS_MAX * queue::NAME_RECORD_BYTES,
+            mutants: Mutants::NONE,
+        }
+    }
+}
+
+/// Identifies the log entry up to which outputs are complete.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Mark {
+    /// The end of the entry.
+    pub position: Position,
+    /// The entry's checksum.
+    pub chain: Chain,
+    /// The entry's generation.
+    pub generation: Generation,
+    /// Cluster time after the entry.
+    pub time: Timestamp,
+}
+
+/// Where an earlier generation ended.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct GenerationEnd {
+    /// The generation that ended.
+    pub generation: Generation,
+    /// Its last entry in this history.
+    pub last_entry: Sequence,
+    /// Each stream's last message number at that entry, by stream index.
+    pub last: Vec<u64>,
+}
+
+/// What the store reports to the operator.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum OutputEvent {
+    /// A disk operation failed and will be tried again. Only the first of a series is reported.
+    Failed {
+        /// The operation, such as "write".
+        action: &'static str,
+        /// The cause.
+        error: io::Error,
+    },
+    /// Messages that could not be written were dropped, so that commands continue.
+    Dropped {
+        /// How many.
+        messages: u64,
+    },
+    /// Part of a file is corrupt.
+    Corrupt {
+        /// The file's name in the data directory.
+        file: String,
+        /// The byte offset of the damage.
+        offset: u64,
+    },
+    /// Retention deleted segments.
+    Purged {
+        /// How many.
+        segments: u64,
+    },
+}
+
+/// The file name of a segment. Segments are numbered consecutively.
+#[must_use]
+pub fn output_segment_name(segment: u64) -> String {
+    format!("{OUTPUT_FOLDER}{segment:016x}.qout")
+}
+
+fn index_name(segment: u64) -> String {
+    format!("{OUTPUT_FOLDER}{segment:016x}.qidx")
+}
+
+/// The numbers of the segments among `names`, in ascending order.
+fn segments_among(names: &[String]) -> Vec<u64> {
+    let number = |name: &String| {
+        let digits = name.strip_prefix(OUTPUT_FOLDER)?.strip_suffix(".qout")?;
+        Some(parse_position(digits)?.0)
+    };
+    let mut segments: Vec<_> = names.iter().filter_map(number).collect();
+    segments.sort_unstable();
+    segments
+}
+
+fn remove_if_present(disk: &impl super::Disk, name: &str) -> io::Result<()> {
+    match disk.remove(name) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}

@@ -1,0 +1,287 @@
+//! The ring buffer that carries messages from the core thread to the catalog.
+//!
+//! Each record starts with a word that holds an argument and either a message length or a tag.
+
+use core::sync::atomic::AtomicBool;
+use core::sync::atomic::AtomicU64;
+use core::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
+use std::sync::{Arc, OnceLock};
+
+use super::{Mark, OutputSettings};
+use crate::frame::output::{NAME_BYTES, StreamName};
+use crate::link::Wake;
+use crate::types::{Chain, Generation, Position, Sequence, Timestamp};
+
+const WORD_BYTES: usize = size_of::<u64>();
+const TAG_NAME: u32 = u32::MAX;
+const TAG_MARK: u32 = u32::MAX - 1;
+const TAG_GENERATION_END: u32 = u32::MAX - 2;
+/// The size of the record that names a new stream.
+pub(super) const NAME_RECORD_BYTES: usize = WORD_BYTES + NAME_BYTES;
+/// Room for a mark and the end of a generation.
+const CLOSING_WORDS: u64 = 8;
+
+/// The threads that the queue wakes.
+#[derive(Clone, Debug)]
+pub struct QueueWakers {
+    /// Woken when a full queue has room again.
+    pub core: Arc<dyn Wake>,
+    /// Woken when there is enough to write.
+    pub writer: Arc<dyn Wake>,
+}
+
+/// Keeps a word that one thread writes away from the words of other threads.
+#[derive(Debug, Default)]
+#[repr(align(128))]
+struct Padded(AtomicU64);
+
+pub(super) struct Queue {
+    words: Box<[AtomicU64]>,
+    /// The producer may start an entry while at most this many words are queued.
+    usable: u64,
+    /// The end of the committed records, in words since the start.
+    head: Padded,
+    /// The end of the consumed records.
+    tail: Padded,
+    /// The head at which the writer wants to be woken.
+    wake_writer_at: Padded,
+    /// The position of the last entry that changed the store.
+    pub(super) published: AtomicU64,
+    /// Outputs up to this position are durable, or were dropped.
+    pub(super) synced: AtomicU64,
+    core_waits: AtomicBool,
+    pub(super) watcher: OnceLock<Arc<dyn Wake>>,
+    /// Whether the watcher wants to be woken for each message.
+    pub(super) live: AtomicBool,
+    wakers: QueueWakers,
+}
+
+impl core::fmt::Debug for Queue {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        let mut queue = f.debug_struct("Queue");
+        queue.field("head", &self.head).field("tail", &self.tail).finish_non_exhaustive()
+    }
+}
+
+/// Receives the records of a queue.
+pub(super) trait Consumer {
+    fn new_stream(&mut self, name: StreamName);
+    /// Counts a message of `length` bytes, and returns the buffer to append them to.
+    fn message(&mut self, stream: u32, length: u16) -> &mut Vec<u8>;
+    fn generation_ended(&mut self, generation: Generation, last_entry: Sequence);
+    fn mark(&mut self, mark: Mark);
+}
+
+impl Queue {
+    pub(super) fn new(settings: &OutputSettings, wakers: QueueWakers) -> Self {
+        assert!(settings.queue_bytes.is_power_of_two(), "indices are masked");
+        let length = settings.queue_bytes / WORD_BYTES;
+        let reserve = settings.entry_bytes.div_ceil(WORD_BYTES) as u64 + CLOSING_WORDS;
+        // An optimised build reuses the zeroed allocation, so unused pages are not resident.
+        let words = vec![0; length].into_iter().map(AtomicU64::new).collect();
+        Self {
+            words,
+            usable: length as u64 - reserve,
+            head: Padded::default(),
+            tail: Padded::default(),
+            wake_writer_at: Padded::default(),
+            published: AtomicU64::new(0),
+            synced: AtomicU64::new(0),
+            core_waits: AtomicBool::new(false),
+            watcher: OnceLock::new(),
+            live: AtomicBool::new(false),
+            wakers,
+        }
+    }
+
+    #[inline]
+    fn word(&self, at: u64) -> &AtomicU64 {
+        &self.words[at as usize & (self.words.len() - 1)]
+    }
+
+    pub(super) fn head(&self) -> u64 {
+        self.head.0.load(SeqCst)
+    }
+
+    pub(super) fn tail(&self) -> u64 {
+        self.tail.0.load(SeqCst)
+    }
+
+    /// Asks for a wake-up once `bytes` are committed after the word `seen`; `None` asks for none.
+    pub(super) fn wake_writer_after(&self, seen: u64, bytes: Option<usize>) {
+        let words = |bytes: usize| ((bytes / WORD_BYTES) as u64).clamp(1, self.usable / 2);
+        self.wake_writer_at.0.store(bytes.map_or(u64::MAX, |bytes| seen + words(bytes)), SeqCst);
+    }
+
+    pub(super) fn wake_watcher(&self) {
+        if self.live.load(SeqCst)
+            && let Some(watcher) = self.watcher.get()
+        {
+            watcher.wake();
+        }
+    }
+
+    pub(super) fn writer_is_due(&self) -> bool {
+        self.head() >= self.wake_writer_at.0.load(SeqCst)
+    }
+
+    /// Passes on every committed record. Only one thread at a time may call it.
+    pub(super) fn drain(&self, consumer: &mut impl Consumer) {
+        let (mut at, head) = (self.tail(), self.head());
+        if at == head {
+            return;
+        }
+        let take = |at: &mut u64| {
+            *at += 1;
+            self.word(*at - 1).load(Relaxed)
+        };
+        while at < head {
+            let word = take(&mut at);
+            let argument = (word >> 32) as u32;
+            match word as u32 {
+                TAG_NAME => {
+                    let mut name = [0; NAME_BYTES];
+                    for chunk in name.as_chunks_mut::<WORD_BYTES>().0 {
+                        *chunk = take(&mut at).to_le_bytes();
+                    }
+                    consumer.new_stream(StreamName::from_bytes(name).expect("it was a name"));
+                }
+                TAG_MARK => consumer.mark(Mark {
+                    chain: Chain(argument),
+                    position: Position(take(&mut at)),
+                    generation: Generation::from_u64(take(&mut at)),
+                    time: Timestamp(take(&mut at)),
+                }),
+                TAG_GENERATION_END => {
+                    let generation = Generation::from_u64(take(&mut at));
+                    consumer.generation_ended(generation, Sequence(take(&mut at)));
+                }
+                length => {
+                    let buffer = consumer.message(argument, length as u16);
+                    let (start, length) = (buffer.len(), length as usize);
+                    buffer.resize(start + length.next_multiple_of(WORD_BYTES), 0);
+                    for chunk in buffer[start..].as_chunks_mut::<WORD_BYTES>().0 {
+                        *chunk = take(&mut at).to_le_bytes();
+                    }
+                    buffer.truncate(start + length);
+                }
+            }
+        }
+        self.tail.0.store(head, SeqCst);
+        if self.core_waits.load(SeqCst) {
+            self.wakers.core.wake();
+        }
+    }
+}
+
+/// The core's end of the queue. No method blocks or allocates.
+#[derive(Debug)]
+pub struct Producer {
+    queue: Arc<Queue>,
+    /// The end of the written records; the consumer sees them after [`Producer::commit`].
+    head: u64,
+    /// The head up to which there is known to be room for another entry.
+    limit: u64,
+    waits: bool,
+}
+
+impl Producer {
+    pub(super) fn new(queue: Arc<Queue>) -> Self {
+        Self { limit: queue.usable, queue, head: 0, waits: false }
+    }
+
+    /// Whether the output of any entry fits. If not, the core is woken once it does.
+    #[inline]
+    pub fn has_room(&mut self) -> bool {
+        self.head <= self.limit || self.look_for_room()
+    }
+
+    #[cold]
+    fn look_for_room(&mut self) -> bool {
+        self.queue.core_waits.store(true, SeqCst);
+        self.limit = self.queue.tail() + self.queue.usable;
+        self.waits = self.head > self.limit;
+        self.queue.core_waits.store(self.waits, SeqCst);
+        !self.waits
+    }
+
+    /// Whether room has appeared since [`Producer::has_room`] returned false.
+    #[must_use]
+    pub fn is_unblocked(&self) -> bool {
+        self.waits && self.head <= self.queue.tail() + self.queue.usable
+    }
+
+    #[inline]
+    fn push(&mut self, word: u64) {
+        self.queue.word(self.head).store(word, Relaxed);
+        self.head += 1;
+    }
+
+    #[inline]
+    fn push_bytes(&mut self, bytes: &[u8]) {
+        let (queue, mut head) = (&*self.queue, self.head);
+        let (whole, rest) = bytes.as_chunks::<WORD_BYTES>();
+        for chunk in whole {
+            queue.word(head).store(u64::from_le_bytes(*chunk), Relaxed);
+            head += 1;
+        }
+        self.head = head;
+        if !rest.is_empty() {
+            self.push(rest.iter().rev().fold(0, |word, &byte| word << 8 | u64::from(byte)));
+        }
+    }
+
+    /// Names the stream with the next index, before its first message.
+    pub fn new_stream(&mut self, name: StreamName) {
+        self.push(TAG_NAME.into());
+        self.push_bytes(&name.to_bytes());
+    }
+
+    /// Adds the next message of the stream with this index.
+    #[inline]
+    pub fn message(&mut self, stream: u32, bytes: &[u8]) {
+        self.push(u64::from(stream) << 32 | bytes.len() as u64);
+        self.push_bytes(bytes);
+    }
+
+    /// Records that `generation` ended with the messages so far.
+    pub fn generation_ended(&mut self, generation: Generation, last_entry: Sequence) {
+        self.push(TAG_GENERATION_END.into());
+        self.push(generation.to_u64());
+        self.push(last_entry.0);
+    }
+
+    /// Makes the records visible. They complete the output of the entries up to `mark`.
+    pub fn commit(&mut self, mark: &Mark) {
+        self.push(u64::from(mark.chain.0) << 32 | u64::from(TAG_MARK));
+        self.push(mark.position.0);
+        self.push(mark.generation.to_u64());
+        self.push(mark.time.0);
+        self.queue.published.store(mark.position.0, Release);
+        self.queue.head.0.store(self.head, SeqCst);
+    }
+
+    /// Wakes the threads that wait for committed records.
+    pub fn wake(&self) {
+        let queue = &*self.queue;
+        queue.wake_watcher();
+        if queue.writer_is_due() {
+            queue.wakers.writer.wake();
+        }
+    }
+}
+
+/// Tells retention which part of the log a restart would need to rebuild unsynced outputs.
+#[derive(Clone, Debug, Default)]
+pub struct OutputFloor(pub(super) Option<Arc<Queue>>);
+
+impl OutputFloor {
+    /// Whether the outputs of all applied entries up to `position` are durable.
+    #[must_use]
+    pub fn covers(&self, position: Position) -> bool {
+        self.0.as_ref().is_none_or(|queue| {
+            let needed = queue.published.load(Acquire).min(position.0);
+            queue.synced.load(Acquire) >= needed
+        })
+    }
+}

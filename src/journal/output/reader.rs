@@ -1,0 +1,440 @@
+//! Reads one stream from any number: old messages from the files, the newest from memory.
+
+use core::ops::Range;
+use core::sync::atomic::Ordering;
+use std::io;
+use std::sync::Arc;
+
+use super::catalog::{Catalog, Store};
+use super::format::{
+    FormatError, INDEX_RECORD_BYTES, IndexFields, LENGTH_BYTES, RUN_BYTES_MAX, Run, RunAt,
+    leading_messages, messages,
+};
+use super::scan::invalid;
+use super::{OutputEvent, index_name, output_segment_name};
+use crate::frame::output::StreamName;
+use crate::journal::{Disk, DurableFile};
+use crate::link::Wake;
+use crate::mutants::Mutant;
+use crate::types::Generation;
+
+/// Runs that one call of [`OutputReader::read`] takes from the disk, at most.
+const RUNS_PER_READ: usize = 32;
+/// Files that a reader keeps open.
+const OPEN_FILES_MAX: usize = 16;
+
+/// A position in a stream. It holds no file or buffer.
+#[derive(Clone, Debug)]
+pub struct Cursor {
+    stream: StreamName,
+    next: u64,
+    /// The offset of `next` in the stream's unwritten bytes, counting those already removed.
+    offset: Option<u64>,
+    /// The run that was read last.
+    last: Option<Located>,
+}
+
+/// Why a stream cannot be read.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ReadError {
+    /// This node does not have the message: it was purged, is corrupt, or predates a snapshot install.
+    #[error("the message is not on this node; the next one that it has is {oldest}")]
+    TooOld {
+        /// The first later number that the node has, or will publish.
+        oldest: u64,
+    },
+    /// A file cannot be read now. A later attempt may succeed.
+    #[error("cannot read the output files: {0}")]
+    Io(#[from] io::Error),
+}
+
+impl Cursor {
+    /// A cursor whose next message has `number`. Numbers start at 1.
+    #[must_use]
+    pub fn new(stream: StreamName, number: u64) -> Self {
+        Self { stream, next: number.max(1), offset: None, last: None }
+    }
+
+    /// The stream.
+    #[must_use]
+    pub fn stream(&self) -> StreamName {
+        self.stream
+    }
+
+    /// The number of the next message.
+    #[must_use]
+    pub fn next_number(&self) -> u64 {
+        self.next
+    }
+}
+
+/// A run, and the index records of the stream's later runs in the same segment, if known.
+#[derive(Clone, Debug)]
+struct Located {
+    segment: u64,
+    run: RunAt,
+    later: Range<u64>,
+}
+
+/// The first message at or after some number.
+enum Found {
+    Run(Located),
+    /// It has this number, and is in memory or not yet published.
+    Unwritten(u64),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum FileKind {
+    Segment,
+    Index,
+}
+
+type File = Box<dyn DurableFile + Send>;
+type Open = Box<dyn FnMut(&str) -> io::Result<File> + Send>;
+
+/// Reads the streams of a running node. While the node runs, a number never changes its message.
+pub struct OutputReader {
+    store: Arc<Store>,
+    open: Open,
+    /// Least recently opened first.
+    files: Vec<(u64, FileKind, File)>,
+    buffer: Vec<u8>,
+    /// The queue's tail at the last poll.
+    version: u64,
+    /// The queue's head at the last poll. It is ahead while the backlog is full.
+    head: u64,
+}
+
+impl core::fmt::Debug for OutputReader {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        f.debug_struct("OutputReader").field("version", &self.version).finish_non_exhaustive()
+    }
+}
+
+impl OutputReader {
+    pub(super) fn new<D>(disk: D, store: Arc<Store>) -> Self
+    where
+        D: Disk<File: Send + 'static> + Send + 'static,
+    {
+        let open: Open = Box::new(move |name: &str| Ok(Box::new(disk.open(name)?) as File));
+        Self { store, open, files: Vec::new(), buffer: Vec::new(), version: 0, head: 0 }
+    }
+
+    /// Sets the waker for [`OutputReader::set_live`]. Only the first call on a store has an effect.
+    pub fn watch(&self, waker: Arc<dyn Wake>) {
+        let _ = self.store.queue.watcher.set(waker);
+    }
+
+    /// Sets whether the core wakes the watcher after each cycle that published a message.
+    pub fn set_live(&self, live: bool) {
+        self.store.queue.live.store(live, Ordering::SeqCst);
+    }
+
+    /// Makes the messages that the core has queued readable. Returns a number that changes whenever
+    /// there are new messages.
+    pub fn poll(&mut self) -> u64 {
+        self.head = self.store.queue.head();
+        let catalog = self.store.lock_and_drain();
+        self.version = self.store.queue.tail();
+        // An open file would keep the space of a purged segment in use.
+        let oldest = catalog.segments.front().map_or(0, |segment| segment.number);
+        drop(catalog);
+        self.files.retain(|(segment, ..)| *segment >= oldest);
+        self.version
+    }
+
+    /// Whether [`OutputReader::poll`] may find something new. It takes no lock.
+    #[must_use]
+    pub fn has_news(&self) -> bool {
+        self.store.queue.head() != self.head || self.store.queue.tail() != self.version
+    }
+
+    /// Appends the streams that have had new messages since any reader last called this.
+    pub fn take_changed(&mut self, names: &mut Vec<StreamName>) {
+        let mut catalog = self.store.lock();
+        let Catalog { changed, streams, .. } = &mut *catalog;
+        for index in changed.drain(..) {
+            streams[index as usize].changed = false;
+            names.push(streams[index as usize].name);
+        }
+    }
+
+    /// The generation of the newest readable message, or a later one.
+    #[must_use]
+    pub fn generation(&self) -> Generation {
+        self.store.lock().generation
+    }
+
+    /// The current generation, and the stream's last number in each earlier one, oldest first. For
+    /// [`StreamName::LOG`] the numbers are those of entries.
+    #[must_use]
+    pub fn history(&self, stream: StreamName) -> (Generation, Vec<(Generation, u64)>) {
+        let catalog = self.store.lock();
+        let index = catalog.stream(stream).map(|(index, _)| index as usize);
+        let ends = catalog.ends.iter().map(|end| {
+            let last = index.and_then(|index| end.last.get(index).copied()).unwrap_or(0);
+            (end.generation, if stream == StreamName::LOG { end.last_entry.0 } else { last })
+        });
+        (catalog.generation, ends.collect())
+    }
+
+    /// The number of the stream's next message.
+    #[must_use]
+    pub fn next(&self, stream: StreamName) -> u64 {
+        self.store.lock().stream(stream).map_or(1, |(_, stream)| stream.next)
+    }
+
+    /// The stream's oldest number on this node, and its next number. They are equal if the node has
+    /// no message of the stream.
+    ///
+    /// # Errors
+    /// An index file cannot be read.
+    pub fn bounds(&mut self, stream: StreamName) -> io::Result<(u64, u64)> {
+        let Some(index) = self.store.lock().stream(stream).map(|(index, _)| index) else {
+            return Ok((1, 1));
+        };
+        Ok((self.oldest_from(index, 1)?, self.next(stream)))
+    }
+
+    /// Passes the next messages and their numbers to `deliver`, and returns how many there were: 0
+    /// if the cursor is at the end. It stops after the message that reaches `budget` bytes.
+    ///
+    /// # Errors
+    /// [`ReadError`]. Nothing was delivered, and the cursor has not moved.
+    pub fn read(
+        &mut self,
+        cursor: &mut Cursor,
+        budget: usize,
+        mut deliver: impl FnMut(u64, &[u8]),
+    ) -> Result<usize, ReadError> {
+        let (from, mut left) = (cursor.next, budget.max(1));
+        for _ in 0..RUNS_PER_READ {
+            match self.read_some(cursor, left, &mut deliver) {
+                Ok(Some(bytes)) if bytes < left => left -= bytes,
+                Err(error) if cursor.next == from => return Err(error),
+                Ok(_) | Err(_) => break,
+            }
+        }
+        Ok((cursor.next - from) as usize)
+    }
+
+    /// Delivers part of one run and returns its size, or delivers from memory and returns `None`.
+    fn read_some(
+        &mut self,
+        cursor: &mut Cursor,
+        budget: usize,
+        deliver: &mut impl FnMut(u64, &[u8]),
+    ) -> Result<Option<usize>, ReadError> {
+        let catalog = self.store.lock();
+        let found = catalog.stream(cursor.stream).filter(|(_, stream)| cursor.next < stream.next);
+        let Some((index, stream)) = found else { return Ok(None) };
+        if let Some(skipped) = cursor.next.checked_sub(stream.unwritten_first) {
+            let earlier = messages(&stream.unwritten).take(skipped as usize);
+            let start = cursor.offset.map_or_else(
+                || earlier.map(|message| LENGTH_BYTES + message.len()).sum(),
+                |offset| (offset - stream.removed_bytes) as usize,
+            );
+            let (_, length) = leading_messages(&stream.unwritten[start..], budget);
+            self.buffer.clear();
+            self.buffer.extend_from_slice(&stream.unwritten[start..][..length]);
+            cursor.offset = Some(stream.removed_bytes + (start + length) as u64);
+            cursor.last = None;
+            drop(catalog);
+            for message in messages(&self.buffer) {
+                deliver(cursor.next, message);
+                cursor.next += 1;
+            }
+            return Ok(None);
+        }
+        drop(catalog);
+        let located = match self.locate_for(cursor, index)? {
+            Found::Run(located) if located.run.first <= cursor.next => located,
+            Found::Run(Located { run: RunAt { first: oldest, .. }, .. })
+            | Found::Unwritten(oldest) => return Err(ReadError::TooOld { oldest }),
+        };
+        let skips = self.store.settings.mutants.has(Mutant::SkipOutput) && located.run.count > 1;
+        let Some(run) = self.load(&located, index)? else {
+            return Err(ReadError::TooOld { oldest: self.oldest_from(index, located.run.end())? });
+        };
+        let mut bytes = 0;
+        cursor.next += u64::from(skips);
+        for (number, message) in run.messages().skip((cursor.next - run.first) as usize) {
+            deliver(number, message);
+            cursor.next = number + 1;
+            bytes += LENGTH_BYTES + message.len();
+            if bytes >= budget {
+                break;
+            }
+        }
+        (cursor.offset, cursor.last) = (None, Some(located));
+        Ok(Some(bytes))
+    }
+
+    /// Reads a run. `None` if it is corrupt, or its segment has been purged.
+    fn load(&mut self, at: &Located, stream: u32) -> io::Result<Option<Run<'_>>> {
+        let RunAt { first, count, offset, length } = at.run;
+        let mut buffer = core::mem::take(&mut self.buffer);
+        buffer.resize((length as usize).min(RUN_BYTES_MAX), 0);
+        let read = self.read_file(at.segment, FileKind::Segment, &mut buffer, offset.into());
+        self.buffer = buffer;
+        let read = match read {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
+            read => read?,
+        };
+        let run = Run::decode(&self.buffer[..read]).ok();
+        let run = run.filter(|run| (run.stream, run.first, run.count) == (stream, first, count));
+        if run.is_none()
+            && let Some(segment) = self.store.lock().segment_mut(at.segment)
+            && !core::mem::replace(&mut segment.reported, true)
+        {
+            let file = output_segment_name(at.segment);
+            self.store.report(OutputEvent::Corrupt { file, offset: offset.into() });
+        }
+        Ok(run)
+    }
+
+    fn oldest_from(&mut self, stream: u32, number: u64) -> io::Result<u64> {
+        Ok(match self.locate(stream, number)? {
+            Found::Run(located) => located.run.first.max(number),
+            Found::Unwritten(first) => first,
+        })
+    }
+
+    /// A cursor that reads on needs no search until it leaves its segment.
+    fn locate_for(&mut self, cursor: &Cursor, stream: u32) -> io::Result<Found> {
+        if let Some(last) = &cursor.last {
+            if cursor.next < last.run.end() {
+                return Ok(Found::Run(last.clone()));
+            }
+            let mut later = last.later.clone();
+            if let Some(record) = later.next()
+                && let Ok(fields) = self.index_record(last.segment, record)
+            {
+                return Ok(Found::Run(Located { segment: last.segment, run: fields.run(), later }));
+            }
+        }
+        self.locate(stream, cursor.next)
+    }
+
+    /// Finds the first message that has `number` or a later one.
+    fn locate(&mut self, stream: u32, number: u64) -> io::Result<Found> {
+        loop {
+            let catalog = self.store.lock();
+            let indexed = catalog.segments.len() - catalog.unindexed();
+            let unwritten = catalog.streams[stream as usize].unwritten_first.max(number);
+            let recent = catalog.segments.range(indexed..).find_map(|segment| {
+                let runs = &segment.spans.as_ref()?.get(stream as usize)?.runs;
+                let run = *runs.get(runs.partition_point(|run| run.end() <= number))?;
+                Some(Located { segment: segment.number, run, later: 0..0 })
+            });
+            let older = if recent.as_ref().is_some_and(|at| at.run.first <= number) {
+                Vec::new()
+            } else {
+                catalog.segments.range(..indexed).map(|segment| segment.number).collect()
+            };
+            drop(catalog);
+            match self.search(&older, stream, number) {
+                Ok(found) => {
+                    return Ok(found.or(recent).map_or(Found::Unwritten(unwritten), Found::Run));
+                }
+                // Retention overtook the search.
+                Err(_) if self.store.lock().segment_mut(older[0]).is_none() => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Searches the index files: first for the segment, then for the run.
+    fn search(
+        &mut self,
+        segments: &[u64],
+        stream: u32,
+        number: u64,
+    ) -> io::Result<Option<Located>> {
+        let (mut candidates, mut wanted) = (0..segments.len() as u64, number);
+        loop {
+            let at = first_where(candidates.clone(), |at| {
+                Ok(self.span(segments[at as usize], stream)?.0 > wanted)
+            })?;
+            let Some(&segment) = segments.get(at as usize) else { return Ok(None) };
+            let (next, records) = self.span(segment, stream)?;
+            let record = first_where(records.clone(), |record| {
+                Ok(self.index_record(segment, record)?.run().end() > wanted)
+            })?;
+            if record < records.end {
+                let run = self.index_record(segment, record)?.run();
+                return Ok(Some(Located { segment, run, later: record + 1..records.end }));
+            }
+            // The messages up to `next` were purged or never stored.
+            (candidates.start, wanted) = (at + 1, next);
+        }
+    }
+
+    /// The stream's next number at the end of a segment, and the index records of its runs.
+    fn span(&mut self, segment: u64, stream: u32) -> io::Result<(u64, Range<u64>)> {
+        let (streams, _) = self.index_record(segment, 0)?.header().map_err(invalid)?;
+        if stream >= streams {
+            return Ok((1, 0..0));
+        }
+        Ok(self.index_record(segment, 1 + u64::from(stream))?.stream())
+    }
+
+    /// Reads an index record. If it is corrupt or missing, the keeper rebuilds the file.
+    fn index_record(&mut self, segment: u64, record: u64) -> io::Result<IndexFields> {
+        let (mut bytes, offset) = ([0; INDEX_RECORD_BYTES], record * INDEX_RECORD_BYTES as u64);
+        let fields = match self.read_file(segment, FileKind::Index, &mut bytes, offset) {
+            Ok(read) => IndexFields::decode(&bytes[..read]),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Err(FormatError::Truncated),
+            Err(error) => return Err(error),
+        };
+        fields.map_err(|error| {
+            self.files.retain(|(number, ..)| *number != segment);
+            if let Some(listed) = self.store.lock().segment_mut(segment)
+                && !core::mem::replace(&mut listed.reindex, true)
+            {
+                self.store.report(OutputEvent::Corrupt { file: index_name(segment), offset });
+            }
+            invalid(error)
+        })
+    }
+
+    fn read_file(
+        &mut self,
+        segment: u64,
+        kind: FileKind,
+        bytes: &mut [u8],
+        offset: u64,
+    ) -> io::Result<usize> {
+        if let Some((.., file)) = self.files.iter().find(|open| (open.0, open.1) == (segment, kind))
+        {
+            return file.read_at(bytes, offset);
+        }
+        let file = (self.open)(&match kind {
+            FileKind::Segment => output_segment_name(segment),
+            FileKind::Index => index_name(segment),
+        })?;
+        let read = file.read_at(bytes, offset);
+        if self.files.len() == OPEN_FILES_MAX {
+            self.files.remove(0);
+        }
+        self.files.push((segment, kind, file));
+        read
+    }
+}
+
+/// Binary search: the first value in `range` for which `test` holds, or the end of the range.
+fn first_where(
+    mut range: Range<u64>,
+    mut test: impl FnMut(u64) -> io::Result<bool>,
+) -> io::Result<u64> {
+    while range.start < range.end {
+        let middle = range.start.midpoint(range.end);
+        if test(middle)? {
+            range.end = middle;
+        } else {
+            range.start = middle + 1;
+        }
+    }
+    Ok(range.start)
+}

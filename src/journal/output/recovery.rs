@@ -1,0 +1,345 @@
+//! Opens a store at start-up: truncates what is torn or what the log does not confirm, and aligns
+//! the rest with the replicated state.
+
+use core::sync::atomic::Ordering;
+use std::io;
+use std::sync::{Arc, Mutex};
+
+use crossbeam_channel::{Receiver, bounded};
+
+use super::catalog::{Catalog, Segment, Store};
+use super::format::{INDEX_RECORD_BYTES, IndexFields};
+use super::keeper::{OutputKeeper, write_index};
+use super::queue::{OutputFloor, Producer, Queue, QueueWakers};
+use super::reader::OutputReader;
+use super::scan::{Scan, invalid};
+use super::writer::{Current, OutputWriter};
+use super::{
+    GenerationEnd, Mark, OUTPUT_FOLDER, OutputEvent, OutputSettings, UNINDEXED_SEGMENTS_MAX,
+    index_name, output_segment_name, remove_if_present, segments_among,
+};
+use crate::frame::output::StreamName;
+use crate::journal::files::{LogFiles, Standing, first_segment};
+use crate::journal::{Disk, DurableFile};
+use crate::types::{Generation, GroupId, Nanos, Position, Timestamp};
+
+/// Events that wait for the control thread, at most.
+const EVENTS_MAX: usize = 16;
+
+/// The parts of an open store, other than the core's end of the queue.
+pub struct OutputStore<D: Disk> {
+    /// Runs on the `output` thread.
+    pub writer: OutputWriter<D>,
+    /// Runs on the `outsync` thread.
+    pub keeper: OutputKeeper<D>,
+    /// What the store reports.
+    pub events: Receiver<OutputEvent>,
+    disk: D,
+    store: Arc<Store>,
+}
+
+/// What opening a store removed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub struct Reopened {
+    /// Bytes that were torn or corrupt, or followed such bytes.
+    pub damaged_bytes: u64,
+    /// Bytes of entries that the log does not have: their history was cut or replaced.
+    pub foreign_bytes: u64,
+}
+
+/// The log, as far as a start will apply it.
+struct Confirmation<'a, D: Disk> {
+    log: LogFiles<'a, D>,
+    group: GroupId,
+    limit: Position,
+    /// Whether a mark was refused for another reason than the limit.
+    contradicted: bool,
+}
+
+impl<D: Disk> Confirmation<'_, D> {
+    /// Whether the log has the marked entry. `None` if that part of the log is gone.
+    fn has(&mut self, mark: &Mark) -> Option<bool> {
+        if mark.position == Position(0) {
+            return Some(true);
+        }
+        let has = match self.log.look_at(self.group, mark.position) {
+            Ok(Standing::Entry(found)) => found.chain == mark.chain,
+            Ok(Standing::Nothing) => false,
+            Ok(Standing::Unknown) | Err(_) => return None,
+        };
+        self.contradicted |= !has;
+        Some(has)
+    }
+
+    /// The number of leading blocks that the log does not contradict. Logs that agree at a
+    /// position agree before it, so a binary search suffices.
+    fn blocks(&mut self, scan: &Scan) -> usize {
+        let (mut low, mut high) =
+            (0, scan.blocks.partition_point(|(info, _)| info.mark.position <= self.limit));
+        let mut probe = high.saturating_sub(1);
+        while low < high {
+            if self.has(&scan.blocks[probe].0.mark) == Some(false) {
+                high = probe;
+            } else {
+                low = probe + 1;
+            }
+            probe = low.midpoint(high);
+        }
+        low
+    }
+
+    /// Whether outputs that end before the log's first segment may belong to a history that was
+    /// cut. A store records each change of generation, so only a snapshot install skips one.
+    fn skips_generation(&self, mark: &Mark) -> io::Result<bool> {
+        let Some(base) = first_segment(self.log.disk)? else { return Ok(false) };
+        let header = self.log.header(self.group, base)?;
+        Ok((Position(1)..=base).contains(&mark.position)
+            && header.is_some_and(|header| header.generation != mark.generation))
+    }
+}
+
+impl<D: Disk + Clone> OutputStore<D> {
+    /// Opens the store beside a recovered log whose segments have `segment_bytes`. Outputs of
+    /// entries that end after `limit` are removed: the core will publish them again.
+    ///
+    /// # Errors
+    /// The files cannot be listed, truncated or synced. Corruption is not an error.
+    pub fn open(
+        disk: &D,
+        settings: OutputSettings,
+        wakers: QueueWakers,
+        (segment_bytes, limit): (u64, Position),
+    ) -> io::Result<(Self, Producer, Reopened)> {
+        let (sender, events) = bounded(EVENTS_MAX);
+        let queue = Arc::new(Queue::new(&settings, wakers));
+        let producer = Producer::new(Arc::clone(&queue));
+        let store = Arc::new(Store { settings, queue, catalog: Mutex::default(), events: sender });
+        let writer = OutputWriter::new(disk.clone(), Arc::clone(&store));
+        let keeper = OutputKeeper::new(disk.clone(), Arc::clone(&store));
+        let mut opened = Self { writer, keeper, events, disk: disk.clone(), store };
+        let log = LogFiles::new(disk, segment_bytes);
+        let confirmation = Confirmation { log, group: settings.group, limit, contradicted: false };
+        let reopened = opened.load(confirmation)?;
+        Ok((opened, producer, reopened))
+    }
+
+    fn load(&mut self, mut confirmation: Confirmation<'_, D>) -> io::Result<Reopened> {
+        let (disk, settings) = (&self.disk.clone(), self.store.settings);
+        let mut names = disk.list()?;
+        names.retain(|name| name.starts_with(OUTPUT_FOLDER));
+        if names.is_empty() {
+            return Ok(Reopened::default());
+        }
+        let mut segments = segments_among(&names);
+        let total = size(disk, &segments)?;
+        segments.truncate(self.intact_segments(&segments)?);
+        let mut last = None;
+        let mut intact = None;
+        while let Some(&number) = segments.last() {
+            let scan = Scan::of(disk, settings.group, number, u64::MAX)?;
+            if intact.is_none() && scan.bytes() > 0 {
+                intact = Some(size(disk, &segments[..segments.len() - 1])? + scan.bytes());
+            }
+            let blocks = confirmation.blocks(&scan);
+            if blocks == 0 {
+                segments.pop();
+            } else if blocks == scan.blocks.len() {
+                last = Some(scan);
+                break;
+            } else {
+                last = Some(Scan::of(disk, settings.group, number, scan.blocks[blocks - 1].1)?);
+                break;
+            }
+        }
+        if let Some(scan) = &last
+            && confirmation.skips_generation(&scan.mark())?
+        {
+            (last, confirmation.contradicted) = (None, true);
+            segments.clear();
+        }
+        remove_others(disk, &names, &segments)?;
+        if let (Some(scan), Some((&number, closed))) = (last, segments.split_last()) {
+            self.list_closed(closed)?;
+            self.continue_segment(number, scan)?;
+        }
+        let intact = intact.unwrap_or(0);
+        let cut = intact.saturating_sub(size(disk, &segments)?);
+        let foreign_bytes = if confirmation.contradicted { cut } else { 0 };
+        Ok(Reopened { damaged_bytes: total - intact, foreign_bytes })
+    }
+
+    /// How many segments precede the first sign of a power loss: a missing or short segment among
+    /// those that were not known to be durable.
+    fn intact_segments(&self, segments: &[u64]) -> io::Result<usize> {
+        let (disk, group) = (&self.disk, self.store.settings.group);
+        let recent = segments.len().saturating_sub(UNINDEXED_SEGMENTS_MAX + 1);
+        for (at, pair) in segments.windows(2).enumerate().skip(recent) {
+            let (number, next) = (pair[0], pair[1]);
+            if segments[at..].iter().any(|&indexed| index_time(disk, indexed).is_ok()) {
+                continue;
+            }
+            let start = Scan::of(disk, group, next, 1)?;
+            let follows = start.blocks.first().map(|(info, _)| info.follows);
+            let Some(follows) = follows.filter(|_| next == number + 1) else { return Ok(at + 1) };
+            if Scan::of(disk, group, number, follows)?.bytes() < follows {
+                return Ok(at + 1);
+            }
+        }
+        Ok(segments.len())
+    }
+
+    fn list_closed(&self, closed: &[u64]) -> io::Result<()> {
+        let (disk, group) = (&self.disk, self.store.settings.group);
+        for &number in closed {
+            let mut file = disk.open(&output_segment_name(number))?;
+            let mut segment = Segment::new(number, file.length()?, Timestamp(0), None);
+            if let Ok(time) = index_time(disk, number) {
+                segment.time = time;
+            } else {
+                let scan = Scan::of(disk, group, number, u64::MAX)?;
+                file.sync()?;
+                segment.time = scan.mark().time;
+                // On a full disk the keeper tries again.
+                segment.reindex = write_index(disk, number, &scan.spans, segment.time).is_err();
+            }
+            self.store.lock().segments.push_back(segment);
+        }
+        Ok(())
+    }
+
+    fn continue_segment(&mut self, number: u64, scan: Scan) -> io::Result<()> {
+        let (bytes, mark) = (scan.bytes(), scan.mark());
+        let mut file = self.disk.open(&output_segment_name(number))?;
+        if file.length()? > bytes {
+            file.set_length(bytes)?;
+        }
+        file.sync()?;
+        let runs = scan.spans.iter().map(|span| span.runs.len()).sum();
+        let (start_bytes, since) = (scan.blocks[0].1, scan.blocks.get(1));
+        let since = since.map(|(info, _)| info.mark.time);
+        self.writer.current = Some(Current { file, number, bytes, start_bytes, runs, since });
+        (self.writer.written, self.writer.named) = (mark, scan.names.len());
+        let mut catalog = self.store.lock();
+        for (&name, span) in scan.names.iter().zip(&scan.spans) {
+            catalog.add_stream(name, span.next);
+        }
+        (catalog.mark, catalog.written) = (mark, mark.position);
+        catalog.segments.push_back(Segment::new(number, bytes, mark.time, Some(scan.spans)));
+        self.store.queue.synced.store(mark.position.0, Ordering::Release);
+        Ok(())
+    }
+}
+
+impl<D: Disk> OutputStore<D> {
+    /// The last entry whose outputs the store has received.
+    #[must_use]
+    pub fn mark(&self) -> Mark {
+        self.store.lock_and_drain().mark
+    }
+
+    /// How many messages the store lacks to reach these last numbers, given in stream order.
+    pub fn lacks(&self, streams: impl Iterator<Item = (StreamName, u64)>) -> u64 {
+        let catalog = self.store.lock_and_drain();
+        let stored = |index: usize| catalog.streams.get(index).map_or(0, |stream| stream.next - 1);
+        streams.enumerate().map(|(index, (_, last))| last.saturating_sub(stored(index))).sum()
+    }
+
+    /// Whether the store has exactly these streams and last numbers.
+    pub fn matches(&self, streams: impl Iterator<Item = (StreamName, u64)>) -> bool {
+        let catalog = self.store.lock_and_drain();
+        catalog.streams.iter().map(|stream| (stream.name, stream.next - 1)).eq(streams)
+    }
+
+    /// Empties the queue on the calling thread, writing and syncing as far as that is necessary.
+    pub fn absorb(&mut self) {
+        loop {
+            while self.writer.step(Nanos(0), Timestamp(0)) {}
+            if self.store.queue.tail() == self.store.queue.head() {
+                return;
+            }
+            self.keeper.step(Nanos(0), Timestamp(0));
+        }
+    }
+
+    /// Leaves a hole: the streams continue after these last numbers, which they had at `mark`. The
+    /// queue must be empty.
+    pub fn skip_to(&mut self, streams: impl Iterator<Item = (StreamName, u64)>, mark: Mark) {
+        let mut catalog = self.store.lock();
+        let segments = core::mem::take(&mut catalog.segments);
+        *catalog = Catalog { segments, mark, written: catalog.written, ..Catalog::default() };
+        for (name, last) in streams {
+            catalog.add_stream(name, last + 1);
+        }
+        self.writer.leave_hole(&catalog);
+    }
+
+    /// Deletes every file, for a store that contradicts the replicated state. [`OutputStore::skip_to`]
+    /// must follow.
+    ///
+    /// # Errors
+    /// The disk's.
+    pub fn clear(&mut self) -> io::Result<()> {
+        *self.store.lock() = Catalog::default();
+        self.store.queue.synced.store(0, Ordering::Release);
+        let mut names = self.disk.list()?;
+        names.retain(|name| name.starts_with(OUTPUT_FOLDER));
+        remove_others(&self.disk, &names, &[])
+    }
+
+    /// Sets the current generation, and the ends of the earlier ones.
+    pub fn set_history(&self, generation: Generation, ends: impl Iterator<Item = GenerationEnd>) {
+        let mut catalog = self.store.lock_and_drain();
+        (catalog.generation, catalog.ends) = (generation, ends.collect());
+    }
+
+    #[cfg(test)]
+    pub(super) fn shared(&self) -> &Arc<Store> {
+        &self.store
+    }
+
+    /// What retention of the log and of snapshots must respect.
+    #[must_use]
+    pub fn floor(&self) -> OutputFloor {
+        OutputFloor(Some(Arc::clone(&self.store.queue)))
+    }
+
+    /// A new reader, for any thread.
+    #[must_use]
+    pub fn reader(&self) -> OutputReader
+    where
+        D: Clone + Send + 'static,
+        D::File: Send + 'static,
+    {
+        OutputReader::new(self.disk.clone(), Arc::clone(&self.store))
+    }
+}
+
+fn size(disk: &impl Disk, segments: &[u64]) -> io::Result<u64> {
+    segments.iter().map(|&number| disk.open(&output_segment_name(number))?.length()).sum()
+}
+
+/// The time in the header of a segment's index file.
+fn index_time(disk: &impl Disk, segment: u64) -> io::Result<Timestamp> {
+    let mut record = [0; INDEX_RECORD_BYTES];
+    let read = disk.open(&index_name(segment))?.read_at(&mut record, 0)?;
+    let header = IndexFields::decode(&record[..read]).and_then(IndexFields::header);
+    Ok(header.map_err(invalid)?.1)
+}
+
+/// Durably removes the store's files other than `segments` and the indexes of all but the last.
+fn remove_others(disk: &impl Disk, names: &[String], segments: &[u64]) -> io::Result<()> {
+    let closed = &segments[..segments.len().saturating_sub(1)];
+    let mut kept: Vec<_> = segments.iter().map(|&number| output_segment_name(number)).collect();
+    kept.extend(closed.iter().map(|&number| index_name(number)));
+    kept.sort_unstable();
+    let is_ours = |name: &str| [".qout", ".qidx", ".new"].iter().any(|end| name.ends_with(end));
+    for name in names.iter().rev() {
+        if is_ours(name) && kept.binary_search(name).is_err() {
+            remove_if_present(disk, name)?;
+            // Newest first and one at a time, so that a power loss leaves no gap.
+            disk.sync_directory()?;
+        }
+    }
+    disk.sync_directory()
+}

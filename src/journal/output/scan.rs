@@ -1,0 +1,139 @@
+//! Reads a segment from its start, and checks every block.
+
+use std::io;
+
+use super::format::{
+    BLOCK_HEADER_BYTES, Block, BlockInfo, FormatError, Run, RunAt, Span, block_length,
+};
+use super::{Mark, output_segment_name};
+use crate::frame::output::StreamName;
+use crate::journal::{Disk, DurableFile};
+use crate::limits::STREAMS_MAX;
+use crate::types::GroupId;
+
+/// The valid blocks at the start of a segment.
+#[derive(Debug, Default)]
+pub(super) struct Scan {
+    /// Each block, and the offset at which it ends.
+    pub(super) blocks: Vec<(BlockInfo, u64)>,
+    pub(super) names: Vec<StreamName>,
+    pub(super) spans: Vec<Span>,
+    /// Why the scan ended before the end of the file, and at which offset.
+    pub(super) damage: Option<(u64, io::Error)>,
+}
+
+impl Scan {
+    /// Scans the blocks of `group` that start before the offset `limit`.
+    pub(super) fn of(
+        disk: &impl Disk,
+        group: GroupId,
+        segment: u64,
+        limit: u64,
+    ) -> io::Result<Self> {
+        Self::visiting(disk, Some(group), segment, limit, |_, _| true)
+    }
+
+    /// Also passes each run of a valid block to `visit`, until that returns false.
+    pub(super) fn visiting(
+        disk: &impl Disk,
+        group: Option<GroupId>,
+        segment: u64,
+        limit: u64,
+        mut visit: impl FnMut(StreamName, &Run<'_>) -> bool,
+    ) -> io::Result<Self> {
+        let file = disk.open(&output_segment_name(segment))?;
+        let limit = limit.min(file.length()?).min(u32::MAX.into());
+        let (mut scan, mut bytes) = (Self::default(), Vec::new());
+        while scan.bytes() < limit {
+            let offset = scan.bytes();
+            if let Err(error) = read_block(&file, offset, &mut bytes) {
+                scan.damage = Some((offset, error));
+                break;
+            }
+            match scan.add(&bytes, group, segment) {
+                Ok(runs) => {
+                    if !runs.iter().all(|run| visit(scan.names[run.stream as usize], run)) {
+                        break;
+                    }
+                }
+                Err((at, error)) => {
+                    scan.damage = Some((offset + at as u64, invalid(error)));
+                    break;
+                }
+            }
+        }
+        Ok(scan)
+    }
+
+    /// The size of the valid blocks.
+    pub(super) fn bytes(&self) -> u64 {
+        self.blocks.last().map_or(0, |(_, end)| *end)
+    }
+
+    pub(super) fn mark(&self) -> Mark {
+        self.blocks.last().map(|(info, _)| info.mark).unwrap_or_default()
+    }
+
+    /// Adds a whole block or nothing. An error has its offset in the block.
+    fn add<'a>(
+        &mut self,
+        bytes: &'a [u8],
+        group: Option<GroupId>,
+        segment: u64,
+    ) -> Result<Vec<Run<'a>>, (usize, FormatError)> {
+        let (block, offset) = (Block::decode(bytes).map_err(|error| (0, error))?, self.bytes());
+        let info = block.info;
+        if group.is_some_and(|group| group != info.group) {
+            return Err((0, FormatError::Field("group id")));
+        }
+        if info.segment != segment || (offset > 0 && info.follows != offset) {
+            return Err((0, FormatError::Field("block address")));
+        }
+        if self.names.len() + block.streams.len() > STREAMS_MAX {
+            return Err((0, FormatError::Field("stream count")));
+        }
+        // A stream's runs are adjacent, and each stream appears once in a block.
+        let (mut runs, mut places) = (Vec::<Run<'a>>::new(), Vec::new());
+        for (at, run) in block.runs() {
+            let run = run.map_err(|error| (at, error))?;
+            let index = run.stream as usize;
+            let next = match (runs.last(), self.spans.get(index)) {
+                (Some(last), _) if last.stream == run.stream => {
+                    Some(last.first + u64::from(last.count))
+                }
+                (_, Some(span)) => Some(span.next),
+                (_, None) => block.streams.get(index - self.spans.len()).map(|(_, next)| *next),
+            };
+            if next != Some(run.first) {
+                return Err((at, FormatError::Field("message number")));
+            }
+            let (offset, length) = ((offset + at as u64) as u32, run.length() as u32);
+            places.push(RunAt { first: run.first, count: run.count, offset, length });
+            runs.push(run);
+        }
+        for &(name, next) in &block.streams {
+            self.names.push(name);
+            self.spans.push(Span { next, runs: Vec::new() });
+        }
+        for (run, place) in runs.iter().zip(places) {
+            let span = &mut self.spans[run.stream as usize];
+            span.next = place.end();
+            span.runs.push(place);
+        }
+        self.blocks.push((info, offset + block.length() as u64));
+        Ok(runs)
+    }
+}
+
+fn read_block(file: &impl DurableFile, offset: u64, bytes: &mut Vec<u8>) -> io::Result<()> {
+    let mut header = [0; BLOCK_HEADER_BYTES];
+    let read = file.read_at(&mut header, offset)?;
+    bytes.resize(block_length(&header[..read]).map_err(invalid)?, 0);
+    let read = file.read_at(bytes, offset)?;
+    bytes.truncate(read);
+    Ok(())
+}
+
+pub(super) fn invalid(error: FormatError) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, error)
+}

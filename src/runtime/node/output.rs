@@ -1,0 +1,231 @@
+//! The output store of a node: its start-up, its two threads, and its events.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use crossbeam_channel::Receiver;
+use serde_json::json;
+
+use crate::frame::Predecessor;
+use crate::io::clock::HostClock;
+use crate::io::wake::{Parker, Waker, parking};
+use crate::journal::Disk;
+use crate::journal::output::{
+    OutputEvent, OutputKeeper, OutputSettings, OutputStore, OutputWriter, QueueWakers,
+};
+use crate::link::Wake;
+use crate::replica::output_start::{OutputReport, OutputStart, StartedOutput};
+use crate::replica::{Place, ReplayLog};
+use crate::runtime::config::Settings;
+use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::service::Service;
+use crate::session::State;
+use crate::types::{Nanos, Position, Timestamp};
+
+/// Follows start-up replay on behalf of the output store.
+pub(super) struct OutputReplay<'a, D: Disk, S> {
+    settings: OutputSettings,
+    wakers: QueueWakers,
+    fresh: &'a dyn Fn() -> State<S>,
+    start: Option<OutputStart<D>>,
+}
+
+/// How the store's threads sleep.
+pub(super) struct OutputBells {
+    writer: (Parker, Waker),
+    keeper: (Parker, Waker),
+}
+
+impl OutputBells {
+    pub(super) fn new() -> io::Result<Self> {
+        Ok(Self { writer: parking()?, keeper: parking()? })
+    }
+
+    pub(super) fn wakers(&self) -> [Waker; 2] {
+        [self.writer.1.clone(), self.keeper.1.clone()]
+    }
+}
+
+impl<'a, D: Disk + Clone, S: Service> OutputReplay<'a, D, S> {
+    /// `fresh` makes the state before the first entry.
+    pub(super) fn new(
+        settings: &Settings,
+        (bells, core): (&OutputBells, Arc<dyn Wake>),
+        fresh: &'a dyn Fn() -> State<S>,
+    ) -> Self {
+        Self {
+            settings: OutputSettings::new(settings.group.id, settings.output_retention),
+            wakers: QueueWakers { core, writer: Arc::new(bells.writer.1.clone()) },
+            fresh,
+            start: None,
+        }
+    }
+
+    /// Opens the store once the snapshot is restored at `at`. The replay will continue to `limit`.
+    pub(super) fn open(
+        &mut self,
+        log: &ReplayLog<'_, D>,
+        state: &mut State<S>,
+        at: Place,
+        limit: Position,
+    ) -> io::Result<()> {
+        let limit = limit.max(at.before.position);
+        let start = OutputStart::open(log, self.settings, self.wakers.clone(), limit)?;
+        let skipped = state.skipped_mut().clone();
+        self.start.insert(start).reach(log, (&*state, at), &skipped, self.fresh)
+    }
+
+    pub(super) fn entry(&mut self, state: &mut State<S>, end: Predecessor) {
+        if let Some(start) = &mut self.start {
+            start.entry(state, end);
+        }
+    }
+
+    /// Ends a replay that has succeeded, and reports what it found.
+    pub(super) fn finish(
+        self,
+        state: &State<S>,
+        at: Place,
+        events: &mut EventSink,
+    ) -> io::Result<StartedOutput<D>> {
+        let started = self.start.expect("a successful replay opens the store").finish(state, at)?;
+        report_start(&started.report, events);
+        Ok(started)
+    }
+}
+
+fn report_start(report: &OutputReport, events: &mut EventSink) {
+    let OutputReport { reopened, rebuilt, missing: (missing, entry) } = *report;
+    let (damaged, foreign) = (reopened.damaged_bytes, reopened.foreign_bytes);
+    if damaged + foreign + rebuilt > 0 {
+        let text = format!(
+            "repaired the output files: removed {damaged} torn or corrupt bytes and {foreign} bytes \
+             of a discarded history, and rebuilt {rebuilt} messages from before the newest snapshot"
+        );
+        let fields =
+            json!({"damaged_bytes": damaged, "discarded_bytes": foreign, "rebuilt": rebuilt});
+        events.emit(EventCode::OUTPUT_REPAIRED, text, fields);
+    }
+    if missing > 0 {
+        let text = format!(
+            "this node lacks {missing} output messages up to entry {entry}, and its log cannot \
+             rebuild them; subscribers must read them from another node"
+        );
+        events.emit(
+            EventCode::OUTPUT_MISSING,
+            text,
+            json!({"messages": missing, "entry": entry.0}),
+        );
+    }
+}
+
+/// The `output` thread.
+pub(super) struct WriterThread<D: Disk> {
+    writer: OutputWriter<D>,
+    parker: Parker,
+    keeper: Waker,
+    ended: Arc<AtomicBool>,
+}
+
+/// The `outsync` thread.
+pub(super) struct KeeperThread<D> {
+    keeper: OutputKeeper<D>,
+    parker: Parker,
+    ended: Arc<AtomicBool>,
+}
+
+/// The control thread's side.
+pub(crate) struct OutputHandler {
+    events: Receiver<OutputEvent>,
+}
+
+/// Divides a store among the threads.
+pub(super) fn output_threads<D: Disk>(
+    store: OutputStore<D>,
+    bells: OutputBells,
+    ended: &Arc<AtomicBool>,
+) -> ((WriterThread<D>, KeeperThread<D>), OutputHandler) {
+    let OutputStore { writer, keeper, events, .. } = store;
+    let (parker, ended) = (bells.writer.0, || Arc::clone(ended));
+    let writer = WriterThread { writer, parker, keeper: bells.keeper.1, ended: ended() };
+    let keeper = KeeperThread { keeper, parker: bells.keeper.0, ended: ended() };
+    ((writer, keeper), OutputHandler { events })
+}
+
+impl<D: Disk> WriterThread<D> {
+    /// Runs until the node ends.
+    pub(super) fn run(mut self) {
+        let ended = || self.ended.load(Ordering::Acquire);
+        while !ended() {
+            let now = HostClock.now();
+            if self.writer.step(now, wall_clock()) {
+                self.keeper.wake();
+                continue;
+            }
+            let timeout = self.writer.deadline(now).map(|at| time_until(at, now));
+            self.parker.park(core::iter::empty(), timeout, || ended() || self.writer.has_mail());
+        }
+        self.writer.flush(HostClock.now());
+    }
+}
+
+impl<D: Disk> KeeperThread<D> {
+    /// Runs until the node ends.
+    pub(super) fn run(mut self) {
+        while !self.ended.load(Ordering::Acquire) {
+            self.keeper.step(HostClock.now(), wall_clock());
+            // The deadline is read after the flag is raised, so that no write goes unnoticed.
+            self.parker.prepare();
+            if self.ended.load(Ordering::Acquire) {
+                return;
+            }
+            let now = HostClock.now();
+            let timeout = self.keeper.deadline(now).map(|at| time_until(at, now));
+            self.parker.sleep(core::iter::empty(), timeout);
+        }
+    }
+}
+
+fn time_until(deadline: Nanos, now: Nanos) -> u64 {
+    deadline.0.saturating_sub(now.0)
+}
+
+fn wall_clock() -> Timestamp {
+    let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    Timestamp(u64::try_from(since_1970.as_nanos()).unwrap_or(u64::MAX))
+}
+
+impl OutputHandler {
+    pub(crate) fn report(&self, events: &mut EventSink) {
+        for event in self.events.try_iter() {
+            let (code, text, fields) = match event {
+                OutputEvent::Failed { action, error } => (
+                    EventCode::OUTPUT_FAILED,
+                    format!("cannot {action} an output file, and will try again: {error}"),
+                    json!({"action": action, "error": error.to_string()}),
+                ),
+                OutputEvent::Dropped { messages } => (
+                    EventCode::OUTPUT_DROPPED,
+                    format!(
+                        "dropped {messages} output messages that cannot be written, and will drop \
+                         more until the disk works; subscribers must read them from another node"
+                    ),
+                    json!({"messages": messages}),
+                ),
+                OutputEvent::Corrupt { file, offset } => (
+                    EventCode::OUTPUT_CORRUPT,
+                    format!("{file} is corrupt at offset {offset}"),
+                    json!({"file": file, "offset": offset}),
+                ),
+                OutputEvent::Purged { segments } => (
+                    EventCode::OUTPUT_PURGED,
+                    format!("purged {segments} output segments"),
+                    json!({"segments": segments}),
+                ),
+            };
+            events.emit(code, text, fields);
+        }
+    }
+}

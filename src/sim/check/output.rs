@@ -1,0 +1,200 @@
+//! Subscribers that move between nodes see exactly the commands that took effect, in order.
+//!
+//! Each message names its command and that command's place in the ledger, so the check depends on
+//! neither the store nor the replicated counters.
+
+use super::{Checked, Violation};
+use crate::frame::output::StreamName;
+use crate::journal::output::{Cursor, OutputReader, ReadError};
+use crate::sim::coverage::Coverage;
+use crate::sim::ledger::Ledger;
+use crate::sim::machine::Machine;
+use crate::sim::plan::Plan;
+use crate::stream::prng::Prng;
+use crate::types::{Generation, Nanos};
+
+/// A subscriber stays with one node for at most this long, in a whole world, ns.
+const STAY_NS: u64 = 400 * Nanos::MILLISECOND;
+/// One move in so many goes back to the first message.
+const REWINDS_EVERY: u64 = 4;
+
+struct Subscriber {
+    cursor: Cursor,
+    node: usize,
+    /// The life of the node's process for which the cursor is valid.
+    life: u64,
+    moves_at: Nanos,
+    generation: Generation,
+    /// The place and command of the previous message, unless a hole follows it.
+    last: Option<(usize, u64)>,
+    /// The last read found nothing, and the node has not published since.
+    waits: bool,
+}
+
+pub(in crate::sim) struct Subscribers {
+    all: Vec<Subscriber>,
+    random: Prng,
+    stay_ns: u64,
+    /// Whether retention of the log or of outputs may remove messages.
+    trims: bool,
+}
+
+impl Subscribers {
+    pub(in crate::sim) fn new(plan: &Plan) -> Self {
+        let subscriber = |stream| Subscriber {
+            cursor: Cursor::new(stream, 1),
+            node: 0,
+            life: 0,
+            moves_at: Nanos(0),
+            generation: Generation::default(),
+            last: None,
+            waits: false,
+        };
+        let streams = [Ledger::ALL, Ledger::ALL, Ledger::private(1)];
+        Self {
+            all: streams.into_iter().filter(|_| plan.publishes()).map(subscriber).collect(),
+            random: Prng::new(plan.seed ^ 0x5355_4253),
+            stay_ns: STAY_NS / plan.pace,
+            trims: plan.retention_bytes > 0 || plan.output_settings().retention.size_bytes > 0,
+        }
+    }
+
+    /// Lets the subscribers of `machine` read, after a step of its core.
+    pub(in crate::sim) fn follow(
+        &mut self,
+        now: Nanos,
+        (machine, nodes): (&mut Machine, usize),
+        coverage: &mut Coverage,
+    ) -> Checked {
+        let Some(process) = &mut machine.process else { return Ok(()) };
+        let Some(output) = &mut process.output else { return Ok(()) };
+        let (reader, state) = (&mut output.reader, process.core.state());
+        let may_lack = self.trims || machine.output_lost;
+        let mut news = None;
+        for subscriber in &mut self.all {
+            if now >= subscriber.moves_at {
+                subscriber.moves_at = now.plus(self.random.below(self.stay_ns));
+                (subscriber.node, subscriber.life) = (self.random.below(nodes as u64) as usize, 0);
+                if self.random.below(REWINDS_EVERY) == 0 {
+                    subscriber.jump(1);
+                }
+            }
+            if subscriber.node != machine.node {
+                continue;
+            }
+            if subscriber.life != machine.life {
+                subscriber.cursor = Cursor::new(subscriber.stream(), subscriber.next());
+                (subscriber.life, subscriber.waits) = (machine.life, false);
+                coverage.hit("subscriber-resumed", u64::from(subscriber.last.is_some()));
+            }
+            if !*news.get_or_insert_with(|| reader.has_news()) && subscriber.waits {
+                continue;
+            }
+            reader.poll();
+            subscriber.check_generation(reader, coverage);
+            let budget = 1 + self.random.below(8_000) as usize;
+            let read =
+                subscriber.read(reader, state.service().entries(), budget, may_lack, coverage);
+            read.map_err(|text| {
+                let (stream, node) = (subscriber.stream(), machine.node);
+                Violation::new("output", format!("stream {stream} on node {node}: {text}"))
+            })?;
+        }
+        Ok(())
+    }
+}
+
+impl Subscriber {
+    fn stream(&self) -> StreamName {
+        self.cursor.stream()
+    }
+
+    fn next(&self) -> u64 {
+        self.cursor.next_number()
+    }
+
+    fn jump(&mut self, number: u64) {
+        (self.cursor, self.last, self.waits) = (Cursor::new(self.stream(), number), None, false);
+    }
+
+    /// Starts over if the node's history does not contain what was received.
+    fn check_generation(&mut self, reader: &OutputReader, coverage: &mut Coverage) {
+        if reader.generation() == self.generation {
+            return;
+        }
+        let (generation, ends) = reader.history(self.stream());
+        let shared = ends.iter().find(|(ended, _)| *ended == self.generation);
+        if self.next() - 1 > shared.map_or(0, |(_, last)| *last) {
+            coverage.hit("subscriber-refused", 1);
+            self.jump(1);
+        }
+        self.generation = generation;
+    }
+
+    fn read(
+        &mut self,
+        reader: &mut OutputReader,
+        commands: &[u64],
+        budget: usize,
+        may_lack: bool,
+        coverage: &mut Coverage,
+    ) -> Result<(), String> {
+        let (stream, mut expected, mut result) = (self.stream(), self.next(), Ok(()));
+        let last = &mut self.last;
+        let read = reader.read(&mut self.cursor, budget, |number, bytes| {
+            if result.is_ok() {
+                result = check(stream, (expected, number), bytes, commands, last);
+            }
+            expected += 1;
+        });
+        result?;
+        match read {
+            Ok(count) => {
+                coverage.hit("message-received", count as u64);
+                self.waits = count == 0;
+                if self.next() != expected {
+                    return Err(format!("gap: the cursor went past message {expected}"));
+                }
+            }
+            Err(ReadError::TooOld { oldest }) if may_lack && oldest > self.next() => {
+                coverage.hit("message-too-old", 1);
+                self.jump(oldest);
+            }
+            Err(ReadError::Io(_)) if may_lack => self.waits = true,
+            Err(error) => return Err(format!("message {} is lost: {error}", self.next())),
+        }
+        Ok(())
+    }
+}
+
+/// Checks one message against the node's ledger, and against the message before.
+fn check(
+    stream: StreamName,
+    (expected, number): (u64, u64),
+    bytes: &[u8],
+    commands: &[u64],
+    last: &mut Option<(usize, u64)>,
+) -> Result<(), String> {
+    if number != expected {
+        return Err(format!("gap: message {number} came instead of {expected}"));
+    }
+    let belongs = |command: u64| stream == Ledger::ALL || stream == Ledger::private(command);
+    let (place, command) = Ledger::parse_message(bytes)
+        .filter(|&(_, command)| belongs(command))
+        .ok_or_else(|| format!("message {number} has wrong bytes"))?;
+    if commands.get(place) != Some(&command) {
+        return Err(format!(
+            "uncommitted: message {number} is of {command:x}, which had no effect"
+        ));
+    }
+    let Some((before, earlier)) = last.replace((place, command)) else { return Ok(()) };
+    if place <= before {
+        Err(format!("repeat: message {number} is of command {place}, after command {before}"))
+    } else if commands[before] != earlier {
+        Err(format!("uncommitted: message {} was of another history", number - 1))
+    } else if commands[before + 1..place].iter().any(|&command| belongs(command)) {
+        Err(format!("gap: message {number} is of command {place}, after command {before}"))
+    } else {
+        Ok(())
+    }
+}

@@ -1,0 +1,142 @@
+//! The output store of a simulated node. A quarter of the worlds publish; the others have no store.
+
+use std::sync::Arc;
+
+use super::check::Violation;
+use super::ledger::Ledger;
+use super::machine::{Bell, GROUP, Machine, Part};
+use super::plan::Plan;
+use super::world::World;
+use crate::frame::skip::Skipped;
+use crate::journal::Disk;
+use crate::journal::memory_disk::MemoryDisk;
+use crate::journal::output::{
+    OUTPUT_FOLDER, OutputEvent, OutputReader, OutputRetention, OutputSettings, OutputStore,
+    QueueWakers,
+};
+use crate::journal::recovery::RecoveryError;
+use crate::link::NoWake;
+use crate::mutants::Mutant;
+use crate::replica::output_start::OutputStart;
+use crate::replica::{Place, ReplayLog};
+use crate::session::State;
+use crate::types::{Nanos, Position, Timestamp};
+
+/// Of each four seeds, the one that publishes. No draw is spent on it.
+const PUBLISHES_OF_FOUR: u64 = 3;
+const KIB: usize = 1024;
+/// In worlds whose files rot, one write in so many is followed by a flipped bit in an output file.
+const ROTS_EVERY: u64 = 64;
+
+pub(super) struct SimOutput {
+    pub(super) store: OutputStore<MemoryDisk>,
+    pub(super) reader: OutputReader,
+    bell: Arc<Bell>,
+}
+
+impl SimOutput {
+    pub(super) fn new(store: OutputStore<MemoryDisk>, bell: Arc<Bell>) -> Self {
+        Self { reader: store.reader(), store, bell }
+    }
+}
+
+impl Plan {
+    /// Whether the service publishes. It does not with other planted bugs, whose seeds then stay.
+    pub(super) fn publishes(&self) -> bool {
+        use Mutant::{PublishRolledBack, RepeatOutput, SkipOutput};
+        let of_output = |mutant| matches!(mutant, SkipOutput | RepeatOutput | PublishRolledBack);
+        self.seed % 4 == PUBLISHES_OF_FOUR && self.mutant.is_none_or(of_output)
+    }
+
+    /// Small sizes, so that segments close and the queue fills. Half of the worlds keep everything.
+    pub(super) fn output_settings(&self) -> OutputSettings {
+        let size_bytes = self.seed / 4 % 2 * 48 * KIB as u64;
+        OutputSettings {
+            segment_bytes: 16 * KIB as u64,
+            block_bytes: 2 * KIB,
+            write_delay_ns: 30 * Nanos::MILLISECOND / self.pace,
+            sync_interval_ns: 300 * Nanos::MILLISECOND / self.pace,
+            backlog_bytes: 32 * KIB,
+            queue_bytes: 32 * KIB,
+            entry_bytes: 16 * KIB,
+            mutants: self.mutants(),
+            ..OutputSettings::new(GROUP, OutputRetention { size_bytes, age_ns: 0 })
+        }
+    }
+}
+
+pub(super) fn output_failed(error: std::io::Error) -> RecoveryError {
+    RecoveryError::Io { action: "opening the output files".to_owned(), error }
+}
+
+impl Machine {
+    /// Opens the store for a state that was restored at `at`, and will be replayed to `commit`.
+    pub(super) fn open_output(
+        &self,
+        plan: &Plan,
+        (state, at): (&State<Ledger>, Place),
+        commit: Position,
+        bell: &Arc<Bell>,
+    ) -> Result<OutputStart<MemoryDisk>, RecoveryError> {
+        let log = ReplayLog { disk: &self.disk, group: GROUP, segment_bytes: plan.segment_bytes };
+        let wakers = QueueWakers { core: Arc::new(NoWake), writer: bell.clone() };
+        let limit = commit.max(at.before.position);
+        let mut start = OutputStart::open(&log, plan.output_settings(), wakers, limit)
+            .map_err(output_failed)?;
+        let fresh = || {
+            State::new(Ledger::of(plan, Arc::default(), self.build), super::machine::limits(plan))
+        };
+        start.reach(&log, (state, at), &Skipped::default(), &fresh).map_err(output_failed)?;
+        Ok(start)
+    }
+}
+
+impl World {
+    /// After a step of the core: subscribers read, and the store's threads are woken.
+    pub(super) fn follow_output(&mut self, node: usize) -> Result<(), Violation> {
+        let Some(output) = &self.process(node).output else { return Ok(()) };
+        if output.bell.rang() {
+            self.wake_soon(node, Part::Keeper);
+        }
+        let machine = (&mut self.machines[node], self.plan.nodes);
+        self.subscribers.follow(self.now, machine, &mut self.coverage)?;
+        if self.process(node).core.has_mail() {
+            self.wake_soon(node, Part::Core);
+        }
+        Ok(())
+    }
+
+    /// A turn of the writer and of the keeper.
+    pub(super) fn step_output(&mut self, node: usize, local: Nanos) {
+        let machine = &mut self.machines[node];
+        let Some(output) = machine.process.as_mut().and_then(|process| process.output.as_mut())
+        else {
+            return;
+        };
+        let (store, mut wrote) = (&mut output.store, false);
+        // The keeper runs first, so that a crash can find written blocks unsynced.
+        store.keeper.step(local, Timestamp(0));
+        while store.writer.step(local, Timestamp(0)) {
+            wrote = true;
+        }
+        for event in store.events.try_iter() {
+            machine.output_lost |= matches!(event, OutputEvent::Dropped { .. });
+            self.coverage.hit("output-purged", matches!(event, OutputEvent::Purged { .. }).into());
+        }
+        if wrote && self.plan.rots() && self.rot_random.below(ROTS_EVERY) == 0 {
+            let mut names = machine.disk.list().unwrap_or_default();
+            names.retain(|name| name.starts_with(OUTPUT_FOLDER));
+            let Some(name) = names.get(self.rot_random.below(names.len().max(1) as u64) as usize)
+            else {
+                return;
+            };
+            let at = self.rot_random.next_u64() as usize;
+            machine.disk.rot(name, 0, |bytes| {
+                if let Some(byte) = bytes.get_mut(at % bytes.len().max(1)) {
+                    *byte ^= 1;
+                }
+            });
+            machine.output_lost = true;
+        }
+    }
+}
