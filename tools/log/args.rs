@@ -30,6 +30,11 @@ pub(crate) struct Source {
 }
 
 impl Source {
+    /// The log at `path`, as read without flags.
+    pub(crate) fn at(path: &Path) -> Self {
+        Self { path: path.to_owned(), uncommitted: false, durable: false, json: false }
+    }
+
     /// Where it is.
     pub(crate) fn path(&self) -> &Path {
         &self.path

@@ -46,6 +46,7 @@ mod sessions;
 mod slice;
 mod snapshots;
 mod stats;
+mod streams;
 mod tail;
 mod terms;
 mod trace;
@@ -66,6 +67,7 @@ const GROUPS: Groups = &[
         "Summarize",
         &["info", "ls", "stats", "terms", "sessions", "members", "locations", "snapshots"],
     ),
+    ("Read output streams", &["streams", "messages"]),
     ("Check", &["verify", "diff", "hash", "gaps", "loss", "retention"]),
     ("Diagnose", &["events", "counters", "trace", "latency", "replay"]),
     ("Copy", &["export", "import", "slice"]),
@@ -113,6 +115,8 @@ enum Action {
     Members(members::Args),
     Locations(locations::Args),
     Snapshots(snapshots::Args),
+    Streams(streams::Streams),
+    Messages(streams::Messages),
     Counters(counters::Args),
     Events(events::Args),
     Loss(loss::Args),
@@ -165,6 +169,8 @@ fn run(cli: Cli) -> u8 {
         Action::Members(args) => members::run(&args),
         Action::Locations(args) => locations::run(&args),
         Action::Snapshots(args) => snapshots::run(&args),
+        Action::Streams(args) => streams::streams(&args),
+        Action::Messages(args) => streams::messages(&args),
         Action::Counters(args) => Ok(counters::run(&args)),
         Action::Events(args) => events::run(&args),
         Action::Loss(args) => loss::run(&args),

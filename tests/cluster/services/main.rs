@@ -12,6 +12,7 @@ mod failover;
 mod identities;
 #[path = "../../../tools/examples/ledger/service.rs"]
 mod ledger;
+mod output_files;
 mod panics;
 mod placement;
 mod program;

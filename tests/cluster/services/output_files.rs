@@ -1,0 +1,89 @@
+//! The output files of real nodes, as `quorate-log` shows them.
+
+use std::fs;
+use std::process::{Command, Output};
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+
+use crate::group::{Group, err, out};
+
+fn tool(group: &Group, node: usize, subcommand: &str, args: &[&str]) -> Output {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate-log"));
+    command.args([subcommand, "--hurry"]).arg(group.data(node)).args(args).output().unwrap()
+}
+
+/// Waits until the node's line of the stream `commands` is as wanted.
+fn listed(group: &Group, node: usize, wanted: impl Fn(&Value) -> bool) -> Value {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    loop {
+        let output = tool(group, node, "streams", &["--json"]);
+        let line = serde_json::from_str(&out(&output)).unwrap_or(Value::Null);
+        if wanted(&line) {
+            return line;
+        }
+        assert!(Instant::now() < deadline, "{line} {}\n{}", err(&output), group.told(node));
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+#[test]
+fn outputs_are_equal_on_all_nodes_and_rebuilt_after_a_crash_corruption_or_deletion() {
+    let mut group = Group::start(3, "sequencer", &[]);
+    let mut client = group.client("publisher");
+    for number in 1..=50 {
+        client.call(format!("order {number}").as_bytes());
+    }
+    let expected: Vec<_> = (1..=50).map(|number| format!("{number} order {number}\n")).collect();
+    let assert_whole = |group: &Group, node| {
+        let line = listed(group, node, |line| line["last"] == 50);
+        assert_eq!((&line["first"], &line["holes"]), (&json!(1), &json!([])));
+        assert_eq!(out(&tool(group, node, "messages", &["commands"])), expected.concat());
+        assert!(out(&tool(group, node, "streams", &["--verify"])).starts_with("streams: good"));
+    };
+    (0..3).for_each(|node| assert_whole(&group, node));
+    let part = tool(&group, 0, "messages", &["commands", "--from", "7", "-n", "1", "--json"]);
+    let line: Value = serde_json::from_str(&out(&part)).unwrap();
+    assert_eq!((&line["number"], &line["text"]), (&json!(7), &json!("order 7")));
+    assert_eq!(tool(&group, 0, "messages", &["@nobody"]).status.code(), Some(1));
+    assert_eq!(tool(&group, 0, "messages", &["No Name"]).status.code(), Some(2));
+
+    assert!(group.run(2, "snapshot", &[]).status.success());
+    group.kill(2);
+    let segment = group.data(2).join("output/0000000000000000.qout");
+    let mut bytes = fs::read(&segment).unwrap();
+    *bytes.last_mut().unwrap() ^= 1;
+    fs::write(&segment, bytes).unwrap();
+    let verified = tool(&group, 2, "streams", &["--verify"]);
+    assert_eq!(verified.status.code(), Some(3));
+    assert!(out(&verified).contains("0000000000000000.qout at offset"), "{}", out(&verified));
+    group.start_node(2);
+    group.wait_for_event(2, "Q-1323");
+    assert_whole(&group, 2);
+
+    group.stop(2);
+    fs::remove_dir_all(group.data(2).join("output")).unwrap();
+    group.start_node(2);
+    assert_whole(&group, 2);
+}
+
+#[test]
+fn setting_output_retention_bytes() {
+    let mut group = Group::start(1, "sequencer", &["output.retention_bytes=65536"]);
+    let mut client = group.client("publisher");
+    for _ in 0..10 {
+        group.load(&mut client, 20, 1000);
+    }
+    group.wait_for_event(0, "Q-1325");
+    listed(&group, 0, |line| line["last"] == 200 && line["bytes"].as_u64() <= Some(65_536));
+    let old = tool(&group, 0, "messages", &["commands", "--from", "1", "-n", "1"]);
+    assert_eq!(old.status.code(), Some(1));
+    assert!(out(&old).starts_with("! messages 1 to "), "{}", out(&old));
+}
+
+#[test]
+fn setting_output_retention_age_s() {
+    let group = Group::start(1, "sequencer", &["output.retention_age_s=1"]);
+    group.client("publisher").call(b"soon deleted");
+    listed(&group, 0, |line| line["last"] == 1 && line["messages"] == 0);
+}
