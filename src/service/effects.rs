@@ -18,16 +18,13 @@ pub struct Effects {
     pub timers: Timers,
     /// What waits for delivery.
     pub outbox: Outbox,
-    /// The state writes its snapshot and hash, from feature level 3 on.
-    pub(crate) identities: Identities,
 }
 
 impl Effects {
     /// None yet, with room for so many timers and events (a power of two).
     #[must_use]
     pub fn new(timers_max: usize, events_max: usize) -> Self {
-        let (timers, outbox) = (Timers::new(timers_max), Outbox::new(events_max));
-        Self { timers, outbox, identities: Identities::default() }
+        Self { timers: Timers::new(timers_max), outbox: Outbox::new(events_max) }
     }
     /// A unit begins.
     pub fn begin(&mut self) {
@@ -75,6 +72,7 @@ pub struct Context<'a> {
     pub client_sequence: ClientSequence,
     version: u32,
     identity: Option<IdentityName>,
+    identities: Option<&'a Identities>,
     effects: Option<&'a RefCell<Effects>>,
     output: Option<&'a RefCell<Output>>,
 }
@@ -97,6 +95,7 @@ impl<'a> Context<'a> {
             client_sequence,
             version: 1,
             identity: None,
+            identities: None,
             effects: None,
             output: None,
         }
@@ -116,12 +115,15 @@ impl<'a> Context<'a> {
     pub fn with_identity(self, identity: IdentityName) -> Self {
         Self { identity: Some(identity), ..self }
     }
+    #[inline]
+    pub(crate) fn identifying(self, identities: &'a Identities) -> Self {
+        Self { identities: Some(identities), ..self }
+    }
     /// Returns the authenticated name of the session's client, in commands and session callbacks.
     /// Returns `None` for a client without a credential, and in timers and upgrades.
     #[must_use]
     pub fn identity(&self) -> Option<IdentityName> {
-        self.identity
-            .or_else(|| Some(self.effects?.borrow().identities.of_session(self.session)?.0))
+        self.identity.or_else(|| Some(self.identities?.of_session(self.session)?.0))
     }
     /// Attaches the engine's timers and event queue.
     #[doc(hidden)]

@@ -165,6 +165,7 @@ pub struct State<S> {
     /// Borrowed by the service for the time of a call, and by nobody else.
     effects: RefCell<Effects>,
     output: RefCell<Output>,
+    identities: Identities,
     /// 0 or [`OUTPUT_LEVEL`]. The state does not record the levels in between.
     feature_level: u64,
     sequence: Sequence,
@@ -199,6 +200,7 @@ impl<S: Service> State<S> {
             service,
             effects: RefCell::new(Effects::new(limits.timers_max, limits.events_max)),
             output: RefCell::default(),
+            identities: Identities::default(),
             feature_level: 0,
             sequence: Sequence(0),
             time: Timestamp(0),
@@ -259,8 +261,8 @@ impl<S: Service> State<S> {
         self.feature_level
     }
     /// Client credentials, grants and authenticated sessions.
-    pub(crate) fn identities(&self) -> Ref<'_, Identities> {
-        Ref::map(self.effects.borrow(), |effects| &effects.identities)
+    pub(crate) fn identities(&self) -> &Identities {
+        &self.identities
     }
     /// The last entry applied.
     #[must_use]
@@ -443,8 +445,9 @@ impl<S: Service> State<S> {
         hash.finish()
     }
     /// Writes all of it: `"QSTA" | version u32 | member list | reply_bytes_max u64 | sequence u64 | time u64 | term started u64 |
-    /// service version u64 | controls | locations | sessions | timers | events | output, identities (version 7) | service | state hash u64`.
-    /// Of each control, in the order of their keys: `value u64 (plus one; 0: not set yet) | sequence u64 | time u64 | who 32 bytes`.
+    /// service version u64 | controls | locations | sessions | timers | events | output and identities (version 7) |
+    /// service | state hash u64`. Of each control, in the order of their keys:
+    /// `value u64 (plus one; 0: not set yet) | sequence u64 | time u64 | who 32 bytes`.
     ///
     /// # Errors
     /// The writer's.
@@ -517,9 +520,9 @@ impl<S: Service> State<S> {
         self.output.get_mut().reset();
         if self.feature_level >= OUTPUT_LEVEL {
             self.output.get_mut().restore(reader)?;
-            self.effects.get_mut().identities = Identities::read(reader)?;
+            self.identities = Identities::read(reader)?;
         } else {
-            self.effects.get_mut().identities = Identities::default();
+            self.identities = Identities::default();
         }
         self.service.restore(reader)?;
         let [found] = read_words(reader)?;
@@ -555,7 +558,7 @@ impl<S: Service> State<S> {
         if self.feature_level >= OUTPUT_LEVEL
             && let Some((change, _)) = Change::read(payload)
         {
-            self.effects.get_mut().identities.apply(&change, self.sequence, self.time);
+            self.identities.apply(&change, self.sequence, self.time);
         }
         if let Some(control) = GroupControl::of_key(setting.key.get())
             && self.control(control).is_none_or(|before| before.value != value)
@@ -625,7 +628,7 @@ impl<S: Service> State<S> {
             return Outcome::SessionOpened { id, nonce };
         }
         let id = SessionId(self.sequence.0);
-        let identities = &mut self.effects.get_mut().identities;
+        let identities = &mut self.identities;
         let credential =
             SessionCredential::read(name).filter(|_| self.feature_level >= OUTPUT_LEVEL);
         // Revoked since the leader checked it. The client's next hello gets the exact reason.
@@ -639,7 +642,8 @@ impl<S: Service> State<S> {
         }
         let context = self.context(id, ClientSequence(0));
         if !skip {
-            self.service.session_opened(&context.with(&self.effects).publishing(&self.output));
+            let context = context.with(&self.effects).publishing(&self.output);
+            self.service.session_opened(&context.identifying(&self.identities));
         }
         Outcome::SessionOpened { id, nonce }
     }
@@ -653,10 +657,10 @@ impl<S: Service> State<S> {
         self.sessions.close(id);
         let context = self.context(id, info.last);
         if !skip {
-            self.service
-                .session_closed(&context.with(&self.effects).publishing(&self.output), reason);
+            let context = context.with(&self.effects).publishing(&self.output);
+            self.service.session_closed(&context.identifying(&self.identities), reason);
         }
-        self.effects.get_mut().identities.close(id);
+        self.identities.close(id);
         Outcome::SessionClosed { id, reason }
     }
     #[inline(always)]
@@ -675,7 +679,8 @@ impl<S: Service> State<S> {
         };
         open.forget_through(ClientSequence(received));
         self.effects.get_mut().begin();
-        let context = context.with(&self.effects).publishing(&self.output);
+        let context =
+            context.with(&self.effects).publishing(&self.output).identifying(&self.identities);
         let mut reply = Reply::new(&mut self.scratch);
         let result = if skip {
             Err(Rejection::SKIPPED)
