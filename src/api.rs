@@ -63,3 +63,11 @@ pub mod log {
     pub use crate::io::log_reader::{LogReader, OpenError, ReadOptions, Repeats, Target, Tiers};
     pub use crate::journal::reader::{Found, Trouble};
 }
+
+/// Reading output streams and the committed log over the network. Start with [`Subscriber`](subscribe::Subscriber).
+pub mod subscribe {
+    pub use crate::frame::output::StreamName;
+    pub use crate::runtime::{AsyncSubscriber, Message, Subscriber};
+    pub use crate::subscription::client::SubscribeError;
+    pub use crate::subscription::history::Start;
+}

@@ -87,10 +87,12 @@ pub mod sim;
 #[doc(hidden)]
 pub mod stream;
 #[doc(hidden)]
+pub mod subscription;
+#[doc(hidden)]
 pub mod text;
 
 #[cfg(feature = "io")]
-pub use api::{admin, config, environment, events, locations, log};
+pub use api::{admin, config, environment, events, locations, log, subscribe};
 #[cfg(feature = "cli")]
 #[doc(inline)]
 pub use cli::main;

@@ -22,7 +22,7 @@ use quorate::service::Service;
 use self::cluster::{
     config, doctor, init, members, node, readdress, recover, set, skip, status, stop, transfer,
 };
-use self::data::{backup, events, query, replay, restore, send, snapshot, tail};
+use self::data::{backup, events, query, replay, restore, send, snapshot, subscribe, tail};
 use self::edge::{agent, client, guard, location, supervisor};
 use self::failure::{Exit, Failure};
 use self::program::Program;
@@ -30,7 +30,7 @@ use self::security::{cert, identity, key};
 
 const GROUPS: Groups = &[
     ("Get started", &["demo", "init", "node", "config"]),
-    ("Send and read data", &["send", "query", "tail", "replay"]),
+    ("Send and read data", &["send", "query", "subscribe", "tail", "replay"]),
     ("Monitor", &["status", "members", "events", "doctor"]),
     ("Operate", &["transfer", "step-down", "set", "member", "readdress", "stop"]),
     ("Back up and recover", &["snapshot", "backup", "restore", "recover", "skip"]),
@@ -66,6 +66,7 @@ enum Command {
     Events(events::Args),
     Stop(stop::Args),
     Skip(skip::Args),
+    Subscribe(subscribe::Args),
     Tail(tail::Args),
     Replay(replay::Args),
     Transfer(transfer::TransferArgs),
@@ -135,6 +136,7 @@ fn run(program: &dyn Program) -> ExitCode {
         Command::Node(args) => program.node(&args),
         Command::Send(args) => send::run(&args, program).exit_code(),
         Command::Query(args) => query::run(args, program).exit_code(),
+        Command::Subscribe(args) => subscribe::run(&args, program).exit_code(),
         Command::Tail(args) => tail::run(&args, program).exit_code(),
         Command::Replay(args) => program.replay(&args).exit_code(),
         Command::Snapshot(args) => snapshot::run(&args).exit_code(),

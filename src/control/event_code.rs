@@ -410,6 +410,12 @@ catalogue! {
         "At start: the log cannot rebuild some output messages, as after a snapshot install or a restore. Subscribers must read them from another node."
         "",
     1325 OUTPUT_PURGED Info "Retention deleted output segments." "",
+    1330 SUBSCRIBER_REFUSED Warning
+        "The node refused or disconnected subscribers. Reported at most once a minute, with the latest address and reason."
+        "Correct the cause that the text names.",
+    1331 MOLD_FAILED Warning
+        "The node could not read or send MoldUDP64 messages. Reported at most once a minute."
+        "Check `output.mold.destination`, the route to it, and the disk.",
     1340 IDENTITY_KEY_MISSING Warning
         "The key file lacks the identity key of an issued credential, so this node cannot authenticate that client."
         "Copy the current key file to this node and run `quorate key reload`, or replace the credential.",

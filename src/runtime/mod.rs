@@ -12,6 +12,7 @@ mod line_writer;
 mod names;
 pub mod node;
 mod security;
+mod subscription;
 mod telemetry;
 pub mod terminal;
 mod transport;
@@ -52,5 +53,7 @@ pub use security::credential::{Credential, CredentialError};
 pub use security::key_file::{KeyFileError, draw_key, read_keys, write_keys};
 #[cfg(feature = "cli")]
 pub(crate) use security::key_file::{draw_secret, write_secret};
+pub use subscription::async_subscriber::AsyncSubscriber;
+pub use subscription::subscriber::{Message, Subscriber};
 pub use telemetry::event_reader::EventReader;
 pub use telemetry::{counters, event_sink as events, stages};

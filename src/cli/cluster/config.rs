@@ -29,7 +29,7 @@ pub(crate) enum Args {
     /// Print a client file: the group's id and addresses
     ///
     /// The file expects the output of `key clients` beside it as client.key, readable only by its
-    /// owner.
+    /// owner. With output.tls, subscribers also need the output of `cert trust` as trust.pem.
     Client(ConfigFlags),
     /// Describe every key, with its values and default
     Reference {

@@ -214,6 +214,9 @@ fn print(out: &mut dyn Write, status: &Status, controls: &Value) -> io::Result<(
     if let Some(entry) = &status.paused_before {
         line(out, "paused_before", &format!("entry {entry} (Q-1271)"))?;
     }
+    if let Some(all) = &status.subscribers {
+        line(out, "subscribers", &format!("{} ({} not reading)", all.connected, all.stalled))?;
+    }
     print_retention(out, &status.retention)?;
     print_network(out, status)?;
     let data = ["garbage", "version", "group", "truncated", "kernel"];

@@ -3,7 +3,7 @@
 use std::sync::{Mutex, PoisonError};
 
 use quorate::service::describe::{Description, Value};
-use quorate::service::{MessageKind, Rejection, Service, ServiceKind, TextForm};
+use quorate::service::{MessageKind, Rejection, Service, ServiceKind, StreamName, TextForm};
 use quorate::text::escape;
 
 /// The text form of the program's service. Without one, a line is the message, byte for byte.
@@ -73,6 +73,18 @@ impl Codec {
                 None => Description::of_bytes(bytes),
             },
         }
+    }
+
+    /// Describes a message of an output stream in one line that is safe to print.
+    pub(crate) fn describe_message(self, stream: StreamName, bytes: &[u8]) -> String {
+        if let Self::BuiltIn(service) = self {
+            return service.describe_published(bytes).text;
+        }
+        let text = self.with_text_form(|form| form.message_text(stream, bytes)).flatten();
+        text.map_or_else(
+            || Description::of_bytes(bytes).text,
+            |text| escape::text(&text).into_owned(),
+        )
     }
 
     /// Explains a rejection and its payload.

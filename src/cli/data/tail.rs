@@ -1,21 +1,27 @@
 //! `quorate tail`: prints the committed log as it grows.
 
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::time::Duration;
 
 use serde_json::json;
 
+use quorate::client::ClientConfig;
 use quorate::error::{EXIT_DONE, EXIT_FAILURE};
-use quorate::frame::payload::CommandPrefix;
+use quorate::frame::payload::{CommandPrefix, SessionClose};
 use quorate::frame::{FrameHeader, Kind};
 use quorate::io::log_reader::{LogReader, ReadOptions};
+use quorate::log::Found;
+use quorate::runtime::config::Settings;
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::service::MessageKind;
+use quorate::subscribe::{Start, StreamName};
 use quorate::text::escape;
 use quorate::types::{Position, Sequence};
 use zerocopy::FromBytes;
 
 use super::codec::Codec;
+use super::remote::{Extent, RemoteFlags};
 use crate::cli::failure::{Failure, Outcome};
 use crate::cli::flags::ConfigFlags;
 use crate::cli::program::Program;
@@ -25,7 +31,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Print the committed log and follow it as it grows
 ///
-/// Reads the node's data directory, so run it on the node's host. The node may be running or stopped.
+/// Reads the node's data directory; the node may be running or stopped. If the directory is not on
+/// this host, or with --remote, subscribes to the log at the nodes' output addresses. That needs
+/// the group key, or a credential that may read all streams.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
@@ -42,10 +50,70 @@ pub(crate) struct Args {
     /// Print one JSON object per entry
     #[arg(long)]
     json: bool,
+    /// Read over the network even if the data directory is here
+    #[arg(long = "remote")]
+    force_remote: bool,
+    #[command(flatten)]
+    remote: RemoteFlags,
 }
 
 pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
-    let settings = args.config.settings()?;
+    if !args.force_remote && !args.remote.is_used() {
+        let settings = args.config.settings()?;
+        if settings.node.data_dir.exists() || settings.subscription().addresses.is_empty() {
+            return local(args, &settings, program);
+        }
+    }
+    let (client, codec) = args.remote.client(&args.config, program)?;
+    let start = args.from.filter(|&from| from > 0).map_or(Start::Oldest, Start::At);
+    let extent = Extent { start, count: args.count, no_follow: args.no_follow };
+    remote(&args.remote, &client, extent, codec, args.json)
+}
+
+/// Prints the log that a node serves.
+pub(super) fn remote(
+    flags: &RemoteFlags,
+    client: &ClientConfig,
+    extent: Extent,
+    codec: Codec,
+    as_json: bool,
+) -> Outcome {
+    let mut newest = BTreeMap::new();
+    flags.follow(client, StreamName::LOG, extent, |out, message| {
+        match message.log_entry().filter(|found| !is_repeat(&mut newest, found)) {
+            Some(Found { position, header, payload }) => {
+                print(out, codec, as_json, position, &header, payload).map(|()| true)
+            }
+            None => Ok(false),
+        }
+    })
+}
+
+/// Whether an entry repeats a command that was already read, as logs of version 0.1.0 can.
+/// `newest` holds the highest client sequence of each open session.
+fn is_repeat(newest: &mut BTreeMap<u64, u64>, found: &Found<'_>) -> bool {
+    match found.header.kind() {
+        Some(Kind::Command | Kind::CommandBatch) => {
+            let Ok((prefix, _)) = CommandPrefix::read_from_prefix(found.payload) else {
+                return false;
+            };
+            let (highest, number) =
+                (newest.entry(prefix.session.get()).or_default(), prefix.client_sequence.get());
+            let repeated = number <= *highest;
+            *highest = number.max(*highest);
+            repeated
+        }
+        Some(Kind::SessionClose) => {
+            if let Ok((close, _)) = SessionClose::read_from_prefix(found.payload) {
+                newest.remove(&close.session.get());
+            }
+            false
+        }
+        _ => false,
+    }
+}
+
+fn local(args: &Args, settings: &Settings, program: &dyn Program) -> Outcome {
     let directory = &settings.node.data_dir;
     let mut reader = LogReader::open(directory, ReadOptions::default()).map_err(Failure::failed)?;
     let kind = program.codec(&settings.group);

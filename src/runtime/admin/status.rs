@@ -64,6 +64,7 @@ objects! {
         group_stop: GroupStop,
         scrub: Scrub,
         keys: Keys,
+        subscribers: Option<Subscribers>,
         member_transports: Vec<MemberTransport>,
         send_error: Option<String>,
     }
@@ -169,6 +170,23 @@ objects! {
         state: String,
         free_bytes: Option<u64>,
         segments_blocked: bool,
+    }
+
+    /// The output server. All but `connected` and `stalled` are totals since the node started.
+    struct Subscribers {
+        connected: u64,
+        stalled: u64,
+        logins: u64,
+        refusals: u64,
+        messages: u64,
+        mold: Mold,
+    }
+
+    struct Mold {
+        datagrams: u64,
+        requests_answered: u64,
+        requests_ignored: u64,
+        failures: u64,
     }
 
     struct EventOutputs {

@@ -12,6 +12,7 @@ use crate::limits::{NODES_MAX, SESSION_IN_FLIGHT_MAX};
 use crate::runtime::config::{Settings, paths};
 use crate::runtime::idle::IdleKind;
 use crate::runtime::names::{Endpoint, Family, MemberAddresses};
+use crate::runtime::security::certificates::Trust;
 use crate::runtime::security::credential::Credential;
 use crate::text::escape;
 use crate::types::{GroupId, NodeId};
@@ -28,6 +29,8 @@ const RESOLVE_MAX: Duration = Duration::from_secs(5);
 /// group = "5f1c0a7be2d94c63"
 /// members = ["0=10.0.0.1:7000", "1=10.0.0.2:7000", "2=node2.example.com:7000"]
 /// key_file = "client.key"   # relative to this file
+/// outputs = ["0=10.0.0.1:7100", "1=10.0.0.2:7100"]   # only for subscribers
+/// trust_file = "trust.pem"  # only for subscribers, if the nodes have `output.tls`
 /// credential_file = "alice.credential"   # optional
 /// ```
 #[derive(Clone, Debug)]
@@ -45,8 +48,18 @@ pub struct ClientConfig {
     pub credential_file: Option<PathBuf>,
     group: GroupId,
     members: Vec<(NodeId, Endpoint)>,
-    key_file: Option<PathBuf>,
+    pub(crate) key_file: Option<PathBuf>,
+    /// Where subscribers connect, in the order in which they try.
+    pub(crate) outputs: Vec<(NodeId, Endpoint)>,
+    trust: Option<TrustSource>,
     datagram_bytes: Option<usize>,
+}
+
+/// The file with the authorities that a subscriber trusts.
+#[derive(Clone, Debug)]
+enum TrustSource {
+    TrustFile(PathBuf),
+    NodeCertificate(PathBuf),
 }
 
 /// A client file that cannot be read or is invalid.
@@ -63,6 +76,9 @@ struct Fields {
     group: String,
     members: Vec<String>,
     key_file: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    outputs: Vec<String>,
+    trust_file: Option<String>,
     credential_file: Option<String>,
     name: Option<String>,
     shared_memory: Option<bool>,
@@ -94,6 +110,8 @@ impl ClientConfig {
             let [data, ..] = settings.endpoints(member);
             (member.id, data)
         };
+        let subscription = settings.subscription();
+        let certificate = settings.keys.certificate.clone().filter(|_| subscription.tls);
         Self {
             name: "client".to_owned(),
             timeout: Duration::from_secs(10),
@@ -102,6 +120,8 @@ impl ClientConfig {
             group: settings.group.id,
             members: settings.members.iter().map(data).collect(),
             key_file: settings.keys.file.clone(),
+            outputs: subscription.addresses,
+            trust: certificate.map(TrustSource::NodeCertificate),
             datagram_bytes: Some(settings.transport.datagram_bytes),
         }
     }
@@ -115,6 +135,8 @@ impl ClientConfig {
             members: self.members.iter().map(|(id, at)| format!("{id}={at}")).collect(),
             key_file: key_file.map(|name| name.replace('$', "$$")),
             credential_file: None,
+            outputs: self.outputs.iter().map(|(id, at)| format!("{id}={at}")).collect(),
+            trust_file: self.trust.as_ref().map(|_| "trust.pem".to_owned()),
             name: None,
             // Clients of 0.1.0 reject keys that they do not know.
             shared_memory: (!self.shared_memory).then_some(false),
@@ -144,8 +166,12 @@ impl ClientConfig {
             let found = fields.members.len();
             return Err(format!("members: expected 1 to {NODES_MAX} entries, found {found}"));
         }
-        let member = |text: &String| {
-            let wrong = |why: String| format!("members: {}: {why}", escape::quoted(text));
+        if fields.outputs.len() > NODES_MAX {
+            let found = fields.outputs.len();
+            return Err(format!("outputs: expected at most {NODES_MAX} entries, found {found}"));
+        }
+        let address = |key: &str, text: &String| {
+            let wrong = |why: String| format!("{key}: {}: {why}", escape::quoted(text));
             let parts =
                 text.split_once('=').and_then(|(id, at)| Some((id.trim().parse().ok()?, at)));
             let (id, at) = parts.ok_or_else(|| wrong("expected ID=HOST:PORT".to_owned()))?;
@@ -155,6 +181,13 @@ impl ClientConfig {
         let key_file = fields.key_file.map(|text| {
             paths::resolve(path.parent().unwrap_or(path), &text, |name| std::env::var_os(name))
         });
+        let trust_file = fields.trust_file.map(|text| {
+            paths::resolve(path.parent().unwrap_or(path), &text, |name| std::env::var_os(name))
+        });
+        let trust_file = trust_file.transpose().map_err(|why| format!("trust_file: {why}"))?;
+        let addresses = |key: &str, texts: &[String]| -> Result<Vec<_>, String> {
+            texts.iter().map(|text| address(key, text)).collect()
+        };
         let credential_file = fields.credential_file.map(|text| {
             paths::resolve(path.parent().unwrap_or(path), &text, |name| std::env::var_os(name))
         });
@@ -166,7 +199,9 @@ impl ClientConfig {
             timeout: Duration::from_secs(10),
             shared_memory: fields.shared_memory.unwrap_or(true),
             group: GroupId(group),
-            members: fields.members.iter().map(member).collect::<Result<_, _>>()?,
+            members: addresses("members", &fields.members)?,
+            outputs: addresses("outputs", &fields.outputs)?,
+            trust: trust_file.map(TrustSource::TrustFile),
             key_file: key_file.transpose().map_err(|why| format!("key_file: {why}"))?,
             datagram_bytes: fields.datagram_bytes,
         })
@@ -179,6 +214,23 @@ impl ClientConfig {
     pub fn credential(&self) -> Result<Option<Credential>, ConnectError> {
         let credential = self.credential_file.as_ref().map(Credential::load);
         credential.transpose().map_err(ConnectError::Credential)
+    }
+
+    /// Reads the authorities for a subscriber; `None` if the nodes serve it without TLS.
+    pub(crate) fn trust(&self) -> Result<Option<Trust>, String> {
+        let read = |source: &TrustSource| match source {
+            TrustSource::TrustFile(path) => {
+                Trust::read(path).map_err(|why| format!("{}: {why}", escape::path(path)))
+            }
+            TrustSource::NodeCertificate(path) => {
+                let named = |(node, at): &(NodeId, Endpoint)| Some((*node, at.host()?.to_owned()));
+                let hosts: Vec<_> = self.members.iter().filter_map(named).collect();
+                let text = Trust::text_with_hosts(path, self.group, &hosts);
+                Trust::parse(&text.map_err(|error| error.to_string())?)
+                    .map_err(|why| why.to_string())
+            }
+        };
+        self.trust.as_ref().map(read).transpose()
     }
 
     /// Creates a polled client. Call [`HostClient::connect`] next.

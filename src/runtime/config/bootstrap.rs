@@ -117,6 +117,8 @@ pub fn joining_file(
     list: &Value,
 ) -> Result<String, ConfigErrors> {
     let data_dir = folder.join(format!("node-{node}"));
+    let outputs =
+        like.clone().check().map(|like| like.subscription().addresses).unwrap_or_default();
     let mut layers = like
         .without_node()
         .set("node.id", &node.to_string())
@@ -129,6 +131,10 @@ pub fn joining_file(
     let mut members: Vec<_> = members.filter(|member| member["role"] != "removed").collect();
     members.sort_by_key(|member| member["node"].as_u64());
     for (place, member) in members.into_iter().enumerate() {
+        // The member list in the log has no output addresses.
+        if let Some((_, at)) = outputs.iter().find(|(id, _)| member["node"] == id.0) {
+            layers = layers.set(&format!("members.{place}.output"), &at.to_string());
+        }
         // Roles are omitted: the node learns them from the log.
         let keys = [("id", "node"), ("name", "name"), ("priority", "priority")];
         let addresses = ["data", "control", "catch_up"].map(|key| (key, key));

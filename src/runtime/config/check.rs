@@ -162,6 +162,10 @@ fn fit(layers: &Layers, values: &Values, errors: &mut Vec<ConfigError>) {
     if Reader(layers).ip("transport.interface").is_some_and(|ip| ip.is_unspecified()) {
         wrong("transport.interface", Rule::SpecificIp);
     }
+    if let Err((name, rule)) = super::subscription::read(values, &|name| Reader(layers).value(name))
+    {
+        wrong(name, rule);
+    }
     let rules = member_rules(values).into_iter().chain(address_rules(layers, values));
     for (name, rule) in rules {
         wrong(&name, rule);

@@ -134,10 +134,11 @@ impl Layers {
         self
     }
 
-    /// Removes the `node` and `members` keys, to derive another node's configuration.
+    /// Removes the keys that belong to one node, to derive another node's configuration.
     #[must_use]
     pub(super) fn without_node(mut self) -> Self {
-        self.values.retain(|name, _| !name.starts_with("node.") && !name.starts_with("members."));
+        let own = ["node.", "members.", "output.listen", "output.mold."];
+        self.values.retain(|name, _| !own.iter().any(|prefix| name.starts_with(prefix)));
         self.members.clear();
         self
     }

@@ -28,6 +28,7 @@ mod members;
 pub(crate) mod paths;
 mod settings;
 mod show;
+pub(crate) mod subscription;
 #[doc(hidden)]
 pub mod units;
 mod value;

@@ -23,6 +23,7 @@ use super::control::restart::Restart;
 use super::control::service_version::ServiceVersion;
 use super::control::shutdown::GroupStop;
 use super::control::skip::SkipHandler;
+use super::control::subscribers::SubscriberHandler;
 use super::control::{ControlThread, Ended, Sources};
 use super::maintenance::recording::recording;
 use super::maintenance::retention::{RetentionHandler, RetentionWork, archive, retention};
@@ -79,6 +80,7 @@ use crate::runtime::environment::{
 };
 use crate::runtime::idle::Idler;
 use crate::runtime::security::certificates::Credentials;
+use crate::runtime::subscription::server::{Links, Server};
 use crate::service::Service;
 use crate::session::State;
 use crate::types::{Applied, Commit};
@@ -169,6 +171,20 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
     let (limits, others) = (&settings.snapshot, (retention_work, scrub, recording_work));
     let (snapshot_thread, snapshots) =
         SnapshotThread::new(snapshotter, others, newest, &common, limits, bells.snapshot);
+    let subscription = settings.subscription();
+    let (server, subscribers) = if subscription.listen.is_some() || subscription.mold.is_some() {
+        let handler = SubscriberHandler::new(&keys);
+        let links = Links {
+            output: output.store.reader(),
+            identities: identities.directory(),
+            state: handler.state(),
+            shared: Arc::clone(&shared),
+            ended: Arc::clone(&ended),
+        };
+        (Some(Server::open(settings, subscription, links)?), Some(handler))
+    } else {
+        (None, None)
+    };
     let (output_threads, output) = output_threads(output.store, bells.output, &ended);
     let control_thread = ControlThread {
         group: settings.group.id,
@@ -198,6 +214,7 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
         dropped: DropStats::default(),
         keys,
         identities,
+        subscribers,
         responder: Responder::new(settings),
         access: Access::new(settings.access.clone()),
         forwarded: Forwarded::default(),
@@ -219,6 +236,7 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
         snapshot_thread,
         output_threads,
         carrier,
+        server,
         edges,
         control_thread,
         sources,
@@ -485,6 +503,7 @@ pub(super) struct Threads<E: Environment, S> {
     snapshot_thread: SnapshotThread<E, S>,
     output_threads: (WriterThread<E::Disk>, KeeperThread<E::Disk>),
     carrier: Option<CatchUpTransport<E::Disk>>,
+    server: Option<Server>,
     edges: Edges<E::Disk>,
     control_thread: ControlThread<E>,
     sources: Sources<E::Control>,
@@ -514,6 +533,7 @@ impl<E: Environment, S: Service + Clone + 'static> Threads<E, S> {
             snapshot_thread,
             output_threads: (output_writer, output_keeper),
             carrier,
+            server,
             edges,
             mut control_thread,
             sources,
@@ -574,6 +594,9 @@ impl<E: Environment, S: Service + Clone + 'static> Threads<E, S> {
         })?);
         if let Some(carrier) = carrier {
             others.push(named("lane").spawn(move || carrier.run())?);
+        }
+        if let Some(server) = server {
+            others.push(named("serve").spawn(move || server.run())?);
         }
         if let Some(door) = edges.door {
             others.push(named("edges").spawn(move || door.run())?);

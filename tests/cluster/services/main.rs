@@ -3,6 +3,8 @@
 
 #[path = "../../support/group.rs"]
 mod group;
+#[path = "../../support/programs.rs"]
+mod programs;
 
 mod backlog;
 mod clients;
@@ -18,4 +20,5 @@ mod placement;
 mod program;
 mod publishing;
 mod shared_memory;
+mod subscribers;
 mod upgrade;

@@ -131,6 +131,11 @@ impl CertificateHandler {
         }
     }
 
+    /// The TLS configuration for clients that present no certificate.
+    pub(crate) fn tls(&self) -> Option<Arc<rustls::ServerConfig>> {
+        self.current.as_ref().map(|current| Arc::clone(&current.edges))
+    }
+
     /// When the node's certificate expires, if it has one.
     pub(crate) fn expiry(&self) -> Option<String> {
         self.current.as_ref().map(|current| date(current.until()))

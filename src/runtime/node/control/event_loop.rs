@@ -154,6 +154,10 @@ impl<E: Storage> ControlThread<E> {
             return Some(Ended::Halted);
         }
         self.keys.look(&mut self.events);
+        if let Some(subscribers) = &mut self.subscribers {
+            let has_leader = self.view.quorum() && self.view.divergence().is_none();
+            subscribers.look(now, &self.keys, has_leader, &mut self.events);
+        }
         self.keys.certificates.look(now, &self.catch_up, &self.locations, &mut self.events);
         if self.stop.load(Ordering::Acquire) {
             self.locations.leave(now);

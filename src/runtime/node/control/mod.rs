@@ -28,6 +28,7 @@ pub(crate) mod shutdown;
 pub(crate) mod skip;
 mod sources;
 mod status;
+pub(crate) mod subscribers;
 mod thread;
 
 pub use self::ended::Ended;

@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use super::subscribers::SubscriberHandler;
 use super::thread::ControlThread;
 use crate::control::message;
 use crate::io::process::resident_bytes;
@@ -75,6 +76,7 @@ impl<E: Storage> ControlThread<E> {
             group_stop: self.group_stop.status(),
             scrub: self.catch_up.repairs.status(),
             keys: self.keys.status(words),
+            subscribers: self.subscribers.as_ref().map(SubscriberHandler::status),
             member_transports,
             send_error: send_error(load(&words.send_errno)),
         }

@@ -21,6 +21,7 @@ use super::restart::Restart;
 use super::service_version::ServiceVersion;
 use super::shutdown::GroupStop;
 use super::skip::SkipHandler;
+use super::subscribers::SubscriberHandler;
 use crate::control::constants::Door;
 use crate::control::election::Election;
 use crate::io::clock::HostClock;
@@ -73,6 +74,8 @@ pub(crate) struct ControlThread<E: Storage> {
     pub(crate) validator: Door,
     pub(crate) dropped: DropStats,
     pub(crate) keys: KeyHandler,
+    /// `None` if the node serves no output streams.
+    pub(crate) subscribers: Option<SubscriberHandler>,
     pub(crate) identities: IdentityHandler,
     /// Answers `quorate doctor`.
     pub(crate) responder: Responder,

@@ -1,0 +1,151 @@
+//! Follows a stream over the network, for `subscribe` and `tail`.
+
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use quorate::client::ClientConfig;
+use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
+use quorate::runtime::config::units;
+use quorate::runtime::terminal::{complain, with_stdout};
+use quorate::service::ServiceKind;
+use quorate::subscribe::{Message, Start, StreamName, SubscribeError, Subscriber};
+use quorate::subscription::history::Claim;
+use quorate::subscription::notice::parse_generation;
+use quorate::types::NodeId;
+
+use super::codec::Codec;
+use crate::cli::failure::{Failure, Outcome};
+use crate::cli::flags::ConfigFlags;
+use crate::cli::program::Program;
+
+/// How often an idle subscription checks whether it has caught up.
+const IDLE: Duration = Duration::from_millis(50);
+
+// Not doc comments: clap would use them as the help of the enclosing subcommand.
+#[derive(clap::Args)]
+pub(crate) struct RemoteFlags {
+    /// Use this file from `quorate config client` instead of a node's configuration
+    #[arg(long, value_name = "FILE", conflicts_with = "config")]
+    client: Option<PathBuf>,
+    /// Log in with this file from `quorate identity issue` [default: use the key file]
+    #[arg(long, value_name = "FILE")]
+    credential: Option<PathBuf>,
+    /// Try this node first [default: the node of the configuration]
+    #[arg(long, value_name = "ID")]
+    node: Option<u16>,
+    /// Generation in which the earlier messages were read, or `current`; needed after `recover`
+    #[arg(long, value_name = "GENERATION", value_parser = claim)]
+    generation: Option<Claim>,
+    /// How long to look for a node that serves the subscription, in seconds or with a unit
+    #[arg(long, value_name = "TIME", default_value = "10", value_parser = units::seconds)]
+    timeout: u64,
+}
+
+/// Which messages to print.
+#[derive(Clone, Copy)]
+pub(super) struct Extent {
+    pub(super) start: Start,
+    pub(super) count: Option<u64>,
+    pub(super) no_follow: bool,
+}
+
+fn claim(text: &str) -> Result<Claim, &'static str> {
+    let claim = parse_generation(text).map(Claim::Generation);
+    let claim = claim.or((text == "current").then_some(Claim::Current));
+    claim.ok_or("expected `current`, or a generation such as 1.9f03c2aa")
+}
+
+impl RemoteFlags {
+    /// Whether a flag was given that only makes sense over the network.
+    pub(super) fn is_used(&self) -> bool {
+        self.client.is_some()
+            || self.credential.is_some()
+            || self.node.is_some()
+            || self.generation.is_some()
+    }
+
+    pub(super) fn client(
+        &self,
+        config: &ConfigFlags,
+        program: &dyn Program,
+    ) -> Result<(ClientConfig, Codec), Failure> {
+        let (mut client, codec) = if let Some(path) = &self.client {
+            // A client file does not name the service, so messages are opaque.
+            (ClientConfig::load(path).map_err(Failure::usage)?, Codec::BuiltIn(ServiceKind::Echo))
+        } else {
+            let settings = config.settings()?;
+            (ClientConfig::of(&settings), program.codec(&settings.group))
+        };
+        client.credential_file = self.credential.clone().or(client.credential_file);
+        client.timeout = Duration::from_secs(self.timeout);
+        Ok((client, codec))
+    }
+
+    /// Passes each message to `print`, which returns whether the message counts as printed.
+    pub(super) fn follow(
+        &self,
+        client: &ClientConfig,
+        stream: StreamName,
+        extent: Extent,
+        mut print: impl FnMut(&mut dyn Write, Message<'_>) -> io::Result<bool>,
+    ) -> Outcome {
+        let mut subscriber = self.subscriber(client, stream, extent.start)?;
+        Ok(with_stdout(|out| {
+            let (mut left, mut connected) = (extent.count.unwrap_or(u64::MAX), false);
+            let mut wait = Duration::ZERO;
+            while left > 0 && !(extent.no_follow && subscriber.is_caught_up()) {
+                match subscriber.recv(wait) {
+                    Ok(Some(message)) => {
+                        left -= u64::from(print(out, message)?);
+                        wait = Duration::ZERO;
+                    }
+                    Ok(None) => {
+                        out.flush()?;
+                        wait = IDLE;
+                    }
+                    Err(error) => {
+                        out.flush()?;
+                        complain(&format_args!("{stream}: {error}{}", advice(&error)));
+                        match error {
+                            SubscribeError::Unavailable(_) if connected && !extent.no_follow => {}
+                            SubscribeError::Unavailable(_) => return Ok(EXIT_FAILURE),
+                            _ => return Ok(EXIT_FINDINGS),
+                        }
+                    }
+                }
+                connected |= subscriber.node().is_some();
+            }
+            Ok(EXIT_DONE)
+        }))
+    }
+
+    fn subscriber(
+        &self,
+        client: &ClientConfig,
+        stream: StreamName,
+        start: Start,
+    ) -> Result<Subscriber, Failure> {
+        let mut subscriber = Subscriber::new(client, stream, start).map_err(Failure::usage)?;
+        if let Some(node) = self.node.map(NodeId) {
+            if client.outputs.iter().all(|&(id, _)| id != node) {
+                return Err(Failure::usage(format_args!("node {node} has no output address")));
+            }
+            subscriber = subscriber.prefer(node);
+        }
+        Ok(match self.generation {
+            Some(Claim::Generation(generation)) => subscriber.in_generation(generation),
+            Some(_) => subscriber.in_current_generation(),
+            None => subscriber,
+        })
+    }
+}
+
+fn advice(error: &SubscribeError) -> String {
+    match error {
+        SubscribeError::Cut { last, generation, .. } => {
+            format!("; continue with --from {} --generation {generation}", last.saturating_add(1))
+        }
+        _ => String::new(),
+    }
+}

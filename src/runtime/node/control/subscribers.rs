@@ -1,0 +1,89 @@
+//! The control thread's side of the output server: passes it keys, and reports its problems.
+
+use serde_json::json;
+
+use super::key_reload::KeyHandler;
+use crate::runtime::admin::status::{Mold, Subscribers};
+use crate::runtime::subscription::access::KeyPasswords;
+use crate::runtime::subscription::state::SharedState;
+use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::types::Nanos;
+
+const UPDATE_NS: u64 = 50 * Nanos::MILLISECOND;
+/// The shortest time between two events of one code.
+const REPORT_NS: u64 = 60 * Nanos::SECOND;
+
+pub(crate) struct SubscriberHandler {
+    state: SharedState,
+    update_at: Nanos,
+    /// For refusals and for MoldUDP64 failures: the count at the last event, and when the next may follow.
+    reported: [(u64, Nanos); 2],
+}
+
+impl SubscriberHandler {
+    pub(crate) fn new(keys: &KeyHandler) -> Self {
+        let state = SharedState::new(KeyPasswords::of(keys.guard.keys()), keys.certificates.tls());
+        Self { state, update_at: Nanos(0), reported: Default::default() }
+    }
+
+    pub(crate) fn state(&self) -> SharedState {
+        self.state.clone()
+    }
+
+    pub(crate) fn look(
+        &mut self,
+        now: Nanos,
+        keys: &KeyHandler,
+        has_leader: bool,
+        events: &mut EventSink,
+    ) {
+        if now < self.update_at {
+            return;
+        }
+        self.update_at = now.plus(UPDATE_NS);
+        let (passwords, tls) = (KeyPasswords::of(keys.guard.keys()), keys.certificates.tls());
+        let counters = {
+            let mut state = self.state.lock();
+            (state.keys, state.tls, state.has_leader) = (passwords, tls, has_leader);
+            state.counters.clone()
+        };
+        let problems = [
+            (
+                EventCode::SUBSCRIBER_REFUSED,
+                "refused subscribers",
+                counters.refusals,
+                counters.last_refusal,
+            ),
+            (
+                EventCode::MOLD_FAILED,
+                "cannot publish over MoldUDP64",
+                counters.mold_failures,
+                counters.last_mold_failure,
+            ),
+        ];
+        for ((code, what, count, last), reported) in problems.into_iter().zip(&mut self.reported) {
+            if count > reported.0 && now >= reported.1 {
+                *reported = (count, now.plus(REPORT_NS));
+                let text = format!("{what}, {count} so far; the latest: {last}");
+                events.emit(code, text, json!({"count": count, "last": last}));
+            }
+        }
+    }
+
+    pub(crate) fn status(&self) -> Subscribers {
+        let counters = self.state.lock().counters.clone();
+        Subscribers {
+            connected: counters.subscribers,
+            stalled: counters.stalled,
+            logins: counters.logins,
+            refusals: counters.refusals,
+            messages: counters.messages,
+            mold: Mold {
+                datagrams: counters.mold_datagrams,
+                requests_answered: counters.mold_requests,
+                requests_ignored: counters.mold_requests_ignored,
+                failures: counters.mold_failures,
+            },
+        }
+    }
+}

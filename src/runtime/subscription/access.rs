@@ -1,0 +1,113 @@
+//! Who a login is, and which streams it may read.
+
+use core::hint::black_box;
+
+use crate::frame::output::StreamName;
+use crate::runtime::security::directory::{Directory, Login};
+use crate::stream::keys::{Key, KeyKind, Keyring};
+use crate::subscription::history::OWN_STREAM;
+use crate::subscription::notice::{Reason, Refusal};
+use crate::subscription::server::Request;
+use crate::subscription::soup::PASSWORD_BYTES;
+use crate::text::escape;
+
+type Password = [u8; PASSWORD_BYTES];
+
+/// The login user of those who hold a key of this kind.
+pub(super) const fn key_user(kind: KeyKind) -> &'static [u8] {
+    match kind {
+        KeyKind::Client => b"-",
+        KeyKind::Group => b"-node",
+    }
+}
+
+/// A 50-bit password that proves possession of `key` without revealing it.
+pub(super) fn key_password(key: &Key) -> Password {
+    const DIGITS: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
+    let tag = key.tag(&[b"subscribe"]);
+    core::array::from_fn(|index| DIGITS[(tag >> (5 * index)) as usize % DIGITS.len()])
+}
+
+/// The passwords of a node's keys. `None` if the group has no keys, and so trusts its network.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct KeyPasswords(Option<Vec<(KeyKind, Password)>>);
+
+impl KeyPasswords {
+    pub(crate) fn of(keys: Option<&Keyring>) -> Self {
+        Self(keys.map(|keys| {
+            let all = KeyKind::ALL.into_iter().flat_map(|kind| keys.of(kind));
+            all.map(|key| (key.kind, key_password(key))).collect()
+        }))
+    }
+
+    fn accept(&self, kind: KeyKind, password: &[u8]) -> bool {
+        let Some(known) = &self.0 else { return true };
+        let differences = |own: &Password| {
+            let pairs = own.iter().zip(password);
+            pairs.fold(0, |sum, (own, other)| black_box(sum | (own ^ other.to_ascii_lowercase())))
+        };
+        password.len() == PASSWORD_BYTES
+            && known.iter().any(|(of, own)| *of == kind && differences(own) == 0)
+    }
+}
+
+/// An authenticated subscriber.
+#[derive(Clone, Copy)]
+pub(super) enum User {
+    Key(KeyKind),
+    Identity(Login),
+}
+
+pub(super) struct Access {
+    pub(super) keys: KeyPasswords,
+    pub(super) identities: Directory,
+}
+
+impl Access {
+    /// Authenticates a login request, and returns the stream that it names.
+    pub(super) fn admit(&self, request: &Request) -> Result<(User, StreamName), Refusal> {
+        let name = if request.user.is_empty() { key_user(KeyKind::Client) } else { &request.user };
+        let kind = KeyKind::ALL.into_iter().find(|&kind| name.eq_ignore_ascii_case(key_user(kind)));
+        let user = match kind {
+            Some(kind) => self.keys.accept(kind, &request.password).then_some(User::Key(kind)),
+            None => self.identities.login(name, &request.password).map(User::Identity),
+        };
+        let user = user.ok_or_else(|| Refusal::new(Reason::Denied, "wrong user or password"))?;
+        let stream = match (user, &request.stream[..]) {
+            (User::Identity(login), b"" | OWN_STREAM) => StreamName::private(login.name()),
+            (_, name) => StreamName::parse(name).map_err(|error| {
+                let name = escape::quoted(name);
+                Refusal::unavailable(format!("the session {name} names no stream: {error}"))
+            })?,
+        };
+        self.check(user, request, stream).map(|()| (user, stream))
+    }
+
+    /// Checks that `user`, who logged in with `request`, may read `stream` now.
+    pub(super) fn check(
+        &self,
+        user: User,
+        request: &Request,
+        stream: StreamName,
+    ) -> Result<(), Refusal> {
+        let is_log = stream == StreamName::LOG;
+        let (valid, allowed) = match user {
+            User::Key(kind) => (
+                self.keys.accept(kind, &request.password),
+                if is_log { kind == KeyKind::Group } else { stream.owner().is_none() },
+            ),
+            User::Identity(login) => {
+                (self.identities.is_valid(&login), self.identities.may_read(&login, stream))
+            }
+        };
+        let text = match (valid, allowed) {
+            (true, true) => return Ok(()),
+            (false, _) => "the credential was revoked".to_owned(),
+            _ if is_log => {
+                "the log needs the group key, or a credential that may read all streams".to_owned()
+            }
+            _ => format!("{stream} needs its owner's credential, or one that was granted access"),
+        };
+        Err(Refusal::new(Reason::Denied, text))
+    }
+}

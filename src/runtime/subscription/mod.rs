@@ -1,0 +1,11 @@
+//! The sockets of output streams: a node's server thread, and the subscribers that connect to it.
+
+pub(crate) mod access;
+pub(crate) mod async_subscriber;
+mod log_source;
+mod mold;
+mod peer;
+pub(crate) mod server;
+mod socket;
+pub(crate) mod state;
+pub(crate) mod subscriber;

@@ -1,0 +1,193 @@
+//! Publishes one public stream over MoldUDP64, and answers retransmission requests.
+
+use core::fmt::Display;
+use std::collections::VecDeque;
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+
+use mio::net::UdpSocket;
+use mio::{Interest, Registry, Token};
+use socket2::SockRef;
+
+use super::peer::stream_history;
+use super::state::Counters;
+use crate::io::interface;
+use crate::journal::output::{Cursor, OutputReader, ReadError};
+use crate::runtime::config::TransportSettings;
+use crate::runtime::config::subscription::MoldSettings;
+use crate::subscription::history::session_name;
+use crate::subscription::mold::{self, Answer, Datagram, HEADER_BYTES, Header, RequestFilter};
+use crate::subscription::server::HEARTBEAT_NS;
+use crate::types::{Generation, Nanos};
+
+/// The most bytes published, and the most requests read, in one turn.
+const BATCH_BYTES: usize = 32 * 1024;
+const REQUESTS_PER_TURN: usize = 16;
+
+pub(super) struct Publisher {
+    socket: UdpSocket,
+    destination: SocketAddr,
+    datagram_bytes: usize,
+    filter: RequestFilter,
+    cursor: Cursor,
+    generation: Generation,
+    /// At most one batch that the socket has not taken yet.
+    queue: VecDeque<Datagram>,
+    heartbeat_at: Nanos,
+    readable: bool,
+}
+
+impl Publisher {
+    /// Publishing starts with the stream's next message.
+    pub(super) fn open(
+        settings: &MoldSettings,
+        transport: &TransportSettings,
+        output: &OutputReader,
+        (registry, token): (&Registry, Token),
+    ) -> io::Result<Self> {
+        let destination = settings.destination;
+        let any: IpAddr = if destination.is_ipv4() {
+            Ipv4Addr::UNSPECIFIED.into()
+        } else {
+            Ipv6Addr::UNSPECIFIED.into()
+        };
+        let mut socket = UdpSocket::bind(settings.listen.unwrap_or(SocketAddr::new(any, 0)))?;
+        let options = SockRef::from(&socket);
+        match transport.interface {
+            _ if !destination.ip().is_multicast() => {}
+            IpAddr::V4(own) => {
+                options.set_multicast_if_v4(&own)?;
+                options.set_multicast_ttl_v4(transport.ttl.into())?;
+            }
+            own @ IpAddr::V6(_) => {
+                let found = interface::resolve(None, own).map_err(io::Error::other)?;
+                options.set_multicast_if_v6(found.index)?;
+                options.set_multicast_hops_v6(transport.ttl.into())?;
+            }
+        }
+        registry.register(&mut socket, token, Interest::READABLE | Interest::WRITABLE)?;
+        Ok(Self {
+            socket,
+            destination,
+            datagram_bytes: transport.datagram_bytes,
+            filter: RequestFilter::new(settings.networks.clone(), settings.requests_per_second),
+            cursor: Cursor::new(settings.stream, output.next(settings.stream)),
+            generation: output.generation(),
+            queue: VecDeque::new(),
+            heartbeat_at: Nanos(0),
+            readable: true,
+        })
+    }
+
+    pub(super) fn wake(&mut self) {
+        self.readable = true;
+    }
+
+    /// Does a bounded amount of work. Returns whether more is waiting.
+    pub(super) fn turn(
+        &mut self,
+        output: &mut OutputReader,
+        counters: &mut Counters,
+        now: Nanos,
+    ) -> bool {
+        let mut progressed = false;
+        if self.queue.is_empty() {
+            match self.fill(output, now) {
+                Ok(()) => progressed = true,
+                Err(error) => fail(counters, error),
+            }
+        }
+        while let Some(datagram) = self.queue.front() {
+            match self.socket.send_to(datagram.bytes(), self.destination) {
+                Ok(_) => counters.mold_datagrams += 1,
+                Err(error) if error.kind() == ErrorKind::WouldBlock => break,
+                Err(error) => fail(counters, error),
+            }
+            self.queue.pop_front();
+            (self.heartbeat_at, progressed) = (now.plus(HEARTBEAT_NS), true);
+        }
+        for _ in 0..REQUESTS_PER_TURN {
+            if self.readable {
+                self.read_request(output, counters, now);
+            }
+        }
+        let behind = self.cursor.next_number() < output.next(self.cursor.stream());
+        self.readable || progressed && behind && self.queue.is_empty()
+    }
+
+    fn fill(&mut self, output: &mut OutputReader, now: Nanos) -> io::Result<()> {
+        let (stream, first) = (self.cursor.stream(), self.cursor.next_number());
+        let session = session_name(stream, self.generation);
+        let (queue, bytes_max) = (&mut self.queue, self.datagram_bytes);
+        let read = output.read(&mut self.cursor, BATCH_BYTES, |number, message| {
+            if !queue.back_mut().is_some_and(|last| last.push(message, bytes_max)) {
+                let mut datagram = Datagram::new(session, number);
+                datagram.push(message, bytes_max);
+                queue.push_back(datagram);
+            }
+        });
+        if output.generation() != self.generation {
+            self.queue.clear();
+            self.cursor = Cursor::new(stream, first);
+            let history = stream_history(output, stream)?;
+            let old = core::mem::replace(&mut self.generation, history.generation);
+            let end = mold::end_of_session(old, &history);
+            return self.socket.send_to(&end.to_bytes(), self.destination).map(drop);
+        }
+        match read {
+            // Receivers see the gap, and can request it from another node.
+            Err(ReadError::TooOld { oldest }) => self.cursor = Cursor::new(stream, oldest),
+            Err(ReadError::Io(error)) => return Err(error),
+            Ok(0) if now >= self.heartbeat_at => {
+                self.queue.push_back(Datagram::new(session, first))
+            }
+            Ok(_) => {}
+        }
+        Ok(())
+    }
+
+    fn read_request(&mut self, output: &mut OutputReader, counters: &mut Counters, now: Nanos) {
+        // One more byte shows that a datagram is too long for a request.
+        let mut request = [0; HEADER_BYTES + 1];
+        let Ok((length, from)) = self.socket.recv_from(&mut request) else {
+            self.readable = false;
+            return;
+        };
+        let admitted = self.filter.admit(from.ip(), now);
+        let answer = admitted.then(|| self.answer(&request[..length], output)).flatten();
+        match answer.map(|answer| self.socket.send_to(&answer, from)) {
+            Some(Ok(bytes)) => {
+                self.filter.charge(((bytes - 1) / self.datagram_bytes) as u64);
+                counters.mold_requests += 1;
+            }
+            _ => counters.mold_requests_ignored += 1,
+        }
+    }
+
+    fn answer(&self, request: &[u8], output: &mut OutputReader) -> Option<Vec<u8>> {
+        let history = stream_history(output, self.cursor.stream()).ok()?;
+        let wanted = match mold::answer(request, &history)? {
+            Answer::Notice(header) => return Some(header.to_bytes().into()),
+            Answer::Messages(header) => header,
+        };
+        let (mut datagram, mut full) = (Datagram::new(wanted.session, wanted.number), false);
+        let mut cursor = Cursor::new(history.stream, wanted.number);
+        let read = output.read(&mut cursor, self.datagram_bytes, |_, message| {
+            full = full
+                || datagram.header().count == wanted.count
+                || !datagram.push(message, self.datagram_bytes);
+        });
+        match read {
+            Ok(1..) => Some(datagram.bytes().into()),
+            Err(ReadError::TooOld { oldest }) => {
+                Some(Header { number: oldest, count: 0, ..wanted }.to_bytes().into())
+            }
+            _ => None,
+        }
+    }
+}
+
+fn fail(counters: &mut Counters, error: impl Display) {
+    counters.mold_failures += 1;
+    counters.last_mold_failure = error.to_string();
+}

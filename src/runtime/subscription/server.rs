@@ -1,0 +1,382 @@
+//! The thread that serves a node's subscribers.
+//!
+//! Each subscriber reads the stored output at its own pace, so none can delay another or the core.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, ErrorKind};
+use std::net::{SocketAddr, TcpStream};
+use std::os::fd::{AsFd, AsRawFd};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use mio::net::TcpListener;
+use mio::unix::SourceFd;
+use mio::{Events, Interest, Poll, Token};
+use rustls::{ServerConfig, ServerConnection};
+use socket2::SockRef;
+
+use super::access::Access;
+use super::log_source::LogSource;
+use super::mold::Publisher;
+use super::peer::{Peer, Source, Subscription, refusal, stream_history};
+use super::socket;
+use super::state::{Counters, SharedState};
+use crate::frame::output::StreamName;
+use crate::io::clock::HostClock;
+use crate::io::wake::{Parker, parking};
+use crate::journal::output::{Cursor, OutputReader, ReadError};
+use crate::link::Shared;
+use crate::runtime::config::Settings;
+use crate::runtime::config::subscription::SubscriptionSettings;
+use crate::runtime::environment::error::NodeError;
+use crate::runtime::security::directory::Directory;
+use crate::subscription::history::{History, NoStart};
+use crate::subscription::notice::Refusal;
+use crate::subscription::server::{Connection, LAG_WAIT_NS, Phase};
+use crate::types::Nanos;
+
+/// Connections that have not logged in. One more evicts the oldest, so a flood cannot lock out
+/// subscribers or exhaust the node's file descriptors.
+const ANONYMOUS_MAX: usize = 128;
+const ACCEPTS_PER_TURN: usize = ANONYMOUS_MAX / 4;
+/// Each subscriber of the log has a read buffer of up to one entry, and open files.
+const LOG_SUBSCRIBERS_MAX: usize = 8;
+/// Bounds the kernel's memory for a subscriber that does not read.
+const SEND_BUFFER_BYTES: usize = 512 * 1024;
+/// How often deadlines, keys and the end of the node are checked.
+const TICK_NS: u64 = 50 * Nanos::MILLISECOND;
+/// How often the log is checked for new entries while it has subscribers.
+const LOG_POLL_NS: u64 = Nanos::MILLISECOND;
+
+const LISTENER: Token = Token(0);
+const MOLD: Token = Token(1);
+const WAKER: Token = Token(2);
+
+/// The parts of a node that the server uses.
+pub(crate) struct Links {
+    pub(crate) output: OutputReader,
+    pub(crate) identities: Directory,
+    pub(crate) state: SharedState,
+    pub(crate) shared: Shared,
+    pub(crate) ended: Arc<AtomicBool>,
+}
+
+pub(crate) struct Server {
+    settings: SubscriptionSettings,
+    data_dir: PathBuf,
+    output: OutputReader,
+    access: Access,
+    /// The revision of the identities against which all subscribers were checked.
+    revision: u64,
+    tls: Option<Arc<ServerConfig>>,
+    state: SharedState,
+    counters: Counters,
+    shared: Shared,
+    /// The last entry applied before this turn's look at the output.
+    applied: u64,
+    ended: Arc<AtomicBool>,
+    poll: Poll,
+    parker: Parker,
+    listener: Option<TcpListener>,
+    can_accept: bool,
+    mold: Option<Publisher>,
+    /// Tokens rise, so the first is the oldest.
+    peers: BTreeMap<Token, Peer>,
+    last_token: Token,
+    anonymous: BTreeSet<Token>,
+    subscribers: BTreeSet<(StreamName, Token)>,
+    /// The peers to serve in this turn.
+    runnable: BTreeSet<Token>,
+}
+
+impl Server {
+    /// Opens the sockets.
+    pub(crate) fn open(
+        node: &Settings,
+        settings: SubscriptionSettings,
+        links: Links,
+    ) -> Result<Self, NodeError> {
+        let host = |action| move |error| NodeError::Host { action, error };
+        let Links { output, identities, state, shared, ended } = links;
+        let (poll, parker) = event_loop(&output).map_err(host("starting the output server"))?;
+        let listen = |address| {
+            let mut listener = TcpListener::bind(address)?;
+            SockRef::from(&listener).listen(1024)?;
+            poll.registry().register(&mut listener, LISTENER, Interest::READABLE)?;
+            Ok(listener)
+        };
+        let listener: io::Result<_> = settings.listen.map(listen).transpose();
+        let listener = listener.map_err(host("listening on output.listen"))?;
+        let publish =
+            |mold| Publisher::open(mold, &node.transport, &output, (poll.registry(), MOLD));
+        let mold = settings.mold.as_ref().map(publish).transpose();
+        let mold = mold.map_err(host("opening the socket of output.mold"))?;
+        let keys = state.lock().keys.clone();
+        Ok(Self {
+            settings,
+            data_dir: node.node.data_dir.clone(),
+            output,
+            revision: identities.revision(),
+            access: Access { keys, identities },
+            tls: None,
+            state,
+            counters: Counters::default(),
+            shared,
+            applied: 0,
+            ended,
+            poll,
+            parker,
+            listener,
+            can_accept: false,
+            mold,
+            peers: BTreeMap::new(),
+            last_token: WAKER,
+            anonymous: BTreeSet::new(),
+            subscribers: BTreeSet::new(),
+            runnable: BTreeSet::new(),
+        })
+    }
+
+    /// Runs until the node ends.
+    pub(crate) fn run(mut self) {
+        let (mut events, mut changed) = (Events::with_capacity(256), Vec::new());
+        let mut tick_at = Nanos(0);
+        while !self.ended.load(Ordering::Acquire) {
+            let now = HostClock.now();
+            self.applied = self.shared.words().applied_sequence.load(Ordering::Acquire);
+            self.output.poll();
+            if now >= tick_at {
+                tick_at = now.plus(TICK_NS);
+                self.tick(now);
+            }
+            if self.revision != self.access.identities.revision() {
+                self.check_access(now);
+            }
+            self.output.take_changed(&mut changed);
+            for stream in changed.drain(..).chain([StreamName::LOG]) {
+                self.runnable.extend(subscribers_of(&self.subscribers, stream));
+            }
+            let mold_busy = (self.mold.as_mut())
+                .is_some_and(|mold| mold.turn(&mut self.output, &mut self.counters, now));
+            for token in core::mem::take(&mut self.runnable) {
+                self.serve(token, now);
+            }
+            self.accept(now);
+            let busy = mold_busy || self.can_accept || !self.runnable.is_empty();
+            self.wait(&mut events, if busy { 0 } else { tick_at.since(now) });
+        }
+    }
+
+    fn wait(&mut self, events: &mut Events, mut timeout_ns: u64) {
+        let log_subscribers = subscribers_of(&self.subscribers, StreamName::LOG).count();
+        if log_subscribers > 0 {
+            timeout_ns = timeout_ns.min(LOG_POLL_NS);
+        }
+        self.output.set_live(self.mold.is_some() || self.subscribers.len() > log_subscribers);
+        if timeout_ns > 0 {
+            self.parker.prepare();
+        }
+        let timeout = Duration::from_nanos(if self.output.has_news() { 0 } else { timeout_ns });
+        // Only a signal can make it fail, and that leaves `events` empty.
+        let _ = self.poll.poll(events, Some(timeout));
+        if timeout_ns > 0 {
+            self.parker.finish();
+        }
+        for token in events.iter().map(mio::event::Event::token) {
+            self.can_accept |= token == LISTENER;
+            if let Some(mold) = self.mold.as_mut().filter(|_| token == MOLD) {
+                mold.wake();
+            }
+            if let Some(peer) = self.peers.get_mut(&token) {
+                peer.wake();
+                self.runnable.insert(token);
+            }
+        }
+    }
+
+    /// Exchanges state with the control thread, and checks every connection's deadlines.
+    fn tick(&mut self, now: Nanos) {
+        self.counters.subscribers = self.subscribers.len() as u64;
+        self.counters.stalled = self.peers.values().filter(|peer| peer.is_stalled()).count() as u64;
+        let (keys, has_leader) = {
+            let mut state = self.state.lock();
+            state.counters.clone_from(&self.counters);
+            self.tls = state.tls.clone().filter(|_| self.settings.tls);
+            (state.keys.clone(), state.has_leader)
+        };
+        if keys != self.access.keys {
+            self.access.keys = keys;
+            self.check_access(now);
+        }
+        for (&token, peer) in &mut self.peers {
+            peer.connection.tick(now, has_leader);
+            if peer.connection.phase() != Phase::Streaming || !peer.connection.pending().is_empty()
+            {
+                self.runnable.insert(token);
+            }
+        }
+        // Retries after an error such as a lack of file descriptors.
+        self.can_accept = true;
+    }
+
+    /// Disconnects the subscribers that have lost their right to read.
+    fn check_access(&mut self, now: Nanos) {
+        self.revision = self.access.identities.revision();
+        for (&token, peer) in &mut self.peers {
+            if let Some((subscription, request)) =
+                peer.subscription.as_ref().zip(peer.connection.request())
+                && let Err(refusal) =
+                    self.access.check(subscription.user, request, subscription.stream)
+            {
+                peer.connection.refuse(refusal, now);
+                self.runnable.insert(token);
+            }
+        }
+    }
+
+    fn accept(&mut self, now: Nanos) {
+        for _ in 0..ACCEPTS_PER_TURN {
+            let Some(listener) = self.listener.as_ref().filter(|_| self.can_accept) else {
+                self.can_accept = false;
+                return;
+            };
+            match listener.accept() {
+                // A connection that cannot be set up is closed, and the subscriber tries again.
+                Ok((tcp, address)) => drop(self.add(tcp.into(), address, now)),
+                Err(error) => self.can_accept = error.kind() == ErrorKind::ConnectionAborted,
+            }
+        }
+    }
+
+    fn add(&mut self, tcp: TcpStream, address: SocketAddr, now: Nanos) -> io::Result<()> {
+        if self.anonymous.len() >= ANONYMOUS_MAX
+            && let Some(oldest) = self.anonymous.first().copied()
+            && let Some(mut peer) = self.peers.remove(&oldest)
+        {
+            let text = format!("more than {ANONYMOUS_MAX} connections are waiting to log in");
+            peer.connection.refuse(Refusal::unavailable(text), now);
+            peer.send(now);
+            self.forget(oldest, &peer);
+        }
+        SockRef::from(&tcp).set_send_buffer_size(SEND_BUFFER_BYTES)?;
+        let tls = self.tls.clone().map(ServerConnection::new).transpose();
+        let tls = tls.map_err(io::Error::other)?.map(Into::into);
+        let token = Token(self.last_token.0 + 1);
+        let socket = socket::register(tcp, tls, self.poll.registry(), token)?;
+        let connection = Connection::new(self.settings.timeouts, now);
+        self.peers.insert(token, Peer::new(address, socket, connection));
+        self.anonymous.insert(token);
+        self.runnable.insert(token);
+        self.last_token = token;
+        Ok(())
+    }
+
+    /// Gives one peer a turn: at most one read and one batch of messages.
+    fn serve(&mut self, token: Token, now: Nanos) {
+        let Some(peer) = self.peers.get_mut(&token) else { return };
+        peer.receive(now);
+        if peer.connection.phase() == Phase::Requested {
+            self.answer_login(token, now);
+        }
+        let Some(peer) = self.peers.get_mut(&token) else { return };
+        peer.send(now);
+        self.counters.messages += peer.fill(&mut self.output, self.applied, now) as u64;
+        peer.send(now);
+        if peer.connection.phase() != Phase::Closed {
+            if peer.has_work(&self.output, self.applied) {
+                self.runnable.insert(token);
+            }
+        } else if let Some(peer) = self.peers.remove(&token) {
+            self.forget(token, &peer);
+        }
+    }
+
+    fn answer_login(&mut self, token: Token, now: Nanos) {
+        let Some(mut peer) = self.peers.remove(&token) else { return };
+        let asked_at = peer.connection.request().map_or(now, |request| request.received_at);
+        match self.subscribe(&mut peer.connection, now) {
+            Ok(subscription) => {
+                self.anonymous.remove(&token);
+                self.subscribers.insert((subscription.stream, token));
+                self.counters.logins += 1;
+                peer.subscription = Some(subscription);
+            }
+            Err(NoStart::NotYet(_)) if now.since(asked_at) < LAG_WAIT_NS => {}
+            Err(NoStart::NotYet(refusal) | NoStart::Refused(refusal)) => {
+                peer.connection.refuse(refusal, now);
+            }
+        }
+        self.peers.insert(token, peer);
+    }
+
+    fn subscribe(
+        &mut self,
+        connection: &mut Connection,
+        now: Nanos,
+    ) -> Result<Subscription, NoStart> {
+        let request = connection.request().expect("the connection is in the phase Requested");
+        let (user, stream) = self.access.admit(request)?;
+        let limit = self.settings.subscribers_max;
+        if self.subscribers.len() >= limit {
+            let text = format!("the node has {limit} subscribers (output.subscribers_max)");
+            return Err(Refusal::unavailable(text).into());
+        }
+        let (history, log) = if stream == StreamName::LOG {
+            let (history, log) = self.open_log()?;
+            (history, Some(log))
+        } else {
+            let history = stream_history(&mut self.output, stream);
+            (history.map_err(|error| refusal(ReadError::Io(error)))?, None)
+        };
+        let next = history.resolve(request.start, request.claim)?;
+        let source = match log {
+            Some(mut log) => {
+                log.seek(next);
+                Source::Log(Box::new(log))
+            }
+            None => Source::Stream(Cursor::new(stream, next)),
+        };
+        connection.accept(&history, next, now);
+        Ok(Subscription { user, stream, generation: history.generation, source })
+    }
+
+    fn open_log(&self) -> Result<(History, LogSource), Refusal> {
+        let stream = StreamName::LOG;
+        if subscribers_of(&self.subscribers, stream).count() >= LOG_SUBSCRIBERS_MAX {
+            let text = format!("the node's log has {LOG_SUBSCRIBERS_MAX} subscribers already");
+            return Err(Refusal::unavailable(text));
+        }
+        let log = LogSource::open(&self.data_dir)?;
+        let ((generation, cuts), oldest) = (self.output.history(stream), log.oldest());
+        Ok((History { stream, generation, oldest, next: oldest.max(self.applied + 1), cuts }, log))
+    }
+
+    fn forget(&mut self, token: Token, peer: &Peer) {
+        self.anonymous.remove(&token);
+        if let Some(subscription) = &peer.subscription {
+            self.subscribers.remove(&(subscription.stream, token));
+        }
+        if let Some(refusal) = peer.connection.refusal() {
+            self.counters.refusals += 1;
+            self.counters.last_refusal = format!("{}: {}", peer.address, refusal.text);
+        }
+    }
+}
+
+/// Creates an event loop that new output wakes.
+fn event_loop(output: &OutputReader) -> io::Result<(Poll, Parker)> {
+    let (poll, (parker, waker)) = (Poll::new()?, parking()?);
+    let descriptor = parker.as_fd().as_raw_fd();
+    poll.registry().register(&mut SourceFd(&descriptor), WAKER, Interest::READABLE)?;
+    output.watch(Arc::new(waker));
+    Ok((poll, parker))
+}
+
+fn subscribers_of(
+    all: &BTreeSet<(StreamName, Token)>,
+    stream: StreamName,
+) -> impl Iterator<Item = Token> {
+    all.range((stream, Token(0))..=(stream, Token(usize::MAX))).map(|&(_, token)| token)
+}

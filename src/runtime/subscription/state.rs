@@ -1,0 +1,49 @@
+//! What the server thread shares with the control thread.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use rustls::ServerConfig;
+
+use super::access::KeyPasswords;
+
+/// Totals since the node started, and the current number of subscribers.
+#[derive(Clone, Default)]
+pub(crate) struct Counters {
+    pub(crate) subscribers: u64,
+    /// Subscribers whose socket is full.
+    pub(crate) stalled: u64,
+    pub(crate) logins: u64,
+    pub(crate) refusals: u64,
+    /// The address and the reason.
+    pub(crate) last_refusal: String,
+    pub(crate) messages: u64,
+    pub(crate) mold_datagrams: u64,
+    pub(crate) mold_requests: u64,
+    pub(crate) mold_requests_ignored: u64,
+    pub(crate) mold_failures: u64,
+    pub(crate) last_mold_failure: String,
+}
+
+/// The control thread writes all but the counters.
+pub(crate) struct ServerState {
+    pub(crate) keys: KeyPasswords,
+    /// The node's current certificate, if it has one.
+    pub(crate) tls: Option<Arc<ServerConfig>>,
+    pub(crate) has_leader: bool,
+    pub(crate) counters: Counters,
+}
+
+/// Both threads hold the lock only to copy values.
+#[derive(Clone)]
+pub(crate) struct SharedState(Arc<Mutex<ServerState>>);
+
+impl SharedState {
+    pub(crate) fn new(keys: KeyPasswords, tls: Option<Arc<ServerConfig>>) -> Self {
+        let state = ServerState { keys, tls, has_leader: false, counters: Counters::default() };
+        Self(Arc::new(Mutex::new(state)))
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, ServerState> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

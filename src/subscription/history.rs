@@ -1,0 +1,149 @@
+//! Session names, and the rule that decides where a subscription may start.
+//!
+//! A forced recovery can discard the end of a stream, whose numbers the next generation then uses
+//! for other messages. So a subscriber states in which generation it read the earlier messages.
+
+use super::notice::{Reason, Refusal};
+use super::soup::SESSION_BYTES;
+use crate::frame::output::StreamName;
+use crate::types::Generation;
+
+/// The part of a session name that holds the stream's name. The rest is the generation's tag.
+const NAME_BYTES: usize = SESSION_BYTES - 2;
+const PADDING: u8 = b':';
+/// The session name of the subscriber's own private stream.
+pub const OWN_STREAM: &[u8] = b"@";
+
+/// The generation in which a subscriber read the messages before the one that it requests.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Claim {
+    /// Possibly any, so the earliest cut applies.
+    Unstated,
+    /// The server's generation, whichever that is.
+    Current,
+    Generation(Generation),
+    /// The end of a session name.
+    Tag([u8; 2]),
+}
+
+/// Where a subscription starts.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum Start {
+    /// At the message with this number. Streams are numbered from 1, and 0 means [`Start::New`].
+    At(u64),
+    /// At the oldest message that the first node to answer still stores.
+    Oldest,
+    /// At the next message that is published.
+    New,
+}
+
+/// What a node has of one stream.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct History {
+    pub stream: StreamName,
+    pub generation: Generation,
+    pub oldest: u64,
+    /// The number of the next message to be published.
+    pub next: u64,
+    /// Each earlier generation, oldest first, with the last message that survived it.
+    pub cuts: Vec<(Generation, u64)>,
+}
+
+/// Why a subscription cannot start.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum NoStart {
+    Refused(Refusal),
+    /// The node may only be lagging, so the server waits a while before it refuses.
+    NotYet(Refusal),
+}
+
+impl From<Refusal> for NoStart {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(refusal)
+    }
+}
+
+impl History {
+    /// The last message that a subscriber with this claim may have read, or `None` if this node
+    /// does not know the generation.
+    #[must_use]
+    pub fn last_valid(&self, claim: Claim) -> Option<u64> {
+        let current = (self.generation, u64::MAX);
+        let mut known = self.cuts.iter().copied().chain([current]);
+        let found = match claim {
+            Claim::Unstated => known.next(),
+            Claim::Current => Some(current),
+            Claim::Generation(claimed) => known.rfind(|&(generation, _)| generation == claimed),
+            Claim::Tag(claimed) => known.rfind(|&(generation, _)| tag(generation) == claimed),
+        };
+        found.map(|(_, last)| last)
+    }
+
+    /// Returns the number of the first message to send.
+    ///
+    /// # Errors
+    /// The message is deleted or not yet published, or does not follow what the subscriber has read.
+    pub fn resolve(&self, start: Start, claim: Claim) -> Result<u64, NoStart> {
+        let number = match start {
+            Start::Oldest => return Ok(self.oldest),
+            Start::New | Start::At(0) => return Ok(self.next),
+            Start::At(number) => number,
+        };
+        let generation = self.generation;
+        let not_yet = |text: String| Err(NoStart::NotYet(Refusal::unavailable(text)));
+        if matches!(claim, Claim::Generation(newer) if newer.counter > generation.counter) {
+            return not_yet(format!("the node is still in generation {generation}"));
+        }
+        let valid = self.last_valid(claim);
+        let last = valid.unwrap_or(0);
+        if number - 1 > last {
+            let session = session_name(self.stream, generation);
+            let session = String::from_utf8_lossy(&session);
+            let cause = match valid {
+                Some(_) => format!("a forced recovery cut the stream after message {last}"),
+                None => "the session's generation is not in this node's history".to_owned(),
+            };
+            let text = format!("{cause}; the current session is {session}");
+            return Err(NoStart::Refused(Refusal::new(Reason::Cut { last, generation }, text)));
+        }
+        if number < self.oldest {
+            return Err(NoStart::Refused(Refusal::too_old(self.oldest)));
+        }
+        if number > self.next {
+            let next = self.next;
+            return not_yet(format!("message {number} is past the end; the next one is {next}"));
+        }
+        Ok(number)
+    }
+}
+
+/// The session name of a stream in a generation, such as `trades::00`. A private stream whose name
+/// does not fit is [`OWN_STREAM`].
+#[must_use]
+pub fn session_name(stream: StreamName, generation: Generation) -> [u8; SESSION_BYTES] {
+    let name = stream.as_str().as_bytes();
+    let name = if name.len() <= NAME_BYTES { name } else { OWN_STREAM };
+    let mut session = [PADDING; SESSION_BYTES];
+    session[..name.len()].copy_from_slice(name);
+    session[NAME_BYTES..].copy_from_slice(&tag(generation));
+    session
+}
+
+/// Splits a session field into a stream's name in lower case, and a claim. Only a full field has
+/// a tag.
+#[must_use]
+pub fn split_session(session: &[u8]) -> (Vec<u8>, Claim) {
+    let mut name = session.to_ascii_lowercase();
+    let [_, _, _, _, _, _, _, _, first, second] = name[..] else { return (name, Claim::Unstated) };
+    name.truncate(NAME_BYTES);
+    name.retain(|&byte| byte != PADDING);
+    (name, Claim::Tag([first, second]))
+}
+
+/// The counter makes 36 successive generations distinct. The random part usually tells two
+/// independent recoveries apart.
+fn tag(generation: Generation) -> [u8; 2] {
+    const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
+    [generation.counter, generation.random].map(|part| DIGITS[part as usize % DIGITS.len()])
+}

@@ -1,0 +1,134 @@
+//! What Quorate adds to SoupBinTCP. Each addition is a line of text in a debug packet, which other
+//! software ignores or logs.
+
+use core::fmt;
+
+use super::history::Claim;
+use super::soup::{NOT_AUTHORIZED, SESSION_NOT_AVAILABLE};
+use crate::frame::output::StreamName;
+use crate::types::Generation;
+
+/// The payload of a debug packet.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Notice {
+    /// From a client, before its login. It replaces the session field, and asks for the next two
+    /// notices.
+    Subscribe { stream: StreamName, claim: Claim, from_oldest: bool },
+    /// From the server, before it accepts a login. `last` is the stream's newest number.
+    Accepted { generation: Generation, last: u64 },
+    /// From an idle server whose node has no leader, so that other nodes may have newer messages.
+    NoLeader,
+    /// From the server, before it rejects a login or closes a connection.
+    Refused(Refusal),
+}
+
+/// Why a server does not serve a subscription.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Refusal {
+    pub reason: Reason,
+    /// An explanation for people.
+    pub text: String,
+}
+
+/// The part of a [`Refusal`] that a program acts on.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Reason {
+    /// The credentials are wrong, or do not allow reading the stream.
+    Denied,
+    /// The node no longer stores the requested message.
+    TooOld { oldest: u64 },
+    /// A forced recovery discarded the subscriber's history after `last`.
+    Cut { last: u64, generation: Generation },
+    /// Anything else. Another node or a later attempt may succeed.
+    Unavailable,
+}
+
+impl Refusal {
+    pub fn new(reason: Reason, text: impl Into<String>) -> Self {
+        Self { reason, text: text.into() }
+    }
+
+    pub fn unavailable(text: impl Into<String>) -> Self {
+        Self::new(Reason::Unavailable, text)
+    }
+
+    #[must_use]
+    pub fn too_old(oldest: u64) -> Self {
+        let text = format!("the message is no longer kept; the oldest available is {oldest}");
+        Self::new(Reason::TooOld { oldest }, text)
+    }
+
+    /// The code in the login rejected packet.
+    #[must_use]
+    pub fn code(&self) -> u8 {
+        if self.reason == Reason::Denied { NOT_AUTHORIZED } else { SESSION_NOT_AVAILABLE }
+    }
+}
+
+impl Notice {
+    /// Returns `None` for any other debug text. Unknown `key=value` words are ignored.
+    #[must_use]
+    pub fn parse(bytes: &[u8]) -> Option<Self> {
+        let line = str::from_utf8(bytes).ok()?;
+        let (head, text) = line.split_once(": ").unwrap_or((line, ""));
+        let value =
+            |key: &str| head.split(' ').find_map(|word| word.strip_prefix(key)?.strip_prefix('='));
+        let number = |key: &str| value(key)?.parse::<u64>().ok();
+        let generation = || parse_generation(value("generation")?);
+        let refused = |reason| Self::Refused(Refusal::new(reason, text));
+        Some(match head.split(' ').next()? {
+            "subscribe" => Self::Subscribe {
+                stream: value("stream")?.parse().ok()?,
+                claim: match value("generation") {
+                    None => Claim::Unstated,
+                    Some("current") => Claim::Current,
+                    Some(_) => Claim::Generation(generation()?),
+                },
+                from_oldest: value("from") == Some("oldest"),
+            },
+            "accepted" => Self::Accepted { generation: generation()?, last: number("last")? },
+            "no-leader" => Self::NoLeader,
+            "denied" => refused(Reason::Denied),
+            "too-old" => refused(Reason::TooOld { oldest: number("oldest")? }),
+            "cut" => refused(Reason::Cut { last: number("last")?, generation: generation()? }),
+            "unavailable" => refused(Reason::Unavailable),
+            _ => return None,
+        })
+    }
+}
+
+impl fmt::Display for Notice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Subscribe { stream, claim, from_oldest } => {
+                write!(f, "subscribe stream={stream}")?;
+                match claim {
+                    Claim::Current => f.write_str(" generation=current")?,
+                    Claim::Generation(generation) => write!(f, " generation={generation}")?,
+                    Claim::Unstated | Claim::Tag(_) => {}
+                }
+                f.write_str(if *from_oldest { " from=oldest" } else { "" })
+            }
+            Self::Accepted { generation, last } => {
+                write!(f, "accepted generation={generation} last={last}")
+            }
+            Self::NoLeader => f.write_str("no-leader"),
+            Self::Refused(Refusal { reason, text }) => match reason {
+                Reason::Denied => write!(f, "denied: {text}"),
+                Reason::TooOld { oldest } => write!(f, "too-old oldest={oldest}: {text}"),
+                Reason::Cut { last, generation } => {
+                    write!(f, "cut last={last} generation={generation}: {text}")
+                }
+                Reason::Unavailable => write!(f, "unavailable: {text}"),
+            },
+        }
+    }
+}
+
+/// Parses a generation as it is displayed, such as `1.9f03c2aa`.
+#[must_use]
+pub fn parse_generation(text: &str) -> Option<Generation> {
+    let (counter, random) = text.split_once('.')?;
+    let random = u32::from_str_radix(random, 16).ok()?;
+    Some(Generation { counter: counter.parse().ok()?, random })
+}

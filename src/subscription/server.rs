@@ -1,0 +1,265 @@
+//! The server's side of one SoupBinTCP connection.
+
+use super::history::{Claim, History, Start, session_name, split_session};
+use super::notice::{Notice, Refusal};
+use super::soup::{PAYLOAD_BYTES_MAX, Packet};
+use crate::types::Nanos;
+
+/// The largest payload that a subscriber may send.
+pub const CLIENT_PAYLOAD_BYTES_MAX: usize = 256;
+/// The most packets that a subscriber may send per heartbeat interval.
+pub const CLIENT_PACKETS_MAX: u32 = 1000;
+/// Each side sends a heartbeat after this long without sending.
+pub const HEARTBEAT_NS: u64 = Nanos::SECOND;
+/// How long a login waits for a lagging node to reach the requested message.
+pub const LAG_WAIT_NS: u64 = Nanos::SECOND;
+/// How long a refusal may take to be written.
+const CLOSE_NS: u64 = Nanos::SECOND;
+/// An idle connection keeps at most this much buffer.
+const IDLE_BUFFER_BYTES: usize = 4096;
+
+/// The deadlines of a connection, in nanoseconds.
+#[derive(Clone, Copy, Debug)]
+pub struct Timeouts {
+    /// From the TCP connection to the login request.
+    pub login_ns: u64,
+    /// Between two packets of a subscriber.
+    pub silence_ns: u64,
+}
+
+/// A login request.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Request {
+    pub user: Vec<u8>,
+    pub password: Vec<u8>,
+    /// The stream's name, not yet validated.
+    pub stream: Vec<u8>,
+    pub claim: Claim,
+    pub start: Start,
+    pub received_at: Nanos,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Phase {
+    /// No login request has arrived.
+    Connected,
+    /// The caller must accept or refuse [`Connection::request`].
+    Requested,
+    Streaming,
+    /// A refusal is being written.
+    Closing,
+    /// The caller must close the socket.
+    Closed,
+}
+
+/// The state of a connection. The caller moves bytes between it and the socket.
+pub struct Connection {
+    timeouts: Timeouts,
+    phase: Phase,
+    /// When the current phase times out.
+    deadline: Nanos,
+    heartbeat_at: Nanos,
+    /// The end of the current interval, and the packets received in it.
+    packets: (Nanos, u32),
+    /// The subscriber's [`Notice::Subscribe`], if it sent one.
+    notice: Option<Notice>,
+    request: Option<Request>,
+    refusal: Option<Refusal>,
+    input: Vec<u8>,
+    output: Vec<u8>,
+    written: usize,
+}
+
+impl Connection {
+    #[must_use]
+    pub fn new(timeouts: Timeouts, now: Nanos) -> Self {
+        Self {
+            timeouts,
+            phase: Phase::Connected,
+            deadline: now.plus(timeouts.login_ns),
+            heartbeat_at: now,
+            packets: (now, 0),
+            notice: None,
+            request: None,
+            refusal: None,
+            input: Vec::new(),
+            output: Vec::new(),
+            written: 0,
+        }
+    }
+
+    #[must_use]
+    pub fn phase(&self) -> Phase {
+        self.phase
+    }
+
+    #[must_use]
+    pub fn request(&self) -> Option<&Request> {
+        self.request.as_ref()
+    }
+
+    /// Why the server ended the connection, if it did.
+    #[must_use]
+    pub fn refusal(&self) -> Option<&Refusal> {
+        self.refusal.as_ref()
+    }
+
+    /// Whether the connection has been neither refused nor closed.
+    #[must_use]
+    pub fn is_open(&self) -> bool {
+        !matches!(self.phase, Phase::Closing | Phase::Closed)
+    }
+
+    /// Processes bytes from the subscriber.
+    pub fn receive(&mut self, bytes: &[u8], now: Nanos) {
+        let mut input = core::mem::take(&mut self.input);
+        input.extend_from_slice(bytes);
+        let mut used = 0;
+        while self.is_open() {
+            match Packet::read(&input[used..], CLIENT_PAYLOAD_BYTES_MAX) {
+                Ok(Some((packet, length))) => {
+                    used += length;
+                    self.handle(packet, now);
+                }
+                Ok(None) => {
+                    input.drain(..used);
+                    self.input = input;
+                    return;
+                }
+                Err(error) => self.refuse(Refusal::unavailable(error.to_string()), now),
+            }
+        }
+    }
+
+    fn handle(&mut self, packet: Packet<'_>, now: Nanos) {
+        if now >= self.packets.0 {
+            self.packets = (now.plus(HEARTBEAT_NS), 0);
+        }
+        self.packets.1 += 1;
+        if self.packets.1 > CLIENT_PACKETS_MAX {
+            let text = format!("more than {CLIENT_PACKETS_MAX} packets in a second");
+            return self.refuse(Refusal::unavailable(text), now);
+        }
+        match (packet, self.phase) {
+            (Packet::Debug(text), Phase::Connected) => {
+                if let notice @ Some(Notice::Subscribe { .. }) = Notice::parse(text) {
+                    self.notice = notice;
+                }
+            }
+            (Packet::Login { user, password, session, next }, Phase::Connected) => {
+                let ((stream, claim), oldest) = match self.notice {
+                    Some(Notice::Subscribe { stream, claim, from_oldest }) => {
+                        ((stream.as_str().into(), claim), from_oldest)
+                    }
+                    _ => (split_session(session), false),
+                };
+                let start = if oldest { Start::Oldest } else { Start::At(next) };
+                let (user, password) = (user.to_vec(), password.to_vec());
+                self.request =
+                    Some(Request { user, password, stream, claim, start, received_at: now });
+                self.phase = Phase::Requested;
+                self.deadline = now.plus(LAG_WAIT_NS + self.timeouts.silence_ns);
+            }
+            (Packet::Debug(_) | Packet::ClientHeartbeat, Phase::Streaming) => {
+                self.deadline = now.plus(self.timeouts.silence_ns);
+            }
+            (Packet::Debug(_) | Packet::ClientHeartbeat, _) => {}
+            (Packet::Logout, _) => self.close(),
+            _ => {
+                let text = "a subscriber may send only one login, heartbeats and a logout";
+                self.refuse(Refusal::unavailable(text), now);
+            }
+        }
+    }
+
+    /// Accepts the login. The first message pushed must have the number `next`.
+    pub fn accept(&mut self, history: &History, next: u64, now: Nanos) {
+        if self.notice.is_some() {
+            self.send(&Notice::Accepted { generation: history.generation, last: history.next - 1 });
+        }
+        let session = session_name(history.stream, history.generation);
+        Packet::Accepted { session: &session, next }.append(&mut self.output);
+        (self.phase, self.deadline) = (Phase::Streaming, now.plus(self.timeouts.silence_ns));
+    }
+
+    /// Explains the refusal, rejects the login if none was accepted, and closes the connection.
+    pub fn refuse(&mut self, refusal: Refusal, now: Nanos) {
+        if !self.is_open() {
+            return;
+        }
+        self.send(&Notice::Refused(refusal.clone()));
+        if self.phase != Phase::Streaming {
+            Packet::Rejected(refusal.code()).append(&mut self.output);
+        }
+        self.refusal = Some(refusal);
+        (self.phase, self.deadline) = (Phase::Closing, now.plus(CLOSE_NS));
+    }
+
+    /// Ends the connection without sending anything more.
+    pub fn close(&mut self) {
+        self.phase = Phase::Closed;
+        self.discard();
+    }
+
+    /// Queues the next message. One that exceeds a packet starts with unsequenced packets, so that
+    /// each message still has exactly one sequenced packet.
+    #[inline]
+    pub fn push(&mut self, mut message: &[u8]) {
+        while message.len() > PAYLOAD_BYTES_MAX {
+            let (part, rest) = message.split_at(PAYLOAD_BYTES_MAX);
+            Packet::Unsequenced(part).append(&mut self.output);
+            message = rest;
+        }
+        Packet::Sequenced(message).append(&mut self.output);
+    }
+
+    /// Drops the queued bytes. Unless the connection is closed, none of them may have been written.
+    pub fn discard(&mut self) {
+        self.output.clear();
+        self.written = 0;
+    }
+
+    /// Checks the deadlines, and queues a heartbeat if one is due.
+    pub fn tick(&mut self, now: Nanos, has_leader: bool) {
+        if now >= self.deadline {
+            let (what, ns) = match self.phase {
+                Phase::Connected => ("no login request", self.timeouts.login_ns),
+                Phase::Requested | Phase::Streaming => ("no heartbeat", self.timeouts.silence_ns),
+                Phase::Closing | Phase::Closed => return self.close(),
+            };
+            let text = format!("{what} within {} ms", ns / Nanos::MILLISECOND);
+            self.refuse(Refusal::unavailable(text), now);
+        } else if self.phase == Phase::Streaming
+            && self.output.is_empty()
+            && now >= self.heartbeat_at
+        {
+            self.output.shrink_to(IDLE_BUFFER_BYTES);
+            if !has_leader && self.notice.is_some() {
+                self.send(&Notice::NoLeader);
+            }
+            Packet::ServerHeartbeat.append(&mut self.output);
+        }
+    }
+
+    /// The bytes to write to the socket.
+    #[must_use]
+    pub fn pending(&self) -> &[u8] {
+        &self.output[self.written..]
+    }
+
+    /// Records that the socket took `count` of the pending bytes.
+    pub fn wrote(&mut self, count: usize, now: Nanos) {
+        self.written += count;
+        self.heartbeat_at = now.plus(HEARTBEAT_NS);
+        if self.written == self.output.len() {
+            self.discard();
+            if self.phase == Phase::Closing {
+                self.close();
+            }
+        }
+    }
+
+    fn send(&mut self, notice: &Notice) {
+        Packet::Debug(notice.to_string().as_bytes()).append(&mut self.output);
+    }
+}
