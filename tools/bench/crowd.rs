@@ -33,7 +33,8 @@ struct Member {
 /// The clients.
 pub(crate) struct Crowd {
     all: Vec<Member>,
-    command: Vec<u8>,
+    /// What every client sends, and expects back.
+    pub(crate) command: Vec<u8>,
     /// Whose turn it is, and how many commands each of them keeps under way.
     active: Vec<usize>,
     each: usize,

@@ -190,6 +190,7 @@ impl FailoverArgs {
         within("--payload", self.payload as u64, 0, COMMAND_BYTES_MAX as u64)?;
         Ok(GroupSettings {
             program: self.program.clone().map_or_else(program_beside, Ok)?,
+            node_program: None,
             dir: self.dir.clone().unwrap_or_else(std::env::temp_dir),
             nodes: self.nodes,
             hosts: self.hosts.as_ref().map(|name| Hosts::existing(name, self.nodes)),
@@ -199,6 +200,7 @@ impl FailoverArgs {
             allowed: allowed_cpus(),
             cpus: Vec::new(),
             also: Vec::new(),
+            each: Vec::new(),
         })
     }
 

@@ -10,6 +10,7 @@ use quorate::io::hot_tier::{MEMORY_DIRECTORY, told_tier};
 use quorate::io::process::{die_with_parent, run_on};
 use quorate::io::shared_page::SharedReader;
 use quorate::link::EntryStages;
+use quorate::runtime::config::Layers;
 
 use crate::failure::Failure;
 use crate::floor::Cpus;
@@ -45,6 +46,8 @@ pub(crate) struct BecomeArgs {
 pub(crate) struct GroupSettings {
     /// The `quorate` program.
     pub(crate) program: PathBuf,
+    /// The program that runs the nodes, if it is another.
+    pub(crate) node_program: Option<PathBuf>,
     /// Folder in which data folders are made.
     pub(crate) dir: PathBuf,
     /// Nodes.
@@ -63,6 +66,8 @@ pub(crate) struct GroupSettings {
     pub(crate) cpus: Cpus,
     /// More settings, by their keys.
     pub(crate) also: Vec<(&'static str, String)>,
+    /// Settings with a value for each node.
+    pub(crate) each: Vec<(&'static str, Vec<String>)>,
 }
 
 /// A group that runs. Dropping it ends its nodes and removes its folders.
@@ -103,6 +108,9 @@ impl Group {
                 arguments.push("--set".into());
                 arguments.push(setting("threads.core.cpu", cpu.to_string()));
             }
+            for (key, values) in &settings.each {
+                arguments.extend(["--set".into(), setting(key, &values[number])]);
+            }
             let talk = data.path().join(format!("node-{number}.talk"));
             nodes.push(Node::start(settings, number, arguments, talk)?);
         }
@@ -120,8 +128,17 @@ impl Group {
     }
 
     /// The configuration file of a node.
-    pub(crate) fn config_of(&self, number: usize) -> PathBuf {
+    fn config_of(&self, number: usize) -> PathBuf {
         self.data.path().join(format!("node-{number}.toml"))
+    }
+
+    /// A node's file, and its values of [`GroupSettings::each`].
+    pub(crate) fn layers_of(&self, number: usize) -> Layers {
+        let file = Layers::new().file(&self.config_of(number));
+        self.settings
+            .each
+            .iter()
+            .fold(file, |layers, (key, values)| layers.set(key, &values[number]))
     }
 
     /// What each node that shares it shows of single entries.
@@ -209,7 +226,10 @@ impl Node {
             let cpus: Vec<String> = settings.allowed.iter().map(ToString::to_string).collect();
             command.args(["--cpus", &cpus.join(",")]);
         }
-        command.arg("--").arg(&settings.program).args(&arguments);
+        command
+            .arg("--")
+            .arg(settings.node_program.as_ref().unwrap_or(&settings.program))
+            .args(&arguments);
         without_variables(&mut command);
         command.stdin(Stdio::null()).stdout(file).stderr(again);
         let process = command.spawn().map_err(Failure::host("starting a node"))?;

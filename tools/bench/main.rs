@@ -53,6 +53,7 @@ mod page;
 mod percentiles;
 mod pictures;
 mod ping_pong;
+mod publish;
 mod report;
 mod round_trip;
 mod rounds;
@@ -87,6 +88,7 @@ use jitter::JitterArgs;
 use journal::JournalArgs;
 use page::ReportArgs;
 use ping_pong::StreamArgs;
+use publish::PublishArgs;
 use settings::{LoadArgs, RttArgs};
 use soak::SoakArgs;
 use sustain::SustainArgs;
@@ -95,7 +97,7 @@ use tag::TagArgs;
 
 const GROUPS: Groups = &[
     ("Check the host", &["doctor", "jitter", "clock", "floor"]),
-    ("Measure a cluster", &["rtt", "sweep", "capacity", "sustain", "failover", "soak"]),
+    ("Measure a cluster", &["rtt", "sweep", "capacity", "sustain", "publish", "failover", "soak"]),
     ("Measure a component", &["stream", "flood", "journal", "tag"]),
     ("Analyse saved runs", &["compare", "report"]),
     ("Shell and manual", &["completions", "man"]),
@@ -135,6 +137,8 @@ Examples:
     Capacity(CapacityArgs),
     /// Measure a long run at full rate, with snapshots and retention, against short runs
     Sustain(SustainArgs),
+    /// Measure output streams: the cost of publishing, live latency and replay speed
+    Publish(PublishArgs),
     /// Measure round trips over the replication transport, with optional loss
     Stream(StreamArgs),
     /// Measure one-way throughput of the replication transport
@@ -172,6 +176,10 @@ Examples:
 }
 
 fn main() -> ExitCode {
+    // `publish` starts this program as its nodes.
+    if std::env::args_os().nth(1).is_some_and(|word| word == "node") {
+        return quorate::main(|| publish::service::Publisher);
+    }
     match run(&help::parse::<Arguments>(GROUPS).verb) {
         Ok(code) => ExitCode::from(code),
         Err(failure) => {
@@ -198,6 +206,7 @@ fn run(verb: &Verb) -> Result<u8, Failure> {
         Verb::Flood(args) => flood::run(args, &*stop_on_signal()?),
         Verb::Capacity(args) => capacity::run(args, &*stop_on_signal()?),
         Verb::Sustain(args) => sustain::run(args, &*stop_on_signal()?),
+        Verb::Publish(args) => publish::run(args, &*stop_on_signal()?),
         Verb::Failover(args) => failover::run(args, &*stop_on_signal()?),
         Verb::Soak(args) => soak::run(args, &*stop_on_signal()?),
         Verb::Journal(args) => journal::run(args, &*stop_on_signal()?),

@@ -110,6 +110,7 @@ impl GroupArgs {
         Ok(GroupSettings {
             hosts: None,
             program: self.program.clone().map_or_else(program_beside, Ok)?,
+            node_program: None,
             dir: self.dir.clone().unwrap_or_else(std::env::temp_dir),
             nodes,
             transport: self.transport.clone(),
@@ -118,6 +119,7 @@ impl GroupArgs {
             allowed: allowed_cpus(),
             cpus: cpus.clone(),
             also: Vec::new(),
+            each: Vec::new(),
         })
     }
     /// One line for people.

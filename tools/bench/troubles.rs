@@ -6,7 +6,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use quorate::io::clock::HostClock;
 use quorate::runtime::ask;
-use quorate::runtime::config::{Layers, Settings};
+use quorate::runtime::config::Settings;
 use quorate::types::Nanos;
 use serde_json::{Value, json};
 
@@ -73,7 +73,7 @@ impl Kind {
 
 /// The settings of each node of a group.
 pub(crate) fn settings_of(group: &Group, nodes: usize) -> Result<Vec<Settings>, Failure> {
-    let settings = |number| Layers::new().file(&group.config_of(number)).check();
+    let settings = |number| group.layers_of(number).check();
     let failed =
         |errors: &dyn ToString| Failure::Child { verb: "quorate init", what: errors.to_string() };
     (0..nodes).map(|number| settings(number).map_err(|errors| failed(&errors))).collect()

@@ -14,6 +14,7 @@ mod floor;
 mod host;
 mod journal;
 mod processes;
+mod publish;
 mod rtt;
 mod runs;
 mod soak;

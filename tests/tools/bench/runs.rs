@@ -154,6 +154,7 @@ const QUICK: &[(&str, &str)] = &[
     ("floor", "--rounds 1 --seconds 0.1 --warm-up-ms 20"),
     ("jitter", "--seconds 0.05"),
     ("journal", "--rounds 1"),
+    ("publish", "--rounds 1 --seconds 0.05 --warm-up-ms 10 --nodes 1"),
     ("rtt", "--rounds 1 --seconds 0.1 --warm-up-ms 20"),
     ("soak", "--minutes 0.04 --interval 1 --kinds calm"),
     ("stream", "--rounds 1 --seconds 0.05 --warm-up-ms 10"),
