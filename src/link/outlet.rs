@@ -6,7 +6,10 @@ use std::sync::Arc;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
-use crate::limits::{EVENT_BYTES_MAX, MAILBOX_DEPTH};
+use crate::limits::{EVENT_BYTES_MAX, EVENTS_MAX};
+
+/// Events that the channel holds: enough to keep the consumer busy between duty cycles.
+const DEPTH: usize = EVENTS_MAX / 4;
 
 /// An event that the service emitted while it applied an entry.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,7 +56,7 @@ pub struct Inlet {
 /// Creates both ends of the channel.
 #[must_use]
 pub fn outlet() -> (Outlet, Inlet) {
-    let (to, from) = bounded(MAILBOX_DEPTH);
+    let (to, from) = bounded(DEPTH);
     let taken = Arc::<AtomicU64>::default();
     (Outlet { to, taken: Arc::clone(&taken) }, Inlet { from, taken })
 }

@@ -5,6 +5,7 @@ use zerocopy::IntoBytes;
 use zerocopy::little_endian::U64;
 
 use super::core::{Core, Deadlines, Now, Work};
+use super::event_pacer::{EventLoad, EventPacer};
 use crate::frame::Kind;
 use crate::frame::payload::{EventCursor, TimerFired};
 use crate::journal::SegmentMemory;
@@ -15,16 +16,18 @@ use crate::service::timers::{DUE_MAX, Timer};
 use crate::stream::network::Network;
 use crate::types::{Nanos, Position, Timestamp};
 
-/// The cursor is recorded at most this often, ns.
+/// The cursor is recorded at most this often, ns, unless an eighth of the queue is acknowledged.
 const CURSOR_INTERVAL_NS: u64 = Nanos::MILLISECOND;
 /// While events are out, a leader that has nothing else to do looks this often whether they were taken, ns.
 const CURSOR_LOOK_NS: u64 = 10 * Nanos::MILLISECOND;
 /// Without room in the log a timer is tried again after this, ns.
 const NO_ROOM_NS: u64 = Nanos::MILLISECOND;
 /// Events handed out in one duty cycle, at most.
-const EVENTS_OUT_MAX: usize = 32;
+const EVENTS_OUT_MAX: usize = 1024;
+/// While intake waits for the consumer, the leader checks its acknowledgement this often, ns.
+const HELD_LOOK_NS: u64 = 200 * Nanos::MICROSECOND;
 
-/// A leader's side of timers and events. All but the outlet begins anew with each term.
+/// A leader's side of timers and events. All but the outlet and the pacing begins anew with each term.
 #[derive(Debug, Default)]
 pub(super) struct Outgoing {
     outlet: Option<Outlet>,
@@ -34,6 +37,11 @@ pub(super) struct Outgoing {
     timers_end: Position,
     cursor_end: Position,
     cursor_at: Nanos,
+    /// The value of the last cursor entry.
+    cursor: u64,
+    pacer: EventPacer,
+    /// The last sequence number that a request may get, so that its events find room.
+    intake_end: Option<u64>,
     /// When something is to be done here.
     pub(super) due: Deadlines,
 }
@@ -48,17 +56,55 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub(super) fn open_outgoing(&mut self) {
         let handed = self.state.effects().outbox.cursor();
         let outlet = self.outgoing.outlet.take();
-        self.outgoing = Outgoing { outlet, handed, ..Outgoing::default() };
+        let (pacer, intake_end) =
+            (core::mem::take(&mut self.outgoing.pacer), self.outgoing.intake_end);
+        self.outgoing = Outgoing { outlet, handed, pacer, intake_end, ..Outgoing::default() };
+    }
+
+    /// How many requests may enter the log before the event queue could overflow.
+    #[inline(always)]
+    pub(super) fn event_room(&self) -> u64 {
+        self.outgoing
+            .intake_end
+            .map_or(u64::MAX, |end| end.saturating_sub(self.log.tail().sequence.0))
+    }
+
+    /// Updates [`Core::event_room`]. Returns 1 if that lets waiting requests continue.
+    #[inline(never)]
+    fn pace_intake(&mut self, now: Now, opened: bool) -> usize {
+        let Some(taken) = self.outgoing.outlet.as_ref().map(Outlet::taken) else { return 0 };
+        let (was_held, burst) = (self.event_room() == 0, self.state.take_event_burst());
+        let effects = self.state.effects();
+        // A cursor entry of an earlier term may have been truncated.
+        let cursor = effects.outbox.cursor().max(if opened { self.outgoing.cursor } else { 0 });
+        let (capacity, last) = (effects.outbox.capacity(), effects.outbox.last());
+        let (applied, appended) = (self.state.sequence().0, self.log.tail().sequence.0);
+        let load = EventLoad { capacity, last, cursor, taken, burst, applied, appended };
+        let budget = self.outgoing.pacer.budget(now.at, &load);
+        self.outgoing.intake_end = appended.checked_add(budget);
+        if budget == 0 {
+            let (due, look_at) = (&mut self.outgoing.due, now.at.plus(HELD_LOOK_NS));
+            due.sharp = Some(due.sharp.map_or(look_at, |at| at.min(look_at)));
+        }
+        usize::from(was_held && budget > 0)
     }
 
     /// One duty cycle of a leader. Returns how much was done.
     pub(super) fn serve_outgoing(&mut self, now: Now) -> usize {
         let Work::Leader(leading) = &self.work else { return 0 };
         self.outgoing.due = Deadlines::default();
-        if !leading.opened || leading.over || leading.pauses() {
+        if leading.over || leading.pauses() {
             return 0;
         }
-        self.fire_timers(now) + self.hand_out_events() + self.record_cursor(now)
+        let opened = leading.opened;
+        let mut work = if opened { self.fire_timers(now) } else { 0 };
+        if self.outgoing.outlet.is_some() {
+            if opened {
+                work += self.hand_out_events() + self.record_cursor(now);
+            }
+            work += self.pace_intake(now, opened);
+        }
+        work
     }
 
     /// Appends what is due by cluster time, first things first. What is appended and not applied yet is still pending in the
@@ -111,9 +157,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     fn record_cursor(&mut self, now: Now) -> usize {
         let Some(outlet) = &self.outgoing.outlet else { return 0 };
-        let (cursor, last) = {
+        let (cursor, last, capacity) = {
             let effects = self.state.effects();
-            (effects.outbox.cursor(), effects.outbox.last())
+            (effects.outbox.cursor(), effects.outbox.last(), effects.outbox.capacity())
         };
         if cursor == last {
             return 0;
@@ -126,14 +172,15 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let recorded = self.applied.0 >= self.outgoing.cursor_end;
         let look_at = self.outgoing.cursor_at.max(now.at.plus(CURSOR_LOOK_NS));
         self.outgoing.due.soft = Some(look_at);
-        if through <= cursor || !recorded || now.at < self.outgoing.cursor_at {
+        let is_due = now.at >= self.outgoing.cursor_at || through >= cursor + capacity / 8;
+        if through <= cursor || !recorded || !is_due {
             return 0;
         }
         let entry = EventCursor { through: U64::new(through) };
         if !self.append_entry(now, Kind::EventCursor, &[entry.as_bytes()]) {
             return 0;
         }
-        self.outgoing.cursor_end = self.log.tail().position;
+        (self.outgoing.cursor, self.outgoing.cursor_end) = (through, self.log.tail().position);
         self.outgoing.cursor_at = now.at.plus(CURSOR_INTERVAL_NS);
         1
     }

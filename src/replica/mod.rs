@@ -19,6 +19,7 @@ mod cut;
 mod early;
 mod effects;
 pub mod entering;
+mod event_pacer;
 mod follower;
 mod forward;
 #[cfg(test)]

@@ -29,6 +29,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub(super) fn take_requests(&mut self, now: Now) -> usize {
         let (mut requests, start) = (0, self.log.tail().position);
         for _ in 0..RUNS_MAX {
+            if self.event_room() == 0 {
+                break;
+            }
             let Some(lane) = self.clients.lanes.next_ready() else { break };
             let Some(taken) = self.take_front(now, lane) else {
                 self.clients.lanes.put_back(lane);
@@ -156,6 +159,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         first: &RequestHeader,
         room: u64,
     ) -> Result<usize, NotAppended> {
+        let room = room.min(self.event_room());
         // An entry whose latency is sampled ends its run.
         let room = room.min(self.stages.until_next(self.log.tail().sequence) as u64);
         let session = U64::new(self.clients.ingress[lane.0 as usize].session.0);

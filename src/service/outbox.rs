@@ -28,6 +28,8 @@ pub struct Outbox {
     hash: u64,
     /// `last` and `hash` when the unit began.
     before: (u64, u64),
+    /// The most events of one transaction since [`Outbox::take_burst`]. Not replicated.
+    burst: u64,
 }
 
 impl Default for Outbox {
@@ -43,7 +45,7 @@ impl Outbox {
         assert!(events_max.is_power_of_two(), "events_max");
         let slot = Slot { length: 0, bytes: [0; EVENT_BYTES_MAX] };
         let slots = vec![slot; events_max].into_boxed_slice();
-        Self { slots, cursor: 0, last: 0, hash: 0, before: (0, 0) }
+        Self { slots, cursor: 0, last: 0, hash: 0, before: (0, 0), burst: 0 }
     }
     /// Everything through this number was delivered.
     #[must_use]
@@ -74,11 +76,19 @@ impl Outbox {
             return Err(Rejection::EVENTS_FULL);
         }
         self.last += 1;
+        self.burst = self.burst.max(self.last - self.before.0);
         let slot = &mut self.slots[self.place(self.last)];
         slot.length = bytes.len() as u16;
         slot.bytes[..bytes.len()].copy_from_slice(bytes);
         self.hash = Fingerprint::new(self.hash).word(self.last).bytes(bytes).finish();
         Ok(self.last)
+    }
+    pub(crate) fn capacity(&self) -> u64 {
+        self.slots.len() as u64
+    }
+    /// Returns the most events that one transaction has emitted since the previous call.
+    pub(crate) fn take_burst(&mut self) -> u64 {
+        core::mem::take(&mut self.burst)
     }
     /// Everything through `number` was delivered; never more than there is, never back.
     pub fn delivered(&mut self, number: u64) {

@@ -246,6 +246,10 @@ impl<S: Service> State<S> {
     pub fn effects(&self) -> Ref<'_, Effects> {
         self.effects.borrow()
     }
+    /// See [`Outbox::take_burst`](crate::service::outbox::Outbox::take_burst).
+    pub(crate) fn take_event_burst(&mut self) -> u64 {
+        self.effects.get_mut().outbox.take_burst()
+    }
     /// The output streams' counters, and the messages of the last entry applied.
     pub fn output(&self) -> Ref<'_, Output> {
         self.output.borrow()

@@ -516,7 +516,7 @@ impl Machine {
             Core::new(core_settings, network, log, state, core_link, words, wakers, start);
         let nodes = || (0..plan.nodes as u16).map(NodeId);
         let (outlet, inlet) = outlet();
-        core.set_outlet(Some(outlet));
+        core.set_outlet(plan.effects().then_some(outlet));
         let output = output.zip(bell).map(|(output, bell)| {
             core.set_output(output.tap);
             SimOutput::new(output.store, bell)
