@@ -185,12 +185,17 @@ fn upgrade(init_flags: &[&str]) {
     for node in 0..3 {
         // Node 0 returns to an old leader with old followers, node 1 to an old leader with a new one, node 2 to a new leader.
         lead_from(&mut group, (node + 1) % 3, &load);
+        let level = |status: &Value| status["words"]["feature_level"].as_u64();
+        assert!((0..node).all(|new| level(&group.status(new).unwrap()) == Some(0)));
         group.stop(node);
         load.advance(&mut group, MISSED_COMMANDS);
         group.start_node(node);
         wait_until_current(&mut group);
         lead_from(&mut group, node, &load);
     }
+    group.wait_until("the cluster has switched to feature level 3", |statuses| {
+        statuses.iter().all(|status| status["words"]["feature_level"] == 3)
+    });
     let sent = load.finish();
     group.settle();
     group.stop_all();

@@ -38,6 +38,7 @@ use quorate::journal::seal::Seal;
 use quorate::journal::segment_header::{Content, SegmentHeader};
 use quorate::journal::snapshot::Stamp;
 use quorate::link::{SharedPage, SharedWords};
+use quorate::service::book::feed::{Execution, Level, Status, Trade};
 use quorate::stream::datagram::{
     DatagramHeader, DatagramKind, HelloBody, LaneHeader, MatchAnswer, MatchRequest, NakRange,
     RefuseBody, StatusBody, WelcomeBody,
@@ -111,6 +112,10 @@ fn offsets_and_sizes_are_the_compilers() {
                 name),
         fields!(MemberAddress: ip scope port reserved),
         fields!(GroupSetting: key reserved value),
+        fields!(Trade: kind side reserved size price trade),
+        fields!(Level: kind side reserved orders price size),
+        fields!(Status: kind trading),
+        fields!(Execution: kind side maker reserved size price trade order left reserved_2),
         fields!(RecordHead: kind version removes reserved after order by id),
         fields!(LocationRecord: name description window_start window_zone window_length timeout
                 failover held profile neither reserved commit verifier admins guards),

@@ -412,8 +412,9 @@ impl<E: Environment> Engine<E> {
     /// [`Context::emit`](crate::service::Context::emit).
     ///
     /// The leader delivers them in order and at least once. Acknowledge them with
-    /// [`Inlet::taken_through`]; the next leader delivers unacknowledged events again. When 4,096
-    /// events are unacknowledged, a command that emits another is rejected.
+    /// [`Inlet::taken_through`]; the next leader delivers unacknowledged events again. The leader
+    /// takes commands only as fast as events are acknowledged. If none is for a second, it continues,
+    /// and rejects a command that would exceed 4,096 unacknowledged events.
     #[must_use]
     pub fn service_events(&self) -> Inlet {
         self.service_events.clone()
