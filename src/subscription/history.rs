@@ -14,6 +14,9 @@ const PADDING: u8 = b':';
 /// The session name of the subscriber's own private stream.
 pub const OWN_STREAM: &[u8] = b"@";
 
+/// What a node reports as its generation until it has applied the entry that enables streams.
+pub const NOT_STARTED: Generation = Generation { counter: 0, random: 0 };
+
 /// The generation in which a subscriber read the messages before the one that it requests.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Claim {
@@ -85,14 +88,27 @@ impl History {
     /// # Errors
     /// The message is deleted or not yet published, or does not follow what the subscriber has read.
     pub fn resolve(&self, start: Start, claim: Claim) -> Result<u64, NoStart> {
+        let generation = self.generation;
+        let not_yet = |text: String| Err(NoStart::NotYet(Refusal::unavailable(text)));
+        if generation == NOT_STARTED {
+            let text = "streams have not started: the node is new, or a member needs an upgrade";
+            return not_yet(text.to_owned());
+        }
         let number = match start {
             Start::Oldest => return Ok(self.oldest),
             Start::New | Start::At(0) => return Ok(self.next),
             Start::At(number) => number,
         };
-        let generation = self.generation;
-        let not_yet = |text: String| Err(NoStart::NotYet(Refusal::unavailable(text)));
-        if matches!(claim, Claim::Generation(newer) if newer.counter > generation.counter) {
+        let is_newer = match claim {
+            Claim::Generation(claimed) => claimed.counter > generation.counter,
+            Claim::Tag([counter, _]) => {
+                let following =
+                    Generation { counter: generation.counter.wrapping_add(1), random: 0 };
+                counter == tag(following)[0]
+            }
+            Claim::Unstated | Claim::Current => false,
+        };
+        if is_newer {
             return not_yet(format!("the node is still in generation {generation}"));
         }
         let valid = self.last_valid(claim);
@@ -118,7 +134,7 @@ impl History {
     }
 }
 
-/// The session name of a stream in a generation, such as `trades::00`. A private stream whose name
+/// The session name of a stream in a generation, such as `trades::1k`. A private stream whose name
 /// does not fit is [`OWN_STREAM`].
 #[must_use]
 pub fn session_name(stream: StreamName, generation: Generation) -> [u8; SESSION_BYTES] {

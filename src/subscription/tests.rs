@@ -75,6 +75,9 @@ fn resuming_past_a_cut_needs_the_new_generation() {
     }
     assert_eq!(resolve(9, Claim::Generation(Generation { random: 11, ..NEW })), cut(0));
     assert_eq!(resolve(9, Claim::Generation(Generation { counter: 2, ..NEW })), Err(None));
+    assert_eq!(resolve(9, Claim::Tag(*b"2x")), Err(None));
+    let blank = History { generation: Generation::default(), ..history() };
+    assert!(matches!(blank.resolve(Start::New, Claim::Unstated), Err(NoStart::NotYet(_))));
 }
 
 #[test]

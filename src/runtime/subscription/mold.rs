@@ -15,7 +15,7 @@ use crate::io::interface;
 use crate::journal::output::{Cursor, OutputReader, ReadError};
 use crate::runtime::config::TransportSettings;
 use crate::runtime::config::subscription::MoldSettings;
-use crate::subscription::history::session_name;
+use crate::subscription::history::{NOT_STARTED, session_name};
 use crate::subscription::mold::{self, Answer, Datagram, HEADER_BYTES, Header, RequestFilter};
 use crate::subscription::server::HEARTBEAT_NS;
 use crate::types::{Generation, Nanos};
@@ -116,6 +116,12 @@ impl Publisher {
     }
 
     fn fill(&mut self, output: &mut OutputReader, now: Nanos) -> io::Result<()> {
+        if self.generation == NOT_STARTED {
+            self.generation = output.generation();
+            if self.generation == NOT_STARTED {
+                return Ok(());
+            }
+        }
         let (stream, first) = (self.cursor.stream(), self.cursor.next_number());
         let session = session_name(stream, self.generation);
         let (queue, bytes_max) = (&mut self.queue, self.datagram_bytes);
