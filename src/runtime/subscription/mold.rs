@@ -145,7 +145,7 @@ impl Publisher {
             Err(ReadError::TooOld { oldest }) => self.cursor = Cursor::new(stream, oldest),
             Err(ReadError::Io(error)) => return Err(error),
             Ok(0) if now >= self.heartbeat_at => {
-                self.queue.push_back(Datagram::new(session, first))
+                self.queue.push_back(Datagram::new(session, first));
             }
             Ok(_) => {}
         }
