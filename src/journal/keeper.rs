@@ -1,6 +1,6 @@
 //! The keeper's machine: the next segments are made before anybody needs them, and the old ones are cleared away.
 //!
-//! A segment is two files: the durable one, created, zero-filled or reserved, and synced with its directory, and the hot one, created,
+//! A segment is two files: the durable one, zero-filled or reserved, and synced with its directory, and the hot one, created,
 //! populated and mapped. Both are made in pieces, one per step, so that the disk stays free for the sync thread. A full disk
 //! or memory is an error here and nowhere else; the keeper reports it, clears away what it has begun, and tries again.
 //!
