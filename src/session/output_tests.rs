@@ -96,7 +96,7 @@ impl<S: Service> Log<S> {
     fn term(&mut self, generation: Generation, level: u16) {
         let (generation, reserved) = (generation.to_u64().into(), level.into());
         let service_version = 1.into();
-        let start = TermStart { generation, reserved, service_version, ..TermStart::new_zeroed() };
+        let start = TermStart { generation, service_version, reserved, ..TermStart::new_zeroed() };
         self.apply(Kind::TermStart, start.as_bytes());
     }
 

@@ -71,6 +71,7 @@ pub trait Machine: Replicated + Sized {
 
     /// Returns the text that `subscribe` prints for a published message, usually
     /// `Type::decode(message)?.to_text()`. With `None` it prints the bytes.
+    #[must_use]
     fn message_text(_stream: StreamName, _message: &[u8]) -> Option<String> {
         None
     }
