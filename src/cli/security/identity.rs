@@ -155,12 +155,12 @@ fn apply_all<T: Ord>(
 ) -> Result<(), Failure> {
     let (mut accepted, mut seen) = (Vec::new(), BTreeSet::new());
     let mut distinct = items.iter().filter(|item| seen.insert(*item));
-    let sent = distinct.try_for_each(|item| send(item).map(|pending| accepted.push(pending)));
+    let refusal = distinct.try_for_each(|item| send(item).map(|pending| accepted.push(pending)));
     for pending in accepted {
         pending.wait(node, timeout)?;
         print_line(pending.done);
     }
-    sent
+    refusal
 }
 
 enum Goal {

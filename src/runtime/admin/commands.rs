@@ -116,12 +116,11 @@ impl<'a> Request<'a> {
 
     /// Whether the prefix `lead` forwards the request. All other requests concern the node that receives them.
     pub(crate) fn is_for_leader(&self) -> bool {
-        use Command::{Frame, Relayed, ReloadKeys, Snapshot, Stages, Stop};
+        use Command::{Credential, Frame, Identities, Relayed, ReloadKeys, Snapshot, Stages, Stop};
         match self.command {
             Stop => self.argument == "group",
-            Snapshot | ReloadKeys | Relayed | Frame | Stages => false,
-            // A forwarded answer is limited in size, and any viewer can fetch it.
-            Command::Identities | Command::Credential => false,
+            // `Credential` has a secret answer, and any viewer can fetch a forwarded one.
+            Snapshot | ReloadKeys | Relayed | Frame | Stages | Identities | Credential => false,
             _ => true,
         }
     }
