@@ -37,6 +37,9 @@ impl SegmentMemory for Memory {
     fn publish(&mut self, offset: u64, word: u32) {
         self.bytes_mut(offset, 4).copy_from_slice(&word.to_le_bytes());
     }
+    fn publish_run(&mut self, offset: u64, word: u32, _bytes: u64) {
+        self.publish(offset, word);
+    }
     fn published(&self, offset: u64) -> u32 {
         let word = self.bytes(offset, 4).first_chunk().expect("four bytes were asked for");
         u32::from_le_bytes(*word)

@@ -244,6 +244,11 @@ impl SegmentMemory for MappedMemory {
     }
 
     #[inline]
+    fn publish_run(&mut self, offset: u64, word: u32, _bytes: u64) {
+        self.publish(offset, word);
+    }
+
+    #[inline]
     fn published(&self, offset: u64) -> u32 {
         u32::from_le(self.payload.word(offset).load(Ordering::Acquire))
     }

@@ -147,14 +147,10 @@ impl SegmentMemory for HeapMemory {
         if offset == 0 {
             self.write_back(0, SEGMENT_HEADER_BYTES);
         }
-        // One store publishes a run of frames. The word after the run is 0, and is copied too.
-        let (mut end, mut word) = (at, word);
-        while word != 0 {
-            end += span(word).max(FRAME_HEADER_BYTES as u64) as usize;
-            let next = self.own.get(end..).and_then(<[u8]>::first_chunk);
-            word = next.map_or(0, |next| u32::from_le_bytes(*next));
-        }
-        self.write_back(at, (end + 4).min(self.own.len()));
+        // With the frame goes the word behind it, which is 0 before this one is stored.
+        let bytes =
+            if word == 0 { 4 } else { span(word).max(FRAME_HEADER_BYTES as u64) as usize + 4 };
+        self.write_back(at, (at + bytes).min(self.own.len()));
     }
 
     fn published(&self, offset: u64) -> u32 {

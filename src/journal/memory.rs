@@ -2,6 +2,7 @@
 
 use std::io;
 
+use crate::frame::span;
 use crate::limits::LOG_MAX;
 use crate::types::Position;
 
@@ -20,6 +21,23 @@ pub trait SegmentMemory: Send {
     fn bytes_mut(&mut self, offset: u64, length: usize) -> &mut [u8];
     /// Stores a frame's length at `offset` with release ordering, which makes the frame visible.
     fn publish(&mut self, offset: u64, word: u32);
+    /// Publishes the consecutive frames in `offset..offset + bytes`. `word` is the length of the
+    /// first; the other lengths are in place.
+    ///
+    /// The default calls [`publish`](Self::publish) for each frame. If views share this memory,
+    /// publishing the first frame alone is enough, and faster.
+    fn publish_run(&mut self, offset: u64, mut word: u32, bytes: u64) {
+        let mut at = offset;
+        loop {
+            self.publish(at, word);
+            at += span(word);
+            if at >= offset + bytes {
+                return;
+            }
+            let next = self.bytes(at, size_of::<u32>()).first_chunk();
+            word = u32::from_le_bytes(*next.expect("four bytes were requested"));
+        }
+    }
     /// Loads the frame length at `offset` with acquire ordering. 0 means that no frame is published.
     fn published(&self, offset: u64) -> u32;
 }

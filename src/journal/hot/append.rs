@@ -137,7 +137,7 @@ impl<M: SegmentMemory> HotLog<M> {
         if self.tail.position >= self.here.step_at {
             self.step();
         }
-        let tail = Predecessor { term, ..self.tail };
+        let (start, tail) = (self.tail.position, Predecessor { term, ..self.tail });
         let Here { room_end, step_at, .. } = self.here;
         let (offset, payload_bytes_max) = (self.offset(tail.position), self.payload_bytes_max);
         let memory = &mut self.slot().memory;
@@ -146,7 +146,7 @@ impl<M: SegmentMemory> HotLog<M> {
         write(&mut run);
         let Run { tail, first, .. } = run;
         assert!(first != 0, "a run has a frame");
-        memory.publish(offset, first);
+        memory.publish_run(offset, first, tail.position.since(start));
         self.advance(tail);
         Ok(())
     }

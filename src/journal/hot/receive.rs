@@ -202,7 +202,8 @@ impl<M: SegmentMemory> HotLog<M> {
             }
         }
         let frontier = self.take_word(after.position);
-        self.slot().memory.publish(offset, first.length());
+        let bytes = after.position.since(self.tail.position);
+        self.slot().memory.publish_run(offset, first.length(), bytes);
         self.tail = after;
         self.frontier = frontier;
         if after.position >= self.here.room_end {

@@ -3,6 +3,8 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::*;
+use crate::journal::heap::HeapHotTier;
+use crate::journal::memory::{HotTier, SegmentView};
 use crate::stream::prng::Prng;
 use crate::types::Received;
 
@@ -88,4 +90,24 @@ fn corrupt_frame_in_a_received_run_keeps_the_frames_before_it() {
     let verified = follower.verify(Received(leader.tail().position), 100, Term(1));
     assert_eq!((verified.frames, verified.bad.map(|bad| bad.position)), (4, Some(bad)));
     check(&follower);
+}
+
+/// `HeapMemory` copies one frame to its view per `publish`, as a custom tier may.
+#[test]
+fn tier_that_publishes_frame_by_frame_shows_whole_runs() {
+    let viewed = || {
+        let (mut tier, mut log) = (HeapHotTier::new(SEGMENT, 1), log(0));
+        tier.create(Position(0)).unwrap();
+        let (memory, view) = tier.open(Position(0)).unwrap();
+        log.add_segment(Position(0), memory).unwrap();
+        (log, view)
+    };
+    let ((mut leader, leader_view), (mut follower, follower_view)) = (viewed(), viewed());
+    start_term(&mut leader, 1);
+    assert_eq!(run(&mut leader, &vec![vec![7; 32]; 6]), 6);
+    let bytes = image(&leader);
+    follower.place(Position(0), &bytes);
+    follower.verify(Received(leader.tail().position), 100, Term(1));
+    assert_eq!(leader_view.bytes(0, bytes.len()), bytes);
+    assert_eq!(follower_view.bytes(0, bytes.len()), bytes);
 }
