@@ -47,7 +47,8 @@ fn nasdaq_client_logs_in_reads_and_resumes_on_another_node() {
     }
     let mut feed = Feed::start(2, &[]);
     let [_, user, password] = feed.issue("alice");
-    let longest = "x".repeat(32 * 1024);
+    // This client reads the length as a signed number, and takes longer messages as empty.
+    let longest = "x".repeat(32_766);
     let mut caller = feed.group.client("publisher");
     for command in ["one", "two", "three", &longest] {
         caller.call(command.as_bytes());
