@@ -5,7 +5,8 @@ use core::ops::Range;
 
 use zerocopy::FromBytes;
 
-use super::rings::{Corrupt, DATAGRAM_BYTES_MAX, RING_BYTES, Rings};
+use super::rings::{Corrupt, RING_BYTES, Rings};
+use crate::limits::DATAGRAM_BYTES_MAX;
 use crate::stream::datagram::{DatagramHeader, FLAG_LANE};
 use crate::stream::guard::Guard;
 

@@ -14,14 +14,12 @@ use memmap2::{Advice, MmapOptions, MmapRaw};
 use zerocopy::IntoBytes;
 
 use crate::io::udp::NetworkCounters;
-use crate::limits::DATAGRAM_HEADER_BYTES;
+use crate::limits::{DATAGRAM_BYTES_MAX, DATAGRAM_HEADER_BYTES};
 use crate::stream::datagram::DatagramHeader;
 use crate::stream::guard::Guard;
 
 /// Capacity of each ring: twice a channel's window.
 pub(super) const RING_BYTES: usize = 128 * 1024;
-/// The largest datagram in a ring, with header and MAC.
-pub(super) const DATAGRAM_BYTES_MAX: usize = 16 * 1024;
 /// The page of control words that precedes the rings.
 const CONTROL_BYTES: usize = 4096;
 pub(super) const FILE_BYTES: usize = CONTROL_BYTES + 2 * RING_BYTES;
@@ -133,6 +131,8 @@ impl Rings {
 
     /// Splits `bytes` into datagrams as `Network::send` does, and writes them. If the ring fills up, returns the offset of the
     /// first byte that was not written.
+    ///
+    /// Whatever UDP could send as one datagram stays whole, because an authenticated channel's MAC covers all of it.
     pub(in crate::io) fn send(
         &mut self,
         guard: &mut Guard,

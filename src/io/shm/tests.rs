@@ -15,6 +15,7 @@ use super::rings::{RING_BYTES, Rings};
 use crate::io::faults::FaultSettings;
 use crate::io::udp::{UdpNetwork, UdpSettings};
 use crate::io::wake::{Woke, parking};
+use crate::limits::DATAGRAM_BYTES_MAX;
 use crate::link::NoWake;
 use crate::stream::datagram::{DatagramHeader, DatagramKind, FLAG_LANE};
 use crate::stream::guard::Guard;
@@ -209,6 +210,17 @@ fn what_does_not_fit_in_the_ring_goes_by_udp() {
 }
 
 #[test]
+fn the_largest_udp_datagram_stays_whole_in_the_rings() {
+    let (mut node, mut client) = attached();
+    client.set_datagram_bytes(DATAGRAM_BYTES_MAX);
+    let bytes = vec![7; client.body_bytes(LANE.len())];
+    let before = node.shared_memory().datagrams_received;
+    send(&mut client, &node, &bytes);
+    assert_eq!(receive(&mut node), [(0, bytes)]);
+    assert_eq!(node.shared_memory().datagrams_received, before + 1);
+}
+
+#[test]
 fn the_last_datagram_of_a_peer_that_left_is_delivered() {
     let (mut node, mut client) = attached();
     send(&mut client, &node, b"last");
@@ -273,7 +285,7 @@ fn anything_but_an_authentic_channel_datagram_closes_the_rings() {
     let (mut node, mut bystander) = attached();
     let wrong_key = signed(KEY + 1, header(DatagramKind::Data, FLAG_LANE), b"x");
     let no_channel = signed(KEY, header(DatagramKind::Hello, 0), b"x");
-    for garbage in [wrong_key, no_channel, vec![0xff; 3], vec![0xff; 20_000]] {
+    for garbage in [wrong_key, no_channel, vec![0xff; 3], vec![0xff; DATAGRAM_BYTES_MAX + 1]] {
         let (mut rings, connection) = Manual::new().attach(&mut node);
         assert!(rings.write([&garbage[..]]));
         assert_eq!((node.poll(), node.shared_memory().peers), (0, 1));
