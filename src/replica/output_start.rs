@@ -84,7 +84,7 @@ impl<D: Disk + Clone> OutputStart<D> {
             older.skipped_mut().clone_from(skipped);
             let replayed = log.find_skipped(from, goal, older.skipped_mut()).and_then(|()| {
                 log.apply_with(from, goal, u64::MAX, &mut older, |state, end| {
-                    self.entry(state, end)
+                    self.entry(state, end);
                 })
             });
             self.absorb();

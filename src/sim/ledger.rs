@@ -219,7 +219,7 @@ impl Service for Ledger {
             pending.insert(id, Timestamp(due));
         }
         let (wrong, before) = (None, core::mem::take(self));
-        *self = Self { entries, hash, pending, fired, inherited, wrong, ..before };
+        *self = Self { entries, hash, pending, fired, wrong, inherited, ..before };
         self.begin();
         Ok(())
     }

@@ -33,8 +33,10 @@ fn publish(rig: &mut Rig, numbers: RangeInclusive<u64>) {
 
 fn filled(settings: OutputSettings, count: u64) -> Rig {
     let mut rig = Rig::open(&MemoryDisk::new(), settings, END);
-    publish(&mut rig, 1..=count);
-    rig.settle();
+    for first in (1..=count).step_by(20) {
+        publish(&mut rig, first..=count.min(first + 19));
+        rig.settle();
+    }
     rig
 }
 
@@ -182,7 +184,9 @@ fn one_of_many_streams_is_read_without_the_others() {
     let mut rig = Rig::open(&MemoryDisk::new(), large, END);
     let names: Vec<_> = (0..10_000).map(private).collect();
     for number in 1..=3 {
-        names.iter().for_each(|&name| rig.publish(name, &message(number)));
+        for &name in &names {
+            rig.publish(name, &message(number));
+        }
     }
     rig.settle();
     assert!(segments_among(&rig.disk.list().unwrap()).len() > 2);
