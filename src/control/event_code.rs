@@ -410,6 +410,9 @@ catalogue! {
         "At start: the log cannot rebuild some output messages, as after a snapshot install or a restore. Subscribers must read them from another node."
         "",
     1325 OUTPUT_PURGED Info "Retention deleted output segments." "",
+    1326 OUTPUT_STALLED Warning
+        "The output files are written too slowly, so the node has delayed applying entries for at least a second. On the leader this delays replies. Reported at most once a minute."
+        "Check the disk. If this node is the leader, transfer leadership.",
     1330 SUBSCRIBER_REFUSED Warning
         "The node refused or disconnected subscribers. Reported at most once a minute, with the latest address and reason."
         "Correct the cause that the text names.",

@@ -21,6 +21,7 @@ mod recovery;
 #[cfg(test)]
 pub(crate) mod rig;
 mod scan;
+mod stall;
 #[cfg(test)]
 mod tests;
 mod writer;
@@ -31,6 +32,7 @@ pub use self::keeper::OutputKeeper;
 pub use self::queue::{OutputFloor, Producer, QueueWakers};
 pub use self::reader::{Cursor, OutputReader, ReadError};
 pub use self::recovery::{OutputStore, Reopened};
+pub use self::stall::StallWatch;
 pub use self::writer::OutputWriter;
 use super::memory::parse_position;
 use crate::limits::{ENTRY_OUTPUT_BYTES_MAX, STREAMS_MAX};

@@ -107,6 +107,11 @@ impl Queue {
         self.tail.0.load(SeqCst)
     }
 
+    /// Whether the committed records leave no room for another entry.
+    pub(super) fn is_full(&self) -> bool {
+        self.head() > self.tail() + self.usable
+    }
+
     /// Asks for a wake-up once `bytes` are committed after the word `seen`; `None` asks for none.
     pub(super) fn wake_writer_after(&self, seen: u64, bytes: Option<usize>) {
         let words = |bytes: usize| ((bytes / WORD_BYTES) as u64).clamp(1, self.usable / 2);

@@ -13,6 +13,7 @@ use super::keeper::{OutputKeeper, write_index};
 use super::queue::{OutputFloor, Producer, Queue, QueueWakers};
 use super::reader::OutputReader;
 use super::scan::{Scan, invalid};
+use super::stall::StallWatch;
 use super::writer::{Current, OutputWriter};
 use super::{
     GenerationEnd, Mark, OUTPUT_FOLDER, OutputEvent, OutputSettings, UNINDEXED_SEGMENTS_MAX,
@@ -302,6 +303,12 @@ impl<D: Disk> OutputStore<D> {
     #[must_use]
     pub fn floor(&self) -> OutputFloor {
         OutputFloor(Some(Arc::clone(&self.store.queue)))
+    }
+
+    /// Tells the control thread when the core waits for the store.
+    #[must_use]
+    pub fn stall_watch(&self) -> StallWatch {
+        StallWatch::new(Arc::clone(&self.store.queue))
     }
 
     /// A new reader, for any thread.

@@ -371,6 +371,23 @@ fn a_full_queue_holds_the_core_back_until_it_is_drained() {
 }
 
 #[test]
+fn a_queue_that_stays_full_is_reported_after_a_second_and_then_once_a_minute() {
+    const SECOND: u64 = Nanos::SECOND;
+    let mut rig = Rig::new();
+    let mut watch = rig.store.stall_watch();
+    let mut poll = |seconds: u64| watch.poll(Nanos(seconds * SECOND));
+    assert_eq!([0, 5].map(&mut poll), [None, None]);
+    rig.producer.new_stream(TRADES);
+    while rig.producer.has_room() {
+        rig.producer.message(0, b"message");
+    }
+    rig.producer.commit(&Mark { position: Position(32), ..rig.mark });
+    assert_eq!([10, 11, 70, 71].map(&mut poll), [None, Some(SECOND), None, Some(61 * SECOND)]);
+    rig.settle();
+    assert_eq!([200, 205].map(&mut poll), [None, None]);
+}
+
+#[test]
 fn every_changed_byte_of_a_block_is_noticed() {
     let bytes = filled(settings(), 3).disk.bytes(&output_segment_name(0)).unwrap();
     let block = &bytes[Block::decode(&bytes).unwrap().length()..];

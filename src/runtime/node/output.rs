@@ -13,7 +13,7 @@ use crate::io::clock::HostClock;
 use crate::io::wake::{Parker, Waker, parking};
 use crate::journal::Disk;
 use crate::journal::output::{
-    OutputEvent, OutputKeeper, OutputSettings, OutputStore, OutputWriter, QueueWakers,
+    OutputEvent, OutputKeeper, OutputSettings, OutputStore, OutputWriter, QueueWakers, StallWatch,
 };
 use crate::link::Wake;
 use crate::replica::output_start::{OutputReport, OutputStart, StartedOutput};
@@ -139,6 +139,7 @@ pub(super) struct KeeperThread<D> {
 /// The control thread's side.
 pub(crate) struct OutputHandler {
     events: Receiver<OutputEvent>,
+    stall: StallWatch,
 }
 
 /// Divides a store among the threads.
@@ -147,11 +148,12 @@ pub(super) fn output_threads<D: Disk>(
     bells: OutputBells,
     ended: &Arc<AtomicBool>,
 ) -> ((WriterThread<D>, KeeperThread<D>), OutputHandler) {
+    let stall = store.stall_watch();
     let OutputStore { writer, keeper, events, .. } = store;
     let (parker, ended) = (bells.writer.0, || Arc::clone(ended));
     let writer = WriterThread { writer, parker, keeper: bells.keeper.1, ended: ended() };
     let keeper = KeeperThread { keeper, parker: bells.keeper.0, ended: ended() };
-    ((writer, keeper), OutputHandler { events })
+    ((writer, keeper), OutputHandler { events, stall })
 }
 
 impl<D: Disk> WriterThread<D> {
@@ -198,7 +200,15 @@ fn wall_clock() -> Timestamp {
 }
 
 impl OutputHandler {
-    pub(crate) fn report(&self, events: &mut EventSink) {
+    pub(crate) fn report(&mut self, now: Nanos, events: &mut EventSink) {
+        if let Some(full_ns) = self.stall.poll(now) {
+            let ms = full_ns / Nanos::MILLISECOND;
+            let text = format!(
+                "the output queue has been full for {ms} ms; this node applies entries only as \
+                 fast as the disk of output/ accepts their messages"
+            );
+            events.emit(EventCode::OUTPUT_STALLED, text, json!({"full_ms": ms}));
+        }
         for event in self.events.try_iter() {
             let (code, text, fields) = match event {
                 OutputEvent::Failed { action, error } => (

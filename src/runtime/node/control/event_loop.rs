@@ -112,7 +112,7 @@ impl<E: Storage> ControlThread<E> {
         self.retention.report(&mut self.events);
         self.catch_up.repairs.truncations.report(&mut self.events);
         self.recording.report(&mut self.events);
-        self.output.report(&mut self.events);
+        self.output.report(now, &mut self.events);
         self.receive_from_core(now);
         self.service_version.mark_directory(now, &mut self.events);
         self.drive_feature_level(now);
