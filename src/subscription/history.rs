@@ -6,6 +6,7 @@
 use super::notice::{Reason, Refusal};
 use super::soup::SESSION_BYTES;
 use crate::frame::output::StreamName;
+use crate::limits::GENERATIONS_KEPT;
 use crate::types::Generation;
 
 /// The part of a session name that holds the stream's name. The rest is the generation's tag.
@@ -75,6 +76,8 @@ impl History {
         let current = (self.generation, u64::MAX);
         let mut known = self.cuts.iter().copied().chain([current]);
         let found = match claim {
+            // An earlier cut may have been forgotten.
+            Claim::Unstated if self.cuts.len() >= GENERATIONS_KEPT => None,
             Claim::Unstated => known.next(),
             Claim::Current => Some(current),
             Claim::Generation(claimed) => known.rfind(|&(generation, _)| generation == claimed),

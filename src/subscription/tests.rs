@@ -5,6 +5,7 @@ use super::notice::{Notice, Reason, Refusal};
 use super::server::{Connection, Phase, Timeouts};
 use super::soup::{Malformed, PAYLOAD_BYTES_MAX, Packet};
 use crate::frame::output::StreamName;
+use crate::limits::GENERATIONS_KEPT;
 use crate::types::{Generation, Nanos, NodeId};
 
 const TRADES: StreamName = StreamName::public("trades");
@@ -78,6 +79,20 @@ fn resuming_past_a_cut_needs_the_new_generation() {
     assert_eq!(resolve(9, Claim::Tag(*b"2x")), Err(None));
     let blank = History { generation: Generation::default(), ..history() };
     assert!(matches!(blank.resolve(Start::New, Claim::Unstated), Err(NoStart::NotYet(_))));
+}
+
+#[test]
+fn resuming_needs_a_generation_once_a_cut_may_be_forgotten() {
+    let generation = |index: usize| Generation { counter: index as u32 + 2, random: 7 };
+    let cuts = (0..GENERATIONS_KEPT).map(|index| (generation(index), 60)).collect();
+    let history =
+        History { generation: generation(GENERATIONS_KEPT), oldest: 1, cuts, ..history() };
+    let Err(NoStart::Refused(refusal)) = history.resolve(Start::At(50), Claim::Unstated) else {
+        panic!("message 49 may have been discarded by a forgotten recovery");
+    };
+    assert_eq!(refusal.reason, Reason::Cut { last: 0, generation: history.generation });
+    assert_eq!(history.resolve(Start::At(1), Claim::Unstated), Ok(1));
+    assert_eq!(history.resolve(Start::At(50), Claim::Generation(generation(0))), Ok(50));
 }
 
 #[test]
