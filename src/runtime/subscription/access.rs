@@ -72,7 +72,8 @@ impl Access {
             Some(kind) => self.keys.accept(kind, &request.password).then_some(User::Key(kind)),
             None => self.identities.login(name, &request.password).map(User::Identity),
         };
-        let user = user.ok_or_else(|| Refusal::new(Reason::Denied, "wrong user or password"))?;
+        let text = "wrong user or password, or the credential was revoked";
+        let user = user.ok_or_else(|| Refusal::new(Reason::Denied, text))?;
         let stream = match (user, &request.stream[..]) {
             (User::Identity(login), b"" | OWN_STREAM) => StreamName::private(login.name()),
             (_, name) => StreamName::parse(name).map_err(|error| {

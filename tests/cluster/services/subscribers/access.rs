@@ -22,6 +22,7 @@ fn bad_connections_are_refused_with_a_reason() {
     for (bytes, reason, code) in [
         (login(&user, "wrong", "commands", 1), "denied: wrong user or password", 'A'),
         (login("-", "", "commands", 1), "denied: wrong user or password", 'A'),
+        (login("carol", &password, "commands", 1), "or the credential was revoked", 'A'),
         (valid("@bob", 1), "denied: @bob needs", 'A'),
         (valid("log", 1), "denied: the log needs", 'A'),
         (valid("no/name", 1), "names no stream", 'S'),
