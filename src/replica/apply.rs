@@ -95,7 +95,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 hash_at.0 += interval;
                 self.state.sessions_mut().update_digests();
                 hash = Some((done.sequence, self.state.state_hash()));
-                if self.hash_reports.starts_period(done.time) {
+                if self.hash_reports.starts_period(done.sequence, done.time) {
                     break;
                 }
             }

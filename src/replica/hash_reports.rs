@@ -16,6 +16,8 @@ use crate::types::{Sequence, Timestamp};
 
 /// A period lasts 2^23 ns, about 8 ms.
 const PERIOD_SHIFT: u32 = 23;
+/// It also ends after 2^16 entries, because cluster time stands still after a clock step.
+const ENTRIES_SHIFT: u32 = 16;
 
 #[derive(Debug, Default)]
 pub(super) struct HashReports {
@@ -30,9 +32,9 @@ pub(super) struct HashReports {
 }
 
 impl HashReports {
-    /// Whether the hash of the entry with this time is the first of its period.
-    pub(super) fn starts_period(&mut self, time: Timestamp) -> bool {
-        let period = Some(time.0 >> PERIOD_SHIFT);
+    /// Whether the hash of this entry is the first of its period.
+    pub(super) fn starts_period(&mut self, entry: Sequence, time: Timestamp) -> bool {
+        let period = Some((time.0 >> PERIOD_SHIFT) + (entry.0 >> ENTRIES_SHIFT));
         self.first = mem::replace(&mut self.period, period) != period;
         self.first
     }
@@ -59,5 +61,18 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         {
             self.tell(CoreToControl::StateHash { sequence, hash });
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn periods_end_even_while_cluster_time_stands_still() {
+        let mut reports = HashReports::default();
+        let entries = (256..200_000).step_by(256);
+        let firsts = entries.filter(|entry| reports.starts_period(Sequence(*entry), Timestamp(5)));
+        assert_eq!(firsts.collect::<Vec<_>>(), [256, 65_536, 131_072, 196_608]);
     }
 }

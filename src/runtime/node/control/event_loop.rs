@@ -133,7 +133,8 @@ impl<E: Storage> ControlThread<E> {
         self.identities.poll(self.keys.guard.keys(), &self.core, &mut self.events);
         self.limit_intake(&mut sources.network, now);
         sources.serve_admin(|peer, line| self.answer(peer, line, now).to_string());
-        if sources.network.has_tcp_catch_up() {
+        // An older release that won on a false hint would not extend its edge waits.
+        if sources.network.has_tcp_catch_up() && self.feature_level.in_force() > 0 {
             let members = self.members.addresses.located();
             self.crash_watch.poll(now, &mut self.election, members, |stream| sources.watch(stream));
         }
