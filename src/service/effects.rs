@@ -163,6 +163,10 @@ impl<'a> Context<'a> {
     pub fn publish_rejection(&self, stream: StreamName, message: &[u8]) -> Result<(), Rejection> {
         self.output.map_or(Ok(()), |output| output.borrow_mut().publish_rejection(stream, message))
     }
+    /// False if publishing to `stream` would fail with [`Rejection::STREAMS_FULL`].
+    pub(super) fn has_room_for(&self, stream: StreamName) -> bool {
+        self.output.is_none_or(|output| output.borrow().has_room_for(stream))
+    }
     /// Returns the number of the stream's last message, including those of this transaction, or 0.
     /// Put it into a reply to tell the client where to subscribe.
     #[must_use]

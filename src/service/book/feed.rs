@@ -149,9 +149,22 @@ pub(super) fn trade(
             left: U32::new(left),
             reserved_2: U32::new(0),
         };
-        context.publish(StreamName::private(identity), execution.as_bytes())?;
+        match context.publish(StreamName::private(identity), execution.as_bytes()) {
+            // The stream table filled up while the order rested. It must not block the book.
+            Err(Rejection::STREAMS_FULL) if maker == 1 => {}
+            result => result?,
+        }
     }
     Ok(())
+}
+
+/// Rejects a resting order whose owner can no longer get a private stream for its fills.
+pub(super) fn check_owner(
+    context: &Context<'_>,
+    identity: Option<IdentityName>,
+) -> Result<(), Rejection> {
+    let has_room = identity.is_none_or(|name| context.has_room_for(StreamName::private(name)));
+    if has_room { Ok(()) } else { Err(Rejection::STREAMS_FULL) }
 }
 
 /// Publishes the current state of a price level.

@@ -6,6 +6,8 @@ use super::command::NOT_OWNER;
 use super::describe::describe_published;
 use super::feed::{FeedMessage, MARKET};
 use super::{Book, BookLimits, Side};
+use crate::frame::output::StreamName;
+use crate::limits::STREAMS_MAX;
 use crate::service::generator::Generator;
 use crate::service::{
     CloseReason, Context, OutputRecorder, Published, Rejection, Reply, Service, ServiceKind,
@@ -97,6 +99,29 @@ fn a_fill_reaches_both_owners_and_the_market() {
             "@bob fill id 3 buy 20 @ 10.00 left 30 taker trade 2",
             "market level sell 0 @ 10.00 orders 0",
             "market level buy 30 @ 10.50 orders 1",
+        ]
+    );
+}
+
+#[test]
+fn a_full_stream_table_rejects_only_orders_of_identities_without_a_stream() {
+    let mut exchange = Exchange::new();
+    exchange.send(ALICE, "new sell 100 @ 10.00 id 1").unwrap();
+    for number in 1..STREAMS_MAX {
+        let stream = StreamName::private(format!("trader{number}").parse().unwrap());
+        context(&exchange.output, ANONYMOUS).publish(stream, b"").unwrap();
+        exchange.output.keep();
+    }
+    for line in ["new sell 5 @ 9.00 id 2", "new buy 5 @ 10.00 id 2"] {
+        assert_eq!(exchange.send(BOB, line), Err(Rejection::STREAMS_FULL), "{line}");
+    }
+    assert_eq!(
+        exchange.send((4, "trader1"), "new buy 150 @ 10.00 id 3").unwrap(),
+        [
+            "market trade 1 buy 100 @ 10.00",
+            "@trader1 fill id 3 buy 100 @ 10.00 left 50 taker trade 1",
+            "market level sell 0 @ 10.00 orders 0",
+            "market level buy 50 @ 10.00 orders 1",
         ]
     );
 }

@@ -134,6 +134,7 @@ fn enter(
     if resting > 0 {
         let mut rest = order;
         rest.size = left;
+        feed::check_owner(context, identity)?;
         store.link(rest, identity)?;
         feed::level(context, store, side, price)?;
     }

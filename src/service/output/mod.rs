@@ -138,6 +138,11 @@ impl Output {
         self.counters.find(stream).map_or(0, |index| self.counters.last()[index as usize])
     }
 
+    /// Whether `stream` exists or can still be created.
+    pub(super) fn has_room_for(&self, stream: StreamName) -> bool {
+        self.counters.count() < STREAMS_MAX || self.counters.find(stream).is_some()
+    }
+
     /// The generation of the entry that was applied last. It is known once streams are enabled.
     #[must_use]
     pub fn generation(&self) -> Generation {
