@@ -10,6 +10,27 @@ use crate::control::event::Event;
 use crate::link::{CoreToControl, SharedWords};
 use crate::types::{Nanos, NodeId};
 
+/// A node that applies none of its committed entries for this long has stalled.
+const STALL_NS: u64 = 3 * Nanos::SECOND;
+
+/// Whether the core keeps applying committed entries.
+#[derive(Debug)]
+struct Progress {
+    applied: u64,
+    /// When `applied` last moved, or had reached the commit position.
+    at: Nanos,
+    is_stalled: bool,
+}
+
+impl Progress {
+    fn sample(&mut self, now: Nanos, applied: u64, commit: u64) {
+        if applied != self.applied || applied >= commit {
+            (self.applied, self.at) = (applied, now);
+        }
+        self.is_stalled = now.since(self.at) >= STALL_NS;
+    }
+}
+
 /// The last sampled view.
 #[derive(Debug)]
 pub(crate) struct ClusterView {
@@ -20,6 +41,7 @@ pub(crate) struct ClusterView {
     last_transfer: Option<String>,
     /// Why the node does not follow, while its log contradicts the group's.
     divergence: Option<Event>,
+    progress: Progress,
 }
 
 /// What is seen at one moment.
@@ -34,7 +56,8 @@ impl ClusterView {
     /// Before anything was seen.
     pub(crate) fn new(now: Nanos) -> Self {
         let seen = Seen { quorum: false, leader: None, term: 0 };
-        Self { seen, since: (now, wall()), last_transfer: None, divergence: None }
+        let progress = Progress { applied: 0, at: now, is_stalled: false };
+        Self { seen, since: (now, wall()), last_transfer: None, divergence: None, progress }
     }
 
     /// Keeps how a hand-over ended, for whoever ordered it.
@@ -72,6 +95,12 @@ impl ClusterView {
         if seen != self.seen {
             (self.seen, self.since) = (seen, (now, wall()));
         }
+        self.progress.sample(now, words.applied.load(Relaxed), words.commit.load(Relaxed));
+    }
+
+    /// Whether the node has a leader and applies what that leader commits.
+    pub(crate) fn is_current(&self) -> bool {
+        self.seen.quorum && self.divergence.is_none() && !self.progress.is_stalled
     }
 
     /// Whether this node leads and hears a quorum, or hears such a leader.
@@ -102,4 +131,24 @@ impl ClusterView {
 
 fn wall() -> Timestamp {
     Timestamp::try_from(SystemTime::now()).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_stalls_only_while_committed_entries_wait() {
+        let mut progress = Progress { applied: 0, at: Nanos(0), is_stalled: false };
+        for (now, applied, commit, is_stalled) in [
+            (0, 64, 64, false),
+            (STALL_NS, 64, 64, false),
+            (2 * STALL_NS - 1, 64, 256, false),
+            (2 * STALL_NS, 64, 256, true),
+            (3 * STALL_NS, 128, 256, false),
+        ] {
+            progress.sample(Nanos(now), applied, commit);
+            assert_eq!(progress.is_stalled, is_stalled, "at {now}");
+        }
+    }
 }

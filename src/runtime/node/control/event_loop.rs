@@ -156,8 +156,7 @@ impl<E: Storage> ControlThread<E> {
         }
         self.keys.look(&mut self.events);
         if let Some(subscribers) = &mut self.subscribers {
-            let has_leader = self.view.quorum() && self.view.divergence().is_none();
-            subscribers.look(now, &self.keys, has_leader, &mut self.events);
+            subscribers.look(now, &self.keys, self.view.is_current(), &mut self.events);
         }
         self.keys.certificates.look(now, &self.catch_up, &self.locations, &mut self.events);
         if self.stop.load(Ordering::Acquire) {
