@@ -25,6 +25,8 @@ pub(crate) struct Contents {
     pub(crate) group: GroupId,
     pub(crate) registry: Registry,
     pub(crate) keys: Issuers,
+    /// Each credential's SoupBinTCP user and its position in the registry, sorted.
+    users: Vec<([u8; USER_BYTES], usize)>,
 }
 
 /// The credential with which a subscriber has logged in.
@@ -41,6 +43,13 @@ impl Login {
 }
 
 impl Contents {
+    fn index_users(&mut self) {
+        let credentials = self.registry.credentials().iter().enumerate();
+        self.users.clear();
+        self.users.extend(credentials.map(|(at, issued)| (soup_user(issued.name, issued.id), at)));
+        self.users.sort_unstable();
+    }
+
     fn is_valid(&self, login: &Login) -> bool {
         let issued = self.registry.current(login.name, login.id);
         issued.is_some_and(|issued| self.keys.find(issued.key).is_some())
@@ -53,7 +62,10 @@ impl Directory {
     }
 
     pub(crate) fn update(&self, change: impl FnOnce(&mut Contents)) {
-        change(&mut self.0.contents.write().unwrap_or_else(PoisonError::into_inner));
+        let mut contents = self.0.contents.write().unwrap_or_else(PoisonError::into_inner);
+        change(&mut contents);
+        contents.index_users();
+        drop(contents);
         self.0.revision.fetch_add(1, Ordering::Release);
     }
 
@@ -69,13 +81,15 @@ impl Directory {
             core::array::from_fn(|n| bytes.get(n).copied().unwrap_or(0))
         };
         let contents = self.read();
-        let issued = contents.registry.credentials().iter().find(|issued| {
-            soup_user(issued.name, issued.id) == user
-                && contents.keys.find(issued.key).is_some_and(|(_, key)| {
+        let first = contents.users.partition_point(|(name, _)| *name < user);
+        let matching = contents.users[first..].iter().take_while(|(name, _)| *name == user);
+        let issued =
+            matching.map(|&(_, at)| &contents.registry.credentials()[at]).find(|issued| {
+                contents.keys.find(issued.key).is_some_and(|(_, key)| {
                     let expected = soup_password(&key, contents.group, issued.name, issued.id);
                     equal_tags(padded(expected), padded(password))
                 })
-        })?;
+            })?;
         Some(Login { name: issued.name, id: issued.id })
     }
 
@@ -156,5 +170,12 @@ mod tests {
         assert_ne!(directory.revision(), revision);
         assert_eq!(rights(&owner), [false; 3]);
         assert_eq!(login("alice", first.soup_password()), None);
+        assert_eq!(login(second.soup_user(), second.soup_password()), Some(reader));
+
+        // A long name's user comes from the low 30 bits of the id, so these two share one.
+        let (name, id): (IdentityName, u64) = ("drop-copy2".parse().unwrap(), 2 + (1 << 30));
+        change(name, id, Action::Issue { key: key.fingerprint(), replaces: 0 });
+        let third = Credential::derive(&key, GroupId::default(), name, id);
+        assert_eq!(login(second.soup_user(), third.soup_password()), Some(Login { name, id }));
     }
 }

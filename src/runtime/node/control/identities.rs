@@ -54,7 +54,9 @@ impl IdentityHandler {
         let (spare, copies) = (bounded(1), bounded(1));
         let keys = keys.map(|keys| *keys.identity()).unwrap_or_default();
         let (directory, issuers) = (Directory::default(), Issuers::new(&keys, hmac_sha256));
-        directory.update(|to| *to = Contents { group, registry: registry.clone(), keys: issuers });
+        directory.update(|to| {
+            (to.group, to.registry, to.keys) = (group, registry.clone(), issuers);
+        });
         // Both channels are empty.
         let _ = (new_keys.0.try_send(issuers), spare.0.try_send(Registry::default()));
         let link =
