@@ -66,6 +66,7 @@ enum Fault {
     ChangesItsIdentity,
     PublishesNothing,
     PublishesTheWordOnly,
+    PublishesTheFirstOfARun,
     HasASmallHeader,
     Moves,
     // Transports.
@@ -472,9 +473,17 @@ impl SegmentMemory for BadMemory {
                 let all = self.own.len();
                 self.inner.bytes_mut(0, all).copy_from_slice(&self.own);
                 self.inner.publish(offset, word);
-                self.own = self.inner.bytes(0, all).to_vec();
+                // Leaked, so that the allocator cannot return the first address again.
+                let moved = self.inner.bytes(0, all).to_vec();
+                std::mem::forget(std::mem::replace(&mut self.own, moved));
             }
             _ => self.inner.publish(offset, word),
+        }
+    }
+    fn publish_run(&mut self, offset: u64, word: u32, bytes: u64) {
+        self.publish(offset, word);
+        if self.fault != Fault::PublishesTheFirstOfARun {
+            self.inner.publish_run(offset, word, bytes);
         }
     }
     fn published(&self, offset: u64) -> u32 {
@@ -505,7 +514,11 @@ fn hot_tiers_that_break_a_rule_are_caught() {
         hot_tier::check(tier, BYTES, reopen)
     };
     judge(Fault::None).unwrap();
-    let cases: [Case<Named>; 8] = [
+    let cases: [Case<Named>; 9] = [
+        (
+            Fault::PublishesTheFirstOfARun,
+            |failure| matches!(failure, Named::Bytes { step, .. } if step.contains("run")),
+        ),
         (Fault::PopulatesNothing, |failure| {
             matches!(failure, Named::Bytes { .. } | Named::NotRefused { .. })
         }),
