@@ -85,3 +85,36 @@ fn setting_output_tls() {
     let untrusted = err(&stranger.run(0, &line));
     assert!(untrusted.contains("unacceptable certificate"), "{untrusted}");
 }
+
+#[test]
+fn a_fill_reaches_both_owners_and_a_drop_copy_but_nobody_else() {
+    let mut feed = Feed::found_with(1, "book", &[]).start_all();
+    let [alice, bob, copy] = ["alice", "bob", "copy"].map(|name| {
+        let [file, ..] = feed.issue(name);
+        file
+    });
+    feed.stdout(0, "identity grant copy alice");
+    feed.stdout(0, "identity grant copy bob");
+    let input = feed.group.path().join("order");
+    for (file, order) in [(&alice, "new sell 100 @ 10.00 id 1"), (&bob, "new buy 40 @ 10.00 id 2")]
+    {
+        std::fs::write(&input, order).unwrap();
+        let mut send = crate::group::quorate();
+        send.args(["send", "--credential"]).arg(file).stdin(std::fs::File::open(&input).unwrap());
+        let output = send.arg("--config").arg(&feed.group.nodes[0].file).output().unwrap();
+        assert!(output.status.success(), "{}", err(&output));
+    }
+    for (stream, owner, other, fill) in [
+        ("@alice", &alice, &bob, "fill id 1 sell 40 @ 10.00 left 60 maker trade 1"),
+        ("@bob", &bob, &alice, "fill id 2 buy 40 @ 10.00 left 0 taker trade 1"),
+    ] {
+        let subscribe = format!("subscribe --stream {stream} --count 1");
+        for reader in [owner, &copy] {
+            let read = feed.stdout(0, &format!("{subscribe} --credential {reader}"));
+            assert!(read.starts_with('1') && read.trim_end().ends_with(fill), "{read}");
+        }
+        for line in [format!("{subscribe} --credential {other}"), subscribe] {
+            assert!(feed.refusal(0, &line).contains("access denied"), "{line}");
+        }
+    }
+}

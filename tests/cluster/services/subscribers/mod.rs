@@ -31,7 +31,11 @@ impl Feed {
     }
 
     fn found(nodes: u16, set: &[&str]) -> Self {
-        let mut group = Group::found(nodes, "sequencer", set);
+        Self::found_with(nodes, "sequencer", set)
+    }
+
+    fn found_with(nodes: u16, service: &str, set: &[&str]) -> Self {
+        let mut group = Group::found(nodes, service, set);
         let addresses: Vec<SocketAddr> =
             (0..nodes).map(|_| group.free_address().parse().unwrap()).collect();
         for node in &mut group.nodes {
