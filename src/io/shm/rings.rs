@@ -309,7 +309,11 @@ mod tests {
             let (mut client, mut node, _) = pair();
             client.copy_in(&u32::to_le_bytes(length));
             client.own(WRITTEN).store(written, Ordering::Release);
-            assert_eq!(node.read(&mut [0; DATAGRAM_BYTES_MAX]), Err(Corrupt), "{written} {length}");
+            assert_eq!(
+                node.read(&mut vec![0; DATAGRAM_BYTES_MAX]),
+                Err(Corrupt),
+                "{written} {length}"
+            );
         }
     }
 

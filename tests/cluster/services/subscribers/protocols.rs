@@ -126,10 +126,10 @@ fn mold_publishes_and_answers_listed_networks() {
     let (receiver, listed, unlisted) = (bind("127.0.0.1"), bind("127.0.0.1"), bind("127.0.0.2"));
     let server = feed.group.free_address();
     let destination = format!("output.mold.destination={}", receiver.local_addr().unwrap());
-    let listen = format!("output.mold.listen={server}");
+    let requests = format!("output.mold.listen={server}");
     let networks = "output.mold.request_networks=127.0.0.0/31";
     feed.group
-        .start_node_with(0, &["output.mold.stream=commands", &destination, &listen, networks]);
+        .start_node_with(0, &["output.mold.stream=commands", &destination, &requests, networks]);
     publish(&mut feed.group.client("publisher"), 1..=50, 100);
 
     let mut next = 1;
