@@ -19,7 +19,7 @@ pub const LOCK_NAME: &str = "lock";
 /// Where Linux tells which boot this is.
 const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
 /// A memory file system gets each page that is reserved: background work takes so many bytes of it at a time.
-const RESERVE_BYTES: u64 = 4096;
+const RESERVE_BYTES: u64 = background::PIECE_BYTES as u64;
 
 /// The default [`Disk`]: a data directory, locked against other processes until the last clone is
 /// dropped.

@@ -254,8 +254,6 @@ shared_words! {
     state_hash,
     /// See `state_hash` (core).
     hash_sequence,
-    /// 3 once output streams are enabled, and 0 before (core).
-    feature_level,
     /// Generation of the last frame of the log (core).
     last_generation,
     /// Term of the last frame of the log (core).
@@ -382,6 +380,8 @@ shared_words! {
     intake_limit,
     /// Times that the leader paused its intake for that limit (core).
     intake_pauses,
+    /// 3 once output streams are enabled, and 0 before (core).
+    feature_level,
     ;
     /// What a leader knows of the others; empty on others (core).
     followers: FollowerWords * NODES_MAX,

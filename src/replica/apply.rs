@@ -44,17 +44,24 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let mut pause_at = self.state.next_checkpoint();
         let interval = self.settings.hash_interval;
         let mut hash_at = Sequence((self.state.sequence().0 + 1).next_multiple_of(interval));
+        let mut outcome = Outcome::None;
         for (position, header, payload) in self.log.frames(at, end) {
             at = position.plus(header.span());
             applied += 1;
             (term, chain) = (header.term(), header.chain());
             let kind = header.kind().expect("only verified frames are applied");
-            let done = current_entry::apply(&mut self.state, position, kind, &header, payload);
+            let replied = current_entry::during(
+                position,
+                &header,
+                #[inline(always)]
+                || self.state.apply_entry(kind, &header, payload, &mut outcome),
+            );
+            let sequence = self.state.sequence();
             if self.state.has_published() && !self.output.append(&self.state, at, chain) {
                 pause_at = at;
             }
             let chosen = self.stages.reached(Stage::Applied, at, &self.shared);
-            if let Outcome::Replied { session, client_sequence, answer } = done.outcome {
+            if let Some((session, client_sequence, answer)) = replied {
                 commands += 1;
                 if leads
                     && let Some(lane) =
@@ -64,12 +71,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                     self.stages.replies_in(self.clients.lanes.end(lane));
                 }
             } else {
-                match done.outcome {
+                match outcome {
                     Outcome::Repeated { .. } => self.counters.duplicates += 1,
                     Outcome::Refused { .. } => self.counters.gaps_refused += 1,
                     // Its client is told before the next entry, which may be of that session.
                     Outcome::SessionOpened { .. } | Outcome::SessionsFull { .. } if leads => {
-                        (session_outcome, pause_at) = (Some(done.outcome), at);
+                        (session_outcome, pause_at) = (Some(outcome), at);
                     }
                     _ => {}
                 }
@@ -82,20 +89,20 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 }
                 if kind == Kind::GroupSetting {
                     set = true;
-                    last = stops_group(payload).then_some((done.sequence, term));
+                    last = stops_group(payload).then_some((sequence, term));
                     if self.controls_changed() {
                         pause_at = at; // each change is told by itself
                     }
                 }
                 if leads {
-                    self.clients.answer(&self.state, &done.outcome);
+                    self.clients.answer(&self.state, &outcome);
                 }
             }
-            if done.sequence == hash_at {
+            if sequence == hash_at {
                 hash_at.0 += interval;
                 self.state.sessions_mut().update_digests();
-                hash = Some((done.sequence, self.state.state_hash()));
-                if self.hash_reports.starts_period(done.sequence, done.time) {
+                hash = Some((sequence, self.state.state_hash()));
+                if self.hash_reports.starts_period(sequence, self.state.time()) {
                     break;
                 }
             }

@@ -2,10 +2,8 @@
 
 use core::cell::Cell;
 
+use crate::frame::FrameHeader;
 use crate::frame::entry_id::EntryId;
-use crate::frame::{FrameHeader, Kind};
-use crate::service::Service;
-use crate::session::{Applied, State};
 use crate::types::{Chain, Position, Sequence};
 
 /// No entry has sequence 0.
@@ -15,17 +13,11 @@ thread_local! {
     static CURRENT: Cell<EntryId> = const { Cell::new(NONE) };
 }
 
-/// [`State::apply_frame`] for the frame at `position`. A panic leaves the entry recorded.
+/// Runs `apply` for the frame at `position`. A panic leaves the entry recorded.
 #[inline(always)]
-pub(super) fn apply<S: Service>(
-    state: &mut State<S>,
-    position: Position,
-    kind: Kind,
-    header: &FrameHeader,
-    payload: &[u8],
-) -> Applied {
+pub(super) fn during<T>(position: Position, header: &FrameHeader, apply: impl FnOnce() -> T) -> T {
     set(EntryId::of(position, header));
-    let applied = state.apply_frame(kind, header, payload);
+    let applied = apply();
     set(NONE);
     applied
 }

@@ -131,7 +131,9 @@ impl<D: Disk> ReplayLog<'_, D> {
             generation =
                 found.leadership(generation).map_or(generation, |opened| opened.generation);
             let kind = found.header.kind().expect("the walk lets only known kinds pass");
-            current_entry::apply(state, found.position, kind, &found.header, found.payload);
+            current_entry::during(found.position, &found.header, || {
+                state.apply_frame(kind, &found.header, found.payload)
+            });
             applied(state, walker.before());
         }
         Ok(Place { before: walker.before(), generation })

@@ -376,8 +376,28 @@ impl<S: Service> State<S> {
     }
     /// Applies one committed entry: `kind` and `payload` are those of `header`. Entries come in order, each once, as
     /// [`check_frame`](crate::frame::check_frame) lets them pass; asserted.
-    #[inline(always)]
+    #[inline]
     pub fn apply_frame(&mut self, kind: Kind, header: &FrameHeader, payload: &[u8]) -> Applied {
+        let mut outcome = Outcome::None;
+        if let Some((session, client_sequence, answer)) =
+            self.apply_entry(kind, header, payload, &mut outcome)
+        {
+            outcome = Outcome::Replied { session, client_sequence, answer };
+        }
+        Applied { sequence: self.sequence, time: self.time, outcome }
+    }
+    /// As [`State::apply_frame`]. Returns the fields of [`Outcome::Replied`], or stores any other
+    /// outcome in `other`. Kept apart, they stay in registers: reading an `Outcome` back just after
+    /// it was written in pieces stalls the CPU.
+    #[inline(always)]
+    pub(crate) fn apply_entry(
+        &mut self,
+        kind: Kind,
+        header: &FrameHeader,
+        payload: &[u8],
+        other: &mut Outcome,
+    ) -> Option<(SessionId, ClientSequence, Answer)> {
+        self.output.get_mut().start_entry();
         if kind != Kind::Padding {
             let sequence = header.sequence();
             assert!(sequence == self.sequence.next(), "entries are applied in order, each once");
@@ -386,13 +406,12 @@ impl<S: Service> State<S> {
                 if self.mutants.has(Mutant::ClockGoesBack) { Timestamp(0) } else { self.time };
             self.time = before.max(header.timestamp());
         }
-        self.output.get_mut().start_entry();
         let skip = self.skipped.covers(header);
-        let outcome = match kind {
-            Kind::Command | Kind::CommandBatch => self.command(kind, payload, skip),
-            _ => self.apply_engine_entry(kind, payload, skip),
-        };
-        Applied { sequence: self.sequence, time: self.time, outcome }
+        if matches!(kind, Kind::Command | Kind::CommandBatch) {
+            return self.command(kind, payload, skip, other);
+        }
+        *other = self.apply_engine_entry(kind, payload, skip);
+        None
     }
     /// The reply of the last applied entry, if its outcome was [`Outcome::Replied`].
     #[inline(always)]
@@ -668,9 +687,16 @@ impl<S: Service> State<S> {
         Outcome::SessionClosed { id, reason }
     }
     #[inline(always)]
-    fn command(&mut self, kind: Kind, payload: &[u8], skip: bool) -> Outcome {
+    fn command(
+        &mut self,
+        kind: Kind,
+        payload: &[u8],
+        skip: bool,
+        other: &mut Outcome,
+    ) -> Option<(SessionId, ClientSequence, Answer)> {
         let Ok((prefix, bytes)) = CommandPrefix::ref_from_prefix(payload) else {
-            return Outcome::Malformed;
+            *other = Outcome::Malformed;
+            return None;
         };
         let session = SessionId(prefix.session.get());
         let client_sequence = ClientSequence(prefix.client_sequence.get());
@@ -679,7 +705,8 @@ impl<S: Service> State<S> {
         let Some(mut open) =
             self.sessions.edit(session).filter(|open| open.expects(client_sequence))
         else {
-            return self.out_of_order(session, client_sequence, received, bytes);
+            *other = self.out_of_order(session, client_sequence, received, bytes);
+            return None;
         };
         open.forget_through(ClientSequence(received));
         self.effects.get_mut().begin();
@@ -708,7 +735,7 @@ impl<S: Service> State<S> {
         self.effects.get_mut().keep();
         self.reply_bytes = reply.written().len();
         open.record(client_sequence, answer, (self.sequence, self.time), reply.written());
-        Outcome::Replied { session, client_sequence, answer }
+        Some((session, client_sequence, answer))
     }
     /// A command that is not the next one of an open session.
     #[cold]

@@ -80,6 +80,8 @@ pub struct OutputSettings {
     pub queue_bytes: usize,
     /// The room that the queue must have before an entry is applied.
     pub entry_bytes: usize,
+    /// The disk space that writing must leave free.
+    pub reserve_bytes: u64,
     /// Planted bugs.
     pub mutants: Mutants,
 }
@@ -100,6 +102,7 @@ impl OutputSettings {
             backlog_bytes: 4 * MIB,
             queue_bytes: 8 * MIB,
             entry_bytes: ENTRY_OUTPUT_BYTES_MAX + STREAMS_MAX * queue::NAME_RECORD_BYTES,
+            reserve_bytes: 0,
             mutants: Mutants::NONE,
         }
     }

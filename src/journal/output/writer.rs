@@ -104,6 +104,7 @@ impl<D: Disk> OutputWriter<D> {
             store.queue.wake_writer_after(self.seen, Some(0));
             return false;
         }
+        let unwritten_bytes = catalog.unwritten_bytes as u64;
         drop(catalog);
         let wake_after = if self.due.is_some() { settings.block_bytes / 2 } else { 0 };
         let stalled = waits && backlog_is_full;
@@ -116,7 +117,8 @@ impl<D: Disk> OutputWriter<D> {
         if !(rolls || block_is_due) || (self.failing && now < self.not_before) {
             return false;
         }
-        let result = if rolls { self.start_segment() } else { Ok(()) };
+        let result = self.check_space(unwritten_bytes);
+        let result = result.and_then(|()| if rolls { self.start_segment() } else { Ok(()) });
         match result.and_then(|()| if block_is_due { self.write_block() } else { Ok(()) }) {
             Ok(()) => (self.failing, self.dropping) = (false, false),
             Err(error) => {
@@ -150,6 +152,15 @@ impl<D: Disk> OutputWriter<D> {
     #[must_use]
     pub fn has_mail(&self) -> bool {
         self.store.queue.writer_is_due()
+    }
+
+    /// The reserve is for the node state and snapshots, without which the log cannot be trimmed.
+    fn check_space(&self, bytes: u64) -> io::Result<()> {
+        let reserve = self.store.settings.reserve_bytes;
+        if reserve > 0 && self.disk.space_left()?.is_some_and(|left| left < reserve + bytes) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        Ok(())
     }
 
     fn is_full(&self) -> bool {

@@ -56,7 +56,10 @@ impl<'a, D: Disk + Clone, S: Service> OutputReplay<'a, D, S> {
         fresh: &'a dyn Fn() -> State<S>,
     ) -> Self {
         Self {
-            settings: OutputSettings::new(settings.group.id, settings.output_retention),
+            settings: OutputSettings {
+                reserve_bytes: settings.disk.full_bytes,
+                ..OutputSettings::new(settings.group.id, settings.output_retention)
+            },
             wakers: QueueWakers { core, writer: Arc::new(bells.writer.1.clone()) },
             fresh,
             start: None,

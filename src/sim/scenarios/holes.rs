@@ -68,7 +68,7 @@ fn the_winner_of_an_election_does_not_wait_for_the_dead_member() {
 /// Leaders die with much under way, and all clients have the sessions that they had.
 fn leaders_gone() -> Script {
     let mut script = busy(Script::of(3));
-    (script.plan.think_ns, script.plan.commands) = (MS, 8000);
+    (script.plan.think_ns, script.plan.commands) = (MS / 4, 20_000);
     (0..4).fold(script, |script, turn| script.at(800 + 700 * turn, Fault::Crash, 0, 300))
 }
 

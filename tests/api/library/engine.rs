@@ -287,7 +287,7 @@ fn who_listens_hears_every_event_in_order_and_as_it_is_written() {
     heard.extend(events.try_iter());
     let text = fs::read_to_string(folder.0.path().join("node-0/events.jsonl")).unwrap();
     // How the node itself started and stopped is written, and is no event of the group.
-    let of_the_node = ["Q-1001", "Q-1190", "Q-1191", "Q-1192"];
+    let of_the_node = ["Q-1001", "Q-1190", "Q-1191", "Q-1192", "Q-1315"];
     let codes = text.lines().filter_map(|line| line.split("\"code\":\"").nth(1)?.get(..6));
     let (own, written): (Vec<_>, Vec<_>) = codes.partition(|code| of_the_node.contains(code));
     let heard: Vec<_> = heard.iter().map(|event| format!("Q-{}", event.code())).collect();

@@ -162,6 +162,8 @@ const BESIDE: &[&[&str]] = &[
     &["dump", "--kind", "command", "--decoder", "sed -u 's/^/bytes /'"],
     &["dump", "--kind", "command", "-x", "-n", "1"],
     &["import", "NEW"],
+    &["streams", "--verify"],
+    &["messages", "commands"],
 ];
 
 /// A location, a system and a module, and then the group takes the location.

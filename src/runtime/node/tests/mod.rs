@@ -183,8 +183,14 @@ fn setting_sync_group_delay_us() {
 
 /// Keys of `group` and `members` of which nodes may have different values: names, what each datagram carries by itself, and
 /// what is its place in the list anyway.
-const NOT_COMPARED: &[&str] =
-    &["group.id", "group.name", "members.*.id", "members.*.name", "members.*.catch_up"];
+const NOT_COMPARED: &[&str] = &[
+    "group.id",
+    "group.name",
+    "members.*.id",
+    "members.*.name",
+    "members.*.catch_up",
+    "members.*.output",
+];
 
 #[test]
 fn what_must_be_the_same_on_all_nodes_is_compared() {
