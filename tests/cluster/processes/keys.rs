@@ -54,7 +54,7 @@ fn assert_secret(group: &Group) {
     let path = group.nodes[0].settings.keys.file.clone().unwrap();
     let text = fs::read_to_string(path).unwrap();
     let secrets: Vec<_> = text.lines().filter_map(|line| line.rsplit(' ').next()).collect();
-    assert_eq!(secrets.len(), 2);
+    assert_eq!(secrets.len(), 3, "group, client and identity");
     let shown =
         out(&quorate().args(["config", "show"]).arg(&group.nodes[0].file).output().unwrap());
     assert!(shown.contains("group.key"), "{shown}");
