@@ -2,6 +2,7 @@
 
 use super::datagram::StatusBody;
 use super::round_trip::RoundTrip;
+use crate::limits::NODES_MAX;
 use crate::types::{Nanos, Position, Received};
 
 /// Who sets the pace of a sender.
@@ -128,8 +129,8 @@ pub(crate) fn paced(
     }
 }
 
-/// The highest position that at least `needed` of `positions` have reached. There are few of them,
-/// so counting is cheaper than sorting.
+/// The highest position that at least `needed` of `positions` have reached. There are at most
+/// [`NODES_MAX`] of them, and `needed` is at least 1.
 #[inline(always)]
 pub(crate) fn nth_highest(
     positions: &(impl Iterator<Item = Position> + Clone),
@@ -138,8 +139,14 @@ pub(crate) fn nth_highest(
     if needed == 1 {
         return positions.clone().max();
     }
-    let reached = |at: &Position| positions.clone().filter(|other| other >= at).count() >= needed;
-    positions.clone().filter(reached).max()
+    let (mut sorted, mut count) = ([Position(0); NODES_MAX], 0);
+    for position in positions.clone() {
+        sorted[count] = position;
+        count += 1;
+    }
+    let sorted = &mut sorted[..count];
+    sorted.sort_unstable_by(|a, b| b.cmp(a));
+    sorted.get(needed - 1).copied()
 }
 
 #[cfg(test)]
