@@ -19,7 +19,7 @@ pub struct Change {
     pub name: IdentityName,
     /// The random id of its credential; never 0. A change that names another id has no effect.
     pub id: u64,
-    /// What changes.
+    /// The change to this identity.
     pub action: Action,
 }
 

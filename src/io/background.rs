@@ -3,10 +3,10 @@
 //! A polling thread never sleeps, so it cannot preempt another thread, whatever the priorities. It waits for the other's time
 //! slice to end, which takes milliseconds. Three rules prevent that:
 //!
-//! 1. A background thread reads and writes in small pieces, and yields the CPU after each short *stint*.
-//! 2. Next to CPU-bound threads every yield costs a whole time slice, so its stints grow to match. Otherwise it would starve.
+//! 1. A background thread reads and writes in small pieces, and yields the CPU after each short *burst*.
+//! 2. Next to CPU-bound threads every yield costs a whole time slice, so its bursts grow to match. Otherwise it would starve.
 //! 3. A tool in another login session or control group has its own CPU share, and most of its yields let nobody run (sched(7),
-//!    "The autogroup feature"). Such a *guest* remembers that it has met polling threads, and sleeps between stints.
+//!    "The autogroup feature"). Such a *guest* remembers that it has met polling threads, and sleeps between bursts.
 //!
 //! `benches/background.rs` measures the effect. With `threads.placement = "dedicated"` no rule applies.
 
@@ -19,18 +19,18 @@ use super::clock::HostClock;
 use super::cpu::{self, Refused};
 use crate::types::{Nanos, Position};
 
-/// Rule 1: the length of a stint, ns, and the most bytes in one read or write.
+/// Rule 1: the length of a burst, ns, and the most bytes in one read or write.
 const STINT_NS: u64 = 10 * Nanos::MICROSECOND;
 pub(super) const PIECE_BYTES: usize = 16 * 1024;
 /// Rule 2: two yields in a row that take longer than this have met a CPU-bound thread, ns. A guest has the lowest priority, so
 /// its yields take longer next to any thread.
 const BUSY_NS: u64 = 200 * Nanos::MICROSECOND;
 const BUSY_FOR_GUEST_NS: u64 = Nanos::MILLISECOND;
-/// Rule 2: the longest stint, ns.
+/// Rule 2: the longest burst, ns.
 const STINT_NS_MAX: u64 = 8 * Nanos::MILLISECOND;
 /// Rule 3: a yield that takes longer than this has let another thread run, ns.
 const ALONE_NS: u64 = 3 * Nanos::MICROSECOND;
-/// Rule 3: the sleep after two stints of work, ns. With shorter sleeps the kernel counts the guest as load, and moves the
+/// Rule 3: the sleep after two bursts of work, ns. With shorter sleeps the kernel counts the guest as load, and moves the
 /// polling threads together to make room for it.
 const GUEST_REST_NS: u64 = Nanos::MILLISECOND;
 /// Rule 3: each meeting doubles the number of sleeps before the next yield, up to this.
@@ -94,7 +94,7 @@ impl Stint {
     fn next(self, left: Nanos, back: Nanos) -> Self {
         let away_ns = back.since(left);
         let busy_ns = if self.company.is_some() { BUSY_FOR_GUEST_NS } else { BUSY_NS };
-        // The scheduler answers a long stint with a long wait next to any thread, so only a short stint is evidence.
+        // The scheduler answers a long burst with a long wait next to any thread, so only a short burst is evidence.
         let twice_ns = if self.is_long { 0 } else { away_ns.min(self.away_ns) };
         let ns = twice_ns.saturating_sub(busy_ns).clamp(STINT_NS, STINT_NS_MAX);
         let has_met_polling = (ALONE_NS..busy_ns).contains(&away_ns);
@@ -159,7 +159,7 @@ pub fn enter_if(nobody_waits: bool) {
     STINT.set(yields.then(|| STINT.get().unwrap_or_else(|| Stint::first(HostClock.now()))));
 }
 
-/// Begins a new stint after a sleep of any length.
+/// Begins a new burst after a sleep of any length.
 #[doc(hidden)]
 pub fn has_waited(_ns: u64) {
     let restart = |stint| Stint { until: HostClock.now().plus(STINT_NS), is_long: false, ..stint };
@@ -172,7 +172,7 @@ pub fn is_entered() -> bool {
     STINT.get().is_some()
 }
 
-/// Yields the CPU if the calling thread is in the background and its stint is over.
+/// Yields the CPU if the calling thread is in the background and its burst is over.
 pub fn give_way() {
     let Some(mut stint) = STINT.get() else { return };
     let left = HostClock.now();

@@ -145,7 +145,7 @@ pub enum OutputEvent {
     },
     /// Messages that could not be written were dropped, so that commands continue.
     Dropped {
-        /// How many.
+        /// The number of messages dropped.
         messages: u64,
     },
     /// Part of a file is corrupt.
@@ -157,7 +157,7 @@ pub enum OutputEvent {
     },
     /// Retention deleted segments.
     Purged {
-        /// How many.
+        /// The number of segments deleted.
         segments: u64,
     },
 }
