@@ -46,6 +46,7 @@ pub(crate) struct OutputStart<D: Disk> {
 pub(crate) struct StartedOutput<D: Disk> {
     pub(crate) store: OutputStore<D>,
     pub(crate) tap: OutputTap,
+    #[cfg_attr(not(feature = "io"), allow(dead_code))] // only a real node reports events
     pub(crate) report: OutputReport,
 }
 

@@ -216,7 +216,7 @@ fn no_subcommand_reports_a_closed_pipe() {
     let made = Log::with_commands(3000);
     made.write(&folder.0, made.tail.position);
     // There is no node for these, or nothing to show.
-    let nothing = ["counters", "events", "locations"];
+    let nothing = ["counters", "events", "locations", "messages"];
     let quiet = |verb: &&str| !WRITE.contains(verb) && !nothing.contains(verb);
     for (verb, more, _) in CALLS.iter().filter(|(verb, ..)| quiet(verb)) {
         let more = more.iter().map(|word| format!("'{word}'")).collect::<Vec<_>>().join(" ");

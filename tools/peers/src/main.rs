@@ -11,6 +11,8 @@ mod etcd;
 mod group;
 #[path = "../../../benches/instructions/memory.rs"]
 mod memory;
+#[path = "../../../benches/instructions/numbering.rs"]
+mod numbering;
 mod omni;
 mod raft_rs;
 mod streams;
