@@ -255,6 +255,10 @@ impl OutputReader {
         };
         let skips = self.store.settings.mutants.has(Mutant::SkipOutput) && located.run.count > 1;
         let Some(run) = self.load(&located, index)? else {
+            if cursor.last.take().is_some() {
+                // The cursor's shortcut may have led to another stream's run, so search once.
+                return self.read_some(cursor, budget, deliver);
+            }
             return Err(ReadError::TooOld { oldest: self.oldest_from(index, located.run.end())? });
         };
         let mut bytes = 0;
@@ -310,6 +314,8 @@ impl OutputReader {
             let mut later = last.later.clone();
             if let Some(record) = later.next()
                 && let Ok(fields) = self.index_record(last.segment, record)
+                // A rebuilt index may have other record numbers.
+                && fields.run().first == cursor.next
             {
                 return Ok(Found::Run(Located { segment: last.segment, run: fields.run(), later }));
             }

@@ -21,7 +21,7 @@ use crate::types::{Leadership, NodeId, Term};
 fn old_bytes(few: bool, rule: Option<Mutant>) -> Stage {
     let mut script = busy(Script::of(5));
     (script.plan.mutant, script.plan.command_bytes_max) = (rule, 200);
-    let script = script.part_off(1000, 0b00011, true, 400).part_off(1010, 0, true, 390);
+    let script = script.part_off(1000, 0b00011, true, 400).part_off(1005, 0, true, 395);
     let script = script.on(1120, Fault::Crash, (0, 0), 1500);
     let script = script.on(1390, Fault::Lag, (2, 1), 410);
     if few { script.on(1390, Fault::Lag, (2, 3), 410).stage() } else { script.stage() }
