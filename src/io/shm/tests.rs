@@ -315,7 +315,9 @@ fn a_flooding_client_does_not_starve_another() {
 #[test]
 fn clients_beyond_the_limit_use_udp_until_a_slot_is_free() {
     let mut node = node_with(None);
-    let mut held: Vec<_> = (0..CLIENTS_MAX).map(|_| Manual::new().attach(&mut node)).collect();
+    // The UDP sockets stay open: a client that reused a port would replace its earlier owner.
+    let clients: Vec<_> = (0..CLIENTS_MAX).map(|_| Manual::new()).collect();
+    let mut held: Vec<_> = clients.iter().map(|client| client.attach(&mut node)).collect();
     let mut late = client(KEY);
     for _ in 0..50 {
         send(&mut late, &node, b"by UDP");
