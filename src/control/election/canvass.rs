@@ -323,7 +323,7 @@ impl Election {
         let node = self.settings.members[from].node;
         self.event(Event::LeaderSync { from: node, tail: recency.tail });
         let intent = Intent::Pull { from: node, recency };
-        if recency.last > self.fenced {
+        if recency.last > self.fenced.min(self.promised) {
             self.fence(intent);
         } else {
             self.phase = Phase::Pulling;

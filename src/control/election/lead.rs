@@ -6,7 +6,7 @@ use super::{CALL_NS, Election, Intent, Mutant, Output, Phase, Target};
 use crate::control::event::{Event, TransferFailure};
 use crate::control::message::{Message, Standing};
 use crate::link::ControlToCore;
-use crate::types::{Incarnation, Leadership, Nanos, NodeId, Position};
+use crate::types::{Incarnation, Leadership, Nanos, NodeId, Position, Term};
 
 /// A leader waits this part of the leader timeout before it stands again above a newer term: another leader calls by then.
 const RENEW_PARTS: u64 = 3;
@@ -134,6 +134,9 @@ impl Election {
             member.voter && (known.promised <= leadership || known.promised == known.reserved)
         });
         if left.count() < self.settings.quorum() {
+            // Voters that only reserved a vote may still follow the core. It must stop, or they would never elect again.
+            let next = Leadership { term: Term(leadership.term.0.saturating_add(1)), ..leadership };
+            self.outputs.push_back(Output::ToCore(ControlToCore::Fence(next)));
             return self.lost_quorum(now);
         }
         let next = self.next_leadership();

@@ -231,3 +231,23 @@ fn a_vote_that_is_told_again_says_to_which_log_it_was_granted() {
     let to = recency(2, 4096);
     assert_eq!(granted.collect::<Vec<_>>(), [(7, to), (8, to)]);
 }
+
+#[test]
+fn leader_that_gives_up_stops_its_core_although_reserved_voters_still_follow() {
+    let mut rig = led(3);
+    // Both followers reserve a vote, and their confirmations are lost.
+    rig.cut = vec![(1, 0), (2, 0)];
+    for follower in [1, 2] {
+        rig.deliver(follower, 0, 2, RESERVE);
+    }
+    rig.run(2);
+    rig.cut.clear();
+    for follower in [1, 2] {
+        rig.deliver(0, follower, 3, Message::Canvass { round: 1 });
+    }
+    let leads_again = |rig: &Rig| {
+        let leads = |role| matches!(role, Role::Leads(of) if of > leadership(2));
+        rig.nodes.iter().any(|node| leads(node.role) && node.machine.leads())
+    };
+    assert!(rig.until(10 * TIMEOUT_MS, leads_again).is_some());
+}
