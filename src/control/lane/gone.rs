@@ -125,6 +125,9 @@ impl GoneSources {
         }
         if self.gone.is_empty() {
             self.failed.clear();
+        } else if why == CatchUpFailure::Silent {
+            // The snapshot's source may be dead, and a node that did not answer earlier may be back.
+            self.failed.retain(|&failed| self.gone.iter().any(|known| known.node == failed));
         }
     }
 
@@ -397,5 +400,24 @@ impl Lane {
         if self.pull.as_ref().is_some_and(|pull| matches!(pull.step, Step::Fetching(_))) {
             self.fail(now, CatchUpFailure::NothingMore);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn other_nodes_are_asked_again_when_the_snapshot_source_falls_silent() {
+        let [leader, follower, own] = [0, 1, 2].map(NodeId);
+        let (sources, mut gone) = (Sources::new(own, [leader, follower]), GoneSources::default());
+        gone.note(follower, Position(4096));
+        gone.failed(follower, false, CatchUpFailure::Gone);
+        gone.failed(leader, false, CatchUpFailure::Silent);
+        assert_eq!(gone.next(&sources), gone.of(follower));
+        gone.failed(follower, true, CatchUpFailure::Silent);
+        assert_eq!(gone.next(&sources), None);
+        gone.failed(leader, false, CatchUpFailure::Silent);
+        assert_eq!(gone.next(&sources).map(|source| source.node), Some(follower));
     }
 }
