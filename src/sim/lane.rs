@@ -130,10 +130,11 @@ impl World {
                 LaneOutput::Event(event) => {
                     self.coverage.hit("caught-up", u64::from(matches!(event, CaughtUp { .. })));
                     let why = CatchUpFailure::OtherGeneration;
-                    if matches!(event, CatchUpFailed { why: said, .. } if said == why)
-                        && let Some(lost) = &mut self.lost
-                    {
-                        lost.is_cut_off(node);
+                    if matches!(event, CatchUpFailed { why: said, .. } if said == why) {
+                        match &mut self.lost {
+                            Some(lost) => lost.is_cut_off(node),
+                            None => self.stranded[node] = self.plan.solo,
+                        }
                     }
                     self.trace.line(self.now, || format!("node {node}: {event:?}"));
                 }

@@ -387,6 +387,7 @@ impl World {
                 if first {
                     self.leave_one_door();
                 }
+                self.discard_stranded_logs();
                 if self.all_agree() && self.is_served_through_its_door() {
                     self.phase = Phase::Over;
                     self.checks.finish(|node| self.belongs(node))?;
@@ -445,7 +446,7 @@ impl World {
         let whole = |node: usize| {
             let process = self.machines[node].process.as_ref();
             let whole = process.is_some_and(|process| !process.core.observe().provisional);
-            whole && self.doomed_until[node] < self.now
+            whole && self.doomed_until[node] < self.now && self.rotten[node].is_none()
         };
         let electable = |node: &usize| self.plan.is_electable(*node);
         let mut order: Vec<usize> = self.plan.voters().filter(|&node| whole(node)).collect();

@@ -5,7 +5,7 @@ use std::io;
 use super::machine::{Alone, Machine, Opened, hot_log, limits};
 use super::plan::Plan;
 use super::survivors::survivors_list;
-use super::world::World;
+use super::world::{Event, World};
 use crate::control::changes::Wish;
 use crate::control::rejoin::next_generation;
 use crate::journal::hot::HotLog;
@@ -15,6 +15,7 @@ use crate::journal::opening::Opening;
 use crate::journal::recovery::{Boot, Recovered, RecoveryError, RecoverySettings, recover};
 use crate::journal::{HeapMemory, HeapView};
 use crate::limits::SOLO_WAIT_S_DEFAULT;
+use crate::replica::Doing;
 use crate::replica::alone::agreed;
 use crate::replica::members::in_force;
 use crate::types::{Leadership, Nanos, NodeId, Term};
@@ -86,6 +87,20 @@ impl World {
     pub(super) fn stop_to_go_alone(&mut self, node: usize) {
         self.machines[node].alone = Some(Alone::Agreed);
         self.stop(node);
+    }
+
+    /// Acts as the operator of a node that cannot rejoin after the designated primary's takeover, and discards its log.
+    pub(super) fn discard_stranded_logs(&mut self) {
+        for node in 0..self.plan.nodes {
+            let Some(process) = &self.machines[node].process else { continue };
+            let seen = process.core.observe();
+            let is_behind =
+                seen.doing == Doing::Follows { matched: false } && seen.tail.term < seen.fence.term;
+            if is_behind && core::mem::take(&mut self.stranded[node]) {
+                self.wipe(node);
+                self.schedule(self.now.plus(1), Event::Start(node));
+            }
+        }
     }
 
     /// What a node that went on alone wrote before it started.

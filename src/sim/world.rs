@@ -133,6 +133,8 @@ pub(super) struct World {
     pub(super) repair_seen_at: Nanos,
     /// By node: since when, on its own clock, bytes of its files are not what they were.
     pub(super) rotten: Vec<Option<Nanos>>,
+    /// By node: it reported that retention has deleted the point where its log diverges from the leader's.
+    pub(super) stranded: Vec<bool>,
     /// By node: what rotted last was of a header page.
     pub(super) page_rotted: Vec<bool>,
     /// The durability changes in this world: what is acknowledged may be in memory alone.
@@ -253,6 +255,7 @@ impl World {
             clock_error_ns: 0,
             repair_seen_at: Nanos(0),
             rotten: vec![None; plan.nodes],
+            stranded: vec![false; plan.nodes],
             page_rotted: vec![false; plan.nodes],
             memory_may_count: false,
             door_random: Prng::new(plan.seed ^ 0x4F50_454E),
