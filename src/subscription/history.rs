@@ -6,12 +6,12 @@
 use super::notice::{Reason, Refusal};
 use super::soup::SESSION_BYTES;
 use crate::frame::output::StreamName;
-use crate::limits::GENERATIONS_KEPT;
-use crate::types::Generation;
+use crate::types::{Generation, NodeId};
 
 /// The part of a session name that holds the stream's name. The rest is the generation's tag.
 const NAME_BYTES: usize = SESSION_BYTES - 2;
 const PADDING: u8 = b':';
+const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
 /// The session name of the subscriber's own private stream.
 pub const OWN_STREAM: &[u8] = b"@";
 
@@ -76,9 +76,8 @@ impl History {
         let current = (self.generation, u64::MAX);
         let mut known = self.cuts.iter().copied().chain([current]);
         let found = match claim {
-            // An earlier cut may have been forgotten.
-            Claim::Unstated if self.cuts.len() >= GENERATIONS_KEPT => None,
-            Claim::Unstated => known.next(),
+            // The first cut is unknown if it was forgotten, or if it discarded the entry that enabled streams.
+            Claim::Unstated => known.next().filter(|(oldest, _)| oldest.counter <= 1),
             Claim::Current => Some(current),
             Claim::Generation(claimed) => known.rfind(|&(generation, _)| generation == claimed),
             Claim::Tag(claimed) => known.rfind(|&(generation, _)| tag(generation) == claimed),
@@ -160,9 +159,15 @@ pub fn split_session(session: &[u8]) -> (Vec<u8>, Claim) {
     (name, Claim::Tag([first, second]))
 }
 
-/// The counter makes 36 successive generations distinct. The random part usually tells two
-/// independent recoveries apart.
+/// Chooses the random part of the generation that `node` opens by a forced recovery. Its last digit is the node's id, so
+/// recoveries on different nodes have different tags even if their counters are equal.
+#[must_use]
+pub fn random_for_recovery(node: NodeId, random: u32) -> u32 {
+    let (base, id) = (DIGITS.len() as u32, u32::from(node.0));
+    if id < base { random % (u32::MAX / base) * base + id } else { random }
+}
+
+/// The counter makes 36 successive generations distinct; see also [`random_for_recovery`].
 fn tag(generation: Generation) -> [u8; 2] {
-    const DIGITS: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
     [generation.counter, generation.random].map(|part| DIGITS[part as usize % DIGITS.len()])
 }

@@ -1,5 +1,7 @@
 use super::client::{Follower, SILENCE_NS, SubscribeError};
-use super::history::{Claim, History, NoStart, Start, session_name, split_session};
+use super::history::{
+    Claim, History, NoStart, Start, random_for_recovery, session_name, split_session,
+};
 use super::mold::{self, Answer, Datagram, END_OF_SESSION, Header, Network, RequestFilter};
 use super::notice::{Notice, Reason, Refusal};
 use super::server::{Connection, Phase, Timeouts};
@@ -93,6 +95,27 @@ fn resuming_needs_a_generation_once_a_cut_may_be_forgotten() {
     assert_eq!(refusal.reason, Reason::Cut { last: 0, generation: history.generation });
     assert_eq!(history.resolve(Start::At(1), Claim::Unstated), Ok(1));
     assert_eq!(history.resolve(Start::At(50), Claim::Generation(generation(0))), Ok(50));
+}
+
+#[test]
+fn resuming_needs_a_generation_if_streams_started_after_a_recovery() {
+    let first = History { oldest: 1, cuts: Vec::new(), ..history() };
+    assert_eq!(first.resolve(Start::At(50), Claim::Unstated), Ok(50));
+    let later = History { generation: Generation { counter: 2, ..NEW }, ..first };
+    assert!(matches!(later.resolve(Start::At(50), Claim::Unstated), Err(NoStart::Refused(_))));
+    assert_eq!(later.resolve(Start::At(1), Claim::Unstated), Ok(1));
+    assert_eq!(later.resolve(Start::At(50), Claim::Generation(later.generation)), Ok(50));
+}
+
+#[test]
+fn recoveries_on_different_nodes_have_different_session_names() {
+    let mut names = std::collections::BTreeMap::new();
+    for node in (0..36).map(NodeId) {
+        for random in (0..100).chain(u32::MAX - 100..=u32::MAX) {
+            let generation = Generation { counter: 2, random: random_for_recovery(node, random) };
+            assert_eq!(*names.entry(session_name(TRADES, generation)).or_insert(node), node);
+        }
+    }
 }
 
 #[test]

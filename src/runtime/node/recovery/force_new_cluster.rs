@@ -20,6 +20,7 @@ use crate::frame::members::{ListedMember, MemberList};
 use crate::io::clock::{Anchor, HostClock};
 use crate::io::random::random_u64;
 use crate::journal::hot::HotLog;
+use crate::journal::node_state::NodeState;
 use crate::journal::node_state::{CleanMark, NODE_STATE_NAME};
 use crate::journal::opening::Opening;
 use crate::link::Recency;
@@ -39,6 +40,7 @@ use crate::runtime::node::{NodeError, NodeOptions, bring_up, host, own_address};
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::service::Service;
 use crate::session::State;
+use crate::subscription::history::random_for_recovery;
 use crate::types::{Commit, Generation, Leadership, NodeId, Position, Tail, Term, Timestamp};
 
 /// How long to wait for answers from the other members.
@@ -153,7 +155,7 @@ pub fn go_on_alone<S: Service>(
         stopped.close()?;
         return Err(SurvivorError::Changed { tail });
     }
-    let leadership = next_leadership(recovered.state.leadership, recovered.last);
+    let leadership = next_leadership(settings.node.id, &recovered.state, recovered.last);
     let list = alone(&stopped.list, settings.node.id)?;
     stopped.append(settings, leadership, &list)?;
     let generation = leadership.generation;
@@ -198,7 +200,7 @@ pub(in crate::runtime::node) fn take_over<E: Environment, S: Service>(
         stopped.close()?;
         return Ok(false);
     };
-    let leadership = next_leadership(node_state.leadership, last);
+    let leadership = next_leadership(settings.node.id, node_state, last);
     let behind = recovered.tail.sequence;
     stopped.append(settings, leadership, &alone)?;
     let generation = leadership.generation;
@@ -211,8 +213,10 @@ pub(in crate::runtime::node) fn take_over<E: Environment, S: Service>(
 }
 
 /// The first leadership of a generation that is newer than any this node has seen.
-fn next_leadership(promised: Leadership, written: Leadership) -> Leadership {
-    let random = random_u64() as u32;
+fn next_leadership(own: NodeId, state: &NodeState, written: Leadership) -> Leadership {
+    let (promised, drawn) = (state.leadership, random_u64() as u32);
+    // A node without its state may have opened a generation with the same counter before.
+    let random = if state.founded { random_for_recovery(own, drawn) } else { drawn };
     Leadership {
         generation: next_generation(promised.generation.max(written.generation), random),
         term: Term(promised.term.max(written.term).0 + 1),
