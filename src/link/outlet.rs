@@ -1,6 +1,6 @@
 //! The channel that carries a service's events from the core to the program, and the program's acknowledgement back.
 
-use core::sync::atomic::{AtomicU64, Ordering};
+use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use core::time::Duration;
 use std::sync::Arc;
 
@@ -39,26 +39,33 @@ impl ServiceEvent {
     }
 }
 
+/// What the consumer reports to the core.
+#[derive(Debug, Default)]
+struct Consumer {
+    taken: AtomicU64,
+    has_asked: AtomicBool,
+}
+
 /// The core's end.
 #[derive(Clone, Debug)]
 pub struct Outlet {
     to: Sender<ServiceEvent>,
-    taken: Arc<AtomicU64>,
+    consumer: Arc<Consumer>,
 }
 
 /// The receiver of a service's events. A node delivers them only while it leads.
 #[derive(Clone, Debug)]
 pub struct Inlet {
     from: Receiver<ServiceEvent>,
-    taken: Arc<AtomicU64>,
+    consumer: Arc<Consumer>,
 }
 
 /// Creates both ends of the channel.
 #[must_use]
 pub fn outlet() -> (Outlet, Inlet) {
     let (to, from) = bounded(DEPTH);
-    let taken = Arc::<AtomicU64>::default();
-    (Outlet { to, taken: Arc::clone(&taken) }, Inlet { from, taken })
+    let consumer = Arc::<Consumer>::default();
+    (Outlet { to, consumer: Arc::clone(&consumer) }, Inlet { from, consumer })
 }
 
 impl Outlet {
@@ -70,11 +77,15 @@ impl Outlet {
     /// numbers for other events.
     #[cfg(feature = "io")]
     pub(crate) fn forget_taken(&self) {
-        self.taken.store(0, Ordering::Relaxed);
+        self.consumer.taken.store(0, Ordering::Relaxed);
+    }
+    /// Whether the program has ever asked for an event.
+    pub(crate) fn has_consumer(&self) -> bool {
+        self.consumer.has_asked.load(Ordering::Relaxed)
     }
     /// Everything through this number was taken.
     pub(crate) fn taken(&self) -> u64 {
-        self.taken.load(Ordering::Relaxed)
+        self.consumer.taken.load(Ordering::Relaxed)
     }
 }
 
@@ -82,15 +93,17 @@ impl Inlet {
     /// Returns the next event without waiting.
     #[must_use]
     pub fn try_next(&self) -> Option<ServiceEvent> {
+        self.consumer.has_asked.store(true, Ordering::Relaxed);
         super::mail(&self.from)
     }
     /// Waits up to `timeout` for the next event.
     #[must_use]
     pub fn next(&self, timeout: Duration) -> Option<ServiceEvent> {
+        self.consumer.has_asked.store(true, Ordering::Relaxed);
         self.from.recv_timeout(timeout).ok()
     }
     /// Acknowledges all events up to and including `number`. Once that is committed, no leader delivers them again.
     pub fn taken_through(&self, number: u64) {
-        self.taken.fetch_max(number, Ordering::Relaxed);
+        self.consumer.taken.fetch_max(number, Ordering::Relaxed);
     }
 }

@@ -79,7 +79,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let cursor = effects.outbox.cursor().max(if opened { self.outgoing.cursor } else { 0 });
         let (capacity, last) = (effects.outbox.capacity(), effects.outbox.last());
         let (applied, appended) = (self.state.sequence().0, self.log.tail().sequence.0);
-        let load = EventLoad { capacity, last, cursor, taken, burst, applied, appended };
+        let has_consumer = self.outgoing.outlet.as_ref().is_some_and(Outlet::has_consumer);
+        let load =
+            EventLoad { capacity, last, cursor, taken, has_consumer, burst, applied, appended };
         let budget = self.outgoing.pacer.budget(now.at, &load);
         self.outgoing.intake_end = appended.checked_add(budget);
         if budget == 0 {

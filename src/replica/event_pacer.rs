@@ -4,7 +4,8 @@
 //! Whether `emit` fails at an entry is decided by the cursor entries before it in the log. So the
 //! leader must know before it appends a command that the queue will have room, and estimates this
 //! from the most events that a recent entry has emitted. It aims at a half-full queue, which leaves
-//! room for an entry that emits more.
+//! room for an entry that emits more. Without a recent estimate it assumes a moderate one, so that
+//! the first events after a pause are paced too.
 
 use crate::types::Nanos;
 
@@ -16,6 +17,8 @@ const EPOCH_ENTRIES: u64 = 4096;
 /// round trip, for [`SLOW_START_ENTRIES`] entries.
 const FIRST_WINDOW: u64 = 8;
 const SLOW_START_ENTRIES: u64 = 1024;
+/// The events per entry that are assumed when no recent entry emitted: the most ever seen, within these bounds.
+const ASSUMED_BURST: (u64, u64) = (4, 64);
 
 /// The leader's view of the event queue.
 #[derive(Clone, Copy, Debug, Default)]
@@ -27,6 +30,8 @@ pub(super) struct EventLoad {
     pub(super) cursor: u64,
     /// The consumer's acknowledgement.
     pub(super) taken: u64,
+    /// Whether a consumer has ever asked for an event.
+    pub(super) has_consumer: bool,
     /// The most events of one entry since the previous call.
     pub(super) burst: u64,
     /// The sequence numbers of the last entry applied and the last one appended.
@@ -39,6 +44,8 @@ pub(super) struct EventPacer {
     /// The most events of one entry, in the current and the previous epoch.
     bursts: [u64; 2],
     epoch_start: u64,
+    /// The most events of any entry so far.
+    largest_burst: u64,
     /// The last applied entry at the first call.
     first: Option<u64>,
     /// Since when intake has been held, and the consumer's acknowledgement at that time.
@@ -70,9 +77,13 @@ impl EventPacer {
         let seen = load.applied - *self.first.get_or_insert(load.applied);
         let may_emit = load.last > 0 || load.applied < SLOW_START_ENTRIES;
         let room = burst.max(load.capacity / 2).saturating_sub(load.last - load.cursor);
+        self.largest_burst = self.largest_burst.max(burst);
         match room.checked_div(burst) {
             Some(window) => window,
             None if may_emit && seen < SLOW_START_ENTRIES => FIRST_WINDOW + seen,
+            None if load.has_consumer => {
+                room / self.largest_burst.clamp(ASSUMED_BURST.0, ASSUMED_BURST.1)
+            }
             None => u64::MAX,
         }
     }
@@ -87,6 +98,7 @@ mod tests {
         last: 1048,
         cursor: 0,
         taken: 0,
+        has_consumer: false,
         burst: 10,
         applied: 5000,
         appended: 5030,
@@ -102,6 +114,24 @@ mod tests {
         };
         assert_eq!(pacer.budget(Nanos(0), &after(1)), 100);
         assert_eq!(pacer.budget(Nanos(0), &after(2)), u64::MAX);
+    }
+
+    #[test]
+    fn first_events_after_a_pause_are_paced_if_there_is_a_consumer() {
+        let idle = |applied| EventLoad {
+            last: 0,
+            burst: 0,
+            has_consumer: true,
+            applied,
+            appended: applied,
+            ..LOAD
+        };
+        let mut pacer = EventPacer::default();
+        assert_eq!(pacer.budget(Nanos(0), &idle(5000)), 512);
+        assert_eq!(pacer.budget(Nanos(0), &EventLoad { burst: 32, ..idle(6000) }), 64);
+        for epochs in 1..4 {
+            assert_eq!(pacer.budget(Nanos(0), &idle(6000 + epochs * EPOCH_ENTRIES)), 64);
+        }
     }
 
     #[test]
