@@ -74,7 +74,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 match outcome {
                     Outcome::Repeated { .. } => self.counters.duplicates += 1,
                     Outcome::Refused { .. } => self.counters.gaps_refused += 1,
-                    // Its client is told before the next entry, which may be of that session.
+                    // Notify the client before the next entry, which may belong to the same session.
                     Outcome::SessionOpened { .. } | Outcome::SessionsFull { .. } if leads => {
                         (session_outcome, pause_at) = (Some(outcome), at);
                     }
@@ -91,7 +91,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                     set = true;
                     last = stops_group(payload).then_some((sequence, term));
                     if self.controls_changed() {
-                        pause_at = at; // each change is told by itself
+                        pause_at = at; // report each change separately
                     }
                 }
                 if leads {

@@ -217,7 +217,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 enum NotAppended {
     /// It is in the log already.
     Duplicate,
-    /// Its client is told this.
+    /// The answer for the client.
     Refused(AnswerKind),
 }
 

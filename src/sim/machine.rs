@@ -400,7 +400,7 @@ impl Machine {
         Ok(started)
     }
 
-    /// The state as a start makes it, and what the core is told of it. With a bell, also the output store.
+    /// Builds the start-up state and the core's start parameters. With a bell, also opens the output store.
     pub(super) fn bring_up(
         &mut self,
         plan: &Plan,

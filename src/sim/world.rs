@@ -91,7 +91,7 @@ pub(super) enum Event {
     Nap(Strike),
     /// Bytes of a node that runs change on its disk, and the next time is drawn.
     Rot,
-    /// A node is told that the process of another node is gone.
+    /// A node receives a hint that the process of another node is gone.
     Hint { node: usize, about: usize },
     /// Followers get false crash hints, and the next time is drawn.
     FalseHints,
