@@ -422,4 +422,10 @@ catalogue! {
     1340 IDENTITY_KEY_MISSING Warning
         "The key file lacks the identity key of an issued credential, so this node cannot authenticate that client."
         "Copy the current key file to this node and run `quorate key reload`, or replace the credential.",
+    1350 HTTP_REFUSED Warning
+        "The HTTP server refused slow, oversize or malformed requests, failed TLS handshakes, or evicted connections. Reported at most once a minute."
+        "Check who can reach `http.listen`, and that HTTPS clients trust the certificate.",
+    1351 HTTP_CERTIFICATE_UNUSABLE Warning
+        "The file `http.certificate` has changed and cannot be used. The previous certificate stays in use."
+        "Correct the file. The next HTTPS connection reads it again.",
 }

@@ -7,6 +7,8 @@ pub mod doctor;
 mod edge;
 pub mod engine;
 pub mod environment;
+#[cfg(feature = "http")]
+pub(crate) mod http;
 pub mod idle;
 mod line_writer;
 mod names;

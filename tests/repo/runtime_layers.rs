@@ -21,6 +21,7 @@ const ORDER: &[&[&str]] = &[
     &["admin"],
     &["edge"],
     &["doctor"],
+    &["http"],
     &["node"],
     &["engine"],
 ];

@@ -166,6 +166,9 @@ fn fit(layers: &Layers, values: &Values, errors: &mut Vec<ConfigError>) {
     {
         wrong(name, rule);
     }
+    if let Err((name, rule)) = super::http::read(&|name| Reader(layers).value(name)) {
+        wrong(name, rule);
+    }
     let rules = member_rules(values).into_iter().chain(address_rules(layers, values));
     for (name, rule) in rules {
         wrong(&name, rule);

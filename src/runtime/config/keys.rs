@@ -523,6 +523,24 @@ pub const KEYS: &[Key] = &[
         "Copy each segment to this directory before deleting it. A segment that cannot be copied is kept. Each node needs its own directory.",
     ),
     key(
+        "http.listen",
+        Takes::Text(64),
+        Default::Absent("the HTTP server is off"),
+        "Local IP address and TCP port for metrics, health probes, remote administration and the console, such as `0.0.0.0:7200`. The port speaks both HTTP and HTTPS.",
+    ),
+    key(
+        "http.certificate",
+        Takes::Path,
+        Default::Absent("HTTPS uses keys.certificate"),
+        "PEM file with the certificate chain and private key that browsers and scrapers see. It is read again when it changes.",
+    ),
+    key(
+        "http.hosts",
+        Takes::Text(1024),
+        Default::Absent("only IP addresses and localhost"),
+        "Further DNS names under which browsers may open the console, separated by commas.",
+    ),
+    key(
         "output.listen",
         Takes::Text(64),
         Default::Absent("this member's output address; without one, no subscriber can connect"),

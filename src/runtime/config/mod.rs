@@ -22,6 +22,7 @@ mod check;
 mod cpu_list;
 mod enums;
 mod error;
+pub(crate) mod http;
 mod keys;
 mod layers;
 mod members;

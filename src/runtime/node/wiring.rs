@@ -15,6 +15,8 @@ use super::control::core_link::CoreLink;
 use super::control::crash_watch::CrashWatch;
 use super::control::disk_health::DiskHealth;
 use super::control::drop_stats::DropStats;
+#[cfg(feature = "http")]
+use super::control::http::HttpHandler;
 use super::control::identities::IdentityHandler;
 use super::control::membership::Membership;
 use super::control::network_monitor::NetworkMonitor;
@@ -78,6 +80,8 @@ use crate::runtime::edge::supervisor::{
 use crate::runtime::environment::{
     Environment, FileOf, LaneNet, LiveNetwork, MemoryOf, Storage, ViewOf,
 };
+#[cfg(feature = "http")]
+use crate::runtime::http::{bridge::bridge, server::HttpServer};
 use crate::runtime::idle::Idler;
 use crate::runtime::security::certificates::Credentials;
 use crate::runtime::subscription::server::{Links, Server};
@@ -142,6 +146,16 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
     let (carrier, lane) = lane::<E>(settings, catch_up, &disk, repairs, (&shared, &ended, &waker))?;
     let (edges, locations) =
         locations(settings, &state, options, (&disk, &shared, &waker, &ended))?;
+    #[cfg(feature = "http")]
+    let (http_server, http) = match settings.http().listen {
+        Some(address) => {
+            let (bridge, end) = bridge(Arc::clone(&waker));
+            let handler = HttpHandler::new(end, &keys);
+            let node = (Arc::clone(&shared), Arc::clone(&ended));
+            (Some(HttpServer::open(settings, address, bridge, node)?), Some(handler))
+        }
+        None => (None, None),
+    };
     let wakers = CoreWakers { control: Arc::clone(&waker), sync: Arc::new(bells.sync.1) };
     let core_settings = core_settings(settings, recovered.identity(), multicast);
     let (machine, tries) = (election(settings, &recovered, &state), options.alone_tries);
@@ -215,6 +229,8 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
         keys,
         identities,
         subscribers,
+        #[cfg(feature = "http")]
+        http,
         responder: Responder::new(settings),
         access: Access::new(settings.access.clone()),
         forwarded: Forwarded::default(),
@@ -237,6 +253,8 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
         output: output_threads,
         carrier,
         server,
+        #[cfg(feature = "http")]
+        http_server,
         edges,
         control_thread,
         sources,
@@ -504,6 +522,8 @@ pub(super) struct Threads<E: Environment, S> {
     output: (WriterThread<E::Disk>, KeeperThread<E::Disk>),
     carrier: Option<CatchUpTransport<E::Disk>>,
     server: Option<Server>,
+    #[cfg(feature = "http")]
+    http_server: Option<HttpServer>,
     edges: Edges<E::Disk>,
     control_thread: ControlThread<E>,
     sources: Sources<E::Control>,
@@ -534,6 +554,8 @@ impl<E: Environment, S: Service + Clone + 'static> Threads<E, S> {
             output: (output_writer, output_keeper),
             carrier,
             server,
+            #[cfg(feature = "http")]
+            http_server,
             edges,
             mut control_thread,
             sources,
@@ -597,6 +619,10 @@ impl<E: Environment, S: Service + Clone + 'static> Threads<E, S> {
         }
         if let Some(server) = server {
             others.push(named("serve").spawn(move || server.run())?);
+        }
+        #[cfg(feature = "http")]
+        if let Some(server) = http_server {
+            others.push(named("http").spawn(move || server.run())?);
         }
         if let Some(door) = edges.door {
             others.push(named("edges").spawn(move || door.run())?);

@@ -27,21 +27,52 @@ use crate::types::{Chain, Nanos, NodeId, Position, Sequence};
 impl<E: Storage> ControlThread<E> {
     /// Answers one line from the admin socket.
     pub(super) fn answer(&mut self, peer: &Peer, line: &str, now: Nanos) -> Value {
+        self.answer_as(&peer.name(), line, now, |node, request| node.missing_role(peer, request))
+    }
+
+    /// Runs at most one job of the HTTP thread.
+    #[cfg(feature = "http")]
+    pub(super) fn serve_http(&mut self, now: Nanos) {
+        use crate::runtime::http::bridge::{Job, Sample};
+        match self.http.as_mut().and_then(|http| http.poll(now, &self.keys, &mut self.events)) {
+            // A command whose caller was told of a timeout must not run later.
+            Some(Job::Command { caller, line, reply }) if !reply.is_closed() => {
+                let answer = self.answer_as(&caller.name, &line, now, |node, request| {
+                    Some(node.needed_role(request)).filter(|needed| *needed > caller.role)
+                });
+                let _ = reply.send(answer);
+            }
+            Some(Job::Sample { reply }) if !reply.is_closed() => {
+                let (status, members) = (self.status(now), self.members.status());
+                let locations = self.locations.json(now, "");
+                let _ = reply.send(Sample { status, members, locations });
+            }
+            _ => {}
+        }
+    }
+
+    /// `missing_role` returns the role that `who` lacks for a request, if any.
+    fn answer_as(
+        &mut self,
+        who: &str,
+        line: &str,
+        now: Nanos,
+        missing_role: impl FnOnce(&Self, &Request<'_>) -> Option<Role>,
+    ) -> Value {
         let for_leader = line.strip_prefix("lead ");
         let request = match Request::parse(for_leader.unwrap_or(line)) {
             Ok(request) => request,
             Err(answer) => return answer,
         };
-        let who = peer.name();
-        if let Some(role) = self.missing_role(peer, &request) {
-            return self.access.deny(now, &who, request.name, role, &mut self.events);
+        if let Some(role) = missing_role(self, &request) {
+            return self.access.deny(now, who, request.name, role, &mut self.events);
         }
         let answer = if for_leader.is_some() && request.is_for_leader() && !self.election.leads() {
-            self.forward_to_leader(&who, request.line, now)
+            self.forward_to_leader(who, request.line, now)
         } else {
-            self.execute(&request, &who, now)
+            self.execute(&request, who, now)
         };
-        self.audit(&request, &who, answer)
+        self.audit(&request, who, answer)
     }
 
     /// Runs the commands that other nodes forwarded, and stores the answers to those that this node forwarded.
@@ -72,12 +103,16 @@ impl<E: Storage> ControlThread<E> {
         }
     }
 
+    fn needed_role(&self, request: &Request<'_>) -> Role {
+        let weakens = request.command == Command::Set
+            && cluster_settings::weakens_durability(self.election.durability(), request.argument);
+        if weakens { Role::Unsafe } else { request.role }
+    }
+
     /// The role that `peer` lacks for the request, if any. The admins of a location need no role to manage it.
     fn missing_role(&self, peer: &Peer, request: &Request<'_>) -> Option<Role> {
         let Request { command, argument, .. } = *request;
-        let weakens = command == Command::Set
-            && cluster_settings::weakens_durability(self.election.durability(), argument);
-        let role = if weakens { Role::Unsafe } else { request.role };
+        let role = self.needed_role(request);
         let is_admin = |admins: &[&str]| is_on(peer, admins);
         let allowed = self.access.allows(peer, role)
             || match command {

@@ -155,6 +155,8 @@ impl<E: Storage> ControlThread<E> {
             return Some(Ended::Halted);
         }
         self.keys.look(&mut self.events);
+        #[cfg(feature = "http")]
+        self.serve_http(now);
         if let Some(subscribers) = &mut self.subscribers {
             subscribers.look(now, &self.keys, self.view.is_current(), &mut self.events);
         }

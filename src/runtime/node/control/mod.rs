@@ -16,6 +16,8 @@ pub(crate) mod drop_stats;
 mod ended;
 mod event_loop;
 mod feature_level;
+#[cfg(feature = "http")]
+pub(crate) mod http;
 pub(crate) mod identities;
 pub(crate) mod key_reload;
 mod member_request;

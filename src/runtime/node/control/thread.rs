@@ -76,6 +76,9 @@ pub(crate) struct ControlThread<E: Storage> {
     pub(crate) keys: KeyHandler,
     /// `None` if the node serves no output streams.
     pub(crate) subscribers: Option<SubscriberHandler>,
+    /// `None` if the node has no HTTP server.
+    #[cfg(feature = "http")]
+    pub(crate) http: Option<super::http::HttpHandler>,
     pub(crate) identities: IdentityHandler,
     /// Answers `quorate doctor`.
     pub(crate) responder: Responder,

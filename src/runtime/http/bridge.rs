@@ -1,0 +1,199 @@
+//! The bounded queue from the HTTP thread to the control thread.
+//!
+//! The control thread takes one job per duty cycle, after its elections, and never waits for the HTTP thread.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::{Receiver, Sender, TrySendError, bounded};
+use rustls::ServerConfig;
+use serde_json::Value;
+use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
+
+use crate::link::Wake;
+use crate::runtime::admin::commands::Role;
+use crate::runtime::admin::members::Members;
+use crate::runtime::admin::status::Status;
+
+/// Jobs that wait for the control thread.
+const JOBS_MAX: usize = 64;
+/// The longest admin command line, as on the admin socket.
+const LINE_BYTES_MAX: usize = 4096;
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// A sample is reused for this long, so anonymous requests cannot keep the control thread busy.
+const SAMPLE_AGE_MAX: Duration = Duration::from_millis(100);
+/// How often a forwarded command is checked for its answer.
+const RELAY_INTERVAL: Duration = Duration::from_millis(5);
+
+/// An authenticated sender of admin commands.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Caller {
+    /// The text in the audit trail. It has no line break.
+    pub(crate) name: String,
+    pub(crate) role: Role,
+}
+
+/// The node's state at one moment.
+#[derive(Debug)]
+pub(crate) struct Sample {
+    pub(crate) status: Status,
+    pub(crate) members: Members,
+    /// The answer to `locations`.
+    pub(crate) locations: Value,
+}
+
+/// Work for the control thread. The sender may have stopped waiting for the reply.
+pub(crate) enum Job {
+    Command { caller: Caller, line: String, reply: oneshot::Sender<Value> },
+    Sample { reply: oneshot::Sender<Sample> },
+}
+
+/// Why there is no answer from the control thread.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub(crate) enum BridgeError {
+    #[error("an admin command must be one line of at most {LINE_BYTES_MAX} bytes")]
+    InvalidLine,
+    #[error("the node has too many admin commands waiting; try again")]
+    Busy,
+    #[error("the node's control thread did not answer within 2 s")]
+    Timeout,
+    #[error("the node is stopping")]
+    Stopped,
+}
+
+/// Why the server refused a request or closed a connection.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Refusal {
+    Slow,
+    Oversize,
+    Malformed,
+    Tls,
+    Evicted,
+}
+
+impl Refusal {
+    pub(crate) const ALL: [(Self, &str); 5] = [
+        (Self::Slow, "slow"),
+        (Self::Oversize, "oversize"),
+        (Self::Malformed, "malformed"),
+        (Self::Tls, "tls"),
+        (Self::Evicted, "evicted"),
+    ];
+}
+
+/// What both threads use.
+#[derive(Default)]
+pub(crate) struct SharedState {
+    /// The TLS configuration with the node's certificate. The control thread only ever tries this lock.
+    pub(crate) node_tls: Mutex<Option<Arc<ServerConfig>>>,
+    refusals: [AtomicU64; Refusal::ALL.len()],
+}
+
+impl SharedState {
+    /// The number of refusals by reason.
+    pub(crate) fn refusals(&self) -> [(&'static str, u64); Refusal::ALL.len()] {
+        Refusal::ALL.map(|(why, name)| (name, self.refusals[why as usize].load(Ordering::Relaxed)))
+    }
+}
+
+/// The control thread's end.
+pub(crate) struct ControlEnd {
+    pub(crate) jobs: Receiver<Job>,
+    /// Why a changed `http.certificate` is not in use.
+    pub(crate) certificate_errors: Receiver<String>,
+    pub(crate) state: Arc<SharedState>,
+    /// Wakes the control thread.
+    pub(crate) waker: Arc<dyn Wake>,
+}
+
+type Cached = Option<(Instant, Result<Arc<Sample>, BridgeError>)>;
+
+/// The HTTP thread's end.
+pub(crate) struct Bridge {
+    jobs: Sender<Job>,
+    certificate_errors: Sender<String>,
+    pub(super) state: Arc<SharedState>,
+    waker: Arc<dyn Wake>,
+    sample: tokio::sync::Mutex<Cached>,
+}
+
+/// `waker` wakes the control thread.
+pub(crate) fn bridge(waker: Arc<dyn Wake>) -> (Bridge, ControlEnd) {
+    let (jobs, errors, state) = (bounded(JOBS_MAX), bounded(1), Arc::<SharedState>::default());
+    let bridge = Bridge {
+        jobs: jobs.0,
+        certificate_errors: errors.0,
+        state: Arc::clone(&state),
+        waker: Arc::clone(&waker),
+        sample: tokio::sync::Mutex::default(),
+    };
+    (bridge, ControlEnd { jobs: jobs.1, certificate_errors: errors.1, state, waker })
+}
+
+impl Bridge {
+    /// Runs one line of the admin protocol. The control thread checks the role and writes the audit event.
+    pub(crate) async fn ask(&self, caller: &Caller, line: &str) -> Result<Value, BridgeError> {
+        let line = line.trim();
+        if line.len() > LINE_BYTES_MAX || line.contains('\n') {
+            return Err(BridgeError::InvalidLine);
+        }
+        let (caller, line) = (caller.clone(), line.to_owned());
+        self.run(|reply| Job::Command { caller, line, reply }).await
+    }
+
+    /// Runs a command on the leader, and waits for its answer. The control thread ends the wait with an error answer.
+    pub(crate) async fn ask_leader(
+        &self,
+        caller: &Caller,
+        line: &str,
+    ) -> Result<Value, BridgeError> {
+        let answer = self.ask(caller, &format!("lead {line}")).await?;
+        let Some(number) = answer["relayed"].as_u64() else { return Ok(answer) };
+        loop {
+            sleep(RELAY_INTERVAL).await;
+            let answer = self.ask(caller, &format!("relayed {number}")).await?;
+            if answer["waits"] != true {
+                return Ok(answer);
+            }
+        }
+    }
+
+    /// The node's state, at most 100 ms old.
+    pub(crate) async fn sample(&self) -> Result<Arc<Sample>, BridgeError> {
+        let mut cached = self.sample.lock().await;
+        if let Some((at, sample)) = &*cached
+            && at.elapsed() < SAMPLE_AGE_MAX
+        {
+            return sample.clone();
+        }
+        let sample = self.run(|reply| Job::Sample { reply }).await.map(Arc::new);
+        *cached = Some((Instant::now(), sample.clone()));
+        sample
+    }
+
+    async fn run<T>(&self, job: impl FnOnce(oneshot::Sender<T>) -> Job) -> Result<T, BridgeError> {
+        let (reply, answer) = oneshot::channel();
+        self.jobs.try_send(job(reply)).map_err(|error| match error {
+            TrySendError::Full(_) => BridgeError::Busy,
+            TrySendError::Disconnected(_) => BridgeError::Stopped,
+        })?;
+        self.waker.wake();
+        let answer = timeout(ANSWER_TIMEOUT, answer).await.map_err(|_| BridgeError::Timeout)?;
+        answer.map_err(|_| BridgeError::Stopped)
+    }
+
+    pub(super) fn node_tls(&self) -> Option<Arc<ServerConfig>> {
+        self.state.node_tls.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(super) fn count(&self, refusal: Refusal) {
+        self.state.refusals[refusal as usize].fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn report_certificate(&self, error: String) {
+        // A full queue already holds a report about the same file.
+        let _ = self.certificate_errors.try_send(error);
+    }
+}

@@ -1,0 +1,141 @@
+//! Serves one connection, and enforces the limits on its requests.
+
+use std::cell::Cell;
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::time::Duration;
+
+use http_body_util::{BodyExt, LengthLimitError, Limited};
+use hyper::StatusCode;
+use hyper::body::{Body, Incoming};
+use hyper::header::{CONNECTION, HeaderValue};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use rustls::server::Acceptor;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+use tokio_rustls::LazyConfigAcceptor;
+use tokio_rustls::server::TlsStream;
+
+use super::bridge::Refusal;
+use super::context::Context;
+use super::message::{Request, Response, text};
+use super::routes::route;
+use super::tls::Certificates;
+
+/// For each of the first byte, the TLS handshake, the headers and the body.
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+const HANDLER_TIMEOUT: Duration = Duration::from_secs(30);
+/// After this time a connection takes no further request.
+const CONNECTION_AGE_MAX: Duration = Duration::from_secs(60);
+/// The time that its last request then has, even if the client does not read the response.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(40);
+/// Bounds the request rate of a connection, and so the CPU time of the thread.
+const REQUEST_PAUSE: Duration = Duration::from_millis(1);
+/// The request line and all headers.
+const HEAD_BYTES_MAX: usize = 16 * 1024;
+const BODY_BYTES_MAX: usize = 16 * 1024;
+/// The first byte of a TLS handshake. No HTTP method starts with it.
+const TLS_HANDSHAKE: u8 = 0x16;
+
+pub(super) async fn serve(
+    context: &Context,
+    certificates: &Certificates,
+    (stream, peer): (TcpStream, SocketAddr),
+) {
+    let mut first = [0];
+    let peeked = timeout(READ_TIMEOUT, stream.peek(&mut first)).await;
+    match peeked {
+        Err(_) => context.bridge.count(Refusal::Slow),
+        Ok(Ok(0) | Err(_)) => {}
+        Ok(Ok(_)) if first[0] == TLS_HANDSHAKE => {
+            match timeout(READ_TIMEOUT, handshake(context, certificates, stream)).await {
+                Ok(Some(stream)) => serve_requests(context, stream, peer, true).await,
+                Ok(None) => context.bridge.count(Refusal::Tls),
+                Err(_) => context.bridge.count(Refusal::Slow),
+            }
+        }
+        Ok(Ok(_)) => serve_requests(context, stream, peer, false).await,
+    }
+}
+
+async fn handshake(
+    context: &Context,
+    certificates: &Certificates,
+    stream: TcpStream,
+) -> Option<Box<TlsStream<TcpStream>>> {
+    let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await.ok()?;
+    let config = certificates.choose(&start.client_hello(), &context.bridge)?;
+    start.into_stream(config).await.ok().map(Box::new)
+}
+
+async fn serve_requests(
+    context: &Context,
+    stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
+    peer: SocketAddr,
+    tls: bool,
+) {
+    let was_used = Cell::new(false);
+    let service = service_fn(|request| {
+        was_used.set(true);
+        async move { Ok::<_, Infallible>(answer(context, request, peer, tls).await) }
+    });
+    let mut builder = http1::Builder::new();
+    builder.timer(TokioTimer::new()).header_read_timeout(READ_TIMEOUT).half_close(true);
+    builder.max_buf_size(HEAD_BYTES_MAX);
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
+    let mut ended = timeout(CONNECTION_AGE_MAX, connection.as_mut()).await;
+    if ended.is_err() {
+        connection.as_mut().graceful_shutdown();
+        ended = timeout(CLOSE_TIMEOUT, connection.as_mut()).await;
+    }
+    let refusal = match ended {
+        Err(_) => Refusal::Slow,
+        // The same timeout closes an idle connection, which is no fault of the client.
+        Ok(Err(error)) if error.is_timeout() && !was_used.get() => Refusal::Slow,
+        Ok(Err(error)) if error.is_parse_too_large() => Refusal::Oversize,
+        Ok(Err(error)) if error.is_parse() => Refusal::Malformed,
+        Ok(_) => return,
+    };
+    context.bridge.count(refusal);
+}
+
+async fn answer(
+    context: &Context,
+    request: hyper::Request<Incoming>,
+    peer: SocketAddr,
+    tls: bool,
+) -> Response {
+    sleep(REQUEST_PAUSE).await;
+    let (head, body) = request.into_parts();
+    if body.size_hint().lower() > BODY_BYTES_MAX as u64 {
+        return refuse(context, Refusal::Oversize);
+    }
+    let body = match timeout(READ_TIMEOUT, Limited::new(body, BODY_BYTES_MAX).collect()).await {
+        Ok(Ok(body)) => body.to_bytes(),
+        Ok(Err(error)) if error.is::<LengthLimitError>() => {
+            return refuse(context, Refusal::Oversize);
+        }
+        Ok(Err(_)) => return refuse(context, Refusal::Malformed),
+        Err(_) => return refuse(context, Refusal::Slow),
+    };
+    let request =
+        Request { method: head.method, uri: head.uri, headers: head.headers, body, peer, tls };
+    let response = timeout(HANDLER_TIMEOUT, route(context, &request)).await;
+    response.unwrap_or_else(|_| text(StatusCode::GATEWAY_TIMEOUT, "no answer within 30 s"))
+}
+
+/// Refuses a request for its body, and closes the connection.
+fn refuse(context: &Context, refusal: Refusal) -> Response {
+    context.bridge.count(refusal);
+    let mut response = match refusal {
+        Refusal::Oversize => text(StatusCode::PAYLOAD_TOO_LARGE, "the body is larger than 16 KiB"),
+        Refusal::Slow => text(StatusCode::REQUEST_TIMEOUT, "the body did not arrive within 5 s"),
+        _ => text(StatusCode::BAD_REQUEST, "the body is malformed"),
+    };
+    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    response
+}

@@ -1,0 +1,14 @@
+//! What route handlers know of their node.
+
+use super::bridge::Bridge;
+use crate::link::Shared;
+use crate::runtime::config::Settings;
+use crate::runtime::config::http::HttpSettings;
+
+/// Lives on the server's only thread, so a handler's state can be a `RefCell` here.
+pub(crate) struct Context {
+    pub(crate) settings: Settings,
+    pub(crate) http: HttpSettings,
+    pub(crate) shared: Shared,
+    pub(crate) bridge: Bridge,
+}

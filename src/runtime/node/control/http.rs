@@ -1,0 +1,67 @@
+//! The control thread's side of the HTTP server: hands out its jobs, passes it the certificate, and reports its problems.
+
+use serde_json::{Map, Value, json};
+
+use super::key_reload::KeyHandler;
+use crate::runtime::http::bridge::{ControlEnd, Job};
+use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::types::Nanos;
+
+/// The shortest time between two events about refusals.
+const REPORT_NS: u64 = 60 * Nanos::SECOND;
+
+pub(crate) struct HttpHandler {
+    end: ControlEnd,
+    /// The number of refusals at the last event.
+    reported: u64,
+    report_at: Nanos,
+}
+
+impl HttpHandler {
+    pub(crate) fn new(end: ControlEnd, keys: &KeyHandler) -> Self {
+        let handler = Self { end, reported: 0, report_at: Nanos(0) };
+        handler.share_certificate(keys);
+        handler
+    }
+
+    /// Returns at most one job. If more wait, the control thread's next sleep ends at once.
+    pub(crate) fn poll(
+        &mut self,
+        now: Nanos,
+        keys: &KeyHandler,
+        events: &mut EventSink,
+    ) -> Option<Job> {
+        self.share_certificate(keys);
+        self.report(now, events);
+        let job = self.end.jobs.try_recv().ok()?;
+        if !self.end.jobs.is_empty() {
+            self.end.waker.wake();
+        }
+        Some(job)
+    }
+
+    fn share_certificate(&self, keys: &KeyHandler) {
+        if let Ok(mut tls) = self.end.state.node_tls.try_lock() {
+            *tls = keys.certificates.tls();
+        }
+    }
+
+    fn report(&mut self, now: Nanos, events: &mut EventSink) {
+        if let Ok(error) = self.end.certificate_errors.try_recv() {
+            let text =
+                format!("cannot reload http.certificate, so the old one stays in use: {error}");
+            events.emit(EventCode::HTTP_CERTIFICATE_UNUSABLE, text, json!({"error": error}));
+        }
+        let refusals = self.end.state.refusals();
+        let total: u64 = refusals.iter().map(|(_, count)| count).sum();
+        if total == self.reported || now < self.report_at {
+            return;
+        }
+        (self.reported, self.report_at) = (total, now.plus(REPORT_NS));
+        let counts = refusals.map(|(why, count)| format!("{count} {why}")).join(", ");
+        let fields = refusals.map(|(why, count)| (why.to_owned(), Value::from(count)));
+        let fields: Map<String, Value> = fields.into_iter().collect();
+        let text = format!("refused HTTP requests: so far {counts}");
+        events.emit(EventCode::HTTP_REFUSED, text, fields.into());
+    }
+}
