@@ -81,6 +81,8 @@ pub const MEMBER_NAME_BYTES_MAX: usize = 64;
 pub const HOST_NAME_BYTES_MAX: usize = 136;
 /// Locations, systems and modules of one group, together.
 pub const LOCATION_RECORDS_MAX: usize = 1024;
+/// The settings of one module as compact JSON, bytes.
+pub const MODULE_SETTINGS_BYTES_MAX: usize = 664;
 /// Users and groups that a location names as those who may change it.
 pub const LOCATION_ADMINS_MAX: usize = 8;
 /// Guards of the devices at one location.

@@ -428,4 +428,7 @@ catalogue! {
     1351 HTTP_CERTIFICATE_UNUSABLE Warning
         "The file `http.certificate` has changed and cannot be used. The previous certificate stays in use."
         "Correct the file. The next HTTPS connection reads it again.",
+    1380 EDGE_IGNORES_SETTINGS Warning
+        "A location has modules with settings, but its edge runs an older release and starts them without."
+        "Upgrade the edge.",
 }

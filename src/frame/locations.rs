@@ -4,6 +4,7 @@
 //! A record is only ever made by [`Record::read`], which refuses whatever this version would not have written.
 
 mod ledger;
+mod settings;
 mod text;
 
 use core::fmt;
@@ -13,6 +14,7 @@ use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 pub use self::ledger::{LedgerRecord, SpanRecord};
+use self::settings::SETTINGS_VERSION;
 pub use self::text::{RecordId, Text, is_id};
 use super::controls::Who;
 use super::members::MemberAddress;
@@ -21,7 +23,7 @@ use crate::limits::{
 };
 use crate::types::{Sequence, Timestamp};
 
-/// The version of these records that this program writes and reads.
+/// The version of every record, except that a module with settings has version 2.
 pub const RECORD_VERSION: u8 = 1;
 
 /// What a record is about.
@@ -98,7 +100,7 @@ impl RecordKind {
 pub struct RecordHead {
     /// [`RecordKind`]; 0: this is no record.
     pub kind: u8,
-    /// [`RECORD_VERSION`].
+    /// [`RECORD_VERSION`], or 2 for a module with [settings](Record::module_settings).
     pub version: u8,
     /// 1: it is removed.
     pub removes: u8,
@@ -113,6 +115,24 @@ pub struct RecordHead {
     pub by: [u8; WHO_BYTES_MAX],
     /// Which.
     pub id: RecordId,
+}
+
+impl RecordHead {
+    /// Whether the record is a module that is followed by its settings.
+    const fn has_settings(&self) -> bool {
+        self.version == SETTINGS_VERSION
+            && self.kind == RecordKind::Module as u8
+            && self.removes == 0
+    }
+
+    /// Bytes that follow the head.
+    const fn body_bytes(&self) -> usize {
+        match RecordKind::of(self.kind) {
+            Some(_) if self.has_settings() => BODY_BYTES,
+            Some(kind) if self.removes == 0 => kind.bytes(),
+            _ => 0,
+        }
+    }
 }
 
 /// A location.
@@ -370,9 +390,9 @@ impl Record {
         let short = RecordError("length");
         let (head, body) = RecordHead::read_from_prefix(payload).map_err(|_| short)?;
         let kind = RecordKind::of(head.kind).ok_or(RecordError("kind"))?;
-        let whole = if head.removes == 1 { 0 } else { kind.bytes() };
+        let whole = head.body_bytes();
         let rules = [
-            ("version", head.version == RECORD_VERSION),
+            ("version", head.version == RECORD_VERSION || head.has_settings()),
             ("removes", head.removes <= u8::from(kind != RecordKind::Assignment)),
             ("reserved", head.reserved == [0; 5]),
             ("by", is_padded(&head.by)),
@@ -385,7 +405,7 @@ impl Record {
         match record.body() {
             Some(Body::Location(location)) => location.check(),
             Some(Body::System(system)) => system.check(),
-            Some(Body::Module(module)) => module.check(),
+            Some(Body::Module(module)) => module.check().and(record.check_settings()),
             Some(Body::Assignment(assignment)) => assignment.check(),
             Some(Body::Clients(clients)) => clients.check(),
             Some(Body::Ledger(ledger)) => ledger.check(),
@@ -397,11 +417,7 @@ impl Record {
     /// The payload of its entry.
     #[must_use]
     pub fn payload(&self) -> &[u8] {
-        let body = match self.kind() {
-            Some(kind) if self.head.removes == 0 => kind.bytes(),
-            _ => 0,
-        };
-        &self.as_bytes()[..size_of::<RecordHead>() + body]
+        &self.as_bytes()[..size_of::<RecordHead>() + self.head.body_bytes()]
     }
 
     /// What stands in front.
@@ -471,7 +487,8 @@ impl Record {
 
 impl fmt::Debug for Record {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?} {:?} {:?}", self.kind(), self.head.id, self.body())
+        write!(f, "{:?} {:?} {:?}", self.kind(), self.head.id, self.body())?;
+        self.module_settings().map_or(Ok(()), |settings| write!(f, " {settings}"))
     }
 }
 

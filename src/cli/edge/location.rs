@@ -1,23 +1,31 @@
 //! `quorate location`: manages locations, systems and modules.
 
+use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Subcommand;
+use jiff::Timestamp;
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate::runtime::config::units;
-use quorate::runtime::location_views::{Clients, EdgeStatus, Incidents, Window, view};
+use quorate::runtime::location_views::{
+    Clients, EdgeStatus, Incidents, Window, parse_module_settings, view,
+};
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::runtime::{
     LocationCaller, LocationError, charge_text, location_order, write_incidents, write_locations,
 };
-use quorate::text::escape;
+use quorate::text::{escape, read_to_string};
 use serde_json::{Map, Value, json};
 
+use super::openings::{openings, write_openings};
 use super::requests::{self, ModuleCommand, print_modules};
 use crate::cli::cluster::status::Unanswered;
 use crate::cli::flags::ConfigFlags;
+
+/// The longest settings file, with its indentation, bytes.
+const SETTINGS_FILE_BYTES_MAX: usize = 64 * 1024;
 
 /// Manage remote locations, their systems and their modules
 ///
@@ -234,7 +242,7 @@ struct SystemFields {
     /// Free-form description
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
-    /// Location of the system; empty for none
+    /// Location of the system; empty for none, and then the leader runs its modules
     #[arg(long, value_name = "ID")]
     location: Option<String>,
 }
@@ -267,6 +275,17 @@ pub(crate) struct ModuleFields {
     /// Keep the module running when its system is stopped [default: false]
     #[arg(long, value_name = "true|false")]
     always: Option<bool>,
+    /// Replace the module's settings with this JSON object; `{}` removes them
+    #[arg(long, value_name = "JSON", value_parser = parse_module_settings)]
+    settings: Option<Value>,
+    /// Replace the module's settings with the JSON object in this file
+    #[arg(long, value_name = "FILE", value_parser = read_settings, conflicts_with = "settings")]
+    settings_file: Option<Value>,
+}
+
+fn read_settings(path: &str) -> Result<Value, String> {
+    let text = File::open(path).and_then(|file| read_to_string(file, SETTINGS_FILE_BYTES_MAX));
+    parse_module_settings(&text.map_err(|error| error.to_string())?)
 }
 
 impl Fields for LocationFields {
@@ -319,6 +338,7 @@ impl Fields for ModuleFields {
             ("stage", text(self.stage.as_deref())),
             ("stopped", self.stopped.map(Value::from)),
             ("always", self.always.map(Value::from)),
+            ("settings", self.settings.as_ref().or(self.settings_file.as_ref()).cloned()),
         ]
     }
 }
@@ -392,6 +412,9 @@ fn find(caller: &LocationCaller, kind: &str, id: &str) -> Result<Value, Location
     let mut answer = caller.locations(&format!("{kind} {id}"))?;
     let mut found = answer["record"].take();
     if kind == LocationFields::KIND {
+        if found["window"].is_object() {
+            found["openings"] = json!(openings(&view(&found["window"]), Timestamp::now()));
+        }
         found["edge"] = answer["edge"].take();
         found["refusals"] = answer["refusals"].take();
         found["next_secret"] = caller.find("secret", id)?["verifier"].clone();
@@ -440,7 +463,8 @@ fn text_of(value: &Value) -> &str {
 
 /// One line to a field.
 fn show(out: &mut dyn Write, record: &Map<String, Value>) -> io::Result<()> {
-    for (key, value) in record.iter().filter(|(key, _)| !["order", "after"].contains(&&***key)) {
+    let hidden = ["order", "after", "openings"];
+    for (key, value) in record.iter().filter(|(key, _)| !hidden.contains(&key.as_str())) {
         let value = match value {
             Value::String(text) if !text.is_empty() => text.clone(),
             Value::Array(modules) if key == "modules" => {
@@ -458,9 +482,16 @@ fn show(out: &mut dyn Write, record: &Map<String, Value>) -> io::Result<()> {
                     counts.iter().map(|(why, count)| format!("{count} {why}")).collect();
                 format!("on this node, for all locations: {}", counts.join(", "))
             }
+            Value::Object(_) if key == "window" => {
+                let window: Window = view(value);
+                let text = format!("{} ({}), {} s", window.start, window.zone, window.length_s);
+                writeln!(out, "{key:<12} {}", escape::text(&text))?;
+                write_openings(out, &window)?;
+                continue;
+            }
             Value::Object(_) => {
-                let Window { start, zone, length_s } = view(value);
-                format!("{start} ({zone}), {length_s} s")
+                writeln!(out, "{key:<12} {}", escape::json(&value.to_string()))?;
+                continue;
             }
             Value::Null | Value::String(_) | Value::Array(_) => "-".into(),
             other => other.to_string(),
@@ -481,9 +512,11 @@ fn edge_text(edge: &EdgeStatus) -> String {
     if !edge.connected {
         return format!("not connected, no contact for {} s", edge.silent_ms / 1000);
     }
-    match edge.log.as_ref().map(|log| log.end.saturating_sub(log.to)) {
-        None => "connected".into(),
+    let state = match edge.log.as_ref().map(|log| log.end.saturating_sub(log.to)) {
+        None => "connected".to_owned(),
         Some(0) => "connected, log copy up to date".into(),
         Some(bytes) => format!("connected, log copy {bytes} bytes behind"),
-    }
+    };
+    let note = if edge.ignores_settings { "; too old for module settings" } else { "" };
+    format!("{state}{note}")
 }

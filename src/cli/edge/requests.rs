@@ -49,8 +49,8 @@ pub(crate) enum ModuleCommand {
     },
     /// Show each module's state, restart count, last exit status and last output line
     Status {
-        /// Location ID
-        location: String,
+        /// Location ID; without it, show the modules of systems that have no location
+        location: Option<String>,
     },
     /// Print a module's recent output and follow it until interrupted
     Debug {
@@ -67,7 +67,7 @@ pub(crate) enum ModuleCommand {
         #[command(flatten)]
         within: Timeout,
     },
-    /// Resend a module its name, index and address
+    /// Resend a module its name, index, address and settings
     Update {
         /// Module ID
         module: String,
@@ -150,7 +150,7 @@ pub(crate) fn run(
     };
     let ends = match asked {
         ModuleCommand::Status { location } => {
-            let modules = caller.status(location)?;
+            let modules = caller.status(location.as_deref().unwrap_or_default())?;
             return Ok(with_stdout(|out| {
                 if as_json {
                     writeln!(out, "{}", Value::from(modules))?;

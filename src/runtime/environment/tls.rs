@@ -68,6 +68,11 @@ pub(crate) fn is_tls(bytes: &[u8]) -> bool {
     bytes.starts_with(&GREETING) || bytes.starts_with(&ALERT)
 }
 
+fn is_connect_failure(error: &io::Error) -> bool {
+    use ErrorKind::{ConnectionRefused, HostUnreachable, NetworkUnreachable, TimedOut};
+    matches!(error.kind(), ConnectionRefused | HostUnreachable | NetworkUnreachable | TimedOut)
+}
+
 /// TCP with TLS around it.
 #[derive(Debug)]
 pub(crate) struct TlsLane {
@@ -146,6 +151,11 @@ impl TlsStream {
         self.tls.export_keying_material([0; 32], label, Some(context)).ok()
     }
 
+    /// The application protocol that ALPN selected, if any.
+    pub(crate) fn protocol(&self) -> Option<&[u8]> {
+        self.tls.alpn_protocol()
+    }
+
     /// Sends what TLS has ready, as far as the socket takes it.
     fn send(&mut self) -> io::Result<()> {
         while self.tls.wants_write() {
@@ -216,7 +226,11 @@ impl Read for TlsStream {
                 read => return read,
             }
             // A socket that takes nothing may still have something to say, if only why.
-            let sent = self.send();
+            let sent = match self.send() {
+                // The socket reports a failed connect only once; afterwards it reads as closed.
+                Err(error) if is_connect_failure(&error) => return Err(error),
+                sent => sent,
+            };
             match self.fill() {
                 Ok(true) => {}
                 Ok(false) => return Ok(0),

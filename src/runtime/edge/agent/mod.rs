@@ -3,6 +3,7 @@
 
 pub(crate) mod calls;
 mod clients;
+mod dial_report;
 mod ledger;
 mod log;
 pub(crate) mod records;
@@ -23,6 +24,7 @@ use mio::{Events, Poll, Token as PollToken, Waker};
 
 use self::calls::{CalledBy, EdgeCalls};
 use self::clients::Clients;
+use self::dial_report::DialReport;
 use self::ledger::read_ledger;
 use self::log::LogFetcher;
 pub use self::log::LogKeeping;
@@ -111,6 +113,7 @@ struct EdgeAgent<'a> {
     refused: Option<NodeId>,
     /// Nodes of which it was told that they are not believed.
     doubted: BTreeSet<NodeId>,
+    dial_report: DialReport,
     records: EdgeRecords,
     ledger: Ledger,
     crew: Option<SupervisorHandle>,
@@ -186,6 +189,7 @@ pub fn run_edge_with_nodes(
         give_up: None,
         refused: None,
         doubted: BTreeSet::new(),
+        dial_report: DialReport::default(),
         records,
         ledger: read_ledger(options, tell),
         crew,
@@ -363,12 +367,7 @@ impl EdgeAgent<'_> {
 
     fn obey(&mut self, now: Nanos, output: OutpostOutput) -> Result<(), String> {
         match output {
-            OutpostOutput::Dial => {
-                self.read_keys();
-                self.attempts = Attempt::at_all(&self.poll, &self.trust, &self.nodes.located());
-                self.give_up = Some(now.plus(SILENCE_NS));
-                self.try_on(now);
-            }
+            OutpostOutput::Dial => self.dial(now),
             OutpostOutput::Say(word) => {
                 let said = self.link.as_mut().map(|(_, line)| line.say(&EdgeFrame::Word(word)));
                 if let Some(Err(error)) = said {
@@ -496,6 +495,22 @@ impl EdgeAgent<'_> {
         self.outpost.closed(now, self.random.next_u64());
     }
 
+    /// Starts a connection attempt to every node.
+    fn dial(&mut self, now: Nanos) {
+        self.read_keys();
+        let nodes = self.nodes.located();
+        self.dial_report.begin(&nodes);
+        self.attempts.clear();
+        for at in nodes {
+            match Attempt::at_node(&self.poll, &self.trust, at) {
+                Ok(attempt) => self.attempts.push(attempt),
+                Err(error) => self.dial_report.failed(at.0, error.to_string()),
+            }
+        }
+        self.give_up = Some(now.plus(SILENCE_NS));
+        self.try_on(now);
+    }
+
     /// Goes on with the attempts: the first node that lets it in leads the group.
     fn try_on(&mut self, now: Nanos) {
         let Some(give_up) = self.give_up else { return };
@@ -512,6 +527,7 @@ impl EdgeAgent<'_> {
                     (self.tell)(&format!("connected: node {} is the leader", attempt.node));
                     (self.give_up, self.refused) = (None, None);
                     self.doubted.remove(&attempt.node);
+                    self.dial_report.dismiss();
                     self.link = Some((attempt.node, attempt.line));
                     self.outpost.connected(now);
                     self.calls.connected(leadership);
@@ -523,21 +539,27 @@ impl EdgeAgent<'_> {
                 }
                 Handshake::Waits => others.push(attempt),
                 Handshake::Refused => {
+                    self.dial_report.dismiss();
                     if self.refused.replace(attempt.node).is_none() {
                         let why = "unknown location or wrong secret";
                         (self.tell)(&format!("node {} rejected this edge: {why}", attempt.node));
                     }
                 }
                 Handshake::Doubtful(why) => {
+                    self.dial_report.failed(attempt.node, "not verified".into());
                     if self.doubted.insert(attempt.node) {
                         (self.tell)(&format!("cannot verify node {}: {why}", attempt.node));
                     }
                 }
-                Handshake::Elsewhere | Handshake::Gone => {} // another node may lead
+                Handshake::Elsewhere => self.dial_report.not_leader(attempt.node),
+                Handshake::Gone(cause) => self.dial_report.failed(attempt.node, cause),
             }
         }
         if others.is_empty() || now >= give_up {
             self.give_up = None;
+            if let Some(text) = self.dial_report.end() {
+                (self.tell)(&text);
+            }
             self.outpost.closed(now, self.random.next_u64());
         } else {
             self.attempts = others;

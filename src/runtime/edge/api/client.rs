@@ -258,7 +258,7 @@ impl LocationClient {
             Side::Edge => {
                 let at = self.file.places.edge;
                 let tls = ClientConnection::new(Arc::clone(&self.edge), at.ip().into());
-                let begin = |tls| Attempt::begin(&self.poll, (EDGE, at), tls);
+                let begin = |tls| Attempt::begin(&self.poll, (EDGE, at), tls).ok();
                 tls.ok().and_then(begin).into_iter().collect()
             }
         };
@@ -271,7 +271,7 @@ impl LocationClient {
                     Handshake::Waits => attempts.push(attempt),
                     Handshake::Refused => return ConnectResult::Refused,
                     Handshake::Elsewhere => dialled = ConnectResult::Elsewhere,
-                    Handshake::Doubtful(_) | Handshake::Gone => {}
+                    Handshake::Doubtful(_) | Handshake::Gone(_) => {}
                 }
             }
             if !attempts.is_empty() {

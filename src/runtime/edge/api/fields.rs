@@ -16,6 +16,8 @@ use crate::frame::locations::{
 };
 use crate::frame::members::MemberAddress;
 use crate::io::peer::{group_number, user_number};
+use crate::limits::MODULE_SETTINGS_BYTES_MAX;
+use crate::text::escape;
 use crate::types::Nanos;
 
 /// Values of `neither_has_control`, indexed by their stored number.
@@ -24,6 +26,9 @@ pub(super) const NEITHER: [&str; 2] = ["edge", "master"];
 const TIMEOUT_MS_DEFAULT: u32 = 20_000;
 /// Such times, ms.
 const TIMEOUT_MS: RangeInclusive<u32> = 10_000..=24 * 3_600_000;
+
+/// Levels of objects and arrays in a module's settings, at most.
+const SETTINGS_DEPTH_MAX: usize = 16;
 
 /// Why the fields of a command do not make a record.
 #[derive(Debug, thiserror::Error)]
@@ -46,6 +51,12 @@ pub(crate) enum FieldError {
     ClientName(String),
     #[error("window {0:?}: {1}")]
     Window(String, #[source] WindowError),
+    #[error(
+        "settings take at most {MODULE_SETTINGS_BYTES_MAX} bytes as compact JSON, not {0}; put larger data in a file"
+    )]
+    SettingsSize(usize),
+    #[error("settings must not be nested more than {SETTINGS_DEPTH_MAX} levels deep")]
+    SettingsDepth,
     #[error("window_start requires window_length")]
     NoWindowLength,
     #[error("a module needs a system: pass --system")]
@@ -80,6 +91,7 @@ pub(crate) fn record(
     now: Option<&Record>,
     set: &Map<String, Value>,
 ) -> Result<Record, FieldError> {
+    let old_settings = now.and_then(Record::module_settings);
     let now = now.and_then(Record::body);
     let made = match kind {
         RecordKind::Location => {
@@ -104,11 +116,18 @@ pub(crate) fn record(
                 Some(Body::Module(now)) => *now,
                 _ => new_module(id),
             };
-            set.iter().try_for_each(|(key, value)| set_module(&mut module, key, value))?;
+            let mut settings = old_settings.map(str::to_owned);
+            for (key, value) in set {
+                match key.as_str() {
+                    "settings" => settings = settings_text(value)?,
+                    _ => set_module(&mut module, key, value)?,
+                }
+            }
             if module.system.is_empty() {
                 return Err(FieldError::NoSystem);
             }
-            Record::new(id, ordered, &Body::Module(&module))
+            let record = Record::new(id, ordered, &Body::Module(&module))?;
+            settings.map_or(Ok(record), |settings| record.with_module_settings(&settings))
         }
         RecordKind::Clients => {
             let mut clients = match now {
@@ -200,6 +219,30 @@ fn set_module(record: &mut ModuleRecord, key: &str, value: &Value) -> Result<(),
         _ => return Err(FieldError::Unknown("module", key.into())),
     }
     Ok(())
+}
+
+/// Validates a module's settings and returns them as they are stored. `None`: they are empty.
+pub(super) fn settings_text(value: &Value) -> Result<Option<String>, FieldError> {
+    let wrong_type = || FieldError::Type("settings".into(), "a JSON object", value.clone());
+    if value.as_object().ok_or_else(wrong_type)?.is_empty() {
+        return Ok(None);
+    }
+    if depth(value) > SETTINGS_DEPTH_MAX {
+        return Err(FieldError::SettingsDepth);
+    }
+    let text = escape::json(&value.to_string()).into_owned();
+    if text.len() > MODULE_SETTINGS_BYTES_MAX {
+        return Err(FieldError::SettingsSize(text.len()));
+    }
+    Ok(Some(text))
+}
+
+fn depth(value: &Value) -> usize {
+    match value {
+        Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
+        Value::Object(fields) => 1 + fields.values().map(depth).max().unwrap_or(0),
+        _ => 0,
+    }
 }
 
 fn set_clients(record: &mut ClientsRecord, key: &str, value: &Value) -> Result<(), FieldError> {

@@ -281,7 +281,8 @@ impl LocationCaller {
         }
     }
 
-    /// Returns the modules of a location or system that have a driver, in start order.
+    /// Returns the modules of a location or system that have a driver, in start order. An empty
+    /// location ID selects the systems that have no location.
     ///
     /// # Errors
     /// The location or system does not exist, or the node does not respond.
@@ -290,13 +291,17 @@ impl LocationCaller {
     }
 
     fn modules_of(&self, kind: &str, id: &str) -> Result<Vec<Stored<Module>>, LocationError> {
-        self.entry(kind, id)?;
+        if (kind, id) != ("location", "") {
+            self.entry(kind, id)?;
+        }
         let LocationList { systems, mut modules, .. } = view(&self.locations("")?);
         let is_selected = |system: &str| {
             if kind == "system" {
                 return system == id;
             }
-            systems.iter().any(|one| one.id == system && one.fields.location.as_deref() == Some(id))
+            systems
+                .iter()
+                .any(|one| one.id == system && one.fields.location.as_deref().unwrap_or("") == id)
         };
         modules.retain(|module| {
             is_selected(&module.fields.system) && !module.fields.driver.is_empty()
@@ -306,15 +311,18 @@ impl LocationCaller {
     }
 
     /// Returns a location's modules. The key `how` holds each one's state, restart count, last exit
-    /// status and last output line, or null if the owner is unreachable.
+    /// status and last output line, or null if the owner is unreachable. An empty `location`
+    /// selects the systems that have no location.
     ///
     /// # Errors
     /// The location does not exist, or the node does not respond.
     pub fn status(&self, location: &str) -> Result<Vec<Value>, LocationError> {
         let modules = self.modules_of("location", location)?;
-        let reply = ask_leader(self.socket(), &format!("locations location {location}"))?;
-        let edge = view::<Lookup<()>>(&reply).edge.unwrap_or_default();
-        let reachable = edge.connected || edge.group_acts_with.is_some();
+        let reachable = location.is_empty() || {
+            let reply = ask_leader(self.socket(), &format!("locations location {location}"))?;
+            let edge = view::<Lookup<()>>(&reply).edge.unwrap_or_default();
+            edge.connected || edge.group_acts_with.is_some()
+        };
         let requests: Vec<_> = modules
             .iter()
             .filter(|module| reachable && !module.fields.stopped)

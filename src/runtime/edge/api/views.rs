@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Map, Value};
 
-use super::fields::NEITHER;
+use super::fields::{NEITHER, settings_text};
 use crate::edge::{Profile, Side, spans};
 use crate::frame::locations::{
     Assigned, Body, Kept, LedgerRecord, LocationRecord, ModuleRecord, Record, RecordKind, STAGES,
@@ -27,6 +27,17 @@ const OWNERS: [&str; 3] = ["nobody", "edge", "group"];
 #[must_use]
 pub fn view<T: DeserializeOwned + Default>(value: &Value) -> T {
     T::deserialize(value).unwrap_or_default()
+}
+
+/// Parses and validates a module's settings.
+///
+/// # Errors
+/// `text` is not a JSON object within the limits.
+pub fn parse_module_settings(text: &str) -> Result<Value, String> {
+    let settings = serde_json::from_str(text)
+        .map_err(|error| format!("expected a JSON object such as {{\"volume\": 40}}: {error}"))?;
+    settings_text(&settings).map_err(|error| error.to_string())?;
+    Ok(settings)
 }
 
 pub(crate) fn to_json(view: &impl Serialize) -> Value {
@@ -139,6 +150,8 @@ pub struct Module {
     pub stage: String,
     pub stopped: bool,
     pub always: bool,
+    #[serde(skip_serializing_if = "Map::is_empty")]
+    pub settings: Map<String, Value>,
 }
 
 /// The periods in which either side acted alone, oldest first.
@@ -199,6 +212,9 @@ pub struct EdgeStatus {
     /// The cluster's token, while it runs the modules.
     pub group_acts_with: Option<String>,
     pub log: Option<LogProgress>,
+    /// The connected edge runs a release without module settings.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub ignores_settings: bool,
 }
 
 /// The end of an edge's log copy, and of the leader's log at the same time.
@@ -315,7 +331,7 @@ impl Fields {
             None => Self::Removed { removed: true },
             Some(Body::Location(record)) => Self::Location(Box::new(location(record))),
             Some(Body::System(record)) => Self::System(system(record)),
-            Some(Body::Module(record)) => Self::Module(module(record)),
+            Some(Body::Module(fields)) => Self::Module(module(fields, record.module_settings())),
             Some(Body::Assignment(record)) => Self::Assignment {
                 epoch: record.epoch.get(),
                 offered: record.offered.get(),
@@ -365,7 +381,7 @@ fn system(record: &SystemRecord) -> System {
     }
 }
 
-fn module(record: &ModuleRecord) -> Module {
+fn module(record: &ModuleRecord, settings: Option<&str>) -> Module {
     Module {
         system: record.system.to_string(),
         name: record.name.to_string(),
@@ -375,6 +391,7 @@ fn module(record: &ModuleRecord) -> Module {
         stage: name_of(&STAGES, record.stage.wrapping_sub(1)),
         stopped: record.stopped == 1,
         always: record.always == 1,
+        settings: settings.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default(),
     }
 }
 

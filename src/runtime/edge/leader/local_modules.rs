@@ -1,19 +1,28 @@
-//! Runs modules on this node for locations that the cluster owns, and sends each edge its
-//! location's records.
+//! Runs modules on this node for locations that the cluster owns and for systems without a location,
+//! and sends each edge its location's records.
+
+use serde_json::json;
 
 use super::ownership::location;
 use super::state::LocationHandler;
+use super::unassigned;
 use crate::edge::{Epoch, FORMER_NS, LinkId, MastersOutput, Token};
 use crate::frame::locations::{Record, RecordId, RecordKind};
 use crate::runtime::edge::net::listener::ListenerCommand;
 use crate::runtime::edge::supervisor::want;
 use crate::runtime::edge::supervisor::{DesiredState, SupervisorCommand, SupervisorEvent};
+use crate::runtime::telemetry::event_sink::{EventCode, EventSink, Severity};
 use crate::session::Locations;
 use crate::types::Nanos;
 
 /// All that the group knows of a location: itself, its clients, its systems, and their modules.
+/// An empty `id` selects the systems that have no location.
 fn records_of(known: &Locations, id: &RecordId) -> Vec<Record> {
-    let own: Vec<_> = belonging(known, (RecordKind::Location, *id)).collect();
+    let own: Vec<_> = if id.is_empty() {
+        unassigned::systems(known).map(|kept| kept.record).collect()
+    } else {
+        belonging(known, (RecordKind::Location, *id)).collect()
+    };
     let systems = own.iter().filter(|record| record.kind() == Some(RecordKind::System));
     let modules = systems.flat_map(|system| {
         belonging(known, (RecordKind::System, system.head().id)).collect::<Vec<_>>()
@@ -30,14 +39,43 @@ fn belonging(
     of_it.map(|kept| kept.record)
 }
 
+fn old_edge_text(location: &RecordId) -> String {
+    format!(
+        "the edge of location {location:?} runs an older release and ignores module settings; \
+         upgrade it"
+    )
+}
+
 impl LocationHandler {
+    /// The ID of the location at a place; empty for the systems that have no location.
+    fn location_at(&self, place: usize) -> Option<RecordId> {
+        if place == unassigned::PLACE {
+            return Some(RecordId::default());
+        }
+        Some(self.known.at(place).filter(|kept| location(kept).is_some())?.record.head().id)
+    }
+
+    /// As [`LocationHandler::drive`], with a warning if this node cannot run the modules.
+    pub(super) fn drive_or_warn(
+        &mut self,
+        now: Nanos,
+        place: usize,
+        token: Option<Token>,
+        events: &mut EventSink,
+    ) {
+        if let Some(text) = token.and_then(|_| self.lacks_drivers(place)) {
+            events.emit_as(Severity::Warning, EventCode::MODULE_REPORT, text, json!({}));
+        }
+        self.drive(now, place, token);
+    }
+
     /// The modules of a place are to run with this token, or to stop.
     pub(crate) fn drive(&mut self, now: Nanos, place: usize, token: Option<Token>) {
         let Some(crew) = &self.crew else { return self.masters.drives(now, place, token) };
+        let here = self.location_at(place);
         let (number, driven) = &mut self.driven;
-        let here = self.known.at(place).filter(|kept| location(kept).is_some());
         let id = match (driven.get(&place), here, token) {
-            (_, Some(kept), Some(_)) => kept.record.head().id,
+            (_, Some(id), Some(_)) => id,
             // What is to stop is what runs, whatever has come to this place since.
             (Some(before), _, None) => RecordId::new(&before.location).unwrap_or_default(),
             _ => return self.masters.drives(now, place, None),
@@ -57,6 +95,8 @@ impl LocationHandler {
     /// This node is to end: its modules end at once, for another one will lead.
     pub(crate) fn leave(&mut self, now: Nanos) {
         self.masters.resign();
+        self.unassigned_token = None;
+        self.drive(now, unassigned::PLACE, None);
         while let Some(output) = self.masters.poll() {
             if let MastersOutput::Drive(place, token) = output {
                 self.drive(now, place, token);
@@ -65,15 +105,18 @@ impl LocationHandler {
     }
 
     /// That the modules of a place do not run though the group is in charge of it, if that is so.
-    pub(crate) fn lacks_drivers(&self, place: usize) -> Option<String> {
-        let id = self.known.at(place).filter(|kept| location(kept).is_some())?.record.head().id;
+    fn lacks_drivers(&self, place: usize) -> Option<String> {
+        let id = self.location_at(place)?;
         let modules = want((place, 0), id, None, &records_of(&self.known, &id)).modules.len();
-        (self.crew.is_none() && modules > 0).then(|| {
+        let problem = if id.is_empty() {
+            format!("this leader cannot run the {modules} modules that have no location")
+        } else {
             format!(
-                "location {id:?}: the cluster is the owner, but cannot run its {modules} \
-                 modules; set edge.drivers on this node"
+                "location {id:?}: the cluster is the owner, but cannot run its {modules} modules"
             )
-        })
+        };
+        (self.crew.is_none() && modules > 0)
+            .then(|| format!("{problem}; set edge.drivers on this node"))
     }
 
     /// The guards of a place are to speak for an edge that is silent.
@@ -119,9 +162,9 @@ impl LocationHandler {
     }
 
     /// Locations, systems or modules were changed: whoever runs modules hears of theirs.
-    pub(crate) fn spread(&mut self, now: Nanos) {
+    pub(crate) fn spread(&mut self, now: Nanos, events: &mut EventSink) {
         for (link, id) in self.masters.linked().collect::<Vec<_>>() {
-            self.tell_edge(link, &id);
+            self.tell_edge(link, &id, events);
         }
         let driven: Vec<_> = self.driven.1.values().cloned().collect();
         for before in driven {
@@ -139,14 +182,45 @@ impl LocationHandler {
     }
 
     /// Tells an edge all that is known of its location, if that is news.
-    pub(crate) fn tell_edge(&mut self, link: LinkId, id: &RecordId) {
+    pub(crate) fn tell_edge(&mut self, link: LinkId, id: &RecordId, events: &mut EventSink) {
         let records = records_of(&self.known, id);
-        if self.told.get(&link) == Some(&records) {
+        let before = self.told.get(&link);
+        if before == Some(&records) {
             return;
         }
-        let order = ListenerCommand::Tell(link, records.clone());
+        let mut readable = records.clone();
+        if self.old_edges.contains(&link) {
+            let any_settings =
+                |all: &Vec<Record>| all.iter().any(|one| one.module_settings().is_some());
+            if any_settings(&records) && !before.is_some_and(any_settings) {
+                let fields = json!({"location": id.as_str()});
+                events.emit(EventCode::EDGE_IGNORES_SETTINGS, old_edge_text(id), fields);
+            }
+            readable = records.iter().map(Record::without_module_settings).collect();
+        }
+        let order = ListenerCommand::Tell(link, readable);
         if self.door.as_ref().is_some_and(|door| door.order(order)) {
             self.told.insert(link, records);
         }
+    }
+
+    /// Whether the connected edge of a location runs a release without module settings.
+    pub(super) fn has_old_edge(&self, id: &RecordId) -> bool {
+        self.masters.linked().any(|(link, of)| of == *id && self.old_edges.contains(&link))
+    }
+
+    /// A warning for the operator if `record` has settings that its edge would ignore.
+    pub(super) fn settings_warning(&self, record: &Record) -> Option<String> {
+        let (_, system) = record.module_settings().and(record.owner())?;
+        let (_, id) = self.known.find(RecordKind::System, &system)?.record.owner()?;
+        self.has_old_edge(&id).then(|| old_edge_text(&id))
+    }
+
+    /// Drops what is known about a closed connection to an edge.
+    pub(super) fn forget_link(&mut self, link: LinkId) {
+        self.told.remove(&link);
+        self.copied.remove(&link);
+        self.old_edges.remove(&link);
+        self.tasks.broken(link);
     }
 }

@@ -12,8 +12,9 @@ pub(crate) mod module_changes;
 pub(crate) mod ownership;
 mod state;
 pub(crate) mod tasks;
+mod unassigned;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value, json};
 
@@ -28,6 +29,7 @@ use crate::frame::controls::Who;
 use crate::frame::locations::{
     Body, Kept, Ordered, Record, RecordError, RecordId, RecordKind, is_id,
 };
+use crate::frame::output::OUTPUT_LEVEL;
 use crate::link::ControlLink;
 use crate::runtime::edge::api::views::{Fields, Lookup, Stored, locations_json, to_json};
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
@@ -67,6 +69,8 @@ enum CommandError {
     Id(String),
     #[error("the command needs a non-zero `order` ID")]
     NoOrderId,
+    #[error("module settings need feature level {OUTPUT_LEVEL}; upgrade and start every member")]
+    FeatureLevel,
     #[error("this node does not lead")]
     NotLeader,
     #[error("{0} {1:?} does not exist")]
@@ -99,6 +103,9 @@ impl LocationHandler {
 
     fn of(known: Locations) -> Self {
         Self {
+            has_unassigned: unassigned::exist(&known),
+            unassigned_token: None,
+            old_edges: BTreeSet::new(),
             known,
             masters: Masters::default(),
             door: None,
@@ -270,7 +277,13 @@ impl LocationHandler {
         match self.decide(order, who, core.leads) {
             Ok(Outcome::Wish(id, wish)) => self.want(now, &id, wish, who),
             Ok(Outcome::Done(entry)) => json!({"entry": entry.0}),
-            Ok(Outcome::Wanted(record, warnings)) => {
+            Ok(Outcome::Wanted(record, _))
+                if record.module_settings().is_some() && core.feature_level < OUTPUT_LEVEL =>
+            {
+                json!({"error": CommandError::FeatureLevel.to_string(), "refused": true})
+            }
+            Ok(Outcome::Wanted(record, mut warnings)) => {
+                warnings.extend(self.settings_warning(&record));
                 // One is under way at most; what is not taken is ordered again.
                 core.propose(&record);
                 json!({"asked": true, "warnings": warnings})
@@ -310,7 +323,9 @@ impl LocationHandler {
             events.emit(EventCode::LOCATION_CHANGED, text, fields);
         }
         if changed {
-            self.spread(now);
+            self.has_unassigned = unassigned::exist(&self.known);
+            self.spread(now, events);
+            self.drive_unassigned(now, events);
             // One of them may be done, and whoever waits for that has others behind it.
             self.changes.iter_mut().for_each(|one| one.next = now);
         }

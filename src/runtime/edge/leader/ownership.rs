@@ -16,7 +16,7 @@ use crate::link::ControlLink;
 use crate::runtime::edge::api::views::{EdgeStatus, LogProgress, ownership};
 use crate::runtime::edge::net::listener::{ListenerCommand, ListenerEvent, REJECTION_REASON};
 use crate::runtime::security::certificates::Credentials;
-use crate::runtime::telemetry::event_sink::{EventCode, EventSink, Severity};
+use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::types::{Leadership, Nanos};
 
 /// Shortest time between two looks at windows: each costs a search in time, ns.
@@ -101,14 +101,17 @@ impl LocationHandler {
                         self.masters.incarnation().map_or(ListenerCommand::Turn(link), judge),
                     );
                 }
-                ListenerEvent::Connected(link, id, life) => {
+                ListenerEvent::Connected(link, id, life, reads_settings) => {
                     let leadership = self.masters.incarnation();
                     if let Some(leadership) = leadership
                         && self.masters.connected(now, &id, link, life)
                     {
                         // Nobody has looked while the edge was away, and its greeting comes next.
                         self.look_at_window(now, &id);
-                        self.tell_edge(link, &id);
+                        if !reads_settings {
+                            self.old_edges.insert(link);
+                        }
+                        self.tell_edge(link, &id, events);
                         self.tasks.connected(link, id, life, leadership);
                     } else {
                         self.order(ListenerCommand::Turn(link));
@@ -146,9 +149,7 @@ impl LocationHandler {
                     }
                 }
                 ListenerEvent::Broken(link) => {
-                    self.told.remove(&link);
-                    self.copied.remove(&link);
-                    self.tasks.broken(link);
+                    self.forget_link(link);
                     self.masters.broken(now, link);
                 }
             }
@@ -200,6 +201,7 @@ impl LocationHandler {
             silent_ms: sight.silent_ns / Nanos::MILLISECOND,
             group_acts_with: sight.token.map(|token| token.to_string()),
             log: copied.map(|[to, end]| LogProgress { to: to.0, end: end.0 }),
+            ignores_settings: self.has_old_edge(id),
         })
     }
 
@@ -224,6 +226,7 @@ impl LocationHandler {
     ) {
         self.take_locations(now, link, events);
         self.lead(waits_start, leadership);
+        self.drive_unassigned(now, events);
     }
 
     /// Decides who is in charge of the locations, as long as this node leads.
@@ -238,6 +241,7 @@ impl LocationHandler {
             self.masters.resign();
         }
         self.booted |= !core.leads && hears_leader;
+        self.drive_unassigned(now, events);
         self.poll_edges(now, events);
         self.look_at_changes(now, core, events);
         self.keep_places(now, core);
@@ -255,22 +259,10 @@ impl LocationHandler {
                     // What finds no room is said again.
                     core.propose(&record);
                 }
-                MastersOutput::Drive(place, token) => {
-                    if let Some(text) = token.and_then(|_| self.lacks_drivers(place)) {
-                        events.emit_as(
-                            Severity::Warning,
-                            EventCode::MODULE_REPORT,
-                            text,
-                            json!({}),
-                        );
-                    }
-                    self.drive(now, place, token);
-                }
+                MastersOutput::Drive(place, token) => self.drive_or_warn(now, place, token, events),
                 MastersOutput::Say(link, word) => self.say(now, link, word),
                 MastersOutput::Close(link) => {
-                    self.told.remove(&link);
-                    self.copied.remove(&link);
-                    self.tasks.broken(link);
+                    self.forget_link(link);
                     self.order(ListenerCommand::Close(link));
                 }
                 MastersOutput::Decided(place, verdict) => {

@@ -1,12 +1,12 @@
 //! The state that the leader's location handlers share.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use serde_json::Value;
 
 use crate::edge::{
-    CallId, Calls, Change, Charge, End, Ledger, Life, LinkId, Masters, Served, Task, Told,
+    CallId, Calls, Change, Charge, End, Ledger, Life, LinkId, Masters, Served, Task, Token, Told,
 };
 use crate::frame::locations::{Record, RecordId};
 use crate::link::{ControlLink, Wake};
@@ -27,6 +27,12 @@ pub(crate) struct LocationHandler {
     pub(crate) crew: Option<SupervisorHandle>,
     /// The number of the last order to it, and with what each place was last to run.
     pub(crate) driven: (u64, BTreeMap<usize, DesiredState>),
+    /// Whether a system without a location has a module with a driver.
+    pub(crate) has_unassigned: bool,
+    /// The token with which this node was last told to run those modules.
+    pub(crate) unassigned_token: Option<Token>,
+    /// Connected edges of a release without module settings.
+    pub(crate) old_edges: BTreeSet<LinkId>,
     /// What modules are to do.
     pub(crate) tasks: Tasks,
     /// When each side was in charge by itself.
@@ -57,6 +63,8 @@ pub(crate) struct CorePort<'a> {
     pub(crate) waker: &'a dyn Wake,
     /// Whether this node is the leader.
     pub(crate) leads: bool,
+    /// The cluster feature level in force.
+    pub(crate) feature_level: u64,
 }
 
 impl CorePort<'_> {

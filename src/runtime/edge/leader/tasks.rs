@@ -235,9 +235,12 @@ impl LocationHandler {
             return Err("this node does not lead".into());
         }
         let is_location = task.act.is_of_location();
-        let kind = if is_location { "location" } else { "module assigned to a location with ID" };
+        let kind = if is_location { "location" } else { "module" };
         let none = || format!("found no {kind} {:?}", task.target);
-        let location = self.location_of_target((task.target, is_location)).ok_or_else(none)?;
+        // A module whose system has no location runs here, under the empty location ID.
+        let module = self.known.find(RecordKind::Module, &task.target).filter(|_| !is_location);
+        let location = self.location_of_target((task.target, is_location));
+        let location = location.or(module.map(|_| RecordId::default())).ok_or_else(none)?;
         if self.tasks.asked.len() >= TASKS_MAX {
             return Err("too many open or recently finished tasks; retry later".into());
         }
@@ -255,9 +258,15 @@ impl LocationHandler {
         let here = here.and_then(|want| Some((want.place, want.token.as_deref()?.parse().ok()?)));
         if let (Some((place, _)), Some(crew)) = (here, &self.crew) {
             crew.order(SupervisorCommand::task(place, number, &task));
-            if !task.act.only_tells() {
+            if !task.act.only_tells() && !location.is_empty() {
                 self.ledger(location).count();
             }
+        } else if location.is_empty() {
+            let cause = match self.crew {
+                Some(_) => "it has no driver",
+                None => "it has no location, and edge.drivers is not set on the leader",
+            };
+            return Err(format!("module {target:?} is not running: {cause}"));
         } else {
             let (calls, numbers) = self.tasks.calls.entry(location).or_default();
             let asked = calls

@@ -14,6 +14,10 @@ const WAITING_BYTES_MAX: usize = (LOCATION_RECORDS_MAX + 64) * EDGE_FRAME_BYTES_
 /// What the secret of a location signs is drawn from the keys of the connection under this name.
 const LABEL: &[u8] = b"EXPORTER-quorate-edge";
 
+/// The ALPN name that an edge offers if it can read module records with settings. Older nodes ignore
+/// the offer, and older edges make none.
+pub(crate) const SETTINGS_PROTOCOL: &[u8] = b"quorate-edge/settings";
+
 /// One end.
 pub(crate) struct EdgeConnection {
     stream: TlsStream,
@@ -28,6 +32,11 @@ impl EdgeConnection {
 
     pub(crate) fn descriptor(&self) -> RawFd {
         self.stream.as_fd().as_raw_fd()
+    }
+
+    /// Whether the TLS handshake agreed on [`SETTINGS_PROTOCOL`].
+    pub(crate) fn carries_settings(&self) -> bool {
+        self.stream.protocol() == Some(SETTINGS_PROTOCOL)
     }
 
     /// What an edge signs to be let in: another connection, location or life has another one. None: the connection is not up yet.

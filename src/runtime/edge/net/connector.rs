@@ -8,10 +8,10 @@ use mio::unix::SourceFd;
 use mio::{Interest, Poll, Token};
 use rustls::ClientConnection;
 
-use super::connection::EdgeConnection;
+use super::connection::{EdgeConnection, SETTINGS_PROTOCOL};
 use crate::edge::{EdgeFrame, Life, Turned};
 use crate::runtime::environment::lane::dial;
-use crate::runtime::environment::tls::TlsStream;
+use crate::runtime::environment::tls::{TlsFault, TlsStream};
 use crate::runtime::security::certificates::Trust;
 use crate::types::NodeId;
 
@@ -27,8 +27,8 @@ pub(crate) enum Handshake {
     Refused,
     /// Its certificate is not good, or it says what cannot be: why.
     Doubtful(String),
-    /// The connection is of no use.
-    Gone,
+    /// The peer is unreachable, or closed the connection. Holds the cause.
+    Gone(String),
 }
 
 /// One attempt.
@@ -40,26 +40,33 @@ pub(crate) struct Attempt {
 }
 
 impl Attempt {
-    /// None: the host cannot even try.
+    /// Fails if the host cannot even try, for example without a route.
     pub(crate) fn begin(
         poll: &Poll,
         (node, to): (NodeId, SocketAddr),
         tls: ClientConnection,
-    ) -> Option<Self> {
-        let line = EdgeConnection::new(TlsStream::new(dial(to, None).ok()?, tls.into(), None));
+    ) -> io::Result<Self> {
+        let line = EdgeConnection::new(TlsStream::new(dial(to, None)?, tls.into(), None));
         let interest = Interest::READABLE | Interest::WRITABLE;
         let (descriptor, token) = (line.descriptor(), Token(usize::from(node.0)));
-        poll.registry().register(&mut SourceFd(&descriptor), token, interest).ok()?;
-        Some(Self { node, line, greeted: false })
+        poll.registry().register(&mut SourceFd(&descriptor), token, interest)?;
+        Ok(Self { node, line, greeted: false })
+    }
+
+    /// Dials one node of the cluster.
+    pub(crate) fn at_node(
+        poll: &Poll,
+        trust: &Trust,
+        at: (NodeId, SocketAddr),
+    ) -> io::Result<Self> {
+        let (config, protocols) = (Arc::clone(&trust.client), vec![SETTINGS_PROTOCOL.to_vec()]);
+        let tls = ClientConnection::new_with_alpn(config, trust.name(at.0), protocols);
+        Self::begin(poll, at, tls.map_err(io::Error::other)?)
     }
 
     /// One at each of these nodes.
     pub(crate) fn at_all(poll: &Poll, trust: &Trust, nodes: &[(NodeId, SocketAddr)]) -> Vec<Self> {
-        let attempts = nodes.iter().filter_map(|at| {
-            let tls = ClientConnection::new(Arc::clone(&trust.client), trust.name(at.0)).ok()?;
-            Self::begin(poll, *at, tls)
-        });
-        attempts.collect()
+        nodes.iter().filter_map(|at| Self::at_node(poll, trust, *at).ok()).collect()
     }
 
     /// Goes on with it. `greeting` says who dials, once the connection has keys.
@@ -67,9 +74,16 @@ impl Attempt {
         &mut self,
         greeting: impl FnOnce(&EdgeConnection) -> Option<EdgeFrame>,
     ) -> Handshake {
-        self.try_step(greeting).unwrap_or_else(|error| match error.kind() {
-            io::ErrorKind::InvalidData => Handshake::Doubtful(error.to_string()),
-            _ => Handshake::Gone,
+        self.try_step(greeting).unwrap_or_else(|error| {
+            // A proxy in front of a node that is down accepts the connection and then closes it.
+            let fault = error.get_ref().and_then(|inner| inner.downcast_ref::<TlsFault>());
+            match error.kind() {
+                _ if fault == Some(&TlsFault::Silent) => {
+                    Handshake::Gone("connection closed without an answer".into())
+                }
+                io::ErrorKind::InvalidData => Handshake::Doubtful(error.to_string()),
+                kind => Handshake::Gone(kind.to_string()),
+            }
         })
     }
 
@@ -89,7 +103,7 @@ impl Attempt {
             Some(EdgeFrame::Welcome(life)) => Handshake::In(life),
             Some(EdgeFrame::Turned(Turned::Elsewhere)) => Handshake::Elsewhere,
             Some(EdgeFrame::Turned(Turned::Refused)) => Handshake::Refused,
-            Some(_) => Handshake::Gone,
+            Some(_) => Handshake::Gone("unexpected answer".into()),
         })
     }
 }

@@ -17,7 +17,7 @@ use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token, Waker};
 use rustls::{ServerConfig, ServerConnection};
 
-use super::connection::EdgeConnection;
+use super::connection::{EdgeConnection, SETTINGS_PROTOCOL};
 use super::secret::SignaturePurpose;
 use crate::edge::CallId;
 use crate::edge::{
@@ -58,8 +58,8 @@ pub(crate) const REJECTION_REASON: &str =
 pub(crate) enum ListenerEvent {
     /// Somebody says to be the edge of this location, or its client of that name.
     Knocks(LinkId, RecordId, Option<RecordId>),
-    /// It is, in this life.
-    Connected(LinkId, RecordId, u64),
+    /// It is, in this life. The flag is set if it can read module settings.
+    Connected(LinkId, RecordId, u64, bool),
     /// Somebody says to be the edge of a location, or a client, and proves nothing.
     Refused(IpAddr, RecordId, &'static str),
     /// It says something.
@@ -341,7 +341,7 @@ impl EdgeListener {
         let door = Self {
             poll,
             listener,
-            server,
+            server: with_protocols(server),
             callers,
             next,
             orders,
@@ -479,7 +479,7 @@ impl EdgeListener {
             }
             ListenerCommand::Close(link) => (link, vec![], false),
             ListenerCommand::Renew(server) => {
-                self.server = server;
+                self.server = with_protocols(server);
                 return;
             }
         };
@@ -526,7 +526,9 @@ impl EdgeListener {
         let proven = key.is_some();
         let (state, news) = match visitor {
             PeerHello::Edge(knock) if proven => {
-                (State::Edge(Nanos(0)), Some(ListenerEvent::Connected(link, location, knock.life)))
+                let settings = caller.line.carries_settings();
+                let connected = ListenerEvent::Connected(link, location, knock.life, settings);
+                (State::Edge(Nanos(0)), Some(connected))
             }
             PeerHello::Client(hail) if proven && !is_full => {
                 (State::Client(now, hail.clone()), None)
@@ -562,6 +564,11 @@ impl EdgeListener {
             self.control.wake();
         }
     }
+}
+
+fn with_protocols(mut server: Arc<ServerConfig>) -> Arc<ServerConfig> {
+    Arc::make_mut(&mut server).alpn_protocols = vec![SETTINGS_PROTOCOL.to_vec()];
+    server
 }
 
 /// To a client that was let in before it was revoked: nothing was done, and its connection ends.

@@ -4,13 +4,14 @@
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Map, Value, json};
 
 use super::output_buffer::cut;
 use crate::edge::{Act, ModuleCall, TASK_TEXT_BYTES_MAX, Task, TaskEnd, is_task_text};
 use crate::edge::{CallId, End, Response, Token, Told};
 use crate::frame::locations::{Body, Record};
 use crate::frame::locations::{ModuleRecord, RecordId};
+use crate::text::escape;
 
 /// Why a task is not done that was wanted no more before a module had it.
 pub(crate) const CANCELLED: &str = "cancelled before a module received it";
@@ -26,11 +27,18 @@ pub(crate) struct ModuleSpec {
     pub(super) address: String,
     pub(super) driver: String,
     pub(super) stage: u8,
+    /// A JSON object. It is omitted if absent, because the supervisor may be of another release.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) settings: Option<String>,
 }
 
 impl ModuleSpec {
     /// None: it is none that this program starts, or it is to rest.
-    pub(crate) fn new(id: &RecordId, record: &ModuleRecord) -> Option<Self> {
+    pub(crate) fn new(
+        id: &RecordId,
+        record: &ModuleRecord,
+        settings: Option<&str>,
+    ) -> Option<Self> {
         (!record.driver.is_empty() && record.stopped == 0).then(|| Self {
             id: id.to_string(),
             system: record.system.to_string(),
@@ -39,19 +47,33 @@ impl ModuleSpec {
             address: record.address.to_string(),
             driver: record.driver.to_string(),
             stage: record.stage,
+            settings: settings.map(str::to_owned),
         })
     }
 
     /// What a module that takes updates is told when it changes, as JSON.
     pub(super) fn data(&self) -> String {
         let Self { name, index, address, .. } = self;
-        json!({"name": name, "index": index, "address": address}).to_string()
+        let mut data = json!({"name": name, "index": index, "address": address});
+        if self.settings.is_some() {
+            data["settings"] = self.parsed_settings().into();
+        }
+        escape::json(&data.to_string()).into_owned()
+    }
+
+    /// The settings as JSON text; `{}` if there are none.
+    pub(super) fn settings_text(&self) -> &str {
+        self.settings.as_deref().unwrap_or("{}")
+    }
+
+    pub(super) fn parsed_settings(&self) -> Map<String, Value> {
+        serde_json::from_str(self.settings_text()).unwrap_or_default()
     }
 
     /// Whether the other one differs in nothing else.
     pub(super) fn differs_in_data(&self, other: &Self) -> bool {
-        let Self { name, index, address, .. } = other.clone();
-        Self { name, index, address, ..self.clone() } == *other
+        let Self { name, index, address, settings, .. } = other.clone();
+        Self { name, index, address, settings, ..self.clone() } == *other
     }
 }
 
@@ -264,7 +286,8 @@ pub(crate) fn want(
                     (location.guards().collect(), location.commit.to_string());
             }
             Some(Body::Module(module)) => {
-                want.modules.extend(ModuleSpec::new(&record.head().id, module));
+                let settings = record.module_settings();
+                want.modules.extend(ModuleSpec::new(&record.head().id, module, settings));
             }
             _ => {}
         }

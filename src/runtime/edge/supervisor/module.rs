@@ -114,6 +114,7 @@ pub(super) fn prepared(
     prepared.env("MODULE_LOCATION", around.location).env("MODULE_ID", &module.id);
     prepared.env("MODULE_SYSTEM", &module.system).env("MODULE_NAME", &module.name);
     prepared.env("MODULE_INDEX", module.index.to_string()).env("MODULE_ADDRESS", &module.address);
+    prepared.env("MODULE_SETTINGS", module.settings_text());
     prepared.env("MODULE_TOKEN", around.token.to_string());
     prepared.env("MODULE_TOKEN_FILE", around.token_file).env("MODULE_GUARDS", around.guards);
     prepared.envs(around.guard_key.map(|path| ("MODULE_GUARD_KEY", path)));

@@ -427,7 +427,7 @@ impl SharedState {
 
     /// The key of a location's guards, in a file for its modules.
     pub(super) fn write_key(&self, location: &str) -> Option<PathBuf> {
-        let id = RecordId::new(location)?;
+        let id = RecordId::new(location).filter(|id| !id.is_empty())?;
         let path = self.options.folder.join(format!("{location}.guard"));
         let written = self.key.as_ref()?.of(id).and_then(|key| key.write(&path));
         written.is_ok().then_some(path)

@@ -139,7 +139,12 @@ impl<E: Storage> ControlThread<E> {
             Command::Locations => self.locations.json(now, argument),
             Command::Location => {
                 let (link, waker) = (&self.core.channels, &*self.core.waker);
-                let core = CorePort { link, waker, leads: self.election.leads() };
+                let core = CorePort {
+                    link,
+                    waker,
+                    leads: self.election.leads(),
+                    feature_level: self.feature_level.in_force(),
+                };
                 self.locations.change_location(core, argument, who, now)
             }
             Command::Tasks => self.locations.tasks.json(argument),

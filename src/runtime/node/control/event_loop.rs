@@ -143,7 +143,12 @@ impl<E: Storage> ControlThread<E> {
         let words = self.shared.words();
         self.members.advance(now, &mut self.election, words, &self.core, &mut self.events);
         let (link, waker) = (&self.core.channels, &*self.core.waker);
-        let core = CorePort { link, waker, leads: self.election.leads() };
+        let core = CorePort {
+            link,
+            waker,
+            leads: self.election.leads(),
+            feature_level: self.feature_level.in_force(),
+        };
         self.locations.charge_locations(now, core, self.election.hears(now), &mut self.events);
         // An output of either machine can be an input of the other.
         let mut halts = self.drive_election(&mut sources.network, now);

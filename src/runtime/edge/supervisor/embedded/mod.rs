@@ -96,27 +96,58 @@ fn ask_all(
 impl LocationState {
     fn take(&mut self, now: Nanos, want: DesiredState) {
         self.token = want.token.as_deref().and_then(|token| token.parse().ok());
-        let mut jobs = Vec::new();
         for order in &want.modules {
             let Some(id) = RecordId::new(&order.id).filter(is_id) else { continue };
             let (known, revision) = self.orders.entry(id).or_insert_with(|| (order.clone(), 0));
-            if known != order {
-                (*known, *revision) = (order.clone(), *revision + 1);
+            if known == order {
+                continue;
+            }
+            let only_settings =
+                ModuleSpec { settings: order.settings.clone(), ..known.clone() } == *order;
+            let running = self.running.get_mut(&id).filter(|_| only_settings);
+            known.clone_from(order);
+            if !running.is_some_and(|running| running.offer_settings(now, order.settings_text())) {
+                *revision += 1;
                 self.crew.anew(now, &id);
             }
-            jobs.push(Job { id, stage: order.stage, revision: *revision });
         }
+        self.want = want;
+        let jobs = self.jobs();
         // What has ended and is not wanted any more is forgotten.
         let stays =
             |id: &RecordId| self.running.contains_key(id) || jobs.iter().any(|job| job.id == *id);
         self.orders.retain(|id, _| stays(id));
         self.starts.retain(|id, _| stays(id));
-        self.open_at = now.plus(want.pause_ms * Nanos::MILLISECOND);
+        self.open_at = now.plus(self.want.pause_ms * Nanos::MILLISECOND);
         self.crew.want(now, self.token, &jobs);
-        if want.hurry {
+        if self.want.hurry {
             self.crew.hurry(now);
         }
-        self.want = want;
+    }
+
+    fn jobs(&self) -> Vec<Job> {
+        let job = |order: &ModuleSpec| {
+            let id = RecordId::new(&order.id)?;
+            Some(Job { id, stage: order.stage, revision: self.orders.get(&id)?.1 })
+        };
+        self.want.modules.iter().filter_map(job).collect()
+    }
+
+    /// Restarts the modules that did not apply their changed settings.
+    fn restart_outdated(&mut self, now: Nanos) {
+        let mut outdated = false;
+        for (id, running) in &mut self.running {
+            if running.has_declined_settings(now)
+                && let Some((_, revision)) = self.orders.get_mut(id)
+            {
+                (*revision, outdated) = (*revision + 1, true);
+                self.crew.anew(now, id);
+            }
+        }
+        if outdated && self.token.is_some() {
+            let jobs = self.jobs();
+            self.crew.want(now, self.token, &jobs);
+        }
     }
 
     fn stop(&mut self, now: Nanos) {
@@ -125,6 +156,7 @@ impl LocationState {
     }
 
     fn turn(&mut self, now: Nanos, common: &SharedState) {
+        self.restart_outdated(now);
         let over = self.running.iter().filter(|(_, running)| running.thread.is_finished());
         for id in over.map(|(id, _)| *id).collect::<Vec<_>>() {
             let Some(mut running) = self.running.remove(&id) else { continue };
@@ -235,16 +267,21 @@ impl LocationState {
     }
 
     /// Something is wanted of a module.
-    fn request(&self, now: Nanos, id: &RecordId, wanted: ModuleRequest, owner: &Parent) {
+    fn request(&self, now: Nanos, id: &RecordId, mut wanted: ModuleRequest, owner: &Parent) {
+        if let (Act::Update, Some((order, _))) = (wanted.act, self.orders.get(id)) {
+            order.settings_text().clone_into(&mut wanted.text);
+        }
         let mailbox = self.running.get(id).and_then(|running| running.to.as_ref());
         let (wanted, why) = match (wanted.act, mailbox) {
             (Act::Status, _) => return owner.end(wanted.asker, Answer::Done(self.status(now, id))),
-            (Act::Exec | Act::Call | Act::Expire, Some(to)) => match to.try_send(wanted) {
+            (Act::Exec | Act::Call | Act::Expire | Act::Update, Some(to)) => match to
+                .try_send(wanted)
+            {
                 Ok(()) => return,
                 Err(TrySendError::Full(wanted)) => (wanted, "the module's request queue is full"),
                 Err(TrySendError::Disconnected(wanted)) => (wanted, "the module has stopped"),
             },
-            (Act::Exec | Act::Call | Act::Expire, None) => {
+            (Act::Exec | Act::Call | Act::Expire | Act::Update, None) => {
                 (wanted, "the module is not running here")
             }
             _ => (wanted, "embedded modules do not support this action"),

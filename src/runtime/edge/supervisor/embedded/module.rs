@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use serde_json::{Map, Value};
+
 use super::calls::CallChannel;
 use crate::edge::Token;
 use crate::runtime::edge::api::requests::RequestEnd;
@@ -47,6 +49,13 @@ pub trait LocationModule: Send {
     /// Clears the module's caches, on `quorate location expire`. Does nothing by default.
     fn expire(&mut self) {}
 
+    /// Applies new settings, after they have changed or on `quorate location update`. Return true
+    /// within ten seconds to keep running. The default returns false, and then a module whose
+    /// settings have changed is dropped and created again.
+    fn apply_settings(&mut self, _settings: &Map<String, Value>) -> bool {
+        false
+    }
+
     /// Whether modules of other locations may call this one. If true, anyone who can run code at
     /// any location can call it. False by default.
     fn takes_foreign_calls(&self) -> bool {
@@ -55,10 +64,10 @@ pub trait LocationModule: Send {
 }
 
 /// A module's configuration and its handle for calling other modules. If the configuration changes,
-/// the module is dropped and created again.
+/// the module is dropped and created again, unless [`LocationModule::apply_settings`] accepts it.
 #[derive(Clone, Debug)]
 pub struct ModuleCharge {
-    /// ID of the location.
+    /// ID of the location; empty if the module's system has none.
     pub location: String,
     /// ID of the module.
     pub id: String,
@@ -70,6 +79,8 @@ pub struct ModuleCharge {
     pub index: u16,
     /// Address of the device: `HOST:PORT`, a URI, or empty.
     pub address: String,
+    /// The settings at the time the module was created.
+    pub settings: Map<String, Value>,
     token: Arc<Mutex<Token>>,
     line: CallChannel,
 }
@@ -78,7 +89,8 @@ impl ModuleCharge {
     pub(super) fn new(location: &str, order: &ModuleSpec, token: Token, line: CallChannel) -> Self {
         let ModuleSpec { id, system, name, index, address, .. } = order.clone();
         let (location, token) = (location.to_owned(), Arc::new(Mutex::new(token)));
-        Self { location, id, system, name, index, address, token, line }
+        let settings = order.parsed_settings();
+        Self { location, id, system, name, index, address, settings, token, line }
     }
 
     /// Calls the module with this system, name and index, wherever it runs.

@@ -12,6 +12,7 @@ use super::module::{LocationModule, Make, ModuleCharge};
 use crate::edge::{Act, CALLS_MAX};
 use crate::link::Wake;
 use crate::runtime::edge::supervisor::message::{Answer, CANCELLED, SupervisorEvent};
+use crate::runtime::edge::supervisor::requests::UPDATE_NS;
 use crate::types::Nanos;
 
 /// To the owner, from any thread.
@@ -112,6 +113,13 @@ impl Mailbox {
                     module.expire();
                     Answer::Done(String::new())
                 }
+                Act::Update => {
+                    if module.apply_settings(&serde_json::from_str(&text).unwrap_or_default()) {
+                        Answer::Done(String::new())
+                    } else {
+                        Answer::Failed("the module did not apply its settings".into())
+                    }
+                }
                 Act::Call if !module.takes_foreign_calls() => {
                     Answer::untaken("the module does not accept calls from other locations")
                 }
@@ -147,6 +155,8 @@ pub(super) struct Running {
     /// It is made.
     pub(super) is_up: Arc<AtomicBool>,
     pub(super) since: Nanos,
+    /// The answer to the latest change of settings, and its deadline.
+    update: Option<(Receiver<Answer>, Nanos)>,
 }
 
 impl Running {
@@ -176,7 +186,29 @@ impl Running {
                     }
                 }
             })?;
-        Ok(Self { thread, to: Some(to), ends, charge, is_up, since: now })
+        Ok(Self { thread, to: Some(to), ends, charge, is_up, since: now, update: None })
+    }
+
+    /// Offers the module changed settings. Returns false if it cannot receive them.
+    pub(super) fn offer_settings(&mut self, now: Nanos, settings: &str) -> bool {
+        let (reply, answer) = bounded(1);
+        let (asker, text) = (Requester::Module(reply), settings.to_owned());
+        let request = ModuleRequest { asker, act: Act::Update, method: String::new(), text };
+        let sent = self.to.as_ref().is_some_and(|to| to.try_send(request).is_ok());
+        self.update = sent.then(|| (answer, now.plus(UPDATE_NS)));
+        sent
+    }
+
+    /// Returns true once if the module has declined the offered settings or not answered in time.
+    pub(super) fn has_declined_settings(&mut self, now: Nanos) -> bool {
+        let Some((answer, deadline)) = &self.update else { return false };
+        let declined = match answer.try_recv() {
+            Ok(answer) => !matches!(answer, Answer::Done(_)),
+            Err(_) if now < *deadline => return false,
+            Err(_) => true,
+        };
+        self.update = None;
+        declined
     }
 
     pub(super) fn end(&mut self) {
