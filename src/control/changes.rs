@@ -175,6 +175,8 @@ pub struct Changes {
     readdressed: Option<MemberList>,
     /// They may be logged now.
     logs_addresses: bool,
+    /// The last marked observer whose promotion was tried, and when to try the next.
+    rejoining: (Option<NodeId>, Nanos),
     number: u64,
     fate: Fate,
     outputs: VecDeque<ChangeOutput>,
@@ -195,6 +197,7 @@ impl Changes {
             host: None,
             readdressed: None,
             logs_addresses: false,
+            rejoining: (None, Nanos(0)),
             number: 0,
             fate: Fate::Done,
             outputs: VecDeque::new(),
@@ -351,6 +354,9 @@ impl Changes {
         if may_readdress && self.addressed() != *self.list() {
             self.ask_by_itself(now, Wish::Readdress(self.own));
         }
+        if leads && self.asked.is_none() {
+            self.rejoin_marked(now);
+        }
         let Some(asked) = &mut self.asked else { return };
         if !leads {
             return self.end(Fate::Refused(WishRefusal::NotLeading));
@@ -413,6 +419,19 @@ impl Changes {
         let Some(pact) = pact.filter(|_| self.asked.is_none()) else { return };
         let priority = self.list().find(pact.other).map_or(1, |other| other.priority);
         self.ask_by_itself(now, Wish::Promote { node: pact.other, priority });
+    }
+
+    /// Promotes the observers that a forced generation has marked, in turn, so that a dead one
+    /// does not block the others.
+    fn rejoin_marked(&mut self, now: Nanos) {
+        let (last, at) = self.rejoining;
+        let marked = self.list().members().filter(|member| member.rejoins());
+        let next = marked.min_by_key(|member| (Some(member.node()) <= last, member.node()));
+        if let Some(member) = next.copied().filter(|_| now >= at) {
+            let (node, priority) = (member.node(), member.priority);
+            self.rejoining = (Some(node), now.plus(REJOIN_NS));
+            self.ask_by_itself(now, Wish::Promote { node, priority });
+        }
     }
 
     fn ask_by_itself(&mut self, now: Nanos, wish: Wish) {

@@ -428,6 +428,21 @@ catalogue! {
     1351 HTTP_CERTIFICATE_UNUSABLE Warning
         "The file `http.certificate` has changed and cannot be used. The previous certificate stays in use."
         "Correct the file. The next HTTPS connection reads it again.",
+    1370 ALWAYS_FOLLOWER Info
+        "At start: `DELTACONTROL_ALWAYS_SLAVE` is set, so this process never leads."
+        "",
+    1371 STARTUP_OVERWRITE_USED Warning
+        "This node cannot join the group, and `DELTACONTROL_SLAVE_STARTUPOVERWRITE` is set. It forces a generation that overwrites the other nodes. Q-1180 follows."
+        "Remove the variable, and read the other nodes' Q-1122.",
+    1372 STARTUP_OVERWRITE_IGNORED Warning
+        "`DELTACONTROL_SLAVE_STARTUPOVERWRITE` is set but has no effect, for the reason in the text."
+        "Remove the variable.",
+    1373 LOG_OVERWRITTEN Warning
+        "Another node's start-up overwrite makes this node discard entries that may have been acknowledged. Q-1122 follows."
+        "Inspect the entries in `quarantine/` with `quorate-log loss`.",
+    1374 RECOVERY_FAILED Error
+        "A confirmed recovery, a start-up overwrite or the resulting discard failed. The node starts again."
+        "Correct the cause that the text names, then run `quorate recover`.",
     1380 EDGE_IGNORES_SETTINGS Warning
         "A location has modules with settings, but its edge runs an older release and starts them without."
         "Upgrade the edge.",

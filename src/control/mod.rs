@@ -15,6 +15,8 @@ pub mod disk;
 pub mod election;
 pub mod event;
 pub mod event_code;
+#[cfg(feature = "io")]
+pub(crate) mod forced;
 pub mod hashes;
 pub mod holdings;
 pub mod lane;

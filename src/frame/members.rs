@@ -154,7 +154,7 @@ pub struct ListedMember {
     pub priority: u8,
     /// Bytes of its name.
     pub name_length: u8,
-    /// [`Solo`].
+    /// [`Solo`]; or, on an observer, marks of a forced generation: 4 rejoins, 8 overwritten.
     pub solo: u8,
     /// Of who may go on alone: for so many seconds the other one must have been gone; 0: [`SOLO_WAIT_S_DEFAULT`].
     pub solo_wait: U16,
@@ -171,6 +171,16 @@ pub struct ListedMember {
 const _: () = assert!(size_of::<ListedMember>() == 144);
 
 impl ListedMember {
+    /// In `solo`: the leader promotes this observer once it has caught up.
+    pub(crate) const REJOINS: u8 = 4;
+    /// In `solo`: this observer must discard entries of earlier generations that the leader lacks.
+    #[cfg(feature = "io")]
+    pub(crate) const OVERWRITTEN: u8 = 8;
+
+    pub(crate) fn rejoins(&self) -> bool {
+        self.role() == Some(MemberRole::Observer) && self.solo & Self::REJOINS != 0
+    }
+
     /// A node; of a longer name the beginning is kept.
     #[must_use]
     pub fn new(node: NodeId, role: MemberRole, priority: u8, name: &str) -> Self {

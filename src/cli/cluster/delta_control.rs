@@ -1,33 +1,132 @@
-//! Environment variables left over from Delta Control. A node refuses to start if it would ignore
-//! one, and names the replacement.
+//! The configuration of KX Delta Control: its two modes, from the environment or from
+//! `$DELTA_CONFIG/delta.profile`, and its member list `$DELTA_CONFIG/failover.csv`.
+
+use std::fs::File;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use quorate::runtime::config::Settings;
+use quorate::runtime::terminal::complain;
+use quorate::text::{escape, read_to_string_lossy};
+
+use super::delta_profile::{self, Profile};
+use super::member_file::{self, MemberFileError};
 
 /// Two spellings of "this node never becomes leader".
 const ALWAYS: [&str; 2] = ["DELTACONTROL_ALWAYS_SLAVE", "DELTACONTROL_ALWAYS_FOLLOWER"];
 /// Two spellings of "this node's log replaces the other logs".
 const OVERWRITE: [&str; 2] =
     ["DELTACONTROL_SLAVE_STARTUPOVERWRITE", "DELTACONTROL_FOLLOWER_STARTUPOVERWRITE"];
+const PROFILE_NAME: &str = "delta.profile";
+const LIST_NAME: &str = "failover.csv";
+const PROFILE_BYTES_MAX: usize = 1 << 20;
 
-/// The reason not to start, if a variable asks for something that the node would not do.
-/// `observes` is whether the configuration already keeps the node from leading.
-pub(crate) fn contradiction(
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Modes {
+    pub(crate) always_follower: bool,
+    pub(crate) overwrite: bool,
+}
+
+/// The directory that `DELTA_CONFIG` names.
+pub(crate) fn directory() -> Option<PathBuf> {
+    std::env::var_os("DELTA_CONFIG").filter(|path| !path.is_empty()).map(PathBuf::from)
+}
+
+/// The path of the member list, whether or not the file exists.
+pub(crate) fn member_list() -> Option<PathBuf> {
+    Some(directory()?.join(LIST_NAME))
+}
+
+/// Reads a node's modes, and prints a warning for whatever will have no effect.
+pub(crate) fn load(settings: &Settings) -> Result<Modes, String> {
+    let variable = |name: &str| std::env::var_os(name).map(|value| value.to_string_lossy().into());
+    let Some(directory) = directory() else {
+        return modes(variable, &Profile::default(), Path::new(PROFILE_NAME));
+    };
+    let (path, list) = (directory.join(PROFILE_NAME), directory.join(LIST_NAME));
+    if !path.exists() && !list.exists() {
+        let directory = escape::path(&directory);
+        complain(&format!(
+            "warning: DELTA_CONFIG is {directory}, which has no {PROFILE_NAME} and no {LIST_NAME}"
+        ));
+    }
+    if let Some(problem) = compare_members(&list, settings) {
+        complain(&format!("warning: {problem}"));
+    }
+    modes(variable, &read_profile(&path)?, &path)
+}
+
+fn read_profile(path: &Path) -> Result<Profile, String> {
+    let place = escape::path(path);
+    let text = match File::open(path).and_then(|file| read_to_string_lossy(file, PROFILE_BYTES_MAX))
+    {
+        Ok(text) => text,
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Profile::default()),
+        Err(error) => return Err(format!("{place}: {error}")),
+    };
+    let profile = delta_profile::parse(&text, &[ALWAYS, OVERWRITE].concat());
+    let profile = profile.map_err(|(line, why)| format!("{place}:{line}: {why}"))?;
+    if !profile.ignored.is_empty() {
+        let names = profile.ignored.join(", ");
+        complain(&format!("warning: {place}: these variables have no effect: {names}"));
+    }
+    Ok(profile)
+}
+
+/// The environment overrides the profile. Within either, one YES among the spellings is enough.
+fn modes(
     variable: impl Fn(&str) -> Option<String>,
-    observes: bool,
-) -> Option<String> {
-    ALWAYS.into_iter().chain(OVERWRITE).find_map(|name| {
-        let why = match variable(name)?.as_str() {
-            "" | "NO" => return None,
-            "YES" if ALWAYS.contains(&name) => {
-                if observes {
-                    return None;
-                }
-                "is YES, but the member list lets this node become leader; set `observer` in the list, or run `quorate member demote`"
+    profile: &Profile,
+    path: &Path,
+) -> Result<Modes, String> {
+    let mode = |names: [&str; 2]| -> Result<bool, String> {
+        let (mut environment, mut file) = (None, None);
+        for name in names {
+            environment = environment.max(switch(name, &variable(name).unwrap_or_default())?);
+            let assigned = profile.assignments.iter().rfind(|(_, assigned, _)| assigned == name);
+            if let Some((line, _, value)) = assigned {
+                let at_line = |why: String| format!("{}:{line}: {why}", escape::path(path));
+                file = file.max(switch(name, value).map_err(at_line)?);
             }
-            "YES" => {
-                "is YES, but starting a node never overwrites other logs; unset the variable and run `quorate recover --overwrite` once"
-            }
-            _ => "must be YES or NO",
-        };
-        Some(format!("{name} {why}"))
+        }
+        Ok(environment.or(file) == Some(true))
+    };
+    Ok(Modes { always_follower: mode(ALWAYS)?, overwrite: mode(OVERWRITE)? })
+}
+
+fn switch(name: &str, value: &str) -> Result<Option<bool>, String> {
+    match value.trim().to_ascii_uppercase().as_str() {
+        "" => Ok(None),
+        "YES" => Ok(Some(true)),
+        "NO" => Ok(Some(false)),
+        _ => Err(format!("{name} must be YES or NO, not {}", escape::quoted(value))),
+    }
+}
+
+/// Describes how the list at `path` is invalid, or differs from the configured members.
+fn compare_members(path: &Path, settings: &Settings) -> Option<String> {
+    let place = escape::path(path);
+    let listed = match member_file::read(path) {
+        Ok(listed) => listed,
+        Err(MemberFileError::Unreadable(error)) if error.kind() == ErrorKind::NotFound => {
+            return None;
+        }
+        Err(MemberFileError::Unreadable(error)) => return Some(format!("{place}: {error}")),
+        Err(MemberFileError::Invalid(errors)) => return Some(errors.to_string()),
+    };
+    let describe = |data: String, observer| if observer { data + " (observer)" } else { data };
+    let listed = listed.iter().map(|node| describe(node.data.to_string(), node.observer));
+    let configured = settings.members.iter().map(|member| {
+        let [data, ..] = settings.endpoints(member);
+        describe(data.to_string(), member.observer)
+    });
+    let listed = listed.collect::<Vec<_>>().join(", ");
+    let configured = configured.collect::<Vec<_>>().join(", ");
+    (!listed.eq_ignore_ascii_case(&configured)).then(|| {
+        format!(
+            "{place} lists {listed}, but the configuration has {configured}. Editing that file \
+             does not change an existing group; run `quorate member` or `quorate readdress`"
+        )
     })
 }
 
@@ -35,25 +134,32 @@ pub(crate) fn contradiction(
 mod tests {
     use super::*;
 
-    fn refusal(name: &str, value: &str, observes: bool) -> Option<String> {
-        contradiction(|asked| (asked == name).then(|| value.to_owned()), observes)
+    fn read(environment: &[(&str, &str)], profile: &str) -> Result<(bool, bool), String> {
+        let profile = delta_profile::parse(profile, &[ALWAYS, OVERWRITE].concat()).unwrap();
+        let variable = |name: &str| {
+            environment.iter().find(|(set, _)| *set == name).map(|(_, value)| (*value).to_owned())
+        };
+        let modes = modes(variable, &profile, Path::new("p"))?;
+        Ok((modes.always_follower, modes.overwrite))
     }
 
     #[test]
-    fn both_spellings_are_checked() {
-        assert_eq!(contradiction(|_| None, false), None);
-        for name in ALWAYS {
-            let why = refusal(name, "YES", false).expect("it may lead");
-            assert!(why.starts_with(name) && why.contains("`observer`"), "{why}");
-            assert_eq!(refusal(name, "YES", true), None, "as it is");
-        }
+    fn the_environment_overrides_the_profile_in_either_spelling() {
+        assert_eq!(read(&[], ""), Ok((false, false)));
         for name in OVERWRITE {
-            let why = refusal(name, "YES", true).expect("it never does");
-            assert!(why.starts_with(name) && why.contains("recover --overwrite"), "{why}");
+            assert_eq!(read(&[(name, "YES")], ""), Ok((false, true)));
         }
-        for name in ALWAYS.into_iter().chain(OVERWRITE) {
-            assert_eq!(refusal(name, "NO", false), None);
-            assert_eq!(refusal(name, "yes", true), Some(format!("{name} must be YES or NO")));
+        for name in ALWAYS {
+            let profile = format!("{name}=yes");
+            assert_eq!(read(&[(ALWAYS[0], "")], &profile), Ok((true, false)));
+            assert_eq!(read(&[(ALWAYS[0], "NO")], &profile), Ok((false, false)));
         }
+    }
+
+    #[test]
+    fn an_invalid_value_is_refused_with_its_place() {
+        let name = ALWAYS[0];
+        assert!(read(&[(name, "1")], "").unwrap_err().starts_with(&format!("{name} must be YES")));
+        assert!(read(&[], &format!("\n{name}=$DR")).unwrap_err().starts_with("p:2: "));
     }
 }

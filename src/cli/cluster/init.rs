@@ -19,6 +19,7 @@ use quorate::runtime::{Authority, Endpoint, draw_key, draw_secret};
 use quorate::stream::keys::{KeyKind, Keyring};
 use quorate::types::{GroupId, NodeId};
 
+use super::delta_control;
 use super::member_file::{self, ListedNode, MemberFileError};
 use crate::cli::failure::{Failure, Outcome};
 use crate::cli::flags::{SetFlags, directory};
@@ -39,14 +40,14 @@ const EDGE_PORTS: Range<u16> = 16_000..20_000;
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// Number of nodes, all on this host's loopback address
-    #[arg(long, value_name = "N", required_unless_present = "members",
+    #[arg(long, value_name = "N",
           value_parser = clap::value_parser!(u16).range(1..=NODES_MAX as i64))]
     nodes: Option<u16>,
     /// Make the last N nodes observers (non-voting members)
     #[arg(long, value_name = "N", default_value = "0", conflicts_with = "members")]
     observers: u16,
     /// Read the nodes from a file with `host,port` or `host,port,observer` per line, preferred
-    /// leader first; each node also uses port + 1
+    /// leader first; each node also uses port + 1 [default: `failover.csv` in `DELTA_CONFIG`]
     #[arg(long, value_name = "FILE", conflicts_with_all = ["nodes", "base_port"])]
     members: Option<PathBuf>,
     /// Directory to write to; created if necessary
@@ -98,6 +99,13 @@ pub(crate) fn run(args: &Args) -> Outcome {
         settings,
     };
     let paths = write_all(args, &dir, &founding)?;
+    if founding.settings(&dir, 0)?.members.iter().filter(|member| !member.observer).count() == 2 {
+        complain(
+            &"warning: two voters cannot fail over unaided, because a quorum needs both. Add a \
+              third voter, name a designated primary with `quorate member solo`, or run \
+              `quorate recover` on the survivor",
+        );
+    }
     Ok(with_stdout(|out| {
         for path in paths {
             writeln!(out, "{}", path.display())?;
@@ -150,9 +158,25 @@ struct Listed {
     multicast_port: u16,
 }
 
+/// The file that lists the members, unless `--nodes` is given.
+fn member_list(args: &Args) -> Option<PathBuf> {
+    args.members.clone().or_else(delta_control::member_list).filter(|_| args.nodes.is_none())
+}
+
 fn members(args: &Args) -> Result<Listed, Failure> {
-    if let Some(path) = &args.members {
-        return listed(path);
+    if let Some(path) = member_list(args) {
+        if args.observers > 0 || args.base_port.is_some() {
+            return Err(Failure::usage("--observers and --base-port need --nodes"));
+        }
+        return listed(&path);
+    }
+    if args.nodes.is_none() {
+        return Err(Failure::usage(
+            "pass --nodes N or --members FILE, or set DELTA_CONFIG to the directory of failover.csv",
+        ));
+    }
+    if let Some(path) = delta_control::member_list().filter(|path| path.exists()) {
+        complain(&format!("warning: ignoring {}, because of --nodes", path.display()));
     }
     let (members, multicast_port) = on_loopback(args)?;
     let voters = members.len().saturating_sub(args.observers.into());
@@ -169,7 +193,7 @@ fn members(args: &Args) -> Result<Listed, Failure> {
 fn on_loopback(args: &Args) -> Result<(Vec<FoundingMember>, u16), Failure> {
     match args.base_port {
         Some(base) => {
-            let nodes = args.nodes.expect("clap requires it");
+            let nodes = args.nodes.expect("checked by the caller");
             if u32::from(base) + 2 * u32::from(nodes) > u32::from(u16::MAX) {
                 let message = format!(
                     "--base-port {base}: {nodes} nodes need {} ports, and the last port is 65535",
@@ -184,7 +208,7 @@ fn on_loopback(args: &Args) -> Result<(Vec<FoundingMember>, u16), Failure> {
             };
             Ok(((0..nodes).map(member).collect(), base + 2 * nodes))
         }
-        None => free_ports(args.nodes.expect("clap requires it")),
+        None => free_ports(args.nodes.expect("checked by the caller")),
     }
 }
 
@@ -306,7 +330,7 @@ fn write_all(args: &Args, dir: &Path, founding: &Founding) -> Result<Vec<PathBuf
         files.extend(new_certificates(dir, founding)?);
     }
     let list = dir.join("failover.csv");
-    if !args.members.as_ref().is_some_and(|given| same_file(given, &list)) {
+    if !member_list(args).is_some_and(|given| same_file(&given, &list)) {
         files.push((list, list_text(founding)));
     }
     if let Some((path, _)) = files.iter().find(|(path, _)| path.exists()) {

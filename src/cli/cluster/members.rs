@@ -11,7 +11,7 @@ use quorate::error::EXIT_DONE;
 use quorate::limits::SOLO_WAIT_S_MAX;
 use quorate::runtime::Endpoint;
 use quorate::runtime::admin::client::decode;
-use quorate::runtime::config::{joining_file, units};
+use quorate::runtime::config::{joining_file, priority, units};
 use quorate::runtime::members::{ChangeRequest, Member, Members};
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::text::escape;
@@ -79,8 +79,8 @@ enum Change {
     Promote {
         /// Node id or name
         node: String,
-        /// Election priority of the new voter
-        #[arg(long, default_value_t = 1)]
+        /// Election priority of the new voter: never, normal, high, highest, or 0 to 255
+        #[arg(long, default_value_t = 1, value_parser = priority::parse)]
         priority: u8,
     },
     /// Make a voter an observer
@@ -97,7 +97,8 @@ enum Change {
     Priority {
         /// Node id or name
         node: String,
-        /// The highest priority is preferred as leader; a node with 0 never leads
+        /// never (0), normal (1), high (2), highest (3), or up to 255; a leader set to never hands over
+        #[arg(value_parser = priority::parse)]
         priority: u8,
     },
     /// Let one of exactly two voters continue alone when the other is unreachable
@@ -162,6 +163,12 @@ pub(crate) fn run_change(args: &ChangeArgs) -> Outcome {
     let settings = args.config.settings()?;
     let admin = Admin(&settings.node.admin_socket);
     let request = build_request(&args.change, &decode(&admin.ask("members")?)?)?;
+    if request.may == Some(true) && !admin.status()?.quorum {
+        return Err(Failure::refused(
+            "this node does not lead and has no quorum, so the other voter cannot agree; to let \
+             this node continue alone now, run `quorate recover`",
+        ));
+    }
     if matches!(args.change, Change::Remove { .. } | Change::Demote { .. }) {
         transfer_leadership_from(admin, request.node.unwrap_or_default())?;
     }

@@ -2,6 +2,7 @@
 
 pub(crate) mod config;
 pub(crate) mod delta_control;
+mod delta_profile;
 pub(crate) mod discard;
 pub(crate) mod doctor;
 pub(crate) mod init;
@@ -10,6 +11,7 @@ pub(crate) mod members;
 pub(crate) mod node;
 pub(crate) mod readdress;
 pub(crate) mod recover;
+mod recover_running;
 mod service_events;
 pub(crate) mod set;
 pub(crate) mod skip;

@@ -14,8 +14,7 @@ use quorate::runtime::terminal::complain;
 use quorate::runtime::{Ended, Host, NodeOptions};
 use quorate::service::{Service, ServiceKind};
 
-use super::delta_control::contradiction;
-use super::service_events;
+use super::{delta_control, service_events};
 use crate::cli::flags::ConfigFlags;
 
 /// Run a node in the foreground
@@ -41,12 +40,13 @@ pub(crate) fn run<S: Service + Clone + 'static>(
         Ok(settings) => settings,
         Err(code) => return code,
     };
-    let own = settings.members.iter().find(|member| member.id == settings.node.id);
-    let variable = |name: &str| std::env::var_os(name).map(|value| value.to_string_lossy().into());
-    if let Some(why) = contradiction(variable, own.is_some_and(|member| member.observer)) {
-        complain(&why);
-        return EXIT_USAGE;
-    }
+    let modes = match delta_control::load(&settings) {
+        Ok(modes) => modes,
+        Err(why) => {
+            complain(&why);
+            return EXIT_USAGE;
+        }
+    };
     let stop = Arc::new(AtomicBool::new(false));
     if let Err(code) = stop_on_signals(&stop).and_then(|()| end_with(args.with_parent)) {
         return code;
@@ -74,6 +74,8 @@ pub(crate) fn run<S: Service + Clone + 'static>(
         return EXIT_FAILURE;
     }
     let mut launcher = Launcher::new(settings, service, options);
+    launcher.handles.forced.lock().always_follower = modes.always_follower;
+    launcher.handles.forced.lock().overwrite_requested = modes.overwrite;
     match launcher.start(&Host).and_then(|node| launcher.supervise(&Host, node)) {
         Ok(Ended::Orderly) => EXIT_DONE,
         Ok(_) => EXIT_FAILURE,

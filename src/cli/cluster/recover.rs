@@ -2,13 +2,12 @@
 
 use std::io::{self, BufRead, IsTerminal, Read, Write};
 
-use jiff::Timestamp;
-use quorate::control::message::Opinion;
 use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate::io::files::DiskError;
 use quorate::io::peer::Peer;
-use quorate::link::Recency;
+use quorate::limits::NODES_MAX;
 use quorate::runtime::NodeError;
+use quorate::runtime::admin::recovery::{Plan, PlanRequest, PlannedMember, time_text};
 use quorate::runtime::config::{GroupSettings, Settings};
 use quorate::runtime::node::survivor::{Survey, SurvivorError, go_on_alone, survey};
 use quorate::runtime::terminal::{complain, with_stdout};
@@ -16,16 +15,18 @@ use quorate::service::Service;
 use quorate::text::escape;
 use serde_json::json;
 
-use super::discard;
+use super::{discard, recover_running};
+use crate::cli::admin::Admin;
 use crate::cli::failure::{Failure, Outcome};
 use crate::cli::flags::ConfigFlags;
 
-/// Force a new cluster from this stopped node after permanent quorum loss
+/// Force a new cluster from this node after permanent quorum loss
 ///
 /// Entries that only the other nodes hold are lost, even if they were acknowledged. The command
 /// shows what would be kept and lost, and asks for confirmation. It exits with 1 and changes
 /// nothing if the other nodes can form a quorum, if one of them has a newer log, or if you do not
-/// confirm.
+/// confirm. A running node restarts within its process and becomes leader; `--discard` needs a
+/// stopped node.
 #[derive(clap::Args)]
 #[allow(clippy::struct_excessive_bools)] // each is a flag of its own
 pub(crate) struct Args {
@@ -34,6 +35,11 @@ pub(crate) struct Args {
     /// Keep this node's log even if another is newer; refused while the group has a leader
     #[arg(long, conflicts_with = "discard")]
     overwrite: bool,
+    /// On a running node: refuse unless this many voters answer; above 1, they all vote again
+    /// [default: 1]
+    #[arg(long, value_name = "N", conflicts_with = "discard",
+          value_parser = clap::value_parser!(u16).range(1..=NODES_MAX as i64))]
+    required_nodes: Option<u16>,
     /// Instead, discard this node's divergent entries so that it can rejoin the running group
     #[arg(long)]
     discard: bool,
@@ -54,23 +60,38 @@ pub(crate) fn run<S: Service>(args: &Args, service: &impl Fn(&GroupSettings) -> 
     if args.discard {
         return discard::run(&settings, args, service);
     }
+    let node = Admin(&settings.node.admin_socket);
+    let agree = |plan: &Plan| confirm(args, &settings, |out| write!(out, "{plan}"));
+    if node.ask("members").is_ok() {
+        let request = PlanRequest { required: args.required_nodes, overwrite: args.overwrite };
+        let (plan, token) = recover_running::plan(node, request)?;
+        let opened = agree(&plan)?.then(|| recover_running::confirm(node, &token)).transpose()?;
+        return Ok(report(args, &plan, opened.as_deref(), "this node is the leader"));
+    }
+    if args.required_nodes > Some(1) {
+        return Err(Failure::usage(
+            "--required-nodes above 1 needs a running node; start it first",
+        ));
+    }
     let found = survey(&settings, service(), args.overwrite)?;
-    let generation = if confirm(args, &settings, |out| show(out, &settings, &found))? {
-        Some(go_on_alone(&settings, service(), &found, &Peer::own().name())?.to_string())
-    } else {
-        None
-    };
-    Ok(with_stdout(|out| {
+    let plan = plan_of(&settings, &found);
+    let force = || go_on_alone(&settings, service(), &found, &Peer::own().name());
+    let opened = agree(&plan)?.then(force).transpose()?.map(|generation| generation.to_string());
+    Ok(report(args, &plan, opened.as_deref(), "start this node, and it becomes leader"))
+}
+
+/// Prints the result. `opened` is the new generation, if the operator has agreed.
+fn report(args: &Args, plan: &Plan, opened: Option<&str>, next: &str) -> u8 {
+    with_stdout(|out| {
         if args.json {
-            writeln!(out, "{}", object(&found, generation.as_deref()))?;
-        } else if let Some(generation) = &generation {
-            writeln!(
-                out,
-                "created generation {generation}; start this node, and it becomes leader"
-            )?;
+            let mut object = json!(plan);
+            object["opened"] = json!(opened);
+            writeln!(out, "{}", escape::json(&object.to_string()))?;
+        } else if let Some(generation) = opened {
+            writeln!(out, "created generation {generation}; {next}")?;
         }
-        Ok(if generation.is_some() { EXIT_DONE } else { EXIT_FINDINGS })
-    }))
+        Ok(if opened.is_some() { EXIT_DONE } else { EXIT_FINDINGS })
+    })
 }
 
 impl From<SurvivorError> for Failure {
@@ -114,59 +135,17 @@ fn typed_name(name: &str) -> bool {
     io::stdin().lock().take(LINE_BYTES_MAX).read_line(&mut line).is_ok() && line.trim() == name
 }
 
-fn written(found: &Survey) -> String {
-    let time = Timestamp::from_nanosecond(found.written.0.into()).unwrap_or_default();
-    format!("{time:.3}")
-}
-
-fn show(out: &mut dyn Write, settings: &Settings, found: &Survey) -> io::Result<()> {
-    let (node, tail) = (settings.node.id, found.tail);
-    let (entry, position, time) = (tail.sequence, tail.position, written(found));
-    writeln!(out, "Node {node} would form a new cluster alone.\n")?;
-    writeln!(out, "kept      its log up to entry {entry} at position {position}, written {time}")?;
-    writeln!(
-        out,
-        "committed up to position {}; the rest of the log will commit too",
-        found.commit
-    )?;
-    writeln!(
-        out,
-        "lost      entries that other nodes committed after entry {entry}: at worst, everything \
-         acknowledged since {time}\n"
-    )?;
-    for (member, reply) in &found.members {
-        let state = if member.node() == node {
-            "this node: becomes the only voter and the leader".to_owned()
-        } else {
-            describe(reply.as_ref(), found.recency)
-        };
-        writeln!(out, "node {:<4} {:<16} {state}", member.node(), escape::text(member.name()))?;
+fn plan_of(settings: &Settings, found: &Survey) -> Plan {
+    let members = found.members.iter();
+    let members = members.map(|(member, reply)| PlannedMember::new(member, *reply, found.recency));
+    Plan {
+        node: settings.node.id.0,
+        name: settings.own().name.clone(),
+        generation: found.generation.to_string(),
+        entry: found.tail.sequence.0,
+        position: found.tail.position.0,
+        written: time_text(found.written),
+        commit: found.commit.0.0,
+        members: members.collect(),
     }
-    writeln!(
-        out,
-        "\nThe other nodes return as observers until you run `quorate member promote`.\n\
-         Make sure that the nodes that do not answer are down. If they still run, the logs diverge."
-    )
-}
-
-fn describe(reply: Option<&Opinion>, own: Recency) -> String {
-    match reply.map(|reply| reply.recency) {
-        Some(log) if log > own => {
-            format!("answers; its NEWER log, up to position {}, will be overwritten", log.tail)
-        }
-        Some(log) => format!("answers; its log ends at position {}", log.tail),
-        None => "no answer".to_owned(),
-    }
-}
-
-fn object(found: &Survey, opened: Option<&str>) -> serde_json::Value {
-    let members = found.members.iter().map(|(member, said)| {
-        let tail = said.map(|said| said.recency.tail.0.0);
-        json!({"node": member.node().0, "name": member.name(), "answers": said.is_some(), "tail": tail})
-    });
-    json!({
-        "generation": found.generation.to_string(), "entry": found.tail.sequence.0,
-        "position": found.tail.position.0, "written": written(found),
-        "commit": found.commit.0.0, "members": members.collect::<Vec<_>>(), "opened": opened,
-    })
 }

@@ -215,3 +215,20 @@ fn who_was_gone_while_one_went_on_alone_votes_again_by_itself_and_orders_come_fi
     assert_eq!(list.pact(), Some(pact), "for the next time too");
     assert_eq!(changes.fate().0, number, "nobody asked for it");
 }
+
+#[test]
+fn marked_observers_are_promoted_in_turn_and_lose_their_mark() {
+    let observer = |node| member(node, MemberRole::Observer);
+    let marked = |node| ListedMember { solo: ListedMember::REJOINS, ..observer(node) };
+    let list = MemberList::of([member(0, MemberRole::Voter), marked(1), observer(2), marked(3)]);
+    let mut changes = Changes::new(NodeId(0), list.unwrap(), ListInForce::default());
+    // Node 1 never catches up.
+    for seconds in 1..=3 {
+        changes.tick(Nanos(seconds * Nanos::SECOND), true);
+    }
+    let weigh = |node| ChangeOutput::ToCore(ControlToCore::Weigh { node, to_vote: true });
+    assert_eq!([changes.poll(), changes.poll()], [1, 3].map(|node| Some(weigh(NodeId(node)))));
+    changes.weighed(&known(NodeId(3)), |_| true);
+    let Some(ChangeOutput::List(order)) = changes.poll() else { panic!("no list") };
+    assert_eq!(order.list.find(NodeId(3)), Some(&member(3, MemberRole::Voter)));
+}

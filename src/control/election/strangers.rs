@@ -63,6 +63,12 @@ impl Election {
         }
     }
 
+    /// Follows the call of a generation that overwrites this node's, even if this one has a leader.
+    #[cfg(feature = "io")]
+    pub(crate) fn follow_overwrite(&mut self, now: Nanos, call: &Envelope) {
+        self.called(now, Target { leadership: call.leadership, leader: call.from }, None);
+    }
+
     /// It came back to find that the group went on in a newer generation: it helps nobody to lead in its own one, or those who
     /// come back together would be a second group. A leader that its generation still has it follows.
     pub(super) fn is_outlived(&self) -> bool {

@@ -1,4 +1,5 @@
 //! `takeover = automatic`: a leader gives way to a node of higher priority that follows it, by a planned hand-over.
+//! A leader whose priority has become 0 always does, to any follower that may lead.
 //!
 //! It never goes back and forth: the lead goes to a higher priority only, never to a worse disk, and each time the wait before
 //! the next one is doubled, so that a node that fails as a leader again and again is asked ever more rarely.
@@ -36,12 +37,12 @@ impl GivingWay {
 impl Election {
     /// Who should lead instead of this node: the highest priority above its own, on a disk that is not worse.
     fn superior(&self) -> Option<usize> {
-        if !self.settings.takeover {
+        let own = self.settings.members[self.own].priority;
+        if !self.settings.takeover && own > 0 {
             return None;
         }
-        let own = self.settings.members[self.own].priority;
         let better = self.followers().filter(|(index, member)| {
-            member.priority > own && self.known[*index].disk <= self.disk
+            member.priority > own && (own == 0 || self.known[*index].disk <= self.disk)
         });
         let best = better.max_by_key(|(index, member)| (member.priority, Reverse(*index)));
         best.map(|(index, _)| index)
@@ -54,6 +55,9 @@ impl Election {
             return;
         };
         self.giving_way.since.get_or_insert(now);
+        if !self.is_electable() {
+            self.giving_way.attempts = 0; // the lead cannot come back, so there is no back-off
+        }
         let busy = matches!(&self.phase, Phase::Leading(reign) if reign.hand_over.is_some());
         if busy || now < self.giving_way.due() {
             return;
@@ -108,6 +112,15 @@ mod tests {
         assert_eq!(rig.settle(), 2);
         assert_eq!(fail_and_return(&mut rig), None);
         assert_eq!(rig.leader(), Some(0));
+    }
+
+    #[test]
+    fn a_leader_whose_priority_becomes_0_hands_over_without_the_setting() {
+        let mut rig = group(false);
+        assert_eq!(rig.settle(), 2);
+        let (now, members) = (rig.now, member(0, &[1, 2, 0], 1).members);
+        rig.nodes.iter_mut().for_each(|node| node.machine.set_members(now, &members));
+        assert!(rig.until(2000, |rig| rig.settled() && rig.leader() == Some(1)).is_some());
     }
 
     #[test]

@@ -44,6 +44,7 @@ pub(crate) enum Command {
     Snapshot,
     Set,
     Skip,
+    Recover,
     Resume,
     ReloadKeys,
     Transfer,
@@ -72,6 +73,7 @@ const COMMANDS: &[(&str, Command, Role)] = &[
     ("snapshot", Command::Snapshot, Role::Operate),
     ("set", Command::Set, Role::Operate),
     ("skip", Command::Skip, Role::Unsafe),
+    ("recover", Command::Recover, Role::Unsafe),
     ("resume", Command::Resume, Role::Operate),
     ("reload-keys", Command::ReloadKeys, Role::Operate),
     ("transfer", Command::Transfer, Role::Operate),
@@ -119,6 +121,7 @@ impl<'a> Request<'a> {
         use Command::{Credential, Frame, Identities, Relayed, ReloadKeys, Snapshot, Stages, Stop};
         match self.command {
             Stop => self.argument == "group",
+            Command::Recover => false,
             // `Credential` has a secret answer, and any viewer can fetch a forwarded one.
             Snapshot | ReloadKeys | Relayed | Frame | Stages | Identities | Credential => false,
             _ => true,
@@ -127,6 +130,9 @@ impl<'a> Request<'a> {
 
     /// Whether the request can change something, and so gets an audit event. `part` only uploads a piece of a later `task`.
     pub(crate) fn is_audited(&self) -> bool {
+        if self.command == Command::Recover {
+            return self.argument.starts_with("confirm");
+        }
         self.role != Role::View && self.command != Command::Part
     }
 }

@@ -2,9 +2,11 @@
 
 use core::net::SocketAddr;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::Value;
 
 use crate::frame::members::{ListedMember, MemberList, MemberRole, Solo};
+use crate::runtime::config::priority;
 use crate::runtime::names::Endpoint;
 
 /// The answer to `members`.
@@ -110,7 +112,7 @@ pub struct ChangeRequest {
     pub name: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub again: Option<bool>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "number_or_name")]
     pub priority: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub may: Option<bool>,
@@ -124,6 +126,14 @@ pub struct ChangeRequest {
     pub catch_up: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wait_ms: Option<u64>,
+}
+
+fn number_or_name<'de, D: Deserializer<'de>>(input: D) -> Result<Option<u64>, D::Error> {
+    use serde::de::Error;
+    match Value::deserialize(input)? {
+        Value::String(name) => Ok(Some(priority::parse(&name).map_err(Error::custom)?.into())),
+        other => serde_json::from_value(other).map_err(Error::custom),
+    }
 }
 
 /// The answer to an accepted `member` command.

@@ -7,6 +7,7 @@ pub(crate) mod forward;
 #[doc(hidden)]
 pub mod members;
 pub(crate) mod peers;
+pub(crate) mod recovery;
 pub(crate) mod socket;
 #[doc(hidden)]
 pub mod status;

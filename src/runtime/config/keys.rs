@@ -236,7 +236,7 @@ pub const KEYS: &[Key] = &[
     ),
     key(
         "members.*.priority",
-        number(0, 255, ""),
+        number(0, 255, super::priority::UNIT),
         Default::Number(1),
         "Election priority. The highest is preferred as leader, and ties go to the first in the list. 0 never leads.",
     ),

@@ -27,6 +27,7 @@ mod keys;
 mod layers;
 mod members;
 pub(crate) mod paths;
+pub(crate) mod priority;
 mod settings;
 mod show;
 pub(crate) mod subscription;

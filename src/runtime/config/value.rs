@@ -9,6 +9,7 @@ use toml::de::DeValue;
 use super::error::Rule;
 use super::keys::Takes;
 use super::paths;
+use super::priority;
 use super::units;
 use crate::limits::HOST_NAME_BYTES_MAX;
 use crate::runtime::names::{BadEndpoint, Endpoint};
@@ -63,6 +64,9 @@ pub(super) fn from_text(takes: Takes, text: &str) -> Result<Value, Rule> {
             "false" | "no" | "off" | "0" => Ok(Value::Flag(false)),
             _ => Err(wrong()),
         },
+        Takes::Number { unit: priority::UNIT, .. } => {
+            priority::parse(text).map(|number| Value::Number(number.into())).map_err(|_| wrong())
+        }
         Takes::Number { unit, .. } => {
             let number = text.parse().ok().or_else(|| Some(time_parser(unit)?(text).ok()?.into()));
             number_in_range(takes, number.ok_or_else(wrong)?)

@@ -3,6 +3,7 @@
 pub(crate) mod catch_up;
 pub(crate) mod control;
 pub(crate) mod cycle_timer;
+pub(crate) mod forced_state;
 pub(crate) mod maintenance;
 mod open;
 mod output;

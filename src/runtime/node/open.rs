@@ -7,6 +7,7 @@ use crossbeam_channel::Receiver;
 use serde_json::json;
 
 use super::control::{Bell, Sources};
+use super::forced_state::SharedForced;
 use super::recovery::startup_repair::{Damaged, mend};
 use super::skip_files::SkipFiles;
 use super::{MARKER_NAMES, NodeError, NodeOptions, host};
@@ -56,12 +57,13 @@ pub(crate) struct Handles {
     pub(super) events: Receiver<NodeEvent>,
     /// The counters to use again, instead of new ones.
     pub(crate) shared: Option<Shared>,
+    pub(crate) forced: SharedForced,
 }
 
 impl Handles {
     pub(super) fn new() -> Self {
         let (queue, events) = EventQueue::new();
-        Self { queue, events, shared: None }
+        Self { queue, events, shared: None, forced: SharedForced::default() }
     }
 
     pub(super) fn outputs(&self, quiet: bool) -> Outputs {
@@ -100,6 +102,7 @@ pub(super) struct Opened<E: Storage> {
     pub(super) recovered: Recovered<MemoryOf<E>, ViewOf<E>>,
     pub(super) shared: Shared,
     pub(super) outputs: Outputs,
+    pub(super) forced: SharedForced,
     warnings: Vec<String>,
     /// It has never started before, as far as its data directory tells.
     created: bool,
@@ -176,6 +179,7 @@ impl<E: Environment> Opened<E> {
             recovered,
             shared,
             outputs,
+            forced: handles.forced.clone(),
             warnings,
             created,
             installed,

@@ -1,5 +1,5 @@
 //! Restarts a node within its process: to install a snapshot, to join a new generation, or to
-//! continue alone.
+//! force one.
 
 use std::sync::atomic::Ordering;
 
@@ -8,6 +8,7 @@ use serde_json::json;
 use super::control::Ended;
 use super::open::Handles;
 use super::recovery::force_new_cluster::take_over;
+use super::recovery::ordered::Stopped;
 use super::{Node, NodeError, NodeOptions};
 use crate::runtime::config::Settings;
 use crate::runtime::environment::Environment;
@@ -40,6 +41,7 @@ impl<S: Service + Clone + 'static> Launcher<S> {
         environment: &E,
         mut node: Node,
     ) -> Result<Ended, NodeError> {
+        self.handles.forced.lock().supervised = true;
         loop {
             match node.wait() {
                 Ended::Renewed | Ended::Alone if self.options.stop.load(Ordering::Acquire) => {
@@ -49,11 +51,19 @@ impl<S: Service + Clone + 'static> Launcher<S> {
                 Ended::Alone => self.continue_alone(environment),
                 ended @ (Ended::Orderly | Ended::Unsynced | Ended::Halted) => return Ok(ended),
             }
+            self.carry_out_order(environment);
             if let Some(outlet) = &self.options.outlet {
                 outlet.forget_taken();
             }
             node = self.start(environment)?;
         }
+    }
+
+    fn carry_out_order<E: Environment>(&self, environment: &E) {
+        let Some(order) = self.handles.forced.lock().order.take() else { return };
+        let (settings, service, handles) = (&self.settings, &self.service, &self.handles);
+        let quiet = self.options.quiet;
+        Stopped { environment, settings, service, handles, quiet }.carry_out(&order);
     }
 
     fn continue_alone<E: Environment>(&mut self, environment: &E) {

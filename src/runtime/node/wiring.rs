@@ -21,6 +21,8 @@ use super::control::identities::IdentityHandler;
 use super::control::membership::Membership;
 use super::control::network_monitor::NetworkMonitor;
 use super::control::output_level::OutputLevel;
+use super::control::overwrite::OverwriteHandler;
+use super::control::recovery::RecoveryHandler;
 use super::control::restart::Restart;
 use super::control::service_version::ServiceVersion;
 use super::control::shutdown::GroupStop;
@@ -128,7 +130,7 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
         skips,
         output,
     } = ready;
-    let Opened { lock, disk, hot, store, recovered, shared, .. } = opened;
+    let Opened { lock, disk, hot, store, recovered, shared, forced, .. } = opened;
     let Front { sources, control_waker: waker, network, catch_up, keys, mut events } = front;
     let (sleepers, multicast) = (bells.wakers(), network.is_multicast());
     let (identity, validator) = (
@@ -216,6 +218,8 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
         guard,
         group_stop: GroupStop::default(),
         restart,
+        recovery: RecoveryHandler::new(settings, forced.clone()),
+        overwrite: OverwriteHandler::new(settings, forced, &mut events),
         locations,
         catch_up: lane,
         snapshots,

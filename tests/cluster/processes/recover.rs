@@ -103,7 +103,7 @@ fn a_group_that_lost_its_quorum_goes_on_with_one_node_and_is_whole_again() {
     let others: Vec<_> = (0..3).filter(|node| *node != survivor).collect();
 
     let (why, code) = refused(&group, survivor);
-    assert!(code == 2 && why.contains("directory is in use"), "{why}");
+    assert!(code == 1 && why.contains("the group has a quorum"), "{why}");
     // One of three is lost, and the others go on.
     group.stop(survivor);
     let (why, code) = refused(&group, survivor);

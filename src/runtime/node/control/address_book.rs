@@ -34,6 +34,7 @@ const NAMES_LEVEL: u64 = 1;
 /// Marker files and folders that a data directory may hold, in addition to [`crate::runtime::node::OWN_NAMES`].
 pub const MARKER_NAMES: &[&str] = &[
     crate::journal::output::OUTPUT_FOLDER,
+    crate::runtime::node::forced_state::OVERWRITE_MARKER,
     READDRESS_MARKER,
     FEATURE_MARKER,
     SERVICE_MARKER,

@@ -5,9 +5,10 @@ use std::sync::atomic::Ordering;
 use serde_json::{Value, json};
 
 use super::cluster_settings::{self, ClusterSettings};
+use super::recovery::Facts;
 use super::service_version;
 use super::thread::ControlThread;
-use crate::control::election::TransferRefusal;
+use crate::control::election::{Glance, TransferRefusal};
 use crate::control::lane::{LaneRequest, RangeRequest};
 use crate::frame::members::ListedMember;
 use crate::io::peer::Peer;
@@ -167,9 +168,13 @@ impl<E: Storage> ControlThread<E> {
                 let (skip, words) = (command == Command::Skip, self.shared.words());
                 self.skips.request(skip, (argument, who), &members, words, &self.core)
             }
+            Command::Recover => self.recover(argument, who, now),
             Command::ReloadKeys => self.keys.reload(&mut self.events),
             Command::StepDown => transfer_answer(self.election.step_down(now)),
             Command::Transfer => match argument.trim().parse().map(NodeId) {
+                Ok(node) if self.overwrite.never_leads(node) => refused(format!(
+                    "node {node} runs with DELTACONTROL_ALWAYS_SLAVE=YES and cannot become leader"
+                )),
                 Ok(node) => transfer_answer(self.election.transfer(now, node).map(|()| node)),
                 Err(_) => usage("transfer NODE", argument),
             },
@@ -184,6 +189,21 @@ impl<E: Storage> ControlThread<E> {
             Command::Frame => self.request_frame(argument, now),
             Command::Stages => self.request_stages(who, argument, now),
         }
+    }
+
+    fn recover(&mut self, argument: &str, who: &str, now: Nanos) -> Value {
+        let words = self.shared.words();
+        let last = Glance::of(words).recency.last;
+        let facts = Facts {
+            now,
+            list: self.members.changes.list(),
+            election: &self.election,
+            words,
+            quorum: self.view.quorum(),
+            astray: self.store.state().is_some_and(|state| state.is_astray(last)),
+            has_marks: self.feature_level.is_reached(),
+        };
+        self.recovery.request(argument, who, &facts)
     }
 
     fn request_stop(&mut self, argument: &str, who: &str, now: Nanos) -> Value {

@@ -11,11 +11,13 @@ use zerocopy::IntoBytes;
 use super::disk_health::report_allocator;
 use super::ended::Ended;
 use super::network_monitor::NetworkMonitor;
+use super::overwrite::Situation;
 use super::restart::RestartReason;
 use super::sources::Sources;
 use super::thread::ControlThread;
 use crate::control::backlog::{LIMIT_FEATURE_LEVEL, decode_limit, encode_limit};
 use crate::control::election::{Glance, Input, Output};
+use crate::control::forced::Notice;
 use crate::control::holdings::Holdings;
 use crate::control::lane::{LaneInput, LaneOutput};
 use crate::control::message::{ControlDatagram, Envelope, Standing, feature_level, is_ours};
@@ -33,7 +35,7 @@ use crate::runtime::environment::{ControlNetwork, Storage};
 use crate::runtime::node::catch_up::transport::TransferCommand;
 use crate::runtime::node::cycle_timer::Cycles;
 use crate::runtime::telemetry::event_sink::{EventCode, Severity};
-use crate::types::{Commit, Durable, Nanos, Position, Timestamp};
+use crate::types::{Commit, Durable, Nanos, NodeId, Position, Timestamp};
 
 /// Longest sleep, ns. The clock is anchored and the stop flag is checked at least this often.
 const SLEEP_NS: u64 = 50 * Nanos::MILLISECOND;
@@ -50,6 +52,7 @@ impl<E: Storage> ControlThread<E> {
         let (mut cycles, mut now) = (Cycles::new(ThreadOf::Control), self.clock.now());
         let started = self.wall.reader().timestamp(now);
         self.shared.words().started.store(started.0, Ordering::Relaxed);
+        self.update_electorate(now);
         self.receive_lists(now);
         self.update_addresses();
         let ended = loop {
@@ -130,6 +133,7 @@ impl<E: Storage> ControlThread<E> {
         self.receive_forwarded(now);
         self.catch_up.repair(now, &mut self.events);
         self.drive_skips(&mut sources.network, now);
+        self.drive_recovery(&mut sources.network, now);
         self.identities.poll(self.keys.guard.keys(), &self.core, &mut self.events);
         self.limit_intake(&mut sources.network, now);
         sources.serve_admin(|peer, line| self.answer(peer, line, now).to_string());
@@ -183,6 +187,43 @@ impl<E: Storage> ControlThread<E> {
         if let Some(order) = self.feature_level.switch.poll(now, in_force, &self.election, members)
         {
             self.core.send(order);
+        }
+    }
+
+    fn drive_recovery(&mut self, network: &mut impl ControlNetwork, now: Nanos) {
+        self.overwrite.look(now, &self.election, &self.view);
+        let (from, leadership) = (self.members.changes.own(), self.election.promised());
+        for (node, message) in self.recovery.questions(now, self.members.changes.list()) {
+            if let Some(address) = self.members.address(node) {
+                self.send(network, (Some(node), address), Envelope { from, leadership, message });
+            }
+        }
+        if self.recovery.must_restart(now) {
+            self.restart.request(RestartReason::NewGeneration);
+        }
+    }
+
+    fn update_electorate(&mut self, now: Nanos) {
+        self.election.set_members(now, &self.overwrite.electorate(self.members.changes.members()));
+    }
+
+    /// Passes a listed member's message to the handlers of forced generations.
+    fn hear_forced(&mut self, envelope: &Envelope, bytes: &[u8], now: Nanos) {
+        self.recovery.hear(envelope);
+        let Some(notice) = Notice::read(&envelope.message, bytes) else { return };
+        if self.overwrite.hear_eligibility(envelope.from, notice) {
+            self.update_electorate(now);
+        }
+        let situation = Situation {
+            now,
+            list: self.members.changes.list(),
+            view: &self.view,
+            log: Glance::of(self.shared.words()).recency.last.generation,
+            has_marks: self.feature_level.is_reached(),
+        };
+        let (election, events) = (&mut self.election, &mut self.events);
+        if self.overwrite.hear((envelope, notice), &situation, election, events) {
+            self.restart.request(RestartReason::NewGeneration);
         }
     }
 
@@ -242,9 +283,9 @@ impl<E: Storage> ControlThread<E> {
     fn receive_lists(&mut self, now: Nanos) {
         while let Ok(list) = self.core.channels.from_lists.try_recv() {
             self.members.adopt(&list, self.view.leader().is_some(), &mut self.events);
+            self.update_electorate(now);
             let changes = &self.members.changes;
             let (own, list) = (changes.own(), changes.list());
-            self.election.set_members(now, &changes.members());
             self.catch_up.set_members(own, list);
             self.retention.set_nodes(own, list.members().map(ListedMember::node));
             self.keys.certificates.set_members(list, &self.catch_up);
@@ -274,6 +315,7 @@ impl<E: Storage> ControlThread<E> {
             self.catch_up.repairs.truncations.on_core(&fact);
             self.restart.on_core(&fact, &mut self.events);
             self.view.on_core(&fact);
+            self.overwrite.on_core(&fact);
             self.catch_up.on_core(now, &fact);
             if let CoreToControl::Opened(leadership) = fact {
                 let (link, start) = (&self.core.channels, self.election.edge_waits_start(now));
@@ -314,7 +356,7 @@ impl<E: Storage> ControlThread<E> {
         }
         if let Some((to, message)) = self.members.removal_notice() {
             let (from, leadership) = (self.members.changes.own(), self.election.promised());
-            self.send(network, to, Envelope { from, leadership, message });
+            self.send(network, (None, to), Envelope { from, leadership, message });
         }
         self.dropped.report(now, &mut self.events);
         self.keys.report_refusals(now, self.shared.words(), &mut self.events);
@@ -338,10 +380,17 @@ impl<E: Storage> ControlThread<E> {
         self.responder.answer(now, bytes, credentials, state, |reply| network.send(from, reply))
     }
 
-    fn send(&mut self, network: &mut impl ControlNetwork, to: SocketAddr, envelope: Envelope) {
+    fn send(
+        &mut self,
+        network: &mut impl ControlNetwork,
+        (node, to): (Option<NodeId>, SocketAddr),
+        envelope: Envelope,
+    ) {
         let datagram = envelope.encode(self.group, self.validator.constants());
         let datagram = datagram.with_versions(self.service_version.build);
-        let datagram = with_skip_count(datagram, self.skips.count());
+        let mut datagram = with_skip_count(datagram, self.skips.count());
+        let notice = self.overwrite.notice(self.members.changes.list(), node);
+        notice.write(&envelope.message, &mut datagram);
         let mut datagram = datagram.with_clock(wall_time()).as_bytes().to_vec();
         self.keys.guard.append(envelope.from, &mut datagram);
         network.send(to, &datagram);
@@ -407,6 +456,9 @@ impl<E: Storage> ControlThread<E> {
             self.feature_level.switch.hear(envelope.from, level);
             self.service_version.reports.hear(envelope.from, ControlDatagram::versions(bytes));
         }
+        if listed {
+            self.hear_forced(&envelope, bytes, now);
+        }
         self.retention.hear(&envelope);
         self.members.hear(&envelope, self.election.promised().generation, &mut self.events);
         self.election.handle(now, Input::Message(envelope));
@@ -437,7 +489,8 @@ impl<E: Storage> ControlThread<E> {
                 Output::Send(to, _) if self.members.levels.excludes(to) => {}
                 Output::Send(to, envelope) => {
                     if let Some(address) = self.members.address(to) {
-                        self.send(network, address, Holdings::fill_in(envelope, self.durable()));
+                        let envelope = Holdings::fill_in(envelope, self.durable());
+                        self.send(network, (Some(to), address), envelope);
                     }
                 }
                 Output::Pull { from, recency } => {
@@ -482,7 +535,10 @@ impl<E: Storage> ControlThread<E> {
                 }
                 LaneOutput::Discard => self.catch_up.snapshot(TransferCommand::Discard),
                 LaneOutput::Install(at) => self.restart.request(RestartReason::Snapshot(at)),
-                LaneOutput::Event(event) => self.events.event(&event),
+                LaneOutput::Event(event) => {
+                    self.overwrite.on_catch_up(&event);
+                    self.events.event(&event);
+                }
             }
         }
         election_input

@@ -24,6 +24,8 @@ mod member_request;
 pub(crate) mod membership;
 pub(crate) mod network_monitor;
 pub(crate) mod output_level;
+pub(crate) mod overwrite;
+pub(crate) mod recovery;
 pub(crate) mod restart;
 pub(crate) mod service_version;
 pub(crate) mod shutdown;

@@ -43,6 +43,11 @@ impl OutputLevel {
         self.marker.level_in_use()
     }
 
+    /// Whether the log has reached this level, even if the entry is not applied yet after a start.
+    pub(super) fn is_reached(&self) -> bool {
+        self.level_in_use() >= OUTPUT_LEVEL
+    }
+
     /// Reports the switch and writes the marker, once the core has applied the switch.
     pub(super) fn follow(&mut self, now: Nanos, words: &SharedWords, events: &mut EventSink) {
         self.in_force = words.feature_level.load(Ordering::Relaxed);

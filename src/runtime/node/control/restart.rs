@@ -21,7 +21,7 @@ use crate::types::{Nanos, Position};
 pub(super) enum RestartReason {
     /// The snapshot at this position has been fetched completely.
     Snapshot(Position),
-    /// The node has left its generation for a forced one.
+    /// The node has left its generation for a forced one, or the restart loop has an order.
     NewGeneration,
     /// The node is the designated primary and continues alone.
     Solo,

@@ -17,6 +17,8 @@ use super::key_reload::KeyHandler;
 use super::membership::Membership;
 use super::network_monitor::NetworkMonitor;
 use super::output_level::OutputLevel;
+use super::overwrite::OverwriteHandler;
+use super::recovery::RecoveryHandler;
 use super::restart::Restart;
 use super::service_version::ServiceVersion;
 use super::shutdown::GroupStop;
@@ -62,6 +64,8 @@ pub(crate) struct ControlThread<E: Storage> {
     pub(crate) guard: Arc<PanicGuard>,
     pub(crate) group_stop: GroupStop,
     pub(crate) restart: Restart<E::Disk>,
+    pub(crate) recovery: RecoveryHandler,
+    pub(crate) overwrite: OverwriteHandler,
     pub(crate) locations: LocationHandler,
     pub(crate) catch_up: CatchUpHandler,
     pub(crate) snapshots: SnapshotHandler,

@@ -17,7 +17,7 @@ use crate::journal::parting::Parting;
 use crate::journal::reader::Walker;
 use crate::journal::recovery::{CutError, RecoverySettings, cut_by_hand, give_up_all};
 use crate::runtime::config::Settings;
-use crate::runtime::environment::Host;
+use crate::runtime::environment::{Environment, Host};
 use crate::runtime::node::open::{Handles, Opened, boot, recovery};
 use crate::runtime::node::settings::election_settings;
 use crate::runtime::node::{NodeError, host};
@@ -56,6 +56,19 @@ pub fn look<S: Service>(
     let stopped = StoppedNode::inspect(settings, service)?;
     let recovered = &stopped.opened.recovered;
     let promised = election_settings(settings, &recovered.state, recovered.stateless).promised;
+    measure(settings, &stopped, all, || {
+        Ok(may_give_up(&ask_peers(&Host, settings, &name, &stopped.list, promised)?)?)
+    })
+}
+
+/// Finds what `stopped` would discard. `witness` names a member that is in contact with a leader.
+pub(super) fn measure<E: Environment>(
+    settings: &Settings,
+    stopped: &StoppedNode<E>,
+    all: bool,
+    witness: impl FnOnce() -> Result<NodeId, SurvivorError>,
+) -> Result<Surplus, SurvivorError> {
+    let recovered = &stopped.opened.recovered;
     let (tail, commit) = (recovered.tail, recovered.known_commit);
     let parting = Parting::noted(&stopped.opened.disk)
         .map_err(host("cannot read the recorded divergence point"))?;
@@ -64,7 +77,7 @@ pub fn look<S: Service>(
         Some(Parting { position, bound, .. }) => (Some(position), bound),
         None => return Err(OverrideRefusal::NoParting.into()),
     };
-    let by = may_give_up(&ask_peers(settings, &name, &stopped.list, promised)?)?;
+    let by = witness()?;
     let (at, loss) = count(
         settings,
         &stopped.opened.disk,
@@ -97,14 +110,16 @@ fn count<D: Disk>(
     Ok((at, loss))
 }
 
-/// The error, with advice where there is any.
-fn advised(error: &CutError) -> String {
-    let advice = if matches!(error, CutError::NoSnapshot { .. }) {
-        "; `quorate recover --discard --all` discards the whole log, and the node then copies the log of the group"
-    } else {
-        ""
-    };
-    format!("{error}{advice}")
+/// No snapshot would remain below the divergence point.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{0}; `quorate recover --discard --all` discards the whole log, and the node then copies the log of the group"
+)]
+pub(super) struct NeedsAll(CutError);
+
+fn cut_failed(error: CutError) -> SurvivorError {
+    let needs_all = matches!(error, CutError::NoSnapshot { .. });
+    SurvivorError::Log(if needs_all { NeedsAll(error).into() } else { error.into() })
 }
 
 /// Discards the entries that [`look`] found. `by` names the operator.
@@ -123,6 +138,19 @@ pub fn give_up<S: Service>(
         stopped.close()?;
         return Err(SurvivorError::Changed { tail: found.position });
     }
+    let events = EventSink::open(&settings.node.data_dir, settings.node.id, true);
+    let mut events = events.map_err(host("cannot open events.jsonl"))?;
+    discard(settings, stopped, surplus, by, &mut events)
+}
+
+/// Moves the entries to `quarantine/`, and reports the loss.
+pub(super) fn discard<E: Environment>(
+    settings: &Settings,
+    stopped: StoppedNode<E>,
+    surplus: &Surplus,
+    by: &str,
+    events: &mut EventSink,
+) -> Result<(), SurvivorError> {
     // The cut may be anywhere.
     let recovery = RecoverySettings { read_back_bytes: u64::MAX, ..recovery(settings) };
     let boot = boot()?;
@@ -136,12 +164,9 @@ pub fn give_up<S: Service>(
         None
     } else {
         let cut = cut_by_hand(disk, hot, &recovery, store, boot, surplus.at);
-        cut.map_err(|error| SurvivorError::Log(advised(&error).into()))?.0.kept_at
+        cut.map_err(cut_failed)?.0.kept_at
     };
     Parting::forget(disk).map_err(host("cannot remove the recorded divergence point"))?;
-    let (data_dir, node) = (&settings.node.data_dir, settings.node.id);
-    let events = EventSink::open(data_dir, node, true);
-    let mut events = events.map_err(host("cannot open events.jsonl"))?;
     let what = if surplus.all { "the whole log" } else { "the divergent entries" };
     let behind = surplus.at.sequence;
     let text = format!("{by} discarded {what} of this node, after entry {behind}");

@@ -117,12 +117,10 @@ pub fn survey<S: Service>(
     let stopped = StoppedNode::inspect(settings, service)?;
     let recovered = &stopped.opened.recovered;
     let own = election_settings(settings, &recovered.state, recovered.stateless);
-    let recency = Recency { last: recovered.last, tail: Tail(recovered.tail.position) };
     let astray = recovered.state.is_astray(recovered.last);
-    let (hears, seen_leader, disk) = (false, false, DiskState::Good);
-    let standing = as_survivor(own.standing, recovered.tail.position);
-    let opinion = Opinion { round: 0, hears, seen_leader, standing, recency, disk };
-    let said = ask_peers(settings, &name, &stopped.list, own.promised)?;
+    let opinion = stopped.opinion(settings);
+    let Opinion { standing, recency, .. } = opinion;
+    let said = ask_peers(&Host, settings, &name, &stopped.list, own.promised)?;
     let (generation, tail, written) = (recovered.last.generation, recovered.tail, stopped.written);
     let (commit, list) = (recovered.known_commit, stopped.list);
     alone(&list, own.node)?;
@@ -154,20 +152,10 @@ pub fn go_on_alone<S: Service>(
         stopped.close()?;
         return Err(SurvivorError::Changed { tail });
     }
-    let leadership = next_leadership(settings.node.id, &recovered.state, recovered.last);
     let list = alone(&stopped.list, settings.node.id)?;
-    stopped.append(settings, leadership, &list)?;
-    let generation = leadership.generation;
     let mut events = EventSink::open(&settings.node.data_dir, settings.node.id, true)
         .map_err(host("cannot open events.jsonl"))?;
-    let text = format!(
-        "{by} forced a new cluster: this node is the only voter of generation {generation}, which continues after entry {}",
-        survey.tail.sequence
-    );
-    let fields =
-        json!({ "by": by, "generation": generation.to_string(), "entry": survey.tail.sequence.0 });
-    events.emit(EventCode::NEW_CLUSTER_FORCED, text, fields);
-    Ok(generation)
+    Ok(stopped.force(settings, &list, by, &mut events)?)
 }
 
 /// Starts a generation with this node as the only voter, if its log shows it as the designated
@@ -286,6 +274,36 @@ impl<E: Environment> StoppedNode<E> {
         Ok(Self { opened, log, list, agreed, written, service_version })
     }
 
+    /// What this node would answer to a pre-vote.
+    pub(super) fn opinion(&self, settings: &Settings) -> Opinion {
+        let recovered = &self.opened.recovered;
+        let own = election_settings(settings, &recovered.state, recovered.stateless);
+        let recency = Recency { last: recovered.last, tail: Tail(recovered.tail.position) };
+        let standing = as_survivor(own.standing, recovered.tail.position);
+        let (hears, seen_leader, disk) = (false, false, DiskState::Good);
+        Opinion { round: 0, hears, seen_leader, standing, recency, disk }
+    }
+
+    /// Opens a generation with `list`, in which this node is the only voter, and reports it.
+    pub(super) fn force(
+        self,
+        settings: &Settings,
+        list: &MemberList,
+        by: &str,
+        events: &mut EventSink,
+    ) -> Result<Generation, NodeError> {
+        let recovered = &self.opened.recovered;
+        let leadership = next_leadership(settings.node.id, &recovered.state, recovered.last);
+        let (generation, entry) = (leadership.generation, recovered.tail.sequence);
+        self.append(settings, leadership, list)?;
+        let text = format!(
+            "{by} forced a new cluster: this node is the only voter of generation {generation}, which continues after entry {entry}"
+        );
+        let fields = json!({ "by": by, "generation": generation.to_string(), "entry": entry.0 });
+        events.emit(EventCode::NEW_CLUSTER_FORCED, text, fields);
+        Ok(generation)
+    }
+
     /// An orderly stop.
     pub(in crate::runtime::node) fn close(self) -> Result<(), NodeError> {
         let recovered = &self.opened.recovered;
@@ -315,6 +333,7 @@ impl<E: Environment> StoppedNode<E> {
 /// Polls the other members with a pre-vote. A member that sends only invalid answers, because its
 /// keys or version differ, is an error: it must not be taken for dead.
 pub(in crate::runtime::node) fn ask_peers(
+    transport: &impl Transport,
     settings: &Settings,
     service: &str,
     list: &MemberList,
@@ -325,7 +344,7 @@ pub(in crate::runtime::node) fn ask_peers(
     let (list, resolved) = reachable(settings, list);
     resolved.map_err(host("cannot poll the other members"))?;
     let bell = Bell::new().map_err(NodeError::Control)?;
-    let mut network = Host.control(settings, bell.waker())?;
+    let mut network = transport.control(settings, bell.waker())?;
     let mut keys = KeyHandler::for_probe(settings)?;
     let (own, group) = (settings.node.id, settings.group.id);
     let constants = group_constants(settings, service).listed_by_log();

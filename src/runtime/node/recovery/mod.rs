@@ -3,4 +3,5 @@
 pub mod discard;
 mod dry_run;
 pub mod force_new_cluster;
+pub(super) mod ordered;
 pub(crate) mod startup_repair;

@@ -1,0 +1,129 @@
+//! The argument and the answers of the admin command `recover`.
+
+use core::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::control::message::Opinion;
+use crate::frame::members::ListedMember;
+use crate::link::Recency;
+use crate::text::escape;
+use crate::types::Timestamp;
+
+/// The argument of `recover plan`.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct PlanRequest {
+    /// The required number of nodes; 1 by default.
+    pub(crate) required: Option<u16>,
+    pub(crate) overwrite: bool,
+}
+
+/// What a forced recovery keeps and loses.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Plan {
+    pub(crate) node: u16,
+    pub(crate) name: String,
+    pub(crate) generation: String,
+    /// The last entry that is kept.
+    pub(crate) entry: u64,
+    pub(crate) position: u64,
+    /// Commands acknowledged after this time may be lost.
+    pub(crate) written: String,
+    pub(crate) commit: u64,
+    pub(crate) members: Vec<PlannedMember>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct PlannedMember {
+    node: u16,
+    name: String,
+    answers: bool,
+    tail: Option<u64>,
+    /// Its log is more recent than the survivor's.
+    newer: bool,
+    /// It becomes a voter again without an operator.
+    rejoins: bool,
+}
+
+impl PlannedMember {
+    pub(crate) fn new(member: &ListedMember, reply: Option<Opinion>, own: Recency) -> Self {
+        Self {
+            node: member.node().0,
+            name: member.name().to_owned(),
+            answers: reply.is_some(),
+            tail: reply.map(|reply| reply.recency.tail.0.0),
+            newer: reply.is_some_and(|reply| reply.recency > own),
+            rejoins: false,
+        }
+    }
+
+    pub(crate) fn rejoining(self, rejoins: bool) -> Self {
+        Self { rejoins, ..self }
+    }
+}
+
+/// Formats [`Plan::written`].
+pub(crate) fn time_text(time: Timestamp) -> String {
+    format!("{:.3}", jiff::Timestamp::from_nanosecond(time.0.into()).unwrap_or_default())
+}
+
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { node, entry, position, commit, .. } = self;
+        let time = escape::text(&self.written);
+        writeln!(f, "Node {node} would form a new cluster alone.\n")?;
+        writeln!(
+            f,
+            "kept      its log up to entry {entry} at position {position}, written {time}"
+        )?;
+        writeln!(f, "committed up to position {commit}; the rest of the log will commit too")?;
+        writeln!(
+            f,
+            "lost      entries that other nodes committed after entry {entry}: at worst, everything \
+             acknowledged since {time}\n"
+        )?;
+        for member in &self.members {
+            write!(f, "node {:<4} {:<16} ", member.node, escape::text(&member.name))?;
+            match member.tail {
+                _ if member.node == *node => {
+                    write!(f, "this node: becomes the only voter and the leader")?;
+                }
+                Some(tail) if member.newer => {
+                    write!(
+                        f,
+                        "answers; its NEWER log, up to position {tail}, will be overwritten"
+                    )?;
+                }
+                Some(tail) => write!(f, "answers; its log ends at position {tail}")?,
+                None => write!(f, "no answer")?,
+            }
+            f.write_str(if member.rejoins {
+                "; votes again once it has caught up\n"
+            } else {
+                "\n"
+            })?;
+        }
+        writeln!(
+            f,
+            "\nThe other nodes return as observers until you run `quorate member promote`.\n\
+             Make sure that the nodes that do not answer are down. If they still run, the logs diverge."
+        )
+    }
+}
+
+/// The answer to `recover result`: how the last confirmed recovery of this process ended.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(tag = "state", rename_all = "lowercase")]
+pub(crate) enum Progress {
+    #[default]
+    None,
+    Running,
+    Done {
+        /// The new generation.
+        opened: String,
+    },
+    Failed {
+        why: String,
+    },
+}

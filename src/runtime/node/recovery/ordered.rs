@@ -1,0 +1,140 @@
+//! Carries out an [`Order`] between two starts of a node, with the steps of `quorate recover`.
+
+use serde_json::json;
+
+use super::discard::{NeedsAll, discard, measure};
+use super::force_new_cluster::{StoppedNode, SurvivorError, ask_peers};
+use crate::control::forced::{Conflict, Refusal, Request, Survivor, overwrite_list, recovery_list};
+use crate::frame::members::MemberList;
+use crate::runtime::admin::recovery::Progress;
+use crate::runtime::config::Settings;
+use crate::runtime::environment::Environment;
+use crate::runtime::node::control::membership::configured;
+use crate::runtime::node::forced_state::Order;
+use crate::runtime::node::open::Handles;
+use crate::runtime::node::{NodeError, host};
+use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
+use crate::service::Service;
+use crate::types::{Generation, NodeId, Position};
+
+#[derive(Debug, thiserror::Error)]
+enum OrderError {
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    #[error(transparent)]
+    Failed(#[from] SurvivorError),
+    #[error(transparent)]
+    Node(#[from] NodeError),
+}
+
+/// The parts of a stopped node.
+pub(in crate::runtime::node) struct Stopped<'a, E, S> {
+    pub(in crate::runtime::node) environment: &'a E,
+    pub(in crate::runtime::node) settings: &'a Settings,
+    /// In its initial state.
+    pub(in crate::runtime::node) service: &'a S,
+    pub(in crate::runtime::node) handles: &'a Handles,
+    pub(in crate::runtime::node) quiet: bool,
+}
+
+impl<E: Environment, S: Service + Clone> Stopped<'_, E, S> {
+    /// A failure is reported, and the node then starts with the log that it has.
+    pub(in crate::runtime::node) fn carry_out(&self, order: &Order) {
+        let (action, result) = match order {
+            Order::Recover { by, request, tail } => {
+                let result = self.force(by, |node| self.confirm(node, *request, *tail));
+                self.handles.forced.lock().progress = match &result {
+                    Ok(generation) => Progress::Done { opened: generation.to_string() },
+                    Err(error) => Progress::Failed { why: error.to_string() },
+                };
+                ("the confirmed recovery", result.map(drop))
+            }
+            Order::Overwrite => {
+                let (configured, own) = (configured(self.settings), self.settings.node.id);
+                let result = self.force("DELTACONTROL_SLAVE_STARTUPOVERWRITE", |node| {
+                    Ok(overwrite_list(&node.list, &configured, own).map_err(Refusal::Other)?)
+                });
+                ("the start-up overwrite", result.map(drop))
+            }
+            Order::Discard { leader, conflict } => {
+                ("discarding the overwritten entries", self.give_way(*leader, *conflict))
+            }
+        };
+        if let Err(error) = result
+            && let Ok(mut events) = self.events()
+        {
+            let text = format!("{action} failed: {error}");
+            events.emit(EventCode::RECOVERY_FAILED, text, json!({"error": error.to_string()}));
+        }
+    }
+
+    fn events(&self) -> Result<EventSink, NodeError> {
+        let outputs = self.handles.outputs(self.quiet);
+        outputs.open(self.settings).map_err(host("cannot open events.jsonl"))
+    }
+
+    fn open(&self) -> Result<StoppedNode<E>, SurvivorError> {
+        let service = self.service.clone();
+        StoppedNode::open(self.environment, self.settings, service, self.handles, false)
+    }
+
+    /// Opens a generation with the member list that `decide` returns.
+    fn force(
+        &self,
+        by: &str,
+        decide: impl FnOnce(&StoppedNode<E>) -> Result<MemberList, OrderError>,
+    ) -> Result<Generation, OrderError> {
+        let mut events = self.events()?;
+        let node = self.open()?;
+        match decide(&node) {
+            Ok(list) => Ok(node.force(self.settings, &list, by, &mut events)?),
+            Err(error) => {
+                node.close()?;
+                Err(error)
+            }
+        }
+    }
+
+    /// Repeats the checks of the plan, because a member may have returned since.
+    fn confirm(
+        &self,
+        node: &StoppedNode<E>,
+        request: Request,
+        planned_tail: Position,
+    ) -> Result<MemberList, OrderError> {
+        let recovered = &node.opened.recovered;
+        let tail = recovered.tail.position;
+        if tail != planned_tail {
+            return Err(SurvivorError::Changed { tail }.into());
+        }
+        let (name, promised) = (self.service.name(), recovered.state.leadership);
+        let said = ask_peers(self.environment, self.settings, name, &node.list, promised)?;
+        let survivor = Survivor {
+            node: self.settings.node.id,
+            opinion: node.opinion(self.settings),
+            astray: recovered.state.is_astray(recovered.last),
+            // The plan has checked these two, and they cannot change.
+            always_follower: false,
+            has_marks: true,
+        };
+        Ok(recovery_list(&node.list, &survivor, &said, request)?)
+    }
+
+    fn give_way(&self, leader: NodeId, conflict: Conflict) -> Result<(), OrderError> {
+        let mut events = self.events()?;
+        let text = format!(
+            "another node's start-up overwrite replaces this node's history: it discards the \
+             entries that the leader, node {leader}, lacks"
+        );
+        events.emit(EventCode::LOG_OVERWRITTEN, text, json!({"peer": leader.0}));
+        let mut attempt = |all| -> Result<(), SurvivorError> {
+            let node = self.open()?;
+            let surplus = measure(self.settings, &node, all, || Ok(leader))?;
+            discard(self.settings, node, &surplus, "a start-up overwrite", &mut events)
+        };
+        match attempt(conflict == Conflict::UnknownPoint) {
+            Err(SurvivorError::Log(error)) if error.is::<NeedsAll>() => Ok(attempt(true)?),
+            result => Ok(result?),
+        }
+    }
+}
