@@ -70,4 +70,16 @@ pub mod subscribe {
     pub use crate::runtime::{AsyncSubscriber, Message, Subscriber};
     pub use crate::subscription::client::SubscribeError;
     pub use crate::subscription::history::Start;
+
+    /// The SoupBinTCP codec, for a gateway or a client of your own.
+    pub mod soup {
+        pub use crate::subscription::soup::{
+            Malformed, NOT_AUTHORIZED, PAYLOAD_BYTES_MAX, Packet, SESSION_NOT_AVAILABLE,
+        };
+    }
+
+    /// The MoldUDP64 codec, for a feed handler of your own.
+    pub mod mold {
+        pub use crate::subscription::mold::{END_OF_SESSION, Header, messages};
+    }
 }

@@ -12,12 +12,14 @@ pub const HEADER_BYTES: usize = 20;
 /// The count that marks the end of a session.
 pub const END_OF_SESSION: u16 = u16::MAX;
 
-/// The start of every datagram.
+/// The start of every datagram. A retransmission request is a header alone.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Header {
+    /// The session's name.
     pub session: [u8; SESSION_BYTES],
     /// The first message, or the next one if the datagram has none.
     pub number: u64,
+    /// The number of messages that follow or are requested, or [`END_OF_SESSION`].
     pub count: u16,
 }
 
@@ -32,6 +34,7 @@ impl Header {
         Some((Self { session, number, count }, rest))
     }
 
+    /// Encodes the header.
     #[must_use]
     pub fn to_bytes(self) -> [u8; HEADER_BYTES] {
         let mut bytes = [0; HEADER_BYTES];

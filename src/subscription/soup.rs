@@ -20,30 +20,71 @@ const LONG_LOGIN_BYTES: usize = LOGIN_BYTES + 5;
 
 /// One packet. Text fields are without their padding.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
 pub enum Packet<'a> {
+    /// Text that either side may send at any time, and that the other may ignore.
     Debug(&'a [u8]),
-    Login { user: &'a [u8], password: &'a [u8], session: &'a [u8], next: u64 },
-    Accepted { session: &'a [u8], next: u64 },
+    /// The client's first packet.
+    Login {
+        /// Up to 6 bytes.
+        user: &'a [u8],
+        /// Up to 10 bytes.
+        password: &'a [u8],
+        /// Up to 10 bytes. Empty means the current session.
+        session: &'a [u8],
+        /// The number of the first message wanted.
+        next: u64,
+    },
+    /// The server accepts the login.
+    Accepted {
+        /// Up to 10 bytes.
+        session: &'a [u8],
+        /// The number of the first message that follows.
+        next: u64,
+    },
+    /// The server rejects the login, with [`NOT_AUTHORIZED`] or [`SESSION_NOT_AVAILABLE`].
     Rejected(u8),
+    /// The server's next numbered message.
     Sequenced(&'a [u8]),
+    /// A message without a number, which is lost if the connection breaks.
     Unsequenced(&'a [u8]),
+    /// The server has sent nothing for a second.
     ServerHeartbeat,
+    /// The client has sent nothing for a second.
     ClientHeartbeat,
+    /// The client asks the server to close the connection.
     Logout,
+    /// The session will never have another message.
     EndOfSession,
 }
 
 /// Why bytes are not a packet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
 pub enum Malformed {
+    /// The length does not cover a packet type.
     #[error("a packet has length 0")]
     Empty,
+    /// The payload exceeds the reader's limit.
     #[error("a packet has a payload of {found} bytes; the limit is {limit}")]
-    TooLong { found: usize, limit: usize },
+    TooLong {
+        /// The payload's size in bytes.
+        found: usize,
+        /// The limit in bytes.
+        limit: usize,
+    },
+    /// The protocol has no such packet type.
     #[error("unknown packet type {0:#04x}; check that both sides use TLS, or neither")]
     Type(u8),
+    /// The packet type has another size.
     #[error("a packet of type {kind} cannot have a payload of {found} bytes")]
-    Length { kind: char, found: usize },
+    Length {
+        /// The packet type.
+        kind: char,
+        /// The payload's size in bytes.
+        found: usize,
+    },
+    /// A login request or its acceptance has an invalid number.
     #[error("the sequence number is not a decimal number below 2^64")]
     Number,
 }

@@ -158,6 +158,14 @@ impl Subscriber {
         self.follower.node()
     }
 
+    /// The number of the next message and the current generation, while a node serves the
+    /// subscription. They are known before the first message arrives, also for [`Start::New`].
+    #[must_use]
+    pub fn position(&self) -> Option<(u64, Generation)> {
+        let generation = self.follower.node().and(self.follower.generation())?;
+        Some((self.follower.next_number(), generation))
+    }
+
     /// Whether every message that its node had at the first login has been returned.
     #[must_use]
     pub fn is_caught_up(&self) -> bool {
