@@ -20,7 +20,8 @@ use quorate::runtime::terminal::help::{self, Completions, Groups, Manual};
 use quorate::service::Service;
 
 use self::cluster::{
-    config, doctor, init, members, node, readdress, recover, set, skip, status, stop, transfer,
+    config, doctor, health, init, members, node, readdress, recover, set, skip, status, stop,
+    transfer,
 };
 use self::data::{backup, events, query, replay, restore, send, snapshot, subscribe, tail};
 use self::edge::{agent, client, guard, location, supervisor};
@@ -31,7 +32,7 @@ use self::security::{cert, identity, key};
 const GROUPS: Groups = &[
     ("Get started", &["demo", "init", "node", "config"]),
     ("Send and read data", &["send", "query", "subscribe", "tail", "replay"]),
-    ("Monitor", &["status", "members", "events", "doctor"]),
+    ("Monitor", &["status", "health", "members", "events", "doctor"]),
     ("Operate", &["transfer", "step-down", "set", "member", "readdress", "stop"]),
     ("Back up and recover", &["snapshot", "backup", "restore", "recover", "skip"]),
     ("Secure", &["key", "cert", "identity"]),
@@ -62,6 +63,7 @@ enum Command {
     Restore(restore::Args),
     Recover(recover::Args),
     Status(status::Args),
+    Health(health::Args),
     Doctor(doctor::Args),
     Events(events::Args),
     Stop(stop::Args),
@@ -144,6 +146,7 @@ fn run(program: &dyn Program) -> ExitCode {
         Command::Restore(args) => restore::run(&args).exit_code(),
         Command::Recover(args) => program.recover(&args).exit_code(),
         Command::Status(args) => status::run(&args).exit_code(),
+        Command::Health(args) => health::run(&args).exit_code(),
         Command::Doctor(args) => doctor::run(&args).exit_code(),
         Command::Events(args) => events::run(&args).exit_code(),
         Command::Skip(args) => skip::run(&args).exit_code(),

@@ -382,6 +382,10 @@ shared_words! {
     intake_pauses,
     /// 3 once output streams are enabled, and 0 before (core).
     feature_level,
+    /// When the core last began a duty cycle, on the clock of `clock`; updated every 5 ms (core).
+    core_clock,
+    /// On a follower, the highest commit position that its leader has sent; otherwise 0 (core).
+    leader_commit,
     ;
     /// What a leader knows of the others; empty on others (core).
     followers: FollowerWords * NODES_MAX,

@@ -58,4 +58,6 @@ pub(crate) use security::key_file::{draw_secret, write_secret};
 pub use subscription::async_subscriber::AsyncSubscriber;
 pub use subscription::subscriber::{Message, Subscriber};
 pub use telemetry::event_reader::EventReader;
+#[cfg(feature = "cli")]
+pub(crate) use telemetry::liveness;
 pub use telemetry::{counters, event_sink as events, stages};

@@ -11,9 +11,10 @@ use quorate::runtime::config::GroupSettings;
 use quorate::runtime::node::placement::Placement;
 use quorate::runtime::node::restart_loop::Launcher;
 use quorate::runtime::terminal::complain;
-use quorate::runtime::{Ended, Host, NodeOptions};
+use quorate::runtime::{Ended, Host, Node, NodeOptions};
 use quorate::service::{Service, ServiceKind};
 
+use super::systemd::Notifier;
 use super::{delta_control, service_events};
 use crate::cli::flags::ConfigFlags;
 
@@ -73,10 +74,22 @@ pub(crate) fn run<S: Service + Clone + 'static>(
         complain(&format!("cannot install signal handlers: {error}"));
         return EXIT_FAILURE;
     }
+    let notifier = {
+        let _background = Placement::enter(&settings.threads);
+        Notifier::start(Arc::clone(&options.stop))
+    };
+    let notifier = match notifier {
+        Ok(notifier) => notifier,
+        Err(error) => {
+            complain(&format!("cannot start the thread that notifies systemd: {error}"));
+            return EXIT_FAILURE;
+        }
+    };
+    let watch = |node: Option<&Node>| notifier.watch(node);
     let mut launcher = Launcher::new(settings, service, options);
     launcher.handles.forced.lock().always_follower = modes.always_follower;
     launcher.handles.forced.lock().overwrite_requested = modes.overwrite;
-    match launcher.start(&Host).and_then(|node| launcher.supervise(&Host, node)) {
+    match launcher.start(&Host).and_then(|node| launcher.supervise(&Host, node, watch)) {
         Ok(Ended::Orderly) => EXIT_DONE,
         Ok(_) => EXIT_FAILURE,
         Err(error) => {

@@ -67,6 +67,38 @@ objects! {
         subscribers: Option<Subscribers>,
         member_transports: Vec<MemberTransport>,
         send_error: Option<String>,
+        elections: Elections,
+        latency: Latency,
+        /// `None` from an older node.
+        health: Option<Health>,
+    }
+
+    /// Totals since the node started.
+    struct Elections {
+        terms: u64,
+        leaders: u64,
+    }
+
+    struct Latency {
+        commit: Histogram,
+        sync: Histogram,
+    }
+
+    /// Totals since the node started. `counts` has one entry for each upper bound, and one for longer times.
+    struct Histogram {
+        count: u64,
+        sum_ns: u64,
+        bounds_ns: Vec<u64>,
+        counts: Vec<u64>,
+    }
+
+    /// The answers of `/healthz` and `/readyz`.
+    struct Health {
+        alive: bool,
+        ready: bool,
+        problems: Vec<String>,
+        core_cycle_age_ms: Option<u64>,
+        apply_lag_ms: Option<u64>,
     }
 
     /// The part of the status that is known at start.

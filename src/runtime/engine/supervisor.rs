@@ -32,7 +32,7 @@ pub(super) fn restarting<E: Environment + Send, S: Service + Clone + 'static>(
     environment: E,
 ) -> Watch<S> {
     Box::new(move |launcher, node| {
-        launcher.supervise(&environment, node).unwrap_or_else(|error| {
+        launcher.supervise(&environment, node, |_| {}).unwrap_or_else(|error| {
             launcher.report(&format!("cannot restart, and has stopped: {error}"));
             Ended::Halted
         })

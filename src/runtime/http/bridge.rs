@@ -12,6 +12,7 @@ use serde_json::Value;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
+use crate::frame::locations::Assigned;
 use crate::link::Wake;
 use crate::runtime::admin::commands::Role;
 use crate::runtime::admin::members::Members;
@@ -40,8 +41,8 @@ pub(crate) struct Caller {
 pub(crate) struct Sample {
     pub(crate) status: Status,
     pub(crate) members: Members,
-    /// The answer to `locations`.
-    pub(crate) locations: Value,
+    /// The ownership of each location.
+    pub(crate) locations: Vec<Assigned>,
 }
 
 /// Work for the control thread. The sender may have stopped waiting for the reply.

@@ -5,7 +5,10 @@
 pub(crate) mod bridge;
 mod connection;
 pub(crate) mod context;
+mod exposition;
 pub(crate) mod message;
+mod metrics;
+mod probes;
 mod routes;
 pub(crate) mod server;
 mod tls;

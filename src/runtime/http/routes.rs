@@ -4,14 +4,11 @@ use hyper::StatusCode;
 
 use super::context::Context;
 use super::message::{Request, Response, text};
+use super::probes;
 
 pub(super) async fn route(context: &Context, request: &Request) -> Response {
     match request.path() {
-        "/readyz" => match context.bridge.sample().await {
-            Ok(sample) if sample.status.quorum => text(StatusCode::OK, "ready"),
-            Ok(_) => text(StatusCode::SERVICE_UNAVAILABLE, "no quorum"),
-            Err(error) => text(StatusCode::SERVICE_UNAVAILABLE, error),
-        },
+        "/metrics" | "/healthz" | "/readyz" => probes::serve(context, request).await,
         _ => text(StatusCode::NOT_FOUND, "not found"),
     }
 }

@@ -30,12 +30,23 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(1);
 
 pub(crate) struct HttpServer {
     listener: TcpListener,
-    runtime: Runtime,
+    runtime: ParkedRuntime,
     certificates: Certificates,
     settings: Settings,
     shared: Shared,
     bridge: Bridge,
     ended: Arc<AtomicBool>,
+}
+
+/// A runtime before its thread starts. Dropping a bare one panics if an embedding program starts the node from async code.
+struct ParkedRuntime(Option<Runtime>);
+
+impl Drop for ParkedRuntime {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.0.take() {
+            runtime.shutdown_background();
+        }
+    }
 }
 
 impl HttpServer {
@@ -61,14 +72,17 @@ impl HttpServer {
         let Self { listener, runtime, certificates, settings, shared, bridge, ended } = self;
         let context = Context { http: settings.http(), settings, shared, bridge };
         let server = Rc::new((context, certificates));
-        LocalSet::new().block_on(&runtime, accept(listener, server, &ended));
+        if let Some(runtime) = &runtime.0 {
+            LocalSet::new().block_on(runtime, accept(listener, server, &ended));
+        }
     }
 }
 
-fn listen(address: SocketAddr) -> io::Result<(TcpListener, Runtime)> {
+fn listen(address: SocketAddr) -> io::Result<(TcpListener, ParkedRuntime)> {
     let runtime = Builder::new_current_thread().enable_io().enable_time().build()?;
+    let runtime = ParkedRuntime(Some(runtime));
     let listener = {
-        let _entered = runtime.enter();
+        let _entered = runtime.0.as_ref().map(Runtime::enter);
         let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
         socket.set_reuseaddr(true)?;
         socket.bind(address)?;

@@ -35,15 +35,19 @@ impl<S: Service + Clone + 'static> Launcher<S> {
     }
 
     /// Waits for `node` and restarts it whenever it asks, until it is stopped or fails. Never
-    /// returns [`Ended::Renewed`] or [`Ended::Alone`].
+    /// returns [`Ended::Renewed`] or [`Ended::Alone`]. `watch` gets each node, and `None` when it has ended.
     pub(crate) fn supervise<E: Environment>(
         &mut self,
         environment: &E,
         mut node: Node,
+        watch: impl Fn(Option<&Node>),
     ) -> Result<Ended, NodeError> {
         self.handles.forced.lock().supervised = true;
         loop {
-            match node.wait() {
+            watch(Some(&node));
+            let ended = node.wait();
+            watch(None);
+            match ended {
                 Ended::Renewed | Ended::Alone if self.options.stop.load(Ordering::Acquire) => {
                     return Ok(Ended::Orderly);
                 }

@@ -16,6 +16,7 @@ use crate::replica::{Core, Now};
 use crate::runtime::config::{Settings, ThreadSettings};
 use crate::runtime::environment::{Environment, LiveNetwork, MemoryOf, Storage, Transport, ViewOf};
 use crate::runtime::idle::{Deadlines, IdleKind, Idler};
+use crate::runtime::telemetry::histogram::Histogram;
 use crate::service::Service;
 use crate::types::{Nanos, Position};
 
@@ -122,6 +123,7 @@ impl<E: Environment, S: Service> CoreThread<E, S> {
             self.hurry.look(self.shared.words());
             if at >= share_at {
                 share_at = at.plus(COUNTERS_NS);
+                self.shared.words().core_clock.store(at.0, Ordering::Relaxed);
                 share(&cycles, self.core.network(), &self.shared);
             }
             let deadlines = self.core.deadlines();
@@ -181,6 +183,8 @@ pub(crate) struct SyncThread<E: Storage> {
     segment_bytes: u64,
     /// How long it gathers where somebody waits for the disk, ns.
     group_delay_ns: u64,
+    /// The time to write and sync each batch.
+    pub(super) durations: Arc<Histogram>,
 }
 
 impl<E: Storage> SyncThread<E> {
@@ -206,6 +210,7 @@ impl<E: Storage> SyncThread<E> {
             reached: [Position(0); 2],
             segment_bytes: settings.group.segment_bytes,
             group_delay_ns: settings.sync.group_delay_ns,
+            durations: Arc::default(),
         }
     }
 
@@ -230,9 +235,14 @@ impl<E: Storage> SyncThread<E> {
             let delay_ns = group_delay(self.shared.words(), self.group_delay_ns);
             self.syncer.set_group_delay_ns(delay_ns);
             background::enter_if(sync_gives_way(self.shared.words()));
+            let syncs = self.shared.words().syncs.load(Ordering::Relaxed);
             let work = self.syncer.step(now);
             self.ring_keeper();
-            cycles.took(work > 0, self.clock.now().since(now));
+            let took_ns = self.clock.now().since(now);
+            cycles.took(work > 0, took_ns);
+            if self.shared.words().syncs.load(Ordering::Relaxed) != syncs {
+                self.durations.record(took_ns);
+            }
             cycles.share(self.shared.words());
             if work > 0 {
                 if let Some(failure) = self.syncer.failure() {

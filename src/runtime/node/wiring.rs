@@ -15,9 +15,11 @@ use super::control::core_link::CoreLink;
 use super::control::crash_watch::CrashWatch;
 use super::control::disk_health::DiskHealth;
 use super::control::drop_stats::DropStats;
+use super::control::health::HealthHandler;
 #[cfg(feature = "http")]
 use super::control::http::HttpHandler;
 use super::control::identities::IdentityHandler;
+use super::control::latency::LatencyHandler;
 use super::control::membership::Membership;
 use super::control::network_monitor::NetworkMonitor;
 use super::control::output_level::OutputLevel;
@@ -208,6 +210,8 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
         election: machine,
         crash_watch: CrashWatch::new(settings),
         view: ClusterView::new(HostClock.now()),
+        health: HealthHandler::default(),
+        latency: LatencyHandler::new(Arc::clone(&sync_thread.durations)),
         members,
         settings: cluster_settings,
         service_version,

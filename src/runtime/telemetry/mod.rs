@@ -5,5 +5,7 @@ pub(crate) mod event_file;
 pub(crate) mod event_queue;
 pub(crate) mod event_reader;
 pub mod event_sink;
+pub(crate) mod histogram;
+pub(crate) mod liveness;
 mod node_event;
 pub mod stages;

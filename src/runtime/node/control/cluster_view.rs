@@ -8,7 +8,8 @@ use jiff::Timestamp;
 use crate::control::election::Election;
 use crate::control::event::Event;
 use crate::link::{CoreToControl, SharedWords};
-use crate::types::{Nanos, NodeId};
+use crate::runtime::admin::status::Elections;
+use crate::types::{Leadership, Nanos, NodeId};
 
 /// A node that applies none of its committed entries for this long has stalled.
 const STALL_NS: u64 = 3 * Nanos::SECOND;
@@ -42,6 +43,9 @@ pub(crate) struct ClusterView {
     /// Why the node does not follow, while its log contradicts the group's.
     divergence: Option<Event>,
     progress: Progress,
+    /// The newest term that the node has promised, and the generation and term in which it last saw a leader.
+    counted: (Option<Leadership>, (u64, u64)),
+    elections: Elections,
 }
 
 /// What is seen at one moment.
@@ -57,7 +61,15 @@ impl ClusterView {
     pub(crate) fn new(now: Nanos) -> Self {
         let seen = Seen { quorum: false, leader: None, term: 0 };
         let progress = Progress { applied: 0, at: now, is_stalled: false };
-        Self { seen, since: (now, wall()), last_transfer: None, divergence: None, progress }
+        Self {
+            seen,
+            since: (now, wall()),
+            last_transfer: None,
+            divergence: None,
+            progress,
+            counted: (None, (0, 0)),
+            elections: Elections::default(),
+        }
     }
 
     /// Keeps how a hand-over ended, for whoever ordered it.
@@ -95,6 +107,13 @@ impl ClusterView {
         if seen != self.seen {
             (self.seen, self.since) = (seen, (now, wall()));
         }
+        let (promised, led) = (machine.promised(), (words.generation.load(Relaxed), seen.term));
+        if self.counted.0.replace(promised).is_some_and(|before| before != promised) {
+            self.elections.terms += 1;
+        }
+        if leader.is_some() && core::mem::replace(&mut self.counted.1, led) != led {
+            self.elections.leaders += 1;
+        }
         self.progress.sample(now, words.applied.load(Relaxed), words.commit.load(Relaxed));
     }
 
@@ -106,6 +125,10 @@ impl ClusterView {
     /// Whether this node leads and hears a quorum, or hears such a leader.
     pub(crate) fn quorum(&self) -> bool {
         self.seen.quorum
+    }
+
+    pub(crate) fn elections(&self) -> Elections {
+        self.elections.clone()
     }
 
     /// Who leads.

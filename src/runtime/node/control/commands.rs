@@ -34,6 +34,7 @@ impl<E: Storage> ControlThread<E> {
     /// Runs at most one job of the HTTP thread.
     #[cfg(feature = "http")]
     pub(super) fn serve_http(&mut self, now: Nanos) {
+        use crate::frame::locations::RecordKind;
         use crate::runtime::http::bridge::{Job, Sample};
         match self.http.as_mut().and_then(|http| http.poll(now, &self.keys, &mut self.events)) {
             // A command whose caller was told of a timeout must not run later.
@@ -45,7 +46,10 @@ impl<E: Storage> ControlThread<E> {
             }
             Some(Job::Sample { reply }) if !reply.is_closed() => {
                 let (status, members) = (self.status(now), self.members.status());
-                let locations = self.locations.json(now, "");
+                let records = self.locations.known.all();
+                let records =
+                    records.filter(|kept| kept.record.kind() == Some(RecordKind::Location));
+                let locations = records.map(|kept| kept.assigned).collect();
                 let _ = reply.send(Sample { status, members, locations });
             }
             _ => {}

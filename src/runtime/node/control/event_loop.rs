@@ -127,6 +127,8 @@ impl<E: Storage> ControlThread<E> {
         self.locations.take_locations(now, &self.core.channels, &mut self.events);
         let words = self.shared.words();
         self.view.look(now, words, &self.election);
+        self.health.look(now, self.election.leads(), self.view.quorum(), words);
+        self.latency.look(now, self.election.leads(), words);
         self.network.look(now, words, &self.members.addresses, &mut self.events);
         NetworkMonitor::share_absent_voters(words, &self.election, &self.members.changes);
         self.catch_up.receive(now, &mut self.forwarded);

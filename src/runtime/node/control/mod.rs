@@ -16,10 +16,12 @@ pub(crate) mod drop_stats;
 mod ended;
 mod event_loop;
 mod feature_level;
+pub(crate) mod health;
 #[cfg(feature = "http")]
 pub(crate) mod http;
 pub(crate) mod identities;
 pub(crate) mod key_reload;
+pub(crate) mod latency;
 mod member_request;
 pub(crate) mod membership;
 pub(crate) mod network_monitor;

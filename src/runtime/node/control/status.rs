@@ -35,7 +35,7 @@ impl<E: Storage> ControlThread<E> {
         let durability = self.election.durability();
         let layout = Layout::parse(&SharedWords::layout()).unwrap_or_default();
         let (file, stderr) = self.events.writers();
-        Status {
+        let mut status = Status {
             identity,
             role,
             generation: Generation::from_u64(load(&words.generation)).to_string(),
@@ -79,7 +79,12 @@ impl<E: Storage> ControlThread<E> {
             subscribers: self.subscribers.as_ref().map(SubscriberHandler::status),
             member_transports,
             send_error: send_error(load(&words.send_errno)),
-        }
+            elections: self.view.elections(),
+            latency: self.latency.status(),
+            health: None,
+        };
+        status.health = Some(self.health.judge(now, words, &status));
+        status
     }
 
     fn standing(&self) -> Standing {

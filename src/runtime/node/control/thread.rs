@@ -12,8 +12,10 @@ use super::core_link::CoreLink;
 use super::crash_watch::CrashWatch;
 use super::disk_health::DiskHealth;
 use super::drop_stats::DropStats;
+use super::health::HealthHandler;
 use super::identities::IdentityHandler;
 use super::key_reload::KeyHandler;
+use super::latency::LatencyHandler;
 use super::membership::Membership;
 use super::network_monitor::NetworkMonitor;
 use super::output_level::OutputLevel;
@@ -54,6 +56,8 @@ pub(crate) struct ControlThread<E: Storage> {
     pub(crate) election: Election,
     pub(crate) crash_watch: CrashWatch,
     pub(crate) view: ClusterView,
+    pub(crate) health: HealthHandler,
+    pub(crate) latency: LatencyHandler,
     pub(crate) members: Membership,
     pub(crate) settings: ClusterSettings,
     pub(crate) service_version: ServiceVersion,

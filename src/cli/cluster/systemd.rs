@@ -1,0 +1,114 @@
+//! Tells systemd when a node is ready, and feeds its watchdog while the core and control threads run.
+
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::thread;
+use std::time::Duration;
+
+use quorate::io::clock::HostClock;
+use quorate::link::{Shared, SharedWords};
+use quorate::runtime::Node;
+use quorate::runtime::liveness::{STALL_NS, core_problem};
+use quorate::runtime::terminal::complain;
+use sd_notify::NotifyState;
+
+const TICK: Duration = Duration::from_millis(250);
+
+enum Phase {
+    Starting,
+    Running(Shared),
+    /// The node restarts within its process. Replaying the log may take longer than the watchdog allows.
+    Restarting,
+}
+
+/// Its thread ends after it is dropped.
+pub(super) struct Notifier(Arc<Mutex<Phase>>);
+
+impl Notifier {
+    /// Starts no thread unless `NOTIFY_SOCKET` is set.
+    pub(super) fn start(stop: Arc<AtomicBool>) -> io::Result<Self> {
+        let phase = Arc::new(Mutex::new(Phase::Starting));
+        if std::env::var_os("NOTIFY_SOCKET").is_some() {
+            let phase = Arc::downgrade(&phase);
+            thread::Builder::new()
+                .name("quorate-notify".into())
+                .spawn(move || run(&phase, &stop))?;
+        }
+        Ok(Self(phase))
+    }
+
+    /// `None` between the end of a node and its restart.
+    pub(super) fn watch(&self, node: Option<&Node>) {
+        let phase = node.map_or(Phase::Restarting, |node| Phase::Running(node.shared()));
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = phase;
+    }
+}
+
+fn run(phase: &Weak<Mutex<Phase>>, stop: &AtomicBool) {
+    let watchdog = sd_notify::watchdog_enabled();
+    let tick = watchdog.map_or(TICK, |timeout| (timeout / 4).clamp(Duration::from_millis(1), TICK));
+    let (mut sent_ready, mut sent_status, mut has_failed) = (false, "", false);
+    while let Some(phase) = phase.upgrade() {
+        let (is_alive, status) = match &*phase.lock().unwrap_or_else(PoisonError::into_inner) {
+            Phase::Starting => (false, "recovering"),
+            Phase::Running(shared) => judge(shared.words()),
+            Phase::Restarting => (sent_ready, "restarting"),
+        };
+        let is_stopping = stop.load(Ordering::Acquire);
+        let status = if is_stopping { "stopping" } else { status };
+        let mut states = Vec::new();
+        states.extend((is_alive && !sent_ready && !is_stopping).then_some(NotifyState::Ready));
+        states.extend((is_alive && watchdog.is_some()).then_some(NotifyState::Watchdog));
+        if status != sent_status {
+            states.extend(is_stopping.then_some(NotifyState::Stopping));
+            states.push(NotifyState::Status(status));
+        }
+        let sent = if states.is_empty() { Ok(()) } else { sd_notify::notify(&states) };
+        match sent {
+            Ok(()) => (sent_ready, sent_status) = (sent_ready || is_alive, status),
+            Err(error) if !has_failed => {
+                has_failed = true;
+                complain(&format!("cannot notify systemd at NOTIFY_SOCKET: {error}"));
+            }
+            Err(_) => {}
+        }
+        thread::sleep(tick);
+    }
+}
+
+/// Whether the core and control threads run, and the text for `systemctl status`.
+fn judge(words: &SharedWords) -> (bool, &'static str) {
+    let (now, control_at) = (HostClock.now(), words.clock.load(Ordering::Relaxed));
+    if control_at == 0 || words.core_clock.load(Ordering::Relaxed) == 0 {
+        return (false, "recovering");
+    }
+    if core_problem(words, now).is_some() || now.0.saturating_sub(control_at) >= STALL_NS {
+        return (false, "stalled");
+    }
+    let status = match words.role.load(Ordering::Relaxed) {
+        1 => "follower",
+        2 => "leader",
+        _ => "waiting for a leader",
+    };
+    (true, status)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stalled_core_or_control_thread_starves_the_watchdog() {
+        let now = HostClock.now().0;
+        let old = now - STALL_NS;
+        for (core, control, is_alive) in
+            [(now, now, true), (0, 0, false), (old, now, false), (now, old, false)]
+        {
+            let words = SharedWords::default();
+            words.core_clock.store(core, Ordering::Relaxed);
+            words.clock.store(control, Ordering::Relaxed);
+            assert_eq!(judge(&words).0, is_alive, "{core} {control}");
+        }
+    }
+}

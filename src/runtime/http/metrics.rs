@@ -1,0 +1,197 @@
+//! The node's Prometheus metrics. `docs/reference/metrics.md` lists them.
+
+use serde_json::Value;
+
+use super::bridge::Sample;
+use super::exposition::{Page, seconds};
+use crate::runtime::admin::status::{Role, Standing, Status};
+use crate::runtime::edge::api::views::ownership;
+
+/// The label of each reason for refusing a client, and its counter.
+const REFUSALS: [(&str, &str); 9] = [
+    ("back_pressure", "back_pressure"),
+    ("no_quorum", "no_quorum_refusals"),
+    ("no_space", "no_space_refusals"),
+    ("sessions_full", "sessions_full_refusals"),
+    ("unknown_session", "unknown_session_refusals"),
+    ("too_long", "too_long_refusals"),
+    ("gap", "gaps_refused"),
+    ("stopping", "stopping_refusals"),
+    ("local_read", "local_refusals"),
+];
+
+pub(super) fn render(sample: &Sample, http_refusals: &[(&str, u64)]) -> String {
+    let (mut page, status) = (Page::default(), &sample.status);
+    node(&mut page, status);
+    consensus(&mut page, status);
+    members(&mut page, sample);
+    clients(&mut page, status);
+    network(&mut page, status);
+    storage(&mut page, status);
+    locations(&mut page, sample);
+    page.metric("http_refusals_total", "Refused HTTP requests and connections.")
+        .by("reason", http_refusals.iter().copied());
+    page.text
+}
+
+/// The rows of a counter table.
+fn rows<'a>(status: &'a Status, table: &str) -> &'a [Value] {
+    status.counters.get(table).and_then(Value::as_array).map_or(&[], Vec::as_slice)
+}
+
+fn number(value: &Value) -> u64 {
+    value.as_u64().unwrap_or(0)
+}
+
+fn seconds_of_ms(ms: u64) -> f64 {
+    ms as f64 / 1e3
+}
+
+fn node(page: &mut Page, status: &Status) {
+    let (identity, health) = (&status.identity, status.health.clone().unwrap_or_default());
+    let node = identity.node.to_string();
+    let labels = [
+        ("group", identity.group.as_str()),
+        ("group_name", identity.group_name.as_str()),
+        ("node", node.as_str()),
+        ("name", identity.name.as_str()),
+        ("service", identity.service.as_str()),
+        ("version", identity.version.as_str()),
+    ];
+    page.metric("info", "The node's identity and version.").series(&labels, 1);
+    page.metric("start_timestamp_seconds", "When the node started.")
+        .value(seconds(status.counter("started")));
+    page.metric("resident_memory_bytes", "Resident memory of the process.")
+        .optional(status.memory_bytes);
+    page.metric("ready", "1 if /readyz succeeds.").flag(health.ready);
+    page.metric("core_cycle_age_seconds", "Time since the core thread's last duty cycle.")
+        .optional(health.core_cycle_age_ms.map(seconds_of_ms));
+    page.metric("apply_lag_seconds", "Time since the applied state was last known to be current.")
+        .optional(health.apply_lag_ms.map(seconds_of_ms));
+    let expiry = status.keys.certificate_until.as_deref();
+    let expiry = expiry.and_then(|text| text.parse::<jiff::Timestamp>().ok());
+    page.metric("certificate_expiry_timestamp_seconds", "When the node's certificate expires.")
+        .optional(expiry.map(jiff::Timestamp::as_second));
+    let events = rows(status, "events").iter();
+    page.metric("events_total", "Events by code.")
+        .by("code", events.filter_map(|row| Some((row["code"].as_str()?, number(&row["count"])))));
+}
+
+fn consensus(page: &mut Page, status: &Status) {
+    let roles = [("leader", Role::Leader), ("follower", Role::Follower), ("none", Role::None)];
+    page.metric("role", "1 for the node's current role.")
+        .by("role", roles.map(|(name, role)| (name, u8::from(status.role == role))));
+    page.metric("has_quorum", "1 if the node leads a quorum or hears a leader.")
+        .flag(status.quorum);
+    page.metric("diverged", "1 if the node's log contradicts the group's.")
+        .flag(status.standing == Standing::Diverged);
+    page.metric("term", "The current term.").value(status.term);
+    page.metric("elections_total", "New terms that the node has taken part in.")
+        .value(status.elections.terms);
+    page.metric("leader_changes_total", "Terms in which the node has seen a leader.")
+        .value(status.elections.leaders);
+    let at = &status.positions;
+    page.metric("position_bytes", "Positions in the log.").by(
+        "position",
+        [
+            ("first", status.retention.first),
+            ("tail", at.tail),
+            ("durable", at.durable),
+            ("commit", at.commit),
+            ("applied", at.applied),
+        ],
+    );
+    page.metric("applied_sequence", "The number of the last applied entry.").value(status.sequence);
+    let help = "Time from receiving a sampled entry to committing it, on the leader.";
+    page.histogram("commit_duration_seconds", help, &status.latency.commit);
+}
+
+fn members(page: &mut Page, sample: &Sample) {
+    let status = &sample.status;
+    let all = sample.members.members.iter().map(|located| &located.member);
+    let all: Vec<_> = all.filter(|member| !member.is_removed()).collect();
+    let mut by_member = |name: &'static str, help: &str, value: &dyn Fn(u16) -> Option<f64>| {
+        page.metric(name, help);
+        for member in &all {
+            let Some(value) = value(member.node) else { continue };
+            let id = member.node.to_string();
+            page.series(&[("member", id.as_str()), ("name", member.name.as_str())], value);
+        }
+    };
+    let followers = if status.role == Role::Leader { rows(status, "followers") } else { &[] };
+    let follower =
+        |node: u16, key: &str| followers.iter().find(|row| row["node"] == node)?[key].as_u64();
+    by_member("member_reachable", "1 if the member answers this node.", &|node| {
+        Some(u8::from(status.present.contains(&node)).into())
+    });
+    by_member("member_lag_bytes", "Log that the member lacks, on the leader.", &|node| {
+        follower(node, "behind").map(|bytes| bytes as f64)
+    });
+    by_member("member_silence_seconds", "Time since the leader last heard the member.", &|node| {
+        follower(node, "silent_ms").map(seconds_of_ms)
+    });
+}
+
+fn clients(page: &mut Page, status: &Status) {
+    page.metric("commands_total", "Commands applied.").value(status.counter("commands_applied"));
+    page.metric("local_reads_total", "Local reads answered.")
+        .value(status.counter("local_answers"));
+    page.metric("refusals_total", "Refused client requests.")
+        .by("reason", REFUSALS.map(|(reason, counter)| (reason, status.counter(counter))));
+    page.metric("sessions", "Open client sessions.").value(status.counter("sessions"));
+    let output = status.subscribers.clone().unwrap_or_default();
+    page.metric("subscribers", "Connected subscribers.").value(output.connected);
+    page.metric("subscribers_stalled", "Subscribers that do not read.").value(output.stalled);
+    page.metric("subscriber_messages_total", "Messages sent to subscribers.")
+        .value(output.messages);
+}
+
+fn network(page: &mut Page, status: &Status) {
+    let directions = |received: &str, sent: &str| {
+        [("received", status.counter(received)), ("sent", status.counter(sent))]
+    };
+    page.metric("network_bytes_total", "Traffic at the data port.")
+        .by("direction", directions("bytes_received", "bytes_sent"));
+    page.metric("naks_total", "Requests for lost datagrams.")
+        .by("direction", directions("naks_received", "naks_sent"));
+    page.metric("repairs_sent_total", "Retransmissions of lost datagrams.")
+        .value(status.counter("repairs_sent"));
+    let refused = &status.keys.refused;
+    let ports = [("data", &refused.data), ("control", &refused.control)];
+    page.metric("unauthenticated_datagrams_total", "Datagrams that failed authentication.")
+        .by("port", ports.map(|(port, counts)| (port, counts.values().map(number).sum::<u64>())));
+}
+
+fn storage(page: &mut Page, status: &Status) {
+    let help = "Time to write and sync one batch of the log.";
+    page.histogram("sync_duration_seconds", help, &status.latency.sync);
+    page.metric("disk_free_bytes", "Free space of the data directory's file system.")
+        .optional(status.disk.free_bytes);
+    let states = ["good", "low", "full", "stalled"];
+    page.metric("disk_state", "1 for the disk's current state.")
+        .by("state", states.map(|state| (state, u8::from(status.disk.state == state))));
+    let snapshot = &status.snapshot;
+    page.metric("snapshots", "Snapshots on disk.").value(status.retention.snapshots.len());
+    page.metric("snapshot_position_bytes", "The log position of the newest snapshot.")
+        .optional(snapshot.newest.as_ref().map(|newest| newest.position));
+    page.metric("snapshot_size_bytes", "The size of the newest snapshot.")
+        .optional(snapshot.newest.as_ref().map(|newest| newest.bytes));
+    page.metric("snapshot_backlog_bytes", "Log that the snapshot thread has yet to replay.")
+        .value(snapshot.backlog_bytes);
+    page.metric("snapshot_failing", "1 if the last snapshot failed.")
+        .flag(snapshot.failure.is_some());
+    page.metric("corrupt_files", "Corrupt files that are not repaired yet.")
+        .value(status.scrub.flawed_files);
+    page.metric("corruptions_total", "Corruptions found on disk.").value(status.scrub.found);
+    page.metric("segment_repairs_total", "Corrupt segments repaired from other members.")
+        .value(status.scrub.repaired);
+}
+
+fn locations(page: &mut Page, sample: &Sample) {
+    let all: Vec<_> = sample.locations.iter().map(ownership).collect();
+    let owned_by = |owner: &str| all.iter().filter(|location| location.who == owner).count();
+    page.metric("locations", "Edge locations by owner.")
+        .by("owner", ["edge", "group", "nobody"].map(|owner| (owner, owned_by(owner))));
+    page.metric("location_incidents", "The sum of all locations' incidents.")
+        .value(all.iter().map(|location| u64::from(location.incidents)).sum::<u64>());
+}
