@@ -34,6 +34,8 @@ pub enum Obstacle {
     BadCredential,
     /// The leader's key file lacks the identity key of the client's credential.
     NoIdentityKey,
+    /// The client requires encryption, and the nodes answer without it.
+    NotEncrypted,
 }
 
 impl Obstacle {
@@ -84,6 +86,10 @@ impl fmt::Display for Obstacle {
             Self::NoIdentityKey => f.write_str(
                 "the leader's keys.file lacks the identity key of this credential: copy the key \
                  file to every node, and run `quorate key reload` on each",
+            ),
+            Self::NotEncrypted => f.write_str(
+                "this client requires encryption, but the nodes do not encrypt: run `quorate key \
+                 reload` on each, or restart the client with the group's current client key file",
             ),
             Self::SessionsFull => f.write_str(
                 "the session table is full (group.sessions_max): close other clients, or wait for \

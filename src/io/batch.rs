@@ -3,16 +3,19 @@
 //! A run is what segmentation offload (GSO) takes: datagrams of equal length, of which the last may be shorter. Where the host
 //! or the path refuses it, the same datagrams go out one by one.
 
+use core::ops::Range;
 use std::io::{self, IoSlice};
 
 use socket2::{MsgHdr, SockAddr, Socket};
 use zerocopy::little_endian::U64;
 use zerocopy::{Immutable, IntoBytes};
 
+use super::cipher::{Cipher, OVERHEAD_BYTES};
 use super::udp::NetworkCounters;
-use crate::limits::DATAGRAM_HEADER_BYTES;
+use crate::limits::{DATAGRAM_BYTES_MAX, DATAGRAM_HEADER_BYTES};
 use crate::stream::datagram::{DatagramHeader, FLAG_PADS};
 use crate::stream::guard::Guard;
+use crate::stream::keys::KeyKind;
 
 /// Datagrams that the host takes in one run, at most (`UDP_MAX_SEGMENTS` of the oldest kernels that know runs).
 pub(super) const RUN_DATAGRAMS_MAX: usize = 64;
@@ -28,6 +31,8 @@ const UDP_SEGMENT: i32 = 103;
 pub(super) struct Batcher {
     headers: Box<[DatagramHeader]>,
     tags: Box<[U64]>,
+    /// The datagrams of an encrypted run, back to back.
+    ciphertext: Box<[u8]>,
     offload: bool,
     /// Error number of the last send that failed.
     errno: Option<i32>,
@@ -49,8 +54,9 @@ struct SegmentControl {
 pub(super) struct Run<'a> {
     prefix: &'a [u8],
     bytes: &'a [u8],
-    /// Bytes of each tag.
+    /// Bytes that the MAC or the encryption adds to each datagram.
     tag_bytes: usize,
+    encrypted: bool,
     /// Bytes of the body of each but the last.
     each: usize,
     datagrams: usize,
@@ -62,6 +68,7 @@ impl Batcher {
         Self {
             headers: vec![template; RUN_DATAGRAMS_MAX].into_boxed_slice(),
             tags: vec![U64::new(0); RUN_DATAGRAMS_MAX].into_boxed_slice(),
+            ciphertext: vec![0; DATAGRAM_BYTES_MAX].into_boxed_slice(),
             offload,
             errno: None,
             control: SegmentControl {
@@ -94,7 +101,46 @@ impl Batcher {
         bytes: &mut &'a [u8],
         offset: u64,
     ) -> Run<'a> {
-        let tag_bytes = guard.tag_bytes();
+        let sizes = (each, guard.tag_bytes());
+        let run = self.number_run(guard, header, prefix, sizes, bytes, offset);
+        if guard.is_keyed() {
+            for (n, place) in self.tags[..run.datagrams].iter_mut().enumerate() {
+                *place = guard.tag(&self.headers[n], [prefix, run.body(n)]);
+            }
+        }
+        run
+    }
+
+    /// Like [`Batcher::next_run`], but encrypts the datagrams, once for all their recipients.
+    #[inline(never)]
+    pub(super) fn next_encrypted_run<'a>(
+        &mut self,
+        (guard, cipher): (&mut Guard, &mut Cipher),
+        header: &DatagramHeader,
+        prefix: &'a [u8],
+        each: usize,
+        bytes: &mut &'a [u8],
+        offset: u64,
+    ) -> Run<'a> {
+        let run = self.number_run(guard, header, prefix, (each, OVERHEAD_BYTES), bytes, offset);
+        let kind = KeyKind::of(header);
+        for (n, numbered) in self.headers[..run.datagrams].iter().enumerate() {
+            let parts = [numbered.as_bytes(), prefix, run.body(n)];
+            cipher.encrypt(kind, &parts, &mut self.ciphertext[run.place(n)]);
+        }
+        Run { encrypted: true, ..run }
+    }
+
+    #[inline(always)]
+    fn number_run<'a>(
+        &mut self,
+        guard: &mut Guard,
+        header: &DatagramHeader,
+        prefix: &'a [u8],
+        (each, tag_bytes): (usize, usize),
+        bytes: &mut &'a [u8],
+        offset: u64,
+    ) -> Run<'a> {
         let datagram = DATAGRAM_HEADER_BYTES + prefix.len() + each + tag_bytes;
         let most = if self.offload { (RUN_BYTES_MAX / datagram).min(RUN_DATAGRAMS_MAX) } else { 1 };
         let datagrams = bytes.len().div_ceil(each).clamp(1, most.max(1));
@@ -108,13 +154,7 @@ impl Batcher {
             }
             guard.number(place);
         }
-        let run = Run { prefix, bytes: body, tag_bytes, each, datagrams };
-        if guard.is_keyed() {
-            for (n, place) in self.tags[..datagrams].iter_mut().enumerate() {
-                *place = guard.tag(&self.headers[n], [prefix, run.body(n)]);
-            }
-        }
-        run
+        Run { prefix, bytes: body, tag_bytes, encrypted: false, each, datagrams }
     }
 
     /// Sends the run to one address. Returns whether the socket's buffer was full.
@@ -137,12 +177,21 @@ impl Batcher {
         run: &Run<'_>,
         counters: &mut NetworkCounters,
     ) -> io::Result<()> {
+        let (headers, tags, ciphertext) = (&self.headers, &self.tags, &self.ciphertext);
+        let slices_of = |n: usize| {
+            if run.encrypted {
+                let whole: [&[u8]; SLICES] = [&ciphertext[run.place(n)], &[], &[], &[]];
+                whole.map(IoSlice::new)
+            } else {
+                run.slices(&headers[n], &tags[n], n)
+            }
+        };
         if run.datagrams == 1 {
-            return send_one(socket, to, &run.slices(&self.headers[0], &self.tags[0], 0), counters);
+            return send_one(socket, to, &slices_of(0), counters);
         }
         let mut slices = [IoSlice::new(&[]); SLICES * RUN_DATAGRAMS_MAX];
         for (n, place) in slices.chunks_exact_mut(SLICES).take(run.datagrams).enumerate() {
-            place.copy_from_slice(&run.slices(&self.headers[n], &self.tags[n], n));
+            place.copy_from_slice(&slices_of(n));
         }
         let slices = &slices[..SLICES * run.datagrams];
         if self.offload {
@@ -185,6 +234,13 @@ impl Run<'_> {
     fn body(&self, n: usize) -> &[u8] {
         let start = n * self.each;
         &self.bytes[start..self.bytes.len().min(start + self.each)]
+    }
+
+    /// Where a datagram lies if all are written back to back.
+    fn place(&self, n: usize) -> Range<usize> {
+        let around = DATAGRAM_HEADER_BYTES + self.prefix.len() + self.tag_bytes;
+        let start = n * (around + self.each);
+        start..start + around + self.body(n).len()
     }
 
     fn slices<'b>(

@@ -247,6 +247,17 @@ impl FaultLayer {
         }
     }
 
+    /// A datagram that this layer holds, or else its index in the inner network.
+    pub(super) fn held_mut(&mut self, index: usize) -> Result<(SocketAddr, &mut [u8]), usize> {
+        match self.batch[index] {
+            Entry::Inner(index) => Err(index as usize),
+            Entry::Held(slot) => {
+                let (from, length) = self.held[slot as usize];
+                Ok((from, &mut self.bytes[slot as usize * self.slot_bytes..][..length]))
+            }
+        }
+    }
+
     fn arrive(&mut self, inner: &impl Arrivals, index: usize, now: Nanos) {
         if self.prng.chance(self.loss) {
             self.counters.lost += 1;

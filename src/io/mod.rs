@@ -8,6 +8,8 @@ pub mod backup_folder;
 mod batch;
 pub mod beside;
 pub mod bus_error;
+#[doc(hidden)]
+pub mod cipher;
 pub mod clock;
 pub mod cpu;
 pub mod faults;

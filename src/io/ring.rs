@@ -9,6 +9,7 @@ use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddr
 use core::ptr::{NonNull, null_mut};
 use std::os::fd::{AsRawFd, BorrowedFd};
 
+use super::cipher::{ENVELOPE_MAGIC, Envelope};
 use super::udp::NetworkCounters;
 use crate::stream::datagram::{DATAGRAM_MAGIC, DatagramHeader};
 use crate::types::NodeId;
@@ -122,6 +123,13 @@ impl Ring {
         (self.sources[piece.slot as usize], self.slice(piece))
     }
 
+    /// Like [`Ring::datagram`], to decrypt it in place.
+    pub(super) fn datagram_mut(&mut self, index: usize) -> (SocketAddr, &mut [u8]) {
+        let piece = self.pieces[index];
+        let start = piece.slot as usize * self.stride + piece.offset as usize;
+        (self.sources[piece.slot as usize], self.bytes.slice_mut(start, piece.length as usize))
+    }
+
     /// Takes what waits in `socket`. Datagrams of the node `own` are its own ones, looped back: they are dropped.
     pub(super) fn receive(
         &mut self,
@@ -227,6 +235,8 @@ impl Ring {
 fn is_from(bytes: &[u8], node: NodeId) -> bool {
     DatagramHeader::ref_from_prefix(bytes).is_ok_and(|(header, _)| {
         header.magic.get() == DATAGRAM_MAGIC && header.node() == Some(node)
+    }) || Envelope::ref_from_prefix(bytes).is_ok_and(|(envelope, _)| {
+        envelope.magic == ENVELOPE_MAGIC && envelope.node.get() == node.0
     })
 }
 
@@ -292,6 +302,13 @@ impl<T> Heap<T> {
         let first = unsafe { self.start.as_ptr().add(start) };
         // SAFETY: as for `get`, and within the allocation.
         unsafe { core::slice::from_raw_parts(first, length) }
+    }
+    fn slice_mut(&mut self, start: usize, length: usize) -> &mut [T] {
+        assert!(start <= self.length && length <= self.length - start);
+        // SAFETY: `start` is within the allocation or its end.
+        let first = unsafe { self.start.as_ptr().add(start) };
+        // SAFETY: as for `get_mut`, and within the allocation.
+        unsafe { core::slice::from_raw_parts_mut(first, length) }
     }
 }
 

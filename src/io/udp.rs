@@ -3,6 +3,7 @@
 //! One socket receives on the data address, and every datagram is sent from that address, so answers come back to it. A node
 //! also has send-only sockets on the same address (see `send_sockets`) and, with multicast, a socket that receives the group.
 
+mod encryption;
 mod shared_memory;
 
 use core::net::SocketAddr;
@@ -12,8 +13,10 @@ use std::os::fd::{AsFd, BorrowedFd};
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 use zerocopy::{FromBytes, IntoBytes};
 
+use self::encryption::Protection;
 use self::shared_memory::SharedMemory;
 use super::batch::{self, Batcher, Run};
+use super::cipher::OVERHEAD_BYTES;
 use super::clock::HostClock;
 use super::cpu::Refused;
 use super::faults::{Arrivals, FaultCounters, FaultLayer};
@@ -81,9 +84,9 @@ pub struct UdpNetwork {
     sockets: Sockets,
     faults: Option<Box<FaultLayer>>,
     guard: Guard,
-    /// Which datagrams of the last batch the guard let in, and their length without the tag; none as long as nobody has set a
+    /// Which datagrams of the last batch the guard let in, and where header and body lie in each; none as long as nobody has set a
     /// guard.
-    admitted: Option<Vec<(u32, u32)>>,
+    admitted: Option<Vec<(u32, u16, u16)>>,
     clock: HostClock,
     refused: Vec<Refused>,
     bad_key_reply_at: Nanos,
@@ -107,6 +110,7 @@ struct Sockets {
     /// How members are heard that join later, where each is joined by itself.
     joined: Option<Joined>,
     batcher: Batcher,
+    protection: Protection,
     counters: NetworkCounters,
 }
 
@@ -192,11 +196,17 @@ impl UdpNetwork {
         &self.refused
     }
 
-    /// From now on this guard signs what goes out, and judges what comes in.
+    /// From now on this guard signs what goes out, and judges what comes in. Datagrams are encrypted if its keys say so.
     pub fn set_guard(&mut self, guard: Guard) {
         let held = self.faults.as_ref().map_or(0, |faults| faults.batch_max());
         self.admitted = Some(Vec::with_capacity(self.sockets.batch_max() + held));
+        self.sockets.protection = Protection::new(&guard, self.sockets.node);
         self.guard = guard;
+    }
+
+    /// Whether the datagrams to any peer are encrypted.
+    pub(crate) fn encrypts(&self) -> bool {
+        self.sockets.protection.is_active()
     }
 
     /// What went in and out so far.
@@ -275,7 +285,9 @@ impl Network for UdpNetwork {
             received = faults.filter(sockets, received, clock.now());
         }
         let Some(admitted) = admitted else { return received };
-        guard.renew();
+        if guard.take_renewed() {
+            sockets.protection.renew(guard);
+        }
         admitted.clear();
         let mut refused = None;
         for index in 0..received {
@@ -283,14 +295,26 @@ impl Network for UdpNetwork {
             if shared_memory.takes_doorbell(from, bytes) {
                 continue;
             }
-            let length = guard.admit(bytes, |node| sockets.is_elsewhere(node, from));
+            if sockets.protection.handles(bytes) {
+                if let Some(text) = sockets.admit_protected(faults.as_deref_mut(), index, guard) {
+                    let (_, bytes) = arrived(sockets, faults.as_deref(), index);
+                    if !shared_memory.takes_offer(sockets, from, &bytes[text.clone()]) {
+                        admitted.push((index as u32, text.start as u16, text.end as u16));
+                    }
+                }
+                continue;
+            }
+            let length = guard.admit(bytes, |node| is_elsewhere(&sockets.members, node, from));
             match length {
                 Some(length) if shared_memory.takes_offer(sockets, from, &bytes[..length]) => {}
-                Some(length) => admitted.push((index as u32, length as u32)),
+                Some(length) => admitted.push((index as u32, 0, length as u16)),
                 None => refused = Some(index),
             }
         }
         let count = admitted.len() + shared_memory.poll(guard, admitted.len());
+        if sockets.protection.has_notices() {
+            sockets.send_notices(guard);
+        }
         if let Some(index) = refused {
             self.reply_to_bad_key(index);
         }
@@ -305,12 +329,12 @@ impl Network for UdpNetwork {
     fn datagram(&self, index: usize) -> (SocketAddr, &[u8]) {
         let faults = self.faults.as_deref();
         let Some(admitted) = &self.admitted else { return arrived(&self.sockets, faults, index) };
-        let Some(&(index, length)) = admitted.get(index) else {
+        let Some(&(index, start, end)) = admitted.get(index) else {
             let inbox = self.shared_memory.inbox().expect("the index is within the batch");
             return inbox.datagram(index - admitted.len());
         };
         let (from, bytes) = arrived(&self.sockets, faults, index as usize);
-        (from, &bytes[..length as usize])
+        (from, &bytes[usize::from(start)..usize::from(end)])
     }
     fn send(&mut self, to: Destination, header: &DatagramHeader, prefix: &[u8], bytes: &[u8]) {
         self.send_on_path((Recipients::Destination(to), usize::MAX), header, prefix, bytes);
@@ -344,7 +368,8 @@ impl Network for UdpNetwork {
         self.sockets.set_members(members);
     }
     fn body_bytes(&self, prefix: usize) -> usize {
-        let around = DATAGRAM_HEADER_BYTES + prefix + self.guard.tag_bytes();
+        let added = if self.encrypts() { OVERHEAD_BYTES } else { self.guard.tag_bytes() };
+        let around = DATAGRAM_HEADER_BYTES + prefix + added;
         self.sockets.datagram_bytes.saturating_sub(around)
     }
 }
@@ -352,6 +377,12 @@ impl Network for UdpNetwork {
 /// Datagrams that the kernel has dropped at a socket. `None` if the descriptor is not a socket.
 pub(crate) fn kernel_drops(socket: &impl AsFd) -> Option<u64> {
     option::drops(socket).ok().map(u64::from)
+}
+
+/// Whether a member is known to have another address.
+fn is_elsewhere(members: &[(NodeId, SockAddr)], node: NodeId, from: SocketAddr) -> bool {
+    let known = members.iter().find(|(member, _)| *member == node);
+    known.is_some_and(|(_, address)| address.as_socket() != Some(from))
 }
 
 /// A datagram as it came, or as the faults have left it.
@@ -413,6 +444,7 @@ impl Sockets {
             unicast,
             multicast: multicast.map(|socket| Endpoint::new(socket, settings, refused)),
             batcher: Batcher::new(template, offload),
+            protection: Protection::default(),
             counters: NetworkCounters::default(),
         })
     }
@@ -434,12 +466,6 @@ impl Sockets {
         let received = unicast.ring.receive(unicast.socket.as_fd(), None, &mut self.counters);
         let Some(group) = &mut self.multicast else { return received };
         received + group.ring.receive(group.socket.as_fd(), self.node, &mut self.counters)
-    }
-
-    /// Whether a member is known to have another address.
-    fn is_elsewhere(&self, node: NodeId, from: SocketAddr) -> bool {
-        let known = self.members.iter().find(|(member, _)| *member == node);
-        known.is_some_and(|(_, address)| address.as_socket() != Some(from))
     }
 
     /// Datagrams that one poll hands on, at most.
@@ -465,7 +491,12 @@ impl Sockets {
         let mut rest = bytes;
         loop {
             let offset = (bytes.len() - rest.len()) as u64;
-            let run = self.batcher.next_run(guard, header, prefix, each, &mut rest, offset);
+            let run = if let Some(cipher) = self.protection.cipher_for(to, &self.members) {
+                let keys = (&mut *guard, cipher);
+                self.batcher.next_encrypted_run(keys, header, prefix, each, &mut rest, offset)
+            } else {
+                self.batcher.next_run(guard, header, prefix, each, &mut rest, offset)
+            };
             match to {
                 Recipients::Group => self.send_to_group(&run),
                 Recipients::Destination(Destination::Members) => {

@@ -143,9 +143,17 @@ impl Guard {
 
     /// Takes over new keys, if some were left for it.
     pub fn renew(&mut self) {
-        if let Some(keys) = self.renewed.as_ref().and_then(|renewed| renewed.try_recv().ok()) {
-            self.set_keys(keys);
-        }
+        self.take_renewed();
+    }
+
+    /// Like [`Guard::renew`]. Returns whether there were new keys.
+    #[inline]
+    pub(crate) fn take_renewed(&mut self) -> bool {
+        let Some(keys) = self.renewed.as_ref().and_then(|renewed| renewed.try_recv().ok()) else {
+            return false;
+        };
+        self.set_keys(keys);
+        true
     }
 
     /// Uses these keys from now on. Whether datagrams have tags at all does not change.
@@ -273,6 +281,15 @@ impl Guard {
         if key.tag(&[signed]) != tag && !self.mutants.has(Mutant::AnyTag) {
             return Err(KeyRefusal::WrongTag);
         }
+        self.take_counter((kind, node, counter), is_elsewhere)
+    }
+
+    #[inline(always)]
+    fn take_counter(
+        &mut self,
+        (kind, node, counter): (KeyKind, u16, u64),
+        is_elsewhere: impl FnOnce(NodeId) -> bool,
+    ) -> Result<(), KeyRefusal> {
         // What clients and nodes say to each other bears repeating: by nonces, epochs, positions and client sequences.
         let window = (kind == KeyKind::Group).then(|| self.windows.get_mut(usize::from(node)));
         let is_new = window.flatten().is_none_or(|window| {
@@ -287,6 +304,39 @@ impl Guard {
             self.refusals[refusal as usize] += 1;
         }
         judged.is_ok()
+    }
+}
+
+#[cfg(feature = "io")]
+impl Guard {
+    pub(crate) const fn group(&self) -> Option<GroupId> {
+        self.group
+    }
+
+    /// Counts a datagram that was refused before it reached the guard.
+    pub(crate) fn count_refusal(&mut self, refusal: KeyRefusal) {
+        self.count(Err(refusal));
+    }
+
+    /// Like [`Guard::admit`], for a datagram without a MAC that a key of `kind` has decrypted.
+    pub(crate) fn admit_decrypted(
+        &mut self,
+        bytes: &[u8],
+        kind: KeyKind,
+        is_elsewhere: impl FnOnce(NodeId) -> bool,
+    ) -> bool {
+        let judged = match DatagramHeader::ref_from_prefix(bytes) {
+            // A client must not speak as a node. Key id 0 would bypass a channel's replay window.
+            Ok((header, _))
+                if header.magic.get() == DATAGRAM_MAGIC
+                    && KeyKind::of(header) == kind
+                    && header.key_id != 0 =>
+            {
+                self.take_counter((kind, header.node.get(), header.counter.get()), is_elsewhere)
+            }
+            _ => Err(KeyRefusal::WrongTag),
+        };
+        self.count(judged)
     }
 }
 

@@ -61,6 +61,35 @@ impl KeyKind {
     }
 }
 
+/// The line of a key file that turns encryption on.
+const ENCRYPTION_LINE: [&str; 2] = ["encryption", "aes-256-gcm"];
+
+/// Which datagrams are encrypted with AES-256-GCM, instead of carrying a MAC.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[non_exhaustive]
+pub enum Encryption {
+    /// None.
+    #[default]
+    Off,
+    /// Those between nodes, while a running group changes its mode. Plain ones are still accepted.
+    /// A key file never has this mode.
+    BetweenNodes,
+    /// All. Plain ones are refused.
+    Required,
+}
+
+impl Encryption {
+    /// The name in `quorate status`.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Off => "off",
+            Self::BetweenNodes => "between_nodes",
+            Self::Required => "on",
+        }
+    }
+}
+
 /// One key.
 #[derive(Clone)]
 pub struct Key {
@@ -83,6 +112,12 @@ impl Key {
         Self { kind, id, secret, hasher: HighwayHasher::new(highway::Key(words)) }
     }
 
+    /// For deriving encryption keys.
+    #[cfg(feature = "io")]
+    pub(crate) const fn secret(&self) -> [u8; SECRET_BYTES] {
+        self.secret
+    }
+
     /// The tag of these bytes.
     #[must_use]
     pub fn tag(&self, parts: &[&[u8]]) -> u64 {
@@ -103,7 +138,7 @@ impl fmt::Debug for Key {
 
 /// All keys that are in use.
 #[derive(Clone, Debug, Default)]
-pub struct Keyring([Option<Key>; KEYS_MAX], IdentityKeys);
+pub struct Keyring([Option<Key>; KEYS_MAX], IdentityKeys, Encryption);
 
 /// Why a text is no key file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -125,9 +160,10 @@ pub enum KeyFault {
 impl fmt::Display for KeyFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Line => {
-                f.write_str("expected `group`, `client` or `identity`, a key number and a secret")
-            }
+            Self::Line => f.write_str(
+                "expected `group`, `client` or `identity`, a key number and a secret, or \
+                 `encryption aes-256-gcm`",
+            ),
             Self::Number => f.write_str("the key number must be from 1 to 255"),
             Self::Secret => write!(f, "the secret must be {} hexadecimal digits", 2 * SECRET_BYTES),
             Self::Twice => f.write_str("another key of this kind already has this number"),
@@ -146,7 +182,9 @@ impl Keyring {
         let mut keys = Self::default();
         for (line, number) in text.lines().zip(1..) {
             let line = line.split('#').next().unwrap_or_default().trim();
-            if !line.is_empty() {
+            if line.split_ascii_whitespace().eq(ENCRYPTION_LINE) {
+                keys.2 = Encryption::Required;
+            } else if !line.is_empty() {
                 let added = parse_key(line).and_then(|(kind, id, secret)| match kind {
                     Some(kind) => keys.add(Key::new(kind, id, secret)),
                     None => keys.1.add(id, secret),
@@ -214,6 +252,17 @@ impl Keyring {
         &mut self.1
     }
 
+    /// Whether datagrams are encrypted with these keys.
+    #[must_use]
+    pub const fn encryption(&self) -> Encryption {
+        self.2
+    }
+
+    /// Changes [`Keyring::encryption`].
+    pub const fn set_encryption(&mut self, encryption: Encryption) {
+        self.2 = encryption;
+    }
+
     /// The text of a key file with the keys of these kinds. The identity keys go with the group keys.
     #[must_use]
     pub fn text(&self, kinds: &[KeyKind]) -> String {
@@ -229,6 +278,9 @@ impl Keyring {
                 let _ = write!(text, "{byte:02x}");
             }
             text.push('\n');
+        }
+        if self.2 == Encryption::Required {
+            let _ = writeln!(text, "{}", ENCRYPTION_LINE.join(" "));
         }
         text
     }
@@ -306,6 +358,17 @@ mod tests {
         let many: Vec<_> = (1..=9).map(|id| format!("client {id} {secret}")).collect();
         let many = many.join("\n");
         assert_eq!(Keyring::parse(&many).map(|_| ()), Err((9, KeyFault::TooMany)));
+    }
+
+    #[test]
+    fn encryption_line_reaches_the_client_file_and_a_misspelt_one_is_an_error() {
+        let keys = Keyring::parse("encryption \t aes-256-gcm # since May\r\n").unwrap();
+        assert_eq!(keys.encryption(), Encryption::Required);
+        assert_eq!(keys.text(&[KeyKind::Client]), "encryption aes-256-gcm\n");
+        assert_eq!(Keyring::parse("").unwrap().encryption(), Encryption::Off);
+        for bad in ["encryption", "encryption on", "encryption aes-256-gcm off"] {
+            assert_eq!(Keyring::parse(bad).map(|_| ()), Err((1, KeyFault::Line)), "{bad}");
+        }
     }
 
     #[test]

@@ -16,7 +16,7 @@ use quorate::runtime::config::{
 };
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::runtime::{Authority, Endpoint, draw_key, draw_secret};
-use quorate::stream::keys::{KeyKind, Keyring};
+use quorate::stream::keys::{Encryption, KeyKind, Keyring};
 use quorate::types::{GroupId, NodeId};
 
 use super::delta_control;
@@ -67,6 +67,9 @@ pub(crate) struct Args {
     /// Create no keys or certificates; anyone on the network can then pose as a node
     #[arg(long)]
     no_keys: bool,
+    /// Encrypt all datagrams with AES-256-GCM; clients of release 0.1.0 cannot connect
+    #[arg(long, conflicts_with = "no_keys")]
+    encrypt: bool,
     #[command(flatten)]
     set: SetFlags,
 }
@@ -120,8 +123,11 @@ fn path_setting(key: &str, path: &Path) -> (String, String) {
 }
 
 /// The text of a key file with one key of each kind.
-fn new_keys() -> Result<String, Failure> {
+fn new_keys(encrypt: bool) -> Result<String, Failure> {
     let mut keys = Keyring::default();
+    if encrypt {
+        keys.set_encryption(Encryption::Required);
+    }
     for kind in KeyKind::ALL {
         let key = draw_key(kind, 1).map_err(|error| Failure::file(Path::new(KEY_FILE), error))?;
         keys.add(key).expect("the first of its kind");
@@ -326,7 +332,7 @@ fn write_all(args: &Args, dir: &Path, founding: &Founding) -> Result<Vec<PathBuf
         files.push((dir.join(Founding::file_name(node)), text));
     }
     if !args.no_keys {
-        files.push((dir.join(KEY_FILE), new_keys()?));
+        files.push((dir.join(KEY_FILE), new_keys(args.encrypt)?));
         files.extend(new_certificates(dir, founding)?);
     }
     let list = dir.join("failover.csv");

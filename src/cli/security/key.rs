@@ -1,17 +1,18 @@
-//! `quorate key`: rotates the keys that authenticate datagrams.
+//! `quorate key`: rotates the keys of datagrams, and turns their encryption on or off.
 
 use std::path::Path;
 
 use quorate::runtime::config::Settings;
+use quorate::runtime::terminal::complain;
 use quorate::runtime::{draw_key, draw_secret, read_keys, write_keys};
-use quorate::stream::keys::{KeyKind, Keyring};
+use quorate::stream::keys::{Encryption, KeyKind, Keyring};
 
 use crate::cli::admin::Admin;
 use crate::cli::cluster::status::request;
 use crate::cli::failure::{Failure, Outcome, print_line};
 use crate::cli::flags::ConfigFlags;
 
-/// Rotate the keys that authenticate datagrams
+/// Rotate the keys that authenticate datagrams, or turn encryption on
 ///
 /// To rotate without downtime, `add` a key, `use` it, and `remove` the old one. After each step,
 /// copy the key file to every node and run `reload` on each.
@@ -27,7 +28,24 @@ pub(crate) enum Args {
     Reload(ConfigFlags),
     /// Print a key file for clients, with only the client keys
     Clients(ConfigFlags),
+    /// Turn AES-256-GCM encryption of datagrams on or off in the key file
+    ///
+    /// Copy the key file to every node and run `reload` on each; the group keeps running. Turning
+    /// encryption on locks out clients of release 0.1.0.
+    Encryption(EncryptionArgs),
 }
+
+#[derive(clap::Args)]
+pub(crate) struct EncryptionArgs {
+    /// New mode
+    #[arg(value_parser = ["on", "off"])]
+    mode: String,
+    #[command(flatten)]
+    config: ConfigFlags,
+}
+
+const LOCKOUT_WARNING: &str = "warning: encryption locks out older clients and nodes: \
+    release 0.1.0 can neither connect nor read this key file";
 
 #[derive(clap::Args)]
 pub(crate) struct KindArgs {
@@ -98,6 +116,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
             }
             Ok(format!("removed {} key {id}", kind.name()))
         }),
+        Args::Encryption(args) => set_encryption(args),
         Args::Reload(config) => reload(&config.settings()?),
         Args::Clients(config) => {
             let keys = read_keys(key_file(&config.settings()?)?, &[KeyKind::Client]);
@@ -106,15 +125,40 @@ pub(crate) fn run(args: &Args) -> Outcome {
     }
 }
 
-/// Rewrites the key file. `edit` returns a description of its change.
+fn set_encryption(args: &EncryptionArgs) -> Outcome {
+    let (mode, warning) = if args.mode == "on" {
+        (Encryption::Required, LOCKOUT_WARNING)
+    } else {
+        let warning = "warning: clients never stop encrypting by themselves; restart them with a \
+                       new file from `quorate key clients`";
+        (Encryption::Off, warning)
+    };
+    let done = rewrite(&args.config, |keys| {
+        keys.set_encryption(mode);
+        Ok(format!("encryption is {} in the key file", mode.name()))
+    })?;
+    complain(&warning);
+    Ok(done)
+}
+
+/// Like [`rewrite`], for the keys of the chosen kind.
 fn change(
     args: &KindArgs,
     edit: impl FnOnce(&mut Keyring, KeyKind) -> Result<String, Failure>,
 ) -> Outcome {
-    let settings = args.config.settings()?;
+    let kind = if args.client { KeyKind::Client } else { KeyKind::Group };
+    rewrite(&args.config, |keys| edit(keys, kind))
+}
+
+/// Rewrites the key file. `edit` returns a description of its change.
+fn rewrite(
+    config: &ConfigFlags,
+    edit: impl FnOnce(&mut Keyring) -> Result<String, Failure>,
+) -> Outcome {
+    let settings = config.settings()?;
     let path = key_file(&settings)?;
     let mut keys = read_keys(path, &[]).map_err(Failure::refused)?;
-    let done = edit(&mut keys, if args.client { KeyKind::Client } else { KeyKind::Group })?;
+    let done = edit(&mut keys)?;
     write_keys(path, &keys).map_err(Failure::refused)?;
     Ok(print_line(format_args!(
         "{done}; copy {} to every node, then run `quorate key reload` on each",
@@ -134,8 +178,9 @@ fn reload(settings: &Settings) -> Outcome {
     let reply =
         request(socket, "reload-keys").map_err(|error| Failure::refused(error.text(socket)));
     let reply = Admin(socket).accepted(reply?)?;
+    let encryption = if reply["encryption"] == "on" { "; encryption on" } else { "" };
     Ok(print_line(format_args!(
-        "keys in use: group {}, client {}; certificate until {}",
+        "keys in use: group {}, client {}; certificate until {}{encryption}",
         reply["group"], reply["client"], reply["certificate_until"]
     )))
 }

@@ -288,6 +288,7 @@ objects! {
         client: Vec<u8>,
         refused: KeyRefusals,
         certificate_until: Option<String>,
+        encryption: String,
     }
 
     /// Datagrams that failed authentication, by port and reason.

@@ -22,8 +22,8 @@ use crate::runtime::idle::{Deadlines, IdleKind, Idler};
 use crate::runtime::names::MemberAddresses;
 use crate::runtime::security::credential::{Credential, CredentialError};
 use crate::runtime::security::key_file::{KeyFileError, read_keys};
-use crate::stream::guard::Guard;
-use crate::stream::keys::KeyKind;
+use crate::stream::guard::{Guard, KeyRefusal};
+use crate::stream::keys::{Encryption, KeyKind};
 use crate::types::{GroupId, Nanos, NodeId};
 
 /// The group that a client connects to, and how. Start with [`ConnectOptions::of`].
@@ -92,6 +92,11 @@ impl ConnectOptions {
     ) -> Result<T::Network, ConnectError> {
         let guard = self.guard()?;
         let mut network = transport.client(self, wake)?;
+        let must_encrypt = guard.keys().is_some_and(|keys| keys.encryption() != Encryption::Off);
+        if must_encrypt && !network.can_encrypt() {
+            let why = "the key file turns encryption on, but this transport cannot encrypt";
+            return Err(ConnectError::Environment(why.into()));
+        }
         network.set_guard(guard);
         Ok(network)
     }
@@ -129,9 +134,14 @@ pub enum ConnectError {
     Credential(#[source] CredentialError),
 }
 
-/// Replies that cannot be authenticated mean that the nodes have another key than this client.
+/// Replies that cannot be authenticated mean that the nodes have another key than this client,
+/// or do not encrypt.
 pub(crate) fn key_obstacle(network: &impl LiveNetwork) -> Option<Obstacle> {
-    network.counters().refused.iter().any(|count| *count > 0).then_some(Obstacle::WrongKey)
+    let refused = network.counters().refused;
+    if network.encrypts() && refused[KeyRefusal::Untagged as usize] > 0 {
+        return Some(Obstacle::NotEncrypted);
+    }
+    refused.iter().any(|count| *count > 0).then_some(Obstacle::WrongKey)
 }
 
 /// Describes [`ConnectError::NoLeader`].

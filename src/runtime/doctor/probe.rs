@@ -15,14 +15,15 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use super::wall_clock_ns;
 use super::wire::{Answer, NodeInfo, Reply, Request};
+use crate::io::cipher::{Cipher, Envelope, OVERHEAD_BYTES, Port, is_encrypted};
 use crate::io::multicast::MulticastSettings;
 use crate::io::probe_socket;
 use crate::limits::DATAGRAM_BYTES_MIN;
 use crate::stream::datagram::{DatagramHeader, DatagramKind, parse};
 use crate::stream::guard::Guard;
-use crate::stream::keys::Keyring;
+use crate::stream::keys::{Encryption, KeyKind, Keyring};
 use crate::stream::local::{ANSWERS_DIAGNOSTICS, ANY_AGE_NS, LocalAnswerBody, LocalQueryBody};
-use crate::types::{GroupId, Leadership, NodeId};
+use crate::types::{GroupId, Leadership, Nanos, NodeId};
 
 /// Interval at which an unanswered probe is repeated.
 const RESEND: Duration = Duration::from_millis(200);
@@ -102,6 +103,12 @@ impl Prober {
         Guard::new(self.group, self.keys.clone(), 0, None)
     }
 
+    /// A cipher with a new salt, if the key file turns encryption on.
+    fn cipher(&self) -> Option<Cipher> {
+        let keys = self.keys.as_ref().filter(|keys| keys.encryption() == Encryption::Required)?;
+        Some(Cipher::new(self.group, Port::Client, keys))
+    }
+
     /// A local query of `size` bytes that waits for an entry no log reaches, for no time.
     fn query(&self, nonce: u64, size: usize) -> Vec<u8> {
         let mut header =
@@ -116,6 +123,10 @@ impl Prober {
         let mut guard = self.guard();
         guard.number(&mut header);
         let mut body = query.as_bytes().to_vec();
+        if let Some(mut cipher) = self.cipher() {
+            body.resize(size - size_of::<DatagramHeader>() - OVERHEAD_BYTES, 0);
+            return cipher.encrypted(KeyKind::Client, &[header.as_bytes(), &body].concat());
+        }
         body.resize(size - size_of::<DatagramHeader>() - guard.tag_bytes(), 0);
         let tag = guard.tag(&header, [&body, &[]]);
         [header.as_bytes(), &body, &tag.as_bytes()[..guard.tag_bytes()]].concat()
@@ -123,13 +134,20 @@ impl Prober {
 
     /// The nonce and the sender of an answer to a query.
     fn data_reply(&self, bytes: &[u8]) -> Option<(u64, DataReply)> {
+        let (encrypted, mut buffer) = (is_encrypted(bytes), bytes.to_vec());
+        let bytes = if encrypted {
+            let decrypted = self.cipher()?.decrypt(&mut buffer, || Nanos(0)).ok()?;
+            &buffer[decrypted.plaintext]
+        } else {
+            bytes
+        };
         let (header, DatagramKind::LocalAnswer, body) = parse(bytes, self.group).ok()? else {
             return None;
         };
         let (answer, _) = LocalAnswerBody::ref_from_prefix(body).ok()?;
         let reply = DataReply {
             node: header.node()?,
-            verified: self.guard().admit(bytes, |_| true).is_some(),
+            verified: encrypted || self.guard().admit(bytes, |_| true).is_some(),
             answers_diagnostics: answer.reserved & ANSWERS_DIAGNOSTICS != 0,
         };
         Some((answer.nonce.get(), reply))
@@ -273,6 +291,10 @@ impl Prober {
     ) -> io::Result<bool> {
         let socket = probe_socket::multicast_receiver(settings, own, source)?;
         let take = |bytes: &[u8]| {
+            if is_encrypted(bytes) {
+                let (envelope, _) = Envelope::ref_from_prefix(bytes).ok()?;
+                return (envelope.node.get() == leader.0).then_some(());
+            }
             let (header, ..) = parse(bytes, self.group).ok()?;
             (header.node() == Some(leader)).then_some(())
         };

@@ -130,6 +130,12 @@ impl LiveNetwork for UdpNetwork {
         Self::set_guard(self, guard);
         true
     }
+    fn can_encrypt(&self) -> bool {
+        true
+    }
+    fn encrypts(&self) -> bool {
+        Self::encrypts(self)
+    }
     fn set_shared_memory(&mut self, enabled: bool) {
         Self::set_shared_memory(self, enabled);
     }

@@ -141,6 +141,16 @@ pub trait LiveNetwork: Network + Send + 'static {
     fn set_guard(&mut self, _guard: Guard) -> bool {
         false
     }
+    /// Returns whether the network encrypts when the guard's keys ask for it, as
+    /// [`UdpNetwork`](crate::io::udp::UdpNetwork) does. If not, a node or client with such keys
+    /// refuses to start. The default is false.
+    fn can_encrypt(&self) -> bool {
+        false
+    }
+    /// Returns whether the datagrams to any peer are encrypted now.
+    fn encrypts(&self) -> bool {
+        false
+    }
     /// Allows or forbids a client's network to reach a node on the same host through shared memory.
     /// Call it after [`set_guard`](Self::set_guard). The default does nothing.
     fn set_shared_memory(&mut self, _enabled: bool) {}

@@ -255,7 +255,7 @@ impl<E: Environment> Front<E> {
         let sources = sources.map_err(NodeError::Control)?;
         let catch_up = environment.catch_up(settings)?;
         let mut network = environment.network(settings, Arc::clone(&core_waker))?;
-        let (keys, guard) = KeyHandler::open(settings, &options.reload)?;
+        let (keys, guard) = KeyHandler::open(settings, &options.reload, network.can_encrypt())?;
         let guarded = network.set_guard(guard);
         let mut events = opened.outputs.open(settings).map_err(host("opening events.jsonl"))?;
         if let Some(listener) = &options.listener {

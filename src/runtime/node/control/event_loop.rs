@@ -20,7 +20,7 @@ use crate::control::election::{Glance, Input, Output};
 use crate::control::forced::Notice;
 use crate::control::holdings::Holdings;
 use crate::control::lane::{LaneInput, LaneOutput};
-use crate::control::message::{ControlDatagram, Envelope, Standing, feature_level, is_ours};
+use crate::control::message::{ControlDatagram, Envelope, Standing, feature_level};
 use crate::control::skip::{SkipMessage, skip_count, with_skip_count};
 use crate::frame::Predecessor;
 use crate::frame::members::ListedMember;
@@ -165,7 +165,7 @@ impl<E: Storage> ControlThread<E> {
             self.report_storage();
             return Some(Ended::Halted);
         }
-        self.keys.look(&mut self.events);
+        self.keys.look(now, self.feature_level.level_in_use(), &mut self.events);
         #[cfg(feature = "http")]
         self.serve_http(now);
         if let Some(subscribers) = &mut self.subscribers {
@@ -239,7 +239,7 @@ impl<E: Storage> ControlThread<E> {
         for (node, message) in self.skips.poll(now, members, &self.core, &mut self.events) {
             if let Some(address) = self.members.address(node) {
                 let mut datagram = message.encode(self.group, own).as_bytes().to_vec();
-                self.keys.guard.append(own, &mut datagram);
+                self.keys.protect(own, &mut datagram);
                 network.send(address, &datagram);
             }
         }
@@ -253,7 +253,7 @@ impl<E: Storage> ControlThread<E> {
             && let Some(leader) = self.view.leader().and_then(|node| self.members.address(node))
         {
             let mut datagram = encode_limit(self.group, own, limit).as_bytes().to_vec();
-            self.keys.guard.append(own, &mut datagram);
+            self.keys.protect(own, &mut datagram);
             network.send(leader, &datagram);
         }
     }
@@ -350,7 +350,7 @@ impl<E: Storage> ControlThread<E> {
     fn receive_datagrams(&mut self, network: &mut impl ControlNetwork, now: Nanos) {
         let mut buffer = [0; 2048];
         while let Some((length, from)) = network.receive(&mut buffer) {
-            let bytes = &buffer[..length];
+            let bytes = &mut buffer[..length];
             let answered = self.answer_doctor(network, bytes, from, now);
             if !answered.unwrap_or_else(|| self.receive_datagram(bytes, from, now)) {
                 self.shared.words().control_refused.fetch_add(1, Ordering::Relaxed);
@@ -394,16 +394,15 @@ impl<E: Storage> ControlThread<E> {
         let notice = self.overwrite.notice(self.members.changes.list(), node);
         notice.write(&envelope.message, &mut datagram);
         let mut datagram = datagram.with_clock(wall_time()).as_bytes().to_vec();
-        self.keys.guard.append(envelope.from, &mut datagram);
+        self.keys.protect(envelope.from, &mut datagram);
         network.send(to, &datagram);
     }
 
     /// Returns whether the datagram was accepted.
-    fn receive_datagram(&mut self, bytes: &[u8], from: SocketAddr, now: Nanos) -> bool {
-        let Self { group, members, keys, .. } = self;
-        let is_ours = |bytes: &[u8]| is_ours(bytes, *group);
+    fn receive_datagram(&mut self, bytes: &mut [u8], from: SocketAddr, now: Nanos) -> bool {
+        let Self { members, keys, .. } = self;
         let is_elsewhere = |node| members.is_elsewhere(node, from);
-        let Some(bytes) = keys.guard.strip(bytes, is_ours, is_elsewhere) else { return false };
+        let Some(bytes) = keys.admit(now, bytes, is_elsewhere) else { return false };
         if let Some((node, message)) = SkipMessage::decode(bytes, self.group) {
             let listed = self.members.addresses.control_address(node) == Some(from);
             self.skips.hear((node, listed), message, &self.core, &mut self.events);

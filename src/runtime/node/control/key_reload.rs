@@ -1,13 +1,18 @@
-//! The keys of a running node: authenticates the control port, reloads the keys of both ports, and reports refusals.
+//! The keys of a running node: authenticates and encrypts the control port, reloads the keys of both ports, and reports refusals.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crossbeam_channel::{Sender, bounded};
+use crossbeam_channel::{Receiver, Sender, bounded};
 use serde_json::{Value, json};
+use zerocopy::FromBytes;
 
 use super::certificate_reload::CertificateHandler;
+use super::encryption::{EncryptionSwitch, PeerMode};
+use crate::control::message::is_ours;
+use crate::io::cipher::{Cipher, Port, is_encrypted};
 use crate::link::SharedWords;
 use crate::runtime::admin::commands::invalid;
 use crate::runtime::admin::status::{self, Counts};
@@ -15,12 +20,16 @@ use crate::runtime::config::Settings;
 use crate::runtime::environment::error::NodeError;
 use crate::runtime::security::key_file::{first_number, first_probe_number, read_keys};
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink, Severity};
-use crate::stream::guard::{Guard, KeyRefusal, KeyRefusals};
-use crate::stream::keys::{KeyKind, Keyring};
-use crate::types::Nanos;
+use crate::stream::guard::{ControlTag, Guard, KeyRefusal, KeyRefusals};
+use crate::stream::keys::{Encryption, KeyKind, Keyring};
+use crate::types::{GroupId, Nanos, NodeId};
 
 /// Shortest time between two lines about refused datagrams, ns.
 const REPORT_NS: u64 = 60 * Nanos::SECOND;
+
+/// The feature level from which every member can decrypt.
+const ENCRYPTION_LEVEL: u64 = 3;
+const CANNOT_ENCRYPT: &str = "the key file turns encryption on, but this transport cannot encrypt";
 
 /// What control knows of the keys.
 #[derive(Debug)]
@@ -31,10 +40,20 @@ pub(crate) struct KeyHandler {
     pub(crate) certificates: CertificateHandler,
     /// Of the control port.
     pub(crate) guard: Guard,
+    group: GroupId,
+    /// Of the control port; `None` without keys.
+    cipher: Option<Cipher>,
+    switch: EncryptionSwitch,
+    /// The core's network can encrypt.
+    can_encrypt: bool,
+    /// The feature level that the log uses.
+    feature_level: u64,
     /// Set from outside to have the key file read again.
     wanted: Arc<AtomicBool>,
     /// To the guard of the core.
     to_core: Sender<Keyring>,
+    /// To withdraw keys that the core has not taken yet.
+    untaken: Receiver<Keyring>,
     /// The number of refusals at the last report.
     reported: u64,
     report_at: Nanos,
@@ -48,8 +67,14 @@ impl KeyHandler {
     pub(crate) fn open(
         settings: &Settings,
         wanted: &Arc<AtomicBool>,
+        can_encrypt: bool,
     ) -> Result<(Self, Guard), NodeError> {
-        Self::numbered(settings, wanted, first_number)
+        let (handler, core) = Self::numbered(settings, wanted, first_number)?;
+        if handler.switch.configured && !can_encrypt {
+            let error = io::Error::new(io::ErrorKind::Unsupported, CANNOT_ENCRYPT);
+            return Err(NodeError::Host { action: "opening the network", error });
+        }
+        Ok((Self { can_encrypt, ..handler }, core))
     }
 
     /// For polling the other members of a stopped node. See [`first_probe_number`].
@@ -60,7 +85,7 @@ impl KeyHandler {
     fn numbered(
         settings: &Settings,
         wanted: &Arc<AtomicBool>,
-        first_number: fn(&Path) -> std::io::Result<u64>,
+        first_number: fn(&Path) -> io::Result<u64>,
     ) -> Result<(Self, Guard), NodeError> {
         let (group, file) = (settings.group.id, settings.keys.file.clone());
         let (keys, first) = match &file {
@@ -74,19 +99,112 @@ impl KeyHandler {
             }
         };
         let certificates = CertificateHandler::open(settings).map_err(NodeError::Certificates)?;
-        let (to_core, core) = bounded(1);
+        let (to_core, untaken) = bounded(1);
         // Without keys none come later either, and the core is spared the look.
-        let core = Guard::new(group, keys.clone(), first, keys.is_some().then_some(core));
-        let guard = Guard::new(group, keys, first, None);
-        let (wanted, report_at) = (Arc::clone(wanted), Nanos(0));
-        Ok((Self { file, certificates, guard, wanted, to_core, reported: 0, report_at }, core))
+        let core = Guard::new(group, keys.clone(), first, keys.is_some().then(|| untaken.clone()));
+        let port = Port::Control(settings.node.id);
+        let handler = Self {
+            file,
+            certificates,
+            group,
+            cipher: keys.as_ref().map(|keys| Cipher::new(group, port, keys)),
+            switch: EncryptionSwitch::new(
+                keys.as_ref().map_or(Encryption::Off, Keyring::encryption),
+            ),
+            guard: Guard::new(group, keys, first, None),
+            can_encrypt: false,
+            feature_level: 0,
+            wanted: Arc::clone(wanted),
+            to_core,
+            untaken,
+            reported: 0,
+            report_at: Nanos(0),
+        };
+        Ok((handler, core))
     }
 
-    /// Reads the key file again if that was wanted from outside.
-    pub(crate) fn look(&mut self, events: &mut EventSink) {
+    /// Adds the MAC to a control datagram of node `own`, and encrypts it if the mode says so.
+    pub(crate) fn protect(&mut self, own: NodeId, datagram: &mut Vec<u8>) {
+        self.guard.append(own, datagram);
+        if let Some(cipher) = &mut self.cipher
+            && self.switch.mode() != Encryption::Off
+        {
+            cipher.set_configured(self.switch.configured);
+            *datagram = cipher.encrypted(KeyKind::Group, datagram);
+        }
+    }
+
+    /// Undoes [`KeyHandler::protect`], or counts why the datagram is refused. See [`Guard::strip`].
+    pub(crate) fn admit<'a>(
+        &mut self,
+        now: Nanos,
+        datagram: &'a mut [u8],
+        is_elsewhere: impl FnOnce(NodeId) -> bool,
+    ) -> Option<&'a [u8]> {
+        let decrypted = self.decrypt(now, datagram);
+        let (signed, mode) = decrypted.map_err(|why| self.guard.count_refusal(why)).ok()?;
+        let group = self.group;
+        let message = self.guard.strip(signed, |bytes| is_ours(bytes, group), is_elsewhere)?;
+        if is_ours(message, group)
+            && let Ok((_, tag)) = ControlTag::ref_from_suffix(signed)
+            && self.guard.is_keyed()
+        {
+            self.switch.hear(now, NodeId(tag.node.get()), mode);
+        }
+        Some(message)
+    }
+
+    fn decrypt<'a>(
+        &mut self,
+        now: Nanos,
+        datagram: &'a mut [u8],
+    ) -> Result<(&'a [u8], PeerMode), KeyRefusal> {
+        if !is_encrypted(datagram) {
+            let allowed = self.switch.mode() != Encryption::Required;
+            return allowed.then_some((&*datagram, PeerMode::Plain)).ok_or(KeyRefusal::Untagged);
+        }
+        let cipher = self.cipher.as_mut().ok_or(KeyRefusal::UnknownKey)?;
+        let decrypted = cipher.decrypt(datagram, || now)?;
+        if decrypted.kind != KeyKind::Group {
+            return Err(KeyRefusal::WrongTag);
+        }
+        let mode = if decrypted.configured { PeerMode::Configured } else { PeerMode::Following };
+        Ok((&datagram[decrypted.plaintext], mode))
+    }
+
+    /// Reads the key file again if that was wanted from outside, and advances a change of the
+    /// encryption mode. `feature_level` is the level that the log uses.
+    pub(crate) fn look(&mut self, now: Nanos, feature_level: u64, events: &mut EventSink) {
+        self.feature_level = feature_level;
         if self.wanted.swap(false, Ordering::AcqRel) {
             self.reload(events);
         }
+        if self.switch.update(now, self.can_encrypt && feature_level >= ENCRYPTION_LEVEL) {
+            self.send_to_core();
+            let mode = self.switch.mode();
+            let text = match mode {
+                Encryption::Off => "encryption is off: datagrams carry a MAC and are not encrypted",
+                Encryption::BetweenNodes if self.switch.configured => {
+                    "encrypting between nodes; clients follow once every running member encrypts"
+                }
+                Encryption::BetweenNodes => {
+                    "encrypting between nodes only: another member's key file turns encryption on, \
+                     and this node's does not"
+                }
+                Encryption::Required => {
+                    "encryption is on: unencrypted datagrams and older clients are refused"
+                }
+            };
+            events.emit(EventCode::ENCRYPTION_CHANGED, text, json!({"encryption": mode.name()}));
+        }
+    }
+
+    /// Passes the keys and the current mode to the core.
+    fn send_to_core(&self) {
+        let Some(mut keys) = self.guard.keys().cloned() else { return };
+        keys.set_encryption(self.switch.mode());
+        let _ = self.untaken.try_recv();
+        let _ = self.to_core.try_send(keys); // the channel is empty, and has no other sender
     }
 
     /// Reloads the key and certificate files, reports the result, and returns the answer to `reload-keys`.
@@ -103,7 +221,8 @@ impl KeyHandler {
         let certificate = until.as_ref().map(|until| format!("; certificate valid until {until}"));
         let certificate = certificate.unwrap_or_default();
         let text = format!("reloaded the keys: group {group:?}, client {client:?}{certificate}");
-        let in_use = json!({"group": group, "client": client, "certificate_until": until});
+        let mut in_use = json!({"group": group, "client": client, "certificate_until": until});
+        in_use["encryption"] = if self.switch.configured { "on" } else { "off" }.into();
         events.emit(EventCode::KEYS_RELOADED, text, in_use.clone());
         in_use
     }
@@ -115,10 +234,22 @@ impl KeyHandler {
         };
         let keys = read_keys(path, &KeyKind::ALL).map_err(|error| error.to_string())?;
         let fresh = self.certificates.fresh()?;
-        if self.to_core.try_send(keys.clone()).is_err() {
-            return Err("the previous reload is still in progress; try again".to_owned());
+        let encrypts = keys.encryption() == Encryption::Required;
+        if encrypts && !self.can_encrypt {
+            return Err(CANNOT_ENCRYPT.to_owned());
+        }
+        if encrypts && !self.switch.configured && self.feature_level < ENCRYPTION_LEVEL {
+            return Err(format!(
+                "encryption needs feature level {ENCRYPTION_LEVEL}: upgrade and start every \
+                 member, then reload again"
+            ));
+        }
+        self.switch.configured = encrypts;
+        if let Some(cipher) = &mut self.cipher {
+            cipher.set_keys(&keys);
         }
         self.guard.set_keys(keys);
+        self.send_to_core();
         self.certificates.use_now(fresh);
         Ok(())
     }
@@ -157,8 +288,10 @@ impl KeyHandler {
         (self.reported, self.report_at) = (total, now.plus(REPORT_NS));
         let both: KeyRefusals = core::array::from_fn(|why| data[why] + control[why]);
         let no_keys = if self.guard.is_keyed() { "" } else { " (this node has no keys)" };
+        let lacking =
+            if self.switch.mode() == Encryption::Required { "encryption" } else { "a MAC" };
         let text = format!(
-            "refused unauthenticated datagrams: so far {} without a MAC, {} with an unknown \
+            "refused unauthenticated datagrams: so far {} without {lacking}, {} with an unknown \
              key{no_keys}, {} with a wrong MAC, {} replayed",
             both[KeyRefusal::Untagged as usize],
             both[KeyRefusal::UnknownKey as usize],
@@ -176,6 +309,7 @@ impl KeyHandler {
             client: self.ids(KeyKind::Client),
             refused: status::KeyRefusals { data, control },
             certificate_until: self.certificates.expiry(),
+            encryption: self.switch.mode().name().to_owned(),
         }
     }
 }

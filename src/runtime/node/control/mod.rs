@@ -13,6 +13,7 @@ pub(crate) mod core_link;
 pub(crate) mod crash_watch;
 pub(crate) mod disk_health;
 pub(crate) mod drop_stats;
+mod encryption;
 mod ended;
 mod event_loop;
 mod feature_level;

@@ -11,7 +11,7 @@ use zerocopy::IntoBytes;
 
 use super::dry_run::DryRun;
 use crate::control::disk::DiskState;
-use crate::control::message::{Envelope, Message, Opinion, is_ours};
+use crate::control::message::{Envelope, Message, Opinion};
 use crate::control::rejoin::{
     OverrideRefusal, alone, as_survivor, is_needed, may_overwrite, next_generation,
 };
@@ -40,7 +40,9 @@ use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::service::Service;
 use crate::session::State;
 use crate::subscription::history::random_for_recovery;
-use crate::types::{Commit, Generation, Leadership, NodeId, Position, Tail, Term, Timestamp};
+use crate::types::{
+    Commit, Generation, Leadership, Nanos, NodeId, Position, Tail, Term, Timestamp,
+};
 
 /// How long to wait for answers from the other members.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -361,7 +363,7 @@ pub(in crate::runtime::node) fn ask_peers(
             ask_at = Instant::now() + ASK_AGAIN;
             for member in others.iter().filter(silent) {
                 let mut datagram = question.as_bytes().to_vec();
-                keys.guard.append(own, &mut datagram);
+                keys.protect(own, &mut datagram);
                 network.send(member.control.into(), &datagram);
             }
         }
@@ -369,8 +371,8 @@ pub(in crate::runtime::node) fn ask_peers(
             let is_at = |node| others.iter().any(|m| m.node() == node && from == m.control.into());
             let sender = others.iter().find(|member| from == member.control.into());
             there.extend(sender.map(|member| member.node()).filter(|node| !there.contains(node)));
-            let bytes = &buffer[..length];
-            let bytes = keys.guard.strip(bytes, |bytes| is_ours(bytes, group), |node| !is_at(node));
+            let now = Nanos(begin.elapsed().as_nanos() as u64);
+            let bytes = keys.admit(now, &mut buffer[..length], |node| !is_at(node));
             let Some(Ok((said, _))) = bytes.map(|bytes| Envelope::decode(bytes, group)) else {
                 continue;
             };
