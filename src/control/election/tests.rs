@@ -399,10 +399,12 @@ fn a_leader_that_a_quorum_has_left_does_not_stand_above_the_next_one() {
         machine.handle(rig.now, Input::Message(announce(from)));
     }
     machine.handle(rig.now.plus(TIMEOUT_NS / 2), Input::Tick);
-    let fences = |output: &Output| matches!(output, Output::ToCore(ControlToCore::Fence(_)));
-    while let Some(output) = machine.poll() {
-        assert!(!fences(&output), "{output:?}");
-    }
+    let fence = |output| match output {
+        Output::ToCore(ControlToCore::Fence(leadership)) => Some(leadership),
+        _ => None,
+    };
+    let fences: Vec<_> = core::iter::from_fn(|| machine.poll()).filter_map(fence).collect();
+    assert_eq!(fences, [leadership(3)], "the core stops, and can still follow term 3");
     assert!(!machine.leads());
 }
 
