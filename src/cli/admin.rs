@@ -1,11 +1,104 @@
-//! The admin client, with its errors as exit codes.
+//! The node that an admin subcommand talks to: the local one, or one on another host.
 
-use quorate::runtime::AdminError;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate::runtime::admin::channel::AdminChannel;
 pub(crate) use quorate::runtime::admin::client::AdminClient as Admin;
+use quorate::runtime::admin::operator_file::OperatorFile;
+use quorate::runtime::admin::remote::RemoteNode;
+use quorate::runtime::config::Settings;
 use quorate::runtime::status::Status;
+use quorate::runtime::{AdminError, LocationCaller};
 use serde_json::Value;
 
 use super::failure::Failure;
+use super::flags::{ConfigFlags, directory};
+
+// Not a doc comment: clap would use it as the help of the enclosing subcommand.
+#[derive(clap::Args)]
+pub(crate) struct NodeFlags {
+    #[command(flatten)]
+    pub(crate) config: ConfigFlags,
+    /// Talk to the node with this HTTP address, over TLS [default: `QUORATE_REMOTE`, unless --config is given]
+    #[arg(long, value_name = "HOST:PORT", global = true)]
+    remote: Option<String>,
+    /// Credential for --remote, from `quorate operator issue` [default: `QUORATE_OPERATOR`]
+    #[arg(long, value_name = "FILE", global = true, value_parser = directory())]
+    operator: Option<PathBuf>,
+}
+
+/// The selected node.
+pub(crate) struct Target {
+    channel: Arc<dyn AdminChannel>,
+    settings: Option<Settings>,
+}
+
+impl NodeFlags {
+    pub(crate) fn target(&self) -> Result<Target, Failure> {
+        let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
+        let is_local = self.config.is_given();
+        if is_local && self.remote.is_some() {
+            return Err(Failure::usage("--remote cannot be used with --config or --set"));
+        }
+        let default = variable("QUORATE_REMOTE").filter(|_| !is_local);
+        let default = default.map(|address| address.to_string_lossy().into_owned());
+        let Some(address) = self.remote.clone().or(default) else {
+            if self.operator.is_some() {
+                return Err(Failure::usage("--operator needs --remote HOST:PORT"));
+            }
+            let settings = self.config.settings()?;
+            let channel = Arc::new(settings.node.admin_socket.clone());
+            return Ok(Target { channel, settings: Some(settings) });
+        };
+        let file = self.operator.clone().or_else(|| variable("QUORATE_OPERATOR").map(Into::into));
+        let file = file.ok_or_else(|| {
+            Failure::usage(
+                "a remote node needs --operator FILE or QUORATE_OPERATOR; `quorate operator \
+                 issue` writes that file",
+            )
+        })?;
+        let operator = OperatorFile::read(&file).map_err(Failure::usage)?;
+        let node = RemoteNode::new(&address, operator)
+            .map_err(|why| Failure::usage(format!("--remote {why}")))?;
+        Ok(Target { channel: Arc::new(node), settings: None })
+    }
+}
+
+impl Target {
+    pub(crate) fn admin(&self) -> Admin<'_> {
+        Admin(&*self.channel)
+    }
+
+    /// The socket's path or the server's URL, for messages.
+    pub(crate) fn address(&self) -> &std::path::Path {
+        self.channel.address()
+    }
+
+    /// The settings of a local node; `None` for a remote one.
+    pub(crate) fn settings(&self) -> Option<&Settings> {
+        self.settings.as_ref()
+    }
+
+    /// The settings for `action`, which works on the node's files.
+    pub(crate) fn local_settings(&self, action: &str) -> Result<&Settings, Failure> {
+        self.settings().ok_or_else(|| {
+            Failure::usage(format!("{action} needs the node's files; run it there, with --config"))
+        })
+    }
+
+    pub(crate) fn locations(&self, timeout: Duration) -> LocationCaller {
+        LocationCaller::through(Arc::clone(&self.channel), timeout)
+    }
+
+    /// The text of a file that the node exports; `None` if it has no such file.
+    pub(crate) fn export(&self, file: &str) -> Result<Option<String>, Failure> {
+        let node = self.admin();
+        let answer = node.accepted(node.ask(&format!("export {file}"))?)?;
+        Ok(answer["text"].as_str().map(str::to_owned))
+    }
+}
 
 impl From<AdminError> for Failure {
     fn from(error: AdminError) -> Self {

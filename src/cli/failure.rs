@@ -27,6 +27,10 @@ impl Failure {
         Self { code, message: message.to_string() }
     }
 
+    pub(crate) fn into_message(self) -> String {
+        self.message
+    }
+
     /// Exit code 1: the request was refused, or the answer is no.
     pub(crate) fn refused(message: impl Display) -> Self {
         Self::new(EXIT_FINDINGS, message)

@@ -35,6 +35,10 @@ impl ConfigFlags {
     pub(crate) fn load(&self, file: Option<&Path>) -> Result<Settings, ConfigErrors> {
         self.read(file)?.check()
     }
+    /// Whether `--config` or `--set` was given.
+    pub(crate) fn is_given(&self) -> bool {
+        self.config.is_some() || !self.set.set.is_empty()
+    }
     /// The configuration before validation.
     pub(crate) fn layers(&self) -> Result<Layers, ConfigErrors> {
         self.read(None)

@@ -27,7 +27,7 @@ use self::data::{backup, events, query, replay, restore, send, snapshot, subscri
 use self::edge::{agent, client, guard, location, supervisor};
 use self::failure::{Exit, Failure};
 use self::program::Program;
-use self::security::{cert, identity, key};
+use self::security::{cert, identity, key, operator};
 
 const GROUPS: Groups = &[
     ("Get started", &["demo", "init", "node", "config"]),
@@ -35,7 +35,7 @@ const GROUPS: Groups = &[
     ("Monitor", &["status", "health", "members", "events", "doctor"]),
     ("Operate", &["transfer", "step-down", "set", "member", "readdress", "stop"]),
     ("Back up and recover", &["snapshot", "backup", "restore", "recover", "skip"]),
-    ("Secure", &["key", "cert", "identity"]),
+    ("Secure", &["key", "cert", "identity", "operator"]),
     ("Run edge locations", &["location", "edge", "client", "guard"]),
     ("Set up the shell", &["completions", "man"]),
 ];
@@ -90,6 +90,7 @@ enum Command {
     #[command(subcommand)]
     Cert(cert::Args),
     Identity(identity::Args),
+    Operator(operator::Args),
     #[command(subcommand)]
     Config(config::Args),
     Completions(Completions),
@@ -164,6 +165,7 @@ fn run(program: &dyn Program) -> ExitCode {
         Command::Crew(args) => supervisor::run(args).exit_code(),
         Command::Key(args) => key::run(&args).exit_code(),
         Command::Identity(args) => identity::run(&args).exit_code(),
+        Command::Operator(args) => operator::run(&args).exit_code(),
         Command::Cert(args) => cert::run(&args).exit_code(),
         Command::Config(args) => config::run(&args).exit_code(),
         Command::Completions(args) => args.run::<Cli>(),

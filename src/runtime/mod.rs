@@ -19,8 +19,9 @@ mod telemetry;
 pub mod terminal;
 mod transport;
 
+pub use admin::channel::{ask_leader, with_the_leader};
 pub use admin::client::AdminError;
-pub use admin::socket::{ask, ask_leader, ask_value, with_the_leader};
+pub use admin::socket::{ask, ask_value};
 #[doc(hidden)]
 pub use admin::{members, status};
 pub use client::file::{ClientConfig, ClientFileError};
@@ -54,9 +55,11 @@ pub use security::certificates::{
 pub use security::credential::{Credential, CredentialError};
 pub use security::key_file::{KeyFileError, draw_key, read_keys, write_keys};
 #[cfg(feature = "cli")]
-pub(crate) use security::key_file::{draw_secret, write_secret};
+pub(crate) use security::key_file::{draw_secret, replace_for, write_secret};
 pub use subscription::async_subscriber::AsyncSubscriber;
 pub use subscription::subscriber::{Message, Subscriber};
+#[cfg(feature = "cli")]
+pub(crate) use telemetry::event_page::EventPage;
 pub use telemetry::event_reader::EventReader;
 #[cfg(feature = "cli")]
 pub(crate) use telemetry::liveness;

@@ -19,7 +19,7 @@ pub(super) fn run<S: Service>(
     service: impl Fn() -> S,
 ) -> Outcome {
     let found = look(settings, service(), args.all)?;
-    let done = confirm(args, settings, |out| show(out, settings, &found))?;
+    let done = confirm(args, &settings.own().name, |out| show(out, settings, &found))?;
     if done {
         give_up(settings, service(), &found, &Peer::own().name())?;
     }

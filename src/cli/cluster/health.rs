@@ -7,9 +7,8 @@ use quorate::runtime::terminal::with_stdout;
 use quorate::text::escape;
 use serde_json::json;
 
-use crate::cli::admin::Admin;
+use crate::cli::admin::NodeFlags;
 use crate::cli::failure::{Failure, Outcome};
-use crate::cli::flags::ConfigFlags;
 
 /// Check whether a node is ready
 ///
@@ -18,7 +17,7 @@ use crate::cli::flags::ConfigFlags;
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
-    config: ConfigFlags,
+    node: NodeFlags,
     /// Check only that the core thread runs, as /healthz does
     #[arg(long)]
     alive: bool,
@@ -28,8 +27,8 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: &Args) -> Outcome {
-    let settings = args.config.settings()?;
-    let health = match Admin(&settings.node.admin_socket).status() {
+    let target = args.node.target()?;
+    let health = match target.admin().status() {
         Ok(status) => status
             .health
             .ok_or_else(|| Failure::failed("the node's version does not report its health"))?,

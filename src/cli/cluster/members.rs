@@ -11,26 +11,27 @@ use quorate::error::EXIT_DONE;
 use quorate::limits::SOLO_WAIT_S_MAX;
 use quorate::runtime::Endpoint;
 use quorate::runtime::admin::client::decode;
-use quorate::runtime::config::{joining_file, priority, units};
+use quorate::runtime::config::{Layers, joining_file, priority, units};
 use quorate::runtime::members::{ChangeRequest, Member, Members};
 use quorate::runtime::terminal::{complain, with_stdout};
 use quorate::text::escape;
 use quorate::types::NodeId;
 use serde_json::Value;
 
-use crate::cli::admin::Admin;
+use crate::cli::admin::{Admin, NodeFlags};
 use crate::cli::failure::{Failure, Outcome};
-use crate::cli::flags::ConfigFlags;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long to wait for a new leader before the old one is removed or demoted.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Show the members of the group
+///
+/// A member that this node has not heard for 3 s is marked UNREACHABLE.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
-    config: ConfigFlags,
+    node: NodeFlags,
     /// Include removed members
     #[arg(long)]
     all: bool,
@@ -45,7 +46,7 @@ pub(crate) struct Args {
 #[derive(clap::Args)]
 pub(crate) struct ChangeArgs {
     #[command(flatten)]
-    config: ConfigFlags,
+    node: NodeFlags,
     #[command(subcommand)]
     change: Change,
     /// Wait this long for the change to commit (a bare number is seconds; capped at 600s)
@@ -153,15 +154,15 @@ impl Addresses {
 }
 
 pub(crate) fn run(args: &Args) -> Outcome {
-    let settings = args.config.settings()?;
-    let answer = Admin(&settings.node.admin_socket).ask("members")?;
+    let target = args.node.target()?;
+    let answer = target.admin().ask("members")?;
     let list = decode(&answer)?;
     Ok(with_stdout(|out| print(out, &list, &answer, args.all, args.json).map(|()| EXIT_DONE)))
 }
 
 pub(crate) fn run_change(args: &ChangeArgs) -> Outcome {
-    let settings = args.config.settings()?;
-    let admin = Admin(&settings.node.admin_socket);
+    let target = args.node.target()?;
+    let admin = target.admin();
     let request = build_request(&args.change, &decode(&admin.ask("members")?)?)?;
     if request.may == Some(true) && !admin.status()?.quorum {
         return Err(Failure::refused(
@@ -172,14 +173,20 @@ pub(crate) fn run_change(args: &ChangeArgs) -> Outcome {
     if matches!(args.change, Change::Remove { .. } | Change::Demote { .. }) {
         transfer_leadership_from(admin, request.node.unwrap_or_default())?;
     }
-    let (node, answer) = admin.change_member(request, Duration::from_secs(args.wait))?;
-    let list = decode(&answer)?;
-    let file = match &args.change {
-        Change::Add { dir: Some(dir), .. } => {
-            Some(write_configuration(&args.config, dir, NodeId(node), &answer)?)
+    // Fetched first, so that a failure leaves the member list unchanged.
+    let template = match &args.change {
+        Change::Add { dir: Some(dir), .. } if target.settings().is_none() => {
+            let text = target.export("configuration")?.unwrap_or_default();
+            let layers = Layers::new().text(target.address(), &text);
+            Some((dir, layers))
         }
+        Change::Add { dir: Some(dir), .. } => Some((dir, args.node.config.layers()?)),
         _ => None,
     };
+    let (node, answer) = admin.change_member(request, Duration::from_secs(args.wait))?;
+    let list = decode(&answer)?;
+    let file = template.map(|(dir, like)| write_configuration(like, dir, NodeId(node), &answer));
+    let file = file.transpose()?;
     Ok(with_stdout(|out| {
         print(out, &list, &answer, false, args.json)?;
         if let Some(file) = file.filter(|_| !args.json) {
@@ -201,14 +208,16 @@ fn print(
         return writeln!(out, "{}", escape::json(&answer.to_string()));
     }
     writeln!(out, "NODE  ROLE      PRIORITY  DATA                   NAME")?;
-    let members = list.members.iter().map(|located| &located.member);
-    for member in members.filter(|member| all || !member.is_removed()) {
+    for located in list.members.iter().filter(|located| all || !located.member.is_removed()) {
+        let member = &located.member;
+        let is_silent = located.reachable == Some(false) && !member.is_removed();
+        let state = if is_silent { "  UNREACHABLE" } else { "" };
         let Member { node, priority, .. } = member;
         let role = member.role.as_deref().unwrap_or("-");
         let (data, name) = (escape::text(&member.data), escape::text(&member.name));
         let solo = member.solo_wait_s.map(|s| format!("  may continue alone after {s} s"));
         let solo = solo.unwrap_or_default();
-        writeln!(out, "{node:>4}  {role:<8}  {priority:>8}  {data:<21}  {name}{solo}")?;
+        writeln!(out, "{node:>4}  {role:<8}  {priority:>8}  {data:<21}  {name}{state}{solo}")?;
     }
     Ok(())
 }
@@ -272,7 +281,7 @@ fn transfer_leadership_from(admin: Admin<'_>, node: u64) -> Result<(), Failure> 
 
 /// Writes the configuration file of a node that has just been added.
 fn write_configuration(
-    config: &ConfigFlags,
+    like: Layers,
     dir: &Path,
     node: NodeId,
     members: &Value,
@@ -282,7 +291,7 @@ fn write_configuration(
         Failure::usage(format!("node {node} was added, but {path} cannot be written: {error}"))
     };
     let dir = std::path::absolute(dir).map_err(|error| failed(dir, error))?;
-    let text = joining_file(config.layers()?, &dir, node, members)?;
+    let text = joining_file(like, &dir, node, members)?;
     fs::create_dir_all(&dir).map_err(|error| failed(&dir, error))?;
     let path = dir.join(format!("node-{node}.toml"));
     let file = OpenOptions::new().write(true).create_new(true).open(&path);

@@ -5,6 +5,7 @@ pub(crate) mod delta_control;
 mod delta_profile;
 pub(crate) mod discard;
 pub(crate) mod doctor;
+mod group_status;
 pub(crate) mod health;
 pub(crate) mod init;
 pub(crate) mod member_file;

@@ -16,9 +16,8 @@ use quorate::text::escape;
 use serde_json::json;
 
 use super::{discard, recover_running};
-use crate::cli::admin::Admin;
+use crate::cli::admin::NodeFlags;
 use crate::cli::failure::{Failure, Outcome};
-use crate::cli::flags::ConfigFlags;
 
 /// Force a new cluster from this node after permanent quorum loss
 ///
@@ -31,7 +30,7 @@ use crate::cli::flags::ConfigFlags;
 #[allow(clippy::struct_excessive_bools)] // each is a flag of its own
 pub(crate) struct Args {
     #[command(flatten)]
-    config: ConfigFlags,
+    node: NodeFlags,
     /// Keep this node's log even if another is newer; refused while the group has a leader
     #[arg(long, conflicts_with = "discard")]
     overwrite: bool,
@@ -55,14 +54,14 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run<S: Service>(args: &Args, service: &impl Fn(&GroupSettings) -> S) -> Outcome {
-    let settings = args.config.settings()?;
-    let service = || service(&settings.group);
+    let target = args.node.target()?;
     if args.discard {
-        return discard::run(&settings, args, service);
+        let settings = target.local_settings("--discard")?;
+        return discard::run(settings, args, || service(&settings.group));
     }
-    let node = Admin(&settings.node.admin_socket);
-    let agree = |plan: &Plan| confirm(args, &settings, |out| write!(out, "{plan}"));
-    if node.ask("members").is_ok() {
+    let node = target.admin();
+    let agree = |plan: &Plan| confirm(args, &plan.name, |out| write!(out, "{plan}"));
+    if target.settings().is_none() || node.ask("members").is_ok() {
         let request = PlanRequest { required: args.required_nodes, overwrite: args.overwrite };
         let (plan, token) = recover_running::plan(node, request)?;
         let opened = agree(&plan)?.then(|| recover_running::confirm(node, &token)).transpose()?;
@@ -73,9 +72,11 @@ pub(crate) fn run<S: Service>(args: &Args, service: &impl Fn(&GroupSettings) -> 
             "--required-nodes above 1 needs a running node; start it first",
         ));
     }
-    let found = survey(&settings, service(), args.overwrite)?;
-    let plan = plan_of(&settings, &found);
-    let force = || go_on_alone(&settings, service(), &found, &Peer::own().name());
+    let settings = target.local_settings("recovering a stopped node")?;
+    let service = || service(&settings.group);
+    let found = survey(settings, service(), args.overwrite)?;
+    let plan = plan_of(settings, &found);
+    let force = || go_on_alone(settings, service(), &found, &Peer::own().name());
     let opened = agree(&plan)?.then(force).transpose()?.map(|generation| generation.to_string());
     Ok(report(args, &plan, opened.as_deref(), "start this node, and it becomes leader"))
 }
@@ -109,7 +110,7 @@ impl From<SurvivorError> for Failure {
 /// Prints the plan and returns whether the operator agrees, by `--yes` or at the terminal.
 pub(super) fn confirm(
     args: &Args,
-    settings: &Settings,
+    node_name: &str,
     plan: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> Result<bool, Failure> {
     if !args.json {
@@ -118,7 +119,7 @@ pub(super) fn confirm(
             code => return Err(code.into()),
         }
     }
-    let agreed = args.yes || (!args.json && typed_name(&settings.own().name));
+    let agreed = args.yes || (!args.json && typed_name(node_name));
     if !agreed {
         complain(&"nothing was changed; add --yes to proceed");
     }

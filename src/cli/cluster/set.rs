@@ -11,9 +11,8 @@ use quorate::runtime::terminal::with_stdout;
 use quorate::text::escape;
 use serde_json::Value;
 
-use crate::cli::admin::Admin;
+use crate::cli::admin::NodeFlags;
 use crate::cli::failure::{Failure, Outcome};
-use crate::cli::flags::ConfigFlags;
 
 /// Show or change the group's dynamic settings
 ///
@@ -33,7 +32,7 @@ pub(crate) struct Args {
     /// New value
     value: Option<String>,
     #[command(flatten)]
-    config: ConfigFlags,
+    node: NodeFlags,
     /// Wait this long for the change to take effect
     #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = units::seconds)]
     wait: u64,
@@ -48,8 +47,8 @@ pub(crate) fn run(args: &Args) -> Outcome {
         return raise_version(args, value);
     }
     let wanted = wanted.map(|(name, value)| parse(name, value)).transpose()?;
-    let settings = args.config.settings()?;
-    let node = Admin(&settings.node.admin_socket);
+    let target = args.node.target()?;
+    let node = target.admin();
     let controls = match wanted {
         Some((control, value)) => {
             let (name, wanted) = (control.name(), control.text(value));
@@ -73,8 +72,8 @@ fn raise_version(args: &Args, value: &str) -> Outcome {
         let value = escape::excerpt(value);
         Failure::usage(format!("{SERVICE_VERSION_NAME} {value}: expected a version number"))
     })?;
-    let settings = args.config.settings()?;
-    let node = Admin(&settings.node.admin_socket);
+    let target = args.node.target()?;
+    let node = target.admin();
     let done = |status: &Value| status["service_version"]["in_force"] == version;
     let status =
         node.set(SERVICE_VERSION_NAME, &version.to_string(), Duration::from_secs(args.wait), done)?;

@@ -8,9 +8,8 @@ use quorate::runtime::config::units;
 use quorate::runtime::node::{PauseError, pause_before};
 use quorate::runtime::terminal::with_stdout;
 
-use crate::cli::admin::Admin;
+use crate::cli::admin::{Admin, NodeFlags};
 use crate::cli::failure::{Failure, Outcome};
-use crate::cli::flags::ConfigFlags;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -30,16 +29,17 @@ pub(crate) struct Args {
     #[arg(long, conflicts_with = "pause")]
     cancel: bool,
     #[command(flatten)]
-    config: ConfigFlags,
+    node: NodeFlags,
     /// Wait this long for the members
     #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = units::seconds)]
     wait: u64,
 }
 
 pub(crate) fn run(args: &Args) -> Outcome {
-    let (settings, entry) = (args.config.settings()?, args.entry);
-    let (node, timeout) = (Admin(&settings.node.admin_socket), Duration::from_secs(args.wait));
+    let (target, entry) = (args.node.target()?, args.entry);
+    let (node, timeout) = (target.admin(), Duration::from_secs(args.wait));
     let report = if args.pause {
+        let settings = target.local_settings("--pause")?;
         pause_before(&settings.node.data_dir, entry).map_err(|error| match error {
             PauseError::Confirmed(_) => Failure::refused(error.to_string()),
             _ => Failure::failed(error.to_string()),

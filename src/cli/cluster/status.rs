@@ -14,8 +14,8 @@ use quorate::text::escape;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
+use crate::cli::admin::{NodeFlags, Target};
 use crate::cli::failure::{Failure, Outcome};
-use crate::cli::flags::ConfigFlags;
 
 /// The counters that the text output lists.
 const COUNTERS: [&str; 12] = [
@@ -37,9 +37,13 @@ const COUNTERS: [&str; 12] = [
 ///
 /// Exits with 1 if the node is not running.
 #[derive(clap::Args)]
+#[allow(clippy::struct_excessive_bools)] // each is a flag of its own
 pub(crate) struct Args {
     #[command(flatten)]
-    config: ConfigFlags,
+    node: NodeFlags,
+    /// Show every member in one table; exit with 1 if the group has no quorum
+    #[arg(long, conflicts_with = "is_leader")]
+    group: bool,
     /// Print nothing; exit with 0 if the node is the leader, otherwise with 1
     #[arg(long)]
     is_leader: bool,
@@ -52,15 +56,17 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: &Args) -> Outcome {
-    let settings = args.config.settings()?;
-    let socket = &settings.node.admin_socket;
-    if args.watch {
-        return Ok(show(args.json, true, || sample(socket), watch_header));
+    let target = args.node.target()?;
+    if args.group {
+        return super::group_status::run(&target, args.json, args.watch);
     }
-    let answer = match request(socket, "status") {
+    if args.watch {
+        return Ok(show(args.json, true, || sample(&target), watch_header));
+    }
+    let answer = match target.admin().0.ask("status").map_err(Unanswered::from) {
         Ok(answer) => answer,
         Err(Unanswered::NotRunning) if args.is_leader => return Ok(EXIT_FINDINGS),
-        Err(error) => return Err(Failure::new(error.code(), error.text(socket))),
+        Err(error) => return Err(error.failure(target.address())),
     };
     let status: Status = decode(&answer)?;
     if args.is_leader {
@@ -77,9 +83,10 @@ pub(crate) fn run(args: &Args) -> Outcome {
     }))
 }
 
-fn sample(socket: &Path) -> Result<Map<String, Value>, Trouble> {
+fn sample(target: &Target) -> Result<Map<String, Value>, Trouble> {
+    let socket = target.address();
     let failed = |error: Unanswered| Trouble { text: error.text(socket), code: error.code() };
-    let answer = request(socket, "status").map_err(failed)?;
+    let answer = target.admin().0.ask("status").map_err(|error| failed(error.into()))?;
     if let Some(why) = answer["error"].as_str() {
         return Err(Trouble { text: escape::text(why).into_owned(), code: EXIT_FINDINGS });
     }
@@ -126,6 +133,10 @@ impl Unanswered {
             Self::NotRunning => format!("the node is not running: nothing listens at {socket}"),
             Self::Failed(why) => format!("cannot query the node at {socket}: {why}"),
         }
+    }
+
+    pub(crate) fn failure(&self, socket: &Path) -> Failure {
+        Failure::new(self.code(), self.text(socket))
     }
 
     /// The exit code of `quorate status`.

@@ -5,12 +5,11 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use quorate::io::files::LOCK_NAME;
-use quorate::runtime::EventReader;
+use quorate::runtime::{AdminError, EventReader};
 use serde_json::{Value, json};
 
-use crate::cli::admin::{Admin, status};
+use crate::cli::admin::{Admin, NodeFlags, status};
 use crate::cli::failure::{Failure, Outcome, print_line};
-use crate::cli::flags::ConfigFlags;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// A stopping node waits up to 10 s for its disk, and as long for the other nodes.
@@ -25,7 +24,7 @@ const UNLOCK_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
-    config: ConfigFlags,
+    node: NodeFlags,
     /// Stop all nodes, each with the same log on disk; all nodes must be running
     #[arg(long)]
     group: bool,
@@ -35,10 +34,15 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: &Args) -> Outcome {
-    let settings = args.config.settings()?;
-    stop(Admin(&settings.node.admin_socket), args.group)?;
-    wait_for_unlock(&settings.node.data_dir);
-    let end = if args.group { last_entry(&settings.node.data_dir) } else { Value::Null };
+    let target = args.node.target()?;
+    stop(target.admin(), args.group)?;
+    let mut end = Value::Null;
+    if let Some(settings) = target.settings() {
+        wait_for_unlock(&settings.node.data_dir);
+        if args.group {
+            end = last_entry(&settings.node.data_dir);
+        }
+    }
     Ok(if args.json {
         print_line(json!({"stopped": true, "group": end}))
     } else if end.is_object() {
@@ -55,14 +59,24 @@ fn stop(node: Admin<'_>, group: bool) -> Result<(), Failure> {
     // The leader coordinates a group stop, and knows why one failed.
     let ask = if group { Admin::ask_leader } else { Admin::ask };
     node.ask("status")?;
-    // The node was running, so from here on no reply means that it has stopped.
+    // The node was running, so a lost reply may mean that it has stopped.
     if let Ok(reply) = ask(node, if group { "stop group" } else { "stop" }) {
         node.accepted(reply)?;
     }
     while begin.elapsed() < TIMEOUT {
-        let Ok(reply) = ask(node, "status") else { return Ok(()) };
-        if let Some(reason) = status(reply)?.group_stop.failure.filter(|_| group) {
-            return Err(Failure::refused(reason));
+        match ask(node, "status") {
+            Ok(reply) => {
+                if let Some(reason) = status(reply)?.group_stop.failure.filter(|_| group) {
+                    return Err(Failure::refused(reason));
+                }
+            }
+            Err(AdminError::Unreachable { error, .. }) if node.0.shows_stop(&error) => {
+                return Ok(());
+            }
+            Err(error) if begin.elapsed() >= TIMEOUT => {
+                return Err(Failure::failed(format!("cannot confirm the stop: {error}")));
+            }
+            Err(_) => {}
         }
         std::thread::sleep(POLL_INTERVAL);
     }

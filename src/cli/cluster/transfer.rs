@@ -2,12 +2,13 @@
 
 use std::time::Instant;
 
+use quorate::runtime::admin::client::decode;
+use quorate::runtime::members::Members;
 use quorate::text::escape;
 use serde_json::json;
 
-use crate::cli::admin::Admin;
+use crate::cli::admin::{Admin, NodeFlags};
 use crate::cli::failure::{Failure, Outcome, print_line};
-use crate::cli::flags::ConfigFlags;
 
 /// Transfer leadership to a given node
 ///
@@ -16,7 +17,7 @@ use crate::cli::flags::ConfigFlags;
 #[derive(clap::Args)]
 pub(crate) struct TransferArgs {
     #[command(flatten)]
-    config: ConfigFlags,
+    node: NodeFlags,
     /// Id or name of the new leader
     #[arg(long, value_name = "NODE")]
     to: String,
@@ -31,25 +32,31 @@ pub(crate) struct TransferArgs {
 #[derive(clap::Args)]
 pub(crate) struct StepDownArgs {
     #[command(flatten)]
-    config: ConfigFlags,
+    node: NodeFlags,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
 }
 
 pub(crate) fn run_transfer(args: &TransferArgs) -> Outcome {
-    let settings = args.config.settings()?;
-    let named = settings.members.iter().find(|member| member.name == args.to);
-    let Some(id) = named.map(|member| member.id.0).or_else(|| args.to.parse().ok()) else {
+    let target = args.node.target()?;
+    let named = if let Some(settings) = target.settings() {
+        settings.members.iter().find(|member| member.name == args.to).map(|member| member.id.0)
+    } else {
+        let list: Members = decode(&target.admin().ask("members")?)?;
+        let mut members = list.members.iter().map(|located| &located.member);
+        members.find(|member| member.name == args.to).map(|member| member.node)
+    };
+    let Some(id) = named.or_else(|| args.to.parse().ok()) else {
         let name = escape::quoted(&args.to);
         return Err(Failure::refused(format!("no member is named {name}; see `quorate members`")));
     };
-    transfer(Admin(&settings.node.admin_socket), Some(id), args.json)
+    transfer(target.admin(), Some(id), args.json)
 }
 
 pub(crate) fn run_step_down(args: &StepDownArgs) -> Outcome {
-    let settings = args.config.settings()?;
-    transfer(Admin(&settings.node.admin_socket), None, args.json)
+    let target = args.node.target()?;
+    transfer(target.admin(), None, args.json)
 }
 
 fn transfer(node: Admin<'_>, to: Option<u16>, json: bool) -> Outcome {

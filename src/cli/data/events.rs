@@ -1,27 +1,29 @@
-//! `quorate events`: prints a node's events from its data directory.
+//! `quorate events`: prints a node's events, from its data directory or through its HTTP server.
 
 use std::io::{self, Write};
 use std::time::Duration;
 
 use jiff::Timestamp;
 use quorate::error::EXIT_DONE;
-use quorate::runtime::EventReader;
+use quorate::runtime::admin::client::decode;
 use quorate::runtime::config::units;
 use quorate::runtime::terminal::{complain, with_stdout};
+use quorate::runtime::{AdminError, EventPage, EventReader};
 use quorate::text::escape;
 use serde::Deserialize;
 
+use crate::cli::admin::{Admin, NodeFlags, Target};
 use crate::cli::failure::{Failure, Outcome};
-use crate::cli::flags::ConfigFlags;
 
 /// How often `--follow` checks the file for new events.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const REMOTE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Print the events of a running or stopped node
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
-    config: ConfigFlags,
+    node: NodeFlags,
     /// Keep printing new events
     #[arg(short, long)]
     follow: bool,
@@ -63,21 +65,71 @@ impl Args {
     }
 }
 
+/// Where the lines of the event files come from.
+enum Source<'a> {
+    Files(EventReader),
+    Remote { node: Admin<'a>, lines: std::vec::IntoIter<String>, next: String, is_down: bool },
+}
+
+impl<'a> Source<'a> {
+    fn open(target: &'a Target) -> Result<Self, Failure> {
+        let Some(settings) = target.settings() else {
+            let node = target.admin();
+            let EventPage { lines, next } = page(node, "")?;
+            return Ok(Self::Remote { node, lines: lines.into_iter(), next, is_down: false });
+        };
+        let directory = &settings.node.data_dir;
+        EventReader::open(directory).map(Self::Files).map_err(|error| {
+            let directory = escape::path(directory);
+            Failure::failed(format!("cannot read the events in {directory}: {error}"))
+        })
+    }
+
+    /// `None` at the current end. With `follow`, also while a remote node is down.
+    fn next_line(&mut self, follow: bool) -> Result<Option<String>, Failure> {
+        match self {
+            Self::Files(reader) => reader
+                .next_line()
+                .map_err(|error| Failure::failed(format!("cannot read the events: {error}"))),
+            Self::Remote { node, lines, next, is_down } => {
+                if lines.as_slice().is_empty() {
+                    match page(*node, next) {
+                        Ok(page) => {
+                            (*lines, *next, *is_down) = (page.lines.into_iter(), page.next, false);
+                        }
+                        Err(error @ AdminError::Unreachable { .. }) if follow => {
+                            if !core::mem::replace(is_down, true) {
+                                complain(&format_args!("{error}; retrying"));
+                            }
+                        }
+                        Err(error) => return Err(error.into()),
+                    }
+                }
+                Ok(lines.next())
+            }
+        }
+    }
+}
+
+fn page(node: Admin<'_>, cursor: &str) -> Result<EventPage, AdminError> {
+    decode(&node.ask(&format!("events {cursor}"))?)
+}
+
 pub(crate) fn run(args: &Args) -> Outcome {
-    let settings = args.config.settings()?;
-    let directory = &settings.node.data_dir;
-    let mut reader = EventReader::open(directory).map_err(|error| {
-        Failure::failed(format!("cannot read the events in {}: {error}", escape::path(directory)))
-    })?;
+    let target = args.node.target()?;
+    let mut source = Source::open(&target)?;
+    let interval = if target.settings().is_some() { POLL_INTERVAL } else { REMOTE_POLL_INTERVAL };
+    let mut failure = None;
     let mut skipped = 0_u64;
     let code = with_stdout(|out| {
         loop {
-            let Some(line) = reader.next_line()? else {
-                if !args.follow {
+            let line = source.next_line(args.follow).map_err(|why| failure = Some(why));
+            let Ok(Some(line)) = line else {
+                if !args.follow || line.is_err() {
                     return Ok(EXIT_DONE);
                 }
                 out.flush()?;
-                std::thread::sleep(POLL_INTERVAL);
+                std::thread::sleep(interval);
                 continue;
             };
             match serde_json::from_str(&line) {
@@ -88,11 +140,11 @@ pub(crate) fn run(args: &Args) -> Outcome {
             }
         }
     });
-    skipped += u64::from(reader.is_torn());
+    skipped += u64::from(matches!(&source, Source::Files(reader) if reader.is_torn()));
     if skipped > 0 {
         complain(&format!("skipped {skipped} lines that are not events"));
     }
-    Ok(code)
+    failure.map_or(Ok(code), Err)
 }
 
 fn print(out: &mut dyn Write, event: &StoredEvent) -> io::Result<()> {

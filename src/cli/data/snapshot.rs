@@ -5,9 +5,8 @@ use std::time::Duration;
 use quorate::runtime::config::units;
 use serde_json::json;
 
-use crate::cli::admin::Admin;
+use crate::cli::admin::NodeFlags;
 use crate::cli::failure::{Outcome, print_line};
-use crate::cli::flags::ConfigFlags;
 
 /// Take a snapshot of a running node's state
 ///
@@ -15,7 +14,7 @@ use crate::cli::flags::ConfigFlags;
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
-    config: ConfigFlags,
+    node: NodeFlags,
     /// Wait this long for the snapshot
     #[arg(long, value_name = "SECONDS", default_value_t = 600, value_parser = units::seconds)]
     wait: u64,
@@ -25,8 +24,8 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: &Args) -> Outcome {
-    let settings = args.config.settings()?;
-    let snapshot = Admin(&settings.node.admin_socket).snapshot(Duration::from_secs(args.wait))?;
+    let target = args.node.target()?;
+    let snapshot = target.admin().snapshot(Duration::from_secs(args.wait))?;
     if args.json {
         return Ok(print_line(json!(snapshot)));
     }

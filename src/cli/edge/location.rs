@@ -21,8 +21,9 @@ use serde_json::{Map, Value, json};
 
 use super::openings::{openings, write_openings};
 use super::requests::{self, ModuleCommand, print_modules};
+use crate::cli::admin::NodeFlags;
 use crate::cli::cluster::status::Unanswered;
-use crate::cli::flags::ConfigFlags;
+use crate::cli::failure::{Exit, Outcome};
 
 /// The longest settings file, with its indentation, bytes.
 const SETTINGS_FILE_BYTES_MAX: usize = 64 * 1024;
@@ -34,7 +35,7 @@ const SETTINGS_FILE_BYTES_MAX: usize = 64 * 1024;
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
-    config: ConfigFlags,
+    node: NodeFlags,
     #[command(subcommand)]
     act: LocationAct,
     /// Seconds to wait for a change to complete
@@ -348,12 +349,11 @@ fn text(value: Option<&str>) -> Option<Value> {
 }
 
 pub(crate) fn run(args: &Args) -> u8 {
-    let settings = match args.config.settings() {
-        Ok(settings) => settings,
-        Err(code) => return code,
+    let target = match args.node.target() {
+        Ok(target) => target,
+        Err(failure) => return Outcome::Err(failure).exit_code(),
     };
-    let socket = &settings.node.admin_socket;
-    let caller = LocationCaller::new(socket, Duration::from_secs(args.wait));
+    let caller = target.locations(Duration::from_secs(args.wait));
     let location = LocationFields::KIND;
     let told = match &args.act {
         LocationAct::List => caller.locations(""),
@@ -400,7 +400,7 @@ pub(crate) fn run(args: &Args) -> u8 {
             EXIT_FINDINGS
         }
         Err(LocationError::Unanswered(error)) => {
-            complain(&Unanswered::from(error).text(socket));
+            complain(&Unanswered::from(error).text(target.address()));
             EXIT_FAILURE
         }
     }

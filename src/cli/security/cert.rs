@@ -8,11 +8,12 @@ use std::time::{Duration, SystemTime};
 use quorate::frame::locations::{RecordId, is_id};
 use quorate::runtime::config::Settings;
 use quorate::runtime::{
-    Authority, GuardKey, LocationCaller, Trust, location_order, trusted, write_certificates,
+    Authority, GuardKey, Trust, location_order, trusted, write_certificates, write_secret,
 };
 use quorate::text::escape;
 use serde_json::Map;
 
+use crate::cli::admin::{NodeFlags, Target};
 use crate::cli::failure::{Failure, Outcome, print_line};
 use crate::cli::flags::ConfigFlags;
 
@@ -29,15 +30,24 @@ pub(crate) enum Args {
     /// Write a new private key and certificate to this node's keys.certificate file
     Node(NodeArgs),
     /// Write the trust file with which edges verify the group's nodes; it holds no secret
-    Trust(AuthorityArgs),
+    Trust(TrustArgs),
     /// Create the credentials of a location's edge, and register them with the running group
     Site(SiteArgs),
 }
 
 #[derive(clap::Args)]
+pub(crate) struct TrustArgs {
+    #[command(flatten)]
+    node: NodeFlags,
+    /// File to write
+    #[arg(long, value_name = "FILE")]
+    to: PathBuf,
+}
+
+#[derive(clap::Args)]
 pub(crate) struct SiteArgs {
     #[command(flatten)]
-    config: ConfigFlags,
+    node: NodeFlags,
     /// Id of the location; it is created if necessary, and must not have a secret yet
     location: String,
     /// Directory to create; must not exist
@@ -71,18 +81,12 @@ pub(crate) struct NodeArgs {
 }
 
 pub(crate) fn run(args: &Args) -> Outcome {
-    let config = match args {
-        Args::Authority(AuthorityArgs { config, .. })
-        | Args::Trust(AuthorityArgs { config, .. })
-        | Args::Site(SiteArgs { config, .. })
-        | Args::Node(NodeArgs { config, .. }) => config,
-    };
-    let settings = config.settings()?;
     let written = match args {
-        Args::Authority(AuthorityArgs { to, .. }) => authority(&settings, to),
-        Args::Trust(AuthorityArgs { to, .. }) => trust(&settings, to),
-        Args::Site(args) => site(args, &settings),
+        Args::Authority(AuthorityArgs { config, to }) => authority(&config.settings()?, to),
+        Args::Trust(args) => trust(&args.node.target()?, &args.to),
+        Args::Site(args) => site(args, &args.node.target()?),
         Args::Node(args) => {
+            let settings = args.config.settings()?;
             let Some(path) = &settings.keys.certificate else {
                 return Err(Failure::usage(
                     "keys.certificate is not set; set it to the file to write",
@@ -106,23 +110,37 @@ fn authority(settings: &Settings, to: &Path) -> Result<String, Failure> {
     Ok(format!("wrote the certificate authority to {}; store it away from the nodes", to.display()))
 }
 
-fn trust(settings: &Settings, to: &Path) -> Result<String, Failure> {
-    let own = settings.keys.certificate.as_ref();
-    let own = own.ok_or_else(|| {
-        Failure::refused("keys.certificate is not set; the trusted authorities are read from it")
-    })?;
-    let text = Trust::text_with_members(own, settings).map_err(Failure::refused)?;
+fn trust(target: &Target, to: &Path) -> Result<String, Failure> {
+    let text = if let Some(settings) = target.settings() {
+        let own = settings.keys.certificate.as_ref().ok_or_else(|| {
+            Failure::refused(
+                "keys.certificate is not set; the trusted authorities are read from it",
+            )
+        })?;
+        Trust::text_with_members(own, settings).map_err(Failure::refused)?
+    } else {
+        target.export("trust")?.unwrap_or_default()
+    };
     write_certificates(to, &text).map_err(Failure::refused)?;
     Ok(format!("wrote {}; copy it to each edge", to.display()))
 }
 
-fn site(args: &SiteArgs, settings: &Settings) -> Result<String, Failure> {
+/// The text of a location's guard key, if the group uses guards.
+fn guard_key(target: &Target, location: RecordId) -> Result<Option<String>, Failure> {
+    let Some(settings) = target.settings() else {
+        return target.export(&format!("guard-key {}", location.as_str()));
+    };
+    let key = settings.edge.guard_key.as_ref().map(|all| GuardKey::read(all)?.of(location));
+    Ok(key.transpose().map_err(Failure::refused)?.map(|key| key.text()))
+}
+
+fn site(args: &SiteArgs, target: &Target) -> Result<String, Failure> {
     let SiteArgs { location, to, .. } = args;
     let id = RecordId::new(location).filter(is_id);
     let id = id.ok_or_else(|| {
         Failure::refused(format_args!("{} is not a valid location id", escape::quoted(location)))
     })?;
-    let caller = LocationCaller::new(&settings.node.admin_socket, TIMEOUT);
+    let caller = target.locations(TIMEOUT);
     let found = caller.find("location", location).map_err(Failure::refused)?;
     if !found["verifier"].is_null() {
         return Err(Failure::refused(format_args!(
@@ -137,11 +155,9 @@ fn site(args: &SiteArgs, settings: &Settings) -> Result<String, Failure> {
         ["secret", "trust.pem", "guard.key"].map(|name| to.join(name));
     let mut flags = format!("--secret-file {} --trust {}", secret.display(), authorities.display());
     let mut write = || {
-        trust(settings, &authorities)?;
-        if let Some(all) = &settings.edge.guard_key {
-            GuardKey::read(all)
-                .and_then(|all| all.of(id)?.write(&guard))
-                .map_err(Failure::refused)?;
+        trust(target, &authorities)?;
+        if let Some(text) = guard_key(target, id)? {
+            write_secret(&guard, &text).map_err(Failure::refused)?;
             flags = format!("{flags} --guard-key {}", guard.display());
         }
         let (what, after) = found["entry"].as_u64().map_or(("create", 0), |entry| ("edit", entry));

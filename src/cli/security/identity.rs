@@ -14,9 +14,9 @@ use quorate::service::IdentityName;
 use quorate::text::escape;
 use serde_json::{Value, json};
 
-use crate::cli::admin::Admin;
+use crate::cli::admin::{Admin, NodeFlags};
 use crate::cli::failure::{Failure, Outcome, print_line};
-use crate::cli::flags::{ConfigFlags, directory};
+use crate::cli::flags::directory;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// A leader without log space or without a quorum drops a change, so it is sent again.
@@ -31,7 +31,7 @@ pub(crate) struct Args {
     #[command(subcommand)]
     action: Action,
     #[command(flatten)]
-    config: ConfigFlags,
+    node: NodeFlags,
     /// Wait this long for each change to take effect
     #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = units::seconds)]
     #[arg(global = true)]
@@ -83,12 +83,12 @@ struct Grants {
 }
 
 pub(crate) fn run(args: &Args) -> Outcome {
-    let settings = args.config.settings()?;
-    let node = Admin(&settings.node.admin_socket);
+    let target = args.node.target()?;
+    let node = target.admin();
     let timeout = Duration::from_secs(args.wait);
     let changed = match &args.action {
         Action::List { json } => return list(node, *json),
-        Action::Issue { .. } if settings.keys.file.is_none() => {
+        Action::Issue { .. } if target.settings().is_some_and(|own| own.keys.file.is_none()) => {
             return Err(Failure::usage("keys.file is not set: identities need a group with keys"));
         }
         Action::Issue { names, dir, replace } => {

@@ -7,8 +7,8 @@ use quorate::runtime::terminal::complain;
 use quorate::runtime::{draw_key, draw_secret, read_keys, write_keys};
 use quorate::stream::keys::{Encryption, KeyKind, Keyring};
 
-use crate::cli::admin::Admin;
-use crate::cli::cluster::status::request;
+use crate::cli::admin::{NodeFlags, Target};
+use crate::cli::cluster::status::Unanswered;
 use crate::cli::failure::{Failure, Outcome, print_line};
 use crate::cli::flags::ConfigFlags;
 
@@ -25,7 +25,7 @@ pub(crate) enum Args {
     /// Remove a key that no longer signs from the key file
     Remove(KeyArgs),
     /// Make the running node reload its key file and certificate, as SIGHUP does
-    Reload(ConfigFlags),
+    Reload(NodeFlags),
     /// Print a key file for clients, with only the client keys
     Clients(ConfigFlags),
     /// Turn AES-256-GCM encryption of datagrams on or off in the key file
@@ -117,7 +117,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
             Ok(format!("removed {} key {id}", kind.name()))
         }),
         Args::Encryption(args) => set_encryption(args),
-        Args::Reload(config) => reload(&config.settings()?),
+        Args::Reload(node) => reload(&node.target()?),
         Args::Clients(config) => {
             let keys = read_keys(key_file(&config.settings()?)?, &[KeyKind::Client]);
             Ok(print_line(keys.map_err(Failure::refused)?.text(&[KeyKind::Client]).trim_end()))
@@ -172,12 +172,12 @@ fn key_file(settings: &Settings) -> Result<&Path, Failure> {
     settings.keys.file.as_deref().ok_or_else(unset)
 }
 
-fn reload(settings: &Settings) -> Outcome {
-    key_file(settings)?;
-    let socket = &settings.node.admin_socket;
-    let reply =
-        request(socket, "reload-keys").map_err(|error| Failure::refused(error.text(socket)));
-    let reply = Admin(socket).accepted(reply?)?;
+fn reload(target: &Target) -> Outcome {
+    target.settings().map(key_file).transpose()?;
+    let node = target.admin();
+    let unanswered =
+        |error: std::io::Error| Failure::refused(Unanswered::from(error).text(target.address()));
+    let reply = node.accepted(node.0.ask("reload-keys").map_err(unanswered)?)?;
     let encryption = if reply["encryption"] == "on" { "; encryption on" } else { "" };
     Ok(print_line(format_args!(
         "keys in use: group {}, client {}; certificate until {}{encryption}",

@@ -4,3 +4,4 @@ pub(crate) mod cert;
 pub(crate) mod credential;
 pub(crate) mod identity;
 pub(crate) mod key;
+pub(crate) mod operator;

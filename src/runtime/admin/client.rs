@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use super::channel::AdminChannel;
 use super::members::{ChangeAccepted, ChangeRequest, ChangeState, Members};
-use super::socket::{ask_leader, ask_value, with_the_leader};
 use super::status::{Snapshot, Standing, Status};
 use crate::text::escape;
 
@@ -65,29 +65,29 @@ pub(crate) fn decode<T: DeserializeOwned>(answer: &Value) -> Result<T, AdminErro
     T::deserialize(answer).map_err(|error| AdminError::Answer(error.to_string()))
 }
 
-/// A client of the admin socket at this path.
+/// A client of one node.
 #[derive(Clone, Copy)]
-pub(crate) struct AdminClient<'a>(pub(crate) &'a Path);
+pub(crate) struct AdminClient<'a>(pub(crate) &'a dyn AdminChannel);
 
 impl AdminClient<'_> {
     /// Returns the node's answer, which may be a refusal.
     pub(crate) fn ask(self, command: &str) -> Result<Value, AdminError> {
-        ask_value(self.0, command).map_err(|error| self.unreachable(error))
+        self.0.ask(command).map_err(|error| self.unreachable(error))
     }
 
     /// Has the node forward the command to the leader.
     pub(crate) fn ask_leader(self, command: &str) -> Result<Value, AdminError> {
-        ask_leader(self.0, command).map_err(|error| self.unreachable(error))
+        self.0.ask_leader(command).map_err(|error| self.unreachable(error))
     }
 
     fn unreachable(self, error: io::Error) -> AdminError {
-        AdminError::Unreachable { socket: self.0.to_owned(), error }
+        AdminError::Unreachable { socket: self.0.address().to_owned(), error }
     }
 
     /// Turns an answer that is a refusal into an error.
     pub(crate) fn accepted(self, answer: Value) -> Result<Value, AdminError> {
         match answer["error"].as_str() {
-            Some(reason) => Err(AdminError::Refused(with_the_leader(self.0, reason))),
+            Some(reason) => Err(AdminError::Refused(self.0.with_the_leader(reason))),
             None => Ok(answer),
         }
     }

@@ -28,11 +28,24 @@ impl Display for Role {
     }
 }
 
+impl core::str::FromStr for Role {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let mut roles = [Self::View, Self::Operate, Self::Unsafe].into_iter();
+        roles.find(|role| role.to_string().eq_ignore_ascii_case(text)).ok_or_else(|| {
+            format!("unknown role {}; expected view, operate or unsafe", escape::quoted(text))
+        })
+    }
+}
+
 /// An admin command, named by the first word of a request line.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Command {
     Status,
     Members,
+    Group,
+    Export,
     Locations,
     Tasks,
     Look,
@@ -62,6 +75,8 @@ pub(crate) enum Command {
 const COMMANDS: &[(&str, Command, Role)] = &[
     ("status", Command::Status, Role::View),
     ("members", Command::Members, Role::View),
+    ("group", Command::Group, Role::View),
+    ("export", Command::Export, Role::Operate),
     ("locations", Command::Locations, Role::View),
     ("tasks", Command::Tasks, Role::View),
     ("look", Command::Look, Role::View),
@@ -88,6 +103,14 @@ const COMMANDS: &[(&str, Command, Role)] = &[
 
 /// The error of a command that only the leader runs. Released tools look for these words.
 pub(crate) const NOT_LEADER: &str = "this node does not lead";
+
+/// The path at which the HTTP server takes admin commands.
+#[cfg(feature = "http")]
+pub(crate) const HTTP_PATH: &str = "/admin";
+
+/// An HTTPS client that offers this ALPN protocol always gets the node's certificate.
+#[cfg(feature = "http")]
+pub(crate) const NODE_PROTOCOL: &[u8] = b"quorate";
 
 /// The owner in a grant of all private streams.
 pub(crate) const ALL_STREAMS: &str = "*";
@@ -121,6 +144,7 @@ impl<'a> Request<'a> {
         use Command::{Credential, Frame, Identities, Relayed, ReloadKeys, Snapshot, Stages, Stop};
         match self.command {
             Stop => self.argument == "group",
+            Command::Group | Command::Export => false,
             Command::Recover => false,
             // `Credential` has a secret answer, and any viewer can fetch a forwarded one.
             Snapshot | ReloadKeys | Relayed | Frame | Stages | Identities | Credential => false,

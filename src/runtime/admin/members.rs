@@ -29,6 +29,8 @@ pub struct LocatedMember {
     pub member: Member,
     /// `None` while the member's DNS name is unresolved.
     pub address: Option<SocketAddr>,
+    /// Whether the node has heard the member within the last 3 s. `None` from an older release.
+    pub reachable: Option<bool>,
 }
 
 /// One entry of a member list.

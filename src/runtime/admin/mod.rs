@@ -1,13 +1,21 @@
-//! Admin commands: the local socket, authorization, and forwarding to the leader.
+//! Admin commands: the local socket, remote operators, authorization, and forwarding to the leader.
 
 pub(crate) mod authorization;
+pub(crate) mod channel;
 pub(crate) mod client;
 pub(crate) mod commands;
 pub(crate) mod forward;
+pub(crate) mod group;
 #[doc(hidden)]
 pub mod members;
+#[cfg(feature = "cli")]
+pub(crate) mod operator_file;
+#[cfg(feature = "http")]
+pub(crate) mod operators;
 pub(crate) mod peers;
 pub(crate) mod recovery;
+#[cfg(feature = "cli")]
+pub(crate) mod remote;
 pub(crate) mod socket;
 #[doc(hidden)]
 pub mod status;

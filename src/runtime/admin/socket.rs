@@ -11,19 +11,16 @@ use mio::{Interest, Registry, Token};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::status::{Role, Status};
 use crate::io::peer::Peer;
 
 /// Connections at once.
 const CONNECTIONS_MAX: usize = 16;
 /// Longest request line, bytes.
-const REQUEST_BYTES_MAX: usize = 4096;
+pub(super) const REQUEST_BYTES_MAX: usize = 4096;
 /// First token of connections; lower ones belong to the control thread.
 pub(crate) const FIRST_TOKEN: usize = 16;
 /// How long a client of the socket waits for its answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often it is looked whether the leader has answered.
-const RELAY_INTERVAL: Duration = Duration::from_millis(2);
 
 /// The listening side, polled by the control thread.
 #[derive(Debug)]
@@ -168,31 +165,6 @@ fn read_answer(stream: impl Read) -> io::Result<String> {
 pub fn ask_value(path: &Path, request: &str) -> io::Result<Value> {
     let answer = ask(path, request)?;
     serde_json::from_str(&answer).map_err(|why| io::Error::new(ErrorKind::InvalidData, why))
-}
-
-/// Sends a request to the leader through the node at `path`. Without certificates, a node that does not lead refuses it.
-///
-/// # Errors
-/// As with [`ask_value`].
-pub fn ask_leader(path: &Path, order: &str) -> io::Result<Value> {
-    let answer = ask_value(path, &format!("lead {order}"))?;
-    let Some(number) = answer["relayed"].as_u64() else { return Ok(answer) };
-    loop {
-        let said = ask_value(path, &format!("relayed {number}"))?;
-        if said["waits"] != true {
-            return Ok(said);
-        }
-        std::thread::sleep(RELAY_INTERVAL);
-    }
-}
-
-/// Appends the leader's id to the error `why`, if it says that the node at `path` does not lead.
-#[must_use]
-pub fn with_the_leader(path: &Path, why: &str) -> String {
-    let status = why.contains("does not lead").then(|| ask_as::<Status>(path, "status")).flatten();
-    let leader =
-        status.filter(|status| status.role != Role::Leader).and_then(|status| status.leader);
-    leader.map_or_else(|| why.to_owned(), |leader| format!("{why}: node {leader} does"))
 }
 
 /// The node's typed answer. `None` if the node is not running or refuses the request.

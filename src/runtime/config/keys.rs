@@ -661,6 +661,12 @@ pub const KEYS: &[Key] = &[
         "Users and @groups that may also run commands that put acknowledged data at risk, such as lowering the durability level.",
     ),
     key(
+        "access.operators",
+        Takes::Path,
+        Default::Absent("`operators` in the directory of `keys.file`"),
+        "File that lists the operators who may use `--remote` and the web console, with their roles; see `quorate operator`. A change takes effect at once.",
+    ),
+    key(
         "faults.loss",
         Takes::Probability,
         Default::Text("0"),

@@ -309,6 +309,16 @@ impl Settings {
         &self.effective
     }
 
+    /// The value of `access.operators`.
+    #[cfg(feature = "http")]
+    pub(crate) fn operator_list(&self) -> Option<PathBuf> {
+        let (_, assigned) = self.effective.iter().find(|(name, _)| name == "access.operators")?;
+        match &assigned.as_ref()?.value {
+            super::value::Value::Path(path) => Some(path.clone()),
+            _ => None,
+        }
+    }
+
     /// This node's entry in the member list.
     #[must_use]
     pub fn own(&self) -> &MemberSettings {

@@ -56,6 +56,13 @@ pub(super) fn chosen_toml(settings: &Settings, folder: &Path) -> String {
     write_toml(settings, false, Some(folder))
 }
 
+impl Settings {
+    /// Only the keys that were set explicitly, with absolute paths.
+    pub(crate) fn explicit_toml(&self) -> String {
+        write_toml(self, false, None)
+    }
+}
+
 fn write_toml(settings: &Settings, all: bool, folder: Option<&Path>) -> String {
     let mut text = String::new();
     let mut open = String::new();

@@ -2,6 +2,7 @@
 //!
 //! The control thread takes one job per duty cycle, after its elections, and never waits for the HTTP thread.
 
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -72,15 +73,17 @@ pub(crate) enum Refusal {
     Malformed,
     Tls,
     Evicted,
+    Unauthenticated,
 }
 
 impl Refusal {
-    pub(crate) const ALL: [(Self, &str); 5] = [
+    pub(crate) const ALL: [(Self, &str); 6] = [
         (Self::Slow, "slow"),
         (Self::Oversize, "oversize"),
         (Self::Malformed, "malformed"),
         (Self::Tls, "tls"),
         (Self::Evicted, "evicted"),
+        (Self::Unauthenticated, "unauthenticated"),
     ];
 }
 
@@ -104,6 +107,8 @@ pub(crate) struct ControlEnd {
     pub(crate) jobs: Receiver<Job>,
     /// Why a changed `http.certificate` is not in use.
     pub(crate) certificate_errors: Receiver<String>,
+    /// The address and the cause of a failed login.
+    pub(crate) login_failures: Receiver<(IpAddr, String)>,
     pub(crate) state: Arc<SharedState>,
     /// Wakes the control thread.
     pub(crate) waker: Arc<dyn Wake>,
@@ -115,6 +120,7 @@ type Cached = Option<(Instant, Result<Arc<Sample>, BridgeError>)>;
 pub(crate) struct Bridge {
     jobs: Sender<Job>,
     certificate_errors: Sender<String>,
+    login_failures: Sender<(IpAddr, String)>,
     pub(super) state: Arc<SharedState>,
     waker: Arc<dyn Wake>,
     sample: tokio::sync::Mutex<Cached>,
@@ -123,14 +129,19 @@ pub(crate) struct Bridge {
 /// `waker` wakes the control thread.
 pub(crate) fn bridge(waker: Arc<dyn Wake>) -> (Bridge, ControlEnd) {
     let (jobs, errors, state) = (bounded(JOBS_MAX), bounded(1), Arc::<SharedState>::default());
+    let (failures, login_failures) = bounded(1);
     let bridge = Bridge {
+        login_failures: failures,
         jobs: jobs.0,
         certificate_errors: errors.0,
         state: Arc::clone(&state),
         waker: Arc::clone(&waker),
         sample: tokio::sync::Mutex::default(),
     };
-    (bridge, ControlEnd { jobs: jobs.1, certificate_errors: errors.1, state, waker })
+    (
+        bridge,
+        ControlEnd { jobs: jobs.1, certificate_errors: errors.1, login_failures, state, waker },
+    )
 }
 
 impl Bridge {
@@ -191,6 +202,12 @@ impl Bridge {
 
     pub(super) fn count(&self, refusal: Refusal) {
         self.state.refusals[refusal as usize].fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn report_login(&self, address: IpAddr, why: String) {
+        self.count(Refusal::Unauthenticated);
+        // Failures that find the queue full are only counted.
+        let _ = self.login_failures.try_send((address, why));
     }
 
     pub(super) fn report_certificate(&self, error: String) {

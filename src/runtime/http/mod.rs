@@ -2,6 +2,7 @@
 //!
 //! The server has its own thread. It reads the shared counters, and reaches the control thread only through [`bridge`].
 
+mod admin;
 pub(crate) mod bridge;
 mod connection;
 pub(crate) mod context;

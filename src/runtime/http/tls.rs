@@ -12,11 +12,9 @@ use rustls::server::ClientHello;
 use rustls::version::TLS13;
 
 use super::bridge::Bridge;
+use crate::runtime::admin::commands::NODE_PROTOCOL;
 use crate::runtime::security::certificates::{CertificateFileError, provider};
 use crate::runtime::security::key_file::read_secret;
-
-/// A client that offers this ALPN protocol always gets the node's certificate.
-const NODE_PROTOCOL: &[u8] = b"quorate";
 
 /// The inode and the time of its last change.
 type Version = Option<(u64, i64, i64)>;

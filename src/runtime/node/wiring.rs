@@ -15,6 +15,8 @@ use super::control::core_link::CoreLink;
 use super::control::crash_watch::CrashWatch;
 use super::control::disk_health::DiskHealth;
 use super::control::drop_stats::DropStats;
+use super::control::exports::Exports;
+use super::control::group_survey::GroupSurvey;
 use super::control::health::HealthHandler;
 #[cfg(feature = "http")]
 use super::control::http::HttpHandler;
@@ -242,6 +244,8 @@ pub(super) fn wire<E: Environment, S: Service + Clone>(
         responder: Responder::new(settings),
         access: Access::new(settings.access.clone()),
         forwarded: Forwarded::default(),
+        survey: GroupSurvey::default(),
+        exports: Exports::new(settings),
         core: CoreLink { channels: control_link, waker: Arc::new(bells.core.1) },
         store,
         shared,

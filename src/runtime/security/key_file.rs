@@ -128,7 +128,7 @@ pub(crate) fn replace(fresh: &Path, path: &Path, text: &str) -> io::Result<()> {
 }
 
 /// Like [`replace`]; `owner` receives the file if `path` does not exist yet.
-fn replace_for(owner: Owner, fresh: &Path, path: &Path, text: &str) -> io::Result<()> {
+pub(crate) fn replace_for(owner: Owner, fresh: &Path, path: &Path, text: &str) -> io::Result<()> {
     let mut file = owner.create_replacement(fresh, path, 0o600)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;

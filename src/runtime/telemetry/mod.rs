@@ -2,6 +2,8 @@
 
 pub mod counters;
 pub(crate) mod event_file;
+#[cfg(feature = "http")]
+pub(crate) mod event_page;
 pub(crate) mod event_queue;
 pub(crate) mod event_reader;
 pub mod event_sink;

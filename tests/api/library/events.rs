@@ -208,7 +208,7 @@ fn status_and_members_keep_their_keys_in_order() {
     assert_eq!(keys(&members), "members from change");
     assert_eq!(
         keys(&members["members"][0]),
-        "node name role priority solo data control catch_up address"
+        "node name role priority solo data control catch_up address reachable"
     );
     assert_eq!(keys(&members["change"]), "number state why");
 }

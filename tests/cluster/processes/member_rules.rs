@@ -33,7 +33,11 @@ fn list(group: &mut Group, what: &str, holds: impl Fn(&[Value]) -> bool) -> Vec<
         let told = running.iter().map(|node| group.run(*node, "members", &["--all", "--json"]));
         // One that is only starting says nothing yet.
         let lists = told.map(|told| serde_json::from_str::<Value>(&out(&told)).unwrap_or_default());
-        let lists: Vec<_> = lists.map(|told| told["members"].clone()).collect();
+        let mut lists: Vec<_> = lists.map(|told| told["members"].clone()).collect();
+        // Reachability is each node's own observation, and no part of the list.
+        for member in lists.iter_mut().filter_map(Value::as_array_mut).flatten() {
+            member.as_object_mut().unwrap().remove("reachable");
+        }
         if let Some(first) = lists[0].as_array()
             && lists.iter().all(|list| *list == lists[0])
             && holds(first)

@@ -3,6 +3,8 @@
 
 #[path = "../../support/group.rs"]
 mod group;
+#[path = "../../support/hosts.rs"]
+mod hosts;
 #[path = "../../support/programs.rs"]
 mod programs;
 
@@ -19,6 +21,7 @@ mod panics;
 mod placement;
 mod program;
 mod publishing;
+mod remote;
 mod shared_memory;
 mod subscribers;
 mod upgrade;

@@ -62,6 +62,9 @@ fn a_group_of_three_grows_to_five_under_load_and_survives_two_losses() {
     group.replay_all().assert_holds(&caller);
     // What the log says holds for all of them, whatever their configurations say.
     group = group.start_all();
+    group.wait_until("all hear each other", |statuses| {
+        statuses.iter().all(|status| status["present"].as_array().unwrap().len() == 5)
+    });
     let lists: Vec<_> = (0..5).map(|node| out(&group.run(node, "members", &[]))).collect();
     assert!(lists.iter().all(|list| *list == lists[0] && list.lines().count() == 6), "{lists:#?}");
     group.stop_all();

@@ -2,7 +2,7 @@
 //! and the node forwards changes to the leader.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::sleep;
@@ -14,7 +14,7 @@ use serde_json::{Map, Value, json};
 use super::views::{
     Clients, Incidents, Ledger, Location, LocationList, Ownership, Secret, Stored, to_json, view,
 };
-use crate::runtime::admin::socket::{ask_leader, ask_value, with_the_leader};
+use crate::runtime::admin::channel::AdminChannel;
 use crate::runtime::edge::net::secret::draw_location_secret;
 use crate::runtime::edge::net::secret::random_id;
 use crate::text::escape;
@@ -32,7 +32,7 @@ pub(crate) const TRIES_MAX: u32 = 16;
 /// `kind` is `"location"`, `"system"` or `"module"`.
 #[derive(Clone, Debug)]
 pub struct LocationCaller {
-    socket: PathBuf,
+    node: Arc<dyn AdminChannel>,
     patience: Duration,
     cancel: Arc<AtomicBool>,
 }
@@ -56,7 +56,11 @@ impl LocationCaller {
     /// commit.
     #[must_use]
     pub fn new(socket: &Path, patience: Duration) -> Self {
-        Self { socket: socket.into(), patience, cancel: Arc::default() }
+        Self::through(Arc::new(socket.to_owned()), patience)
+    }
+
+    pub(crate) fn through(node: Arc<dyn AdminChannel>, patience: Duration) -> Self {
+        Self { node, patience, cancel: Arc::default() }
     }
 
     /// Cancels requests in progress once `cancel` is set. A request that no module has received
@@ -70,8 +74,8 @@ impl LocationCaller {
         self.cancel.load(Ordering::Acquire)
     }
 
-    pub(crate) fn socket(&self) -> &Path {
-        &self.socket
+    pub(crate) fn node(&self) -> &dyn AdminChannel {
+        &*self.node
     }
 
     /// Returns this node's view of all records if `which` is empty, or of one if it is `"KIND ID"`.
@@ -79,7 +83,7 @@ impl LocationCaller {
     /// # Errors
     /// The node rejects the query or does not respond.
     pub fn locations(&self, which: &str) -> Result<Value, LocationError> {
-        taken(ask_value(&self.socket, format!("locations {which}").trim_end())?)
+        taken(self.node.ask(format!("locations {which}").trim_end())?)
     }
 
     /// Returns one record, or JSON null if it does not exist.
@@ -210,10 +214,8 @@ impl LocationCaller {
     }
 
     fn lead(&self, order: &str) -> Result<Value, LocationError> {
-        taken(ask_leader(&self.socket, order)?).map_err(|error| match error {
-            LocationError::Refused(why) => {
-                LocationError::Refused(with_the_leader(&self.socket, &why))
-            }
+        taken(self.node.ask_leader(order)?).map_err(|error| match error {
+            LocationError::Refused(why) => LocationError::Refused(self.node.with_the_leader(&why)),
             other => other,
         })
     }

@@ -16,7 +16,6 @@ use super::views::{
 use crate::edge::{Act, Charge, TASK_TEXT_BYTES_MAX, TaskEnd, Told};
 use crate::frame::crc::crc32c;
 use crate::frame::locations::STAGES;
-use crate::runtime::admin::socket::{ask_leader, with_the_leader};
 use crate::runtime::edge::net::secret::digits;
 use crate::runtime::edge::net::secret::random_id;
 use crate::runtime::edge::supervisor::{CANCELLED, FILE_BYTES_MAX, is_file_name};
@@ -237,9 +236,9 @@ impl LocationCaller {
             } else if order.len() > ORDER_BYTES_MAX {
                 refused("the argument is too long for one request; pass large data in a file")
             } else {
-                match ask_leader(self.socket(), &order) {
+                match self.node().ask_leader(&order) {
                     Ok(answer) => match answer["error"].as_str() {
-                        Some(why) => refused(&with_the_leader(self.socket(), why)),
+                        Some(why) => refused(&self.node().with_the_leader(why)),
                         None => Ok((number, until)),
                     },
                     Err(error) if open.is_empty() => return Err(error.into()),
@@ -266,10 +265,10 @@ impl LocationCaller {
         loop {
             if self.is_cancelled() {
                 for recall in recalls.drain(..) {
-                    let _ = ask_leader(self.socket(), &recall); // its end says whether that helped
+                    let _ = self.node().ask_leader(&recall); // its end says whether that helped
                 }
             }
-            match ask_leader(self.socket(), &format!("tasks {number}")) {
+            match self.node().ask_leader(&format!("tasks {number}")) {
                 Ok(answer) if !answer["end"].is_null() => return ClientEnd::of(&answer["end"]),
                 Ok(answer) if answer["refused"] != true => {}
                 _ => return unknown("the leader changed; the request may have been executed"),
@@ -319,7 +318,7 @@ impl LocationCaller {
     pub fn status(&self, location: &str) -> Result<Vec<Value>, LocationError> {
         let modules = self.modules_of("location", location)?;
         let reachable = location.is_empty() || {
-            let reply = ask_leader(self.socket(), &format!("locations location {location}"))?;
+            let reply = self.node().ask_leader(&format!("locations location {location}"))?;
             let edge = view::<Lookup<()>>(&reply).edge.unwrap_or_default();
             edge.connected || edge.group_acts_with.is_some()
         };

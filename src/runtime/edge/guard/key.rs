@@ -64,9 +64,13 @@ impl GuardKey {
     /// # Errors
     /// The file cannot be written.
     pub fn write(&self, path: &Path) -> Result<(), String> {
+        write_secret(path, &self.text()).map_err(|error| error.to_string())
+    }
+
+    /// The text of a key file.
+    pub(crate) fn text(&self) -> String {
         let whose = self.location.as_ref().map_or(ALL, RecordId::as_str);
-        let text = format!("{HEAD} {whose} {}\n", digits(&self.secret));
-        write_secret(path, &text).map_err(|error| error.to_string())
+        format!("{HEAD} {whose} {}\n", digits(&self.secret))
     }
 
     /// The location that this key belongs to, or `None` for the cluster key.

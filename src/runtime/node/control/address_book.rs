@@ -275,6 +275,11 @@ impl AddressBook {
         self.contacts.get(usize::from(node.0))?.heard
     }
 
+    /// The feature level that the member last reported, or 0.
+    pub(crate) fn feature_level(&self, node: NodeId) -> Option<u64> {
+        Some(self.contacts.get(usize::from(node.0))?.feature_level)
+    }
+
     /// A member other than `own` that has not reported support for DNS names.
     pub(crate) fn outdated_member(&self, own: NodeId) -> Option<NodeId> {
         self.member_below(NAMES_LEVEL, own)
@@ -282,9 +287,8 @@ impl AddressBook {
 
     /// A member other than `own` that has not reported this feature level.
     pub(crate) fn member_below(&self, wanted: u64, own: NodeId) -> Option<NodeId> {
-        let level = |node: NodeId| Some(self.contacts.get(usize::from(node.0))?.feature_level);
         let mut others = self.located.members().map(ListedMember::node);
-        others.find(|node| *node != own && level(*node) < Some(wanted))
+        others.find(|node| *node != own && self.feature_level(*node) < Some(wanted))
     }
 
     /// The feature level that the log's member lists have used.

@@ -45,7 +45,7 @@ impl<E: Storage> ControlThread<E> {
                 let _ = reply.send(answer);
             }
             Some(Job::Sample { reply }) if !reply.is_closed() => {
-                let (status, members) = (self.status(now), self.members.status());
+                let (status, members) = (self.status(now), self.members.status(&self.election));
                 let records = self.locations.known.all();
                 let records =
                     records.filter(|kept| kept.record.kind() == Some(RecordKind::Location));
@@ -90,7 +90,10 @@ impl<E: Storage> ControlThread<E> {
                     let reply = TransferCommand::Say(from, number, answer.to_string());
                     self.catch_up.order(now, from, reply);
                 }
-                Passed::Said { from, number, text } => self.forwarded.answered(from, number, text),
+                Passed::Said { from, number, text } => {
+                    self.survey.answered(from, number, &text);
+                    self.forwarded.answered(from, number, text);
+                }
             }
         }
     }
@@ -139,7 +142,12 @@ impl<E: Storage> ControlThread<E> {
         let Request { name, command, argument, .. } = *request;
         match command {
             Command::Status => answer(&self.status(now)),
-            Command::Members => answer(&self.members.status()),
+            Command::Members => answer(&self.members.status(&self.election)),
+            Command::Group => {
+                let own = self.status(now);
+                self.survey.request(now, own, self.keys.certificates.is_used())
+            }
+            Command::Export => self.exports.answer(argument, self.members.changes.list()),
             Command::Member => self.members.request(now, argument),
             Command::Locations => self.locations.json(now, argument),
             Command::Location => {
@@ -189,7 +197,9 @@ impl<E: Storage> ControlThread<E> {
                 let answer = self.identities.request((argument, who), node, &self.core);
                 answer.unwrap_or_else(|error| error)
             }
-            Command::Relayed => self.forwarded.answer(now, argument),
+            Command::Relayed => {
+                self.survey.result(argument).unwrap_or_else(|| self.forwarded.answer(now, argument))
+            }
             Command::Frame => self.request_frame(argument, now),
             Command::Stages => self.request_stages(who, argument, now),
         }

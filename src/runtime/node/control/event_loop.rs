@@ -168,6 +168,7 @@ impl<E: Storage> ControlThread<E> {
         self.keys.look(now, self.feature_level.level_in_use(), &mut self.events);
         #[cfg(feature = "http")]
         self.serve_http(now);
+        self.survey.poll(now, &self.members, &mut self.catch_up);
         if let Some(subscribers) = &mut self.subscribers {
             subscribers.look(now, &self.keys, self.view.is_current(), &mut self.events);
         }

@@ -9,17 +9,20 @@ use crate::types::Nanos;
 
 /// The shortest time between two events about refusals.
 const REPORT_NS: u64 = 60 * Nanos::SECOND;
+/// The shortest time between two events about failed logins.
+const LOGIN_REPORT_NS: u64 = Nanos::SECOND;
 
 pub(crate) struct HttpHandler {
     end: ControlEnd,
     /// The number of refusals at the last event.
     reported: u64,
     report_at: Nanos,
+    report_login_at: Nanos,
 }
 
 impl HttpHandler {
     pub(crate) fn new(end: ControlEnd, keys: &KeyHandler) -> Self {
-        let handler = Self { end, reported: 0, report_at: Nanos(0) };
+        let handler = Self { end, reported: 0, report_at: Nanos(0), report_login_at: Nanos(0) };
         handler.share_certificate(keys);
         handler
     }
@@ -51,6 +54,13 @@ impl HttpHandler {
             let text =
                 format!("cannot reload http.certificate, so the old one stays in use: {error}");
             events.emit(EventCode::HTTP_CERTIFICATE_UNUSABLE, text, json!({"error": error}));
+        }
+        if now >= self.report_login_at
+            && let Ok((address, why)) = self.end.login_failures.try_recv()
+        {
+            self.report_login_at = now.plus(LOGIN_REPORT_NS);
+            let text = format!("refused an operator login from {address}: {why}");
+            events.emit(EventCode::LOGIN_FAILED, text, json!({"remote": address, "error": why}));
         }
         let refusals = self.end.state.refusals();
         let total: u64 = refusals.iter().map(|(_, count)| count).sum();

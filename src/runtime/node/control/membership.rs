@@ -275,10 +275,12 @@ impl Membership {
     }
 
     /// The answer to the admin command `members`.
-    pub(super) fn status(&self) -> Members {
+    pub(super) fn status(&self, election: &Election) -> Members {
         let locate = |(member, located): (Member, &ListedMember)| {
             let address = Some(SocketAddr::from(located.data));
-            LocatedMember { member, address: address.filter(|at| !at.ip().is_unspecified()) }
+            let address = address.filter(|at| !at.ip().is_unspecified());
+            let reachable = Some(election.present().any(|node| node.0 == member.node));
+            LocatedMember { member, address, reachable }
         };
         let members = Member::all(self.changes.list()).zip(self.addresses.located().all());
         let (number, fate) = self.changes.fate();

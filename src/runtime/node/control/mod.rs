@@ -16,7 +16,9 @@ pub(crate) mod drop_stats;
 mod encryption;
 mod ended;
 mod event_loop;
+pub(crate) mod exports;
 mod feature_level;
+pub(crate) mod group_survey;
 pub(crate) mod health;
 #[cfg(feature = "http")]
 pub(crate) mod http;

@@ -12,6 +12,8 @@ use super::core_link::CoreLink;
 use super::crash_watch::CrashWatch;
 use super::disk_health::DiskHealth;
 use super::drop_stats::DropStats;
+use super::exports::Exports;
+use super::group_survey::GroupSurvey;
 use super::health::HealthHandler;
 use super::identities::IdentityHandler;
 use super::key_reload::KeyHandler;
@@ -92,6 +94,8 @@ pub(crate) struct ControlThread<E: Storage> {
     pub(crate) responder: Responder,
     pub(crate) access: Access,
     pub(crate) forwarded: Forwarded,
+    pub(crate) survey: GroupSurvey,
+    pub(crate) exports: Exports,
     pub(crate) core: CoreLink,
     pub(crate) store: Arc<NodeStateStore<FileOf<E>>>,
     pub(crate) shared: Shared,

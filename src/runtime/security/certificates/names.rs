@@ -116,7 +116,8 @@ fn same_name(one: &str, other: &str) -> bool {
     one.trim_end_matches('.').eq_ignore_ascii_case(other.trim_end_matches('.'))
 }
 
-/// Accepts a server whose certificate has a trusted issuer and identifies the dialled member.
+/// Accepts a server whose certificate has a trusted issuer and identifies the dialled member. A host that
+/// is dialled by its address may be any member.
 #[derive(Debug)]
 pub(super) struct MemberVerifier {
     pub(super) roots: Arc<RootCertStore>,
@@ -138,6 +139,12 @@ impl ServerCertVerifier for MemberVerifier {
         let all = algorithms.all;
         verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, all)?;
         let mut nodes = (0..NODES_MAX as u16).map(NodeId);
+        if !dialled.to_str().ends_with(NODE_NAME_SUFFIX) {
+            if !nodes.any(|node| names.check(certificate, node).is_ok()) {
+                verify_server_name(&parsed, dialled)?;
+            }
+            return Ok(ServerCertVerified::assertion());
+        }
         let node = nodes.find(|node| names.server_name(*node) == *dialled);
         let checked = names.check(certificate, node.ok_or(CertificateError::NotValidForName)?);
         checked.map_err(|mismatch| CertificateError::Other(OtherError(Arc::new(mismatch))))?;

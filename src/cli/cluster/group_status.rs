@@ -1,0 +1,106 @@
+//! `quorate status --group`: shows every member in one table.
+
+use std::io::{self, Write};
+use std::time::Duration;
+
+use jiff::Timestamp;
+use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
+use quorate::runtime::admin::client::decode;
+use quorate::runtime::admin::group::{GroupStatus, MemberRow};
+use quorate::runtime::status::Role;
+use quorate::runtime::terminal::{Screen, with_stdout};
+use quorate::text::escape;
+use serde_json::{Value, json};
+
+use super::status::Unanswered;
+use crate::cli::admin::Target;
+use crate::cli::failure::{Failure, Outcome};
+
+const WATCH_INTERVAL: Duration = Duration::from_secs(1);
+const HEADINGS: [&str; 9] =
+    ["NODE", "NAME", "ROLE", "REACHABLE", "LAG", "LAG BYTES", "TRANSPORT", "VERSION", "PROBLEMS"];
+
+pub(super) fn run(target: &Target, json: bool, watch: bool) -> Outcome {
+    let mut latest: Result<_, String> = Ok(fetch(target)?);
+    let mut screen = Screen::new(watch && !json);
+    Ok(with_stdout(|out| {
+        loop {
+            let mut text = Vec::new();
+            if watch && !json {
+                writeln!(text, "{:.0}", Timestamp::now())?;
+            }
+            match &latest {
+                // The node's own answer, so that the keys of a newer node are kept.
+                Ok((_, answer)) if json => writeln!(text, "{}", escape::json(&answer.to_string()))?,
+                Ok((table, _)) => print(&mut text, table)?,
+                Err(why) if json => {
+                    writeln!(text, "{}", escape::json(&json!({"error": why}).to_string()))?;
+                }
+                Err(why) => writeln!(text, "{}", escape::text(why))?,
+            }
+            screen.show(out, &text)?;
+            if !watch {
+                let has_quorum = latest.as_ref().is_ok_and(|(table, _)| table.quorum);
+                return Ok(if has_quorum { EXIT_DONE } else { EXIT_FINDINGS });
+            }
+            std::thread::sleep(WATCH_INTERVAL);
+            latest = fetch(target).map_err(Failure::into_message);
+        }
+    }))
+}
+
+fn fetch(target: &Target) -> Result<(GroupStatus, Value), Failure> {
+    let answer = target.admin().0.ask_and_wait("group");
+    let answer = answer.map_err(|error| Unanswered::from(error).failure(target.address()))?;
+    if answer["error"].as_str().is_some_and(|why| why.starts_with("unknown order")) {
+        return Err(Failure::refused(
+            "this node's release has no group status; ask a member that is upgraded",
+        ));
+    }
+    Ok((decode(&answer)?, answer))
+}
+
+fn print(out: &mut dyn Write, table: &GroupStatus) -> io::Result<()> {
+    let name = if table.group_name.is_empty() { &table.group } else { &table.group_name };
+    let state = match table.leader {
+        Some(leader) if table.quorum => format!("node {leader} leads in term {}", table.term),
+        _ => "NO QUORUM".to_owned(),
+    };
+    writeln!(out, "group {}, seen from node {}: {state}", escape::text(name), table.node)?;
+    let mut rows = vec![HEADINGS.map(str::to_owned)];
+    rows.extend(table.members.iter().map(cells));
+    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max();
+    let widths: Vec<_> = (0..HEADINGS.len()).map(|column| width(column).unwrap_or(0)).collect();
+    for row in &rows {
+        let padded = row.iter().zip(&widths).map(|(cell, &width)| format!("{cell:width$}"));
+        writeln!(out, "{}", padded.collect::<Vec<_>>().join("  ").trim_end())?;
+    }
+    if !table.members_asked && table.members.len() > 1 {
+        writeln!(out, "Without keys.certificate, other members cannot be asked for details.")?;
+    }
+    Ok(())
+}
+
+fn cells(row: &MemberRow) -> [String; 9] {
+    let known = |cell: Option<String>| cell.unwrap_or_else(|| "-".to_owned());
+    let role = match row.role {
+        Some(Role::Leader) => "leader",
+        _ if !row.voter => "observer",
+        Some(Role::Follower) => "follower",
+        Some(Role::None) => "none",
+        None => "-",
+    };
+    let level = row.feature_level.map(|level| format!(" (level {level})")).unwrap_or_default();
+    let cells = [
+        row.node.to_string(),
+        row.name.clone(),
+        role.to_owned(),
+        if row.reachable { "yes" } else { "NO" }.to_owned(),
+        known(row.lag_entries.map(|entries| entries.to_string())),
+        known(row.lag_bytes.map(|bytes| bytes.to_string())),
+        known(row.transport.clone()),
+        known(row.version.as_ref().map(|version| format!("{version}{level}"))),
+        known((!row.problems.is_empty()).then(|| row.problems.join("; "))),
+    ];
+    cells.map(|cell| escape::text(&cell).into_owned())
+}

@@ -1,0 +1,264 @@
+//! The answer to the admin command `group`: one row for each member, computed from the members' statuses.
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::members::Member;
+use super::status::{Role, Standing, Status};
+use crate::runtime::security::certificates::EXPIRY_WARNING;
+
+/// The whole group, as one node sees it.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct GroupStatus {
+    pub(crate) group: String,
+    pub(crate) group_name: String,
+    /// The node that collected the table.
+    pub(crate) node: u16,
+    pub(crate) leader: Option<u16>,
+    pub(crate) term: u64,
+    pub(crate) quorum: bool,
+    /// False without certificates: nodes then accept no commands from each other.
+    pub(crate) members_asked: bool,
+    pub(crate) members: Vec<MemberRow>,
+}
+
+/// One member. `None` stands for a value that is unknown.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct MemberRow {
+    pub(crate) node: u16,
+    pub(crate) name: String,
+    pub(crate) voter: bool,
+    pub(crate) priority: u8,
+    pub(crate) role: Option<Role>,
+    pub(crate) standing: Option<Standing>,
+    pub(crate) reachable: bool,
+    /// Time since the collecting node last heard an unreachable member.
+    pub(crate) silent_ms: Option<u64>,
+    pub(crate) lag_entries: Option<u64>,
+    pub(crate) lag_bytes: Option<u64>,
+    pub(crate) transport: Option<String>,
+    pub(crate) version: Option<String>,
+    /// The highest feature level that the member's release supports.
+    pub(crate) feature_level: Option<u64>,
+    pub(crate) problems: Vec<String>,
+}
+
+/// What the collecting node knows of a member.
+#[derive(Debug)]
+pub(crate) struct Observation<'a> {
+    pub(crate) member: Member,
+    pub(crate) status: Option<&'a Status>,
+    pub(crate) reachable: bool,
+    pub(crate) silent_ms: Option<u64>,
+    pub(crate) feature_level: Option<u64>,
+}
+
+impl GroupStatus {
+    /// `own` is the status of the collecting node.
+    pub(crate) fn new(
+        own: &Status,
+        members_asked: bool,
+        members: &[Observation<'_>],
+        now: Timestamp,
+    ) -> Self {
+        let statuses = || members.iter().filter_map(|seen| seen.status);
+        let leaders = statuses().filter(|status| status.role == Role::Leader);
+        let leader = leaders.max_by_key(|status| (status.quorum, status.term));
+        let newest = leader.or_else(|| statuses().max_by_key(|status| status.positions.applied));
+        let view = leader.unwrap_or(own);
+        let context = Context {
+            own,
+            view,
+            newest: newest.unwrap_or(own),
+            members_asked,
+            feature_level: members.iter().filter_map(|seen| seen.feature_level).max(),
+            now,
+        };
+        Self {
+            group: own.identity.group.clone(),
+            group_name: own.identity.group_name.clone(),
+            node: own.identity.node,
+            leader: view.leader,
+            term: view.term,
+            quorum: view.quorum,
+            members_asked,
+            members: members.iter().map(|seen| context.row(seen)).collect(),
+        }
+    }
+}
+
+/// What each member is compared with.
+struct Context<'a> {
+    own: &'a Status,
+    /// The leader's status if it answered, otherwise `own`.
+    view: &'a Status,
+    /// The leader's status, or else that of the member that has applied the most.
+    newest: &'a Status,
+    members_asked: bool,
+    /// The highest of any member.
+    feature_level: Option<u64>,
+    now: Timestamp,
+}
+
+impl Context<'_> {
+    fn row(&self, seen: &Observation<'_>) -> MemberRow {
+        let mut row = MemberRow {
+            node: seen.member.node,
+            name: seen.member.name.clone(),
+            voter: seen.member.role.as_deref() == Some("voter"),
+            priority: seen.member.priority,
+            reachable: seen.reachable,
+            silent_ms: seen.silent_ms.filter(|_| !seen.reachable),
+            feature_level: seen.feature_level,
+            ..MemberRow::default()
+        };
+        match seen.status {
+            Some(status) => self.fill_from_status(&mut row, status),
+            None => self.fill_from_others(&mut row),
+        }
+        if seen.feature_level.is_some() && seen.feature_level < self.feature_level {
+            row.problems.push("runs an older release".to_owned());
+        }
+        row
+    }
+
+    fn fill_from_status(&self, row: &mut MemberRow, status: &Status) {
+        (row.role, row.standing) = (Some(status.role), Some(status.standing));
+        row.lag_entries = Some(self.newest.sequence.saturating_sub(status.sequence));
+        row.lag_bytes =
+            Some(self.newest.positions.applied.saturating_sub(status.positions.applied));
+        row.transport =
+            self.transport(row.node).or_else(|| Some(status.identity.transport.clone()));
+        row.version = Some(status.identity.version.clone());
+        row.problems = problems(status, self.now);
+    }
+
+    /// For a member that has not reported its status.
+    fn fill_from_others(&self, row: &mut MemberRow) {
+        let (node, own) = (row.node, self.own.identity.node);
+        let durable = [self.view, self.own].into_iter().find_map(|status| {
+            status.retention.members.iter().find(|member| member.node == node)?.durable
+        });
+        row.lag_bytes = durable.map(|at| self.newest.positions.durable.saturating_sub(at));
+        if row.reachable {
+            row.transport = self.transport(node);
+            if self.view.leader == Some(node) {
+                row.role = Some(Role::Leader);
+            } else if row.transport.is_some() {
+                row.role = Some(Role::Follower);
+            }
+            if self.members_asked {
+                row.problems.push("does not answer on its catch-up port".to_owned());
+            }
+        } else if self.view.identity.node != own && self.view.present.contains(&node) {
+            row.problems
+                .push(format!("unreachable from node {own}; the leader lists it as present"));
+        } else {
+            row.problems.push(match row.silent_ms {
+                Some(ms) => format!("unreachable for {} s", ms / 1000),
+                None => format!("unreachable since node {own} started"),
+            });
+        }
+    }
+
+    /// How the leader sends the log to `node`.
+    fn transport(&self, node: u16) -> Option<String> {
+        let member = self.view.member_transports.iter().find(|member| member.node == node)?;
+        Some(member.transport.clone())
+    }
+}
+
+/// The problems that a node reports about itself.
+fn problems(status: &Status, now: Timestamp) -> Vec<String> {
+    let when = |holds: bool, text: &str| holds.then(|| text.to_owned());
+    let disk = &status.disk.state;
+    let flawed = status.scrub.flawed_files;
+    let expiry = status.keys.certificate_until.as_ref().and_then(|until| {
+        let time: Timestamp = until.parse().ok()?;
+        let verb = if time <= now { "expired" } else { "expires" };
+        (time <= now + EXPIRY_WARNING).then(|| format!("certificate {verb} at {until}"))
+    });
+    let all = [
+        status.diverged.as_ref().map(|event| format!("diverged ({})", event.code)),
+        when(status.health.as_ref().is_some_and(|health| !health.alive), "core thread is stuck"),
+        when(!status.quorum, "no quorum"),
+        when(status.standing == Standing::Provisional, "cannot vote until it has caught up"),
+        when(status.standing == Standing::Stateless, "has no stored state"),
+        when(status.catch_up.behind || status.catch_up.taking.is_some(), "catching up"),
+        status.paused_before.as_ref().map(|entry| format!("paused before entry {entry}")),
+        (disk != "good").then(|| format!("disk {disk}")),
+        when(status.disk.segments_blocked, "cannot allocate a log segment"),
+        (flawed > 0).then(|| format!("corrupt files: {flawed}")),
+        status.snapshot.failure.as_ref().map(|why| format!("snapshot failed: {why}")),
+        status.clock.skew_ms.map(|ms| format!("clock is off by {ms:+} ms")),
+        expiry,
+    ];
+    all.into_iter().flatten().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn status(node: u16, role: &str, sequence: u64, more: &Value) -> Status {
+        let mut status = json!({
+            "node": node, "role": role, "sequence": sequence, "quorum": true, "leader": 1, "term": 4,
+            "standing": "voter", "disk": {"state": "good"}, "version": "0.1.0", "transport": "unicast",
+            "positions": {"applied": sequence * 64, "durable": sequence * 64},
+        });
+        status.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+        serde_json::from_value(status).unwrap()
+    }
+
+    fn observe(node: u16, status: Option<&Status>, level: u64) -> Observation<'_> {
+        let member = json!({
+            "node": node, "name": "n", "role": "voter", "priority": 1, "solo": false,
+            "data": "", "control": "", "catch_up": "",
+        });
+        Observation {
+            member: serde_json::from_value(member).unwrap(),
+            status,
+            reachable: status.is_some(),
+            silent_ms: Some(7000),
+            feature_level: Some(level),
+        }
+    }
+
+    fn table(own: &Status, members: &[Observation<'_>]) -> GroupStatus {
+        GroupStatus::new(own, true, members, "2030-01-01T00:00:00Z".parse().unwrap())
+    }
+
+    #[test]
+    fn lag_is_measured_from_the_leader_and_problems_are_named() {
+        let troubled = json!({
+            "disk": {"state": "low"}, "keys": {"certificate_until": "2030-01-09T00:00:00Z"},
+        });
+        let own = status(0, "follower", 90, &troubled);
+        let progress = json!({"retention": {"members": [{"node": 2, "durable": 640}]}});
+        let leader = status(1, "leader", 100, &progress);
+        let members =
+            [observe(0, Some(&own), 3), observe(1, Some(&leader), 0), observe(2, None, 3)];
+        let table = table(&own, &members);
+        assert_eq!((table.leader, table.quorum), (Some(1), true));
+        let lags: Vec<_> =
+            table.members.iter().map(|row| (row.lag_entries, row.lag_bytes)).collect();
+        assert_eq!(lags, [(Some(10), Some(640)), (Some(0), Some(0)), (None, Some(5760))]);
+        let problems: Vec<_> = table.members.iter().map(|row| row.problems.join("; ")).collect();
+        let expiring = "disk low; certificate expires at 2030-01-09T00:00:00Z";
+        assert_eq!(problems, [expiring, "runs an older release", "unreachable for 7 s"]);
+    }
+
+    #[test]
+    fn without_a_leader_lag_is_measured_from_the_newest_member() {
+        let alone = json!({"quorum": false, "leader": null});
+        let (own, other) = (status(0, "none", 5, &alone), status(2, "none", 8, &alone));
+        let table = table(&own, &[observe(0, Some(&own), 3), observe(2, Some(&other), 3)]);
+        assert_eq!((table.leader, table.quorum), (None, false));
+        assert_eq!(table.members[0].lag_entries, Some(3));
+        assert_eq!(table.members[1].problems, ["no quorum"]);
+    }
+}

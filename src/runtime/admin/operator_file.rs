@@ -1,0 +1,95 @@
+//! An operator's credential file: the secret, and the authorities that identify the group's nodes.
+
+use std::path::Path;
+
+use serde::Deserialize;
+
+use super::operators::{Operator, SECRET_DIGITS, is_hex};
+use crate::runtime::security::certificates::Trust;
+use crate::runtime::security::key_file::read_secret;
+use crate::text::escape;
+
+/// All that another host needs to administer a group, except a node's address.
+pub(crate) struct OperatorFile {
+    pub(super) secret: String,
+    pub(super) trust: Trust,
+}
+
+#[derive(Deserialize)]
+struct Fields {
+    secret: String,
+    trust: String,
+}
+
+impl OperatorFile {
+    /// The text of a new file. `trust` is the text of a trust file.
+    pub(crate) fn text(
+        Operator { name, role, .. }: &Operator,
+        secret: &str,
+        trust: &str,
+    ) -> String {
+        format!(
+            "# The Quorate credential of operator {name}, issued with the role {role}. Keep this \
+             file secret.\nsecret = \"{secret}\"\ntrust = '''\n{trust}'''\n"
+        )
+    }
+
+    /// Reads a file of at most 64 KiB that is not world-accessible. Errors never quote it.
+    pub(crate) fn read(path: &Path) -> Result<Self, String> {
+        let text = read_secret(path)
+            .map_err(|error| error.to_string().replacen("key file", "operator file", 1))?;
+        Self::parse(&text).map_err(|why| format!("operator file {}: {why}", escape::path(path)))
+    }
+
+    fn parse(text: &str) -> Result<Self, String> {
+        let fields: Fields = toml::from_str(text).map_err(|error| {
+            let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+            let why = if error.message().starts_with("missing field") {
+                error.message().to_owned()
+            } else {
+                format!("line {}: invalid TOML", before.matches('\n').count() + 1)
+            };
+            format!("{why}; `quorate operator issue` writes an operator file")
+        })?;
+        let secret = fields.secret.trim().to_owned();
+        if !is_hex(&secret) {
+            return Err(format!("secret: expected {SECRET_DIGITS} hexadecimal digits"));
+        }
+        let lines: Vec<_> =
+            fields.trust.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
+        if lines.is_empty() {
+            return Err("it was issued without keys.certificate, which --remote needs".to_owned());
+        }
+        let trust = Trust::parse(&lines.join("\n")).map_err(|why| format!("trust: {why}"))?;
+        Ok(Self { secret, trust })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::commands::Role;
+    use super::*;
+    use crate::runtime::security::certificates::Authority;
+    use crate::types::GroupId;
+
+    #[test]
+    fn file_is_read_back_and_errors_quote_no_secret() {
+        let authority = Authority::new(GroupId(1)).unwrap().text();
+        let certificate = &authority[authority.find("-----BEGIN CERTIFICATE").unwrap()..];
+        let ann = Operator { name: "ann".parse().unwrap(), role: Role::View, hash: String::new() };
+        let secret = "5e".repeat(32);
+        let text = OperatorFile::text(&ann, &secret, &format!("group 1\n{certificate}"));
+        for text in [text.clone(), text.replace('\n', " \r\n  ")] {
+            assert_eq!(OperatorFile::parse(&text).unwrap().secret, secret);
+        }
+        for (old, new, expected) in [
+            ("secret = \"", "secret = ", "line 2: invalid TOML"),
+            ("secret = \"", "secret = \"0", "secret: expected 64"),
+            ("trust =", "other =", "missing field `trust`"),
+            (certificate, "", "trust: the file has no CA certificate"),
+        ] {
+            let error = OperatorFile::parse(&text.replace(old, new)).err().unwrap();
+            assert!(error.starts_with(expected) && !error.contains("5e5e"), "{error}");
+        }
+    }
+}

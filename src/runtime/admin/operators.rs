@@ -1,0 +1,147 @@
+//! The operators who may administer a node over HTTPS, and the file that lists them.
+//!
+//! The list is a file and not replicated state, so that operators can log in while the group has no
+//! quorum or runs mixed releases. It holds the SHA-256 hash of each secret. A secret has 256 random
+//! bits, so the hash needs neither salt nor stretching.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use ring::digest::{SHA256, digest};
+
+use super::commands::Role;
+use crate::frame::output::IdentityName;
+use crate::runtime::config::Settings;
+use crate::runtime::security::key_file::{KeyFileError, read_secret};
+use crate::text::escape;
+
+/// Hexadecimal digits of a secret, and of its hash.
+pub(crate) const SECRET_DIGITS: usize = 64;
+
+/// One line of the list.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Operator {
+    pub(crate) name: IdentityName,
+    pub(crate) role: Role,
+    /// The hash of the secret, in lower-case hexadecimal.
+    pub(crate) hash: String,
+}
+
+/// A node's list of operators. Every call reads the file, so a revocation takes effect at once.
+#[derive(Clone, Debug)]
+pub(crate) struct OperatorList(Option<PathBuf>);
+
+impl OperatorList {
+    /// The file in `access.operators`, or else `operators` beside the key file.
+    pub(crate) fn of(settings: &Settings) -> Self {
+        let beside_keys = || Some(settings.keys.file.as_ref()?.with_file_name("operators"));
+        Self(settings.operator_list().or_else(beside_keys))
+    }
+
+    pub(crate) fn path(&self) -> Option<&Path> {
+        self.0.as_deref()
+    }
+
+    /// All operators; none if the file does not exist.
+    pub(crate) fn read(&self) -> Result<Vec<Operator>, String> {
+        let Some(path) = self.path() else { return Ok(Vec::new()) };
+        match read_secret(path) {
+            Ok(text) => {
+                parse(&text).map_err(|why| format!("operator list {}, {why}", escape::path(path)))
+            }
+            Err(KeyFileError::Host { error, .. }) if error.kind() == ErrorKind::NotFound => {
+                Ok(Vec::new())
+            }
+            Err(error) => Err(error.to_string().replacen("key file", "operator list", 1)),
+        }
+    }
+
+    /// The operator who has this secret. Fails if the list is unusable: then nobody may log in.
+    pub(crate) fn authenticate(&self, secret: &str) -> Result<Option<Operator>, String> {
+        // The time of this comparison can reveal part of a hash, which does not help to find a secret.
+        let hash = hash(secret);
+        Ok(self.read()?.into_iter().find(|operator| operator.hash == hash))
+    }
+}
+
+/// The hash of a secret, whose case and surrounding white space do not matter.
+pub(crate) fn hash(secret: &str) -> String {
+    hex(digest(&SHA256, secret.trim().to_ascii_lowercase().as_bytes()).as_ref())
+}
+
+pub(crate) fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat()
+}
+
+/// Whether `text` has the form of a secret or a hash.
+pub(crate) fn is_hex(text: &str) -> bool {
+    text.len() == SECRET_DIGITS && text.bytes().all(|digit| digit.is_ascii_hexdigit())
+}
+
+fn parse(text: &str) -> Result<Vec<Operator>, String> {
+    let mut operators: Vec<Operator> = Vec::new();
+    for (line, number) in text.lines().zip(1..) {
+        let words: Vec<_> = line.split('#').next().unwrap_or_default().split_whitespace().collect();
+        if words.is_empty() {
+            continue;
+        }
+        let operator = parse_line(&words).map_err(|why| format!("line {number}: {why}"))?;
+        let repeats =
+            |other: &&Operator| other.name == operator.name || other.hash == operator.hash;
+        if let Some(Operator { name, .. }) = operators.iter().find(repeats) {
+            return Err(format!("line {number}: repeats the name or the hash of {name}"));
+        }
+        operators.push(operator);
+    }
+    Ok(operators)
+}
+
+fn parse_line(words: &[&str]) -> Result<Operator, String> {
+    let [name, role, hash] = *words else { return Err("expected NAME ROLE HASH".to_owned()) };
+    let name = name.parse::<IdentityName>().map_err(|why| format!("name: {why}"))?;
+    let role = role.parse::<Role>()?;
+    if !is_hex(hash) {
+        return Err(format!("expected a hash of {SECRET_DIGITS} hexadecimal digits"));
+    }
+    Ok(Operator { name, role, hash: hash.to_ascii_lowercase() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::runtime::security::key_file::write_secret;
+
+    #[test]
+    fn only_a_listed_secret_authenticates() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("operators");
+        let list = OperatorList(Some(path.clone()));
+        assert_eq!(list.authenticate("abc"), Ok(None), "no file");
+        // The SHA-256 test vector of FIPS 180.
+        let stored = "BA7816BF8F01CFEA414140DE5DAE2223B00361A396177A9CB410FF61F20015AD";
+        let text = format!("\u{feff}# list\r\n\r\n ann\tOperate  {stored} # on call\r\n");
+        write_secret(&path, &text).unwrap();
+        let ann = list.authenticate(" ABC\n").unwrap().unwrap();
+        assert_eq!((ann.name.as_str(), ann.role), ("ann", Role::Operate));
+        for wrong in ["", "abd", stored] {
+            assert_eq!(list.authenticate(wrong), Ok(None), "{wrong}");
+        }
+        write_secret(&path, &format!("{text}bob root {}\n", hash("x"))).unwrap();
+        assert!(list.authenticate("abc").unwrap_err().contains("line 4: unknown role"));
+    }
+
+    #[test]
+    fn errors_name_the_line() {
+        let (one, two) = (hash("1"), hash("2"));
+        for (text, error) in [
+            ("ann view".to_owned(), "line 1: expected NAME ROLE HASH"),
+            ("ann view 12".to_owned(), "line 1: expected a hash"),
+            (format!("a/b view {one}"), "line 1: name: "),
+            (format!("ann view {one}\nann unsafe {two}"), "line 2: repeats"),
+            (format!("ann view {one}\nbob unsafe {one}"), "line 2: repeats"),
+        ] {
+            let found = parse(&text).unwrap_err();
+            assert!(found.starts_with(error), "{found}");
+        }
+    }
+}

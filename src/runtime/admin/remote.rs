@@ -1,0 +1,216 @@
+//! Sends admin commands to a node's HTTP server, over TLS.
+
+use core::fmt;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::Bytes;
+use hyper::client::conn::http1::{SendRequest, handshake};
+use hyper::header::{AUTHORIZATION, HOST};
+use hyper::{Request, StatusCode};
+use hyper_util::rt::TokioIo;
+use rustls::pki_types::ServerName;
+use serde_json::Value;
+use tokio::net::TcpStream;
+use tokio::runtime::Runtime;
+use tokio_rustls::TlsConnector;
+
+use super::channel::AdminChannel;
+use super::commands::{HTTP_PATH, NODE_PROTOCOL, invalid};
+use super::operator_file::OperatorFile;
+use super::socket::REQUEST_BYTES_MAX;
+use crate::runtime::names::Endpoint;
+use crate::runtime::security::certificates::explain;
+use crate::text::escape;
+
+/// The time for one command, including a new connection.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// An older connection is replaced. The server might close it just as a command leaves, and a command
+/// that may have run cannot be sent again.
+const CONNECTION_AGE_MAX: Duration = Duration::from_secs(3);
+const ANSWER_BYTES_MAX: usize = 16 << 20;
+
+type Sender = SendRequest<Full<Bytes>>;
+
+/// A node on another host.
+pub(crate) struct RemoteNode {
+    /// `HOST:PORT`.
+    authority: String,
+    name: ServerName<'static>,
+    url: PathBuf,
+    // In a mutex so that this type is unwind safe.
+    state: Mutex<State>,
+}
+
+struct State {
+    runtime: Runtime,
+    operator: OperatorFile,
+    /// The open connection, and when it was opened.
+    connection: Option<(Sender, Instant)>,
+}
+
+impl RemoteNode {
+    /// `address` is `HOST:PORT` or `https://HOST:PORT`. The first command connects.
+    pub(crate) fn new(address: &str, operator: OperatorFile) -> Result<Self, String> {
+        let (authority, name) =
+            parse_address(address).map_err(|why| format!("{}: {why}", escape::quoted(address)))?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(|error| format!("cannot start an event loop: {error}"))?;
+        let state = Mutex::new(State { runtime, operator, connection: None });
+        Ok(Self { url: format!("https://{authority}").into(), authority, name, state })
+    }
+
+    async fn connect(&self, operator: &OperatorFile) -> io::Result<Sender> {
+        let stream = TcpStream::connect(self.authority.as_str()).await?;
+        stream.set_nodelay(true)?;
+        let mut tls = rustls::ClientConfig::clone(&operator.trust.client);
+        tls.alpn_protocols = vec![NODE_PROTOCOL.to_vec()];
+        let connector = TlsConnector::from(Arc::new(tls));
+        let stream = connector.connect(self.name.clone(), stream).await;
+        let stream = stream.map_err(|error| io::Error::other(explain_handshake(&error)))?;
+        let (sender, connection) =
+            handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
+        // It runs while a command is in progress. The sender reports its errors.
+        tokio::spawn(connection);
+        Ok(sender)
+    }
+
+    async fn exchange(
+        &self,
+        operator: &OperatorFile,
+        mut open: Option<Sender>,
+        line: &str,
+    ) -> io::Result<(Sender, StatusCode, Bytes)> {
+        if let Some(sender) = &mut open
+            && sender.ready().await.is_err()
+        {
+            open = None;
+        }
+        let mut sender = match open {
+            Some(sender) => sender,
+            None => self.connect(operator).await?,
+        };
+        let request = Request::post(HTTP_PATH)
+            .header(HOST, self.authority.as_str())
+            .header(AUTHORIZATION, format!("Bearer {}", operator.secret))
+            .body(Full::new(Bytes::from(line.to_owned())))
+            .map_err(io::Error::other)?;
+        let response = sender.send_request(request).await.map_err(io::Error::other)?;
+        let status = response.status();
+        let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await;
+        Ok((sender, status, body.map_err(io::Error::other)?.to_bytes()))
+    }
+}
+
+impl AdminChannel for RemoteNode {
+    fn ask(&self, line: &str) -> io::Result<Value> {
+        if line.len() > REQUEST_BYTES_MAX {
+            let bytes = line.len();
+            return Ok(invalid(format!(
+                "the command has {bytes} bytes; the limit is {REQUEST_BYTES_MAX}"
+            )));
+        }
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let State { runtime, operator, connection } = &mut *state;
+        let open = connection.take().filter(|(_, opened)| opened.elapsed() < CONNECTION_AGE_MAX);
+        let opened = open.as_ref().map_or_else(Instant::now, |(_, opened)| *opened);
+        let exchange = self.exchange(operator, open.map(|(sender, _)| sender), line);
+        let result = runtime.block_on(async { tokio::time::timeout(TIMEOUT, exchange).await });
+        let (sender, status, body) = result.map_err(|_| {
+            io::Error::new(ErrorKind::TimedOut, format!("no answer within {} s", TIMEOUT.as_secs()))
+        })??;
+        *connection = Some((sender, opened));
+        decode(status, &body)
+    }
+
+    fn address(&self) -> &Path {
+        &self.url
+    }
+
+    /// Any other error may be the network's.
+    fn shows_stop(&self, error: &io::Error) -> bool {
+        error.kind() == ErrorKind::ConnectionRefused
+    }
+}
+
+impl fmt::Debug for RemoteNode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "RemoteNode({})", self.authority)
+    }
+}
+
+/// Returns `HOST:PORT`, and the host as a TLS name.
+fn parse_address(text: &str) -> Result<(String, ServerName<'static>), String> {
+    let text = text.trim().to_ascii_lowercase();
+    if text.starts_with("http://") {
+        return Err("remote administration needs TLS; use https://".to_owned());
+    }
+    let text = text.strip_prefix("https://").unwrap_or(&text).trim_end_matches('/');
+    let endpoint = text.parse::<Endpoint>().map_err(|why| why.to_string())?;
+    let name = match endpoint.host() {
+        Some(host) => ServerName::try_from(host.to_owned()).map_err(|why| why.to_string())?,
+        None => ServerName::from(endpoint.address().ip()),
+    };
+    Ok((endpoint.to_string(), name))
+}
+
+fn explain_handshake(error: &io::Error) -> String {
+    match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
+        Some(error @ rustls::Error::InvalidCertificate(_)) => {
+            format!(
+                "the operator file does not accept the server's certificate: {}",
+                explain(error)
+            )
+        }
+        _ => format!(
+            "the TLS handshake failed ({error}); check that this is the node's http.listen, and \
+             that the node has keys.certificate"
+        ),
+    }
+}
+
+/// A refusal of the caller or of the command is an answer. Any other failure is an error.
+fn decode(status: StatusCode, body: &[u8]) -> io::Result<Value> {
+    let answer: Value = serde_json::from_slice(body).unwrap_or_default();
+    let error = answer["error"].as_str();
+    if (status.is_success() && !answer.is_null()) || (status.is_client_error() && error.is_some()) {
+        return Ok(answer);
+    }
+    let text = match error {
+        Some(error) => escape::text(error).into_owned(),
+        None => escape::excerpt(body.trim_ascii()),
+    };
+    Err(io::Error::other(format!("HTTP {status}: {text}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn address_is_a_host_and_port_or_an_https_url() {
+        for (text, expected) in [
+            ("10.0.0.1:7", "10.0.0.1:7"),
+            (" HTTPS://q0.example:7/ ", "q0.example:7"),
+            ("https://[::1]:7", "[::1]:7"),
+        ] {
+            assert_eq!(parse_address(text).unwrap().0, expected);
+        }
+        assert!(parse_address("http://10.0.0.1:7").unwrap_err().contains("needs TLS"));
+        for text in ["", "q0.example", "https://q0.example:7/admin"] {
+            assert!(parse_address(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn only_a_refusal_of_the_node_is_an_answer() {
+        let refusal = br#"{"error":"no"}"#;
+        assert_eq!(decode(StatusCode::UNAUTHORIZED, refusal).unwrap()["error"], "no");
+        assert!(decode(StatusCode::SERVICE_UNAVAILABLE, refusal).is_err());
+        assert!(decode(StatusCode::NOT_FOUND, b"not found").is_err());
+        assert!(decode(StatusCode::OK, b"<html>").is_err());
+    }
+}

@@ -1,0 +1,128 @@
+//! Collects the statuses of all members for the admin command `group`.
+//!
+//! It sends each member the command `status`, which every release accepts from another node.
+//! Callers who ask during a survey share its result.
+
+use jiff::Timestamp;
+use serde_json::{Value, json};
+
+use super::membership::Membership;
+use crate::control::message::FEATURE_LEVEL;
+use crate::io::random::random_u64;
+use crate::runtime::admin::client::decode;
+use crate::runtime::admin::commands::answer;
+use crate::runtime::admin::group::{GroupStatus, Observation};
+use crate::runtime::admin::members::Member;
+use crate::runtime::admin::status::Status;
+use crate::runtime::node::catch_up::CatchUpHandler;
+use crate::runtime::node::catch_up::transport::TransferCommand;
+use crate::types::{Nanos, NodeId};
+
+/// How long a survey waits. A live member sends a control message within this time.
+const TIMEOUT_NS: u64 = 1500 * Nanos::MILLISECOND;
+/// The transport drops a command while it waits to redial, so the command is repeated.
+const RETRY_NS: u64 = 400 * Nanos::MILLISECOND;
+/// Surveys are numbered above all forwarded commands, and within the integers of JavaScript.
+const FIRST_NUMBER: u64 = 1 << 50;
+
+#[derive(Debug)]
+pub(crate) struct GroupSurvey {
+    first: u64,
+    /// The number of the running survey, or else of the next one.
+    number: u64,
+    running: Option<Running>,
+    last_table: Value,
+}
+
+#[derive(Debug)]
+struct Running {
+    started: Nanos,
+    ask_at: Nanos,
+    own: Status,
+    asks: bool,
+    /// The members that were asked, and their answers.
+    asked: Vec<(NodeId, Option<Status>)>,
+}
+
+impl Default for GroupSurvey {
+    fn default() -> Self {
+        let first = FIRST_NUMBER + (random_u64() >> 16);
+        Self { first, number: first, running: None, last_table: Value::Null }
+    }
+}
+
+impl GroupSurvey {
+    /// The admin command `group`. `asks` is whether other nodes accept commands from this one.
+    pub(super) fn request(&mut self, now: Nanos, own: Status, asks: bool) -> Value {
+        self.running.get_or_insert_with(|| {
+            let others = own.present.iter().filter(|node| asks && **node != own.identity.node);
+            let asked = others.map(|node| (NodeId(*node), None)).collect();
+            Running { started: now, ask_at: now, own, asks, asked }
+        });
+        json!({"relayed": self.number})
+    }
+
+    /// The admin command `relayed NUMBER`, if the number is a survey's.
+    pub(super) fn result(&self, number: &str) -> Option<Value> {
+        let number: u64 = number.trim().parse().ok()?;
+        if number == self.number && self.running.is_some() {
+            return Some(json!({"waits": true}));
+        }
+        (self.first..self.number).contains(&number).then(|| self.last_table.clone())
+    }
+
+    /// Takes another node's answer, if it belongs to the running survey.
+    pub(super) fn answered(&mut self, from: NodeId, number: u64, text: &str) {
+        if let Some(running) = self.running.as_mut().filter(|_| number == self.number)
+            && let Some((_, status)) = running.asked.iter_mut().find(|(node, _)| *node == from)
+        {
+            *status =
+                serde_json::from_str::<Value>(text).ok().and_then(|answer| decode(&answer).ok());
+        }
+    }
+
+    /// Sends the commands, and ends the survey once all have answered or the time is up.
+    pub(super) fn poll(&mut self, now: Nanos, members: &Membership, catch_up: &mut CatchUpHandler) {
+        let Some(running) = &mut self.running else { return };
+        let silent = running.asked.iter().filter(|(_, status)| status.is_none());
+        let silent: Vec<_> = silent.map(|(node, _)| *node).collect();
+        if silent.is_empty() || now.since(running.started) >= TIMEOUT_NS {
+            self.last_table = answer(&running.table(now, members));
+            (self.running, self.number) = (None, self.number + 1);
+        } else if now >= running.ask_at {
+            running.ask_at = now.plus(RETRY_NS);
+            for node in silent {
+                let command =
+                    TransferCommand::PassOn(node, self.number, "group\nstatus".to_owned());
+                catch_up.order(now, node, command);
+            }
+        }
+    }
+}
+
+impl Running {
+    fn table(&self, now: Nanos, members: &Membership) -> GroupStatus {
+        let observe = |member: Member| {
+            let (node, is_own) = (NodeId(member.node), member.node == self.own.identity.node);
+            let asked = self.asked.iter().find(|(asked, _)| *asked == node);
+            let status = if is_own { Some(&self.own) } else { asked.and_then(|it| it.1.as_ref()) };
+            let heard = members.addresses.heard(node);
+            // A member that died a moment ago is still listed as present.
+            let is_heard = match asked {
+                Some(_) => heard.is_some_and(|at| at > self.started),
+                None => self.own.present.contains(&member.node),
+            };
+            let level = heard.and(members.addresses.feature_level(node));
+            Observation {
+                member,
+                status,
+                reachable: status.is_some() || is_heard,
+                silent_ms: heard.map(|at| now.since(at) / Nanos::MILLISECOND),
+                feature_level: if is_own { Some(FEATURE_LEVEL) } else { level },
+            }
+        };
+        let listed = Member::all(members.changes.list()).filter(|member| !member.is_removed());
+        let observed: Vec<_> = listed.map(observe).collect();
+        GroupStatus::new(&self.own, self.asks, &observed, Timestamp::now())
+    }
+}
