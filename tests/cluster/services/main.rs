@@ -16,6 +16,7 @@ mod failover;
 mod identities;
 #[path = "../../../tools/examples/ledger/service.rs"]
 mod ledger;
+mod monitoring;
 mod output_files;
 mod panics;
 mod placement;

@@ -1,0 +1,146 @@
+//! The metrics, the alert rules and the dashboard, against a real Prometheus.
+
+use std::collections::BTreeSet;
+use std::fmt::Write;
+use std::fs::{self, File};
+use std::process::{Child, Command, Stdio};
+
+use serde_json::{Value, json};
+
+use super::{equals, eventually, get, leader, project_file, start, wait_for, wait_for_metric};
+use crate::group::{Group, STEADY, err, out};
+use crate::programs::installed;
+
+struct Prometheus {
+    process: Child,
+    address: String,
+}
+
+impl Prometheus {
+    fn start(group: &Group, targets: &[String]) -> Self {
+        let config = json!({
+            "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
+            "rule_files": [project_file("tools/deploy/alerts.yml")],
+            "scrape_configs": [{"job_name": "quorate", "static_configs": [{"targets": targets}]}],
+        });
+        fs::write(group.path().join("prometheus.yml"), config.to_string()).unwrap();
+        let (address, mut command) = (group.free_address(), Command::new("prometheus"));
+        command.current_dir(group.path()).stdout(Stdio::null()).stderr(Stdio::null());
+        command.args(["--config.file=prometheus.yml", "--storage.tsdb.path=tsdb"]);
+        command.arg(format!("--web.listen-address={address}"));
+        Self { process: command.spawn().unwrap(), address }
+    }
+
+    /// Polls until a query has results, and returns them.
+    fn wait_for(&self, query: &str) -> Vec<Value> {
+        let encoded = query.bytes().fold(String::new(), |mut text, byte| {
+            write!(text, "%{byte:02X}").unwrap();
+            text
+        });
+        eventually(query, || {
+            let answer = get(&self.address, &format!("/api/v1/query?query={encoded}"));
+            let (_, body) = answer.ok_or("no answer")?;
+            let answer: Value = serde_json::from_str(&body).unwrap_or_default();
+            answer["data"]["result"].as_array().filter(|all| !all.is_empty()).cloned().ok_or(body)
+        })
+    }
+}
+
+impl Drop for Prometheus {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+fn read(name: &str) -> String {
+    fs::read_to_string(project_file(name)).unwrap()
+}
+
+fn metric_names(text: &str) -> BTreeSet<&str> {
+    let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+    words.filter(|word| word.starts_with("quorate_") && word.len() > "quorate_".len()).collect()
+}
+
+fn promtool(args: &[&str], input: Stdio) {
+    let mut command = Command::new("promtool");
+    command.current_dir(project_file("tools/deploy")).args(args).stdin(input);
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{args:?}: {}{}", out(&output), err(&output));
+}
+
+#[test]
+fn every_alert_rule_passes_its_test() {
+    if !installed("promtool") {
+        return;
+    }
+    promtool(&["check", "rules", "alerts.yml"], Stdio::null());
+    promtool(&["test", "rules", "alerts.test.yml"], Stdio::null());
+    let tests = read("tools/deploy/alerts.test.yml");
+    for name in read("tools/deploy/alerts.yml").lines().filter_map(|l| l.split("alert: ").nth(1)) {
+        assert!(tests.contains(&format!("alertname: {name}\n")), "{name} has no test");
+    }
+}
+
+fn check_page(group: &Group, address: &str) {
+    let (page, file) = (wait_for(address, "/metrics", 200), group.path().join("metrics.txt"));
+    fs::write(&file, &page).unwrap();
+    promtool(&["check", "metrics"], File::open(file).unwrap().into());
+    let declared = page.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
+    let reference = read("docs/reference/metrics.md");
+    assert_eq!(metric_names(&reference), declared.collect(), "the reference lists every metric");
+}
+
+fn check_dashboard_and_rules(prometheus: &Prometheus) {
+    let (dashboard, rules) = (read("tools/deploy/dashboard.json"), read("tools/deploy/alerts.yml"));
+    for name in metric_names(&dashboard).union(&metric_names(&rules)) {
+        prometheus.wait_for(name);
+    }
+    let dashboard: Value = serde_json::from_str(&dashboard).unwrap();
+    let panels = dashboard["panels"].as_array().unwrap();
+    for target in panels.iter().flat_map(|panel| panel["targets"].as_array().unwrap()) {
+        let query = target["expr"].as_str().unwrap().replace("$job", "quorate");
+        prometheus.wait_for(&query.replace("$__rate_interval", "1m").replace("$__range", "1h"));
+    }
+}
+
+#[test]
+fn prometheus_scrapes_a_group_and_alerts_when_two_nodes_die() {
+    if !installed("prometheus") || !installed("promtool") {
+        return;
+    }
+    let (mut group, addresses) = start(3, &[STEADY, &["group.name=a \"b\" \\c"]].concat());
+    let prometheus = Prometheus::start(&group, &addresses);
+    let mut caller = group.client("load");
+    caller.load(640, 32);
+    let leader = leader(&mut group);
+    let (address, others) = (&addresses[leader], [(leader + 1) % 3, (leader + 2) % 3]);
+    assert!(group.run(leader, "snapshot", &[]).status.success());
+    wait_for_metric(address, "quorate_commands_total", equals(640));
+    wait_for_metric(address, "quorate_snapshots", equals(1));
+    wait_for_metric(address, "quorate_elections_total", |count| count >= 1.0);
+    wait_for_metric(address, "quorate_leader_changes_total", |count| count >= 1.0);
+    caller.load(640, 32);
+    caller.close();
+    prometheus.wait_for("sum(quorate_commit_duration_seconds_count) >= 10 <= 21");
+    prometheus.wait_for("sum(quorate_commit_duration_seconds_sum) > 0");
+    check_page(&group, address);
+    check_page(&group, &addresses[others[0]]);
+
+    prometheus.wait_for("sum(quorate_ready) == 3 and sum(quorate_member_reachable) == 9");
+    prometheus.wait_for("count(quorate_sync_duration_seconds_sum > 0) == 3");
+    prometheus.wait_for("count(quorate_member_lag_bytes == 0) == 2");
+    prometheus.wait_for("quorate_certificate_expiry_timestamp_seconds > time()");
+    assert_eq!(prometheus.wait_for("quorate_info")[0]["metric"]["group_name"], "a \"b\" \\c");
+    check_dashboard_and_rules(&prometheus);
+    prometheus.wait_for(r#"absent(ALERTS{severity="critical"})"#);
+
+    for node in others {
+        group.kill(node);
+    }
+    let firing = prometheus.wait_for(r#"ALERTS{alertstate="firing",alertname="QuorateNoQuorum"}"#);
+    assert_eq!(firing[0]["metric"]["severity"], "critical");
+    prometheus.wait_for(r#"count(ALERTS{severity="critical"}) == 1"#);
+    prometheus.wait_for(r#"count(ALERTS{alertname="QuorateNodeDown"}) == 2"#);
+    prometheus.wait_for("sum(quorate_member_reachable) == 1");
+}

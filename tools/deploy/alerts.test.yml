@@ -1,0 +1,203 @@
+# Run with: promtool test rules alerts.test.yml
+# Each fault starts after 5 minutes.
+rule_files: [alerts.yml]
+evaluation_interval: 10s
+tests:
+  - name: NoQuorum, after the second of three nodes dies
+    interval: 10s
+    input_series:
+      - {series: 'up{job="quorate",instance="a"}', values: 1x120}
+      - {series: 'quorate_has_quorum{job="quorate",instance="a"}', values: 1x30 0x90}
+      - {series: 'up{job="quorate",instance="b"}', values: 1x30 0x90}
+      - {series: 'quorate_has_quorum{job="quorate",instance="b"}', values: 1x30 stale}
+      - {series: 'up{job="quorate",instance="c"}', values: 0x120}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateNoQuorum}
+      - eval_time: 12m
+        alertname: QuorateNoQuorum
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quorate}
+            exp_annotations: {summary: "No node of quorate has a quorum. The group commits nothing."}
+  - name: NoQuorum, when no node answers
+    interval: 10s
+    input_series:
+      - {series: 'up{job="quorate",instance="a"}', values: 1x30 0x90}
+      - {series: 'quorate_has_quorum{job="quorate",instance="a"}', values: 1x30 stale}
+      - {series: 'up{job="other",instance="x"}', values: 0x120}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateNoQuorum}
+      - eval_time: 12m
+        alertname: QuorateNoQuorum
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quorate}
+            exp_annotations: {summary: "No node of quorate has a quorum. The group commits nothing."}
+  - name: NodeDown
+    interval: 10s
+    input_series:
+      - {series: 'up{job="quorate",instance="a"}', values: 1x30 0x90}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateNodeDown}
+      - eval_time: 12m
+        alertname: QuorateNodeDown
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: a}
+            exp_annotations: {summary: "a does not answer scrapes."}
+  - name: NodeNotReady
+    interval: 10s
+    input_series:
+      - {series: 'quorate_ready{job="quorate",instance="a"}', values: 1x30 0x90}
+      - {series: 'quorate_has_quorum{job="quorate",instance="b"}', values: 1x120}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateNodeNotReady}
+      - eval_time: 12m
+        alertname: QuorateNodeNotReady
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: a}
+            exp_annotations: {summary: "a is not ready, although its group has a quorum. Run quorate health."}
+  - name: Diverged
+    interval: 10s
+    input_series:
+      - {series: 'quorate_diverged{job="quorate",instance="a"}', values: 0x30 1x90}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateDiverged}
+      - eval_time: 12m
+        alertname: QuorateDiverged
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quorate, instance: a}
+            exp_annotations: {summary: "The log of a contradicts the group. Choose a history with quorate recover."}
+  - name: CoreStalled
+    interval: 10s
+    input_series:
+      - {series: 'quorate_core_cycle_age_seconds{job="quorate",instance="a"}', values: 0.1x30 7x90}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateCoreStalled}
+      - eval_time: 12m
+        alertname: QuorateCoreStalled
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quorate, instance: a}
+            exp_annotations: {summary: "The core thread of a does not cycle. The service may hang."}
+  - name: FrequentLeaderChanges
+    interval: 10s
+    input_series:
+      - {series: 'quorate_leader_changes_total{job="quorate",instance="a"}', values: 1x30 6x90}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateFrequentLeaderChanges}
+      - eval_time: 12m
+        alertname: QuorateFrequentLeaderChanges
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate}
+            exp_annotations: {summary: "quorate changed its leader more than 3 times in 15 minutes."}
+  - name: MemberLagging
+    interval: 10s
+    input_series:
+      - {series: 'quorate_member_lag_bytes{job="quorate",instance="a",name="b"}', values: 4096x30 20000000x90}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateMemberLagging}
+      - eval_time: 12m
+        alertname: QuorateMemberLagging
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: a, name: b}
+            exp_annotations: {summary: "Member b is more than 16 MiB behind the leader."}
+  - name: SlowCommits
+    interval: 10s
+    input_series:
+      - {series: 'quorate_commit_duration_seconds_bucket{job="quorate",instance="a",le="0.001"}', values: 0+100x30 3000x90}
+      - {series: 'quorate_commit_duration_seconds_bucket{job="quorate",instance="a",le="2.5"}', values: 0+100x120}
+      - {series: 'quorate_commit_duration_seconds_bucket{job="quorate",instance="a",le="+Inf"}', values: 0+100x120}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateSlowCommits}
+      - eval_time: 12m
+        alertname: QuorateSlowCommits
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: a}
+            exp_annotations: {summary: "The 99th percentile of commits on a is above 25 ms."}
+  - name: SlowSyncs
+    interval: 10s
+    input_series:
+      - {series: 'quorate_sync_duration_seconds_bucket{job="quorate",instance="a",le="0.001"}', values: 0+100x30 3000x90}
+      - {series: 'quorate_sync_duration_seconds_bucket{job="quorate",instance="a",le="2.5"}', values: 0+100x120}
+      - {series: 'quorate_sync_duration_seconds_bucket{job="quorate",instance="a",le="+Inf"}', values: 0+100x120}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateSlowSyncs}
+      - eval_time: 12m
+        alertname: QuorateSlowSyncs
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: a}
+            exp_annotations: {summary: "The 99th percentile of disk syncs on a is above 100 ms."}
+  - name: RefusingClients
+    interval: 10s
+    input_series:
+      - {series: 'quorate_refusals_total{job="quorate",instance="a",reason="no_space"}', values: 0x30 1+1x90}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateRefusingClients}
+      - eval_time: 12m
+        alertname: QuorateRefusingClients
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: a, reason: no_space}
+            exp_annotations: {summary: "a keeps refusing clients: no_space."}
+  - name: DiskLow
+    interval: 10s
+    input_series:
+      - {series: 'quorate_disk_state{job="quorate",instance="a",state="low"}', values: 0x30 1x90}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateDiskLow}
+      - eval_time: 12m
+        alertname: QuorateDiskLow
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: a, state: low}
+            exp_annotations: {summary: "The disk of a has little free space."}
+  - name: DiskUnusable
+    interval: 10s
+    input_series:
+      - {series: 'quorate_disk_state{job="quorate",instance="a",state="full"}', values: 0x30 1x90}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateDiskUnusable}
+      - eval_time: 12m
+        alertname: QuorateDiskUnusable
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quorate, instance: a, state: full}
+            exp_annotations: {summary: "The disk of a is full."}
+  - name: SnapshotFailing
+    interval: 10s
+    input_series:
+      - {series: 'quorate_snapshot_failing{job="quorate",instance="a"}', values: 0x30 1x90}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateSnapshotFailing}
+      - eval_time: 12m
+        alertname: QuorateSnapshotFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: a}
+            exp_annotations: {summary: "Snapshots fail on a, so its log cannot be deleted."}
+  - name: Corruption
+    interval: 10s
+    input_series:
+      - {series: 'quorate_corruptions_total{job="quorate",instance="a"}', values: 0x30 1x90}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateCorruption}
+      - eval_time: 12m
+        alertname: QuorateCorruption
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: a}
+            exp_annotations: {summary: "a found corrupt files. Check its disk."}
+  - name: CertificateExpiring
+    interval: 10s
+    input_series:
+      - {series: 'quorate_certificate_expiry_timestamp_seconds{job="quorate",instance="a"}', values: 2592600x120}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateCertificateExpiring}
+      - eval_time: 12m
+        alertname: QuorateCertificateExpiring
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: a}
+            exp_annotations: {summary: "The certificate of a expires within 30 days."}
+  - name: LocationIncident
+    interval: 10s
+    input_series:
+      - {series: 'quorate_location_incidents{job="quorate",instance="a"}', values: 0x30 1x90}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateLocationIncident}
+      - eval_time: 12m
+        alertname: QuorateLocationIncident
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate}
+            exp_annotations: {summary: "A location of quorate has a new incident. Run quorate location incidents."}

@@ -1,0 +1,96 @@
+# Prometheus alert rules. Give each group its own scrape job, with a name that starts with "quorate".
+# Adjust the latency and lag thresholds to your hardware. Test changes with: promtool test rules alerts.test.yml
+groups:
+  - name: quorate
+    rules:
+      - alert: QuorateNoQuorum
+        expr: (sum by (job) (quorate_has_quorum) or 0 * sum by (job) (up{job=~"quorate.*"})) == 0
+        for: 5s
+        labels: {severity: critical}
+        annotations:
+          summary: "No node of {{ $labels.job }} has a quorum. The group commits nothing."
+      - alert: QuorateNodeDown
+        expr: up{job=~"quorate.*"} == 0
+        for: 30s
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not answer scrapes."
+      - alert: QuorateNodeNotReady
+        expr: quorate_ready == 0 and on (job) sum by (job) (quorate_has_quorum) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is not ready, although its group has a quorum. Run quorate health."
+      - alert: QuorateDiverged
+        expr: quorate_diverged == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The log of {{ $labels.instance }} contradicts the group. Choose a history with quorate recover."
+      - alert: QuorateCoreStalled
+        expr: quorate_core_cycle_age_seconds > 1
+        for: 5s
+        labels: {severity: critical}
+        annotations:
+          summary: "The core thread of {{ $labels.instance }} does not cycle. The service may hang."
+      - alert: QuorateFrequentLeaderChanges
+        expr: max by (job) (increase(quorate_leader_changes_total[15m])) > 3
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} changed its leader more than 3 times in 15 minutes."
+      - alert: QuorateMemberLagging
+        expr: quorate_member_lag_bytes > 16 * 1024 * 1024
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Member {{ $labels.name }} is more than 16 MiB behind the leader."
+      - alert: QuorateSlowCommits
+        expr: histogram_quantile(0.99, rate(quorate_commit_duration_seconds_bucket[5m])) > 0.025
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The 99th percentile of commits on {{ $labels.instance }} is above 25 ms."
+      - alert: QuorateSlowSyncs
+        expr: histogram_quantile(0.99, rate(quorate_sync_duration_seconds_bucket[5m])) > 0.1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The 99th percentile of disk syncs on {{ $labels.instance }} is above 100 ms."
+      - alert: QuorateRefusingClients
+        expr: rate(quorate_refusals_total{reason=~"back_pressure|no_space|sessions_full"}[1m]) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps refusing clients: {{ $labels.reason }}."
+      - alert: QuorateDiskLow
+        expr: quorate_disk_state{state="low"} == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has little free space."
+      - alert: QuorateDiskUnusable
+        expr: quorate_disk_state{state=~"full|stalled"} == 1
+        for: 10s
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is {{ $labels.state }}."
+      - alert: QuorateSnapshotFailing
+        expr: quorate_snapshot_failing == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Snapshots fail on {{ $labels.instance }}, so its log cannot be deleted."
+      - alert: QuorateCorruption
+        expr: quorate_corrupt_files > 0 or increase(quorate_corruptions_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} found corrupt files. Check its disk."
+      - alert: QuorateCertificateExpiring
+        expr: quorate_certificate_expiry_timestamp_seconds - time() < 30 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} expires within 30 days."
+      - alert: QuorateLocationIncident
+        expr: max by (job) (delta(quorate_location_incidents[15m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "A location of {{ $labels.job }} has a new incident. Run quorate location incidents."
