@@ -393,6 +393,12 @@ impl Election {
         node != self.settings.node && self.leader() == Some(node)
     }
 
+    /// The leader of `leadership`, while this node leads or follows in it.
+    #[cfg(feature = "io")]
+    pub(crate) fn leader_of(&self, leadership: Leadership) -> Option<NodeId> {
+        self.leader().filter(|_| self.promised() == leadership)
+    }
+
     fn leader(&self) -> Option<NodeId> {
         match &self.phase {
             Phase::Leading(_) => Some(self.settings.node),

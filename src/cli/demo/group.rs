@@ -31,6 +31,8 @@ pub(super) struct Group {
     keep: bool,
     /// Where nodes let edges in, and their programs for modules.
     edges: Option<(Vec<SocketAddr>, PathBuf)>,
+    /// The HTTP address of each node; empty without `--console`.
+    consoles: Vec<SocketAddr>,
 }
 
 struct Node {
@@ -52,8 +54,9 @@ impl Group {
     ) -> Result<Self, DemoError> {
         let mut group = Self::new(args, seed)?;
         let drivers = drivers(&group.folder).map_err(|error| failed("writing a file", &error))?;
-        let doors = free_doors(args.nodes);
-        let doors = doors.map_err(|error| failed("looking for free ports", &error))?;
+        let doors = free_doors(if args.console { 2 * args.nodes } else { args.nodes });
+        let mut doors = doors.map_err(|error| failed("looking for free ports", &error))?;
+        group.consoles = doors.split_off(args.nodes.into());
         group.edges = Some((doors, drivers));
         group.start_all(args)
     }
@@ -70,7 +73,8 @@ impl Group {
         let hot = if memory.is_dir() { memory.join(&name) } else { folder.join("hot") };
         fs::create_dir_all(&hot).map_err(|error| failed(&hot.display().to_string(), &error))?;
         let keep = args.keep.is_some();
-        let group = Self { nodes: Vec::new(), folder, hot, keep, edges: None };
+        let group =
+            Self { nodes: Vec::new(), folder, hot, keep, edges: None, consoles: Vec::new() };
         group.write_configuration(args, seed)?;
         Ok(group)
     }
@@ -90,6 +94,24 @@ impl Group {
     /// Settings of each node.
     pub(super) fn settings(&self) -> impl Iterator<Item = &Settings> {
         self.nodes.iter().map(|node| &node.settings)
+    }
+
+    pub(super) fn consoles(&self) -> &[SocketAddr] {
+        &self.consoles
+    }
+
+    /// The process id of a running node.
+    pub(super) fn process(&self, number: usize) -> Option<u32> {
+        self.nodes[number].process.as_ref().map(Child::id)
+    }
+
+    /// The nodes that have exited since the last call.
+    pub(super) fn take_exited(&mut self) -> Vec<usize> {
+        let has_exited = |process: &mut Child| matches!(process.try_wait(), Ok(Some(_)));
+        let nodes = self.nodes.iter_mut().enumerate();
+        nodes
+            .filter_map(|(number, node)| node.process.take_if(has_exited).map(|_| number))
+            .collect()
     }
 
     /// Fails if a node has exited.
@@ -197,7 +219,12 @@ impl Group {
             ("group.durability.leader", args.durability.clone()),
             ("group.durability.follower", follower),
         ];
-        if args.edge {
+        if args.console {
+            // The demo runs for hours if nobody stops it.
+            set.push(("snapshot.interval_bytes", "64MiB".to_owned()));
+            set.push(("retention.size_bytes", "256MiB".to_owned()));
+        }
+        if args.edge || args.console {
             // Each new leader waits for the edge anew, and this story is not about a host that halts.
             set.push(("timing.leader_timeout_ms", "1000".to_owned()));
             set.push(("timing.session_timeout_min_ms", "2000".to_owned()));
@@ -232,6 +259,9 @@ impl Group {
         if let Some((doors, drivers)) = &self.edges {
             command.args(["--set", &format!("edge.listen={}", doors[number])]);
             command.args(["--set", &format!("edge.drivers={}", drivers.display())]);
+        }
+        if let Some(address) = self.consoles.get(number) {
+            command.args(["--set", &format!("http.listen={address}")]);
         }
         command.stdin(Stdio::null()).stdout(Stdio::null());
         let process = command.spawn().map_err(|error| failed("starting a node", &error))?;

@@ -58,7 +58,7 @@ pub(super) enum Source {
 
 /// Whether [`Source::next`] has produced a command.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Supply {
+pub(super) enum Supply {
     Ready,
     Pending,
     End,
@@ -97,7 +97,7 @@ impl Source {
     }
 
     /// Puts the next command into `target`. With `go_on`, a generator continues past its count.
-    fn next(&mut self, target: &mut Vec<u8>, go_on: bool) -> Result<Supply, DemoError> {
+    pub(super) fn next(&mut self, target: &mut Vec<u8>, go_on: bool) -> Result<Supply, DemoError> {
         target.clear();
         match self {
             Self::Lines { requests, book } => {

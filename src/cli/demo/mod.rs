@@ -1,6 +1,7 @@
 //! `quorate demo`: runs a group on this machine, sends it commands, and verifies the nodes' logs.
 
 mod acknowledged;
+mod console;
 mod edge;
 mod group;
 mod kill;
@@ -28,6 +29,8 @@ use crate::cli::failure::{Failure, Outcome};
 const COMMANDS: u64 = 100_000;
 /// The default of `--rate` with `--kill-leader`. At a fixed rate, an outage is measured from when a command was due.
 const KILLING_RATE: u64 = 1000;
+/// The default of `--rate` with `--console`.
+const CONSOLE_RATE: u64 = 2000;
 
 /// Run a temporary group on this machine, send it orders and verify the logs
 ///
@@ -56,7 +59,7 @@ pub(crate) struct Args {
     /// Generate this many commands [default: 100000; with --kill-leader, until the last kill]
     #[arg(long, value_name = "N")]
     commands: Option<u64>,
-    /// Send this many commands per second; 0 is unthrottled [default: 0; with --kill-leader, 1000]
+    /// Send this many commands per second; 0 is unthrottled [default: 0; with --kill-leader, 1000; with --console, 2000]
     #[arg(long, value_name = "R")]
     rate: Option<u64>,
     /// Kill and restart the leader repeatedly under load, and report each outage
@@ -65,6 +68,9 @@ pub(crate) struct Args {
     /// Show edge failover instead: cut a remote location's link, kill its edge, and recover (about a minute)
     #[arg(long, conflicts_with_all = ["kill_leader", "input", "commands", "rate"])]
     edge: bool,
+    /// Keep the group under load until Ctrl-C, and print the address of its web console
+    #[arg(long, conflicts_with_all = ["kill_leader", "input", "commands", "edge"])]
+    console: bool,
     /// Kill the leader this many times
     #[arg(long, value_name = "N", default_value = "5", requires = "kill_leader",
           value_parser = clap::value_parser!(u16).range(1..=1000))]
@@ -105,7 +111,8 @@ impl Args {
         self.commands.unwrap_or(if self.kill_leader { 0 } else { COMMANDS })
     }
     fn rate(&self) -> u64 {
-        self.rate.unwrap_or(if self.kill_leader { KILLING_RATE } else { 0 })
+        let default = if self.console { CONSOLE_RATE } else { 0 };
+        self.rate.unwrap_or(if self.kill_leader { KILLING_RATE } else { default })
     }
     fn kills(&self) -> usize {
         if self.kill_leader { self.kills.into() } else { 0 }
@@ -136,6 +143,8 @@ pub(crate) fn run(args: &Args) -> Outcome {
     }
     let ended = if args.edge {
         edge::run(args, seed, &stop)
+    } else if args.console {
+        console::run(args, seed, source, &stop)
     } else {
         demo(args, seed, source, &stop).map(|report| show(args, &report))
     };

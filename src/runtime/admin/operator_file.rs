@@ -11,7 +11,7 @@ use crate::text::escape;
 
 /// All that another host needs to administer a group, except a node's address.
 pub(crate) struct OperatorFile {
-    pub(super) secret: String,
+    pub(crate) secret: String,
     pub(super) trust: Trust,
 }
 

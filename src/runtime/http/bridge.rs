@@ -155,13 +155,13 @@ impl Bridge {
         self.run(|reply| Job::Command { caller, line, reply }).await
     }
 
-    /// Runs a command on the leader, and waits for its answer. The control thread ends the wait with an error answer.
-    pub(crate) async fn ask_leader(
+    /// As [`Bridge::ask`], but waits for an answer that other nodes give. The control thread ends the wait with an error answer.
+    pub(crate) async fn ask_and_wait(
         &self,
         caller: &Caller,
         line: &str,
     ) -> Result<Value, BridgeError> {
-        let answer = self.ask(caller, &format!("lead {line}")).await?;
+        let answer = self.ask(caller, line).await?;
         let Some(number) = answer["relayed"].as_u64() else { return Ok(answer) };
         loop {
             sleep(RELAY_INTERVAL).await;

@@ -1,6 +1,7 @@
 //! What route handlers know of their node.
 
 use super::bridge::Bridge;
+use super::console::ConsoleState;
 use crate::link::Shared;
 use crate::runtime::config::Settings;
 use crate::runtime::config::http::HttpSettings;
@@ -11,4 +12,5 @@ pub(crate) struct Context {
     pub(crate) http: HttpSettings,
     pub(crate) shared: Shared,
     pub(crate) bridge: Bridge,
+    pub(crate) console: ConsoleState,
 }

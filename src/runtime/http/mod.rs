@@ -5,6 +5,7 @@
 mod admin;
 pub(crate) mod bridge;
 mod connection;
+mod console;
 pub(crate) mod context;
 mod exposition;
 pub(crate) mod message;

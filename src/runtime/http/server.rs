@@ -14,6 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use super::bridge::{Bridge, Refusal};
 use super::connection;
+use super::console::ConsoleState;
 use super::context::Context;
 use super::tls::Certificates;
 use crate::link::Shared;
@@ -70,7 +71,8 @@ impl HttpServer {
     /// Runs until the node ends.
     pub(crate) fn run(self) {
         let Self { listener, runtime, certificates, settings, shared, bridge, ended } = self;
-        let context = Context { http: settings.http(), settings, shared, bridge };
+        let console = ConsoleState::default();
+        let context = Context { http: settings.http(), settings, shared, bridge, console };
         let server = Rc::new((context, certificates));
         if let Some(runtime) = &runtime.0 {
             LocalSet::new().block_on(runtime, accept(listener, server, &ended));

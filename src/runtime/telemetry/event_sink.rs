@@ -152,11 +152,20 @@ impl EventSink {
 
     /// Publishes an event of the election, catch-up or disk state machine.
     pub fn event(&mut self, event: &Event) {
+        self.event_with_leader(event, None);
+    }
+
+    /// As [`EventSink::event`], with the additional field `leader`.
+    pub(crate) fn event_with_leader(&mut self, event: &Event, leader: Option<NodeId>) {
+        let mut fields = control_fields(event);
+        if let Some(leader) = leader {
+            fields["leader"] = leader.0.into();
+        }
         let (code, text) = (event.event_code(), event.text().to_string());
         if let Event::PossiblyCommitted { .. } = event {
-            self.emit_as(Severity::Error, code, text, control_fields(event));
+            self.emit_as(Severity::Error, code, text, fields);
         } else {
-            self.emit(code, text, control_fields(event));
+            self.emit(code, text, fields);
         }
         if let Some(listener) = &self.listener
             && let Err(TrySendError::Disconnected(_)) = listener.try_send(event.clone())

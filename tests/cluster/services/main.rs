@@ -1,6 +1,8 @@
 //! Groups of real processes that run a service which is not built in.
 #![allow(clippy::unwrap_used)] // a test that cannot go on has failed
 
+#[path = "../../support/browser.rs"]
+mod browser;
 #[path = "../../support/group.rs"]
 mod group;
 #[path = "../../support/hosts.rs"]
@@ -10,6 +12,7 @@ mod programs;
 
 mod backlog;
 mod clients;
+mod console;
 #[allow(dead_code)]
 mod example;
 mod failover;

@@ -17,6 +17,7 @@ use super::sources::Sources;
 use super::thread::ControlThread;
 use crate::control::backlog::{LIMIT_FEATURE_LEVEL, decode_limit, encode_limit};
 use crate::control::election::{Glance, Input, Output};
+use crate::control::event::Event;
 use crate::control::forced::Notice;
 use crate::control::holdings::Holdings;
 use crate::control::lane::{LaneInput, LaneOutput};
@@ -501,7 +502,11 @@ impl<E: Storage> ControlThread<E> {
                 Output::Event(event) => {
                     self.view.note(&event);
                     self.recording.on_event(&event);
-                    self.events.event(&event);
+                    let leader = match event {
+                        Event::RoleChange { leadership, .. } => self.election.leader_of(leadership),
+                        _ => None,
+                    };
+                    self.events.event_with_leader(&event, leader);
                 }
                 Output::Renew => self.restart.request(RestartReason::NewGeneration),
                 Output::GoAlone => self.restart.request(RestartReason::Solo),

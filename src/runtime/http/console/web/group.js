@@ -1,0 +1,94 @@
+// The group at a glance: its health, a summary and the table of members.
+
+import { actionButton, badge, html, table } from "./dom.js";
+import { UNKNOWN, bytes, count, dateTime, priority } from "./format.js";
+
+/** @typedef {import("./api.js").State} State */
+/** @typedef {import("./api.js").Member} Member */
+/** @typedef {import("./dom.js").Tone} Tone */
+
+/**
+ * @param {State} state
+ * @param {number} node
+ * @returns {string}
+ */
+export function nameOf({ members }, node) {
+  return members.find((member) => member.node === node)?.name ?? `node ${node}`;
+}
+
+/**
+ * @param {State} state
+ * @returns {[Tone, string]}
+ */
+export function health({ status, members }) {
+  if (!status.quorum) return ["error", "No quorum"];
+  const degraded = members.some(({ reachable, problems }) => !reachable || problems.length > 0);
+  return degraded ? ["warning", "Degraded"] : ["good", "Healthy"];
+}
+
+/**
+ * @param {State} state
+ * @returns {HTMLElement[]}
+ */
+export function summaryView(state) {
+  const { leader, quorum, since, term, generation, sequence, service, durability } = state.status;
+  const voters = state.members.filter(({ voter }) => voter);
+  const up = voters.filter(({ reachable }) => reachable).length;
+  const began = `since ${dateTime(since).slice(5, 19)} UTC`;
+  return [
+    ["Leader", leader !== null && quorum ? nameOf(state, leader) : "none", began],
+    ["Voters reachable", `${up} of ${voters.length}`, `quorum is ${Math.floor(voters.length / 2) + 1}`],
+    ["Term", String(term), `generation ${generation}`],
+    ["Applied entry", count(sequence), `on ${state.status.name}`],
+    ["Durability", `${durability.leader}/${durability.follower}`, "leader/followers"],
+    ["Service", service, `group ${state.status.group_name}`],
+  ].map(([label, value, note]) =>
+    html("div", {}, html("dt", {}, label), html("dd", {}, value, html("small", {}, note))),
+  );
+}
+
+/**
+ * @param {Member} member
+ * @returns {HTMLElement}
+ */
+function roleBadge({ reachable, role, voter }) {
+  if (!reachable) return badge("error", "unreachable");
+  if (role === "leader") return badge("accent", "leader");
+  if (role === null) return badge("neutral", voter ? "voter" : "observer");
+  if (role === "none") return badge("warning", "no leader");
+  return voter ? badge("good", "follower") : badge("neutral", "observer");
+}
+
+/**
+ * @param {State} state
+ * @returns {HTMLElement}
+ */
+export function membersView({ members, status }) {
+  const voters = members.filter(({ voter }) => voter).length;
+  const rows = members.map((member) => {
+    const { node, name, voter, solo, lag_bytes: lag, problems } = member;
+    const canLead = voter && member.reachable && member.priority > 0 && node !== status.leader;
+    const buttons = [
+      canLead && actionButton("transfer", "Make leader", node),
+      voter && voters === 2 && actionButton("solo", solo ? "Revoke solo" : "Allow solo", node),
+      voter ? actionButton("priority", "Priority", node) : actionButton("promote", "Promote", node),
+      actionButton("remove", "Remove", node),
+    ];
+    const cells = [
+      [html("strong", {}, name), html("small", {}, [`id ${node}`, member.address].filter(Boolean).join(" · "))],
+      [roleBadge(member)],
+      [voter ? priority(member.priority) : "no vote", solo && html("small", {}, "may run solo")],
+      [lag === null ? UNKNOWN : bytes(lag)],
+      [member.transport ?? UNKNOWN],
+      [member.version ?? UNKNOWN],
+      [
+        problems.length === 0
+          ? html("span", { class: "muted" }, "none")
+          : html("ul", { class: "toned warning" }, ...problems.map((problem) => html("li", {}, problem))),
+      ],
+      [html("div", { class: "buttons" }, ...buttons)],
+    ];
+    return { id: `member-${node}`, cells };
+  });
+  return table(["Member", "Role", "Priority", "Lag", "Transport", "Version", "Problems", ""], rows);
+}
