@@ -6,6 +6,8 @@
 
 #[path = "../support/group.rs"]
 mod group;
+#[path = "../support/location.rs"]
+mod location;
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -18,7 +20,8 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use group::{Group, PATIENCE, SMALL, err, quorate_at};
+use group::{Group, PATIENCE, SMALL, err, quorate, quorate_at};
+use location::Location;
 
 const RELEASE: &str = "f03a5c2";
 /// Longer than one datagram.
@@ -210,4 +213,52 @@ fn group_with_the_default_transport_upgrades_under_load() {
 #[test]
 fn group_with_unicast_upgrades_under_load() {
     upgrade(&["--transport", "unicast"]);
+}
+
+#[test]
+fn edges_of_either_release_work_with_nodes_of_the_other() {
+    let mut site = Location::of(Group::found_with(2, "echo", SMALL, |init, _| {
+        let mut old = quorate_at(&OLD);
+        old.args(init.get_args()).args(["--nodes", "2"]);
+        *init = old;
+        Vec::new()
+    }));
+    (0..2).for_each(|node| site.start_node(node, quorate_at(&OLD)));
+    site.wait_for_leader();
+    site.create_london();
+    site.done("module create lamp --system room --driver live");
+    site.start_edge(quorate());
+    site.until("exec lamp where", "on edge");
+
+    // One old member is enough to keep settings out of the log.
+    let edit = r#"module edit lamp --settings {"volume":40}"#;
+    site.group.stop(0);
+    site.start_node(0, quorate());
+    site.wait_for_leader();
+    site.node = 0;
+    location::eventually("the new node to lead", || {
+        let output = site.group.run(0, "transfer", &["--to", "0"]);
+        let leads = site.group.status(0).is_some_and(|status| status["role"] == "leader");
+        if leads { Ok(()) } else { Err(err(&output)) }
+    });
+    site.until(edit, "module settings need feature level 3");
+    site.group.stop(1);
+    site.start_node(1, quorate());
+    site.wait_for_leader();
+    site.until(edit, "volume");
+    site.until("exec lamp updated", r#""settings":{"volume":40}"#);
+
+    // An old edge cannot read the records that the new one saved, and is sent them without settings.
+    site.start_edge(quorate_at(&OLD));
+    site.until("show london", "too old for module settings");
+    site.until("module edit lamp --address 10.0.0.9:23", "ignores module settings");
+    site.until("exec lamp where", "on edge");
+    site.done("update lamp");
+    site.until("exec lamp updated", r#""address":"10.0.0.9:23"}"#);
+    site.group.wait_for_event(site.node, "Q-1380");
+
+    site.start_edge(quorate());
+    site.until("exec lamp token", "granted");
+    site.until("update lamp --json", r#""end":"done""#);
+    site.until("exec lamp updated", r#""settings":{"volume":40}"#);
 }

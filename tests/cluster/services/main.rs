@@ -7,9 +7,12 @@ mod browser;
 mod group;
 #[path = "../../support/hosts.rs"]
 mod hosts;
+#[path = "../../support/location.rs"]
+mod location;
 #[path = "../../support/programs.rs"]
 mod programs;
 
+mod aca;
 mod backlog;
 mod clients;
 mod console;
@@ -26,6 +29,7 @@ mod placement;
 mod program;
 mod publishing;
 mod remote;
+mod reveno;
 mod shared_memory;
 mod subscribers;
 mod upgrade;

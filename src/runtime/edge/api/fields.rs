@@ -52,7 +52,8 @@ pub(crate) enum FieldError {
     #[error("window {0:?}: {1}")]
     Window(String, #[source] WindowError),
     #[error(
-        "settings take at most {MODULE_SETTINGS_BYTES_MAX} bytes as compact JSON, not {0}; put larger data in a file"
+        "settings take at most {MODULE_SETTINGS_BYTES_MAX} bytes as compact JSON, not {0}; \
+         put larger data in a file"
     )]
     SettingsSize(usize),
     #[error("settings must not be nested more than {SETTINGS_DEPTH_MAX} levels deep")]

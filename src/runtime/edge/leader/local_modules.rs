@@ -1,5 +1,5 @@
-//! Runs modules on this node for locations that the cluster owns and for systems without a location,
-//! and sends each edge its location's records.
+//! Runs modules on this node for locations that the cluster owns and for systems without a
+//! location, and sends each edge its location's records.
 
 use serde_json::json;
 

@@ -14,8 +14,8 @@ const WAITING_BYTES_MAX: usize = (LOCATION_RECORDS_MAX + 64) * EDGE_FRAME_BYTES_
 /// What the secret of a location signs is drawn from the keys of the connection under this name.
 const LABEL: &[u8] = b"EXPORTER-quorate-edge";
 
-/// The ALPN name that an edge offers if it can read module records with settings. Older nodes ignore
-/// the offer, and older edges make none.
+/// The ALPN name that an edge offers if it can read module records with settings. Older nodes
+/// ignore the offer, and older edges make none.
 pub(crate) const SETTINGS_PROTOCOL: &[u8] = b"quorate-edge/settings";
 
 /// One end.
