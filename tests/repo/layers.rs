@@ -117,11 +117,11 @@ fn decisions_touch_no_host() {
 }
 
 #[test]
-fn unsafe_stands_only_in_io() {
+fn unsafe_is_only_in_io_and_the_c_library() {
     // Tests may: one enters a network of its own, one counts what the allocator is asked for.
     let all = sources(&["src", "tools", "benches"]);
     let found: Vec<_> = all.iter().flat_map(unsafe_uses).collect();
-    assert!(found.is_empty(), "unsafe outside src/io:\n{}", found.join("\n"));
+    assert!(found.is_empty(), "unsafe outside src/io and the C library:\n{}", found.join("\n"));
 }
 
 #[test]
@@ -345,7 +345,7 @@ pub(crate) fn flatten(prefix: &str, tree: &str) -> Vec<String> {
 }
 
 fn unsafe_uses(source: &Source) -> Vec<String> {
-    if source.path.starts_with("src/io/") {
+    if source.path.starts_with("src/io/") || source.path.starts_with("tools/clients/src/") {
         return Vec::new();
     }
     let code = &source.code;

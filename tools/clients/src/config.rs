@@ -1,0 +1,94 @@
+//! The client file and the settings that a program can override.
+
+use std::ffi::c_char;
+use std::mem::MaybeUninit;
+use std::time::Duration;
+
+use quorate::client::{ClientConfig, ClientSettingsError, CLIENT_NAME_BYTES_MAX};
+
+use crate::boundary::{self, call, create, free, required};
+use crate::status::{Failure, Status};
+
+/// A group's addresses and keys, and a client's settings.
+pub struct Config(pub(crate) ClientConfig);
+
+/// Reads a client file, as written by `quorate config client`.
+#[no_mangle]
+pub unsafe extern "C" fn quorate_config_load(
+    path: *const c_char,
+    config: Option<&mut MaybeUninit<*mut Config>>,
+) -> Status {
+    create(config, "config", || {
+        // SAFETY: the header requires a C string or NULL.
+        let loaded = ClientConfig::load(unsafe { boundary::path(path) }?);
+        loaded.map(Config).map_err(|error| Failure::new(Status::QUORATE_FILE, error))
+    })
+}
+
+/// Sets the session's name in the log: up to 64 bytes of UTF-8.
+#[no_mangle]
+pub unsafe extern "C" fn quorate_config_set_name(
+    config: Option<&mut Config>,
+    name: *const c_char,
+) -> Status {
+    call(|| {
+        // SAFETY: the header requires a C string or NULL.
+        let name = unsafe { boundary::string(name, "name") }?;
+        let name = str::from_utf8(name).map_err(|_| Failure::invalid("`name` is not UTF-8"))?;
+        if name.len() > CLIENT_NAME_BYTES_MAX {
+            return Err(Failure::invalid(ClientSettingsError::NameTooLong { bytes: name.len() }));
+        }
+        name.clone_into(&mut required(config, "config")?.0.name);
+        Ok(())
+    })
+}
+
+/// Sets how long connecting may take, and each request of a quorate_shared. The default is 10 s.
+#[no_mangle]
+pub extern "C" fn quorate_config_set_timeout(
+    config: Option<&mut Config>,
+    timeout_ns: u64,
+) -> Status {
+    call(|| {
+        if timeout_ns == 0 {
+            return Err(Failure::invalid("the timeout must be greater than 0"));
+        }
+        required(config, "config")?.0.timeout = Duration::from_nanos(timeout_ns);
+        Ok(())
+    })
+}
+
+/// Sets the file with the client's credential, as written by `quorate identity issue`.
+#[no_mangle]
+pub unsafe extern "C" fn quorate_config_set_credential_file(
+    config: Option<&mut Config>,
+    path: *const c_char,
+) -> Status {
+    call(|| {
+        // SAFETY: the header requires a C string or NULL.
+        let path = unsafe { boundary::path(path) }?;
+        // The file is read for each new session, possibly after the working directory has changed.
+        let path = std::path::absolute(path);
+        let path = path.map_err(|error| Failure::invalid(format_args!("`path`: {error}")))?;
+        required(config, "config")?.0.credential_file = Some(path);
+        Ok(())
+    })
+}
+
+/// Allows or forbids shared memory while the leader is on the same host.
+#[no_mangle]
+pub extern "C" fn quorate_config_set_shared_memory(
+    config: Option<&mut Config>,
+    enabled: bool,
+) -> Status {
+    call(|| {
+        required(config, "config")?.0.shared_memory = enabled;
+        Ok(())
+    })
+}
+
+/// Frees the configuration. Clients and subscribers that were created from it keep working.
+#[no_mangle]
+pub extern "C" fn quorate_config_free(config: Option<Box<Config>>) {
+    free(config);
+}

@@ -1,0 +1,17 @@
+//! The C interface to Quorate's clients.
+//!
+//! cbindgen turns the public items and their doc comments into `include/quorate.h`. The rules that
+//! callers must follow, on which every `unsafe` block relies, are in `cbindgen.toml`.
+
+#[cfg(not(panic = "unwind"))]
+compile_error!("the C library needs panic = \"unwind\", or a panic would end the host process");
+
+mod boundary;
+mod config;
+mod log;
+mod notifier;
+mod pending;
+mod polled;
+mod shared;
+mod status;
+mod subscriber;

@@ -1,0 +1,103 @@
+"""Run these tests with .ci/clients-test, which installs the library and the wheel outside the checkout."""
+
+import os
+import re
+import signal
+import subprocess
+import threading
+import time
+from pathlib import Path
+
+import pytest
+
+from cluster import PATIENCE_S, Cluster
+
+ROOT = Path(__file__).resolve().parents[3]
+QUORATE = Path(os.environ["QUORATE_PROGRAM"])
+# Small nodes that start fast, and timeouts with which a busy host causes no election and ends no session.
+SETTINGS = [
+    "group.sessions_max=64",
+    "group.reply_bytes_total=4194304",
+    "group.session_reply_bytes=2097152",
+    "timing.leader_timeout_ms=2000",
+    "timing.session_timeout_min_ms=60000",
+]
+
+
+def start(directory, service, *settings):
+    return Cluster(QUORATE, directory, service, [*SETTINGS, *settings])
+
+
+@pytest.fixture
+def fresh(tmp_path):
+    """A sequencer that the test may damage."""
+    with start(tmp_path, "sequencer") as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def fresh_with_tls(tmp_path):
+    """Not for valgrind, which reports the AES-GCM tags from ring's assembly code as uninitialised."""
+    with start(tmp_path, "sequencer", "output.tls=true") as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="session")
+def sequencer(tmp_path_factory):
+    with start(tmp_path_factory.mktemp("sequencer"), "sequencer") as cluster:
+        yield cluster
+
+
+@pytest.fixture(scope="session")
+def book(tmp_path_factory):
+    """A service that rejects malformed commands."""
+    with start(tmp_path_factory.mktemp("book"), "book", "group.command_bytes_max=4096") as cluster:
+        yield cluster
+
+
+def code_blocks(page, language):
+    return re.findall(rf"^```{language}\n(.*?)^```$", (ROOT / "docs/how-to" / page).read_text(), re.M | re.S)
+
+
+def eventually(condition):
+    deadline = time.monotonic() + PATIENCE_S
+    while not (result := condition()):
+        assert time.monotonic() < deadline
+        time.sleep(0.05)
+    return result
+
+
+def run_through_crash(cluster, command, **options):
+    """Runs a program that prints "stop" and then "kill", and waits for a line on stdin after each.
+
+    The leader is stopped at the first word and killed at the second, so the requests between them are certain to
+    be unanswered when it dies. One more line names a surviving node's data directory.
+    """
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True, "bufsize": 1}
+    with subprocess.Popen(command, cwd=cluster.directory, **pipes, **options) as program:
+        watchdog = threading.Timer(4 * PATIENCE_S, program.kill)
+        watchdog.start()
+        try:
+            assert program.stdout.readline() == "stop\n"
+            leader = cluster.leader()
+            cluster.processes[leader].send_signal(signal.SIGSTOP)
+            program.stdin.write("\n")
+            assert program.stdout.readline() == "kill\n"
+            cluster.kill(leader)
+            program.stdin.write(f"\ngroup/node-{(leader + 1) % 3}\n")
+            assert program.wait() == 0
+        finally:
+            watchdog.cancel()
+            program.kill()
+
+
+def assert_applied_once(cluster, count):
+    """Reads the service's output with the command line, independently of the bindings under test."""
+    lines = cluster.run("subscribe", "--stream=commands", "--from=1", "--no-follow", node=cluster.leader()).splitlines()
+    assert [re.search(r"command-\d+", line)[0] for line in lines] == [f"command-{n}" for n in range(count)]
+
+
+def pytest_terminal_summary(terminalreporter):
+    """Prints the totals as cargo does, for the last line of .ci/run."""
+    passed, failed, errors = (len(terminalreporter.stats.get(key, [])) for key in ("passed", "failed", "error"))
+    terminalreporter.write_line(f"test result: clients. {passed} passed; {failed + errors} failed;")

@@ -1,0 +1,101 @@
+"""The installed C library, from programs that are compiled outside the checkout."""
+
+import json
+import os
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from conftest import QUORATE, ROOT, SETTINGS, assert_applied_once, code_blocks, run_through_crash
+
+import quorate
+from cluster import PATIENCE_S
+
+PACKAGE = ROOT / "tools/clients"
+PREFIX = Path(os.environ["QUORATE_PREFIX"])
+ENVIRONMENT = {**os.environ, "PKG_CONFIG_PATH": f"{PREFIX}/lib/pkgconfig", "LD_LIBRARY_PATH": f"{PREFIX}/lib"}
+# A backtrace would make the standard library cache the symbol tables until the process exits.
+ENVIRONMENT["RUST_BACKTRACE"] = "0"
+VALGRIND = ["valgrind", "-q", "--error-exitcode=9", "--leak-check=full", "--fair-sched=yes"]
+
+
+def run(command, directory=None, environment=ENVIRONMENT):
+    return subprocess.check_output(command, cwd=directory, env=environment, text=True, timeout=4 * PATIENCE_S)
+
+
+def build(source, package="quorate", compiler=("cc", "-std=c11")):
+    flags = shlex.split(run(["pkg-config", "--cflags", "--libs", package]))
+    program = source.with_suffix("")
+    run([*compiler, "-g", "-Wall", "-Wextra", "-Wpedantic", "-Werror", "-pthread", source, "-o", program, *flags])
+    return program
+
+
+@pytest.fixture(scope="module")
+def client(tmp_path_factory):
+    return build(Path(shutil.copy(PACKAGE / "tests/client.c", tmp_path_factory.mktemp("c"))))
+
+
+def test_header_matches_the_source():
+    generated = run(["cbindgen", "--quiet", "--config", "cbindgen.toml", "src/lib.rs"], PACKAGE)
+    # Versions of cbindgen differ in their spacing.
+    assert generated.split() == (PREFIX / "include/quorate.h").read_text().split(), "regenerate it: see cbindgen.toml"
+
+
+def test_library_exports_what_the_header_declares():
+    declared = set(re.findall(r"^\w.*\b(quorate_\w+)\(", (PREFIX / "include/quorate.h").read_text(), re.M))
+    exported = run(["nm", "--dynamic", "--defined-only", "--format=just-symbols", PREFIX / "lib/libquorate.so"]).split()
+    assert {name for name in exported if name.startswith("quorate_")} == declared | {"quorate_test_panic"}
+
+
+def test_commands_are_applied_once_through_a_leader_crash_under_valgrind(client, fresh):
+    run_through_crash(fresh, [*VALGRIND, client, "failover"], env=ENVIRONMENT)
+    assert_applied_once(fresh, 1000)
+
+
+def test_threads_share_a_session_under_valgrind(client, sequencer):
+    run([*VALGRIND, client, "threads"], sequencer.directory)
+
+
+def test_bad_arguments_give_error_codes_under_valgrind(client, book):
+    run([*VALGRIND, client, "bad-arguments"], book.directory)
+
+
+def test_panic_becomes_an_error_code(client, sequencer):
+    run([client, "panic"], sequencer.directory)
+
+
+def test_crash_of_a_subscribers_node_raises_no_sigpipe(client, fresh_with_tls):
+    fresh = fresh_with_tls
+    with quorate.Client(quorate.Config(fresh.client_file, timeout=PATIENCE_S)) as sender:
+        [sender.submit(b"x") for _ in range(100)][-1].result()
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+    with subprocess.Popen([client, "slow-subscriber"], cwd=fresh.directory, env=ENVIRONMENT, **pipes) as program:
+        try:
+            assert program.stdout.readline() == "kill\n"
+            fresh.kill(0)
+            program.communicate("\n", timeout=2 * PATIENCE_S)
+        finally:
+            program.kill()
+    assert program.returncode == 0
+
+
+@pytest.mark.parametrize(("name", "compiler"), [("example.c", ["cc", "-std=c99"]), ("example.cc", ["c++", "-std=c++11"])])
+def test_example_of_the_manual_runs(name, compiler, sequencer, tmp_path):
+    (tmp_path / name).write_text(code_blocks("use-from-c.md", "c")[0])
+    # C links the static library, and C++ the shared one.
+    is_static = name == "example.c"
+    program = build(tmp_path / name, "quorate-static" if is_static else "quorate", compiler)
+    output = run([program], sequencer.directory, {} if is_static else ENVIRONMENT)
+    assert re.fullmatch(r"(command \d+ is log entry \d+\n){1000}", output)
+
+
+def test_benchmark_reports_both_clients(tmp_path):
+    flags = ["--quorate", QUORATE, "--profile=dev", "--rounds=2", "--commands=20", "--dir", tmp_path]
+    flags += [f"--set={setting}" for setting in SETTINGS]
+    summary = json.loads(run([sys.executable, PACKAGE / "bench/closed_loop.py", *flags], None, os.environ).splitlines()[-1])
+    assert summary["rust_p50_us"] > 0 and summary["c_p50_us"] > 0
+    assert summary["c_to_rust_min"] <= summary["c_to_rust"] <= summary["c_to_rust_max"]
