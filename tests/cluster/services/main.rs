@@ -18,6 +18,7 @@ mod clients;
 mod console;
 #[allow(dead_code)]
 mod example;
+mod exchange;
 mod failover;
 mod identities;
 #[path = "../../../tools/examples/ledger/service.rs"]
