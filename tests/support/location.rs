@@ -47,6 +47,8 @@ pub(crate) struct Location {
     pub(crate) listeners: Vec<String>,
     /// The node that receives commands.
     pub(crate) node: usize,
+    /// The address on which the edge serves clients.
+    pub(crate) clients: String,
     edge: Option<Child>,
 }
 
@@ -62,7 +64,7 @@ impl Location {
     /// Starts nothing.
     pub(crate) fn of(group: Group) -> Self {
         let listeners = group.nodes.iter().map(|_| group.free_address()).collect();
-        Self { group, listeners, node: 0, edge: None }
+        Self { clients: group.free_address(), group, listeners, node: 0, edge: None }
     }
 
     /// Writes a drivers file: `live` takes updates and calls from elsewhere, `plain` does not.
@@ -139,6 +141,7 @@ impl Location {
         self.kill_edge();
         program.args(["edge", "london", "--with-parent", &std::process::id().to_string()]);
         program.args(["--nodes", &self.nodes(), "--drivers"]).arg(self.drivers("edge"));
+        program.args(["--clients", &self.clients]);
         for (flag, path) in [
             ("--data-dir", "edge"),
             ("--secret-file", "london/secret"),

@@ -386,7 +386,7 @@ pub(crate) fn run(args: &Args) -> u8 {
     match told {
         Ok(told) => with_stdout(|out| {
             match &told {
-                _ if args.json => writeln!(out, "{told}")?,
+                _ if args.json => writeln!(out, "{}", escape::json(&told.to_string()))?,
                 _ if matches!(args.act, LocationAct::List) => write_locations(out, &told)?,
                 Value::Object(one) => show(out, one)?,
                 Value::Array(_) => write_incidents(out, &told)?,

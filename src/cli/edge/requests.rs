@@ -153,7 +153,7 @@ pub(crate) fn run(
             let modules = caller.status(location.as_deref().unwrap_or_default())?;
             return Ok(with_stdout(|out| {
                 if as_json {
-                    writeln!(out, "{}", Value::from(modules))?;
+                    writeln!(out, "{}", escape::json(&Value::from(modules).to_string()))?;
                 } else {
                     print_modules(out, &modules)?;
                 }

@@ -150,6 +150,34 @@ fn settings_reach_modules_at_the_start_and_as_an_update() {
 }
 
 #[test]
+fn settings_changed_at_an_offline_edge_apply_there_and_reach_the_cluster_later() {
+    let mut site = Location::start(1);
+    site.create_london();
+    site.done("module create lamp --system room --driver live");
+    site.start_edge(quorate());
+    site.until("exec lamp where", "on edge");
+    let folder = site.group.path().to_owned();
+    let client = |line: &str| {
+        let output = quorate().current_dir(&folder).arg("client").args(line.split(' ')).output();
+        let output = output.unwrap();
+        if output.status.success() { Ok(out(&output)) } else { Err(err(&output)) }
+    };
+    let keys = "--secret-file london/secret --trust london/trust.pem";
+    let places = format!("--edge {} --nodes {}", site.clients, site.nodes());
+    client(&format!("new london --name setup --may-change {keys} {places} --to setup")).unwrap();
+
+    site.group.stop(0);
+    site.until_edge_prints("cannot reach the cluster");
+    client(r#"set lamp --settings {"volume":7} --file setup"#).unwrap();
+    eventually("the update", || {
+        let reply = client("exec lamp updated --file setup")?;
+        if reply.contains(r#""settings":{"volume":7}"#) { Ok(()) } else { Err(reply) }
+    });
+    site.start_node(0, quorate());
+    site.until("module show lamp", r#"{"volume":7}"#);
+}
+
+#[test]
 fn invalid_settings_are_refused_with_the_cause() {
     let site = Location::start(1);
     site.done("system create hq");
