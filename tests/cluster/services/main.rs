@@ -16,10 +16,12 @@ mod aca;
 mod backlog;
 mod clients;
 mod console;
+mod delta_control;
 #[allow(dead_code)]
 mod example;
 mod exchange;
 mod failover;
+mod forced;
 mod identities;
 #[path = "../../../tools/examples/ledger/service.rs"]
 mod ledger;
@@ -33,4 +35,5 @@ mod remote;
 mod reveno;
 mod shared_memory;
 mod subscribers;
+mod survivors;
 mod upgrade;

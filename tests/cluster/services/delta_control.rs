@@ -1,0 +1,167 @@
+//! The files and modes of KX Delta Control, following docs/how-to/migrate-from-delta-control.md.
+
+use std::fs;
+
+use crate::forced::{SOON, commit, leader, lost_commands, refused, succeeds, wait_until_whole};
+use crate::group::{Folder, Group, SMALL, err, quorate};
+
+const ALWAYS: &str = "DELTACONTROL_ALWAYS_SLAVE=YES\n";
+const OVERWRITE: &str = "DELTACONTROL_SLAVE_STARTUPOVERWRITE=YES\n";
+const USED: &str = "Q-1371";
+const IGNORED: &str = "Q-1372";
+
+fn start_with_profile(group: &mut Group, node: usize, profile: &str, set: &[&str]) {
+    let directory = group.path().join(format!("delta-{node}"));
+    fs::create_dir_all(&directory).unwrap();
+    fs::write(directory.join("delta.profile"), profile).unwrap();
+    let mut command = quorate();
+    command.env("DELTA_CONFIG", directory);
+    group.start_node_as(node, command, set);
+}
+
+#[test]
+fn failover_csv_founds_a_group_and_a_later_edit_is_reported() {
+    let ports = Group::found(1, "echo", SMALL);
+    let lines = [(); 2].map(|()| ports.free_address().replace(':', ",") + "\r\n");
+    let config = Folder::new();
+    config.write("failover.csv", lines.concat());
+    let mut init = quorate();
+    init.args(["init", "--dir"]).arg(config.path()).env("DELTA_CONFIG", config.path());
+    let output = init.output().unwrap();
+    assert!(output.status.success(), "{}", err(&output));
+    assert!(err(&output).contains("two voters cannot fail over unaided"), "{}", err(&output));
+
+    let mut group = Group::found_with(2, "echo", SMALL, |init, _| {
+        init.env("DELTA_CONFIG", config.path());
+        Vec::new()
+    });
+    let node = || {
+        let mut command = quorate();
+        command.env("DELTA_CONFIG", config.path());
+        command
+    };
+    group.start_node_as(0, node(), &[]);
+    group.wait_until("node 0 runs", |_| true);
+    config.write("failover.csv", &lines[0]);
+    group.start_node_as(1, node(), &[]);
+    assert_eq!(leader(&mut group), 0, "the first line is preferred");
+    commit(&group, 5);
+    assert!(!group.told(0).contains("failover.csv"), "{}", group.told(0));
+    assert!(group.told(1).contains("failover.csv lists"), "{}", group.told(1));
+
+    group.stop(1);
+    start_with_profile(&mut group, 1, "\nDELTACONTROL_ALWAYS_SLAVE=maybe\n", &[]);
+    assert_eq!(group.wait_end(1).code(), Some(2));
+    assert!(group.told(1).contains("delta.profile:2: "), "{}", group.told(1));
+}
+
+#[test]
+fn two_always_slave_processes_never_lead_even_with_the_newest_log() {
+    let priorities = ["members.1.priority=highest", "members.2.priority=high"];
+    let mut group = Group::found(3, "echo", &[SMALL, &priorities].concat());
+    group.start_node(0);
+    start_with_profile(&mut group, 1, ALWAYS, &[]);
+    let mut command = quorate();
+    command.env("DELTACONTROL_ALWAYS_SLAVE", "YES");
+    group.start_node_as(2, command, &[]);
+    assert_eq!(leader(&mut group), 0);
+    wait_until_whole(&mut group);
+    refused(&group, 0, "transfer", &["--to", "2"], "DELTACONTROL_ALWAYS_SLAVE");
+    refused(&group, 0, "step-down", &[], "no follower can become leader");
+
+    // Node 2 misses commands that only node 1 still has when node 0 dies.
+    group.stop(2);
+    let caller = commit(&group, 20);
+    group.kill(0);
+    group.wait_until("no quorum", |all| all[0]["quorum"] == false);
+    refused(&group, 1, "recover", &["--yes"], "DELTACONTROL_ALWAYS_SLAVE");
+    group.start_node(2);
+    assert_eq!(leader(&mut group), 2);
+    assert!(group.events_with(2, "Q-1118") > 0, "{}", group.told(2));
+    group.settle();
+    group.stop_all();
+    group.replay(2).assert_holds(&caller);
+}
+
+/// The followers stop first and the leader continues. The followers then restart without it.
+#[test]
+fn a_late_leader_overwrites_a_running_group_once() {
+    let mut group = Group::start(3, "echo", SMALL);
+    commit(&group, 5);
+    group.settle();
+    group.stop_all();
+    succeeds(&group, 0, "recover", &["--yes"]);
+    group.start_node(0);
+    let kept = commit(&group, 30);
+    group.stop(0);
+    group.start_node(1);
+    group.start_node(2);
+    commit(&group, 7);
+    group.settle();
+
+    start_with_profile(&mut group, 0, OVERWRITE, &[]);
+    group.wait_for_event(0, USED);
+    for node in [1, 2] {
+        group.wait_for_event(node, "Q-1122");
+    }
+    wait_until_whole(&mut group);
+    assert_eq!([0, 1, 2].map(|node| lost_commands(&group, node)), [0, 7, 7]);
+
+    // The group fails over again, and the variable is spent until a start without it.
+    group.stop(0);
+    commit(&group, 5);
+    let marker = group.data(0).join("startup-overwrite-used");
+    start_with_profile(&mut group, 0, OVERWRITE, &[]);
+    group.wait_for_event(0, IGNORED);
+    group.stop(0);
+    assert!(marker.exists());
+    group.start_node(0);
+    group.wait_until("it runs", |_| true);
+    assert!(!marker.exists());
+    group.stop(0);
+    // A node that can join does so.
+    start_with_profile(&mut group, 0, OVERWRITE, &[]);
+    wait_until_whole(&mut group);
+    assert_eq!([USED, IGNORED].map(|code| group.events_with(0, code)), [1, 1]);
+    assert!(!marker.exists());
+    group.stop_all();
+    group.replay_all().assert_holds(&kept);
+}
+
+#[test]
+fn a_node_that_refuses_to_join_overwrites_unless_it_is_always_slave_or_has_done_so() {
+    let mut group = Group::start(3, "echo", SMALL);
+    group.settle();
+    group.stop(2);
+    let kept = commit(&group, 20);
+    group.settle();
+    group.stop_all();
+    succeeds(&group, 2, "recover", &["--yes"]);
+    group.start_node(2);
+    commit(&group, 9);
+
+    let refusals = |group: &mut Group, count| {
+        group.wait_until("node 0 refuses", |all| all[0]["standing"] == "diverged");
+        assert_eq!([USED, IGNORED].map(|code| group.events_with(0, code)), [0, count]);
+        group.stop(0);
+    };
+    start_with_profile(&mut group, 0, &[OVERWRITE, ALWAYS].concat(), SOON);
+    refusals(&mut group, 1);
+    // As after a crash right after the use was recorded.
+    let marker = group.data(0).join("startup-overwrite-used");
+    fs::write(&marker, "").unwrap();
+    start_with_profile(&mut group, 0, OVERWRITE, SOON);
+    refusals(&mut group, 2);
+    fs::remove_file(marker).unwrap();
+
+    start_with_profile(&mut group, 0, OVERWRITE, &[]);
+    group.wait_for_event(2, "Q-1373");
+    wait_until_whole(&mut group);
+    assert_eq!(lost_commands(&group, 2), 9);
+    // A node that was down follows too, and does not overwrite in turn.
+    start_with_profile(&mut group, 1, OVERWRITE, &[]);
+    wait_until_whole(&mut group);
+    assert_eq!(group.events_with(1, USED), 0);
+    group.stop_all();
+    group.replay_all().assert_holds(&kept);
+}

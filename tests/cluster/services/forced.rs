@@ -1,0 +1,54 @@
+//! Helpers for the tests of forced generations.
+
+use serde_json::Value;
+
+use crate::group::{Caller, Group, err};
+
+/// A returning node joins a newer generation after ten of these timeouts.
+pub(crate) const SOON: &[&str] = &["timing.leader_timeout_ms=300"];
+
+pub(crate) fn leader(group: &mut Group) -> usize {
+    let leads = |status: &Value| status["role"] == "leader" && status["quorum"] == true;
+    let statuses = group.wait_until("a node leads", |statuses| statuses.iter().any(leads));
+    statuses.iter().find(|status| leads(status)).unwrap()["node"].as_u64().unwrap() as usize
+}
+
+pub(crate) fn wait_without_quorum(group: &mut Group) {
+    group.wait_until("no quorum", |all| all.iter().all(|status| status["quorum"] == false));
+}
+
+/// Waits until all running nodes are voters with the same log.
+pub(crate) fn wait_until_whole(group: &mut Group) {
+    group.wait_until("all vote in one generation", |all| {
+        let same = |status: &Value| status["generation"] == all[0]["generation"];
+        all.iter().all(|status| status["standing"] == "voter" && same(status))
+    });
+    group.settle();
+}
+
+/// Commits `count` commands in a session of their own.
+pub(crate) fn commit(group: &Group, count: u64) -> Caller {
+    let mut caller = group.client("load");
+    caller.load(count, 64);
+    caller.assert_all_applied();
+    caller.close();
+    caller
+}
+
+pub(crate) fn succeeds(group: &Group, node: usize, subcommand: &str, args: &[&str]) {
+    let output = group.run(node, subcommand, args);
+    assert!(output.status.success(), "{subcommand} {args:?}: {}", err(&output));
+}
+
+pub(crate) fn refused(group: &Group, node: usize, subcommand: &str, args: &[&str], why: &str) {
+    let output = group.run(node, subcommand, args);
+    assert!(output.status.code() == Some(1) && err(&output).contains(why), "{}", err(&output));
+}
+
+/// The number of commands in a node's loss reports.
+pub(crate) fn lost_commands(group: &Group, node: usize) -> u64 {
+    let events = group.events(node);
+    let events = events.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+    let reports = events.filter(|event| event["code"] == "Q-1122");
+    reports.map(|event| event["details"]["commands"].as_u64().unwrap()).sum()
+}
