@@ -22,7 +22,7 @@ bbo = batch.bbo
 assert not ((bbo["bid_px"] >= bbo["ask_px"]) & (bbo["ask_px"] > 0)).any(), "the book was crossed"
 
 close = batch.system_events["seq"][3]
-locates = dict(zip(batch.symbols["symbol"], batch.symbols["locate"]))
+locates = dict(zip(batch.symbols["symbol"], batch.symbols["locate"], strict=True))
 books = json.loads((directory / "book.json").read_text())
 assert books.keys() == locates.keys()
 for symbol, quotes in books.items():
@@ -42,6 +42,6 @@ for symbol, quotes in books.items():
     # After the close, the feed deletes each order, and itch-book reports what its book had for it.
     messages = batch.messages
     deleted = (messages["locate"] == locates[symbol]) & (messages["seq"] > close)
-    rebuilt = zip(*(messages[column][deleted] for column in ("order_id", "side", "price", "size")))
+    rebuilt = zip(*(messages[column][deleted] for column in ("order_id", "side", "price", "size")), strict=True)
     expected = [(it["reference"], b"B" if it["buy"] else b"S", it["price"], it["shares"]) for it in quotes]
     assert sorted(rebuilt) == sorted(expected), symbol
