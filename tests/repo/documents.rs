@@ -28,6 +28,7 @@ use quorate::frame::{
     members::{ListedMember, MemberAddress},
     payload::{CommandPrefix, GroupSetting, SessionClose, SessionOpen, TermStart},
 };
+use quorate::io::cipher::Envelope;
 use quorate::io::shared_page::{MappedWords, SHARED_WORDS_FILE};
 use quorate::journal::backup::{FileSum, Manifest};
 use quorate::journal::memory_disk::MemoryDisk;
@@ -129,6 +130,7 @@ fn offsets_and_sizes_are_the_compilers() {
         fields!(DatagramHeader: magic version kind flags key_id node group generation term
                 incarnation position commit stamp counter),
         fields!(ControlTag: magic node key_id reserved counter tag),
+        fields!(Envelope: magic version key_kind flags key_id node salt counter check),
         fields!(NakRange: from to),
         fields!(StatusBody: received verified durable promised window_end echo held flags reserved),
         fields!(MatchRequest: request end generation term chain),

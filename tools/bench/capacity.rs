@@ -58,6 +58,7 @@ type Figures = [Option<f64>; COLUMNS.len()];
 Examples:
   quorate-bench capacity --dir /dev/shm --payloads 32,65536
   quorate-bench capacity --sessions 4,100 --no-floor
+  quorate-bench capacity --dir /dev/shm --encryption --no-floor
   quorate-bench capacity --durability disk --sessions 1 --in-flight 1,256")]
 pub(crate) struct CapacityArgs {
     /// Command sizes in bytes
@@ -75,6 +76,9 @@ pub(crate) struct CapacityArgs {
     /// Skip the batched baseline
     #[arg(long)]
     no_floor: bool,
+    /// Also measure a group with AES-256-GCM encryption in each round, and print the ratio
+    #[arg(long)]
+    encryption: bool,
     #[command(flatten)]
     turns: TurnArgs,
     #[command(flatten)]
@@ -90,6 +94,8 @@ struct Case {
     rounds: Vec<(When, Distribution, Figures)>,
     /// Why the batched baseline is not measured.
     floor_skipped: Option<String>,
+    /// With `--encryption`, per round: commands per second, and their ratio to the default mode's.
+    encrypted: Option<Vec<[f64; 2]>>,
 }
 
 /// Runs the subcommand. Returns whether the run is valid.
@@ -122,6 +128,9 @@ pub(crate) fn run(args: &CapacityArgs, stop: &AtomicBool) -> Result<bool, Failur
     );
     for case in &cases {
         println!("{}", case.to_text());
+        if let [Some(rate), Some(ratio)] = case.encrypted_medians() {
+            println!("{:>7}encrypted: {rate:.0} commands/s, {ratio:.2} of the default mode", "");
+        }
         if let Some(why) = &case.floor_skipped {
             println!("{:>7}floor skipped: {why}", "");
         }
@@ -171,6 +180,7 @@ impl CapacityArgs {
                     in_flight,
                     rounds: Vec::new(),
                     floor_skipped: self.no_floor.then(|| "--no-floor".to_owned()),
+                    encrypted: self.encryption.then(Vec::new),
                 };
                 cases.extend(self.in_flight.iter().map(case));
             }
@@ -196,14 +206,21 @@ impl Case {
         stop: &AtomicBool,
     ) -> Result<(), Failure> {
         let sessions_max = ("group.sessions_max", self.sessions.max(SESSIONS_DEFAULT).to_string());
-        let mut group =
-            Group::start(&GroupSettings { also: vec![sessions_max], ..settings.clone() })?;
+        let settings = &GroupSettings { also: vec![sessions_max], ..settings.clone() };
+        // The two modes take turns at going first.
+        let encrypts_first = self.rounds.len() % 2 == 1;
+        let early = if encrypts_first { self.encrypted_rate(settings, plan, stop)? } else { None };
+        let mut group = Group::start(settings)?;
         let measured = self.measure(&settings_of(&group, settings.nodes)?, plan, stop);
         group.check()?; // a node that has ended says more than a client that waits for it
         let (when, times, [leader, follower]) = measured?;
         let memory = group.uses().into_iter().flatten().map(|uses| uses.memory_bytes).max();
         drop(group);
         let rate = times.count() as f64 / when.lasted.as_secs_f64();
+        let late = if encrypts_first { None } else { self.encrypted_rate(settings, plan, stop)? };
+        if let Some((rounds, encrypted)) = self.encrypted.as_mut().zip(early.or(late)) {
+            rounds.push([encrypted, encrypted / rate.max(1.0)]);
+        }
         let waits_for_disk = settings.durability[0] == RungName::Disk.name();
         let bare = waits_for_disk.then(|| self.bare_disk(&settings.dir, plan, stop)).transpose()?;
         let floor = self.floor(settings, plan, stop);
@@ -228,6 +245,27 @@ impl Case {
         ];
         self.rounds.push((when, times, figures));
         Ok(())
+    }
+
+    /// Commands per second of a group that encrypts; `None` without `--encryption`.
+    fn encrypted_rate(
+        &self,
+        settings: &GroupSettings,
+        plan: &Plan,
+        stop: &AtomicBool,
+    ) -> Result<Option<f64>, Failure> {
+        if self.encrypted.is_none() {
+            return Ok(None);
+        }
+        let mut group = Group::start(&GroupSettings { encrypt: true, ..settings.clone() })?;
+        let measured = self.measure(&settings_of(&group, settings.nodes)?, plan, stop);
+        group.check()?;
+        let (when, times, _) = measured?;
+        Ok(Some(times.count() as f64 / when.lasted.as_secs_f64()))
+    }
+
+    fn encrypted_medians(&self) -> [Option<f64>; 2] {
+        [0, 1].map(|at| median(self.encrypted.iter().flatten().map(|round| round[at]).collect()))
     }
 
     /// Returns what the leader and a follower spent, too.
@@ -304,6 +342,8 @@ impl Case {
             told[key] = self.figure(at).into();
         }
         told["floor_skipped"] = json!(self.floor_skipped);
+        let [rate, ratio] = self.encrypted_medians();
+        (told["encrypted_per_second"], told["encrypted_ratio"]) = (rate.into(), ratio.into());
         told
     }
 

@@ -195,6 +195,7 @@ impl FailoverArgs {
             nodes: self.nodes,
             hosts: self.hosts.as_ref().map(|name| Hosts::existing(name, self.nodes)),
             transport: self.transport.clone(),
+            encrypt: false,
             durability: [self.durability.clone(), RungName::Memory.name().to_owned()],
             idle: self.idle.clone(),
             allowed: allowed_cpus(),

@@ -56,6 +56,8 @@ pub(crate) struct GroupSettings {
     pub(crate) hosts: Option<Hosts>,
     /// `unicast`, `multicast` or `auto`.
     pub(crate) transport: String,
+    /// Datagrams are encrypted.
+    pub(crate) encrypt: bool,
     /// Rung of the leader and of the followers.
     pub(crate) durability: [String; 2],
     /// What a core does when there is nothing to do.
@@ -289,6 +291,7 @@ fn found(settings: &GroupSettings, dir: &Path) -> Result<(), Failure> {
         }
     }
     command.args(["--transport", &settings.transport]);
+    command.args(settings.encrypt.then_some("--encrypt"));
     let unanswered_max = UNANSWERED_MAX.to_string();
     let fixed = [
         ("group.durability.leader", leader),

@@ -114,6 +114,7 @@ impl GroupArgs {
             dir: self.dir.clone().unwrap_or_else(std::env::temp_dir),
             nodes,
             transport: self.transport.clone(),
+            encrypt: false,
             durability: [self.durability.clone(), RungName::Memory.name().to_owned()],
             idle: self.idle.clone(),
             allowed: allowed_cpus(),

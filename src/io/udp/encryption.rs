@@ -252,3 +252,6 @@ impl Sockets {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

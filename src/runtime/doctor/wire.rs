@@ -12,7 +12,7 @@ use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligne
 use crate::frame::members::MemberAddress;
 use crate::limits::NODES_MAX;
 use crate::stream::datagram::NODE_NONE;
-use crate::stream::keys::{Key, KeyKind, Keyring, TAG_BYTES};
+use crate::stream::keys::{Encryption, Key, KeyKind, Keyring, TAG_BYTES};
 use crate::types::{GroupId, NodeId};
 
 /// Magic, version and kind.
@@ -41,6 +41,8 @@ pub(super) enum Refusal {
     /// The request has a MAC and the node has no keys.
     NoKeys = 3,
     WrongKey = 4,
+    /// Only one of the two key files turns encryption on.
+    OtherEncryption = 5,
 }
 
 /// What a node says about itself.
@@ -76,7 +78,9 @@ pub(super) struct Request {
     prefix: [u8; 4],
     group_key: u8,
     client_key: u8,
-    reserved: [u8; 2],
+    /// 1 if the key file of the asker turns encryption on.
+    encrypts: u8,
+    reserved: u8,
     group: U64,
     nonce: U64,
     padding: [u8; 24],
@@ -101,6 +105,10 @@ pub(super) struct Answer {
     group_tag: U64,
 }
 
+fn encrypts(keys: &Keyring) -> bool {
+    keys.encryption() == Encryption::Required
+}
+
 fn tag(key: Option<&Key>, signed: &[u8]) -> U64 {
     key.map_or(0, |key| key.tag(&[signed])).into()
 }
@@ -118,6 +126,7 @@ impl Request {
             prefix: REQUEST_PREFIX,
             group_key: group_key.map_or(0, |key| key.id),
             client_key: client_key.map_or(0, |key| key.id),
+            encrypts: keys.is_some_and(encrypts).into(),
             group: group.0.into(),
             nonce: nonce.into(),
             ..Self::new_zeroed()
@@ -145,7 +154,11 @@ impl Request {
             (Some(_), 0) => Err(Refusal::KeyRequired),
             (Some(keys), id) => {
                 let signed = is_signed(keys, (KeyKind::Group, id), self.as_bytes(), GROUP_TAG_AT);
-                if signed { Ok(()) } else { Err(Refusal::WrongKey) }
+                if !signed {
+                    return Err(Refusal::WrongKey);
+                }
+                let agrees = self.encrypts == u8::from(encrypts(keys));
+                if agrees { Ok(()) } else { Err(Refusal::OtherEncryption) }
             }
         }
     }
@@ -182,11 +195,12 @@ impl Request {
 impl Answer {
     /// The nonce and the content. `None` if the datagram is not an answer.
     pub(super) fn decode(bytes: &[u8], keys: Option<&Keyring>) -> Option<(u64, Reply)> {
-        use Refusal::{KeyRequired, NoKeys, OtherGroup, WrongKey};
+        use Refusal::{KeyRequired, NoKeys, OtherEncryption, OtherGroup, WrongKey};
         let answer = Self::ref_from_bytes(bytes).ok().filter(|it| it.prefix == ANSWER_PREFIX)?;
         let signer = (KeyKind::Group, answer.group_key);
         let reply = if answer.refusal != 0 {
-            let mut known = [OtherGroup, KeyRequired, NoKeys, WrongKey].into_iter();
+            let mut known =
+                [OtherGroup, KeyRequired, NoKeys, WrongKey, OtherEncryption].into_iter();
             Reply::Refused(known.find(|why| *why as u8 == answer.refusal)?)
         } else if keys.is_some_and(|keys| !is_signed(keys, signer, bytes, GROUP_TAG_AT)) {
             Reply::UnknownSigner(answer.group_key)

@@ -12,7 +12,7 @@ use quorate::io::wake::{PacedWaker, parking};
 use quorate::runtime::idle::{Deadlines, IdleKind, Idler};
 use quorate::stream::datagram::{DatagramHeader, DatagramKind};
 use quorate::stream::guard::Guard;
-use quorate::stream::keys::{Key, KeyKind, Keyring, SECRET_BYTES};
+use quorate::stream::keys::{Encryption, Key, KeyKind, Keyring, SECRET_BYTES};
 use quorate::stream::network::{Destination, Network};
 use quorate::types::{GroupId, Leadership, NodeId};
 
@@ -76,21 +76,22 @@ fn sending_and_receiving_allocate_nothing() {
         ("faults", &|settings| settings.faults = Some(faults)),
     ];
     for (name, change) in cases {
-        for keyed in [false, true] {
+        for mode in [None, Some(Encryption::Off), Some(Encryption::Required)] {
             let [mut one, mut two] = pair(change);
             let (to_two, renewed) = crossbeam_channel::bounded(1);
-            let of = |keys: &Keyring| keyed.then(|| keys.clone());
+            let of = |keys: &Keyring| mode.map(|_| keys.clone());
             let mut keys = Keyring::default();
             for kind in KeyKind::ALL {
                 keys.add(Key::new(kind, 1, [1; SECRET_BYTES])).unwrap();
             }
+            keys.set_encryption(mode.unwrap_or_default());
             one.set_guard(Guard::new(GroupId(1), of(&keys), 0, None));
             two.set_guard(Guard::new(GroupId(1), of(&keys), 0, Some(renewed)));
             to_two.send(keys).unwrap();
             let before = allocations();
             let received = exercise(&mut one, &mut two, &bytes);
-            assert_eq!(allocations() - before, 0, "{name}, keyed: {keyed}");
-            assert!(received > 20 * 20_000, "{name}, keyed: {keyed}: {received} bytes");
+            assert_eq!(allocations() - before, 0, "{name}, encryption: {mode:?}");
+            assert!(received > 20 * 20_000, "{name}, encryption: {mode:?}: {received} bytes");
             let refused: u64 = two.counters().refused.iter().sum();
             assert!(refused == 0 || name == "faults", "{name}: {:?}", two.counters().refused);
         }

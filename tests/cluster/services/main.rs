@@ -17,6 +17,7 @@ mod backlog;
 mod clients;
 mod console;
 mod delta_control;
+mod encryption;
 #[allow(dead_code)]
 mod example;
 mod exchange;

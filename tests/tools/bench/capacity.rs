@@ -32,6 +32,14 @@ fn capacity_is_compared_with_the_batched_baseline() {
 }
 
 #[test]
+fn capacity_compares_an_encrypting_group_with_the_default() {
+    let told = one_round("capacity", "--nodes 1 --seconds 0.2 --no-floor --encryption");
+    let [plain, encrypted, ratio] = ["per_second", "encrypted_per_second", "encrypted_ratio"]
+        .map(|key| told["cases"][0][key].as_f64().unwrap());
+    assert!(encrypted > 0.0 && (encrypted / plain - ratio).abs() < 1e-6, "{told}");
+}
+
+#[test]
 fn sustained_run_that_ends_before_retention_starts_is_invalid() {
     let told = one_round("sustain", "--nodes 1 --long-seconds 2 --retain 100000");
     for key in ["short_per_second", "long_to_short", "peak_disk_mib", "peak_memory_mib"] {

@@ -295,6 +295,9 @@ fn keys(local: &Local, seen: &Observed) -> Option<Check> {
         Some(Reply::Refused(Refusal::NoKeys)) => {
             ("this node has keys and the peer has none".to_owned(), restart)
         }
+        Some(Reply::Refused(Refusal::OtherEncryption)) => {
+            ("the key files differ in whether they turn encryption on".to_owned(), COPY_KEYS)
+        }
         Some(Reply::Refused(_)) => ("the peer rejects this host's group key".to_owned(), COPY_KEYS),
         Some(Reply::UnknownSigner(id)) => {
             (format!("the peer signs with group key {id}, which this host lacks"), COPY_KEYS)
