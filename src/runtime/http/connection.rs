@@ -33,7 +33,7 @@ const HANDLER_TIMEOUT: Duration = Duration::from_secs(30);
 const CONNECTION_AGE_MAX: Duration = Duration::from_secs(60);
 /// The time that its last request then has, even if the client does not read the response.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(40);
-/// Bounds the request rate of a connection, and so the CPU time of the thread.
+/// Bounds the rate of requests, and so the CPU time of the thread.
 const REQUEST_PAUSE: Duration = Duration::from_millis(1);
 /// The request line and all headers.
 const HEAD_BYTES_MAX: usize = 16 * 1024;
@@ -109,7 +109,9 @@ async fn answer(
     peer: SocketAddr,
     tls: bool,
 ) -> Response {
+    let turn = context.turn.lock().await;
     sleep(REQUEST_PAUSE).await;
+    drop(turn);
     let (head, body) = request.into_parts();
     if body.size_hint().lower() > BODY_BYTES_MAX as u64 {
         return refuse(context, Refusal::Oversize);

@@ -13,4 +13,6 @@ pub(crate) struct Context {
     pub(crate) shared: Shared,
     pub(crate) bridge: Bridge,
     pub(crate) console: ConsoleState,
+    /// Requests take turns to pause, which bounds their total rate.
+    pub(super) turn: tokio::sync::Mutex<()>,
 }

@@ -72,7 +72,8 @@ impl HttpServer {
     pub(crate) fn run(self) {
         let Self { listener, runtime, certificates, settings, shared, bridge, ended } = self;
         let console = ConsoleState::default();
-        let context = Context { http: settings.http(), settings, shared, bridge, console };
+        let turn = tokio::sync::Mutex::default();
+        let context = Context { http: settings.http(), settings, shared, bridge, console, turn };
         let server = Rc::new((context, certificates));
         if let Some(runtime) = &runtime.0 {
             LocalSet::new().block_on(runtime, accept(listener, server, &ended));

@@ -19,9 +19,12 @@ use crate::runtime::security::key_file::read_secret;
 /// The inode and the time of its last change.
 type Version = Option<(u64, i64, i64)>;
 
+/// The version that was read last, and the last usable content.
+type Loaded = (Version, Arc<ServerConfig>);
+
 pub(super) struct Certificates {
-    /// The file `http.certificate`, and its last usable content.
-    own: Option<(PathBuf, RefCell<(Version, Arc<ServerConfig>)>)>,
+    /// The file `http.certificate`.
+    own: Option<(PathBuf, RefCell<Loaded>)>,
 }
 
 impl Certificates {

@@ -15,7 +15,7 @@ use quorate::typed::prelude::*;
 use quorate::types::{GroupId, NodeId};
 
 use super::{connect, eventually, get, leader, start, wait_for, wait_for_metric};
-use crate::group::{Group, PATIENCE, STEADY, err, out};
+use crate::group::{Group, PATIENCE, SMALL, STEADY, err, out};
 use crate::programs::installed;
 
 /// Polls until `quorate health` exits with `code` and prints `text`.
@@ -44,6 +44,20 @@ fn a_node_without_a_quorum_is_alive_but_not_ready() {
     group.start_node(other);
     assert_eq!(wait_for(address, "/readyz", 200), "ready\n");
     wait_for_health(&group, other, &[], 0, "ready");
+}
+
+#[test]
+fn a_restarted_node_is_not_ready_before_it_has_caught_up() {
+    let (mut group, addresses) = start(3, &[SMALL, &["catch_up.bytes_per_second=1 MiB"]].concat());
+    let leader = leader(&mut group);
+    let late = (leader + 1) % 3;
+    group.stop(late);
+    let mut caller = group.client("load");
+    group.load(&mut caller, 600, 4000);
+    let committed = group.word(leader, "commit");
+    group.start_node_with(late, &[&format!("http.listen={}", addresses[late])]);
+    wait_for(&addresses[late], "/readyz", 200);
+    assert!(group.word(late, "applied") >= committed);
 }
 
 static RELEASED: AtomicBool = AtomicBool::new(false);

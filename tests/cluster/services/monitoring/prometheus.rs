@@ -8,11 +8,14 @@ use std::process::{Child, Command, Stdio};
 use serde_json::{Value, json};
 
 use super::{equals, eventually, get, leader, project_file, start, wait_for, wait_for_metric};
-use crate::group::{Group, STEADY, err, out};
+use crate::group::{Group, STEADY, err, out, quorate};
 use crate::programs::installed;
 
+/// Killed when dropped.
+struct Process(Child);
+
 struct Prometheus {
-    process: Child,
+    _process: Process,
     address: String,
 }
 
@@ -28,7 +31,7 @@ impl Prometheus {
         command.current_dir(group.path()).stdout(Stdio::null()).stderr(Stdio::null());
         command.args(["--config.file=prometheus.yml", "--storage.tsdb.path=tsdb"]);
         command.arg(format!("--web.listen-address={address}"));
-        Self { process: command.spawn().unwrap(), address }
+        Self { _process: Process(command.spawn().unwrap()), address }
     }
 
     /// Polls until a query has results, and returns them.
@@ -46,10 +49,10 @@ impl Prometheus {
     }
 }
 
-impl Drop for Prometheus {
+impl Drop for Process {
     fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        let _ = self.0.kill();
+        let _ = self.0.wait();
     }
 }
 
@@ -102,6 +105,28 @@ fn check_dashboard_and_rules(prometheus: &Prometheus) {
         let query = target["expr"].as_str().unwrap().replace("$job", "quorate");
         prometheus.wait_for(&query.replace("$__rate_interval", "1m").replace("$__range", "1h"));
     }
+}
+
+#[test]
+fn metrics_count_sessions_subscribers_and_locations() {
+    let mut group = Group::found(1, "echo", &[]);
+    let (address, output) = (group.free_address(), group.free_address());
+    let listen = format!("output.listen={output}");
+    group.start_node_with(0, &[&format!("http.listen={address}"), &listen]);
+    wait_for(&address, "/readyz", 200);
+    let mut caller = group.client("one");
+    caller.call(b"one");
+    wait_for_metric(&address, "quorate_sessions", equals(1));
+
+    let created = group.run(0, "location", &["create", "lab"]);
+    assert!(created.status.success(), "{}", err(&created));
+    wait_for_metric(&address, "quorate_locations{owner=\"nobody\"}", equals(1));
+
+    let mut subscribe = quorate();
+    subscribe.args(["subscribe", "--stream", "log", "--set", &listen, "--config"]);
+    let _subscriber =
+        Process(subscribe.arg(&group.nodes[0].file).stdout(Stdio::null()).spawn().unwrap());
+    wait_for_metric(&address, "quorate_subscribers", equals(1));
 }
 
 #[test]
