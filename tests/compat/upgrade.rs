@@ -173,6 +173,25 @@ fn lead_from(group: &mut Group, node: usize, load: &Load) {
     wait_until_current(group);
 }
 
+/// The group table of the last upgraded node has the members of the release too.
+fn assert_group_table(group: &Group, upgraded: usize) {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let output = group.run(upgraded, "status", &["--group", "--json"]);
+        let table: Value = serde_json::from_slice(&output.stdout).unwrap();
+        let is_complete = |node: usize| {
+            let row = &table["members"][node];
+            row["reachable"] == true
+                && row["feature_level"] == if node <= upgraded { 3 } else { 0 }
+                && row["version"].is_string()
+        };
+        if (0..3).all(is_complete) {
+            return;
+        }
+        assert!(Instant::now() < deadline, "{table}");
+    }
+}
+
 fn upgrade(init_flags: &[&str]) {
     let mut group = Group::found_with(3, "echo", SMALL, |init, _| {
         let mut old = quorate_at(&OLD);
@@ -184,6 +203,8 @@ fn upgrade(init_flags: &[&str]) {
         group.start_node_as(node, quorate_at(&OLD), &[]);
     }
     wait_until_current(&mut group);
+    let table = group.run(0, "status", &["--group"]);
+    assert_eq!(group::out(&table).matches("node-").count(), 3, "{table:?}");
     let load = Load::start(&group.nodes[0].file);
     for node in 0..3 {
         // Node 0 returns to an old leader with old followers, node 1 to an old leader with a new one, node 2 to a new leader.
@@ -195,6 +216,7 @@ fn upgrade(init_flags: &[&str]) {
         group.start_node(node);
         wait_until_current(&mut group);
         lead_from(&mut group, node, &load);
+        assert_group_table(&group, node);
     }
     group.wait_until("the cluster has switched to feature level 3", |statuses| {
         statuses.iter().all(|status| status["words"]["feature_level"] == 3)

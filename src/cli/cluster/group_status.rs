@@ -6,14 +6,15 @@ use std::time::Duration;
 use jiff::Timestamp;
 use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate::runtime::admin::client::decode;
-use quorate::runtime::admin::group::{GroupStatus, MemberRow};
-use quorate::runtime::status::Role;
+use quorate::runtime::admin::group::{GroupStatus, MemberRow, Observation};
+use quorate::runtime::members::{Member, Members};
+use quorate::runtime::status::{Role, Status};
 use quorate::runtime::terminal::{Screen, with_stdout};
 use quorate::text::escape;
 use serde_json::{Value, json};
 
 use super::status::Unanswered;
-use crate::cli::admin::Target;
+use crate::cli::admin::{Admin, Target};
 use crate::cli::failure::{Failure, Outcome};
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -53,11 +54,27 @@ fn fetch(target: &Target) -> Result<(GroupStatus, Value), Failure> {
     let answer = target.admin().0.ask_and_wait("group");
     let answer = answer.map_err(|error| Unanswered::from(error).failure(target.address()))?;
     if answer["error"].as_str().is_some_and(|why| why.starts_with("unknown order")) {
-        return Err(Failure::refused(
-            "this node's release has no group status; ask a member that is upgraded",
-        ));
+        let table = of_older_node(target.admin())?;
+        let answer = json!(table);
+        return Ok((table, answer));
     }
     Ok((decode(&answer)?, answer))
+}
+
+/// The table of a node whose release lacks the command `group`: from its status and the leader's.
+fn of_older_node(node: Admin<'_>) -> Result<GroupStatus, Failure> {
+    let own = node.status()?;
+    let leader: Option<Status> = decode(&node.ask_leader("status")?).ok();
+    let list: Members = decode(&node.ask("members")?)?;
+    let observe = |member: Member| {
+        let mut statuses = [Some(&own), leader.as_ref()].into_iter().flatten();
+        let status = statuses.find(|status| status.identity.node == member.node);
+        let reachable = status.is_some() || own.present.contains(&member.node);
+        Observation { member, status, reachable, silent_ms: None, feature_level: None }
+    };
+    let members = list.members.into_iter().map(|located| located.member);
+    let observed: Vec<_> = members.filter(|member| !member.is_removed()).map(observe).collect();
+    Ok(GroupStatus::new(&own, false, &observed, Timestamp::now()))
 }
 
 fn print(out: &mut dyn Write, table: &GroupStatus) -> io::Result<()> {
@@ -76,7 +93,7 @@ fn print(out: &mut dyn Write, table: &GroupStatus) -> io::Result<()> {
         writeln!(out, "{}", padded.collect::<Vec<_>>().join("  ").trim_end())?;
     }
     if !table.members_asked && table.members.len() > 1 {
-        writeln!(out, "Without keys.certificate, other members cannot be asked for details.")?;
+        writeln!(out, "For more details, ask an upgraded node that has keys.certificate.")?;
     }
     Ok(())
 }

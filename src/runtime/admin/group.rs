@@ -18,7 +18,7 @@ pub(crate) struct GroupStatus {
     pub(crate) leader: Option<u16>,
     pub(crate) term: u64,
     pub(crate) quorum: bool,
-    /// False without certificates: nodes then accept no commands from each other.
+    /// False if the node cannot ask the others: it has no certificate, or runs an older release.
     pub(crate) members_asked: bool,
     pub(crate) members: Vec<MemberRow>,
 }
@@ -158,7 +158,7 @@ impl Context<'_> {
         } else {
             row.problems.push(match row.silent_ms {
                 Some(ms) => format!("unreachable for {} s", ms / 1000),
-                None => format!("unreachable since node {own} started"),
+                None => "unreachable".to_owned(),
             });
         }
     }

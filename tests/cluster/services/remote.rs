@@ -85,7 +85,11 @@ impl Lab {
         let mut roots = rustls::RootCertStore::empty();
         let authority = self.group.nodes[0].file.with_file_name("authority.pem");
         roots.add(CertificateDer::from_pem_slice(&fs::read(authority).unwrap()).unwrap()).unwrap();
-        let tls = rustls::ClientConfig::builder().with_root_certificates(roots);
+        #[expect(deprecated, reason = "ring has no post-quantum key exchange")]
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let tls = rustls::ClientConfig::builder_with_provider(provider);
+        let tls = tls.with_protocol_versions(&[&rustls::version::TLS13]).unwrap();
+        let tls = tls.with_root_certificates(roots);
         let name = format!("node-0.{:016x}.quorate", self.group.nodes[0].settings.group.id.0);
         let tls = Arc::new(tls.with_no_client_auth());
         let tls = rustls::ClientConnection::new(tls, name.try_into().unwrap()).unwrap();
