@@ -33,10 +33,11 @@ impl Served {
 
     fn leader(&mut self) -> usize {
         let statuses = self.group.wait_until("all nodes follow one leader", |statuses| {
-            let follows = |status: &Value| {
-                status["quorum"] == true && status["leader"] == statuses[0]["leader"]
+            let Some(leader) = statuses.iter().find(|status| status["role"] == "leader") else {
+                return false;
             };
-            statuses.iter().all(follows) && statuses.iter().any(|status| status["role"] == "leader")
+            let follows = |status: &Value| status["leader"] == leader["node"];
+            statuses.iter().all(|status| status["quorum"] == true && follows(status))
         });
         statuses[0]["leader"].as_u64().unwrap() as usize
     }

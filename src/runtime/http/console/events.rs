@@ -18,7 +18,7 @@ const TAIL_BYTES: u64 = 256 * 1024;
 const EVENTS_MAX: usize = 200;
 /// Older role changes that are returned as well, so that other events do not hide the elections.
 const ROLE_CHANGES_MAX: usize = 16;
-const READ_TIMEOUT: Duration = Duration::from_millis(500);
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Reads on another thread, so a stalled disk does not stall the server. At most one read is under way.
 #[derive(Default)]

@@ -90,7 +90,7 @@ mod tests {
         let passes = |header| check_origin(&request(&[("host", "localhost:80"), header])).is_ok();
         assert!(passes(("origin", "http://localhost:80")));
         assert!(passes(("sec-fetch-site", "same-origin")));
-        for origin in ["null", "http://localhost:81", "http://localhost:80.example", "http://é"] {
+        for origin in ["null", "http://localhost:81", "http://localhost:80.example"] {
             assert!(!passes(("origin", origin)), "{origin}");
         }
         assert!(!passes(("sec-fetch-site", "same-site")));

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
-use tokio::time::timeout;
 
 use super::events::RecentEvents;
 use crate::runtime::admin::commands::{Role, answer};
@@ -14,8 +13,6 @@ use crate::runtime::http::bridge::{Bridge, BridgeError, Caller};
 
 /// All browsers share one survey for this long, so their number does not load the group.
 const AGE_MAX: Duration = Duration::from_millis(400);
-/// A leader that has just died must not hold up the page.
-const LEADER_TIMEOUT: Duration = Duration::from_millis(500);
 /// The locations with open incidents whose ledgers are read.
 const LEDGERS_MAX: usize = 16;
 
@@ -88,8 +85,13 @@ impl Survey {
     async fn take(bridge: &Bridge) -> Result<Self, BridgeError> {
         let viewer = viewer();
         let group = bridge.ask_and_wait(&viewer, "group").await?;
-        let leader = timeout(LEADER_TIMEOUT, bridge.ask_and_wait(&viewer, "lead status")).await;
-        let leader = leader.ok().and_then(Result::ok).unwrap_or_default();
+        // A leader that has just died must not hold up the page. Only a member that answered has a version.
+        let answers = |row: &Value| row["role"] == "leader" && row["version"].is_string();
+        let leader = if items(&group["members"]).any(answers) {
+            bridge.ask_and_wait(&viewer, "lead status").await?
+        } else {
+            Value::Null
+        };
         let sample = bridge.sample().await?;
         let own = answer(&sample.status);
 

@@ -89,7 +89,7 @@
  */
 
 const SECRET_KEY = "quorate-secret";
-const TIMEOUT_MS = 8000;
+const TIMEOUT_MS = 10_000;
 
 /** The node did not answer, so a command may or may not have run. */
 export class Unreachable extends Error {}
