@@ -182,14 +182,14 @@ tests:
   - name: CertificateExpiring
     interval: 10s
     input_series:
-      - {series: 'quorate_certificate_expiry_timestamp_seconds{job="quorate",instance="a"}', values: 2592600x120}
+      - {series: 'quorate_certificate_expiry_timestamp_seconds{job="quorate",instance="a",certificate="node"}', values: 2592600x120}
     alert_rule_test:
       - {eval_time: 5m, alertname: QuorateCertificateExpiring}
       - eval_time: 12m
         alertname: QuorateCertificateExpiring
         exp_alerts:
-          - exp_labels: {severity: warning, job: quorate, instance: a}
-            exp_annotations: {summary: "The certificate of a expires within 30 days."}
+          - exp_labels: {severity: warning, job: quorate, instance: a, certificate: node}
+            exp_annotations: {summary: "The node certificate of a expires within 30 days."}
   - name: LocationIncident
     interval: 10s
     input_series:

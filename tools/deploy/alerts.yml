@@ -88,7 +88,7 @@ groups:
         expr: quorate_certificate_expiry_timestamp_seconds - time() < 30 * 86400
         labels: {severity: warning}
         annotations:
-          summary: "The certificate of {{ $labels.instance }} expires within 30 days."
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within 30 days."
       - alert: QuorateLocationIncident
         expr: max by (job) (delta(quorate_location_incidents[15m])) > 0
         labels: {severity: warning}

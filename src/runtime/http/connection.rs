@@ -24,7 +24,6 @@ use super::bridge::Refusal;
 use super::context::Context;
 use super::message::{Request, Response, text};
 use super::routes::route;
-use super::tls::Certificates;
 
 /// For each of the first byte, the TLS handshake, the headers and the body.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
@@ -41,18 +40,14 @@ const BODY_BYTES_MAX: usize = 16 * 1024;
 /// The first byte of a TLS handshake. No HTTP method starts with it.
 const TLS_HANDSHAKE: u8 = 0x16;
 
-pub(super) async fn serve(
-    context: &Context,
-    certificates: &Certificates,
-    (stream, peer): (TcpStream, SocketAddr),
-) {
+pub(super) async fn serve(context: &Context, stream: TcpStream, peer: SocketAddr) {
     let mut first = [0];
     let peeked = timeout(READ_TIMEOUT, stream.peek(&mut first)).await;
     match peeked {
         Err(_) => context.bridge.count(Refusal::Slow),
         Ok(Ok(0) | Err(_)) => {}
         Ok(Ok(_)) if first[0] == TLS_HANDSHAKE => {
-            match timeout(READ_TIMEOUT, handshake(context, certificates, stream)).await {
+            match timeout(READ_TIMEOUT, handshake(context, stream)).await {
                 Ok(Some(stream)) => serve_requests(context, stream, peer, true).await,
                 Ok(None) => context.bridge.count(Refusal::Tls),
                 Err(_) => context.bridge.count(Refusal::Slow),
@@ -62,13 +57,9 @@ pub(super) async fn serve(
     }
 }
 
-async fn handshake(
-    context: &Context,
-    certificates: &Certificates,
-    stream: TcpStream,
-) -> Option<Box<TlsStream<TcpStream>>> {
+async fn handshake(context: &Context, stream: TcpStream) -> Option<Box<TlsStream<TcpStream>>> {
     let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await.ok()?;
-    let config = certificates.choose(&start.client_hello(), &context.bridge)?;
+    let config = context.certificates.choose(&start.client_hello(), &context.bridge)?;
     start.into_stream(config).await.ok().map(Box::new)
 }
 

@@ -2,6 +2,8 @@
 
 use super::bridge::Bridge;
 use super::console::ConsoleState;
+use super::probes::MetricsCache;
+use super::tls::Certificates;
 use crate::link::Shared;
 use crate::runtime::config::Settings;
 use crate::runtime::config::http::HttpSettings;
@@ -13,6 +15,8 @@ pub(crate) struct Context {
     pub(crate) shared: Shared,
     pub(crate) bridge: Bridge,
     pub(crate) console: ConsoleState,
+    pub(super) certificates: Certificates,
+    pub(super) metrics: MetricsCache,
     /// Requests take turns to pause, which bounds their total rate.
     pub(super) turn: tokio::sync::Mutex<()>,
 }

@@ -2,6 +2,7 @@
 
 use core::fmt::{Display, Write};
 
+use crate::io::background;
 use crate::runtime::admin::status::Histogram;
 
 /// A page of metrics. Names are given without the prefix `quorate_`.
@@ -23,6 +24,7 @@ impl Page {
     }
 
     fn start(&mut self, name: &'static str, kind: &str, help: &str) -> &mut Self {
+        background::give_way();
         self.name = name;
         let _ = writeln!(self.text, "# HELP quorate_{name} {help}\n# TYPE quorate_{name} {kind}");
         self

@@ -1,5 +1,8 @@
 //! The node's Prometheus metrics. `docs/reference/metrics.md` lists them.
 
+use std::time::SystemTime;
+
+use jiff::Timestamp;
 use serde_json::Value;
 
 use super::bridge::Sample;
@@ -20,9 +23,15 @@ const REFUSALS: [(&str, &str); 9] = [
     ("local_read", "local_refusals"),
 ];
 
-pub(super) fn render(sample: &Sample, http_refusals: &[(&str, u64)]) -> String {
+/// `http_until` is the expiry of `http.certificate`.
+pub(super) fn render(
+    sample: &Sample,
+    http_refusals: &[(&str, u64)],
+    http_until: Option<SystemTime>,
+) -> String {
     let (mut page, status) = (Page::default(), &sample.status);
     node(&mut page, status);
+    security(&mut page, status, http_until);
     consensus(&mut page, status);
     members(&mut page, sample);
     clients(&mut page, status);
@@ -68,13 +77,21 @@ fn node(page: &mut Page, status: &Status) {
         .optional(health.core_cycle_age_ms.map(seconds_of_ms));
     page.metric("apply_lag_seconds", "Time since the applied state was last known to be current.")
         .optional(health.apply_lag_ms.map(seconds_of_ms));
-    let expiry = status.keys.certificate_until.as_deref();
-    let expiry = expiry.and_then(|text| text.parse::<jiff::Timestamp>().ok());
-    page.metric("certificate_expiry_timestamp_seconds", "When the node's certificate expires.")
-        .optional(expiry.map(jiff::Timestamp::as_second));
     let events = rows(status, "events").iter();
     page.metric("events_total", "Events by code.")
         .by("code", events.filter_map(|row| Some((row["code"].as_str()?, number(&row["count"])))));
+}
+
+fn security(page: &mut Page, status: &Status, http_until: Option<SystemTime>) {
+    let node = status.keys.certificate_until.as_deref();
+    let node = node.and_then(|text| text.parse::<Timestamp>().ok());
+    let http = http_until.and_then(|until| Timestamp::try_from(until).ok());
+    page.metric("certificate_expiry_timestamp_seconds", "When a certificate expires.");
+    for (certificate, until) in [("node", node), ("http", http)] {
+        page.by("certificate", until.map(|until| (certificate, until.as_second())));
+    }
+    page.metric("encryption_info", "The encryption mode of datagrams.")
+        .series(&[("mode", status.keys.encryption.as_str())], 1);
 }
 
 fn consensus(page: &mut Page, status: &Status) {

@@ -16,7 +16,9 @@ use super::bridge::{Bridge, Refusal};
 use super::connection;
 use super::console::ConsoleState;
 use super::context::Context;
+use super::probes::MetricsCache;
 use super::tls::Certificates;
+use crate::io::background;
 use crate::link::Shared;
 use crate::runtime::config::Settings;
 use crate::runtime::environment::error::NodeError;
@@ -70,13 +72,23 @@ impl HttpServer {
 
     /// Runs until the node ends.
     pub(crate) fn run(self) {
+        // The snapshot thread asks for the same scheduling, and reports a refusal.
+        let _ = background::stand_back(background::Work::Paced);
         let Self { listener, runtime, certificates, settings, shared, bridge, ended } = self;
         let console = ConsoleState::default();
         let turn = tokio::sync::Mutex::default();
-        let context = Context { http: settings.http(), settings, shared, bridge, console, turn };
-        let server = Rc::new((context, certificates));
+        let context = Context {
+            http: settings.http(),
+            settings,
+            shared,
+            bridge,
+            console,
+            certificates,
+            metrics: MetricsCache::default(),
+            turn,
+        };
         if let Some(runtime) = &runtime.0 {
-            LocalSet::new().block_on(runtime, accept(listener, server, &ended));
+            LocalSet::new().block_on(runtime, accept(listener, Rc::new(context), &ended));
         }
     }
 }
@@ -94,7 +106,7 @@ fn listen(address: SocketAddr) -> io::Result<(TcpListener, ParkedRuntime)> {
     Ok((listener, runtime))
 }
 
-async fn accept(listener: TcpListener, server: Rc<(Context, Certificates)>, ended: &AtomicBool) {
+async fn accept(listener: TcpListener, context: Rc<Context>, ended: &AtomicBool) {
     let mut open: Vec<(IpAddr, JoinHandle<()>)> = Vec::new();
     while !ended.load(Ordering::Acquire) {
         let (stream, peer) = match timeout(TICK, listener.accept()).await {
@@ -110,12 +122,12 @@ async fn accept(listener: TcpListener, server: Rc<(Context, Certificates)>, ende
         if open.len() >= CONNECTIONS_MAX {
             let addresses: Vec<_> = open.iter().map(|(address, _)| *address).collect();
             open.remove(victim(&addresses)).1.abort();
-            server.0.bridge.count(Refusal::Evicted);
+            context.bridge.count(Refusal::Evicted);
         }
         let _ = stream.set_nodelay(true); // the connection also works without
         let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
-        let server = Rc::clone(&server);
-        let task = async move { connection::serve(&server.0, &server.1, (stream, peer)).await };
+        let context = Rc::clone(&context);
+        let task = async move { connection::serve(&context, stream, peer).await };
         open.push((peer.ip(), spawn_local(task)));
         sleep(ACCEPT_PAUSE).await;
     }

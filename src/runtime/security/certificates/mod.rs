@@ -239,6 +239,12 @@ pub(crate) fn provider() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
 }
 
+/// When a certificate expires.
+#[cfg(feature = "http")]
+pub(crate) fn expiry(certificate: &CertificateDer<'static>) -> SystemTime {
+    Chain::new(certificate.clone(), Vec::new()).expiry()
+}
+
 fn parse_certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, ContentError> {
     let all: Result<_, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
     all.map_err(|error| {

@@ -169,6 +169,10 @@ fn setting_http_certificate() {
     assert!(is_trusted(address, GroupId(1), &file));
     assert!(!is_trusted(address, settings.group.id, &node_file));
 
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs_f64();
+    let expiry = "quorate_certificate_expiry_timestamp_seconds{certificate=\"http\"}";
+    wait_for_metric(address, expiry, |until| (until - now - 86_400.0).abs() < 600.0);
+
     issue(GroupId(2));
     assert!(is_trusted(address, GroupId(2), &file), "a renewed file is used at once");
     let previous = group.path().join("previous.pem");
