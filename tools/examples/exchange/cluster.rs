@@ -69,16 +69,16 @@ impl Cluster {
                 let mold = ["stream=itch", "request_networks=127.0.0.1", &listen, &to];
                 process.args(mold.map(|pair| format!("--set=output.mold.{pair}")));
             }
-            process.stdout(Stdio::null()).stderr(File::create(cluster.log(node))?);
+            process.stdout(Stdio::null()).stderr(cluster.open_log(node)?);
             cluster.hosts[node].push(process.spawn()?);
         }
         let config = format!("--config node-{}.toml", cluster.leader()?);
         fs::create_dir(cluster.path("accounts"))?;
-        // Identities exist once the new group has reached its feature level.
-        retry("the first credential", || {
-            cluster.run(&format!("identity issue {OPERATOR} {config}"))
-        })?;
-        cluster.run(&format!("identity issue {} --dir accounts {config}", traders.join(" ")))?;
+        for names in [OPERATOR.to_owned(), format!("{} --dir accounts", traders.join(" "))] {
+            // This fails until the new group has enabled identities, and during an election.
+            let issue = format!("identity issue --replace {names} {config}");
+            retry("the credentials", || cluster.run(&issue))?;
+        }
         fs::write(cluster.path("client.toml"), cluster.run(&format!("config client {config}"))?)?;
         let key = cluster.run(&format!("key clients {config}"))?;
         let path = cluster.path("client.key");
@@ -98,6 +98,11 @@ impl Cluster {
         let free = ports.filter(|&port| TcpListener::bind(("127.0.0.1", port as u16)).is_ok());
         let free: Vec<_> = free.take(NODES).collect();
         let mut process = self.process(&format!("init --nodes {NODES} --dir ."))?;
+        // All processes share one host, whose pauses must not start elections. Crashes are noticed at once.
+        process.args([
+            "--set=timing.leader_timeout_ms=3000",
+            "--set=timing.session_timeout_min_ms=6000",
+        ]);
         for (node, port) in free.iter().enumerate() {
             process.arg(format!("--set=members.{node}.output=127.0.0.1:{port}"));
         }
@@ -108,8 +113,7 @@ impl Cluster {
     pub(crate) fn start_gateway(&mut self, node: usize) -> Result<SocketAddr> {
         let line = "gateway --client client.toml --accounts accounts --listen 127.0.0.1:0";
         let mut process = self.process(&format!("{line} --node {node}"))?;
-        let log = File::options().append(true).open(self.log(node))?;
-        let mut child = process.stdout(Stdio::piped()).stderr(log).spawn()?;
+        let mut child = process.stdout(Stdio::piped()).stderr(self.open_log(node)?).spawn()?;
         let stdout = child.stdout.take().ok_or("the gateway has no stdout")?;
         self.hosts[node].push(child);
         let address = BufReader::new(stdout).lines().next();
@@ -166,6 +170,10 @@ impl Cluster {
 
     fn log(&self, node: usize) -> PathBuf {
         self.path(&format!("host-{node}.log"))
+    }
+
+    fn open_log(&self, node: usize) -> Result<File> {
+        Ok(File::options().create(true).append(true).open(self.log(node))?)
     }
 
     fn exited(&self, node: usize) -> String {

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use super::{EXCHANGE, python};
-use crate::group::{Folder, STEADY, err, out};
+use crate::group::{Folder, err, out};
 use crate::programs::installed;
 
 fn run(command: &mut Command) -> String {
@@ -16,7 +16,7 @@ fn run(command: &mut Command) -> String {
 
 fn exchange(arguments: &str) -> Command {
     let mut command = EXCHANGE.command();
-    command.args(arguments.split(' ')).args(STEADY.iter().flat_map(|pair| ["--set", pair]));
+    command.args(arguments.split(' '));
     command
 }
 

@@ -10,7 +10,7 @@ use std::time::Instant;
 use quorate::client::Credential;
 
 use super::{EXCHANGE, TIME_IN_FORCE, cancel, enter, python, replace, report, with};
-use crate::group::{Group, PATIENCE, STEADY, err, out};
+use crate::group::{Group, PATIENCE, err, out};
 
 /// An open market with a gateway beside each node.
 struct Venue {
@@ -20,7 +20,7 @@ struct Venue {
 
 impl Venue {
     fn open(nodes: u16) -> Self {
-        let mut group = Group::found_with(nodes, "", STEADY, |init, folder| {
+        let mut group = Group::found_with(nodes, "", &[], |init, folder| {
             *init = EXCHANGE.command();
             init.args(["init", "--nodes", &nodes.to_string(), "--dir"])
                 .arg(folder.path().join("group"));
