@@ -5,6 +5,7 @@ use core::fmt::{self, Display};
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use crate::limits::WHO_BYTES_MAX;
 use crate::text::escape;
 
 /// An access level. Each includes the earlier ones.
@@ -161,6 +162,17 @@ impl<'a> Request<'a> {
     }
 }
 
+/// Shortens `NAME@ADDRESS at node N` by whole parts until it fits a log record. A cut address would
+/// look like another one.
+pub(crate) fn short_name(mut who: &str) -> &str {
+    for separator in [" at node ", "@"] {
+        if who.len() > WHO_BYTES_MAX && who.contains('@') {
+            who = who.rsplit_once(separator).map_or(who, |(before, _)| before);
+        }
+    }
+    who
+}
+
 /// The answer to a malformed or failed command.
 pub(crate) fn invalid(why: impl Display) -> Value {
     json!({"error": why.to_string()})
@@ -174,4 +186,20 @@ pub(crate) fn refused(why: impl Display) -> Value {
 /// A typed answer as JSON.
 pub(crate) fn answer(answer: &impl Serialize) -> Value {
     serde_json::to_value(answer).unwrap_or_else(invalid)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn logged_name_never_has_a_cut_address() {
+        for (who, short) in [
+            ("ann@10.0.0.9 at node 1", "ann@10.0.0.9 at node 1"),
+            ("ann.smith@192.168.100.123 at node 12", "ann.smith@192.168.100.123"),
+            ("firstname.lastname@192.168.100.123", "firstname.lastname"),
+        ] {
+            assert_eq!(short_name(who), short);
+        }
+    }
 }

@@ -20,7 +20,7 @@ pub(super) async fn serve(context: &Context, request: &Request) -> Response {
         response.headers_mut().insert(ALLOW, HeaderValue::from_static("POST"));
         return response;
     }
-    let Some(operator) = authenticate(context, request) else {
+    let Some(operator) = authenticate(context, request).await else {
         let why = "this node does not accept the operator credential; check `quorate operator \
                    list` and event Q-1355 on the node";
         let mut response = json(StatusCode::UNAUTHORIZED, &refused(why));
@@ -32,8 +32,12 @@ pub(super) async fn serve(context: &Context, request: &Request) -> Response {
     };
     // Read here, so that the control thread does not wait for the disk. Every role may view.
     if let ("events", cursor) = line.split_once(' ').unwrap_or((line, "")) {
-        let page = EventPage::read(&context.settings.node.data_dir, cursor);
-        let page = page.map_err(|error| format!("cannot read the events: {error}"));
+        let (directory, cursor) = (context.settings.node.data_dir.clone(), cursor.to_owned());
+        let read = move || {
+            let page = EventPage::read(&directory, &cursor);
+            page.map_err(|error| format!("cannot read the events: {error}"))
+        };
+        let page = context.event_reader.run(read).await;
         return json(StatusCode::OK, &page.map_or_else(invalid, |page| answer(&page)));
     }
     match context.bridge.ask(&caller(&operator, request), line).await {
@@ -44,10 +48,13 @@ pub(super) async fn serve(context: &Context, request: &Request) -> Response {
 }
 
 /// The operator whose secret is the request's bearer token. A failure is reported as an event.
-pub(super) fn authenticate(context: &Context, request: &Request) -> Option<Operator> {
+pub(super) async fn authenticate(context: &Context, request: &Request) -> Option<Operator> {
     let header = request.header("authorization").and_then(|value| value.split_once(' '));
     let found = match header.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")) {
-        Some((_, secret)) => OperatorList::of(&context.settings).authenticate(secret),
+        Some((_, secret)) => {
+            let (list, secret) = (OperatorList::of(&context.settings), secret.to_owned());
+            context.operator_reader.run(move || list.authenticate(&secret)).await
+        }
         None => Err("the request has no bearer token".to_owned()),
     };
     let found = found.and_then(|found| found.ok_or_else(|| "unknown or revoked secret".to_owned()));

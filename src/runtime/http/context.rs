@@ -2,6 +2,7 @@
 
 use super::bridge::Bridge;
 use super::console::ConsoleState;
+use super::disk::DiskReader;
 use super::probes::MetricsCache;
 use super::tls::Certificates;
 use crate::link::Shared;
@@ -17,6 +18,9 @@ pub(crate) struct Context {
     pub(crate) console: ConsoleState,
     pub(super) certificates: Certificates,
     pub(super) metrics: MetricsCache,
+    /// Two readers, so that a stalled data disk does not delay logins.
+    pub(super) event_reader: DiskReader,
+    pub(super) operator_reader: DiskReader,
     /// Requests take turns to pause, which bounds their total rate.
     pub(super) turn: tokio::sync::Mutex<()>,
 }

@@ -7,6 +7,7 @@ pub(crate) mod bridge;
 mod connection;
 mod console;
 pub(crate) mod context;
+mod disk;
 mod exposition;
 pub(crate) mod message;
 mod metrics;

@@ -16,6 +16,7 @@ use super::bridge::{Bridge, Refusal};
 use super::connection;
 use super::console::ConsoleState;
 use super::context::Context;
+use super::disk::DiskReader;
 use super::probes::MetricsCache;
 use super::tls::Certificates;
 use crate::io::background;
@@ -79,6 +80,8 @@ impl HttpServer {
         let turn = tokio::sync::Mutex::default();
         let context = Context {
             http: settings.http(),
+            event_reader: DiskReader::default(),
+            operator_reader: DiskReader::default(),
             settings,
             shared,
             bridge,

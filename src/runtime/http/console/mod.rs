@@ -89,14 +89,14 @@ async fn api(context: &Context, request: &Request, name: &str) -> Result<Value, 
             Ok(console.public(bridge).await?)
         }
         "state" => {
-            let operator = log_in(context, request)?;
+            let operator = log_in(context, request).await?;
             let mut state = console.full(bridge, &settings.node.data_dir).await?;
             state["operator"] = describe(&operator);
             Ok(state)
         }
-        "login" => Ok(describe(&log_in(context, request)?)),
+        "login" => Ok(describe(&log_in(context, request).await?)),
         "command" => {
-            let operator = log_in(context, request)?;
+            let operator = log_in(context, request).await?;
             let CommandBody { line } = parse_body(request)?;
             Ok(bridge.ask_and_wait(&caller(&operator, request), &line).await?)
         }
@@ -105,12 +105,12 @@ async fn api(context: &Context, request: &Request, name: &str) -> Result<Value, 
 }
 
 /// Every request carries the secret, so a revocation takes effect at once.
-fn log_in(context: &Context, request: &Request) -> Result<Operator, Failure> {
+async fn log_in(context: &Context, request: &Request) -> Result<Operator, Failure> {
     let unauthorized = |why: &str| Failure(StatusCode::UNAUTHORIZED, why.to_owned());
     if !request.tls && !request.peer.ip().is_loopback() {
         return Err(unauthorized("a login from another host needs HTTPS"));
     }
-    authenticate(context, request).ok_or_else(|| {
+    authenticate(context, request).await.ok_or_else(|| {
         unauthorized("this node does not accept the secret; check `quorate operator list`")
     })
 }

@@ -136,6 +136,11 @@ impl CertificateHandler {
         self.current.as_ref().map(|current| Arc::clone(&current.edges))
     }
 
+    /// The text of a trust file for the group, if the node has a certificate.
+    pub(crate) fn trust_text(&self) -> Option<String> {
+        self.current.as_ref().map(|current| current.trust_text(&self.hosts))
+    }
+
     /// When the node's certificate expires, if it has one.
     pub(crate) fn expiry(&self) -> Option<String> {
         self.current.as_ref().map(|current| date(current.until()))

@@ -16,7 +16,7 @@ use crate::limits::{FRAME_HEADER_BYTES, LOG_MAX};
 use crate::link::{Layout, Purpose, SharedWords};
 use crate::runtime::admin::authorization::is_on;
 use crate::runtime::admin::commands::{
-    Command, NOT_LEADER, Request, Role, answer, invalid, refused,
+    Command, NOT_LEADER, Request, Role, answer, invalid, refused, short_name,
 };
 use crate::runtime::edge::leader::CorePort;
 use crate::runtime::environment::Storage;
@@ -140,6 +140,7 @@ impl<E: Storage> ControlThread<E> {
 
     fn execute(&mut self, request: &Request<'_>, who: &str, now: Nanos) -> Value {
         let Request { name, command, argument, .. } = *request;
+        let who = short_name(who);
         match command {
             Command::Status => answer(&self.status(now)),
             Command::Members => answer(&self.members.status(&self.election)),
@@ -147,7 +148,7 @@ impl<E: Storage> ControlThread<E> {
                 let own = self.status(now);
                 self.survey.request(now, own, self.keys.certificates.is_used())
             }
-            Command::Export => self.exports.answer(argument, self.members.changes.list()),
+            Command::Export => self.exports.answer(argument, &self.keys.certificates),
             Command::Member => self.members.request(now, argument),
             Command::Locations => self.locations.json(now, argument),
             Command::Location => {

@@ -100,6 +100,8 @@ pub(crate) enum ContentError {
 pub struct Credentials {
     names: Arc<MemberNames>,
     chain: Chain,
+    /// The certificates of the file, as PEM.
+    pem: String,
     /// Until when the node's certificate is good.
     until: SystemTime,
     pub(crate) client: Arc<ClientConfig>,
@@ -187,7 +189,15 @@ impl Credentials {
         let server = server_config(&chain, &key, nodes).map_err(wrong)?;
         let edges = server_config(&chain, &key, WebPkiClientVerifier::no_client_auth());
         let edges = edges.map_err(wrong)?;
-        Ok(Self { names, until: chain.expiry(), chain, client, server, edges })
+        Ok(Self {
+            names,
+            until: chain.expiry(),
+            chain,
+            pem: certificates(text),
+            client,
+            server,
+            edges,
+        })
     }
 
     /// The expiry time of the node's certificate.
@@ -219,6 +229,11 @@ impl Credentials {
     pub(crate) fn check_name(&self, hosts: MemberHosts, node: NodeId) -> Result<(), NameMismatch> {
         let names = MemberNames::new(self.names.group, hosts);
         names.check(&self.chain.leaf, node)
+    }
+
+    /// The text of a trust file with this node's authorities.
+    pub(crate) fn trust_text(&self, hosts: &[(NodeId, String)]) -> String {
+        Trust::format(&self.pem, self.names.group, hosts)
     }
 
     /// The DNS names that identify members.
