@@ -11,7 +11,7 @@ use super::events::RecentEvents;
 use crate::runtime::admin::commands::{Role, answer};
 use crate::runtime::http::bridge::{Bridge, BridgeError, Caller};
 
-/// All browsers share one survey for this long, so their number does not load the group.
+/// All browsers share an answer for this long, so their number does not load the group.
 const AGE_MAX: Duration = Duration::from_millis(400);
 /// The locations with open incidents whose ledgers are read.
 const LEDGERS_MAX: usize = 16;
@@ -35,19 +35,23 @@ const LOCATION_KEYS: &[&str] =
 struct Survey {
     /// Needs no login, like `/metrics`.
     public: Value,
-    /// The data address of each member in `public`.
-    addresses: Vec<Value>,
+    /// The members with their addresses and error texts.
+    members: Vec<Value>,
 }
+
+/// The last result of a query, and when it arrived.
+type Cache<T> = Mutex<Option<(Instant, Result<Rc<T>, BridgeError>)>>;
 
 #[derive(Default)]
 pub(crate) struct ConsoleState {
-    survey: Mutex<Option<(Instant, Rc<Survey>)>>,
+    survey: Cache<Survey>,
+    locations: Cache<Vec<Value>>,
     events: Mutex<RecentEvents>,
 }
 
 impl ConsoleState {
     pub(super) async fn public(&self, bridge: &Bridge) -> Result<Value, BridgeError> {
-        Ok(self.survey(bridge).await?.public.clone())
+        Ok(cached(&self.survey, Survey::take(bridge)).await?.public.clone())
     }
 
     /// The state for an operator who has logged in.
@@ -56,12 +60,11 @@ impl ConsoleState {
         bridge: &Bridge,
         data_dir: &Path,
     ) -> Result<Value, BridgeError> {
-        let survey = self.survey(bridge).await?;
+        let survey = cached(&self.survey, Survey::take(bridge)).await?;
         let mut state = survey.public.clone();
-        for (place, address) in survey.addresses.iter().enumerate() {
-            state["members"][place]["address"] = address.clone();
-        }
-        state["locations"] = locations(bridge).await?.into();
+        state["members"] = json!(survey.members);
+        let located = cached(&self.locations, locations(bridge)).await?;
+        state["locations"] = json!(located.as_slice());
         let events = self.events.lock().await.read(data_dir.to_owned()).await;
         state["events"] = match events {
             Ok(events) => events.into(),
@@ -69,16 +72,20 @@ impl ConsoleState {
         };
         Ok(state)
     }
+}
 
-    async fn survey(&self, bridge: &Bridge) -> Result<Rc<Survey>, BridgeError> {
-        let mut cached = self.survey.lock().await;
-        if let Some((_, survey)) = cached.as_ref().filter(|(at, _)| at.elapsed() < AGE_MAX) {
-            return Ok(Rc::clone(survey));
-        }
-        let survey = Rc::new(Survey::take(bridge).await?);
-        *cached = Some((Instant::now(), Rc::clone(&survey)));
-        Ok(survey)
+/// Runs `query` unless the cache is fresh. Failures are cached too, so waiting requests fail together.
+async fn cached<T>(
+    cache: &Cache<T>,
+    query: impl Future<Output = Result<T, BridgeError>>,
+) -> Result<Rc<T>, BridgeError> {
+    let mut last = cache.lock().await;
+    if let Some((_, result)) = last.as_ref().filter(|(at, _)| at.elapsed() < AGE_MAX) {
+        return result.clone();
     }
+    let result = query.await.map(Rc::new);
+    *last = Some((Instant::now(), result.clone()));
+    result
 }
 
 impl Survey {
@@ -95,14 +102,15 @@ impl Survey {
         let sample = bridge.sample().await?;
         let own = answer(&sample.status);
 
-        let (mut members, mut addresses) = (Vec::new(), Vec::new());
+        let (mut members, mut redacted) = (Vec::new(), Vec::new());
         for row in items(&group["members"]) {
             let mut listed = sample.members.members.iter().map(|located| &located.member);
             let Some(member) = listed.find(|member| row["node"] == member.node) else { continue };
             let mut row = row.clone();
             row["solo"] = member.solo.into();
+            redacted.push(without_error_texts(row.clone()));
+            row["address"] = member.data.as_str().into();
             members.push(row);
-            addresses.push(member.data.as_str().into());
         }
 
         let load = json!({
@@ -112,8 +120,9 @@ impl Survey {
             "leader_started": leader["started"],
             "latency": leader["latency"]["commit"],
         });
-        let public = json!({"status": select(&own, STATUS_KEYS), "members": members, "load": load});
-        Ok(Self { public, addresses })
+        let public =
+            json!({"status": select(&own, STATUS_KEYS), "members": redacted, "load": load});
+        Ok(Self { public, members })
     }
 }
 
@@ -130,6 +139,16 @@ async fn locations(bridge: &Bridge) -> Result<Vec<Value>, BridgeError> {
     Ok(locations)
 }
 
+/// The cause of a failure can name files, so it needs a login.
+fn without_error_texts(mut member: Value) -> Value {
+    for problem in member["problems"].as_array_mut().into_iter().flatten() {
+        if let Some((what, _)) = problem.as_str().and_then(|text| text.split_once(" failed: ")) {
+            *problem = Value::String(format!("{what} failed"));
+        }
+    }
+    member
+}
+
 fn viewer() -> Caller {
     Caller { name: "console".to_owned(), role: Role::View }
 }
@@ -140,4 +159,16 @@ fn items(array: &Value) -> impl Iterator<Item = &Value> {
 
 fn select(object: &Value, keys: &[&str]) -> Value {
     keys.iter().map(|key| (*key, object[*key].clone())).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn anonymous_problems_have_no_error_text() {
+        let member = json!({"problems": ["snapshot failed: /data/x: full", "corrupt files: 2"]});
+        let expected = json!({"problems": ["snapshot failed", "corrupt files: 2"]});
+        assert_eq!(without_error_texts(member), expected);
+    }
 }

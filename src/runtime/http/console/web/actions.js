@@ -64,12 +64,18 @@ async function changeMember(change) {
       return list.change.state === "done";
     }
     // The leader has changed, or has removed the serving node, so that node's own list is the result.
-    /** @type {{node: number, role: string, priority: number}[]} */
+    /** @type {{node: number, role: string, priority: number, solo: boolean}[]} */
     const members = (await command("members")).members;
     const member = members.find((listed) => listed.node === node);
-    return change.do === "remove"
-      ? member?.role === "removed"
-      : change.do === "priority" && member?.priority === change.priority;
+    /** @type {Record<string, boolean>} */
+    const effects = {
+      add: member?.role === "observer",
+      promote: member?.role === "voter",
+      remove: member?.role === "removed",
+      priority: member?.priority === change.priority,
+      solo: member?.solo === change.may,
+    };
+    return effects[String(change.do)];
   });
   return node;
 }
