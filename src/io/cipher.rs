@@ -24,7 +24,7 @@ use self::key_cache::KeyCache;
 use super::random::random_u64;
 use crate::stream::datagram::NODE_NONE;
 use crate::stream::guard::KeyRefusal;
-use crate::stream::keys::{KEYS_MAX, Key, KeyKind, Keyring, SECRET_BYTES};
+use crate::stream::keys::{ENCRYPTION_BYTES, KEYS_MAX, Key, KeyKind, Keyring, SECRET_BYTES};
 use crate::types::{GroupId, Nanos, NodeId};
 
 /// First two bytes of an encrypted datagram.
@@ -36,6 +36,7 @@ pub const ENVELOPE_BYTES: usize = size_of::<Envelope>();
 /// Bytes that encryption adds to a datagram.
 pub const OVERHEAD_BYTES: usize = ENVELOPE_BYTES + GCM_TAG_BYTES;
 const GCM_TAG_BYTES: usize = 16;
+const _: () = assert!(OVERHEAD_BYTES == ENCRYPTION_BYTES);
 
 /// A key encrypts 2^22 datagrams of at most 64 KiB. That is 2^34 blocks, which is below the limit
 /// of 2^34.5 that TLS 1.3 sets for one AES-GCM key.
@@ -283,15 +284,15 @@ impl Cipher {
             key.open_in_place(nonce(counter), Aad::from(envelope.as_bytes()), text).is_ok()
         };
         let cache = &mut self.receiving[kind as usize];
-        let is_authentic = if let Some(key) = cache.get(&name) {
-            open(key)
+        let is_authentic = if let Some(opens) = cache.open_cached(&name, &mut open) {
+            opens
         } else {
             let is_named =
                 |key: &&SharedKey| (key.checker.kind, key.checker.id) == (kind, name.key_id);
             let shared = self.shared.iter().flatten().find(is_named);
             let shared = shared.ok_or(KeyRefusal::UnknownKey)?;
             shared.check(&name) == envelope.check.get()
-                && cache.add(now(), name, || shared.derive(self.group, &name), open)
+                && cache.open_new(now(), name, || shared.derive(self.group, &name), open)
         };
         if !is_authentic {
             return Err(KeyRefusal::WrongTag);

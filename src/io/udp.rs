@@ -29,7 +29,7 @@ use super::shm::Inbox;
 use super::{option, port};
 use crate::limits::{DATAGRAM_BYTES_MAX, DATAGRAM_BYTES_MIN, DATAGRAM_HEADER_BYTES, NODES_MAX};
 use crate::stream::datagram::{
-    DatagramHeader, DatagramKind, HelloBody, REFUSE_BAD_KEY, RefuseBody,
+    DatagramHeader, DatagramKind, FLAG_LANE, HelloBody, REFUSE_BAD_KEY, RefuseBody,
 };
 use crate::stream::guard::{Guard, KeyRefusals};
 use crate::stream::network::{Destination, Network, PathOptions, Recipients};
@@ -84,8 +84,8 @@ pub struct UdpNetwork {
     sockets: Sockets,
     faults: Option<Box<FaultLayer>>,
     guard: Guard,
-    /// Which datagrams of the last batch the guard let in, and where header and body lie in each; none as long as nobody has set a
-    /// guard.
+    /// Which datagrams of the last batch the guard let in, and where header and body lie in each; none as long as nobody has
+    /// set a guard.
     admitted: Option<Vec<(u32, u16, u16)>>,
     clock: HostClock,
     refused: Vec<Refused>,
@@ -488,6 +488,12 @@ impl Sockets {
             }
             _ => to,
         };
+        if self.node.is_none()
+            && header.flags & FLAG_LANE == 0
+            && let Recipients::Destination(Destination::Address(node)) = to
+        {
+            self.protection.ask(node);
+        }
         let mut rest = bytes;
         loop {
             let offset = (bytes.len() - rest.len()) as u64;

@@ -14,6 +14,7 @@ use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, IntoBytes};
 
 use super::datagram::{DatagramHeader, LaneHeader, WelcomeBody};
+use super::keys::ENCRYPTION_BYTES;
 use super::network::{Destination, Network};
 
 /// An end of a channel. It is part of each MAC, so that a datagram cannot be sent back to its sender.
@@ -67,9 +68,15 @@ impl ChannelMac {
         lane: &LaneHeader,
         mut bytes: &[u8],
     ) {
-        let largest = network.path_options().map_or(0, |path| path.datagram_bytes);
-        let room = network.body_bytes(size_of::<[U64; 4]>());
-        let room = room.saturating_sub(largest.saturating_sub(datagram_bytes)).max(1);
+        let room = match network.path_options() {
+            // A forwarding follower may encrypt the datagram. A split there would break the MAC.
+            Some(path) => {
+                let around = size_of::<DatagramHeader>() + size_of::<[U64; 4]>() + ENCRYPTION_BYTES;
+                path.datagram_bytes.min(datagram_bytes).saturating_sub(around)
+            }
+            None => usize::MAX,
+        };
+        let room = room.min(network.body_bytes(size_of::<[U64; 4]>())).max(1);
         let mut header = *header;
         loop {
             let (part, rest) = bytes.split_at(bytes.len().min(room));

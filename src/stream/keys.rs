@@ -15,6 +15,8 @@ use super::identity_keys::{IDENTITY_KEY_KIND, IdentityKeys};
 
 /// Bytes of a tag, at the end of a datagram.
 pub const TAG_BYTES: usize = 8;
+/// Bytes that encryption adds to a datagram, in place of the tag.
+pub(crate) const ENCRYPTION_BYTES: usize = 52;
 /// Keys in use at once, of both kinds together.
 pub const KEYS_MAX: usize = 8;
 /// Bytes of a secret.

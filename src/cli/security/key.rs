@@ -178,7 +178,11 @@ fn reload(target: &Target) -> Outcome {
     let unanswered =
         |error: std::io::Error| Failure::refused(Unanswered::from(error).text(target.address()));
     let reply = node.accepted(node.0.ask("reload-keys").map_err(unanswered)?)?;
-    let encryption = if reply["encryption"] == "on" { "; encryption on" } else { "" };
+    let encryption = if reply["encryption"] == "on" {
+        "; encryption on in the key file (`quorate status --group` lists nodes that still lag)"
+    } else {
+        ""
+    };
     Ok(print_line(format_args!(
         "keys in use: group {}, client {}; certificate until {}{encryption}",
         reply["group"], reply["client"], reply["certificate_until"]

@@ -1,6 +1,6 @@
 use std::collections::BTreeSet;
 
-use super::key_cache::WASTED_MAX;
+use super::key_cache::{DERIVED_MAX, WASTED_MAX};
 use super::*;
 
 const GROUP: GroupId = GroupId(7);
@@ -151,7 +151,7 @@ fn captured_envelopes_cause_a_bounded_number_of_derivations() {
         forged[ENVELOPE_BYTES] ^= 1;
         assert!(read(&mut receiver, &forged).is_err());
     }
-    assert_eq!(receiver.receiving[1].derivations(), 1 + WASTED_MAX as usize);
+    assert_eq!(receiver.receiving[1].derivations(), 1 + WASTED_MAX);
     assert!(read(&mut receiver, &known.encrypted(KeyKind::Client, TEXT)).is_ok());
     assert!(read(&mut receiver, &node().encrypted(KeyKind::Group, TEXT)).is_ok(), "a new node");
     let mut later = client().encrypted(KeyKind::Client, TEXT);
@@ -159,13 +159,30 @@ fn captured_envelopes_cause_a_bounded_number_of_derivations() {
 }
 
 #[test]
+fn replayed_datagrams_neither_evict_a_live_sender_nor_block_its_next_key() {
+    // A client's socket has one set for the keys of nodes.
+    let (mut receiver, mut live) = (client(), node());
+    let captured: Vec<_> = (0..20).map(|_| node().encrypted(KeyKind::Group, TEXT)).collect();
+    read(&mut receiver, &live.encrypted(KeyKind::Group, TEXT)).unwrap();
+    for step in 0..10 {
+        let now = Nanos(step * Nanos::SECOND / 2);
+        for replay in captured.iter().cycle().take(400) {
+            let _ = receiver.decrypt(&mut replay.clone(), || now);
+        }
+        assert_eq!(receiver.receiving[0].derivations(), DERIVED_MAX);
+        live.counter += (step % 2) << EPOCH_BITS;
+        assert!(receiver.decrypt(&mut live.encrypted(KeyKind::Group, TEXT), || now).is_ok());
+    }
+}
+
+#[test]
 fn more_senders_than_the_cache_holds_are_all_served() {
     let mut senders: Vec<_> = (0..100).map(|_| client()).collect();
     let mut receiver = client();
-    for _ in 0..3 {
+    for second in 0..4 {
         for sender in &mut senders {
-            let datagram = sender.encrypted(KeyKind::Client, TEXT);
-            assert_eq!(read(&mut receiver, &datagram).unwrap(), TEXT);
+            let mut datagram = sender.encrypted(KeyKind::Client, TEXT);
+            assert!(receiver.decrypt(&mut datagram, || Nanos(second * Nanos::SECOND)).is_ok());
         }
     }
 }

@@ -2,7 +2,7 @@
 //! ones that should have been.
 //!
 //! A node follows the [`Encryption`] of its keyring. A client encrypts everything if its key file
-//! says so. Otherwise it encrypts to each node that has sent it an encrypted datagram, and never
+//! says so. Otherwise it encrypts to each node that answers it with an encrypted datagram, and never
 //! goes back. A node that refuses a client sends a *notice*, which is never longer than the request.
 
 use core::net::SocketAddr;
@@ -26,8 +26,8 @@ use crate::types::{GroupId, Leadership, Nanos, NodeId};
 const NOTICES_MAX: usize = 16;
 /// The size of a plain notice.
 const NOTICE_BYTES_MAX: usize = DATAGRAM_HEADER_BYTES + size_of::<RefuseBody>() + TAG_BYTES;
-/// A client that has found this many encrypting addresses encrypts to all.
-const UPGRADED_MAX: usize = 4 * NODES_MAX;
+/// The node addresses that a client remembers. Once this many encrypt, it encrypts to all.
+const ADDRESSES_MAX: usize = 4 * NODES_MAX;
 
 type Members<'a> = &'a [(NodeId, SockAddr)];
 
@@ -38,6 +38,8 @@ pub(super) struct Protection {
     cipher: Option<Box<Cipher>>,
     mode: Encryption,
     is_node: bool,
+    /// Of a client: where it has sent hellos and local queries, oldest first.
+    asked: Vec<SocketAddr>,
     /// Of a client: the nodes that have sent it an encrypted datagram.
     upgraded: Vec<SocketAddr>,
     /// Of a node: the clients that it refused in this poll.
@@ -54,7 +56,8 @@ impl Protection {
             cipher: guard.group().zip(guard.keys()).map(cipher),
             mode: guard.keys().map_or(Encryption::Off, Keyring::encryption),
             is_node: node.is_some(),
-            upgraded: Vec::with_capacity(UPGRADED_MAX),
+            asked: Vec::with_capacity(ADDRESSES_MAX),
+            upgraded: Vec::with_capacity(ADDRESSES_MAX),
             notices: Vec::with_capacity(NOTICES_MAX),
             notice_at: Nanos(0),
         }
@@ -163,12 +166,24 @@ impl Protection {
         guard.admit_decrypted(bytes, decrypted.kind, is_elsewhere).then_some(plaintext)
     }
 
+    /// Notes the address to which a client sends a hello or a local query.
+    pub(super) fn ask(&mut self, node: SocketAddr) {
+        if self.cipher.is_none() || self.asked.contains(&node) {
+            return;
+        }
+        if self.asked.len() == ADDRESSES_MAX {
+            self.asked.remove(0);
+        }
+        self.asked.push(node);
+    }
+
+    /// Anyone can replay an encrypted datagram, so it counts only from an address that was asked.
     fn upgrade(&mut self, node: SocketAddr) {
-        if self.upgraded.contains(&node) {
+        if self.upgraded.contains(&node) || !self.asked.contains(&node) {
             return;
         }
         self.upgraded.push(node);
-        if self.upgraded.len() == UPGRADED_MAX {
+        if self.upgraded.len() == ADDRESSES_MAX {
             self.mode = Encryption::Required;
         }
     }

@@ -194,6 +194,7 @@ fn problems(status: &Status, now: Timestamp) -> Vec<String> {
         status.snapshot.failure.as_ref().map(|why| format!("snapshot failed: {why}")),
         status.clock.skew_ms.map(|ms| format!("clock is off by {ms:+} ms")),
         when(status.keys.encryption == "between_nodes", "client traffic is not encrypted yet"),
+        when(status.keys.encryption == "between_nodes", "does not encrypt to clients yet"),
         expiry,
     ];
     all.into_iter().flatten().collect()

@@ -30,7 +30,8 @@ impl<E: Environment> Engine<E> {
             reader
         };
         let answer = reader.ask(self.settings.node.id, question, demand);
-        *slot = Some(reader);
+        // A new reader reads the key file again, whose keys or encryption mode may have changed.
+        *slot = answer.is_ok().then_some(reader);
         answer
     }
 }

@@ -127,6 +127,15 @@ fn client_starts_encrypting_after_a_notice_and_never_goes_back() {
 }
 
 #[test]
+fn client_ignores_a_notice_from_an_address_that_it_has_not_asked() {
+    let (mut client, _) = client(&open(&node_settings(&[]), Encryption::Off), Encryption::Off);
+    let mut cipher = Cipher::new(GROUP, Port::Data(NodeId(0)), &keys(Encryption::Off));
+    let notice = cipher.encrypted(KeyKind::Client, &[]);
+    socket().send_to(&notice, client.local_address().unwrap()).unwrap();
+    assert!(receive(&mut client, 1).is_empty() && !client.encrypts());
+}
+
+#[test]
 fn node_that_would_answer_in_clear_text_refuses_an_encrypting_client() {
     for mode in [Encryption::Off, Encryption::BetweenNodes] {
         let mut node = open(&node_settings(&[]), mode);

@@ -404,7 +404,8 @@ impl<E: Storage> ControlThread<E> {
     fn receive_datagram(&mut self, bytes: &mut [u8], from: SocketAddr, now: Nanos) -> bool {
         let Self { members, keys, .. } = self;
         let is_elsewhere = |node| members.is_elsewhere(node, from);
-        let Some(bytes) = keys.admit(now, bytes, is_elsewhere) else { return false };
+        let is_listed = |node| members.addresses.control_address(node) == Some(from);
+        let Some(bytes) = keys.admit(now, bytes, is_elsewhere, is_listed) else { return false };
         if let Some((node, message)) = SkipMessage::decode(bytes, self.group) {
             let listed = self.members.addresses.control_address(node) == Some(from);
             self.skips.hear((node, listed), message, &self.core, &mut self.events);

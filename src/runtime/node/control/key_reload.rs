@@ -135,11 +135,13 @@ impl KeyHandler {
     }
 
     /// Undoes [`KeyHandler::protect`], or counts why the datagram is refused. See [`Guard::strip`].
+    /// Only a member at its listed address influences the encryption mode.
     pub(crate) fn admit<'a>(
         &mut self,
         now: Nanos,
         datagram: &'a mut [u8],
         is_elsewhere: impl FnOnce(NodeId) -> bool,
+        is_listed: impl FnOnce(NodeId) -> bool,
     ) -> Option<&'a [u8]> {
         let decrypted = self.decrypt(now, datagram);
         let (signed, mode) = decrypted.map_err(|why| self.guard.count_refusal(why)).ok()?;
@@ -148,6 +150,7 @@ impl KeyHandler {
         if is_ours(message, group)
             && let Ok((_, tag)) = ControlTag::ref_from_suffix(signed)
             && self.guard.is_keyed()
+            && is_listed(NodeId(tag.node.get()))
         {
             self.switch.hear(now, NodeId(tag.node.get()), mode);
         }

@@ -372,7 +372,7 @@ pub(in crate::runtime::node) fn ask_peers(
             let sender = others.iter().find(|member| from == member.control.into());
             there.extend(sender.map(|member| member.node()).filter(|node| !there.contains(node)));
             let now = Nanos(begin.elapsed().as_nanos() as u64);
-            let bytes = keys.admit(now, &mut buffer[..length], |node| !is_at(node));
+            let bytes = keys.admit(now, &mut buffer[..length], |node| !is_at(node), is_at);
             let Some(Ok((said, _))) = bytes.map(|bytes| Envelope::decode(bytes, group)) else {
                 continue;
             };
