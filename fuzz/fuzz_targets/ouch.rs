@@ -3,17 +3,17 @@
 #![no_main]
 
 #[allow(dead_code)]
-#[path = "../../tools/examples/exchange/service/mod.rs"]
-mod service;
+#[path = "../../tools/examples/exchange/market/mod.rs"]
+mod market;
 
 use libfuzzer_sys::fuzz_target;
+use market::ouch::Request;
+use market::wire::Wire;
+use market::{Command, Exchange, OPERATOR};
 use quorate::service::{Context, Reply, Service};
 use quorate::subscribe::soup::{PAYLOAD_BYTES_MAX, Packet};
 use quorate::typed::{Machine, Message};
 use quorate::types::{ClientSequence, Sequence, SessionId, Timestamp};
-use service::ouch::Request;
-use service::wire::Wire;
-use service::{Command, Exchange, OPERATOR};
 
 fuzz_target!(|bytes: &[u8]| {
     let mut exchange = Exchange::default();

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::Result;
-use super::service::Quote;
-use super::service::itch::Itch;
-use super::service::ouch::{Report, Symbol};
+use super::market::Quote;
+use super::market::itch::Itch;
+use super::market::ouch::{Report, Symbol};
 
 /// The resting orders by reference.
 pub(crate) type Book = BTreeMap<u64, (Symbol, Quote)>;

@@ -8,8 +8,8 @@ use hdrhistogram::Histogram;
 use crate::Result;
 use crate::cluster::{self, Cluster, check_patience};
 use crate::gateway::Orders;
-use crate::service::Command;
-use crate::service::ouch::{Report, Request};
+use crate::market::Command;
+use crate::market::ouch::{Report, Request};
 use crate::trader::{self, Trader};
 
 const SYMBOL: &str = "ACME";

@@ -17,7 +17,7 @@ use tempfile::TempDir;
 
 use crate::Result;
 use crate::connection::TICK;
-use crate::service::{Command, Exchange, OPERATOR};
+use crate::market::{Command, Exchange, OPERATOR};
 
 pub(crate) const NODES: usize = 3;
 const PATIENCE: Duration = Duration::from_secs(60);

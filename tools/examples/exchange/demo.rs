@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 
 use crate::capture::Capture;
 use crate::cluster::{self, ABORTED, Cluster, NODES, check_patience};
-use crate::service::itch::Itch;
-use crate::service::ouch::{IMMEDIATE, Replacement, Report, Request, Symbol, Terms, code};
-use crate::service::wire::Wire;
-use crate::service::{Command, Quote};
+use crate::market::itch::Itch;
+use crate::market::ouch::{IMMEDIATE, Replacement, Report, Request, Symbol, Terms, code};
+use crate::market::wire::Wire;
+use crate::market::{Command, Quote};
 use crate::trader::{self, Trader};
 use crate::{Result, audit, feed};
 

@@ -9,8 +9,8 @@ use crate::Result;
 use crate::capture::Capture;
 use crate::cluster::check_patience;
 use crate::connection::{TICK, is_timeout};
-use crate::service::itch::Itch;
-use crate::service::wire::Wire;
+use crate::market::itch::Itch;
+use crate::market::wire::Wire;
 
 /// How long a retransmission request may stay unanswered before it is repeated.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(20);

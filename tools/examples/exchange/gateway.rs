@@ -19,8 +19,8 @@ use quorate::types::{Generation, NodeId};
 use quorate::{HostClient, Outcome};
 
 use crate::connection::{Connection, HEARTBEAT, SILENCE, TICK};
-use crate::service::ouch::Request;
-use crate::service::{Command, Error};
+use crate::market::ouch::Request;
+use crate::market::{Command, Error};
 use crate::{Failure, Result};
 
 /// Each connection takes about eight file descriptors.
@@ -53,7 +53,7 @@ pub(crate) struct Args {
 pub(crate) fn run(args: &Args) -> Result {
     let config = &ClientConfig::load(&args.client)?;
     // Report an unusable key, a missing output address or a wrong directory now, not at a login.
-    Subscriber::new(config, crate::service::FEED, Start::New)?;
+    Subscriber::new(config, crate::market::FEED, Start::New)?;
     drop(credential_files(&args.accounts)?);
     let listener = TcpListener::bind(args.listen)
         .map_err(|error| format!("cannot listen on {}: {error}", args.listen))?;

@@ -1,6 +1,6 @@
 //! A replicated stock exchange: orders enter by OUCH 4.2, and market data leaves as ITCH 5.0.
 //!
-//! `service` is the state machine, and `gateway` connects traders to it. The other modules are the
+//! `market` is the state machine, and `gateway` connects traders to it. The other modules are the
 //! demo and the benchmark. See `docs/how-to/run-the-exchange.md`.
 
 // `side` and `size`, or `trade` and `trader`, are the standard terms.
@@ -14,7 +14,7 @@ mod connection;
 mod demo;
 mod feed;
 mod gateway;
-mod service;
+mod market;
 mod trader;
 
 use std::process::ExitCode;
@@ -40,7 +40,7 @@ fn main() -> ExitCode {
     if first.is_some_and(|first| {
         first != "-h" && first != "--help" && Cli::command().find_subcommand(first).is_none()
     }) {
-        return quorate::main(service::Exchange::default);
+        return quorate::main(market::Exchange::default);
     }
     let result = match Cli::parse() {
         Cli::Demo(args) => demo::run(&args),

@@ -11,8 +11,8 @@ use crate::Result;
 use crate::capture::Capture;
 use crate::cluster::{check_patience, retry};
 use crate::connection::{Connection, HEARTBEAT, SILENCE};
-use crate::service::ouch::{Conditions, Report, Request, Symbol, Terms, Token, UNTIL_CLOSE, code};
-use crate::service::wire::{Text, Wire};
+use crate::market::ouch::{Conditions, Report, Request, Symbol, Terms, Token, UNTIL_CLOSE, code};
+use crate::market::wire::{Text, Wire};
 
 /// After a reconnection, this many requests are resent although they were processed. A real trader
 /// need not do so; it shows that the exchange ignores duplicates.

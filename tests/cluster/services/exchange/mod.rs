@@ -4,10 +4,10 @@
 mod audit;
 mod demo;
 mod gateway;
-mod rules;
 #[allow(dead_code, clippy::similar_names)]
-#[path = "../../../../tools/examples/exchange/service/mod.rs"]
-mod service;
+#[path = "../../../../tools/examples/exchange/market/mod.rs"]
+mod market;
+mod rules;
 
 use std::process::Command;
 

@@ -4,10 +4,10 @@ use quorate::service::{Context, OutputRecorder, Published, Reply, Service};
 use quorate::typed::{Machine, Message};
 use quorate::types::{ClientSequence, Sequence, SessionId, Timestamp};
 
-use super::service::itch::Itch;
-use super::service::ouch::{Report, Request, Symbol};
-use super::service::wire::Wire;
-use super::service::{Command, Error, Exchange, FEED};
+use super::market::itch::Itch;
+use super::market::ouch::{Report, Request, Symbol};
+use super::market::wire::Wire;
+use super::market::{Command, Error, Exchange, FEED};
 use super::{DISPLAY, SYMBOL, TIME_IN_FORCE, audit, cancel, enter, number, replace, report, with};
 
 const NOTHING: [&str; 0] = [];

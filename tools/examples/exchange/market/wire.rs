@@ -99,7 +99,9 @@ impl<const N: usize> fmt::Debug for Text<N> {
 
 /// Declares a group of fields, or a set of messages that each start with a type byte.
 macro_rules! wire {
-    ($(#[$doc:meta])* struct $name:ident { $($(#[$about:meta])* $field:ident: $type:ty),+ $(,)? }) => {
+    ($(#[$doc:meta])* struct $name:ident {
+        $($(#[$about:meta])* $field:ident: $type:ty),+ $(,)?
+    }) => {
         $(#[$doc])*
         #[derive(Clone, Copy, PartialEq, Eq, Debug, serde::Serialize, serde::Deserialize)]
         pub(crate) struct $name { $($(#[$about])* pub(crate) $field: $type),+ }
@@ -115,7 +117,9 @@ macro_rules! wire {
         }
     };
     ($(#[$doc:meta])* enum $name:ident {
-        $($(#[$about:meta])* $code:literal => $variant:ident { $($field:ident: $type:ty),+ $(,)? }),+ $(,)?
+        $($(#[$about:meta])* $code:literal => $variant:ident {
+            $($field:ident: $type:ty),+ $(,)?
+        }),+ $(,)?
     }) => {
         $(#[$doc])*
         #[derive(Clone, Copy, PartialEq, Eq, Debug, serde::Serialize, serde::Deserialize)]
