@@ -107,6 +107,7 @@ fn one_of_two_operates_solo_by_admin_commands_unless_the_other_has_returned() {
     group.start_node(lead);
     group.wait_until("it runs", |_| true);
     refused(&group, lead, "recover", &["--yes", "--overwrite"], "in contact with a leader");
+    group.kill(lead); // it may be restarting to join the new generation
     group.stop_all();
     group.replay(survivor).assert_holds(&kept);
 }
