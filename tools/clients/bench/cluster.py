@@ -54,7 +54,7 @@ class Cluster:
         outputs = [f"members.{node}.output=127.0.0.1:{port + 10 + node}" for node in NODES]
         flags = [f"--set={setting}" for setting in [*outputs, *self.settings]]
         flags += ["--nodes=3", f"--service={self.service}", "--transport=unicast", f"--base-port={port}"]
-        subprocess.run([self.program, "init", "--dir", self.directory / "group", *flags], check=True, capture_output=True)
+        subprocess.check_output([self.program, "init", "--dir", self.directory / "group", *flags])
         for node in NODES:
             with open(self.directory / f"node-{node}.log", "wb") as log:
                 hot = f"--set=node.hot_dir={self._hot / str(node)}"

@@ -3,6 +3,7 @@
 #include <poll.h>
 #include <pthread.h>
 #include <quorate.h>
+#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -61,6 +62,15 @@ static quorate_answer next_answer(quorate_client *client) {
     return answer;
 }
 
+/* Sends again while the client reconnects, which a stalled host can cause at any time. */
+static quorate_status send_when_connected(quorate_client *client, const void *data, size_t length) {
+    quorate_status status;
+    quorate_answer answer;
+    while ((status = quorate_client_send(client, data, length, NULL)) == QUORATE_AGAIN)
+        CHECK(quorate_client_poll(client, SECOND, &answer) == QUORATE_AGAIN);
+    return status;
+}
+
 enum { COMMANDS = 1000, BEFORE_CRASH = 400 };
 static uint64_t sent, answered, sequences[COMMANDS];
 
@@ -113,17 +123,21 @@ static void failover(void) {
     OK(quorate_subscriber_new(config, "commands", 1, NULL, &subscriber));
 
     pump(client, BEFORE_CRASH, BEFORE_CRASH - 100);
+    /* A command that is accepted shows that the client is connected, and only a poll can change that. */
+    while (!send_next(client)) pump(client, sent + 1, 0);
+    uint64_t before_stop = sent;
     OK(quorate_client_flush(client));
     tell_test("stop");
-    while (send_next(client)) {}
+    while (sent < COMMANDS && send_next(client)) {}
     OK(quorate_client_flush(client));
-    CHECK(sent > BEFORE_CRASH);
+    CHECK(sent > before_stop);
     tell_test("kill");
     pump(client, COMMANDS, COMMANDS);
 
     uint64_t request;
-    OK(quorate_client_query(client, NULL, 0, &request));
-    quorate_answer answer = next_answer(client);
+    quorate_answer answer;
+    while (quorate_client_query(client, NULL, 0, &request) == QUORATE_AGAIN) quorate_client_poll(client, SECOND, &answer);
+    answer = next_answer(client);
     CHECK(answer.request == request && request > COMMANDS && first_word(answer.reply) == COMMANDS);
     quorate_client_free(client);
 
@@ -201,9 +215,11 @@ static void wait_until_single_threaded(void) {
     }
 }
 
-static void *poll_for_a_while(void *client) {
+static atomic_bool has_collided;
+
+static void *poll_until_collision(void *client) {
     quorate_answer answer;
-    while (quorate_client_poll(client, SECOND, &answer) == QUORATE_INVALID) {}
+    while (!has_collided) quorate_client_poll(client, SECOND / 5, &answer);
     return NULL;
 }
 
@@ -239,19 +255,20 @@ static void bad_arguments(void) {
     FAILS(quorate_client_send(NULL, "x", 1, NULL), QUORATE_INVALID, "`client`");
     FAILS(quorate_client_send(client, NULL, 1, NULL), QUORATE_INVALID, "`data`");
     FAILS(quorate_client_send(client, "x", (size_t)-1, NULL), QUORATE_INVALID, "negative");
-    FAILS(quorate_client_send(client, big, 4097, NULL), QUORATE_TOO_LONG, "4096");
+    FAILS(send_when_connected(client, big, 4097), QUORATE_TOO_LONG, "4096");
     FAILS(quorate_client_query(client, big, sizeof big, NULL), QUORATE_TOO_LONG, "limit");
     FAILS(quorate_client_poll(client, 0, NULL), QUORATE_INVALID, "`answer`");
     FAILS(quorate_client_poll(client, 0, &answer), QUORATE_AGAIN, "no answer");
     FAILS(quorate_client_flush(NULL), QUORATE_INVALID, "`client`");
-    OK(quorate_client_send(client, "?", 1, NULL));
+    OK(send_when_connected(client, "?", 1));
     answer = next_answer(client);
     CHECK(answer.request == 1 && answer.status == QUORATE_REJECTED && answer.rejection != 0);
 
     pthread_t thread;
-    CHECK(pthread_create(&thread, NULL, poll_for_a_while, client) == 0);
+    CHECK(pthread_create(&thread, NULL, poll_until_collision, client) == 0);
     while (quorate_client_flush(client) == QUORATE_OK) pause_ms(1);
     CHECK(strstr(quorate_last_error(), "another thread"));
+    has_collided = true;
     CHECK(pthread_join(thread, NULL) == 0);
     quorate_client_free(client);
 
@@ -311,7 +328,7 @@ static void panic(void) {
     quorate_client_free(client);
 
     OK(quorate_client_connect(config, &client));
-    OK(quorate_client_send(client, "x", 1, NULL));
+    OK(send_when_connected(client, "x", 1));
     OK(next_answer(client).status);
     quorate_client_free(client);
 }
