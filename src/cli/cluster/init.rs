@@ -102,7 +102,8 @@ pub(crate) fn run(args: &Args) -> Outcome {
         settings,
     };
     let paths = write_all(args, &dir, &founding)?;
-    if founding.settings(&dir, 0)?.members.iter().filter(|member| !member.observer).count() == 2 {
+    let is_voter = |place: &usize| !founding.settings.contains(&observer(*place));
+    if (0..founding.members.len()).filter(is_voter).count() == 2 {
         complain(
             &"warning: two voters cannot fail over unaided, because a quorum needs both. Add a \
               third voter, name a designated primary with `quorate member solo`, or run \
