@@ -20,8 +20,12 @@ export function nameOf({ members }, node) {
  * @param {State} state
  * @returns {[Tone, string]}
  */
-export function health({ status, members }) {
+export function health({ status, members, locations }) {
+  if (!members.some(({ node }) => node === status.node)) return ["warning", "Removed"];
   if (!status.quorum) return ["error", "No quorum"];
+  if (Array.isArray(locations) && locations.some(({ in_charge }) => in_charge.incidents > 0)) {
+    return ["error", "Open incidents"];
+  }
   const degraded = members.some(({ reachable, problems }) => !reachable || problems.length > 0);
   return degraded ? ["warning", "Degraded"] : ["good", "Healthy"];
 }

@@ -41,7 +41,7 @@ export function locationsView(locations) {
       owner.who !== "edge" && actionButton("restore", "Restore", id),
     ];
     const cells = [
-      [html("strong", {}, name), html("small", {}, [id, description].filter(Boolean).join(" · "))],
+      [html("strong", {}, name), html("small", {}, [id !== name && id, description].filter(Boolean).join(" · "))],
       [badge(OWNER_TONES[owner.who] ?? "warning", owner.who), location.held && html("small", {}, "held")],
       [owner.since ? dateTime(owner.since).slice(0, 19) : UNKNOWN, owner.by && html("small", {}, `by ${owner.by}`)],
       [failover, html("small", {}, `profile ${location.profile}`)],

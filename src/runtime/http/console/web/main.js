@@ -95,12 +95,14 @@ function draw() {
   if (!state) return;
   const shown = state;
   const { status, operator } = shown;
-  if (!outage) {
+  /** @type {[Tone, string]} */
+  const [tone, condition] = outage ? ["error", "Disconnected"] : health(shown);
+  if (condition === "Removed") {
+    render(byId("banners"), banner(tone, `${status.name} is no longer a member. Open the console of another node.`));
+  } else if (!outage) {
     const text = `${status.name} has no quorum, so it accepts no commands. Restart the missing voters if you can.`;
     render(byId("banners"), !status.quorum && banner("error", text, actionButton("recover", "Allow solo")));
   }
-  /** @type {[Tone, string]} */
-  const [tone, condition] = outage ? ["error", "Disconnected"] : health(shown);
   document.title = `${condition} · ${status.group_name} · Quorate`;
   render(byId("identity"), badge(tone, condition), html("span", { class: "muted" }, `as seen by ${status.name}`));
   render(
