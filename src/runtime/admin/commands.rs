@@ -145,10 +145,17 @@ impl<'a> Request<'a> {
         use Command::{Credential, Frame, Identities, Relayed, ReloadKeys, Snapshot, Stages, Stop};
         match self.command {
             Stop => self.argument == "group",
-            Command::Group | Command::Export => false,
-            Command::Recover => false,
             // `Credential` has a secret answer, and any viewer can fetch a forwarded one.
-            Snapshot | ReloadKeys | Relayed | Frame | Stages | Identities | Credential => false,
+            Snapshot
+            | ReloadKeys
+            | Relayed
+            | Frame
+            | Stages
+            | Identities
+            | Credential
+            | Command::Group
+            | Command::Export
+            | Command::Recover => false,
             _ => true,
         }
     }
