@@ -1,4 +1,4 @@
-//! Headless Chromium, driven through chromedriver's WebDriver protocol, and the plain HTTP client that this needs.
+//! Headless Chromium, driven through chromedriver's `WebDriver` protocol, and the plain HTTP client that this needs.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -13,7 +13,7 @@ use crate::group::{Folder, PATIENCE};
 use crate::programs::installed;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The key of an element reference, fixed by the WebDriver standard.
+/// The key of an element reference, fixed by the `WebDriver` standard.
 const ELEMENT: &str = "element-6066-11e4-a52e-4f735466cecf";
 
 /// The browser may reach only the loopback address.
@@ -113,7 +113,7 @@ impl Browser {
         self.post("/execute/sync", &script).unwrap()
     }
 
-    /// Sends a WebDriver command to the element that a CSS selector finds, once the element accepts it.
+    /// Sends a `WebDriver` command to the element that a CSS selector finds, once the element accepts it.
     fn on_element(&self, selector: &str, command: &str, body: &Value) {
         poll(selector, || {
             let found = self.post("/element", &json!({"using": "css selector", "value": selector}));

@@ -38,6 +38,7 @@ const CONSOLE_RATE: u64 = 2000;
 ///
 /// Exit code 0 only if all logs agree and no acknowledged command was lost or applied twice.
 #[derive(clap::Args, Clone, Debug)]
+#[allow(clippy::struct_excessive_bools)] // independent flags
 pub(crate) struct Args {
     /// Start this many nodes
     #[arg(long, value_name = "N", default_value = "3",
