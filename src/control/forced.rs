@@ -187,6 +187,8 @@ pub(crate) struct Encounter {
     pub(crate) from_leader: bool,
     /// See [`Notice::overwrites`].
     pub(crate) overwrites: bool,
+    /// This node's own generation is an overwrite that applies to the sender.
+    pub(crate) mutual: bool,
 }
 
 /// What a node does about an [`Encounter`].
@@ -202,9 +204,12 @@ pub(crate) enum Reaction {
 
 impl Encounter {
     /// Whether another node's overwrite applies to this node, which cancels its own. Of two
-    /// simultaneous overwrites, the one with the higher random number wins.
+    /// simultaneous overwrites, the one with the higher random number wins. An overwrite does not
+    /// apply to entries of a recovery with the same counter, which may have come later.
     pub(crate) fn is_overwritten(&self) -> bool {
-        self.overwrites && self.theirs >= self.own
+        let rival = self.theirs != self.own && self.theirs.counter == self.own.counter;
+        let protected = rival && !self.mutual && self.log == self.own;
+        self.overwrites && self.theirs >= self.own && !protected
     }
 
     pub(crate) fn reaction(&self) -> Option<Reaction> {

@@ -88,7 +88,8 @@ fn assignments(statement: &str) -> Option<Vec<(String, String)>> {
     let mut found = Vec::new();
     for word in words {
         match word.split_once('=') {
-            Some((name, value)) if is_name(name) => {
+            // Joining has turned `A= B=1` into one word.
+            Some((name, value)) if is_name(name) && !value.contains('=') => {
                 found.push((name.to_owned(), value.trim_matches(['"', '\'']).to_owned()));
             }
             None if keyword == Some("unset") => found.push((word.to_owned(), String::new())),
@@ -134,6 +135,7 @@ mod tests {
             ("if true; then @=YES; fi", 1),
             (": ${@:=YES}", 1),
             ("setenv @ YES", 1),
+            ("export A= @=YES", 1),
             ("export @ YES", 1),
         ] {
             assert_eq!(last(text), Err(line), "{text}");

@@ -145,12 +145,16 @@ fn a_node_overwrites_only_where_it_would_refuse_and_yields_to_another_overwrite(
         calls: true,
         from_leader: true,
         overwrites: false,
+        mutual: false,
     };
     let refusing = Encounter { conflict: Some(ExtraEntries), ..joining };
     let ahead = Encounter { theirs: older, from_leader: false, isolated: true, ..joining };
     let overwritten = Encounter { overwrites: true, ..refusing };
     let called = Encounter { theirs: newer, overwrites: true, ..ahead };
+    let rival = Encounter { theirs: generation(2, 9), log: own, armed: false, ..called };
     for (encounter, reaction) in [
+        (rival, None),
+        (Encounter { mutual: true, ..rival }, Some(Follow)),
         (joining, None),
         (refusing, Some(Overwrite)),
         (Encounter { armed: false, ..refusing }, None),

@@ -104,9 +104,14 @@ impl fmt::Display for Plan {
                 "\n"
             })?;
         }
+        let others = if self.members.iter().any(|member| member.rejoins) {
+            "This node commits alone until those that vote again have caught up. The rest"
+        } else {
+            "The other nodes"
+        };
         writeln!(
             f,
-            "\nThe other nodes return as observers until you run `quorate member promote`.\n\
+            "\n{others} return as observers until you run `quorate member promote`.\n\
              Make sure that the nodes that do not answer are down. If they still run, the logs diverge."
         )
     }

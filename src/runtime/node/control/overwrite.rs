@@ -169,6 +169,7 @@ impl OverwriteHandler {
             calls: matches!(envelope.message, Message::Lead { .. }),
             from_leader: election.is_led_by(from),
             overwrites: notice.overwrites,
+            mutual: self.notice(list, Some(from)).overwrites,
         };
         state.armed &= !encounter.is_overwritten();
         let order = match encounter.reaction() {
