@@ -42,6 +42,8 @@ struct Reading {
     repeats: Repeats,
     first: u64,
     at_end: bool,
+    /// A failure that consumed an entry. It is repeated, so that a retry cannot skip the entry.
+    failure: Option<Failure>,
 }
 
 impl Reading {
@@ -58,10 +60,13 @@ impl Reading {
                 end_of_file(&reader, trouble)?;
             }
         }
-        Ok(Self { repeats: reader.repeats(), reader, first, at_end: false })
+        Ok(Self { repeats: reader.repeats(), reader, first, at_end: false, failure: None })
     }
 
     fn next_entry(&mut self) -> Result<Entry> {
+        if let Some(failure) = &self.failure {
+            return Err(failure.clone());
+        }
         if self.at_end {
             self.reader.keep_up()?;
             self.reader.end_here();
@@ -72,8 +77,12 @@ impl Reading {
                 Ok(Some(found)) => {
                     let is_padding = found.header.kind() == Some(Kind::Padding);
                     let wanted = !is_padding && found.header.sequence().0 >= self.first;
-                    if wanted && self.repeats.original(&found)?.is_none() {
-                        return Ok(entry(&found));
+                    match wanted.then(|| self.repeats.original(&found)) {
+                        Some(Ok(None)) => return Ok(entry(&found)),
+                        Some(Err(trouble)) => {
+                            return Err(self.failure.insert(trouble.into()).clone())
+                        }
+                        Some(Ok(Some(_))) | None => {}
                     }
                 }
                 Ok(None) => break,

@@ -63,12 +63,12 @@ impl Wake for Signal {
     fn wake(self: Arc<Self>) {
         let mut state = self.state();
         state.is_raised = true;
-        let listener = state.listener.take();
-        drop(state);
-        self.raised.notify_all();
-        if let Some((tokens, token)) = listener {
+        // Under the lock, so that no token is queued after `quorate_pending_free` has returned.
+        if let Some((tokens, token)) = state.listener.take() {
             tokens.push(token);
         }
+        drop(state);
+        self.raised.notify_all();
     }
 }
 
@@ -93,6 +93,12 @@ impl Pending {
         // The first poll registers the waker.
         progress.advance(&signal);
         Self { progress: Mutex::new(progress), signal }
+    }
+}
+
+impl Drop for Pending {
+    fn drop(&mut self) {
+        self.signal.state().listener = None;
     }
 }
 

@@ -93,7 +93,8 @@ pub extern "C" fn quorate_shared_close(
     pending: Option<&mut MaybeUninit<*mut Pending>>,
 ) -> Status {
     create(pending, "pending", || {
-        let closed = with_timeout(shared, 0)?.close();
+        // The earlier requests have their own timeouts, which may exceed the configured one.
+        let closed = with_timeout(shared, u64::MAX)?.close();
         Ok(Pending::new(async { closed.await.map(|()| Vec::new()) }))
     })
 }

@@ -151,6 +151,21 @@ def test_requests_end_by_their_timeout_without_a_group(fresh):
         next(quorate.Subscription(hasty, "commands"))
 
 
+def test_close_waits_for_a_request_that_outlasts_the_configured_timeout(fresh):
+    def connect():
+        try:
+            return quorate.Client(quorate.Config(fresh.client_file, timeout=1))
+        except quorate.UnavailableError:
+            return None
+
+    with eventually(connect) as client:
+        for node in NODES:
+            fresh.kill(node)
+        pending = client.submit(b"slow", timeout=3)
+        assert not pending.done()
+    assert pending.done()
+
+
 def test_forked_child_gets_an_error_and_leaves_the_session_open(sequencer):
     program = """if True:
         import os, sys, quorate

@@ -1,13 +1,12 @@
 """The asyncio client."""
 
 import asyncio
-import contextlib
 import itertools
 from ctypes import c_int, c_uint64
 
 from ._client import Client, Pending
 from ._config import Config
-from ._errors import Error, InvalidError, NotSentError
+from ._errors import Error, InvalidError
 from ._native import Data, FilePath, Handle, Status, check, lib
 
 
@@ -48,8 +47,7 @@ class AsyncClient:
         """Waits for the queued requests and closes the session. Later calls do nothing."""
         self._check_loop()
         if (closing := self._client._start_closing()) is not None:
-            with contextlib.suppress(NotSentError):
-                await self._watch(closing)
+            await self._watch(closing)
 
     async def __aenter__(self) -> "AsyncClient":
         return self

@@ -1,11 +1,10 @@
 """The blocking client."""
 
-import contextlib
 import threading
 
 from . import _native
 from ._config import Config, load
-from ._errors import NotSentError, RejectedError
+from ._errors import RejectedError
 from ._native import Data, FilePath, Handle, Status, lib, usable
 
 
@@ -15,10 +14,17 @@ class Pending:
     def __init__(self, handle: Handle) -> None:
         self._handle = handle
         self._lock = threading.Lock()
+        self._has_ended = False
 
     def done(self) -> bool:
         """Returns whether `result` would return or raise at once."""
-        return self._wait(0, _native.Reply()) != Status.AGAIN
+        # A thread that holds the lock is waiting for the request, and records its end.
+        if self._lock.acquire(blocking=False):
+            try:
+                self._wait(0, _native.Reply())
+            finally:
+                self._lock.release()
+        return self._has_ended
 
     def result(self) -> bytes:
         """Waits for the reply, at most until the request's timeout.
@@ -26,8 +32,10 @@ class Pending:
         Raises RejectedError, NotSentError or UnknownOutcomeError.
         """
         reply = _native.Reply()
-        while (status := self._wait(_native.WAIT_NS_MAX, reply)) == Status.AGAIN:
-            pass
+        status: int = Status.AGAIN
+        while status == Status.AGAIN:
+            with self._lock:
+                status = self._wait(_native.WAIT_NS_MAX, reply)
         payload: bytes = reply.bytes.copy()
         if status == Status.OK:
             return payload
@@ -37,10 +45,10 @@ class Pending:
         raise error
 
     def _wait(self, wait_ns: int, reply: _native.Reply) -> int:
-        handle = usable(self._handle, "request")
-        with self._lock:
-            status: int = lib.quorate_pending_wait(handle, wait_ns, reply)
-            return status
+        """The caller holds the lock."""
+        status: int = lib.quorate_pending_wait(usable(self._handle, "request"), wait_ns, reply)
+        self._has_ended = status != Status.AGAIN
+        return status
 
 
 class Client:
@@ -67,11 +75,12 @@ class Client:
         return self._request("shared_query", query, timeout).result()
 
     def close(self) -> None:
-        """Waits for the queued requests and closes the session. Later calls do nothing."""
+        """Waits for the queued requests and closes the session. Later calls do nothing.
+
+        Raises NotSentError if the session ends first, or the send queue is full.
+        """
         if (closing := self._start_closing()) is not None:
-            # A close that times out is harmless: the native thread still closes the session, or it expires.
-            with contextlib.suppress(NotSentError):
-                closing.result()
+            closing.result()
 
     def __enter__(self) -> "Client":
         return self
