@@ -4,7 +4,7 @@
 //! under the trader's own identity. The other copies the identity's private stream to the trader:
 //! the stream's numbers are the SoupBinTCP sequence numbers.
 
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
@@ -120,7 +120,10 @@ fn goodbye(mut socket: &TcpStream, peer: SocketAddr, reason: &str, rejection: Op
     }
     // The trader may be gone, or may have stopped reading.
     let _ = socket.set_nonblocking(true).and_then(|()| socket.write_all(&bytes));
-    let _ = socket.shutdown(Shutdown::Write);
+    let _ = socket.shutdown(Shutdown::Write).and_then(|()| socket.set_nonblocking(false));
+    // Closing with unread input resets the connection, which can discard these packets.
+    let end = Instant::now() + TICK;
+    while Instant::now() < end && matches!(socket.read(&mut [0; 4096]), Ok(1..)) {}
 }
 
 /// Unlike `eprintln!`, this survives a closed stderr.

@@ -197,6 +197,15 @@ fn immediate_order_never_rests() {
 }
 
 #[test]
+fn unprintable_firm_does_not_reach_the_feed() {
+    let mut market = Market::open();
+    let mut request = Request::read(&with(enter("a", 'B', 100, 10), DISPLAY, b"A")).unwrap();
+    let Request::Enter { terms, .. } = &mut request else { panic!("{request:?}") };
+    terms.firm.0 = [0x1b; 4];
+    assert_eq!(market.apply("alice", &Command::Ouch(request)).unwrap(), ["@alice rejected a O"]);
+}
+
+#[test]
 fn each_invalid_field_has_its_rejection_reason() {
     let mut market = Market::open();
     let cases: [(usize, &[u8], char); 10] = [

@@ -81,6 +81,8 @@ impl Exchange {
         require(conditions.minimum == 0, b'N')?;
         require(terms.shares > 0 && matches!(&terms.side.0, b"B" | b"S" | b"T" | b"E"), b'O')?;
         require(matches!(&conditions.sweep.0, b"Y" | b"N") && conditions.cross.0 == *b"N", b'O')?;
+        // A trader can bypass the gateway, and the firm goes on the public feed.
+        require(terms.firm.0.iter().all(|byte| matches!(byte, b' '..=b'~')), b'O')?;
         require(resting < RESTING_PER_ACCOUNT_MAX || terms.time_in_force == IMMEDIATE, b'O')?;
         Ok(locate)
     }
