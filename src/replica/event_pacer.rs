@@ -18,7 +18,7 @@ const EPOCH_ENTRIES: u64 = 4096;
 const FIRST_WINDOW: u64 = 8;
 const SLOW_START_ENTRIES: u64 = 1024;
 /// The events per entry that are assumed when no recent entry emitted: the most ever seen, within these bounds.
-const ASSUMED_BURST: (u64, u64) = (4, 64);
+const ASSUMED_BURST: (u64, u64) = (4, 16);
 
 /// The leader's view of the event queue.
 #[derive(Clone, Copy, Debug, Default)]
@@ -129,8 +129,8 @@ mod tests {
         let mut pacer = EventPacer::default();
         assert_eq!(pacer.budget(Nanos(0), &idle(5000)), 512);
         assert_eq!(pacer.budget(Nanos(0), &EventLoad { burst: 32, ..idle(6000) }), 64);
-        for epochs in 1..4 {
-            assert_eq!(pacer.budget(Nanos(0), &idle(6000 + epochs * EPOCH_ENTRIES)), 64);
+        for (epochs, budget) in [(1, 64), (2, 128), (3, 128)] {
+            assert_eq!(pacer.budget(Nanos(0), &idle(6000 + epochs * EPOCH_ENTRIES)), budget);
         }
     }
 
