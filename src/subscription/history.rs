@@ -120,6 +120,10 @@ impl History {
             let session = String::from_utf8_lossy(&session);
             let cause = match valid {
                 Some(_) => format!("a forced recovery cut the stream after message {last}"),
+                None if claim == Claim::Unstated => {
+                    "after a forced recovery, a resume must state its generation or session"
+                        .to_owned()
+                }
                 None => "the session's generation is not in this node's history".to_owned(),
             };
             let text = format!("{cause}; the current session is {session}");
