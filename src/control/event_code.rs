@@ -422,18 +422,18 @@ catalogue! {
     1340 IDENTITY_KEY_MISSING Warning
         "The key file lacks the identity key of an issued credential, so this node cannot authenticate that client."
         "Copy the current key file to this node and run `quorate key reload`, or replace the credential.",
-    1355 LOGIN_FAILED Warning
-        "An HTTPS request had no valid operator secret, or the operator list is unusable. Reported at most once a second; Q-1350 has the total."
-        "If the operator should have access, copy the current `access.operators` file to this node.",
-    1365 ENCRYPTION_CHANGED Info
-        "The node's encryption mode is now `off`, `between_nodes` or `on`."
-        "If it stays `between_nodes`, copy the same key file to every node and run `quorate key reload` on each.",
     1350 HTTP_REFUSED Warning
         "The HTTP server refused slow, oversize, malformed or unauthenticated requests, failed TLS handshakes, or evicted connections. Reported at most once a minute."
         "Check who can reach `http.listen`, and that HTTPS clients trust the certificate.",
     1351 HTTP_CERTIFICATE_UNUSABLE Warning
         "The file `http.certificate` has changed and cannot be used. The previous certificate stays in use."
         "Correct the file. The next HTTPS connection reads it again.",
+    1355 LOGIN_FAILED Warning
+        "An HTTPS request had no valid operator secret, or the operator list is unusable. Reported at most once a second; Q-1350 has the total."
+        "If the operator should have access, copy the current `access.operators` file to this node.",
+    1365 ENCRYPTION_CHANGED Info
+        "The node's encryption mode is now `off`, `between_nodes` or `on`."
+        "If it stays `between_nodes`, copy the same key file to every node and run `quorate key reload` on each.",
     1370 ALWAYS_FOLLOWER Info
         "At start: `DELTACONTROL_ALWAYS_SLAVE` is set, so this process never leads."
         "",

@@ -57,14 +57,14 @@ fn run(phase: &Weak<Mutex<Phase>>, stop: &AtomicBool) {
         };
         let is_stopping = stop.load(Ordering::Acquire);
         let status = if is_stopping { "stopping" } else { status };
-        let mut states = Vec::new();
-        states.extend((is_alive && !sent_ready && !is_stopping).then_some(NotifyState::Ready));
-        states.extend((is_alive && watchdog.is_some()).then_some(NotifyState::Watchdog));
+        let mut messages = Vec::new();
+        messages.extend((is_alive && !sent_ready && !is_stopping).then_some(NotifyState::Ready));
+        messages.extend((is_alive && watchdog.is_some()).then_some(NotifyState::Watchdog));
         if status != sent_status {
-            states.extend(is_stopping.then_some(NotifyState::Stopping));
-            states.push(NotifyState::Status(status));
+            messages.extend(is_stopping.then_some(NotifyState::Stopping));
+            messages.push(NotifyState::Status(status));
         }
-        let sent = if states.is_empty() { Ok(()) } else { sd_notify::notify(&states) };
+        let sent = if messages.is_empty() { Ok(()) } else { sd_notify::notify(&messages) };
         match sent {
             Ok(()) => (sent_ready, sent_status) = (sent_ready || is_alive, status),
             Err(error) if !has_failed => {

@@ -92,7 +92,6 @@ impl Protection {
         members: Members<'_>,
     ) -> Option<&mut Cipher> {
         let encrypts = match (self.mode, to) {
-            (Encryption::Required, _) => true,
             (Encryption::Off, Recipients::Destination(Destination::Address(to))) => {
                 self.upgraded.contains(&to)
             }
@@ -100,7 +99,7 @@ impl Protection {
             (Encryption::BetweenNodes, Recipients::Destination(Destination::Address(to))) => {
                 is_member(members, to)
             }
-            (Encryption::BetweenNodes, _) => true,
+            (Encryption::BetweenNodes | Encryption::Required, _) => true,
         };
         self.cipher.as_deref_mut().filter(|_| encrypts)
     }

@@ -184,9 +184,9 @@ fn storage(page: &mut Page, status: &Status) {
     page.histogram("sync_duration_seconds", help, &status.latency.sync);
     page.metric("disk_free_bytes", "Free space of the data directory's file system.")
         .optional(status.disk.free_bytes);
-    let states = ["good", "low", "full", "stalled"];
+    let levels = ["good", "low", "full", "stalled"];
     page.metric("disk_state", "1 for the disk's current state.")
-        .by("state", states.map(|state| (state, u8::from(status.disk.state == state))));
+        .by("state", levels.map(|state| (state, u8::from(status.disk.state == state))));
     let snapshot = &status.snapshot;
     page.metric("snapshots", "Snapshots on disk.").value(status.retention.snapshots.len());
     page.metric("snapshot_position_bytes", "The log position of the newest snapshot.")

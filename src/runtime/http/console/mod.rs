@@ -76,7 +76,7 @@ async fn route(context: &Context, request: &Request) -> Response {
             Ok(answer) => json(StatusCode::OK, &answer),
             Err(Failure(status, why)) => json(status, &invalid(why)),
         },
-        (None, Some((content_type, content))) => respond(StatusCode::OK, content_type, content),
+        (None, Some((content_type, body))) => respond(StatusCode::OK, content_type, body),
         (None, None) => text(StatusCode::NOT_FOUND, "not found"),
     }
 }
