@@ -251,8 +251,14 @@ impl LogReader {
     /// The commit position that the node publishes, or else the last one recorded in the files.
     #[must_use]
     pub fn commit(&self) -> Option<Commit> {
-        let shared = self.shared.as_ref().map(SharedReader::commit);
-        shared.or_else(|| self.recorded())
+        self.published().map(SharedReader::commit).or_else(|| self.recorded())
+    }
+
+    /// The node's counters, unless they were left blank by a command that opened the log without running the node.
+    fn published(&self) -> Option<&SharedReader> {
+        let is_valid =
+            |shared: &&SharedReader| shared.commit().0 > Position(0) || shared.node_runs();
+        self.shared.as_ref().filter(is_valid)
     }
 
     /// The commit position that the files record: the newest seal, or the mark of an orderly stop.
@@ -288,7 +294,7 @@ impl LogReader {
 
     fn limit_of_log(&self) -> Position {
         let stops = self.stops_at_commit();
-        let (limit, durable) = match &self.shared {
+        let (limit, durable) = match self.published() {
             Some(shared) if stops => (shared.readable(), shared.durable().position()),
             // What lies above is being written, or has come out of order: it would look torn.
             Some(shared) if shared.node_runs() => {

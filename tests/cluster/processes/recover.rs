@@ -44,6 +44,8 @@ fn go_on_alone(group: &mut Group, node: usize) -> Value {
     let said = json_lines(&output).remove(0);
     let (why, code) = refused(group, node);
     assert!(code == 1 && why.contains("already the only voter"), "{why}");
+    let export = log(&["export", group.data(node).to_str().unwrap(), "--format", "jsonl"]);
+    assert!(!json_lines(&export).is_empty(), "the log is readable before the node starts");
     group.start_node(node);
     assert_eq!(leader(group), node);
     said

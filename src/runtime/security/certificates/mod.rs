@@ -247,8 +247,7 @@ impl Credentials {
     }
 }
 
-/// `ring` builds quickly with any C compiler. It has no post-quantum key exchange, which would add
-/// little: replication datagrams are not encrypted.
+/// `ring` builds quickly with any C compiler. It has no post-quantum key exchange.
 #[expect(deprecated, reason = "for want of such a key exchange")]
 pub(crate) fn provider() -> CryptoProvider {
     rustls::crypto::ring::default_provider()
