@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use super::catalog::{Catalog, Store};
 use super::format::{
-    FormatError, INDEX_RECORD_BYTES, IndexFields, LENGTH_BYTES, RUN_BYTES_MAX, Run, RunAt,
-    leading_messages, messages,
+    FormatError, INDEX_RECORD_BYTES, IndexFields, LENGTH_BYTES, RUN_BYTES_MAX, RUN_HEADER_BYTES,
+    Run, RunAt, leading_messages, messages,
 };
 use super::scan::invalid;
 use super::{OutputEvent, index_name, output_segment_name};
@@ -100,6 +100,9 @@ pub struct OutputReader {
     /// Least recently opened first.
     files: Vec<(u64, FileKind, File)>,
     buffer: Vec<u8>,
+    /// The segment, stream and place of the verified run in `buffer`. A read usually stops inside a
+    /// run, and the next one continues there.
+    loaded: Option<(u64, u32, RunAt)>,
     /// The queue's tail at the last poll.
     version: u64,
     /// The queue's head at the last poll. It is ahead while the backlog is full.
@@ -118,7 +121,15 @@ impl OutputReader {
         D: Disk<File: Send + 'static> + Send + 'static,
     {
         let open: Open = Box::new(move |name: &str| Ok(Box::new(disk.open(name)?) as File));
-        Self { store, open, files: Vec::new(), buffer: Vec::new(), version: 0, head: 0 }
+        Self {
+            store,
+            open,
+            files: Vec::new(),
+            buffer: Vec::new(),
+            loaded: None,
+            version: 0,
+            head: 0,
+        }
     }
 
     /// Sets the waker for [`OutputReader::set_live`]. Only the first call on a store has an effect.
@@ -236,6 +247,7 @@ impl OutputReader {
                 |offset| (offset - stream.removed_bytes) as usize,
             );
             let (_, length) = leading_messages(&stream.unwritten[start..], budget);
+            self.loaded = None;
             self.buffer.clear();
             self.buffer.extend_from_slice(&stream.unwritten[start..][..length]);
             cursor.offset = Some(stream.removed_bytes + (start + length) as u64);
@@ -254,18 +266,19 @@ impl OutputReader {
             | Found::Unwritten(oldest) => return Err(ReadError::TooOld { oldest }),
         };
         let skips = self.store.settings.mutants.has(Mutant::SkipOutput) && located.run.count > 1;
-        let Some(run) = self.load(&located, index)? else {
+        if !self.load(&located, index)? {
             if cursor.last.take().is_some() {
                 // The cursor's shortcut may have led to another stream's run, so search once.
                 return self.read_some(cursor, budget, deliver);
             }
             return Err(ReadError::TooOld { oldest: self.oldest_from(index, located.run.end())? });
-        };
+        }
         let mut bytes = 0;
         cursor.next += u64::from(skips);
-        for (number, message) in run.messages().skip((cursor.next - run.first) as usize) {
-            deliver(number, message);
-            cursor.next = number + 1;
+        let earlier = (cursor.next - located.run.first) as usize;
+        for message in messages(&self.buffer[RUN_HEADER_BYTES..]).skip(earlier) {
+            deliver(cursor.next, message);
+            cursor.next += 1;
             bytes += LENGTH_BYTES + message.len();
             if bytes >= budget {
                 break;
@@ -275,8 +288,13 @@ impl OutputReader {
         Ok(Some(bytes))
     }
 
-    /// Reads a run. `None` if it is corrupt, or its segment has been purged.
-    fn load(&mut self, at: &Located, stream: u32) -> io::Result<Option<Run<'_>>> {
+    /// Reads a run into the buffer. False if it is corrupt, or its segment has been purged.
+    fn load(&mut self, at: &Located, stream: u32) -> io::Result<bool> {
+        let wanted = Some((at.segment, stream, at.run));
+        if self.loaded == wanted {
+            return Ok(true);
+        }
+        self.loaded = None;
         let RunAt { first, count, offset, length } = at.run;
         let mut buffer = core::mem::take(&mut self.buffer);
         buffer.resize((length as usize).min(RUN_BYTES_MAX), 0);
@@ -288,14 +306,16 @@ impl OutputReader {
         };
         let run = Run::decode(&self.buffer[..read]).ok();
         let run = run.filter(|run| (run.stream, run.first, run.count) == (stream, first, count));
-        if run.is_none()
-            && let Some(segment) = self.store.lock().segment_mut(at.segment)
+        if let Some(run) = run {
+            self.buffer.truncate(run.length());
+            self.loaded = wanted;
+        } else if let Some(segment) = self.store.lock().segment_mut(at.segment)
             && !core::mem::replace(&mut segment.reported, true)
         {
             let file = output_segment_name(at.segment);
             self.store.report(OutputEvent::Corrupt { file, offset: offset.into() });
         }
-        Ok(run)
+        Ok(self.loaded.is_some())
     }
 
     fn oldest_from(&mut self, stream: u32, number: u64) -> io::Result<u64> {

@@ -134,50 +134,70 @@ fn a_store_without_messages_has_no_files_and_no_deadline() {
     assert!(rig.store.floor().covers(END));
 }
 
+/// Counts the bytes that are read.
+#[derive(Clone)]
+struct Counting<T>(T, Arc<AtomicU64>);
+
+impl Disk for Counting<MemoryDisk> {
+    type File = Counting<MemoryFile>;
+    fn open(&self, name: &str) -> io::Result<Self::File> {
+        Ok(Counting(self.0.open(name)?, Arc::clone(&self.1)))
+    }
+    fn create(&self, _: &str) -> io::Result<Self::File> {
+        unreachable!()
+    }
+    fn list(&self) -> io::Result<Vec<String>> {
+        unreachable!()
+    }
+    fn rename(&self, _: &str, _: &str) -> io::Result<()> {
+        unreachable!()
+    }
+    fn remove(&self, _: &str) -> io::Result<()> {
+        unreachable!()
+    }
+    fn sync_directory(&self) -> io::Result<()> {
+        unreachable!()
+    }
+}
+
+impl DurableFile for Counting<MemoryFile> {
+    fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.1.fetch_add(bytes.len() as u64, Relaxed);
+        self.0.read_at(bytes, offset)
+    }
+    fn write_at(&mut self, _: &[u8], _: u64) -> io::Result<()> {
+        unreachable!()
+    }
+    fn sync(&mut self) -> io::Result<()> {
+        unreachable!()
+    }
+    fn length(&self) -> io::Result<u64> {
+        unreachable!()
+    }
+    fn set_length(&mut self, _: u64) -> io::Result<()> {
+        unreachable!()
+    }
+}
+
+#[test]
+fn small_reads_take_each_run_from_the_disk_once() {
+    let large = OutputSettings { segment_bytes: 400_000, block_bytes: 32 * 1024, ..settings() };
+    let rig = filled(large, 2_000);
+    let bytes_read = |budget| {
+        let counted = Arc::<AtomicU64>::default();
+        let disk = Counting(rig.disk.clone(), Arc::clone(&counted));
+        let mut reader = OutputReader::new(disk, Arc::clone(rig.store.shared()));
+        let (mut cursor, mut read) = (Cursor::new(TRADES, 1), Vec::new());
+        while reader.read(&mut cursor, budget, |_, bytes| read.push(bytes.to_vec())).unwrap() > 0 {}
+        assert_eq!(read, messages(1..=2_000));
+        counted.load(Relaxed)
+    };
+    assert!(bytes_read(usize::MAX) > 0);
+    assert_eq!(bytes_read(700), bytes_read(usize::MAX));
+}
+
 #[test]
 fn one_of_many_streams_is_read_without_the_others() {
-    /// Counts the bytes that are read.
-    #[derive(Clone)]
-    struct Counting<T>(T, Arc<AtomicU64>);
-    impl Disk for Counting<MemoryDisk> {
-        type File = Counting<MemoryFile>;
-        fn open(&self, name: &str) -> io::Result<Self::File> {
-            Ok(Counting(self.0.open(name)?, Arc::clone(&self.1)))
-        }
-        fn create(&self, _: &str) -> io::Result<Self::File> {
-            unreachable!()
-        }
-        fn list(&self) -> io::Result<Vec<String>> {
-            unreachable!()
-        }
-        fn rename(&self, _: &str, _: &str) -> io::Result<()> {
-            unreachable!()
-        }
-        fn remove(&self, _: &str) -> io::Result<()> {
-            unreachable!()
-        }
-        fn sync_directory(&self) -> io::Result<()> {
-            unreachable!()
-        }
-    }
-    impl DurableFile for Counting<MemoryFile> {
-        fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
-            self.1.fetch_add(bytes.len() as u64, Relaxed);
-            self.0.read_at(bytes, offset)
-        }
-        fn write_at(&mut self, _: &[u8], _: u64) -> io::Result<()> {
-            unreachable!()
-        }
-        fn sync(&mut self) -> io::Result<()> {
-            unreachable!()
-        }
-        fn length(&self) -> io::Result<u64> {
-            unreachable!()
-        }
-        fn set_length(&mut self, _: u64) -> io::Result<()> {
-            unreachable!()
-        }
-    }
     let private =
         |n: u64| StreamName::private(IdentityName::parse(n.to_string().as_bytes()).unwrap());
     let large = OutputSettings { segment_bytes: 400_000, block_bytes: 32 * 1024, ..settings() };
