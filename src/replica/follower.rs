@@ -19,7 +19,7 @@ use crate::service::{Role, Service};
 use crate::stream::datagram::{
     DatagramHeader, DatagramKind, FLAG_MTU_PROBE, FLAG_MULTICAST, FLAG_NAK_UNICAST, FLAG_PADS,
     FLAG_REPAIR, FLAG_WHOLE, MatchAnswer, NakRange, STATUS_ENTERING, STATUS_MTU_PROBED,
-    STATUS_PROVISIONAL, STATUS_STATELESS, StatusBody,
+    STATUS_PROVISIONAL, STATUS_STATELESS, STATUS_SUBSCRIBED, StatusBody,
 };
 use crate::stream::network::{Destination, Network};
 use crate::stream::{Medium, Receiver, ReceiverOutput, ReceiverSettings};
@@ -508,6 +508,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if following.probed {
             following.probed = false;
             flags |= STATUS_MTU_PROBED;
+        }
+        if self.output.has_subscribers() {
+            flags |= STATUS_SUBSCRIBED;
         }
         let status = StatusBody {
             received: U64::new(received.0),

@@ -19,7 +19,7 @@ use crate::mutants::Mutant;
 use crate::service::{Role, Service};
 use crate::stream::datagram::{
     DatagramHeader, DatagramKind, FLAG_PADS, FLAG_REPAIR, FLAG_WHOLE, MatchRequest, NakRange,
-    STATUS_ENTERING, STATUS_PROVISIONAL, STATUS_STATELESS, StatusBody,
+    STATUS_ENTERING, STATUS_PROVISIONAL, STATUS_STATELESS, STATUS_SUBSCRIBED, StatusBody,
 };
 use crate::stream::lanes::LaneIndex;
 use crate::stream::network::{Destination, Network};
@@ -71,9 +71,10 @@ pub(super) struct Leading {
     quorum_check_at: Nanos,
     since: Nanos,
     young_ns: u64,
-    /// Commit position that the followers were last told, and when it must be told without other traffic.
-    commit_told: Position,
+    /// When to send a heartbeat with the commit position, unless data carries it first.
     commit_due: Option<Nanos>,
+    /// Until this time, a follower is assumed to have subscribers.
+    subscribed_until: Nanos,
 }
 
 /// The way back of a node that may have forgotten what it promised.
@@ -170,8 +171,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             quorum_check_at: now.at.plus(self.settings.leader_timeout_ns),
             since: now.at,
             young_ns: self.settings.leader_timeout_ns,
-            commit_told: Position(0),
             commit_due: None,
+            subscribed_until: Nanos(0),
         });
         self.publish_role();
         self.restart_paths(now);
@@ -333,9 +334,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     fn told_commit(&mut self) {
-        let commit = self.commit.0;
         if let Work::Leader(leading) = &mut self.work {
-            leading.commit_told = commit;
             leading.commit_due = None;
         }
     }
@@ -401,6 +400,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if !leading.others[peer].update(progress) {
             self.counters.dropped_stale += 1;
             return;
+        }
+        if flags & STATUS_SUBSCRIBED != 0 {
+            leading.subscribed_until = now.at.plus(self.settings.leader_timeout_ns);
         }
         self.share_follower(now, peer, status);
         self.on_path_status(now, peer, status);
@@ -468,6 +470,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let Some(commit) = quorum::commit_position(side, others, voters, self.commit) else {
             return 0;
         };
+        // While entries are in flight, a later commit follows within a round trip.
+        if now.at < leading.subscribed_until && commit.0 == self.log.tail().position {
+            leading.commit_due = Some(now.at);
+        }
         leading.commit_due.get_or_insert(now.at.plus(COMMIT_QUIET_NS));
         self.set_commit(commit);
         1

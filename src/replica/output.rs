@@ -93,6 +93,11 @@ impl OutputTap {
         self.full && self.producer.as_ref().is_some_and(Producer::is_unblocked)
     }
 
+    #[inline]
+    pub(super) fn has_subscribers(&self) -> bool {
+        self.producer.as_ref().is_some_and(Producer::has_subscribers)
+    }
+
     /// Makes the appended messages readable.
     #[inline(always)]
     pub(super) fn commit(&mut self) {
@@ -112,6 +117,31 @@ impl OutputTap {
         {
             self.unannounced = false;
             producer.wake();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::journal::output::rig::Rig;
+    use crate::replica::tests::{Faults, STEP_NS, World};
+    use crate::types::Nanos;
+
+    #[test]
+    fn followers_learn_of_a_commit_at_once_only_while_one_has_subscribers() {
+        let (mut world, rig) = (World::new(3, Faults::default(), 1), Rig::new());
+        let reader = rig.reader();
+        world.nodes[1].core.set_output(OutputTap::new(rig.producer, Generation::default()));
+        world.lead(1);
+        let steps_per_ms = (Nanos::MILLISECOND / STEP_NS) as usize;
+        for live in [false, true, false] {
+            reader.set_live(live);
+            world.run(200 * steps_per_ms, |_| false);
+            // Data postpones the next periodic heartbeat, which would also carry the commit position.
+            world.append(1, 32);
+            assert_eq!(world.run(steps_per_ms / 2, |world| world.all_applied()), live);
+            assert!(world.run(2 * steps_per_ms, |world| world.all_applied()));
         }
     }
 }

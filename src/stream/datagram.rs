@@ -291,6 +291,8 @@ pub const STATUS_STATELESS: u32 = 2;
 pub const STATUS_ENTERING: u32 = 4;
 /// [`StatusBody::flags`]: an MTU probe arrived since the previous status.
 pub(crate) const STATUS_MTU_PROBED: u32 = 8;
+/// [`StatusBody::flags`]: the sender has subscribers, which wait for each new commit position.
+pub(crate) const STATUS_SUBSCRIBED: u32 = 16;
 
 /// How far a receiver is.
 #[derive(

@@ -266,6 +266,13 @@ impl Producer {
         self.queue.head.0.store(self.head, SeqCst);
     }
 
+    /// Whether a subscriber or the market data feed waits for new messages.
+    #[inline]
+    #[must_use]
+    pub fn has_subscribers(&self) -> bool {
+        self.queue.live.load(Relaxed)
+    }
+
     /// Wakes the threads that wait for committed records.
     pub fn wake(&self) {
         let queue = &*self.queue;
