@@ -341,6 +341,8 @@ fn operator_on_another_host_sees_both_sides_of_a_partition() {
     among_hosts(3, |hosts| {
         let group = Group::found_with(3, "echo", STEADY, |init, folder| {
             init.arg("--members").arg(folder.write("members.csv", hosts.members()));
+            // `Hosts::part` does not stop multicast.
+            init.args(["--transport", "unicast"]);
             (0..3).map(|node| hosts.host(node)).collect()
         });
         let addresses = (0..3).map(|node| format!("{}:7443", address(node))).collect();
