@@ -8,18 +8,26 @@ use quorate::io::cipher::{Cipher, Port};
 use quorate::stream::keys::{Key, KeyKind, Keyring, SECRET_BYTES};
 use quorate::types::{GroupId, Nanos};
 
-fuzz_target!(|bytes: &[u8]| {
+fn cipher(secret: u8) -> Cipher {
     let mut keys = Keyring::default();
     for kind in KeyKind::ALL {
-        keys.add(Key::new(kind, 1, [kind as u8; SECRET_BYTES])).expect("the first of its kind");
+        let key = Key::new(kind, 1, [secret + kind as u8; SECRET_BYTES]);
+        keys.add(key).expect("the first of its kind");
     }
-    let [mut sender, mut receiver] = [(); 2].map(|()| Cipher::new(GroupId(1), Port::Client, &keys));
-    let mut read = |mut datagram: Vec<u8>| {
-        let decrypted = receiver.decrypt(&mut datagram, || Nanos(0)).ok()?;
-        Some(datagram[decrypted.plaintext].to_vec())
-    };
-    assert_eq!(read(bytes.to_vec()), None);
+    Cipher::new(GroupId(1), Port::Client, &keys)
+}
 
+fn decrypt(receiver: &mut Cipher, mut datagram: Vec<u8>) -> Option<Vec<u8>> {
+    let decrypted = receiver.decrypt(&mut datagram, || Nanos(0)).ok()?;
+    Some(datagram[decrypted.plaintext].to_vec())
+}
+
+fuzz_target!(|bytes: &[u8]| {
+    // The fuzzer copies authentic datagrams out of comparisons, so this receiver has other keys.
+    assert_eq!(decrypt(&mut cipher(100), bytes.to_vec()), None);
+
+    let (mut sender, mut receiver) = (cipher(0), cipher(0));
+    let mut read = |datagram| decrypt(&mut receiver, datagram);
     let authentic = sender.encrypted(KeyKind::ALL[bytes.len() % 2], bytes);
     let mut changed = authentic.clone();
     for (byte, mask) in changed.iter_mut().zip(bytes) {
