@@ -40,6 +40,9 @@ pub(crate) struct ClusterView {
     since: (Nanos, Timestamp),
     /// How the last hand-over by this node ended, in words.
     last_transfer: Option<String>,
+    /// The target of a transfer when the election's events were last read. The status shows the
+    /// transfer until `last_transfer` has its result.
+    pub(super) handing_to: Option<NodeId>,
     /// Why the node does not follow, while its log contradicts the group's.
     divergence: Option<Event>,
     progress: Progress,
@@ -65,6 +68,7 @@ impl ClusterView {
             seen,
             since: (now, wall()),
             last_transfer: None,
+            handing_to: None,
             divergence: None,
             progress,
             counted: (None, (0, 0)),

@@ -514,6 +514,7 @@ impl<E: Storage> ControlThread<E> {
                 Output::Halt => return true,
             }
         }
+        self.view.handing_to = self.election.handing();
         false
     }
 

@@ -40,7 +40,7 @@ impl<E: Storage> ControlThread<E> {
             role,
             generation: Generation::from_u64(load(&words.generation)).to_string(),
             term: load(&words.term),
-            handing_to: self.election.handing().map(|node| node.0),
+            handing_to: self.election.handing().or(self.view.handing_to).map(|node| node.0),
             standing: self.standing(),
             durability: Durability {
                 leader: durability.leader.name().to_owned(),
