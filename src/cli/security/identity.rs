@@ -6,6 +6,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use quorate::error::EXIT_DONE;
+use quorate::frame::output::OUTPUT_LEVEL;
 use quorate::runtime::admin::commands::ALL_STREAMS;
 use quorate::runtime::config::units;
 use quorate::runtime::terminal::with_stdout;
@@ -153,6 +154,7 @@ fn apply_all<T: Ord>(
     items: &[T],
     mut send: impl FnMut(&T) -> Result<Pending, Failure>,
 ) -> Result<(), Failure> {
+    wait_for_feature_level(node, timeout)?;
     let (mut accepted, mut seen) = (Vec::new(), BTreeSet::new());
     let mut distinct = items.iter().filter(|item| seen.insert(*item));
     let refusal = distinct.try_for_each(|item| send(item).map(|pending| accepted.push(pending)));
@@ -161,6 +163,19 @@ fn apply_all<T: Ord>(
         print_line(pending.done);
     }
     refusal
+}
+
+/// A new or just upgraded group reaches the level of identities a moment after it has a leader.
+/// After the timeout, the leader's refusal gives the reason.
+fn wait_for_feature_level(node: Admin<'_>, timeout: Duration) -> Result<(), Failure> {
+    let begin = Instant::now();
+    loop {
+        let level = node.ask("status")?["words"]["feature_level"].as_u64();
+        if level.is_none_or(|level| level >= OUTPUT_LEVEL) || begin.elapsed() >= timeout {
+            return Ok(());
+        }
+        sleep(10 * POLL_INTERVAL);
+    }
 }
 
 enum Goal {

@@ -160,8 +160,7 @@ fn admin_subcommands_work_through_a_follower_and_are_audited() {
     assert!(run("set start-wait 7s").contains("operate@127.0.0.1 at node"));
     assert!(run("snapshot").starts_with("snapshot at entry"));
     assert!(run("key reload").starts_with("keys in use"));
-    let issue = || lab.run("operate", follower, "identity issue trader");
-    eventually(issue, |output| !err(output).contains("feature level"));
+    run("identity issue trader");
     quorate::client::Credential::load(lab.home.path().join("trader.credential")).unwrap();
     assert!(run("identity list").contains("trader"));
     run("location create depot");
