@@ -3,6 +3,9 @@
 //! A voter keeps an idle TCP connection to the leader's catch-up port. When the process ends, the
 //! leader's kernel closes that connection and refuses the next one. The connection carries no data,
 //! so it works with every transport setting, with TLS, and with leaders of version 0.1.0.
+//!
+//! Only the refusal is a hint. A live leader closes connections too, for example each time it
+//! reloads its certificate.
 
 use std::io::{self, ErrorKind, Read};
 use std::net::{IpAddr, SocketAddr, TcpStream};
@@ -20,9 +23,9 @@ use crate::types::{Leadership, Nanos, NodeId};
 
 /// Lifetime of one connection. The leader closes a connection that is silent for three seconds.
 const RENEW_NS: u64 = 2 * Nanos::SECOND;
-/// Connections that must end in a row for a hint. A live leader may close one, for example when it
-/// reloads its certificates.
-const FAILURES_FOR_HINT: u32 = 2;
+/// Closed connections in a row that are replaced at once. A dying process may accept one more
+/// before its listener closes.
+const REDIALS_MAX: u32 = 4;
 
 /// The watch over the current leader.
 #[derive(Debug)]
@@ -32,7 +35,9 @@ pub(crate) struct CrashWatch {
     watched: Option<(Leadership, SocketAddr)>,
     stream: Option<TcpStream>,
     renew_at: Nanos,
-    failures: u32,
+    /// Both are reset by a connection that lasts until `renew_at`.
+    redials: u32,
+    refused: bool,
     reported: Option<Leadership>,
 }
 
@@ -47,7 +52,8 @@ impl CrashWatch {
             watched: None,
             stream: None,
             renew_at: Nanos(0),
-            failures: 0,
+            redials: 0,
+            refused: false,
             reported: None,
         }
     }
@@ -86,7 +92,7 @@ impl CrashWatch {
         }
     }
 
-    /// True once for each series of failures, so a port that is always closed gives one hint.
+    /// True once for each series of refusals, so a port that is always closed gives one hint.
     fn is_gone(
         &mut self,
         now: Nanos,
@@ -94,7 +100,7 @@ impl CrashWatch {
         register: impl Fn(&TcpStream) -> io::Result<()>,
     ) -> bool {
         if self.watched != leader {
-            (self.watched, self.stream, self.renew_at, self.failures) = (leader, None, now, 0);
+            *self = Self { watched: leader, reported: self.reported, ..Self::from_ip(self.own_ip) };
         }
         let Some((_, address)) = leader else { return false };
         loop {
@@ -104,11 +110,11 @@ impl CrashWatch {
                         if now < self.renew_at {
                             return false;
                         }
-                        (self.stream, self.failures) = (None, 0);
+                        (self.stream, self.redials, self.refused) = (None, 0, false);
                         continue;
                     }
                     Err(error) => error.kind(),
-                    // A node never writes first, so data also means that the leader is not there.
+                    // A node never writes first, so data counts as a closed connection.
                     Ok(_) => ErrorKind::ConnectionReset,
                 }
             } else if now >= self.renew_at {
@@ -121,15 +127,16 @@ impl CrashWatch {
                 return false;
             };
             self.stream = None;
-            // An unreachable host or a local error says nothing about the process.
-            if !matches!(error, ErrorKind::ConnectionReset | ErrorKind::ConnectionRefused) {
-                return false;
+            match error {
+                ErrorKind::ConnectionRefused => {
+                    return !core::mem::replace(&mut self.refused, true);
+                }
+                ErrorKind::ConnectionReset if self.redials < REDIALS_MAX => {
+                    (self.redials, self.renew_at) = (self.redials + 1, now);
+                }
+                // An unreachable host or a local error says nothing about the process.
+                _ => return false,
             }
-            self.failures = self.failures.saturating_add(1);
-            if self.failures >= FAILURES_FOR_HINT {
-                return self.failures == FAILURES_FOR_HINT;
-            }
-            self.renew_at = now;
         }
     }
 
@@ -161,19 +168,34 @@ mod tests {
         })
     }
 
-    #[test]
-    fn closed_port_gives_one_hint_and_a_closed_connection_gives_none() {
+    fn listen() -> (TcpListener, SocketAddr, CrashWatch) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
-        let mut watch = CrashWatch::from_ip(address.ip());
+        (listener, address, CrashWatch::from_ip(address.ip()))
+    }
+
+    #[test]
+    fn closed_port_gives_one_hint() {
+        let (listener, address, mut watch) = listen();
         assert!(!hints(&mut watch, Nanos(0), address, 5));
-        drop(listener.accept().unwrap());
-        assert!(!hints(&mut watch, Nanos(0), address, 50));
-        assert_eq!(watch.failures, 1);
-        assert!(!hints(&mut watch, Nanos(RENEW_NS), address, 5));
-        assert_eq!(watch.failures, 0, "a connection that lasts ends the series");
         drop(listener);
-        assert!(hints(&mut watch, Nanos(RENEW_NS), address, 10_000));
+        assert!(hints(&mut watch, Nanos(0), address, 10_000));
         assert!(!hints(&mut watch, Nanos(3 * RENEW_NS), address, 20));
+    }
+
+    #[test]
+    fn leader_that_closes_connections_gives_no_hint_and_is_redialled_a_few_times() {
+        let (listener, address, mut watch) = listen();
+        for _ in 0..=REDIALS_MAX {
+            assert!(!hints(&mut watch, Nanos(0), address, 20));
+            assert!(watch.stream.is_some());
+            drop(listener.accept().unwrap());
+        }
+        assert!(!hints(&mut watch, Nanos(0), address, 20));
+        assert!(watch.stream.is_none());
+        assert!(!hints(&mut watch, Nanos(RENEW_NS), address, 5));
+        assert!(!hints(&mut watch, Nanos(2 * RENEW_NS), address, 5));
+        drop(listener);
+        assert!(hints(&mut watch, Nanos(2 * RENEW_NS), address, 10_000));
     }
 }
