@@ -194,7 +194,6 @@ fn problems(status: &Status, now: Timestamp) -> Vec<String> {
         status.snapshot.failure.as_ref().map(|why| format!("snapshot failed: {why}")),
         status.clock.skew_ms.map(|ms| format!("clock is off by {ms:+} ms")),
         when(status.keys.encryption == "between_nodes", "client traffic is not encrypted yet"),
-        when(status.keys.encryption == "between_nodes", "does not encrypt to clients yet"),
         expiry,
     ];
     all.into_iter().flatten().collect()
@@ -237,7 +236,8 @@ mod tests {
     #[test]
     fn lag_is_measured_from_the_leader_and_problems_are_named() {
         let troubled = json!({
-            "disk": {"state": "low"}, "keys": {"certificate_until": "2030-01-09T00:00:00Z"},
+            "disk": {"state": "low"},
+            "keys": {"certificate_until": "2030-01-09T00:00:00Z", "encryption": "between_nodes"},
         });
         let own = status(0, "follower", 90, &troubled);
         let progress = json!({"retention": {"members": [{"node": 2, "durable": 640}]}});
@@ -250,8 +250,9 @@ mod tests {
             table.members.iter().map(|row| (row.lag_entries, row.lag_bytes)).collect();
         assert_eq!(lags, [(Some(10), Some(640)), (Some(0), Some(0)), (None, Some(5760))]);
         let problems: Vec<_> = table.members.iter().map(|row| row.problems.join("; ")).collect();
-        let expiring = "disk low; certificate expires at 2030-01-09T00:00:00Z";
-        assert_eq!(problems, [expiring, "runs an older release", "unreachable for 7 s"]);
+        let own = "disk low; client traffic is not encrypted yet; \
+                   certificate expires at 2030-01-09T00:00:00Z";
+        assert_eq!(problems, [own, "runs an older release", "unreachable for 7 s"]);
     }
 
     #[test]
