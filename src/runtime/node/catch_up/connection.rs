@@ -180,6 +180,8 @@ impl Connection {
         for _ in 0..READS_MAX {
             let piece = background::piece(self.input.len() - self.filled);
             match self.stream.read(&mut self.input[self.filled..][..piece]) {
+                // A peer may answer and then close. The next call sees the end again.
+                Ok(0) if !messages.is_empty() => break,
                 Ok(0) if is_tls(&self.input[..self.filled]) => {
                     return Err(Ending::Unproven(TlsFault::WithTls));
                 }

@@ -238,6 +238,20 @@ impl<D: Disk> CatchUpTransport<D> {
                 self.turn(now, token);
             }
         }
+        self.send_last_answers();
+    }
+
+    /// Sends the queued answers to forwarded commands, one of which may have stopped this node.
+    fn send_last_answers(&mut self) {
+        let now = self.clock.now();
+        while let Ok(order) = self.orders.try_recv() {
+            if matches!(order, TransferCommand::Say(..)) {
+                self.obey(now, &order);
+            }
+        }
+        for connection in self.connections.values_mut() {
+            let _ = connection.flush(now); // the connection closes either way
+        }
     }
 
     /// Rounded up by the poll to whole milliseconds.
@@ -323,7 +337,9 @@ impl<D: Disk> CatchUpTransport<D> {
             }
             TransferCommand::PassOn(to, number, ref text) => {
                 let message = LaneMessage::Order { number, text: text.clone() };
-                let token = self.dialled(now, to); // who gave the order waits in vain for a while, if there is none
+                // Commands are not sent twice, so they do not observe the redial delay.
+                self.redial.remove(&to);
+                let token = self.dialled(now, to);
                 let connection = token.and_then(|token| self.connections.get_mut(&token));
                 if let Some(connection) = connection {
                     connection.ask(now, &message, to, &nodes);
@@ -583,3 +599,6 @@ impl TransferSettings {
         IncomingSettings::new(self.group, self.segment_bytes)
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -20,7 +20,7 @@ use crate::types::{Nanos, NodeId};
 
 /// How long a survey waits. A live member sends a control message within this time.
 const TIMEOUT_NS: u64 = 1500 * Nanos::MILLISECOND;
-/// The transport drops a command while it waits to redial, so the command is repeated.
+/// A command is lost if its connection breaks, so it is repeated.
 const RETRY_NS: u64 = 400 * Nanos::MILLISECOND;
 /// Surveys are numbered above all forwarded commands, and within the integers of JavaScript.
 const FIRST_NUMBER: u64 = 1 << 50;
