@@ -206,9 +206,9 @@ impl<E: Environment> EngineBuilder<E> {
     /// See [`EngineError`].
     pub fn open<S: Service + Clone + 'static>(self, service: S) -> Result<Engine<E>, EngineError> {
         if TypeId::of::<E>() == TypeId::of::<Host>() {
-            self.open_with(service, restarting(Host))
+            self.open_with(service, Some(restarting(Host)))
         } else {
-            self.open_with(service, Box::new(|_, node| node.wait()))
+            self.open_with(service, None)
         }
     }
 
@@ -225,13 +225,13 @@ impl<E: Environment> EngineBuilder<E> {
         E: Clone + Send,
     {
         let watch = restarting(self.environment.clone());
-        self.open_with(service, watch)
+        self.open_with(service, Some(watch))
     }
 
     fn open_with<S: Service + Clone + 'static>(
         self,
         service: S,
-        watch: Watch<S>,
+        watch: Option<Watch<S>>,
     ) -> Result<Engine<E>, EngineError> {
         let Self { environment, start } = self;
         let settings = match &start.base {
@@ -251,8 +251,8 @@ impl<E: Environment> EngineBuilder<E> {
         };
         let node = Supervisor::start(
             &environment,
-            Launcher::new(settings.clone(), service, options),
-            watch,
+            Launcher::new(settings.clone(), service, options, watch.is_some()),
+            watch.unwrap_or_else(|| Box::new(|_, node| node.wait())),
         );
         let node = Some(node.map_err(EngineError::Node)?);
         let own_folder = matches!(start.base, Base::Folder(_));

@@ -25,8 +25,17 @@ pub(crate) struct Launcher<S> {
 }
 
 impl<S: Service + Clone + 'static> Launcher<S> {
-    pub(crate) fn new(settings: Settings, service: S, options: NodeOptions) -> Self {
-        Self { settings, service, options, handles: Handles::new() }
+    /// `restarts` says that the caller will [`supervise`](Self::supervise) the node. The node must
+    /// know this before it answers its first admin command.
+    pub(crate) fn new(
+        settings: Settings,
+        service: S,
+        options: NodeOptions,
+        restarts: bool,
+    ) -> Self {
+        let handles = Handles::new();
+        handles.forced.lock().supervised = restarts;
+        Self { settings, service, options, handles }
     }
 
     pub(crate) fn start<E: Environment>(&self, environment: &E) -> Result<Node, NodeError> {
@@ -42,7 +51,6 @@ impl<S: Service + Clone + 'static> Launcher<S> {
         mut node: Node,
         watch: impl Fn(Option<&Node>),
     ) -> Result<Ended, NodeError> {
-        self.handles.forced.lock().supervised = true;
         loop {
             watch(Some(&node));
             let ended = node.wait();
