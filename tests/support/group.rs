@@ -45,7 +45,11 @@ pub(crate) const SMALL: &[&str] = &[
 /// The timeouts of every test group unless its test sets others: a busy host causes no election. Tests that assert that there
 /// was none name them explicitly.
 pub(crate) const CALM: &[&str] =
-    &["timing.leader_timeout_ms=3000", "timing.session_timeout_min_ms=6000"];
+    &["timing.leader_timeout_ms=3000", "timing.session_timeout_min_ms=6000", "disk.stall_ms=30000"];
+
+/// For tests that assert which node wins an election: the preferred node's head start is a quarter of the leader timeout.
+pub(crate) const PREFERRED_WINS: &[&str] =
+    &["timing.leader_timeout_ms=12000", "timing.session_timeout_min_ms=24000"];
 
 /// Shorter timeouts, for tests that wait for a leader to time out.
 pub(crate) const STEADY: &[&str] =

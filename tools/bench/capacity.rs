@@ -258,9 +258,15 @@ impl Case {
             return Ok(None);
         }
         let mut group = Group::start(&GroupSettings { encrypt: true, ..settings.clone() })?;
-        let measured = self.measure(&settings_of(&group, settings.nodes)?, plan, stop);
+        let nodes = settings_of(&group, settings.nodes)?;
+        let measured = self.measure(&nodes, plan, stop);
         group.check()?;
         let (when, times, _) = measured?;
+        let status = ask_value(&nodes[0].node.admin_socket, "status");
+        if status.map_err(Failure::host("reading the status"))?["keys"]["encryption"] != "on" {
+            let what = "the group does not encrypt".to_owned();
+            return Err(Failure::Child { verb: "the encrypted round", what });
+        }
         Ok(Some(times.count() as f64 / when.lasted.as_secs_f64()))
     }
 

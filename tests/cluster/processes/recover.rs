@@ -172,6 +172,7 @@ fn what_a_former_leader_had_alone_is_cut_counted_and_kept_by_itself() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     group.load(&mut caller, 100, 64);
+    group.settle();
     let former = leader(&mut group);
     let (survivor, other) = ((former + 1) % 3, (former + 2) % 3);
     group.kill(survivor);

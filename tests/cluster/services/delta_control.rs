@@ -3,7 +3,7 @@
 use std::fs;
 
 use crate::forced::{SOON, commit, leader, lost_commands, refused, succeeds, wait_until_whole};
-use crate::group::{Folder, Group, SMALL, err, quorate};
+use crate::group::{Folder, Group, PREFERRED_WINS, SMALL, err, quorate};
 
 const ALWAYS: &str = "DELTACONTROL_ALWAYS_SLAVE=YES\n";
 const OVERWRITE: &str = "DELTACONTROL_SLAVE_STARTUPOVERWRITE=YES\n";
@@ -31,7 +31,7 @@ fn failover_csv_founds_a_group_and_a_later_edit_is_reported() {
     assert!(output.status.success(), "{}", err(&output));
     assert!(err(&output).contains("two voters cannot fail over unaided"), "{}", err(&output));
 
-    let mut group = Group::found_with(2, "echo", SMALL, |init, _| {
+    let mut group = Group::found_with(2, "echo", &[SMALL, PREFERRED_WINS].concat(), |init, _| {
         init.env("DELTA_CONFIG", config.path());
         Vec::new()
     });

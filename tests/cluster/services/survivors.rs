@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::forced::{
     SOON, commit, leader, lost_commands, refused, succeeds, wait_until_whole, wait_without_quorum,
 };
-use crate::group::{Group, PATIENCE, SMALL, STEADY, err, out, quorate_at};
+use crate::group::{Group, PATIENCE, PREFERRED_WINS, SMALL, STEADY, err, out, quorate_at};
 
 /// Repeats an admin command until the node gives a final answer.
 fn admin(group: &Group, node: usize, line: &str) -> Value {
@@ -63,9 +63,9 @@ fn the_running_survivor_of_three_continues_and_the_others_report_their_loss() {
     group.stop_all();
     group.replay_all().assert_holds(&kept);
 
-    // Nothing has lowered the quorum for good.
     group.start_node(2);
     wait_without_quorum(&mut group);
+    // The quorum was not lowered for good: a sole voter would refuse to plan.
     assert!(admin(&group, 2, "recover plan")["plan"].is_string());
 }
 
@@ -93,6 +93,8 @@ fn one_of_two_operates_solo_by_admin_commands_unless_the_other_has_returned() {
 
     group.kill(lead);
     wait_without_quorum(&mut group);
+    let used = confirm(&group, &stale);
+    assert!(used["error"].as_str().unwrap().contains("unknown, used or expired"), "{used}");
     let plan = admin(&group, survivor, "recover plan");
     assert_eq!(plan["members"][lead]["answers"], false, "{plan}");
     assert!(plan["text"].as_str().unwrap().contains("kept "), "{plan}");
@@ -157,7 +159,7 @@ fn recovery_needs_the_unsafe_role() {
 #[test]
 fn named_priorities_break_ties_and_a_leader_set_to_never_hands_over() {
     let priorities = ["members.1.priority=high", "members.2.priority=highest"];
-    let mut group = Group::start(3, "echo", &[SMALL, &priorities].concat());
+    let mut group = Group::start(3, "echo", &[SMALL, PREFERRED_WINS, &priorities].concat());
     assert_eq!(leader(&mut group), 2);
     let mut caller = group.client("load");
     group.load(&mut caller, 10, 64);

@@ -33,7 +33,7 @@ fn capacity_is_compared_with_the_batched_baseline() {
 
 #[test]
 fn capacity_compares_an_encrypting_group_with_the_default() {
-    let told = one_round("capacity", "--nodes 1 --seconds 0.2 --no-floor --encryption");
+    let told = one_round("capacity", "--nodes 1 --seconds 2 --no-floor --encryption");
     let [plain, encrypted, ratio] = ["per_second", "encrypted_per_second", "encrypted_ratio"]
         .map(|key| told["cases"][0][key].as_f64().unwrap());
     assert!(encrypted > 0.0 && (encrypted / plain - ratio).abs() < 1e-6, "{told}");

@@ -21,6 +21,7 @@ SETTINGS = [
     "group.session_reply_bytes=2097152",
     "timing.leader_timeout_ms=2000",
     "timing.session_timeout_min_ms=60000",
+    "disk.stall_ms=30000",
 ]
 
 
@@ -81,6 +82,7 @@ def run_through_crash(cluster, command, **options):
             assert program.stdout.readline() == "stop\n"
             leader = cluster.leader()
             cluster.processes[leader].send_signal(signal.SIGSTOP)
+            os.waitpid(cluster.processes[leader].pid, os.WUNTRACED)
             program.stdin.write("\n")
             assert program.stdout.readline() == "kill\n"
             cluster.kill(leader)

@@ -98,4 +98,4 @@ def test_benchmark_reports_both_clients(tmp_path):
     flags += [f"--set={setting}" for setting in SETTINGS]
     summary = json.loads(run([sys.executable, PACKAGE / "bench/closed_loop.py", *flags], None, os.environ).splitlines()[-1])
     assert summary["rust_p50_us"] > 0 and summary["c_p50_us"] > 0
-    assert summary["c_to_rust_min"] <= summary["c_to_rust"] <= summary["c_to_rust_max"]
+    assert 0 < summary["c_to_rust_min"] <= summary["c_to_rust"] <= summary["c_to_rust_max"]

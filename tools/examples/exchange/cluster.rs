@@ -24,7 +24,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Names the process whose end also ends a child.
 const PARENT: &str = "EXCHANGE_PARENT";
 /// Above the ports that `init` chooses, and below Linux's ephemeral ports.
-const OUTPUT_PORTS: std::ops::Range<u32> = 32_000..32_768;
+const OUTPUT_PORTS: std::ops::Range<u16> = 32_000..32_768;
 
 /// Set by a signal or by a failure. Every loop of the demo and the benchmark then ends.
 pub(crate) static ABORTED: LazyLock<Arc<AtomicBool>> = LazyLock::new(Arc::default);
@@ -42,6 +42,16 @@ pub(crate) struct Cluster {
     hosts: [Vec<Child>; NODES],
     directory: TempDir,
     hot: TempDir,
+    /// Holds the port below the nodes' output ports, so that another run chooses other ports.
+    port_lock: TcpListener,
+}
+
+/// Binds a port above which each node has a free one.
+fn reserve_ports() -> Result<TcpListener> {
+    let bind = |port| TcpListener::bind(("127.0.0.1", port)).ok();
+    let reserve =
+        |first| bind(first).filter(|_| (first + 1..).take(NODES).all(|port| bind(port).is_some()));
+    Ok(OUTPUT_PORTS.step_by(NODES + 1).find_map(reserve).ok_or("no free ports for the feeds")?)
 }
 
 impl Cluster {
@@ -58,7 +68,8 @@ impl Cluster {
         }
         let directory = TempDir::with_prefix("exchange-")?;
         let hot = TempDir::with_prefix_in("exchange-", "/dev/shm").or_else(|_| TempDir::new())?;
-        let mut cluster = Self { hosts: Default::default(), directory, hot };
+        let mut cluster =
+            Self { hosts: Default::default(), directory, hot, port_lock: reserve_ports()? };
         for (node, port) in cluster.init(options)?.into_iter().enumerate() {
             let mut process = cluster.process(&format!("node --config node-{node}.toml"))?;
             let hot = cluster.hot.path().join(node.to_string());
@@ -92,16 +103,14 @@ impl Cluster {
     }
 
     /// Writes the configuration. Returns each node's port for subscribers and retransmission requests.
-    fn init(&self, options: &Options) -> Result<Vec<u32>> {
-        let count = OUTPUT_PORTS.len() as u32;
-        let ports = (0..count).map(|n| OUTPUT_PORTS.start + (std::process::id() * 7 + n) % count);
-        let free = ports.filter(|&port| TcpListener::bind(("127.0.0.1", port as u16)).is_ok());
-        let free: Vec<_> = free.take(NODES).collect();
+    fn init(&self, options: &Options) -> Result<Vec<u16>> {
+        let free: Vec<_> = (self.port_lock.local_addr()?.port() + 1..).take(NODES).collect();
         let mut process = self.process(&format!("init --nodes {NODES} --dir ."))?;
         // All processes share one host, whose pauses must not start elections. Crashes are noticed at once.
         process.args([
             "--set=timing.leader_timeout_ms=3000",
             "--set=timing.session_timeout_min_ms=6000",
+            "--set=disk.stall_ms=30000",
         ]);
         for (node, port) in free.iter().enumerate() {
             process.arg(format!("--set=members.{node}.output=127.0.0.1:{port}"));

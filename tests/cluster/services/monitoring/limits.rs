@@ -61,7 +61,7 @@ fn bad_requests_are_refused_while_the_group_commits() {
         }
     });
     caller.assert_all_applied();
-    assert!(caller.done.len() > 1, "commands commit while slow requests are open");
+    assert!(caller.done.len() > 10, "commands commit while slow requests are open");
     assert_eq!(group.word(leader, "term"), term, "there was no election");
     wait_for_metric(address, &refusals("slow"), |count| count >= 4.0);
     wait_for_metric(address, &refusals("oversize"), equals(3));
