@@ -159,7 +159,9 @@ impl PauseReports {
             }
         };
         let refusals = members.iter().copied().filter_map(check);
-        refusals.min_by_key(|refusal| refusal.may_pass()).map_or(Ok(()), Err)
+        // Of the refusals that may pass, only a missing pause needs the operator.
+        let rank = |it: &SkipRefusal| (it.may_pass(), !matches!(it, SkipRefusal::NotPaused(_)));
+        refusals.min_by_key(rank).map_or(Ok(()), Err)
     }
 }
 
@@ -205,6 +207,14 @@ mod tests {
         reports.hear(NodeId(1), PauseReport { unapplied: false, ..GOOD });
         let refusal = reports.allow(ENTRY, TAIL, 0, &[NodeId(0), NodeId(1)]);
         assert_eq!(refusal, Err(SkipRefusal::MayHaveApplied(NodeId(1))));
+    }
+
+    #[test]
+    fn member_that_is_not_paused_is_named_before_one_that_is_catching_up() {
+        let mut reports = PauseReports::default();
+        reports.hear(NodeId(0), PauseReport { searched: Position(992), ..GOOD });
+        let refusal = reports.allow(ENTRY, TAIL, 0, &[NodeId(0), NodeId(1)]);
+        assert_eq!(refusal, Err(SkipRefusal::NotPaused(NodeId(1))));
     }
 
     #[test]
