@@ -382,7 +382,7 @@ catalogue! {
         "The node could not continue alone and will try again, or an embedded node could not restart and has stopped."
         "Correct the cause that the text names.",
     1305 LEADER_PROCESS_GONE Info
-        "The leader's host closed its connection, and the leader did not answer for two heartbeat intervals. This voter does not wait for the leader timeout."
+        "The leader's host refused a connection, and the leader did not answer for two heartbeat intervals. This voter does not wait for the leader timeout."
         "If the leader was not stopped on purpose, read its events.",
     1310 INTAKE_SLOWED Warning
         "The leader slows commands, because the snapshots of the named member fall behind the log."

@@ -337,7 +337,7 @@ impl<D: Disk> CatchUpTransport<D> {
             }
             TransferCommand::PassOn(to, number, ref text) => {
                 let message = LaneMessage::Order { number, text: text.clone() };
-                // Commands are not sent twice, so they do not observe the redial delay.
+                // An operator's command is sent only once, so it must not be dropped during the redial delay.
                 self.redial.remove(&to);
                 let token = self.dialled(now, to);
                 let connection = token.and_then(|token| self.connections.get_mut(&token));

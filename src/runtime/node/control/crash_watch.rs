@@ -26,6 +26,11 @@ const RENEW_NS: u64 = 2 * Nanos::SECOND;
 /// Closed connections in a row that are replaced at once. A dying process may accept one more
 /// before its listener closes.
 const REDIALS_MAX: u32 = 4;
+/// Hints for a port that has stopped accepting. One is not enough: a delayed core thread may read
+/// the leader's last datagram after the hint, which refutes it.
+const HINTS_MAX: u32 = 7;
+/// The wait before the second of those hints. It doubles each time.
+const REPEAT_NS: u64 = 20 * Nanos::MILLISECOND;
 
 /// The watch over the current leader.
 #[derive(Debug)]
@@ -37,7 +42,7 @@ pub(crate) struct CrashWatch {
     renew_at: Nanos,
     /// Both are reset by a connection that lasts until `renew_at`.
     redials: u32,
-    refused: bool,
+    hints: u32,
     reported: Option<Leadership>,
 }
 
@@ -53,7 +58,7 @@ impl CrashWatch {
             stream: None,
             renew_at: Nanos(0),
             redials: 0,
-            refused: false,
+            hints: 0,
             reported: None,
         }
     }
@@ -85,14 +90,14 @@ impl CrashWatch {
             && self.reported.replace(leadership) != Some(leadership)
         {
             let text = format!(
-                "the leader, node {node}, closed its connection and does not answer; \
+                "the leader, node {node}, refused a connection and does not answer; \
                  not waiting for the leader timeout"
             );
             events.emit(EventCode::LEADER_PROCESS_GONE, text, json!({"peer": node.0}));
         }
     }
 
-    /// True once for each series of refusals, so a port that is always closed gives one hint.
+    /// True for the first refusals of a series. A port that was never open gives one hint.
     fn is_gone(
         &mut self,
         now: Nanos,
@@ -110,7 +115,7 @@ impl CrashWatch {
                         if now < self.renew_at {
                             return false;
                         }
-                        (self.stream, self.redials, self.refused) = (None, 0, false);
+                        (self.stream, self.redials, self.hints) = (None, 0, 0);
                         continue;
                     }
                     Err(error) => error.kind(),
@@ -127,9 +132,12 @@ impl CrashWatch {
                 return false;
             };
             self.stream = None;
+            let hints_max = if self.redials > 0 { HINTS_MAX } else { 1 };
             match error {
-                ErrorKind::ConnectionRefused => {
-                    return !core::mem::replace(&mut self.refused, true);
+                ErrorKind::ConnectionRefused if self.hints < hints_max => {
+                    self.renew_at = now.plus(REPEAT_NS << self.hints);
+                    self.hints += 1;
+                    return true;
                 }
                 ErrorKind::ConnectionReset if self.redials < REDIALS_MAX => {
                     (self.redials, self.renew_at) = (self.redials + 1, now);
@@ -175,12 +183,18 @@ mod tests {
     }
 
     #[test]
-    fn closed_port_gives_one_hint() {
-        let (listener, address, mut watch) = listen();
-        assert!(!hints(&mut watch, Nanos(0), address, 5));
-        drop(listener);
-        assert!(hints(&mut watch, Nanos(0), address, 10_000));
-        assert!(!hints(&mut watch, Nanos(3 * RENEW_NS), address, 20));
+    fn closed_port_gives_one_hint_if_it_was_never_open_and_a_few_otherwise() {
+        for (was_open, expected) in [(false, 1), (true, HINTS_MAX)] {
+            let (listener, address, mut watch) = listen();
+            assert!(!was_open || !hints(&mut watch, Nanos(0), address, 5));
+            drop(listener);
+            for _ in 0..expected {
+                let now = if watch.hints == 0 { Nanos(0) } else { watch.renew_at };
+                assert!(hints(&mut watch, now, address, 10_000));
+                assert!(!hints(&mut watch, now, address, 5));
+            }
+            assert!(!hints(&mut watch, Nanos(3 * RENEW_NS), address, 20));
+        }
     }
 
     #[test]
