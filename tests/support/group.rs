@@ -247,16 +247,35 @@ impl Group {
         Self::found(nodes, service, set).start_all()
     }
 
-    /// Starts all its nodes.
+    /// Starts all its nodes. A new group is then led by its preferred node, as many tests assume. One slow sync can cost that
+    /// node the first election, so the group is then founded again, at most twice.
     pub(crate) fn start_all(mut self) -> Self {
-        for node in 0..self.nodes.len() {
-            self.start_node(node);
+        let nodes = 0..self.nodes.len();
+        let is_new = nodes.clone().all(|node| !self.data(node).exists());
+        for attempt in 1.. {
+            nodes.clone().for_each(|node| self.start_node(node));
+            let leads = |status: &Value| status["role"] == "leader" && status["quorum"] == true;
+            let statuses = self.wait_until("the group is whole", |statuses| {
+                statuses.iter().all(|status| status["role"] != "none") && statuses.iter().any(leads)
+            });
+            let leader = statuses.iter().find(|status| leads(status)).unwrap();
+            if !is_new || attempt == 3 || leader["node"] == self.preferred_leader() {
+                break;
+            }
+            nodes.clone().for_each(|node| self.kill(node));
+            for node in nodes.clone() {
+                fs::remove_dir_all(self.data(node)).unwrap();
+                fs::remove_file(self.stderr_file(node)).unwrap();
+                let _ = fs::remove_dir_all(self.hot(node)); // a test may keep no hot tier there
+            }
         }
-        self.wait_until("the group is whole", |statuses| {
-            statuses.iter().all(|status| status["role"] != "none")
-                && statuses.iter().any(|status| status["quorum"] == true)
-        });
         self
+    }
+
+    /// The first of the voters with the highest priority.
+    fn preferred_leader(&self) -> u16 {
+        let voters = self.nodes[0].settings.members.iter().filter(|member| !member.observer);
+        voters.min_by_key(|member| u8::MAX - member.priority).unwrap().id.0
     }
 
     /// An address for a node that comes later: its port and the next two are free.
@@ -274,6 +293,10 @@ impl Group {
         &self.nodes[node].settings.node.data_dir
     }
 
+    fn stderr_file(&self, node: usize) -> PathBuf {
+        self.path().join(format!("node-{node}.err"))
+    }
+
     pub(crate) fn start_node(&mut self, node: usize) {
         self.start_node_with(node, &[]);
     }
@@ -289,8 +312,7 @@ impl Group {
 
     /// Starts a node with `command`, which runs some build of `quorate` and has no subcommand yet.
     pub(crate) fn start_node_as(&mut self, node: usize, mut command: Command, set: &[&str]) {
-        let log = self.folder.path().join(format!("node-{node}.err"));
-        let log = File::options().create(true).append(true).open(log).unwrap();
+        let log = File::options().create(true).append(true).open(self.stderr_file(node)).unwrap();
         command.args(["node", "--with-parent", &std::process::id().to_string(), "--config"]);
         command.arg(&self.nodes[node].file);
         for pair in set {
@@ -304,7 +326,7 @@ impl Group {
     /// What the node wrote to stderr, over all its lives.
     pub(crate) fn told(&self, node: usize) -> String {
         self.flush_events(node);
-        fs::read_to_string(self.folder.path().join(format!("node-{node}.err"))).unwrap_or_default()
+        fs::read_to_string(self.stderr_file(node)).unwrap_or_default()
     }
     fn describe(&self, node: usize) -> String {
         let names = |directory: &Path| {
@@ -510,6 +532,12 @@ impl Drop for Group {
                 let _ = process.kill();
                 let _ = process.wait();
             }
+        }
+        // A race does not fail again on request, so a failed test shows what its nodes reported.
+        for node in (0..self.nodes.len()).filter(|_| std::thread::panicking()) {
+            let told = fs::read_to_string(self.stderr_file(node)).unwrap_or_default();
+            let lines: Vec<_> = told.lines().collect();
+            eprintln!("node {node}:\n{}", lines[lines.len().saturating_sub(30)..].join("\n"));
         }
     }
 }

@@ -56,11 +56,11 @@ fn key(group: &Group, args: &[&str]) -> String {
 }
 
 fn leader(group: &mut Group) -> usize {
+    let leads = |status: &Value| status["role"] == "leader" && status["quorum"] == true;
     let statuses = group.wait_until("there is a leader", |all| {
-        all.iter().any(|status| status["quorum"] == true)
-            && all.iter().all(|status| status["role"] != "none")
+        all.iter().any(leads) && all.iter().all(|status| status["role"] != "none")
     });
-    let at = statuses.iter().position(|status| status["quorum"] == true).unwrap();
+    let at = statuses.iter().position(leads).unwrap();
     group.runs().nth(at).unwrap()
 }
 

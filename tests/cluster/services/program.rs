@@ -255,7 +255,9 @@ fn the_program_and_an_engine_install_a_snapshot_by_themselves() {
     engine.set(GroupControl::Takeover, "manual").unwrap();
     assert!(matches!(engine.set_service_version(2), Err(AdminError::Refused(_))));
     engine.reload_keys().unwrap();
-    assert_ne!(engine.step_down().unwrap(), NodeId(2));
+    wait("a follower takes over", || {
+        engine.step_down().inspect(|successor| assert_ne!(*successor, NodeId(2))).is_ok()
+    });
     wait("the group stops", || engine.stop_group().is_ok());
     assert_eq!(engine.wait(), Ended::Orderly);
     assert!(matches!(engine.members(), Err(AdminError::Unreachable { .. })));

@@ -13,7 +13,7 @@ use quorate::runtime::{ConnectOptions, HostClient, draw_key, write_keys};
 use quorate::stream::keys::{KeyKind, Keyring};
 use quorate::types::Nanos;
 
-use crate::group::{Caller, Group, PATIENCE, STEADY, numbered, quorate, quorate_at};
+use crate::group::{Caller, Group, PATIENCE, STEADY, numbered, quorate, quorate_at, send_signal};
 
 /// Longer than a client waits between two offers.
 const LONG_ENOUGH: Duration = Duration::from_millis(300);
@@ -232,9 +232,12 @@ fn garbage_in_the_rings_costs_only_the_rings() {
         sender.attach(&group);
         let (from, to, inode) = mapped_rings(sender.process.id()).remove(0);
         repeat_until("the node has dropped these rings", || {
+            // A running sender could unmap the rings in the middle of the write.
+            send_signal(sender.process.id(), "STOP");
             if mapped_rings(sender.process.id()).iter().any(|rings| rings.2 == inode) {
                 memory.write_all_at(&numbered(round, (to - from) as usize), from).unwrap();
             }
+            send_signal(sender.process.id(), "CONT");
             sender.echo();
             mapped_rings(group.process(0)).iter().all(|rings| rings.2 != inode)
         });
