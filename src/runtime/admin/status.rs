@@ -3,7 +3,8 @@
 //! Fields serialize in declaration order, and scripts rely on their names. Keys that an older node does not send take their
 //! defaults.
 
-use serde::{Deserialize, Serialize};
+use serde::de::{DeserializeOwned, Error};
+use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
 
 /// Counts by reason, in a fixed order.
@@ -25,54 +26,64 @@ macro_rules! objects {
     )*};
 }
 
-objects! {
-    /// The status of a running node.
-    struct Status {
-        #[serde(flatten)]
-        identity: Identity,
-        role: Role,
-        generation: String,
-        term: u64,
-        handing_to: Option<u16>,
-        standing: Standing,
-        durability: Durability,
-        sequence: u64,
-        positions: Positions,
-        state_hash: String,
-        present: Vec<u16>,
-        /// The page of counters, which describes its own layout: see `counters::describe`.
-        #[serde(flatten)]
-        counters: Map<String, Value>,
-        control_dropped: ControlDropped,
-        leader: Option<u16>,
-        quorum: bool,
-        since: String,
-        since_ms: u64,
-        last_transfer: Option<String>,
-        diverged: Option<Divergence>,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        paused_before: Option<String>,
-        snapshot: Snapshots,
-        catch_up: CatchUp,
-        retention: Retention,
-        memory_bytes: Option<u64>,
-        disk: Disk,
-        event_outputs: EventOutputs,
-        clock: Clock,
-        controls: Controls,
-        service_version: ServiceVersion,
-        group_stop: GroupStop,
-        scrub: Scrub,
-        keys: Keys,
-        subscribers: Option<Subscribers>,
-        member_transports: Vec<MemberTransport>,
-        send_error: Option<String>,
-        elections: Elections,
-        latency: Latency,
-        /// `None` from an older node.
-        health: Option<Health>,
-    }
+/// The status of a running node.
+#[derive(Clone, PartialEq, Debug, Default, Serialize)]
+#[non_exhaustive]
+pub struct Status {
+    #[serde(flatten)]
+    pub identity: Identity,
+    pub role: Role,
+    pub generation: String,
+    pub term: u64,
+    pub handing_to: Option<u16>,
+    pub standing: Standing,
+    pub durability: Durability,
+    pub sequence: u64,
+    pub positions: Positions,
+    pub state_hash: String,
+    pub present: Vec<u16>,
+    /// The page of counters, which describes its own layout: see `counters::describe`.
+    #[serde(flatten)]
+    pub counters: Map<String, Value>,
+    pub control_dropped: ControlDropped,
+    pub leader: Option<u16>,
+    pub quorum: bool,
+    pub since: String,
+    pub since_ms: u64,
+    pub last_transfer: Option<String>,
+    pub diverged: Option<Divergence>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub paused_before: Option<String>,
+    pub snapshot: Snapshots,
+    pub catch_up: CatchUp,
+    pub retention: Retention,
+    pub memory_bytes: Option<u64>,
+    pub disk: Disk,
+    pub event_outputs: EventOutputs,
+    pub clock: Clock,
+    pub controls: Controls,
+    pub service_version: ServiceVersion,
+    pub group_stop: GroupStop,
+    pub scrub: Scrub,
+    pub keys: Keys,
+    pub subscribers: Option<Subscribers>,
+    pub member_transports: Vec<MemberTransport>,
+    pub send_error: Option<String>,
+    pub elections: Elections,
+    pub latency: Latency,
+    /// `None` from an older node.
+    pub health: Option<Health>,
+}
 
+// Not derived: the derived visitor holds all fields at once and drops them on each of its error
+// paths. The compiler needs many minutes to optimise that function.
+impl<'de> Deserialize<'de> for Status {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Self::from_keys(Map::deserialize(deserializer)?).map_err(D::Error::custom)
+    }
+}
+
+objects! {
     /// Totals since the node started.
     struct Elections {
         terms: u64,
@@ -351,5 +362,76 @@ impl Status {
     #[must_use]
     pub fn counter(&self, name: &str) -> u64 {
         self.counters.get("words").and_then(|words| words[name].as_u64()).unwrap_or(0)
+    }
+
+    fn from_keys(mut keys: Map<String, Value>) -> Result<Self, String> {
+        /// The flattened fields, which share the keys that no other field has taken.
+        #[derive(Deserialize)]
+        struct Rest {
+            #[serde(flatten)]
+            identity: Identity,
+            #[serde(flatten)]
+            counters: Map<String, Value>,
+        }
+
+        let mut status = Self::default();
+        // The pattern has no `..`, so a new field does not compile until it is listed here.
+        macro_rules! read {
+            ($($field:ident)*) => {
+                let Self { identity: _, counters: _, $($field,)* } = &mut status;
+                $(take(&mut keys, stringify!($field), $field)?;)*
+            };
+        }
+        read! {
+            role generation term handing_to standing durability sequence positions state_hash
+            present control_dropped leader quorum since since_ms last_transfer diverged
+            paused_before snapshot catch_up retention memory_bytes disk event_outputs clock
+            controls service_version group_stop scrub keys subscribers member_transports
+            send_error elections latency health
+        }
+        let rest = Rest::deserialize(Value::Object(keys)).map_err(|error| error.to_string())?;
+        (status.identity, status.counters) = (rest.identity, rest.counters);
+        Ok(status)
+    }
+}
+
+/// Moves the value of `key`, if there is one, into `field`.
+#[inline(never)]
+fn take<T: DeserializeOwned>(
+    keys: &mut Map<String, Value>,
+    key: &str,
+    field: &mut T,
+) -> Result<(), String> {
+    if let Some(value) = keys.shift_remove(key) {
+        *field = T::deserialize(value).map_err(|error| format!("status key `{key}`: {error}"))?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn keys_go_to_their_field_the_identity_or_the_counters() {
+        let sent = json!({
+            "words": {"commits": 7}, "node": 2, "term": 5, "role": "leader", "started": null,
+            "snapshot": {"answered": 3}, "paused_before": "entry 9", "followers": [],
+        });
+        let status = Status::deserialize(sent).unwrap();
+        assert_eq!((status.identity.node, status.term, status.role), (2, 5, Role::Leader));
+        assert_eq!((status.snapshot.answered, status.counter("commits")), (3, 7));
+        assert_eq!(status.health, None, "a missing key takes its default");
+        assert_eq!(Vec::from_iter(status.counters.keys()), ["words", "started", "followers"]);
+        let text = serde_json::to_string(&status).unwrap();
+        assert_eq!(serde_json::from_str::<Status>(&text).unwrap(), status);
+    }
+
+    #[test]
+    fn value_of_the_wrong_type_is_an_error_that_names_its_key() {
+        let error = Status::deserialize(json!({"term": "five"})).unwrap_err().to_string();
+        assert!(error.starts_with("status key `term`: invalid type"), "{error}");
     }
 }
