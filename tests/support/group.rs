@@ -247,35 +247,55 @@ impl Group {
         Self::found(nodes, service, set).start_all()
     }
 
-    /// Starts all its nodes. A new group is then led by its preferred node, as many tests assume. One slow sync can cost that
-    /// node the first election, so the group is then founded again, at most twice.
+    /// Starts all its nodes. A new group is then led by its preferred node, as many tests assume.
     pub(crate) fn start_all(mut self) -> Self {
-        let nodes = 0..self.nodes.len();
-        let is_new = nodes.clone().all(|node| !self.data(node).exists());
-        for attempt in 1.. {
-            nodes.clone().for_each(|node| self.start_node(node));
-            let leads = |status: &Value| status["role"] == "leader" && status["quorum"] == true;
-            let statuses = self.wait_until("the group is whole", |statuses| {
-                statuses.iter().all(|status| status["role"] != "none") && statuses.iter().any(leads)
-            });
-            let leader = statuses.iter().find(|status| leads(status)).unwrap();
-            if !is_new || attempt == 3 || leader["node"] == self.preferred_leader() {
-                break;
-            }
-            nodes.clone().for_each(|node| self.kill(node));
-            for node in nodes.clone() {
-                fs::remove_dir_all(self.data(node)).unwrap();
-                fs::remove_file(self.stderr_file(node)).unwrap();
-                let _ = fs::remove_dir_all(self.hot(node)); // a test may keep no hot tier there
-            }
+        let is_new = (0..self.nodes.len()).all(|node| !self.data(node).exists());
+        let leader = self.start_and_elect();
+        // The next candidate campaigns if the preferred node takes too long to store its own vote.
+        if is_new && leader != self.preferred_leader() {
+            self.lead(self.preferred_leader());
         }
         self
     }
 
+    /// Starts all its nodes, and returns the one that they elect.
+    pub(crate) fn start_and_elect(&mut self) -> usize {
+        (0..self.nodes.len()).for_each(|node| self.start_node(node));
+        let leads = |status: &Value| status["role"] == "leader" && status["quorum"] == true;
+        let statuses = self.wait_until("the group is whole", |statuses| {
+            statuses.iter().all(|status| status["role"] != "none") && statuses.iter().any(leads)
+        });
+        statuses.iter().position(leads).unwrap()
+    }
+
+    /// Transfers the leadership to `node`, unless it leads already.
+    pub(crate) fn lead(&mut self, node: usize) {
+        // A transfer is refused while its target is behind.
+        let statuses = self.wait_until("all follow one leader and are caught up", |statuses| {
+            let leader = &statuses[0]["leader"];
+            let follows = |status: &Value| status["leader"] == *leader && status["quorum"] == true;
+            statuses.iter().all(follows) && applied_the_same(statuses)
+        });
+        let id = self.nodes[node].settings.node.id.0;
+        if statuses[0]["leader"] != id {
+            let output = self.run(node, "transfer", &["--to", &id.to_string()]);
+            assert!(output.status.success(), "{}", err(&output));
+            self.wait_until("all follow the chosen leader", |statuses| {
+                statuses.iter().all(|status| status["leader"] == id && status["quorum"] == true)
+            });
+        }
+    }
+
     /// The first of the voters with the highest priority.
-    fn preferred_leader(&self) -> u16 {
-        let voters = self.nodes[0].settings.members.iter().filter(|member| !member.observer);
-        voters.min_by_key(|member| u8::MAX - member.priority).unwrap().id.0
+    fn preferred_leader(&self) -> usize {
+        let members = self.nodes[0].settings.members.iter().enumerate();
+        let voters = members.filter(|(_, member)| !member.observer);
+        voters.min_by_key(|(_, member)| u8::MAX - member.priority).unwrap().0
+    }
+
+    /// The current term of node 0.
+    pub(crate) fn term(&self) -> u64 {
+        self.status(0).expect("it answers")["term"].as_u64().unwrap()
     }
 
     /// An address for a node that comes later: its port and the next two are free.
