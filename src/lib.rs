@@ -50,6 +50,10 @@ pub mod types;
 
 #[cfg(feature = "io")]
 mod api;
+// As a test program of their own, the models would need a second optimised build of the library.
+#[cfg(all(test, feature = "sim"))]
+#[path = "../tests/model/mod.rs"]
+mod model;
 
 // Internals. They stay public because released programs and the tools import them.
 #[cfg(feature = "cli")]

@@ -120,6 +120,7 @@ impl Script {
 
     fn run(&self) {
         let folder = tempfile::tempdir().unwrap();
+        share_profile(folder.path());
         let log = tempfile::NamedTempFile::new().unwrap();
         let output = File::options().append(true).open(&log).unwrap();
         let programs = Path::new(env!("CARGO_BIN_EXE_quorate")).parent().unwrap().to_owned();
@@ -131,8 +132,7 @@ impl Script {
             .env("PATH", path)
             .env("CHECKOUT", ROOT)
             .env("CARGO_NET_OFFLINE", "true")
-            .env("CARGO_PROFILE_DEV_DEBUG", "false")
-            .env("CARGO_TARGET_DIR", Path::new(env!("CARGO_TARGET_TMPDIR")).join("tutorials"))
+            .env("CARGO_TARGET_DIR", Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap())
             // A busy host must not cause elections.
             .env("QUORATE_TIMING_LEADER_TIMEOUT_MS", "2000")
             .env("QUORATE_TIMING_SESSION_TIMEOUT_MIN_MS", "4000")
@@ -155,6 +155,14 @@ impl Script {
             assert!(lines.any(|line| line == expected), "the output lacks {expected:?}:\n{output}");
         }
     }
+}
+
+/// Gives the packages below `folder` the project's `dev` profile, so that they reuse its compiled dependencies.
+fn share_profile(folder: &Path) {
+    let manifest: toml::Table = page("Cargo.toml").parse().unwrap();
+    let dev = &manifest["profile"]["dev"];
+    fs::create_dir(folder.join(".cargo")).unwrap();
+    fs::write(folder.join(".cargo/config.toml"), format!("[profile]\ndev = {dev}\n")).unwrap();
 }
 
 /// Frees the shared memory of the nodes whose data directories are below `folder`.

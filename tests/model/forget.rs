@@ -1,13 +1,13 @@
 //! Machines that go down inside a change of the list: the last entry of such a node is gone, and it may have promised it.
 
-use quorate::control::election::{Election, ElectionSettings, Input};
-use quorate::control::message::Standing;
-use quorate::link::CoreToControl;
-use quorate::types::{Incarnation, NodeId, Position};
+use crate::control::election::{Election, ElectionSettings, Input};
+use crate::control::message::Standing;
+use crate::link::CoreToControl;
+use crate::types::{Incarnation, NodeId, Position};
 
 use super::{Mail, Mutants, Node, State, Step, Sync};
-use crate::explore::Part;
-use crate::small::{FRAME, blank_log, copy, entries};
+use crate::model::explore::Part;
+use crate::model::small::{FRAME, blank_log, copy, entries};
 
 impl Sync {
     /// The machine of a node goes down and comes back; the end of its log was in memory alone.

@@ -4,14 +4,14 @@
 //! An election inside a generation is one step, without the election type: its votes are explored elsewhere. Appends,
 //! acknowledgements and what is known as committed are facts.
 
-use quorate::control::election::Member;
-use quorate::control::rejoin::{next_generation, survivors};
-use quorate::mutants::Mutants;
-use quorate::replica::quorum::{LeaderSide, Progress, commit_position, majority};
-use quorate::replica::rejoin::{Answerable, Meeting, Verdict, judge};
-use quorate::types::{Commit, Generation, NodeId, Position};
+use crate::control::election::Member;
+use crate::control::rejoin::{next_generation, survivors};
+use crate::mutants::Mutants;
+use crate::replica::quorum::{LeaderSide, Progress, commit_position, majority};
+use crate::replica::rejoin::{Answerable, Meeting, Verdict, judge};
+use crate::types::{Commit, Generation, NodeId, Position};
 
-use crate::explore::Model;
+use crate::model::explore::Model;
 
 const NODES: usize = 3;
 const GENERATIONS: usize = 3;
@@ -34,7 +34,7 @@ pub(crate) struct Histories {
     pub(crate) mutants: Mutants,
 }
 
-type Log = crate::log::Log<ENTRIES>;
+type Log = crate::model::log::Log<ENTRIES>;
 
 /// Who votes by it.
 fn voters_of(log: &Log) -> u8 {
@@ -216,7 +216,7 @@ impl Histories {
         let side = LeaderSide {
             promised: position(node.log.length),
             term_opened: position(reign.opened),
-            followers: quorate::link::Rung::Memory,
+            followers: crate::link::Rung::Memory,
         };
         let number = if node.alone { 1 } else { voters.count_ones() as usize };
         let commit = commit_position(side, &others, number, node.answers_for.commit)?;

@@ -7,19 +7,19 @@
 
 use std::collections::VecDeque;
 
-use quorate::control::election::{
+use crate::control::election::{
     Election, ElectionSettings, Glance, Input, Member, Mutants, Output,
 };
-use quorate::control::message::{Envelope, Message, Standing};
-use quorate::journal::node_state::{BootId, NodeState, StartDecision, StartInput};
-use quorate::link::{ControlToCore, CoreToControl, Durability, Promise, Recency, Rung};
-use quorate::replica::quorum::{LeaderSide, Progress, commit_position};
-use quorate::types::{
+use crate::control::message::{Envelope, Message, Standing};
+use crate::journal::node_state::{BootId, NodeState, StartDecision, StartInput};
+use crate::link::{ControlToCore, CoreToControl, Durability, Promise, Recency, Rung};
+use crate::replica::quorum::{LeaderSide, Progress, commit_position};
+use crate::types::{
     Commit, Durable, Generation, GroupId, Incarnation, Leadership, Nanos, NodeId, Position, Tail,
     Term,
 };
 
-use crate::explore::{Model, Part, fingerprint};
+use crate::model::explore::{Model, Part, fingerprint};
 
 const NODES_MAX: usize = 5;
 const TERMS_MAX: usize = 5;

@@ -1,16 +1,16 @@
 //! The order in which one node writes its state, acknowledges, votes, stops and crashes. The rest of the group is the
 //! promise that the node holds what it acknowledged whenever it votes as an ordinary voter.
 
-use quorate::frame::Predecessor;
-use quorate::journal::node_state::{BootId, CleanMark, NodeState, Refused, StartInput};
-use quorate::link::Promise;
-use quorate::mutants::Mutants;
-use quorate::types::{
+use crate::frame::Predecessor;
+use crate::journal::node_state::{BootId, CleanMark, NodeState, Refused, StartInput};
+use crate::link::Promise;
+use crate::mutants::Mutants;
+use crate::types::{
     Chain, Commit, Durable, Generation, GroupId, Incarnation, Leadership, NodeId, Position,
     Sequence, Term,
 };
 
-use crate::explore::Model;
+use crate::model::explore::Model;
 
 const GROUP: GroupId = GroupId(1);
 const NODE: NodeId = NodeId(0);

@@ -1,16 +1,16 @@
 //! The log as it ships, in as little memory as a small world needs. All frames are of one length.
 
-use quorate::frame::payload::TermStart;
-use quorate::frame::{Kind, Predecessor};
-use quorate::journal::SegmentMemory;
-use quorate::journal::hot::{HeaderPage, HotLog, HotSettings};
-use quorate::limits::{FRAME_HEADER_BYTES, SEGMENT_BYTES_MIN};
-use quorate::link::Recency;
-use quorate::mutants::Mutants;
-use quorate::types::{Generation, GroupId, Leadership, Position, Tail, Term, Timestamp};
+use crate::frame::payload::TermStart;
+use crate::frame::{Kind, Predecessor};
+use crate::journal::SegmentMemory;
+use crate::journal::hot::{HeaderPage, HotLog, HotSettings};
+use crate::limits::{FRAME_HEADER_BYTES, SEGMENT_BYTES_MIN};
+use crate::link::Recency;
+use crate::mutants::Mutants;
+use crate::types::{Generation, GroupId, Leadership, Position, Tail, Term, Timestamp};
 use zerocopy::{FromBytes, IntoBytes};
 
-use crate::explore::fingerprint;
+use crate::model::explore::fingerprint;
 
 pub(crate) const GROUP: GroupId = GroupId(7);
 pub(crate) const GENERATION: Generation = Generation { counter: 1, random: 1 };
@@ -113,7 +113,7 @@ pub(crate) fn copy(log: &mut Log, leader: &Log, upto: u64) {
         let from = Position(entry * FRAME);
         let chunk = leader.chunk(from, from.plus(FRAME), FRAME as usize).unwrap();
         log.place(from, chunk.bytes);
-        let end = quorate::types::Received(from.plus(FRAME));
+        let end = crate::types::Received(from.plus(FRAME));
         assert_eq!(log.verify(end, 1, Term(u32::MAX)).frames, 1, "it chains");
     }
 }

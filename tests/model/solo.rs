@@ -6,13 +6,13 @@
 
 use std::sync::LazyLock;
 
-use quorate::frame::members::{ListedMember, MemberList, MemberRole, Solo};
-use quorate::link::Rung;
-use quorate::replica::alone;
-use quorate::replica::quorum::{LeaderSide, Progress, commit_position, majority};
-use quorate::types::{Commit, NodeId, Position};
+use crate::frame::members::{ListedMember, MemberList, MemberRole, Solo};
+use crate::link::Rung;
+use crate::replica::alone;
+use crate::replica::quorum::{LeaderSide, Progress, commit_position, majority};
+use crate::types::{Commit, NodeId, Position};
 
-use crate::explore::Model;
+use crate::model::explore::Model;
 
 const NODES: usize = 2;
 const GENERATIONS: usize = 3;
@@ -59,7 +59,7 @@ static LISTS: LazyLock<[MemberList; 5]> = LazyLock::new(|| {
     ]
 });
 
-type Log = crate::log::Log<ENTRIES>;
+type Log = crate::model::log::Log<ENTRIES>;
 
 /// The list that holds, and where it ends.
 fn list_of(log: &Log) -> (u8, u8) {

@@ -10,26 +10,26 @@ mod forget;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use quorate::control::election::{
+use crate::control::election::{
     Election, ElectionSettings, Glance, Input, Member, Mutants, Output,
 };
-use quorate::control::lane::{
+use crate::control::lane::{
     Lane, LaneAnswer, LaneInput, LaneOutput, LaneRequest, MatchAnswer, RangeRequest,
 };
-use quorate::control::membership::{Change, Held, Leader, Membership};
-use quorate::control::message::{Envelope, Message, Standing};
-use quorate::link::{
+use crate::control::membership::{Change, Held, Leader, Membership};
+use crate::control::message::{Envelope, Message, Standing};
+use crate::link::{
     ControlToCore, CoreEvent, CoreToControl, Durability, LaneFact, LaneRefusal, LogChunk, Recency,
     Rung,
 };
-use quorate::replica::matching;
-use quorate::replica::quorum::{LeaderSide, Progress, commit_position};
-use quorate::replica::rejoin::Answerable;
-use quorate::replica::take_over::{Placed, Reply, TakeOver};
-use quorate::types::{Commit, Durable, Incarnation, Leadership, Nanos, NodeId, Position};
+use crate::replica::matching;
+use crate::replica::quorum::{LeaderSide, Progress, commit_position};
+use crate::replica::rejoin::Answerable;
+use crate::replica::take_over::{Placed, Reply, TakeOver};
+use crate::types::{Commit, Durable, Incarnation, Leadership, Nanos, NodeId, Position};
 
-use crate::explore::{Model, Part};
-use crate::small::{
+use crate::model::explore::{Model, Part};
+use crate::model::small::{
     FRAME, Log, append, append_list, blank_log, bytes_of, common, copy, entries, leadership,
     list_in, recency,
 };

@@ -5,17 +5,17 @@
 //! facts: they may arrive at any later time, any number of times. Nodes are interchangeable, so states are sorted. All
 //! frames are of one length.
 
-use quorate::mutants::Mutants;
-use quorate::replica::entering::{Arrived, Entering, Step as Entered};
-use quorate::replica::matching;
-use quorate::replica::quorum::{LeaderSide, Progress, commit_position};
-use quorate::replica::rejoin::Answerable;
-use quorate::stream::datagram::MatchAnswer;
-use quorate::stream::{Receiver, ReceiverSettings};
-use quorate::types::{Commit, Nanos, Position, Term};
+use crate::mutants::Mutants;
+use crate::replica::entering::{Arrived, Entering, Step as Entered};
+use crate::replica::matching;
+use crate::replica::quorum::{LeaderSide, Progress, commit_position};
+use crate::replica::rejoin::Answerable;
+use crate::stream::datagram::MatchAnswer;
+use crate::stream::{Receiver, ReceiverSettings};
+use crate::types::{Commit, Nanos, Position, Term};
 
-use crate::explore::{Model, Part, fingerprint};
-use crate::small::{FRAME, Log, append, blank_log, bytes_of, leadership, recency};
+use crate::model::explore::{Model, Part, fingerprint};
+use crate::model::small::{FRAME, Log, append, blank_log, bytes_of, leadership, recency};
 
 const TERMS_MAX: usize = 4;
 const NOW: Nanos = Nanos(Nanos::SECOND);
@@ -205,7 +205,7 @@ impl Verified {
         let side = LeaderSide {
             promised: node.log.tail().position,
             term_opened: opened,
-            followers: quorate::link::Rung::Memory,
+            followers: crate::link::Rung::Memory,
         };
         let others: Vec<_> = (0..self.nodes)
             .filter(|&j| j != i)

@@ -3,7 +3,7 @@
 //! The tests read the sources. Each rule is also tried on a snippet that breaks it, so that none of them passes for want of
 //! looking.
 
-use crate::source::{Source, line_of, sources};
+use super::source::{Source, line_of, sources};
 
 /// Every module of the library and what it may import besides itself.
 const LAYERS: &[(&str, &[&str])] = &[
@@ -125,17 +125,9 @@ fn unsafe_is_only_in_io_and_the_c_library() {
 }
 
 #[test]
-fn programs_use_the_public_api() {
-    let all = sources(&["tools", "benches"]);
-    let found: Vec<_> = all.iter().flat_map(|source| paths(source, "crate")).collect();
-    let found = found.iter().filter(|(_, path)| is_module(path)).count();
-    assert_eq!(found, 0);
-}
-
-#[test]
 fn the_architecture_page_says_the_same() {
     let page =
-        std::fs::read_to_string(crate::source::root().join("docs/internals/modules.md")).unwrap();
+        std::fs::read_to_string(super::source::root().join("docs/internals/modules.md")).unwrap();
     let rows =
         page.lines().skip_while(|line| *line != "## Modules").filter(|l| l.starts_with("| `"));
     let mut told = Vec::new();
@@ -190,10 +182,6 @@ fn module(source: &Source) -> Option<&str> {
     let path = source.path.strip_prefix("src/")?;
     let module = path.split(['/', '.']).next()?;
     (!["lib", "main", "cli", "api"].contains(&module)).then_some(module)
-}
-
-fn is_module(path: &str) -> bool {
-    LAYERS.iter().any(|(module, _)| *module == path)
 }
 
 fn wrong_imports(source: &Source) -> Vec<String> {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Component, Path, PathBuf};
 
-use crate::source::{files, root};
+use super::source::{files, root};
 
 /// Markdown text by path from the package root.
 type Pages = BTreeMap<PathBuf, String>;

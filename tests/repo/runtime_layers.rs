@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::layers::flatten;
-use crate::source::{Source, sources};
+use super::layers::flatten;
+use super::source::{Source, sources};
 
 /// The children of `runtime`, by layer. Each may import only its own layer and earlier ones.
 const ORDER: &[&[&str]] = &[

@@ -32,9 +32,10 @@ impl Source {
     }
 }
 
-/// The package's root.
+/// The root of the main package, whichever of the two packages compiles this file.
 pub fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
+    let mut folders = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors();
+    folders.find(|folder| folder.join("src/lib.rs").exists()).unwrap()
 }
 
 /// All files below `folder` with this extension, sorted by path. An absent folder holds none.

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use crate::source::{Source, files, line_of, relative, root, sources};
+use super::source::{Source, files, line_of, relative, root, sources};
 
 /// Where the project's own Rust code lies.
 const FOLDERS: &[&str] = &["src", "tools", "tests", "benches", "fuzz"];

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::source::root;
+use super::source::root;
 
 /// Test programs with `test = false` that no `test-…` alias names.
 fn without_tier(manifest: &str, config: &str) -> Vec<String> {

@@ -10,6 +10,8 @@ mod lane_feed;
 mod lane_world;
 #[path = "../../support/programs.rs"]
 mod programs;
+#[path = "../../repo/lib.rs"]
+mod repo;
 #[path = "../../support/stream_world.rs"]
 mod stream_world;
 
@@ -21,6 +23,7 @@ mod conformance;
 mod conformance_bites;
 mod datagram_garbage;
 mod disk_stall;
+mod documented_formats;
 mod engine;
 mod environment;
 mod events;
@@ -31,6 +34,7 @@ mod loopback_net;
 mod quorums;
 mod recovery_table;
 mod service_rollback;
+mod settings_tested;
 mod shared_client;
 mod stream_properties;
 mod veth_net;

@@ -8,7 +8,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd,
 };
 
-use crate::lab::{Lab, host_name, in_lab, succeed, until};
+use crate::doctor::lab::{Lab, host_name, in_lab, succeed, until};
 
 type Authority = CertifiedIssuer<'static, KeyPair>;
 

@@ -11,8 +11,8 @@ use quorate::stream::local::{LocalAnswerBody, LocalQueryBody};
 use serde_json::json;
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
+use crate::doctor::lab::{in_lab, succeed, until, with_group};
 use crate::hosts::address;
-use crate::lab::{in_lab, succeed, until, with_group};
 
 const PEER_CHECKS: [&str; 8] = [
     "data port",

@@ -5,7 +5,7 @@ use std::fs;
 use quorate::runtime::config::Layers;
 
 use crate::group::{Group, SMALL, err, out};
-use crate::lab::{commit, in_lab, wait_for_text};
+use crate::network::lab::{commit, in_lab, wait_for_text};
 use crate::programs::installed;
 
 #[test]

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use quorate::runtime::{ConnectOptions, HostClient};
 
 use crate::group::{Caller, Group, SMALL};
-use crate::lab::{Lab, in_lab, term};
+use crate::network::lab::{Lab, in_lab, term};
 
 /// What an unprivileged process gets with the kernel's default limit.
 const SMALL_BUFFER: &str = "transport.socket_buffer_bytes=212992";

@@ -9,7 +9,7 @@ use quorate::runtime::{ConnectOptions, HostClient, draw_key, write_keys};
 use quorate::stream::keys::{KeyKind, Keyring};
 
 use crate::group::{Group, err, out, quorate_on};
-use crate::lab::{commit, in_lab, wait_for_text};
+use crate::network::lab::{commit, in_lab, wait_for_text};
 use crate::programs::installed;
 
 /// Checks that `quorate send` fails with `cause`. The timeout grows until a busy node has answered.

@@ -73,14 +73,6 @@ impl Lab<'_> {
     pub(crate) fn start(&self, set: &[&str]) -> Group {
         let mut group = self.init(&self.hosts.members(), "echo", set).start_all();
         group.settle();
-        // A busy host can let another node win the first election.
-        if group.status(0).unwrap()["role"] != "leader" {
-            let moved = group.run(0, "transfer", &["--to", "0"]);
-            assert!(moved.status.success(), "{}", err(&moved));
-        }
-        group.wait_until("node 0 leads", |statuses| {
-            statuses[0]["quorum"] == true && statuses[0]["role"] == "leader"
-        });
         group
     }
 

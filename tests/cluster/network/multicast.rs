@@ -2,7 +2,7 @@
 
 use crate::group::{Group, STEADY, err, market_data, out};
 use crate::hosts::address;
-use crate::lab::{commit, in_lab, per_member, term, wait_for_text};
+use crate::network::lab::{commit, in_lab, per_member, term, wait_for_text};
 
 fn wait_for_transports(group: &mut Group, expected: [&str; 2]) {
     group.wait_until("the transports are chosen", |statuses| {

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use serde_json::Value;
 
 use crate::group::{Caller, Folder, Group, SMALL, STEADY, err, out, quorate};
-use crate::lab::{Lab, commit, in_lab, wait_for_text};
+use crate::network::lab::{Lab, commit, in_lab, wait_for_text};
 
 const MEMBERS: &str = "q0.test,9000\nq1.test,9000\nq2.test,9000";
 

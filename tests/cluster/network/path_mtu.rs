@@ -1,7 +1,7 @@
 //! Paths that silently drop large datagrams, and peers with different datagram sizes.
 
 use crate::group::{Group, err, out, quorate};
-use crate::lab::{commit, in_lab, per_member, term, wait_for_text};
+use crate::network::lab::{commit, in_lab, per_member, term, wait_for_text};
 
 fn wait_for_sizes(group: &mut Group, expected: [u64; 2]) {
     group.wait_until("the sizes fit", |statuses| {

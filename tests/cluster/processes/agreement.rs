@@ -30,6 +30,7 @@ fn send_without_waiting(caller: &mut Caller, commands: u64) {
 #[test]
 fn a_follower_killed_under_load_returns_catches_up_and_keeps_its_memory() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
+    let term = group.term();
     let mut caller = group.client("load");
     caller.load(500, 64);
     group.kill(2);
@@ -38,7 +39,7 @@ fn a_follower_killed_under_load_returns_catches_up_and_keeps_its_memory() {
     caller.load(500, 64);
     let statuses = group.settle();
     assert_eq!(statuses.len(), 3);
-    assert!(statuses.iter().all(|status| status["term"] == 1), "it causes no new term");
+    assert!(statuses.iter().all(|status| status["term"] == term), "it causes no new term");
     // Its hot tier outlived the process, so it forgot nothing that it had promised.
     let told = group.told(2);
     let start = told.lines().rfind(|line| line.contains("started")).unwrap();
@@ -334,6 +335,7 @@ fn without_a_quorum_the_client_is_told_and_with_one_it_goes_on() {
 #[test]
 fn a_gap_shorter_than_the_leader_timeout_causes_no_election() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
+    let term = group.term();
     let mut caller = group.client("load");
     caller.load(100, 64);
     for node in [1, 2] {
@@ -346,7 +348,7 @@ fn a_gap_shorter_than_the_leader_timeout_causes_no_election() {
     }
     caller.drain();
     let statuses = group.settle();
-    assert!(statuses.iter().all(|status| status["term"] == 1), "{statuses:?}");
+    assert!(statuses.iter().all(|status| status["term"] == term), "{statuses:?}");
     finish(group, caller, 120);
 }
 

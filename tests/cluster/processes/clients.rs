@@ -7,8 +7,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use crate::group::{PATIENCE, err, out, quorate};
-use crate::modules::drivers;
-use crate::site::{Site, edge_has};
+use crate::processes::modules::drivers;
+use crate::processes::site::{Site, edge_has};
 use quorate::edge::JOURNAL_MAX;
 use quorate::runtime::{LocationClient, RequestEnd};
 use serde_json::{Value, json};

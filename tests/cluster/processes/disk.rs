@@ -27,8 +27,8 @@ const SETTINGS: &[&str] = &[
     "timing.session_timeout_min_ms=2000",
 ];
 
-/// Runs the test of this name again where it may mount; returns whether this is that run.
-fn has_mounts(test: &str) -> bool {
+/// Runs the current test again where it may mount; returns whether this is that run.
+fn has_mounts() -> bool {
     if std::env::var_os(INSIDE).is_some() {
         return true;
     }
@@ -53,7 +53,7 @@ fn has_mounts(test: &str) -> bool {
     again
         .args(flags)
         .arg(program)
-        .args(["--exact", &format!("disk::{test}"), "--nocapture"])
+        .args(["--exact", std::thread::current().name().unwrap(), "--nocapture"])
         .env(INSIDE, "1");
     assert!(again.status().unwrap().success(), "see above");
     false
@@ -107,7 +107,7 @@ fn wait_told(group: &Group, node: usize, text: &str) {
 
 #[test]
 fn a_leader_on_a_full_disk_hands_over_follows_and_is_whole_again() {
-    if !has_mounts("a_leader_on_a_full_disk_hands_over_follows_and_is_whole_again") {
+    if !has_mounts() {
         return;
     }
     let mut group = on_small_disks(3);
@@ -136,7 +136,7 @@ fn a_leader_on_a_full_disk_hands_over_follows_and_is_whole_again() {
 
 #[test]
 fn a_group_without_any_room_refuses_by_name_and_takes_up_again_by_itself() {
-    if !has_mounts("a_group_without_any_room_refuses_by_name_and_takes_up_again_by_itself") {
+    if !has_mounts() {
         return;
     }
     let mut group = on_small_disks(3);

@@ -9,7 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
 use crate::group::{PATIENCE, err, out};
-use crate::site::{EDGE, GROUP, Site, edge_has, is_strict};
+use crate::processes::site::{EDGE, GROUP, Site, edge_has, is_strict};
 use quorate::frame::FrameHeader;
 use quorate::io::log_reader::{LogReader, ReadOptions};
 use quorate::runtime::{Authority, write_certificates};

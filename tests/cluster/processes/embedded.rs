@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::group::{PATIENCE, err, out};
-use crate::site::{Site, edge_has};
+use crate::processes::site::{Site, edge_has};
 use quorate::frame::locations::RecordId;
 use quorate::runtime::config::Layers;
 use quorate::runtime::{

@@ -69,11 +69,7 @@ struct Said {
 
 fn run_and_kill(directory: &Path, time: Option<Duration>) -> Said {
     let mut child = Command::new(std::env::current_exe().unwrap())
-        .args([
-            "--exact",
-            "journal_crash::what_a_killed_process_said_of_its_log_is_there",
-            "--nocapture",
-        ])
+        .args(["--exact", std::thread::current().name().unwrap(), "--nocapture"])
         .env(DIRECTORY, directory)
         .envs(time.is_none().then_some((ABORT, "1")))
         .stdout(Stdio::piped())

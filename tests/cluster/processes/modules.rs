@@ -9,7 +9,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use crate::group::{Folder, PATIENCE, err, out, quorate, send_signal};
-use crate::site::{Site, edge_has, is_strict};
+use crate::processes::site::{Site, edge_has, is_strict};
 use quorate::runtime::ask;
 use serde_json::{Value, json};
 

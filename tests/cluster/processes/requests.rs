@@ -9,7 +9,7 @@ use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
 use crate::group::{PATIENCE, err, out, quorate};
-use crate::site::{Site, edge_has};
+use crate::processes::site::{Site, edge_has};
 use quorate::runtime::ask_value;
 use serde_json::{Value, json};
 

@@ -92,7 +92,7 @@ fn a_thousand_sessions_at_once() {
     let mut again = Command::new("sh");
     again.args(["-c", &format!("ulimit -n {DESCRIPTORS} && exec \"$0\" \"$@\"")]);
     again.arg(std::env::current_exe().unwrap());
-    again.args(["--exact", "sizes::a_thousand_sessions_at_once", "--nocapture"]).env(CHILD, "1");
+    again.args(["--exact", std::thread::current().name().unwrap(), "--nocapture"]).env(CHILD, "1");
     let output = again.stdin(Stdio::null()).output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{text}\n{}", String::from_utf8_lossy(&output.stderr));

@@ -176,7 +176,7 @@ impl Drop for Children {
 
 fn start(node: usize, file: &Path, told: &Told) -> Child {
     let mut child = Command::new(std::env::current_exe().unwrap())
-        .args(["timers_events::child_that_embeds_a_node", "--exact", "--nocapture"])
+        .args(["timers_events::child_that_embeds_a_node", "--nocapture"])
         .env(CHILD_VARIABLE, file)
         .stdout(Stdio::piped())
         .spawn()

@@ -78,10 +78,7 @@ pub(crate) fn member(group: &Group, args: &[&str]) {
 /// Makes a node the leader, unless it leads already.
 pub(crate) fn lead(group: &mut Group, node: usize) {
     all_vote(group);
-    if group.status(node).unwrap()["role"] != "leader" {
-        let output = group.run(node, "transfer", &["--to", &node.to_string()]);
-        assert!(output.status.success(), "{}", err(&output));
-    }
+    group.lead(node);
     group.settle();
 }
 

@@ -9,11 +9,11 @@ use std::{env, fs, thread};
 
 use quorate::stream::prng::Prng;
 
-use crate::faults::{
+use crate::group::Group;
+use crate::recovery::faults::{
     PAGE, add_voter, assert_nothing_lost, flip, grown, lead, member, reboot, segments, truncate,
     write,
 };
-use crate::group::Group;
 
 const SAMPLE: u64 = 4;
 const PARALLEL: usize = 4;

@@ -3,8 +3,10 @@
 use std::fs;
 use std::process::Command;
 
-use crate::faults::{all_vote, assert_nothing_lost, grown, reboot, segments, truncate, write};
 use crate::group::{Caller, Group};
+use crate::recovery::faults::{
+    all_vote, assert_nothing_lost, grown, reboot, segments, truncate, write,
+};
 
 /// Acknowledgements wait for the disk, so a reboot alone makes no node provisional.
 const ON_DISK: &[&str] = &["group.durability.follower=disk"];

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::faults::{
+use crate::recovery::faults::{
     PAGE, add_voter, all_vote, assert_nothing_lost, flip, grown, lead, member, reboot, segments,
     write,
 };

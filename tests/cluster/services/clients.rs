@@ -7,10 +7,10 @@ use std::process::Command as Process;
 
 use quorate::Client;
 
-use crate::example::{Example, LEDGER};
 use crate::group::{Folder, Group, STEADY, err, out};
+use crate::services::example::{Example, LEDGER};
 
-use crate::ledger::{Command, Ledger};
+use crate::services::ledger::{Command, Ledger};
 
 fn client_file(group: &Group) -> PathBuf {
     let (file, key) = (group.path().join("client.toml"), group.path().join("client.key"));

@@ -2,8 +2,10 @@
 
 use std::fs;
 
-use crate::forced::{SOON, commit, leader, lost_commands, refused, succeeds, wait_until_whole};
 use crate::group::{Folder, Group, PREFERRED_WINS, SMALL, err, quorate};
+use crate::services::forced::{
+    SOON, commit, leader, lost_commands, refused, succeeds, wait_until_whole,
+};
 
 const ALWAYS: &str = "DELTACONTROL_ALWAYS_SLAVE=YES\n";
 const OVERWRITE: &str = "DELTACONTROL_SLAVE_STARTUPOVERWRITE=YES\n";

@@ -15,10 +15,10 @@ use quorate::types::NodeId;
 use quorate::{Ended, Engine, EngineError, NodeError, Service};
 use serde_json::Value;
 
-use crate::example::LEDGER;
 use crate::group::{Group, PATIENCE, SMALL, STEADY, err, out};
+use crate::services::example::LEDGER;
 
-use crate::ledger;
+use crate::services::ledger;
 
 const SEGMENT: u64 = 131_072;
 const QUICK: &[&str] = &[

@@ -8,10 +8,10 @@ use quorate::io::peer::Peer;
 use quorate::runtime::ask_value;
 use serde_json::Value;
 
-use crate::forced::{
+use crate::group::{Group, PATIENCE, PREFERRED_WINS, SMALL, STEADY, err, out, quorate_at};
+use crate::services::forced::{
     SOON, commit, leader, lost_commands, refused, succeeds, wait_until_whole, wait_without_quorum,
 };
-use crate::group::{Group, PATIENCE, PREFERRED_WINS, SMALL, STEADY, err, out, quorate_at};
 
 /// Repeats an admin command until the node gives a final answer.
 fn admin(group: &Group, node: usize, line: &str) -> Value {
@@ -159,8 +159,8 @@ fn recovery_needs_the_unsafe_role() {
 #[test]
 fn named_priorities_break_ties_and_a_leader_set_to_never_hands_over() {
     let priorities = ["members.1.priority=high", "members.2.priority=highest"];
-    let mut group = Group::start(3, "echo", &[SMALL, PREFERRED_WINS, &priorities].concat());
-    assert_eq!(leader(&mut group), 2);
+    let mut group = Group::found(3, "echo", &[SMALL, PREFERRED_WINS, &priorities].concat());
+    assert_eq!(group.start_and_elect(), 2);
     let mut caller = group.client("load");
     group.load(&mut caller, 10, 64);
     succeeds(&group, 2, "member", &["priority", "2", "never"]);

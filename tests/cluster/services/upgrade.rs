@@ -13,8 +13,8 @@ use quorate::service::{Context, Rejection, Reply, Service};
 use quorate::typed::{MACHINE_ERROR, Message, UNKNOWN_MESSAGE};
 
 use self::ledger_v2::{Command, Ledger};
-use crate::example::{Example, LEDGER as OLD, LEDGER_V2 as NEW};
 use crate::group::{Caller, Done, Group, SMALL, err, out};
+use crate::services::example::{Example, LEDGER as OLD, LEDGER_V2 as NEW};
 
 #[path = "../../../tools/examples/ledger_v2/service.rs"]
 mod ledger_v2;

@@ -4,8 +4,8 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::process::Command;
 
+use super::{ended, run, utf16};
 use crate::group::{Folder, Group, SMALL, out, quorate, quorate_at};
-use crate::{ended, run, utf16};
 
 fn log_tool() -> Command {
     quorate_at(Path::new(env!("CARGO_BIN_EXE_quorate-log")))

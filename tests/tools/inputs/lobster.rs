@@ -1,7 +1,7 @@
 //! LOBSTER files whose orders leave the recorded levels.
 
+use super::{ended, run};
 use crate::group::{Folder, Group, SMALL, quorate};
-use crate::{ended, run};
 
 const MARKER: &str = "needs-newer-quorate-feature-level-2";
 

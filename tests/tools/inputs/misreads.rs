@@ -4,8 +4,8 @@ use std::path::Path;
 
 use quorate::runtime::config::read_members_with_notes;
 
+use super::{ended, run};
 use crate::group::{Folder, Group, SMALL, quorate};
-use crate::{ended, run};
 
 #[test]
 fn a_commented_header_orders_the_columns() {

@@ -6,8 +6,8 @@ use std::sync::mpsc::{Receiver, channel};
 use std::thread;
 use std::time::Duration;
 
+use super::{command, ended};
 use crate::group::{Group, PATIENCE, SMALL};
-use crate::{command, ended};
 
 /// The group limits a session's timeout to 2 s, so [`PAUSE`] ends one that is not kept alive.
 const SHORT_SESSIONS: &[&str] = &[

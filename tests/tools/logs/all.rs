@@ -154,7 +154,7 @@ fn help_examples_run() {
         write_state(&folder.0.join(name));
     }
     // For the one that has another node asked.
-    crate::peer::serve(&folder.0.join("group/node-0"), Log::with_commands(200), 0);
+    crate::logs::peer::serve(&folder.0.join("group/node-0"), Log::with_commands(200), 0);
     let mut tried = 0;
     for verb in verbs() {
         let help = out(&log(&[&verb, "--help"]));
@@ -183,7 +183,7 @@ fn help_lists_every_subcommand_under_a_task() {
 
 #[test]
 fn reference_page_matches_the_help() {
-    const BLESS: &str = "QUORATE_BLESS=1 cargo test --test logs reference_page";
+    const BLESS: &str = "QUORATE_BLESS=1 cargo test --test tools reference_page";
     let page = format!(
         "# `quorate-log` reference\n\n<!-- Generated from the command-line definitions by: {BLESS} -->\n\n\
          [Inspect a log](../how-to/inspect-a-log.md) shows these subcommands in use.\n\n{}",

@@ -1,7 +1,7 @@
 //! What the verbs of `quorate-log` print, for people and for programs, word for word: on a whole log, and on one for each row of
 //! the recovery table. (A medium that gives an error, `unreadable`, cannot be made of files.)
 //!
-//! `QUORATE_BLESS=1 cargo test --test logs golden::` writes `tests/golden/log/`; what changed is then seen in the difference.
+//! `QUORATE_BLESS=1 cargo test --test tools golden::` writes `tests/golden/log/`; what changed is then seen in the difference.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -84,7 +84,7 @@ fn ask(text: &mut String, folder: &Folder, call: &[&str]) {
     let new = elsewhere.file("new.qlog");
     let path = folder.0.to_str().unwrap();
     let lines = folder.file("log.jsonl");
-    let verb = crate::all::words(call[0]);
+    let verb = crate::logs::all::words(call[0]);
     let target = if call[0] == "import" { &*lines } else { path };
     for form in [&[][..], &["--json"]] {
         let more: Vec<_> = call[1..]

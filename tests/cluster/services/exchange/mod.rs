@@ -11,8 +11,8 @@ mod rules;
 
 use std::process::Command;
 
-use crate::example::Example;
 use crate::programs::installed;
+use crate::services::example::Example;
 
 type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 

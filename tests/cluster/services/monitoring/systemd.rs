@@ -6,9 +6,9 @@ use std::process::Command;
 use std::time::Instant;
 
 use super::project_file;
-use crate::example::LEDGER;
 use crate::group::{Folder, Group, PATIENCE, err, quorate};
 use crate::programs::installed;
+use crate::services::example::LEDGER;
 
 #[test]
 fn the_unit_file_is_valid_and_hardened() {

@@ -1,11 +1,10 @@
 //! The shipped election type, with the shipped node state and commit rule, model-checked within small bounds.
 //! `holds` requires a complete search, and `holds_so_far` accepts a partial one. Disabling a rule must produce a violation.
 //!
-//! `cargo test --features sim --test model -- --nocapture` prints what was explored.
+//! The library includes this module in its unit tests. `cargo test-sim model:: -- --nocapture` prints what was explored.
 
-#![cfg(feature = "sim")]
-#![allow(clippy::unwrap_used)] // a test that cannot go on has failed
-
+mod edge;
+mod edge_cases;
 mod explore;
 mod generations;
 mod group;
@@ -18,11 +17,11 @@ mod verified;
 
 use std::time::{Duration, Instant};
 
+use crate::control::election::{Mutant, Mutants};
 use explore::{Found, Model, explore};
 use generations::Histories;
 use group::{CoreRules, Group};
 use node_state::Writes;
-use quorate::control::election::{Mutant, Mutants};
 use solo::Pair;
 use sync::{Before, Sync};
 use verified::Verified;

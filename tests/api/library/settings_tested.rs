@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::source::{code, sources};
+use crate::repo::source::{code, sources};
 
 use quorate::runtime::config::KEYS;
 

@@ -1,8 +1,4 @@
 //! Input files and pipes, as the programs read them. The parsers have their own unit tests.
-#![allow(clippy::unwrap_used)] // a test that cannot go on has failed
-
-#[path = "../../support/group.rs"]
-mod group;
 
 mod files;
 mod lobster;
@@ -11,7 +7,7 @@ mod pipes;
 
 use std::process::{Command, Output};
 
-use group::{Group, err, out, quorate};
+use crate::group::{Group, err, out, quorate};
 
 /// A subcommand with the configuration of node 0.
 fn command(group: &Group, subcommand: &str) -> Command {

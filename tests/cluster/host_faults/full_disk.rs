@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::group::{Group, SMALL};
-use crate::support::{Mount, assert_serves, run, with_private_mounts};
+use crate::host_faults::support::{Mount, assert_serves, run, with_private_mounts};
 
 /// Mounts a new btrfs file system at `target`. `None` if this host cannot.
 fn btrfs(image: &Path, target: &Path) -> Option<Mount> {

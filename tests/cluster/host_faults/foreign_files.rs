@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use crate::group::{Group, SMALL};
-use crate::support::{assert_serves, log_tool, succeeded};
+use crate::host_faults::support::{assert_serves, log_tool, succeeded};
 
 const HOST_FILES: [&str; 7] = [
     ".bash_logout",

@@ -1,16 +1,10 @@
 //! Who is in charge of a location: a bounded search of schedules, which may stop before it is complete.
-//!
-//! `cargo test --test edge_model -- --nocapture` prints what was explored.
-
-mod edge;
-#[allow(dead_code)] // tests/model/main.rs uses the rest of it
-mod explore;
 
 use std::time::Duration;
 
-use edge::{Bounds, DOUBLE, Flaw, Location};
-use explore::{Found, explore};
-use quorate::edge::{MasterRules, Profile, Side};
+use super::edge::{Bounds, DOUBLE, Flaw, Location};
+use super::explore::{Found, explore};
+use crate::edge::{MasterRules, Profile, Side};
 
 const REFUSED: &str = "an edge that is in charge is refused";
 

@@ -9,7 +9,7 @@ use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
 
 use crate::group::{Group, PATIENCE, SMALL, quorate};
-use crate::support::{Process, assert_serves, run, wait_for};
+use crate::host_faults::support::{Process, assert_serves, run, wait_for};
 
 /// Writes to a non-blocking descriptor until not even one byte fits.
 fn fill(mut output: impl Write) {

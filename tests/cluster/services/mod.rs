@@ -1,16 +1,4 @@
 //! Groups of real processes that run a service which is not built in.
-#![allow(clippy::unwrap_used)] // a test that cannot go on has failed
-
-#[path = "../../support/browser.rs"]
-mod browser;
-#[path = "../../support/group.rs"]
-mod group;
-#[path = "../../support/hosts.rs"]
-mod hosts;
-#[path = "../../support/location.rs"]
-mod location;
-#[path = "../../support/programs.rs"]
-mod programs;
 
 mod aca;
 mod backlog;

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::group::{Group, SMALL, quorate};
-use crate::support::{Process, assert_serves, log_tool, run, succeeded};
+use crate::host_faults::support::{Process, assert_serves, log_tool, run, succeeded};
 
 const USER: u32 = 4321;
 const GROUP: u32 = 4322;

@@ -7,7 +7,7 @@ use quorate::client::Outcome;
 use quorate::io::hot_tier::{MEMORY_DIRECTORY, told_tier};
 
 use crate::group::{CALM, Group, SMALL};
-use crate::support::{Mount, assert_serves, log_tool, with_private_mounts};
+use crate::host_faults::support::{Mount, assert_serves, log_tool, with_private_mounts};
 
 /// The `/dev/shm` of a Docker or Kubernetes container.
 fn container_memory() -> Mount {

@@ -5,7 +5,7 @@ use std::fs;
 use serde_json::Value;
 
 use crate::group::{Group, SMALL, STEADY};
-use crate::support::{assert_serves, log_tool, succeeded};
+use crate::host_faults::support::{assert_serves, log_tool, succeeded};
 
 /// Node 0 acknowledges commands that node 1 lacks. Node 1 goes on alone, and node 0 discards with `flags`.
 fn discard_acknowledged_commands(flags: &[&str]) -> Group {

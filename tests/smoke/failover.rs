@@ -99,6 +99,7 @@ fn a_client_finds_the_leader_through_every_node() {
 #[test]
 fn a_follower_is_lost_and_the_client_does_not_notice() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
+    let term = group.term();
     let mut caller = group.client("load");
     for dead in [1, 2] {
         caller.load(100, 64);
@@ -109,13 +110,14 @@ fn a_follower_is_lost_and_the_client_does_not_notice() {
         group.start_node(dead);
         group.settle();
     }
-    assert!(group.status(0).unwrap()["term"] == 1, "nobody was elected meanwhile");
+    assert_eq!(group.term(), term, "nobody was elected meanwhile");
     finish(group, vec![caller]);
 }
 
 #[test]
 fn one_node_that_stands_still_again_and_again_stalls_nobody() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
+    let term = group.term();
     let mut caller = group.client("load");
     caller.load(50, 64);
     for _ in 0..4 {
@@ -126,7 +128,7 @@ fn one_node_that_stands_still_again_and_again_stalls_nobody() {
     }
     assert_eq!(caller.host.client.session(), Some(caller.session()));
     let statuses = group.settle();
-    assert!(statuses.iter().all(|status| status["term"] == 1), "and without an election");
+    assert!(statuses.iter().all(|status| status["term"] == term), "and without an election");
     finish(group, vec![caller]);
 }
 
@@ -219,6 +221,7 @@ fn hand_over(group: &mut Group, from: usize, to: usize, how: &[&str]) {
 #[test]
 fn the_lead_goes_back_and_forth_three_times() {
     let mut group = Group::start(2, "echo", &[SMALL, CALM].concat());
+    let term = group.term();
     let mut caller = group.client("load");
     let session = caller.session();
     caller.load(50, 64);
@@ -230,13 +233,14 @@ fn the_lead_goes_back_and_forth_three_times() {
     }
     assert_eq!(caller.host.client.session(), Some(session));
     assert_in_order(&caller);
-    assert_eq!(group.status(0).unwrap()["term"], 7, "one leadership for each, and no other");
+    assert_eq!(group.term(), term + 6, "one leadership for each, and no other");
     finish(group, vec![caller]);
 }
 
 #[test]
 fn the_lead_goes_to_a_chosen_node_three_times() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
+    let term = group.term();
     let mut caller = group.client("load");
     for (from, to) in [(0, 2), (2, 1), (1, 0)] {
         caller.load(20, 64);
@@ -244,7 +248,7 @@ fn the_lead_goes_to_a_chosen_node_three_times() {
         hand_over(&mut group, from, to, &["transfer", "--to", &format!("node-{to}")]);
     }
     caller.load(20, 64);
-    assert_eq!(group.status(0).unwrap()["term"], 4);
+    assert_eq!(group.term(), term + 3);
     finish(group, vec![caller]);
 }
 

@@ -1,19 +1,4 @@
 //! Groups of real processes: everything that a user meets, as a user meets it.
-#![cfg(feature = "io")]
-#![allow(clippy::unwrap_used)] // a test that cannot go on has failed
-
-#[path = "../../support/group.rs"]
-mod group;
-#[path = "../../support/hosts.rs"]
-mod hosts;
-#[path = "../../support/log_files/mod.rs"]
-mod log_files;
-#[path = "../../support/programs.rs"]
-mod programs;
-#[path = "../../support/reminders.rs"]
-mod reminders;
-#[path = "../../support/watched.rs"]
-mod watched;
 
 mod agreement;
 mod backup;

@@ -1,0 +1,5 @@
+//! Client sessions, failovers and clocks, with real processes.
+
+mod clocks;
+mod diverged;
+mod repeats;

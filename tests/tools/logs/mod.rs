@@ -1,0 +1,13 @@
+//! `quorate-log` as a program.
+
+mod all;
+mod by_hand;
+mod escaping;
+mod export;
+mod golden;
+mod live;
+mod peer;
+mod pick;
+mod play;
+mod tell;
+mod verbs;
