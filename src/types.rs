@@ -191,6 +191,14 @@ position_kind!(/// End of what the service has been given.
 position_kind!(/// End of the last whole frame of a node's own chain, whoever led: elections compare it.
     Tail);
 
+/// Advances a `SplitMix64` state and returns its next output.
+pub(crate) fn split_mix(state: &mut u64) -> u64 {
+    *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
+    let mixed = (*state ^ (*state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    mixed ^ (mixed >> 31)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

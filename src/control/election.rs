@@ -828,15 +828,13 @@ impl Election {
 
     /// A number below `below`, the same until [`Election::draw`] is called. 0 when `below` is 0.
     fn peek_random(&self, below: u64) -> u64 {
-        let mut word = self.random.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        word = (word ^ (word >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        word = (word ^ (word >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        (word ^ (word >> 31)).checked_rem(below).unwrap_or(0)
+        let mut state = self.random;
+        crate::types::split_mix(&mut state).checked_rem(below).unwrap_or(0)
     }
 
     /// A new number below `below`.
     fn draw(&mut self, below: u64) -> u64 {
-        self.random = self.random.wrapping_add(0x9E37_79B9_7F4A_7C15);
+        crate::types::split_mix(&mut self.random);
         self.peek_random(below)
     }
 }

@@ -318,13 +318,7 @@ pub fn boot_id() -> io::Result<BootId> {
     let text = fs::read_to_string(BOOT_ID_PATH)?;
     let digits: Vec<u8> = text.trim().bytes().filter(|byte| *byte != b'-').collect();
     let mut id = [0; 16];
-    if digits.len() != 2 * id.len() {
-        return Err(ErrorKind::InvalidData.into());
-    }
-    for (byte, pair) in id.iter_mut().zip(digits.chunks_exact(2)) {
-        let pair = core::str::from_utf8(pair).map_err(|_| ErrorKind::InvalidData)?;
-        *byte = u8::from_str_radix(pair, 16).map_err(|_| ErrorKind::InvalidData)?;
-    }
+    hex::decode_to_slice(digits, &mut id).map_err(|_| ErrorKind::InvalidData)?;
     Ok(BootId(id))
 }
 

@@ -4,7 +4,7 @@
 //! link planted in a writable directory therefore cannot redirect the change.
 
 use std::fs::{self, DirBuilder, File, Metadata, OpenOptions, Permissions};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::Path;
 
@@ -82,6 +82,22 @@ impl Owner {
         let file = Self::default().create_temporary(temporary, 0o600)?;
         copy_access(&file, &replaced, 0o770 | mode)?;
         Ok(file)
+    }
+
+    /// Replaces `target` with `bytes`, atomically and durably. See [`Owner::create_replacement`] for its owner and mode.
+    pub(crate) fn replace(
+        self,
+        temporary: &Path,
+        target: &Path,
+        mode: u32,
+        bytes: &[u8],
+    ) -> io::Result<()> {
+        let mut file = self.create_replacement(temporary, target, mode)?;
+        file.write_all(bytes)?;
+        file.sync_all()?;
+        fs::rename(temporary, target)?;
+        let folder = target.parent().filter(|folder| !folder.as_os_str().is_empty());
+        File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
     }
 
     /// Creates a directory for this owner. An existing one is left unchanged.

@@ -1,6 +1,6 @@
 //! Decoded commands and replies: a line of text, and fields for one JSON object.
 
-use core::fmt::{self, Write};
+use core::fmt;
 
 use crate::text::escape;
 
@@ -73,11 +73,7 @@ impl fmt::Display for Price {
 /// Bytes as hex digits.
 #[must_use]
 pub fn hex(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(2 * bytes.len());
-    for byte in bytes {
-        write!(text, "{byte:02x}").expect("a string takes everything");
-    }
-    text
+    hex::encode(bytes)
 }
 
 fn write_object(fields: &Fields, json: &mut String) -> fmt::Result {

@@ -275,11 +275,7 @@ impl Keyring {
             .chain(identity.map(|(id, secret)| (IDENTITY_KEY_KIND, id, secret)));
         let mut text = String::new();
         for (kind, id, secret) in lines {
-            let _ = write!(text, "{kind} {id} "); // a string takes everything
-            for byte in secret {
-                let _ = write!(text, "{byte:02x}");
-            }
-            text.push('\n');
+            let _ = writeln!(text, "{kind} {id} {}", hex::encode(secret));
         }
         if self.2 == Encryption::Required {
             let _ = writeln!(text, "{}", ENCRYPTION_LINE.join(" "));
@@ -302,12 +298,7 @@ fn parse_key(line: &str) -> Result<(Option<KeyKind>, u8, [u8; SECRET_BYTES]), Ke
     }
     let id = id.parse().ok().filter(|&id| id != 0).ok_or(KeyFault::Number)?;
     let mut bytes = [0; SECRET_BYTES];
-    if secret.len() != 2 * SECRET_BYTES || !secret.bytes().all(|digit| digit.is_ascii_hexdigit()) {
-        return Err(KeyFault::Secret);
-    }
-    for (n, byte) in bytes.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(&secret[2 * n..2 * n + 2], 16).map_err(|_| KeyFault::Secret)?;
-    }
+    hex::decode_to_slice(secret, &mut bytes).map_err(|_| KeyFault::Secret)?;
     Ok((known, id, bytes))
 }
 

@@ -1,6 +1,5 @@
 //! The encodings of commands, replies, errors, queries, answers and events.
 
-use core::fmt::Write as _;
 use std::io::{self, ErrorKind, Write};
 
 use serde::Serialize;
@@ -69,18 +68,10 @@ impl<T: FromBytes + IntoBytes + Immutable + Send + 'static> Message for Raw<T> {
         T::read_from_bytes(bytes).ok().map(Self)
     }
     fn from_text(text: &str) -> Result<Self, String> {
-        let digits: Option<Vec<u32>> =
-            text.trim().chars().map(|digit| digit.to_digit(16)).collect();
-        let digits = digits.filter(|digits| digits.len() == 2 * size_of::<T>());
-        let bytes = digits.map(|digits| {
-            digits.chunks(2).map(|pair| (pair[0] << 4 | pair[1]) as u8).collect::<Vec<_>>()
-        });
-        let message = bytes.and_then(|bytes| Self::decode(&bytes));
+        let message = hex::decode(text.trim()).ok().and_then(|bytes| Self::decode(&bytes));
         message.ok_or_else(|| format!("expected {} hexadecimal digits", 2 * size_of::<T>()))
     }
     fn to_text(&self) -> Option<String> {
-        let mut text = String::new();
-        self.0.as_bytes().iter().try_for_each(|byte| write!(text, "{byte:02x}")).ok()?;
-        Some(text)
+        Some(hex::encode(self.0.as_bytes()))
     }
 }

@@ -346,11 +346,6 @@ impl LogWriter {
 
 /// Decodes a payload.
 fn bytes(digits: &str) -> Result<Vec<u8>, Failure> {
-    let value = |digit: u8| char::from(digit).to_digit(16).map(|value| value as u8);
-    let (pairs, odd) = digits.as_bytes().as_chunks::<2>();
-    let both = |&[high, low]: &[u8; 2]| Some(value(high)? << 4 | value(low)?);
-    let bytes: Option<Vec<u8>> = pairs.iter().map(both).collect();
-    bytes
-        .filter(|_| odd.is_empty())
-        .ok_or_else(|| Failure::failed("payload: expected pairs of hexadecimal digits"))
+    hex::decode(digits)
+        .map_err(|_| Failure::failed("payload: expected pairs of hexadecimal digits"))
 }

@@ -1,11 +1,11 @@
 //! `quorate readdress`: moves a stopped node to new member addresses.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use quorate::error::EXIT_DONE;
-use quorate::io::ownership::create_replacement;
+use quorate::io::ownership::Owner;
 use quorate::runtime::config::{Layers, Origin, Settings};
 use quorate::runtime::node::readdress;
 use quorate::runtime::terminal::with_stdout;
@@ -123,12 +123,7 @@ fn with_value(line: &str, field: &str, value: &str) -> Option<String> {
 /// Replaces a file atomically, keeping its owner and mode.
 fn replace(path: &Path, text: &str) -> io::Result<()> {
     let path = path.canonicalize()?;
-    let temporary = path.with_extension("toml.new");
-    let mut file = create_replacement(&temporary, &path, 0o666)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(&temporary, &path)?;
-    path.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())
+    Owner::default().replace(&path.with_extension("toml.new"), &path, 0o666, text.as_bytes())
 }
 
 #[cfg(test)]

@@ -6,7 +6,6 @@ use std::path::Path;
 
 use quorate::client::SessionTicket;
 use quorate::io::ownership::create_replacement;
-use quorate::service::describe::hex;
 use quorate::text::read_to_string;
 
 /// Largest file, in bytes. A client holds at most 4 MiB of unanswered commands.
@@ -35,7 +34,7 @@ impl SavedSession {
         let mut lines = text.lines();
         let ticket = lines.next().and_then(|line| line.parse().ok());
         let ticket = ticket.ok_or_else(|| bad(1, "a session ticket"))?;
-        let command = |(number, line)| from_hex(line).ok_or_else(|| bad(number, "hex digits"));
+        let command = |(number, line)| hex::decode(line).map_err(|_| bad(number, "hex digits"));
         let commands = (2..).zip(lines).map(command).collect::<Result<_, _>>()?;
         Ok(Self { ticket: Some(ticket), commands })
     }
@@ -50,7 +49,7 @@ impl SavedSession {
         };
         let mut text = format!("{ticket}\n");
         for command in &self.commands {
-            text += &hex(command);
+            text += &hex::encode(command);
             text.push('\n');
         }
         let new = file.with_extension("new");
@@ -59,13 +58,4 @@ impl SavedSession {
         writer.sync_all()?;
         fs::rename(&new, file)
     }
-}
-
-fn from_hex(line: &str) -> Option<Vec<u8>> {
-    let digit = |digit: u8| char::from(digit).to_digit(16).map(|digit| digit as u8);
-    if !line.len().is_multiple_of(2) {
-        return None;
-    }
-    let pairs = line.as_bytes().chunks_exact(2);
-    pairs.map(|pair| Some(digit(pair[0])? << 4 | digit(pair[1])?)).collect()
 }

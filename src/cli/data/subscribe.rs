@@ -1,6 +1,5 @@
 //! `quorate subscribe`: prints the messages of an output stream.
 
-use core::fmt::Write as _;
 use std::io::{self, Write};
 
 use serde_json::json;
@@ -67,14 +66,10 @@ fn print(out: &mut dyn Write, args: &Args, codec: Codec, message: Message<'_>) -
     if !args.json {
         return writeln!(out, "{} {text}", message.number);
     }
-    let mut hex = String::with_capacity(2 * message.bytes.len());
-    for byte in message.bytes {
-        write!(hex, "{byte:02x}").expect("writes to text");
-    }
     let object = json!({
         "stream": args.stream.as_str(), "number": message.number,
         "generation": message.generation.to_string(), "bytes": message.bytes.len(),
-        "text": text, "hex": hex,
+        "text": text, "hex": hex::encode(message.bytes),
     });
     writeln!(out, "{}", escape::json(&object.to_string()))
 }

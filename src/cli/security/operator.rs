@@ -7,10 +7,10 @@ use quorate::error::EXIT_DONE;
 use quorate::io::ownership::Owner;
 use quorate::runtime::admin::commands::Role;
 use quorate::runtime::admin::operator_file::OperatorFile;
-use quorate::runtime::admin::operators::{Operator, OperatorList, hash, hex};
+use quorate::runtime::admin::operators::{Operator, OperatorList, hash};
 use quorate::runtime::config::Settings;
 use quorate::runtime::terminal::with_stdout;
-use quorate::runtime::{Trust, draw_secret, replace_for, write_secret};
+use quorate::runtime::{Trust, draw_secret, write_secret};
 use quorate::service::IdentityName;
 use quorate::text::escape;
 use serde_json::json;
@@ -88,7 +88,8 @@ pub(crate) fn run(args: &Args) -> Outcome {
     let line = |Operator { name, role, hash }: &Operator| format!("{name} {role} {hash}\n");
     let lines: Vec<_> = operators.iter().map(line).collect();
     let (owner, fresh) = (Owner::of_node(&settings.node.data_dir), path.with_extension("new"));
-    replace_for(owner, &fresh, path, &format!("{LIST_HEADING}\n{}", lines.concat()))
+    owner
+        .replace(&fresh, path, 0o600, format!("{LIST_HEADING}\n{}", lines.concat()).as_bytes())
         .map_err(|error| Failure::file(path, error))?;
     Ok(print_line(format_args!("{done}; copy {} to every other node", escape::path(path))))
 }
@@ -128,7 +129,7 @@ fn issue(
     let certificate = settings.keys.certificate.as_ref();
     let trust = certificate.map(|own| Trust::text_with_members(own, settings)).transpose();
     let trust = trust.map_err(Failure::refused)?.unwrap_or_default();
-    let secret = hex(&draw_secret().map_err(Failure::failed)?);
+    let secret = hex::encode(draw_secret().map_err(Failure::failed)?);
     let operator = Operator { name, role, hash: hash(&secret) };
     fs::create_dir_all(&args.dir).map_err(|error| Failure::file(&args.dir, error))?;
     write_secret(&path, &OperatorFile::text(&operator, &secret, &trust))

@@ -66,11 +66,7 @@ impl OperatorList {
 
 /// The hash of a secret, whose case and surrounding white space do not matter.
 pub(crate) fn hash(secret: &str) -> String {
-    hex(digest(&SHA256, secret.trim().to_ascii_lowercase().as_bytes()).as_ref())
-}
-
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat()
+    hex::encode(digest(&SHA256, secret.trim().to_ascii_lowercase().as_bytes()))
 }
 
 /// Whether `text` has the form of a secret or a hash.

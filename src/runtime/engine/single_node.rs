@@ -1,13 +1,13 @@
 //! The directory of a single-node group: its configuration file and its ports.
 
-use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write};
+use std::fs;
+use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use super::{EngineError, StartOptions};
 use crate::io::files::HostDisk;
 use crate::io::hot_tier::told_tier;
-use crate::io::ownership::create_replacement;
+use crate::io::ownership::Owner;
 use crate::journal::Disk;
 use crate::journal::node_state::NODE_STATE_NAME;
 use crate::runtime::config::{
@@ -132,15 +132,7 @@ fn reopen(
 
 /// Writes a file that is there whole or not at all, also after a power loss.
 fn write_whole(path: &Path, text: &str) -> io::Result<()> {
-    let fresh = path.with_extension("toml.new");
-    let mut file = create_replacement(&fresh, path, 0o666)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(&fresh, path)?;
-    match path.parent() {
-        Some(folder) => File::open(folder)?.sync_all(),
-        None => Ok(()),
-    }
+    Owner::default().replace(&path.with_extension("toml.new"), path, 0o666, text.as_bytes())
 }
 
 /// Removes the hot segments of a node that has stopped in order: everything in them is on the disk, they lie in memory that

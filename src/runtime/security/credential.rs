@@ -102,7 +102,7 @@ impl Credential {
     /// The text of the credential file.
     pub(crate) fn to_toml(&self) -> String {
         let Self { group, name, id, user, password, .. } = self;
-        let secret = self.secret.expose().map(|byte| format!("{byte:02x}")).concat();
+        let secret = hex::encode(self.secret.expose());
         format!(
             "# A Quorate client credential. Keep this file secret.\ngroup = \"{:016x}\"\n\
              name = \"{name}\"\nid = \"{id:016x}\"\nsecret = \"{secret}\"\n\
@@ -154,13 +154,10 @@ impl fmt::Debug for Credential {
 }
 
 fn hex<const N: usize>(key: &str, text: &str) -> Result<[u8; N], CredentialError> {
-    let digits: Option<Vec<u32>> = text.trim().chars().map(|digit| digit.to_digit(16)).collect();
-    match digits {
-        Some(digits) if digits.len() == 2 * N => {
-            Ok(core::array::from_fn(|n| (digits[2 * n] << 4 | digits[2 * n + 1]) as u8))
-        }
-        _ => Err(CredentialError(format!("{key}: expected {} hexadecimal digits", 2 * N))),
-    }
+    let mut bytes = [0; N];
+    hex::decode_to_slice(text.trim(), &mut bytes)
+        .map_err(|_| CredentialError(format!("{key}: expected {} hexadecimal digits", 2 * N)))?;
+    Ok(bytes)
 }
 
 fn login_field(

@@ -1,7 +1,7 @@
 //! Reads and writes secret files, and persists the first datagram number of each process.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -124,17 +124,7 @@ pub(crate) fn write_secret(path: &Path, text: &str) -> Result<(), KeyFileError> 
 
 /// Replaces `path` atomically and durably, through the temporary file `fresh`.
 pub(crate) fn replace(fresh: &Path, path: &Path, text: &str) -> io::Result<()> {
-    replace_for(Owner::default(), fresh, path, text)
-}
-
-/// Like [`replace`]; `owner` receives the file if `path` does not exist yet.
-pub(crate) fn replace_for(owner: Owner, fresh: &Path, path: &Path, text: &str) -> io::Result<()> {
-    let mut file = owner.create_replacement(fresh, path, 0o600)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(fresh, path)?;
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
-    File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
+    Owner::default().replace(fresh, path, 0o600, text.as_bytes())
 }
 
 /// Chooses and durably stores the first datagram number of this process. It exceeds every number
@@ -162,7 +152,7 @@ fn choose_number(data_dir: &Path, always_store: bool) -> io::Result<u64> {
     let first = following(last, clock);
     if always_store || first != clock {
         let fresh = data_dir.join(format!("{NUMBERS_NAME}.new"));
-        replace_for(Owner::of_node(data_dir), &fresh, &path, &format!("{first}\n"))?;
+        Owner::of_node(data_dir).replace(&fresh, &path, 0o600, format!("{first}\n").as_bytes())?;
     }
     Ok(first)
 }

@@ -10,7 +10,6 @@ use crate::frame::crc::crc32c;
 use crate::frame::locations::{Body, LedgerRecord, Ordered, Record};
 use crate::io::clock::wall_time;
 use crate::runtime::edge::api::fields::ledger_in;
-use crate::runtime::edge::net::secret::{bytes_of, digits};
 use crate::runtime::security::key_file::replace;
 use crate::types::Nanos;
 
@@ -18,11 +17,11 @@ use crate::types::Nanos;
 const NAME: &str = "edge.ledger";
 
 fn text(record: &Record) -> String {
-    format!("{} {:08x}\n", digits(record.payload()), crc32c(0, record.payload()))
+    format!("{} {:08x}\n", hex::encode(record.payload()), crc32c(0, record.payload()))
 }
 
 fn parse(found: &str) -> Option<LedgerRecord> {
-    let record = Record::read(&bytes_of(found.split_once(' ')?.0)?).ok()?;
+    let record = Record::read(&hex::decode(found.split_once(' ')?.0).ok()?).ok()?;
     ledger_in(&record).copied().filter(|_| text(&record) == found)
 }
 

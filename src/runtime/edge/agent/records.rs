@@ -2,13 +2,14 @@
 //! the cluster has not yet accepted or rejected.
 
 use std::fs;
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use crate::edge::{Change, EdgeFrame, JOURNAL_MAX, Journal};
 use crate::frame::controls::Who;
 use crate::frame::crc::crc32c;
 use crate::frame::locations::{Ordered, Record, RecordId, RecordKind};
+use crate::io::ownership::Owner;
 use crate::runtime::edge::api::fields as location_fields;
 use crate::runtime::edge::api::fields::{FieldError, clients_in, fields_of};
 use crate::types::Sequence;
@@ -217,12 +218,7 @@ fn write(path: &Path, frames: impl Iterator<Item = EdgeFrame>) -> io::Result<()>
     frames.for_each(|frame| frame.append(&mut bytes));
     let sum = crc32c(0, &bytes);
     bytes.extend_from_slice(&sum.to_le_bytes());
-    let fresh = path.with_extension("new");
-    let mut file = fs::File::create(&fresh)?;
-    file.write_all(&bytes)?;
-    file.sync_all()?;
-    fs::rename(fresh, path)?;
-    fs::File::open(path.parent().unwrap_or(path))?.sync_all()
+    Owner::default().replace(&path.with_extension("new"), path, 0o666, &bytes)
 }
 
 #[cfg(test)]

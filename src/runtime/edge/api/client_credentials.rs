@@ -13,9 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::edge::{Hail, Side};
 use crate::frame::locations::{RecordId, is_id};
-use crate::runtime::edge::net::secret::{
-    LocationSecret, SignaturePurpose, bytes, bytes_of, digits,
-};
+use crate::runtime::edge::net::secret::{LocationSecret, SignaturePurpose, bytes};
 use crate::runtime::names::Endpoint;
 use crate::runtime::security::certificates::Trust;
 use crate::runtime::security::key_file::{read_secret, replace};
@@ -135,9 +133,9 @@ pub fn make_client_with_nodes(
         changes: hail.changes,
         edge: options.edge,
         nodes: nodes_text(nodes),
-        secret: digits(own.seed()),
-        key: digits(&location.public()),
-        voucher: digits(&location.sign(SignaturePurpose::Voucher, &hail.vouched())),
+        secret: hex::encode(own.seed()),
+        key: hex::encode(location.public()),
+        voucher: hex::encode(location.sign(SignaturePurpose::Voucher, &hail.vouched())),
         trust,
     };
     let text = toml::to_string(&text).map_err(|error| error.to_string())?;
@@ -158,7 +156,7 @@ impl ClientFile {
         let text: ClientFileFields = toml::from_str(&text)
             .map_err(|_| wrong("not a client file; create one with `quorate client new`"))?;
         let id = |text: &str| RecordId::new(text).filter(is_id);
-        let voucher = bytes_of(&text.voucher).and_then(|voucher| voucher.try_into().ok());
+        let voucher = hex::decode(&text.voucher).ok().and_then(|voucher| voucher.try_into().ok());
         let (Some(location), Some(name), Some(secret), Some(key), Some(voucher), Some(nodes)) = (
             id(&text.location),
             id(&text.name),

@@ -16,7 +16,6 @@ use super::views::{
 use crate::edge::{Act, Charge, TASK_TEXT_BYTES_MAX, TaskEnd, Told};
 use crate::frame::crc::crc32c;
 use crate::frame::locations::STAGES;
-use crate::runtime::edge::net::secret::digits;
 use crate::runtime::edge::net::secret::random_id;
 use crate::runtime::edge::supervisor::{CANCELLED, FILE_BYTES_MAX, is_file_name};
 
@@ -367,7 +366,7 @@ impl LocationCaller {
             }
             names.push(format!("{name} {} {:08x}", bytes.len(), crc32c(0, &bytes)));
             let part = |(at, part): (usize, &[u8])| {
-                let text = format!("{} {name} {}", at * PART_BYTES, digits(part));
+                let text = format!("{} {name} {}", at * PART_BYTES, hex::encode(part));
                 LocationRequest::new(Act::Part, module, &text)
             };
             let mut parts: Vec<_> = bytes.chunks(PART_BYTES).enumerate().map(part).collect();

@@ -16,7 +16,6 @@ use crate::frame::locations::{
     Assigned, Body, Kept, LedgerRecord, LocationRecord, ModuleRecord, Record, RecordKind, STAGES,
     SpanRecord, SystemRecord,
 };
-use crate::runtime::edge::net::secret::digits;
 use crate::session::Locations;
 use crate::types::{Nanos, Timestamp};
 
@@ -342,7 +341,7 @@ impl Fields {
             },
             Some(Body::Ledger(record)) => Self::Ledger(ledger(record)),
             Some(Body::Secret(record)) => {
-                Self::Secret(Secret { verifier: digits(&record.verifier) })
+                Self::Secret(Secret { verifier: hex::encode(record.verifier) })
             }
             Some(Body::Clients(record)) => Self::Clients(Clients {
                 edge: record.edge().map(|edge| edge.to_string()),
@@ -369,7 +368,7 @@ fn location(record: &LocationRecord) -> Location {
         commit: record.commit.to_string(),
         admins: record.admins().map(str::to_owned).collect(),
         guards: record.guards().map(|guard| guard.to_string()).collect(),
-        verifier: (record.verifier != [0; 32]).then(|| digits(&record.verifier)),
+        verifier: (record.verifier != [0; 32]).then(|| hex::encode(record.verifier)),
     }
 }
 

@@ -8,8 +8,8 @@ use std::path::Path;
 use ring::hmac;
 
 use crate::frame::locations::{RecordId, is_id};
+use crate::runtime::edge::net::secret::bytes;
 use crate::runtime::edge::net::secret::random_bytes;
-use crate::runtime::edge::net::secret::{bytes, digits};
 use crate::runtime::security::key_file::{read_secret, write_secret};
 
 /// What a file of one begins with.
@@ -70,7 +70,7 @@ impl GuardKey {
     /// The text of a key file.
     pub(crate) fn text(&self) -> String {
         let whose = self.location.as_ref().map_or(ALL, RecordId::as_str);
-        format!("{HEAD} {whose} {}\n", digits(&self.secret))
+        format!("{HEAD} {whose} {}\n", hex::encode(self.secret))
     }
 
     /// The location that this key belongs to, or `None` for the cluster key.
@@ -131,7 +131,7 @@ mod tests {
         };
         assert!(of(&group, "london") && of(&own, "london") && !of(&group, "paris"));
         assert!(own.of(id("paris")).is_err(), "it says nothing of others");
-        assert!(!format!("{own:?}").contains(&digits(&own.secret)));
+        assert!(!format!("{own:?}").contains(&hex::encode(own.secret)));
         std::fs::write(&london, "quorate-guard-key-1 london 12").expect("a folder of this test");
         assert!(GuardKey::read(&london).expect_err("short").contains("not a guard key"));
     }

@@ -19,11 +19,11 @@ use crate::runtime::security::key_file::read_secret;
 pub fn draw_location_secret(path: &Path) -> io::Result<String> {
     let secret = LocationSecret::draw()?;
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
-    let written = writeln!(file, "{}", digits(secret.seed())).and_then(|()| file.sync_all());
+    let written = writeln!(file, "{}", hex::encode(secret.seed())).and_then(|()| file.sync_all());
     written.inspect_err(|_| {
         let _ = fs::remove_file(path); // half of a secret is none
     })?;
-    Ok(digits(&secret.public()))
+    Ok(hex::encode(secret.public()))
 }
 
 /// What a signature is good for, and nothing else: this stands before what is signed.
@@ -96,21 +96,7 @@ impl LocationSecret {
 }
 
 pub(crate) fn bytes(digits: &str) -> Option<[u8; 32]> {
-    bytes_of(digits)?.try_into().ok()
-}
-
-/// What these hexadecimal digits say.
-pub(crate) fn bytes_of(digits: &str) -> Option<Vec<u8>> {
-    if !digits.len().is_multiple_of(2) || !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
-        return None;
-    }
-    let byte = |at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
-    (0..digits.len()).step_by(2).map(byte).collect()
-}
-
-/// In hexadecimal.
-pub(crate) fn digits(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |text, byte| text + &format!("{byte:02x}"))
+    hex::decode(digits).ok()?.try_into().ok()
 }
 
 /// Random bytes from the operating system.

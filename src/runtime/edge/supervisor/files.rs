@@ -7,7 +7,6 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use crate::frame::crc::crc32c;
-use crate::runtime::edge::net::secret::bytes_of;
 
 /// Longest file that comes so, bytes: what is longer comes with the repository.
 pub(crate) const FILE_BYTES_MAX: u64 = 256 * 1024;
@@ -54,7 +53,7 @@ pub(super) fn take_part(folder: &Path, part: &str) -> Result<(), UploadError> {
     let mut word = || words.next().unwrap_or_default();
     let offset: u64 = word().parse().map_err(|_| UploadError::NoOffset)?;
     let path = coming(folder, word())?;
-    let bytes = bytes_of(word()).ok_or(UploadError::NotHex)?;
+    let bytes = hex::decode(word()).map_err(|_| UploadError::NotHex)?;
     let host = |error| UploadError::File(path.clone(), error);
     let mut options = OpenOptions::new();
     let options = if offset == 0 { options.create(true).truncate(true) } else { &mut options };
@@ -97,7 +96,6 @@ pub(super) fn replace_files(folder: &Path, list: &str) -> Result<(), UploadError
 mod tests {
     use super::*;
     use crate::io::test_directory::TestDirectory;
-    use crate::runtime::edge::net::secret::digits;
 
     #[test]
     fn files_are_replaced_when_all_are_whole_and_not_before() {
@@ -106,8 +104,9 @@ mod tests {
         let read = |name: &str| fs::read_to_string(path.join(name)).expect("it is there");
         fs::write(path.join("a.sh"), "old").expect("a folder of this test");
         fs::set_permissions(path.join("a.sh"), Permissions::from_mode(0o755)).expect("it is ours");
-        let part =
-            |at: u64, name: &str, text: &str| format!("{at} {name} {}", digits(text.as_bytes()));
+        let part = |at: u64, name: &str, text: &str| {
+            format!("{at} {name} {}", hex::encode(text.as_bytes()))
+        };
         let sum = |text: &str| format!("{} {:08x}", text.len(), crc32c(0, text.as_bytes()));
         for (at, name, text) in [(0, "a.sh", "new"), (3, "a.sh", " one"), (0, "b", "x")] {
             take_part(path, &part(at, name, text)).unwrap();
@@ -134,7 +133,7 @@ mod tests {
         for wrong in ["", "x a 00", "0 b 0", "0 b \u{e9}", "0 b zz"] {
             assert!(take_part(path, wrong).is_err(), "{wrong:?}");
         }
-        let long = digits(&vec![0; FILE_BYTES_MAX as usize + 1]);
+        let long = hex::encode(vec![0; FILE_BYTES_MAX as usize + 1]);
         assert!(take_part(path, &format!("0 b {long}")).is_err());
     }
 }
