@@ -53,10 +53,7 @@ pub enum FrameError {
     Unpublished,
     /// The length is below a header, above the largest frame, or crosses the segment's end.
     #[error("impossible length {length}")]
-    Length {
-        /// As found.
-        length: u32,
-    },
+    Length { length: u32 },
     /// Fewer bytes are here than the frame needs.
     #[error("cut short: needs {needed} bytes")]
     Short {
@@ -65,26 +62,16 @@ pub enum FrameError {
     },
     /// Not a kind of this format.
     #[error("unknown kind {kind}")]
-    UnknownKind {
-        /// As found.
-        kind: u8,
-    },
+    UnknownKind { kind: u8 },
     /// A version of the format that this program does not read.
     #[error("format version {version}, this program reads {FRAME_VERSION}")]
-    Version {
-        /// As found.
-        version: u16,
-    },
+    Version { version: u16 },
     /// Reserved flags are set.
     #[error("reserved flags {flags:#04x} are set")]
-    Flags {
-        /// As found.
-        flags: u8,
-    },
+    Flags { flags: u8 },
     /// The sequence does not follow.
     #[error("found sequence {found}, expected {expected}")]
     Sequence {
-        /// As found.
         found: Sequence,
         /// What would follow.
         expected: Sequence,
@@ -92,24 +79,19 @@ pub enum FrameError {
     /// The term is older than the frame before.
     #[error("term {found} after term {before}")]
     TermBackwards {
-        /// As found.
         found: Term,
         /// Term of the frame before.
         before: Term,
     },
     /// Padding that does not reach exactly to the end of its segment.
     #[error("padding of {length} bytes does not end at the segment boundary")]
-    PaddingLength {
-        /// As found.
-        length: u32,
-    },
+    PaddingLength { length: u32 },
     /// The bytes between the payload and the next frame are not zero.
     #[error("bytes after the payload are not zero")]
     Fill,
     /// The checksum does not chain to the frame before.
     #[error("checksum {:#010x} does not chain, computed {:#010x}", .found.0, .computed.0)]
     Chain {
-        /// As found.
         found: Chain,
         /// As computed.
         computed: Chain,

@@ -32,7 +32,6 @@ impl GroupControl {
         Self::ALL.into_iter().find(|control| control.key() == key)
     }
 
-    /// Its key.
     #[must_use]
     pub const fn key(self) -> u32 {
         self as u32
@@ -121,7 +120,6 @@ pub struct InForce {
     pub value: u64,
     /// Who wanted it.
     pub by: Who,
-    /// The entry.
     pub sequence: Sequence,
     /// When, in cluster time.
     pub time: Timestamp,

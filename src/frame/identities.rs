@@ -15,7 +15,6 @@ const SETTING_WITHDRAW: u32 = 0x113;
 /// A change of the identity table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Change {
-    /// The identity.
     pub name: IdentityName,
     /// The random id of its credential; never 0. A change that names another id has no effect.
     pub id: u64,

@@ -113,7 +113,6 @@ pub struct RecordHead {
     pub order: U64,
     /// Who wanted it (UTF-8), then zeros.
     pub by: [u8; WHO_BYTES_MAX],
-    /// Which.
     pub id: RecordId,
 }
 
@@ -135,7 +134,6 @@ impl RecordHead {
     }
 }
 
-/// A location.
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -173,7 +171,6 @@ pub struct LocationRecord {
     pub guards: [MemberAddress; LOCATION_GUARDS_MAX],
 }
 
-/// A system.
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -187,7 +184,6 @@ pub struct SystemRecord {
     pub location: RecordId,
 }
 
-/// A module.
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]

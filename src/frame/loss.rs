@@ -15,7 +15,6 @@ const SESSIONS_NAMED: usize = 8;
 /// Entries that were cut.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Loss {
-    /// How many.
     pub entries: u64,
     /// The first and the last of them.
     pub sequences: Option<(Sequence, Sequence)>,

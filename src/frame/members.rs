@@ -103,7 +103,6 @@ pub struct MemberAddress {
     pub ip: [u8; 16],
     /// Of a link-local IPv6 address: its interface; else 0.
     pub scope: U32,
-    /// Its port.
     pub port: U16,
     /// Reserved, 0.
     pub reserved: U16,
@@ -146,7 +145,6 @@ impl fmt::Debug for MemberAddress {
 )]
 #[repr(C)]
 pub struct ListedMember {
-    /// Its number.
     pub node: U16,
     /// [`MemberRole`]; 0: this is no member.
     pub role: u8,
@@ -243,7 +241,6 @@ impl ListedMember {
         self.role() == Some(MemberRole::Voter)
     }
 
-    /// Which node.
     #[must_use]
     pub const fn node(&self) -> NodeId {
         NodeId(self.node.get())
@@ -342,7 +339,6 @@ impl MemberList {
 /// Who may go on alone by the list that holds, and the other one of the two.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Pact {
-    /// Who may.
     pub alone: NodeId,
     /// The other one.
     pub other: NodeId,

@@ -18,7 +18,6 @@ pub struct TermStart {
     pub base: U64,
     /// Version of the service that applies what follows.
     pub service_version: U32,
-    /// Who leads.
     pub leader: U16,
     /// In the first entry of a log, the feature level of the new cluster; otherwise 0.
     pub reserved: U16,
@@ -42,7 +41,6 @@ pub struct SessionOpen {
 )]
 #[repr(C)]
 pub struct SessionClose {
-    /// Which session.
     pub session: U64,
     /// Why: 1 the client asked, 2 it fell silent, 3 an operator, 4 it broke the protocol.
     pub reason: u8,
@@ -58,7 +56,6 @@ pub struct SessionClose {
 )]
 #[repr(C)]
 pub struct CommandPrefix {
-    /// Whose command.
     pub session: U64,
     /// The client's number for it.
     pub client_sequence: U64,
@@ -99,7 +96,6 @@ pub struct GroupSetting {
     pub key: U32,
     /// Reserved, 0.
     pub reserved: U32,
-    /// The value.
     pub value: U64,
 }
 

@@ -50,7 +50,6 @@ pub enum DiskError {
         holder.map_or("another process".to_owned(), |id| format!("process {id}"))
     )]
     InUse {
-        /// The directory.
         directory: PathBuf,
         /// The process id in the lock file, if it has one.
         holder: Option<u32>,

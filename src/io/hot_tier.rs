@@ -65,7 +65,6 @@ pub enum HotTierWarning {
     },
     /// It has too little room.
     Small {
-        /// Which directory.
         directory: PathBuf,
         /// Bytes available there.
         available: u64,
@@ -112,25 +111,16 @@ impl fmt::Display for HotTierWarning {
 pub enum HotTierError {
     /// Another node runs with it.
     #[error("{}: the hot tier is in use by another node", directory.display())]
-    InUse {
-        /// Which directory.
-        directory: PathBuf,
-    },
+    InUse { directory: PathBuf },
     /// It belongs to another user.
     #[error(
         "{}: belongs to another user, or is not a directory; remove it, or change node.hot_dir",
         directory.display()
     )]
-    Foreign {
-        /// Which directory.
-        directory: PathBuf,
-    },
+    Foreign { directory: PathBuf },
     /// Its identity file holds something else.
     #[error("{}: the file must contain 16 hex digits", file.display())]
-    Identity {
-        /// Which file.
-        file: PathBuf,
-    },
+    Identity { file: PathBuf },
     /// The host refused.
     #[error("{}: {error}", path.display())]
     Host {

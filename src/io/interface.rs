@@ -49,7 +49,6 @@ pub struct Interface {
     pub index: u32,
     /// It is switched on.
     pub up: bool,
-    /// Its addresses.
     pub addresses: Vec<IpAddr>,
 }
 

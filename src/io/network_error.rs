@@ -41,7 +41,6 @@ pub enum NetworkError {
     PortTaken {
         /// Who wanted it.
         owner: SocketOwner,
-        /// Which one.
         address: SocketAddr,
         /// Who has it, if that could be seen.
         holder: Option<Holder>,
@@ -53,7 +52,6 @@ pub enum NetworkError {
     AddressNotHere {
         /// Who wanted it.
         owner: SocketOwner,
-        /// Which one.
         address: SocketAddr,
     },
     /// The host refuses to bind for another reason.
@@ -61,35 +59,23 @@ pub enum NetworkError {
     BindRefused {
         /// Who wanted it.
         owner: SocketOwner,
-        /// Which one.
         address: SocketAddr,
         /// The host's error number.
         code: i32,
     },
     /// The node is not in its own member list.
     #[error("node {node} is not in its own member list")]
-    NotMember {
-        /// The node.
-        node: NodeId,
-    },
+    NotMember { node: NodeId },
     /// More members than a group may have.
     #[error("{members} members; at most {} are possible", crate::limits::NODES_MAX)]
-    MembersMax {
-        /// As given.
-        members: usize,
-    },
+    MembersMax { members: usize },
     /// A node is twice in the member list.
     #[error("node {node} is listed twice in the member list")]
-    MemberTwice {
-        /// The node.
-        node: NodeId,
-    },
+    MemberTwice { node: NodeId },
     /// Two members have one data address.
     #[error("nodes {node} and {other} have the same data address {address}")]
     AddressTwice {
-        /// The first.
         node: NodeId,
-        /// The other.
         other: NodeId,
         /// Their address.
         address: SocketAddr,
@@ -98,12 +84,7 @@ pub enum NetworkError {
     #[error(
         "the data address {address} of node {node} is invalid: it must be the address of one host, with a port"
     )]
-    MemberAddress {
-        /// The node.
-        node: NodeId,
-        /// Its address.
-        address: SocketAddr,
-    },
+    MemberAddress { node: NodeId, address: SocketAddr },
     /// One socket speaks IPv4 or IPv6, not both.
     #[error("{address} cannot be reached from {bind}: one is IPv4, the other IPv6")]
     FamilyMixed {
@@ -114,23 +95,16 @@ pub enum NetworkError {
     },
     /// Not a multicast address.
     #[error("{group} is not a multicast group: use an address in 224.0.0.0/4 or ff00::/8")]
-    GroupNotMulticast {
-        /// As given.
-        group: SocketAddr,
-    },
+    GroupNotMulticast { group: SocketAddr },
     /// The group's port is the data port: the two sockets would be in each other's way.
     #[error("multicast group {group} must use a different port than the data socket")]
-    GroupPort {
-        /// As given.
-        group: SocketAddr,
-    },
+    GroupPort { group: SocketAddr },
     /// Clients do not use multicast.
     #[error("clients cannot use multicast; only nodes can")]
     ClientMulticast,
     /// No such interface.
     #[error("there is no interface {asked}; this host has: {}", known.join("; "))]
     InterfaceUnknown {
-        /// As given.
         asked: String,
         /// Those there are.
         known: Vec<String>,
@@ -145,28 +119,19 @@ pub enum NetworkError {
     },
     /// The interface is switched off.
     #[error("interface {interface} is down")]
-    InterfaceDown {
-        /// Its name.
-        interface: String,
-    },
+    InterfaceDown { interface: String },
     /// The interface has no address of the group's family.
     #[error(
         "interface {interface} has no IPv{} address for multicast group {group}",
         if group.is_ipv4() { 4 } else { 6 }
     )]
-    InterfaceFamily {
-        /// Its name.
-        interface: String,
-        /// The group.
-        group: SocketAddr,
-    },
+    InterfaceFamily { interface: String, group: SocketAddr },
     /// The host refuses to join the group.
     #[error(
         "cannot join multicast group {group} on interface {interface}{}",
         join_failure(*r#source, *code)
     )]
     JoinRefused {
-        /// The group.
         group: SocketAddr,
         /// For this sender only.
         r#source: Option<IpAddr>,
@@ -178,9 +143,7 @@ pub enum NetworkError {
     /// A setting out of its range.
     #[error("{setting} is {value}; it must be {lowest} to {highest}")]
     Setting {
-        /// Its name.
         setting: &'static str,
-        /// As given.
         value: u64,
         /// Smallest allowed.
         lowest: u64,
@@ -189,10 +152,7 @@ pub enum NetworkError {
     },
     /// A share of faults that is not within 0 to 1.
     #[error("faults.{setting} is a probability: it must be 0 to 1")]
-    FaultShare {
-        /// Its name.
-        setting: &'static str,
-    },
+    FaultShare { setting: &'static str },
     /// Another system call failed.
     #[error("cannot {what}: {}", host_text(*code))]
     Host {

@@ -16,9 +16,7 @@ pub enum Protocol {
 /// A process that has a port.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Holder {
-    /// Its number.
     pub process: u32,
-    /// Its name.
     pub name: String,
 }
 

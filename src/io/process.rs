@@ -101,7 +101,6 @@ fn signal(whom: i32, kills: bool) {
 /// A process that runs.
 #[derive(Clone, Copy, Debug)]
 pub struct Relative {
-    /// Its number.
     pub pid: u32,
     /// Its parent's.
     pub parent: u32,

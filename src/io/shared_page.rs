@@ -111,10 +111,7 @@ pub enum SharedPageError {
     Foreign,
     /// Such a page, of another version of the format.
     #[error("counters file format {}, this program reads {VERSION}", found.escape_debug())]
-    Version {
-        /// As found.
-        found: String,
-    },
+    Version { found: String },
     /// Words of this name are missing: it was written by another version.
     #[error("the counter `{name}` is missing: the file was written by another version of Quorate")]
     Word {

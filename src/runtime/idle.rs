@@ -84,7 +84,6 @@ const YIELDS_LONG_GAP_NS: u64 = 10 * Nanos::MILLISECOND;
 const CROWDED_NS_MIN: u64 = 8 * Nanos::MILLISECOND;
 const CROWDED_DOUBLINGS_MAX: u32 = 6;
 
-/// The decision.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Idle {
     kind: IdleKind,

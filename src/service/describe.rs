@@ -1,6 +1,6 @@
 //! Decoded commands and replies: a line of text, and fields for one JSON object.
 
-use core::fmt;
+use core::fmt::{self, Write};
 
 use crate::text::escape;
 

@@ -56,7 +56,6 @@ fn changed(now: &Sequence, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     }
 }
 
-/// The table.
 #[derive(Debug)]
 pub struct Locations {
     places: Vec<Kept>,

@@ -92,7 +92,6 @@ impl Default for StateLimits {
 /// What applying one frame did.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Applied {
-    /// The entry.
     pub sequence: Sequence,
     /// Cluster time after it.
     pub time: Timestamp,
@@ -107,7 +106,6 @@ pub enum Outcome {
     None,
     /// A session is open. It may have been before: a repeated request finds the session of its nonce.
     SessionOpened {
-        /// Its id.
         id: SessionId,
         /// The client's nonce.
         nonce: u64,
@@ -118,35 +116,24 @@ pub enum Outcome {
         nonce: u64,
     },
     /// A session is closed.
-    SessionClosed {
-        /// Its id.
-        id: SessionId,
-        /// Why.
-        reason: CloseReason,
-    },
+    SessionClosed { id: SessionId, reason: CloseReason },
     /// A command was answered; [`Sessions::reply`] has the reply.
     Replied {
-        /// Whose.
         session: SessionId,
-        /// Which.
         client_sequence: ClientSequence,
         /// What became of it.
         answer: Answer,
     },
     /// A command that was answered before: the service did not see it again. [`Sessions::reply`] has the reply.
     Repeated {
-        /// Whose.
         session: SessionId,
-        /// Which.
         client_sequence: ClientSequence,
         /// What became of it then.
         answer: Answer,
     },
     /// A command was refused and nothing was consumed.
     Refused {
-        /// Whose.
         session: SessionId,
-        /// Which.
         client_sequence: ClientSequence,
         /// Why: never [`Verdict::Apply`] or [`Verdict::Stored`].
         why: Verdict,
@@ -218,7 +205,6 @@ impl<S: Service> State<S> {
             mutants: Mutants::NONE,
         }
     }
-    /// The sessions.
     #[must_use]
     pub fn sessions(&self) -> &Sessions {
         &self.sessions
@@ -227,7 +213,6 @@ impl<S: Service> State<S> {
     pub fn sessions_mut(&mut self) -> &mut Sessions {
         &mut self.sessions
     }
-    /// The service.
     #[must_use]
     pub fn service(&self) -> &S {
         &self.service

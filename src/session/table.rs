@@ -65,7 +65,6 @@ pub enum Verdict {
 /// One session, for those who ask.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SessionInfo {
-    /// Its id.
     pub id: SessionId,
     /// Drawn by the client when it opened it.
     pub nonce: u64,
@@ -222,7 +221,6 @@ impl Sessions {
             cursor: NONE,
         }
     }
-    /// Its limits.
     #[must_use]
     pub fn limits(&self) -> &SessionLimits {
         &self.limits
@@ -232,7 +230,6 @@ impl Sessions {
     pub fn count(&self) -> usize {
         self.by_id.count()
     }
-    /// One session.
     #[must_use]
     #[inline]
     pub fn info(&self, session: SessionId) -> Option<SessionInfo> {

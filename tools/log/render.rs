@@ -83,7 +83,6 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
     String::from_utf8(digits(bytes)).expect("digits are ASCII")
 }
 
-/// One entry.
 pub(crate) fn entry(out: &mut dyn Write, show: Commands<'_>, found: &Found<'_>) -> io::Result<()> {
     with_details(out, show, found, fields(found, show))
 }

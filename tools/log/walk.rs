@@ -30,7 +30,6 @@ pub(crate) enum Step<'a> {
 pub(crate) struct End {
     /// What stands before whatever comes next.
     pub(crate) at: Predecessor,
-    /// Why.
     pub(crate) why: Why,
 }
 

@@ -14,7 +14,6 @@ use crate::limits::LOCATION_SPANS_MAX;
 pub struct SpanRecord {
     /// Of its token.
     pub epoch: U64,
-    /// Likewise.
     pub incarnation: U64,
     /// When it began, ns since 1970.
     pub began: U64,

@@ -43,7 +43,6 @@ impl<const N: usize> Text<N> {
         &self.0[..self.0.iter().position(|byte| *byte == 0).unwrap_or(N)]
     }
 
-    /// The text.
     #[must_use]
     pub fn as_str(&self) -> &str {
         core::str::from_utf8(self.bytes()).unwrap_or_default()

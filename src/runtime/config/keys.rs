@@ -76,11 +76,9 @@ pub enum Default {
     Required,
     /// The key stays unset; the text describes the effect.
     Absent(&'static str),
-    /// A number.
     Number(u64),
     /// Any other value, in its text form.
     Text(&'static str),
-    /// A flag.
     Flag(bool),
 }
 

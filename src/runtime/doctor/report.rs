@@ -42,7 +42,6 @@ pub struct Check {
     pub peer: Option<NodeId>,
     /// What was checked, such as "data port". Scripts may rely on these names.
     pub name: &'static str,
-    /// The outcome.
     pub verdict: Verdict,
     /// What was observed.
     pub detail: String,

@@ -27,7 +27,6 @@ pub struct SnapshotInfo {
     pub position: Position,
     /// The hash of the state, which is the same on every node at that entry.
     pub state_hash: u64,
-    /// Its size.
     pub bytes: u64,
 }
 
@@ -46,7 +45,6 @@ pub enum MemberChange {
     },
     /// Moves a member to other addresses.
     Move {
-        /// The member.
         node: NodeId,
         /// Its new data address.
         data: Endpoint,

@@ -66,7 +66,6 @@ struct Port {
 #[derive(Debug)]
 struct Filled(SocketAddr, usize, Box<[u8]>);
 
-/// One end.
 #[derive(Debug)]
 struct End {
     place: Arc<Place>,
@@ -82,10 +81,7 @@ struct End {
 /// The address is already in use on an [`InProcess`] network.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{0}: the address is already in use in this process")]
-pub struct Taken(
-    /// The address.
-    pub SocketAddr,
-);
+pub struct Taken(pub SocketAddr);
 
 impl InProcess {
     /// Creates a network with no endpoints.

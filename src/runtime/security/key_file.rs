@@ -50,7 +50,6 @@ pub enum KeyFileError {
         path: PathBuf,
         /// The line number, from 1; 0 for the file as a whole.
         line: usize,
-        /// The defect.
         fault: KeyFault,
     },
 }

@@ -66,7 +66,6 @@ pub fn describe(layout: &Layout, values: &[u64]) -> Map<String, Value> {
 /// Why there is nothing to show.
 #[derive(Debug)]
 pub struct Trouble {
-    /// In words.
     pub text: String,
     /// Exit code of a program that ends for it.
     pub code: u8,

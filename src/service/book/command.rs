@@ -57,7 +57,6 @@ impl Side {
             Self::Sell => Self::Buy,
         }
     }
-    /// Its name.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -164,9 +163,7 @@ wire! {
         flags: u8,
         /// Reserved, 0.
         reserved: u8,
-        /// Size.
         size: U32,
-        /// Limit.
         price: U64,
         /// Its id, drawn by the client, unique in the whole book.
         order: U64,
@@ -179,7 +176,6 @@ wire! {
         reserved: [u8; 3],
         /// How much to take away.
         size: U32,
-        /// Which order.
         order: U64,
     }
     /// Gives an order another size and price. Its priority stays if the price stays and the size does not grow; otherwise
@@ -193,7 +189,6 @@ wire! {
         size: U32,
         /// Its limit from now on.
         price: U64,
-        /// Which order.
         order: U64,
     }
     /// Takes an order away.
@@ -202,7 +197,6 @@ wire! {
         kind: u8,
         /// Reserved, 0.
         reserved: [u8; 7],
-        /// Which order.
         order: U64,
     }
     /// One line of a LOBSTER message file: something that happened on the exchange.
@@ -215,7 +209,6 @@ wire! {
         direction: i8,
         /// Reserved, 0.
         reserved: u8,
-        /// Size.
         size: U32,
         /// Nanoseconds after midnight.
         time_ns: U64,
@@ -235,9 +228,7 @@ wire! {
     }
     /// One level: becomes one order that stands for all orders of it.
     SeedLevel = 16 {
-        /// Price.
         price: U64,
-        /// Size.
         size: U32,
         /// [`Side`].
         side: u8,
@@ -349,7 +340,6 @@ impl Lobster {
 }
 
 impl SeedLevel {
-    /// One level.
     #[must_use]
     pub fn new(side: Side, price: u64, size: u32) -> Self {
         let (price, size) = (U64::new(price), U32::new(size));

@@ -64,7 +64,6 @@ wire! {
         filled: U32,
         /// [`Fill`]s in front of this record.
         fills: U32,
-        /// The order.
         order: U64,
     }
     /// An order has less size now.
@@ -108,9 +107,7 @@ wire! {
         /// Reserved, 0.
         reserved_2: U32,
     }
-    /// One level.
     DepthLevel = 24 {
-        /// Price.
         price: U64,
         /// Size of all its orders.
         size: U64,
@@ -119,7 +116,6 @@ wire! {
         /// Reserved, 0.
         reserved: U32,
     }
-    /// One order.
     OrderState = 40 {
         /// [`ReportKind::Order`].
         kind: u8,
@@ -131,9 +127,7 @@ wire! {
         reserved: u8,
         /// Size it has left.
         size: U32,
-        /// Limit.
         price: U64,
-        /// Its id.
         order: U64,
         /// The session it belongs to; 0: none that is open.
         owner: U64,

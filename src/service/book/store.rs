@@ -94,7 +94,6 @@ pub(super) struct Scalars {
     pub(super) trading: u8,
 }
 
-/// The store.
 #[derive(Clone, Debug)]
 pub(super) struct Store {
     limits: BookLimits,
@@ -185,7 +184,6 @@ impl Store {
         self.changes.clear();
         (self.scalars, self.sum, self.unit) = (Scalars::default(), 0, None);
     }
-    /// Its limits.
     pub(super) fn limits(&self) -> BookLimits {
         self.limits
     }

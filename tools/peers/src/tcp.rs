@@ -28,7 +28,6 @@ fn prepare(stream: TcpStream) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// One turn.
 pub(crate) fn turn(turn: Duration) -> io::Result<Times> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let mut near = prepare(TcpStream::connect(listener.local_addr()?)?)?;

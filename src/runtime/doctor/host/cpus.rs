@@ -9,7 +9,6 @@ struct CpuTime {
     stolen: u64,
     /// Spent idle, or waiting for a disk.
     idle: u64,
-    /// In all.
     total: u64,
 }
 
@@ -17,7 +16,6 @@ struct CpuTime {
 #[derive(Clone, Copy, PartialEq, Debug)]
 #[non_exhaustive]
 pub struct Disturbance {
-    /// The hypervisor.
     pub stolen: f64,
     /// Processes that have nothing to do with the run.
     pub others: f64,

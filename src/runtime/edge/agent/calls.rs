@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use crate::edge::{CallId, Calls, End, Life, LinkId, ModuleCall, Request, Response, Told};
 use crate::types::Nanos;
 
-/// Who called.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum CalledBy {
     /// A module; those who run it know the call by this number.

@@ -168,7 +168,6 @@ impl EdgeAgent<'_> {
     }
 }
 
-/// The thread.
 struct Writer {
     folder: PathBuf,
     keep: u64,

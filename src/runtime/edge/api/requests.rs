@@ -119,7 +119,6 @@ impl From<Option<TaskEnd>> for RequestEnd {
 /// The outcome of a request, and the authority under which it ran.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ClientEnd {
-    /// The outcome.
     pub end: RequestEnd,
     /// The executing side's fencing token. `None` if the request was not executed or its outcome is
     /// unknown.
@@ -158,7 +157,6 @@ impl From<Option<Told>> for ClientEnd {
 /// A request for [`LocationCaller::request`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LocationRequest {
-    /// The operation.
     pub act: Act,
     /// The module ID, or the location ID for repository operations.
     pub target: String,

@@ -119,7 +119,6 @@ pub(crate) struct TrackedTask {
     pub(crate) kept_ns: u64,
 }
 
-/// Who called.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Caller {
     /// A module on this node; what runs it knows the call by this number.

@@ -18,7 +18,6 @@ const LABEL: &[u8] = b"EXPORTER-quorate-edge";
 /// ignore the offer, and older edges make none.
 pub(crate) const SETTINGS_PROTOCOL: &[u8] = b"quorate-edge/settings";
 
-/// One end.
 pub(crate) struct EdgeConnection {
     stream: TlsStream,
     input: Vec<u8>,

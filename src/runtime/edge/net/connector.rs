@@ -31,7 +31,6 @@ pub(crate) enum Handshake {
     Gone(String),
 }
 
-/// One attempt.
 pub(crate) struct Attempt {
     /// At which node; its number is that of the connection in the poll too.
     pub(crate) node: NodeId,

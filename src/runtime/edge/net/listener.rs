@@ -301,7 +301,6 @@ impl Peer {
     }
 }
 
-/// The thread.
 pub(crate) struct EdgeListener {
     poll: Poll,
     listener: Listener,

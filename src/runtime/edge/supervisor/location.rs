@@ -25,7 +25,6 @@ const CODE_NS: u64 = 20 * Nanos::SECOND;
 /// Nothing of a module is left when nothing was found so often in a row.
 const CLEAN_MAX: u8 = 2;
 
-/// One location.
 #[derive(Default)]
 pub(super) struct LocationState {
     pub(super) want: DesiredState,

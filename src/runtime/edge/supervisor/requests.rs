@@ -20,7 +20,6 @@ const WORD_BYTES_MAX: usize = 200;
 /// How long a module may take to say that it goes by its new data, ns: then it is started again.
 pub(super) const UPDATE_NS: u64 = 10 * Nanos::SECOND;
 
-/// One request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ModuleRequest<'a> {
     pub(super) asker: Requester,

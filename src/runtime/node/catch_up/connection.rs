@@ -59,7 +59,6 @@ impl From<io::Error> for Ending {
     }
 }
 
-/// The connection.
 pub(crate) struct Connection {
     stream: Box<dyn LaneStream>,
     end: LaneEnd,

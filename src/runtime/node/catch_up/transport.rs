@@ -84,7 +84,6 @@ pub(crate) enum TransferCommand {
 pub(crate) enum Passed {
     /// Somebody gave an order there, who stands in the first line.
     Order {
-        /// Where.
         from: NodeId,
         /// Its number there.
         number: u64,
@@ -129,7 +128,6 @@ pub(crate) struct TransferSettings {
     pub(crate) bytes_per_second: u64,
 }
 
-/// The thread.
 pub(crate) struct CatchUpTransport<D: Disk> {
     settings: TransferSettings,
     disk: D,

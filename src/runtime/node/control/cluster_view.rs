@@ -135,7 +135,6 @@ impl ClusterView {
         self.elections.clone()
     }
 
-    /// Who leads.
     pub(crate) fn leader(&self) -> Option<NodeId> {
         self.seen.leader
     }

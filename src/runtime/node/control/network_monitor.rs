@@ -47,7 +47,6 @@ struct Member {
     had_multicast: bool,
 }
 
-/// The reporter.
 #[derive(Debug)]
 pub(crate) struct NetworkMonitor {
     options: Option<PathOptions>,

@@ -43,7 +43,6 @@ struct Progress {
     flawed_files: usize,
 }
 
-/// The worker.
 pub(crate) struct ScrubWorker<D: Disk> {
     mender: Mender<D>,
     bytes_per_second: u64,

@@ -60,7 +60,6 @@ pub enum CertificateFileError {
     Content {
         /// The certificate file.
         path: PathBuf,
-        /// The defect.
         what: String,
     },
 }

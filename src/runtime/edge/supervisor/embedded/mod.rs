@@ -41,7 +41,6 @@ const GUARD_PATIENCE: Duration = Duration::from_secs(2);
 /// After so long it is told that a module does not end.
 const TERMS: Terms = Terms { stop_ns: 10 * Nanos::SECOND, check_ns: 0 };
 
-/// A location.
 #[derive(Default)]
 struct LocationState {
     want: DesiredState,
