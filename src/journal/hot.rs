@@ -1,10 +1,19 @@
-//! The core's log: hot segments in memory, written, sent from, read and cut by one thread.
+//! The in-memory end of the log. The core thread appends to it, sends from it, reads it and truncates it.
 //!
-//! There is one writer. A leader appends in place; a follower places the bytes it receives and verifies their checksum chain
-//! ([`HotLog::place`], [`HotLog::verify`]). Both work on runs of frames. The publish word of a run's first frame is stored
-//! last, and the word after the run is 0, so a scan of the memory after a crash stops exactly at the end of a run.
+//! A leader appends frames in place. A follower places the bytes that it receives and then verifies
+//! their checksum chain ([`HotLog::place`], [`HotLog::verify`]). Together with the divergence search,
+//! the chain replaces the consistency check of `AppendEntries` (Raft §5.3).
 //!
-//! Nothing here allocates after construction, blocks, or looks at a clock.
+//! A frame becomes visible when its *publish word*, the length in its first four bytes, is stored.
+//! Both roles publish a *run* of consecutive frames at a time.
+//!
+//! # Invariants
+//!
+//! * There is one writer.
+//! * Every frame below the tail continues the checksum chain, and terms never decrease.
+//! * The publish word of a run's first frame is stored last, and the word after the run is 0. A scan
+//!   after a crash therefore stops exactly at the end of a run.
+//! * Nothing here allocates after construction, blocks, or reads a clock.
 
 mod append;
 mod change;
@@ -33,20 +42,20 @@ use crate::limits::{FRAME_BYTES_MAX, FRAME_HEADER_BYTES, SEGMENT_BYTES_MAX, SEGM
 use crate::mutants::Mutants;
 use crate::types::{CutEpoch, Generation, GroupId, Leadership, Position, Term, Verified};
 
-/// What a hot log is made with.
+/// The settings of a hot log.
 #[derive(Clone, Debug)]
 pub struct HotSettings {
-    /// Bytes of a segment's payload: a power of two, the group's constant.
+    /// Payload bytes of a segment: a power of two, the same on every node of the group.
     pub segment_bytes: u64,
     /// Window of the replication stream, in bytes: at least two of them stay hot below the tail.
     pub window_bytes: u64,
-    /// Group.
+    /// The group that owns the log.
     pub group: GroupId,
-    /// Generation of the last frame, for a log whose `terms` do not say.
+    /// The generation of the last frame. Used only while `terms` is empty.
     pub generation: Generation,
     /// How header pages are written and read.
     pub header: HeaderPage,
-    /// Starts of the terms that recovery found, oldest first.
+    /// The term start entries that recovery found, oldest first.
     pub terms: Vec<TermStartAt>,
 }
 
@@ -55,12 +64,12 @@ pub struct HotSettings {
 pub struct HeaderPage {
     /// Fills the page of a segment whose first frame is about to be published.
     pub enter: fn(page: &mut [u8], start: &SegmentStart),
-    /// Reads back what stands before the first frame; `None` when the page was never filled.
+    /// Reads the predecessor of the first frame. `None` if the page was never filled.
     pub before: fn(page: &[u8]) -> Option<Predecessor>,
 }
 
 impl HeaderPage {
-    /// The layout of every file of a log: [`SegmentHeader`].
+    /// The layout that segment files use: [`SegmentHeader`].
     #[must_use]
     pub const fn standard() -> Self {
         Self { enter: enter_standard, before: before_standard }
@@ -74,7 +83,7 @@ fn enter_standard(page: &mut [u8], start: &SegmentStart) {
         generation: start.generation,
         segment_bytes: start.segment_bytes,
         before: start.before,
-        // Only durable files answer for cuts: a hot one that was cut is empty again.
+        // Only segment files need the epoch: a truncated hot segment is zeroed at once.
         cut_epoch: CutEpoch(0),
     };
     header.encode_into(page);
@@ -88,17 +97,17 @@ fn before_standard(page: &[u8]) -> Option<Predecessor> {
 /// What a header page records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SegmentStart {
-    /// Group.
+    /// The group that owns the log.
     pub group: GroupId,
     /// Generation of the last frame before the segment.
     pub generation: Generation,
     /// Bytes of the segment's payload.
     pub segment_bytes: u64,
-    /// What stands before the first frame; its position is the segment's base.
+    /// The predecessor of the first frame. Its position is the segment's base.
     pub before: Predecessor,
 }
 
-/// The log of one node as its core holds it.
+/// The part of a node's log that its core thread holds in memory.
 #[derive(Clone, Hash)]
 pub struct HotLog<M> {
     segments: Segments<M>,
@@ -108,28 +117,28 @@ pub struct HotLog<M> {
     generation: Generation,
     header: HeaderPage,
     terms: TermTable,
-    /// What stands before the next frame: end of the log, and of what is verified.
+    /// The end of the verified log: the predecessor of the next frame.
     tail: Predecessor,
-    /// The publish word at the tail, as received: it goes into memory only when its frame is verified.
+    /// The received publish word at the tail. It is stored in the segment only once its frame is verified.
     frontier: [u8; 4],
-    /// Space handed out and not yet committed.
+    /// Space handed out by `claim` whose frame has not yet been written.
     claimed: Option<Claim>,
-    /// Where the newest member list stands that joined since [`HotLog::take_list`] was called last.
+    /// The position of the newest member list appended since the last [`HotLog::take_list`].
     list: Option<Position>,
-    /// What the hottest path would otherwise look up again for each frame.
+    /// Cached so that the hot path does not look it up for each frame.
     here: Here,
-    /// Rules taken out, to prove that this is noticed.
+    /// Planted bugs, which tests use to prove that a violation is detected.
     mutants: Mutants,
 }
 
-/// The tail's segment.
+/// Cached facts about the segment that holds the tail.
 #[derive(Clone, Copy, Hash)]
 struct Here {
-    /// Its number.
+    /// Its index in the ring.
     number: usize,
-    /// Where it ends; the tail itself when it is not held.
+    /// Its end, or the tail if the segment has not been added yet.
     room_end: Position,
-    /// A frame at or above this is looked at by [`HotLog::step`].
+    /// The next frame at or above this position must go through [`HotLog::step`].
     step_at: Position,
 }
 
@@ -174,37 +183,37 @@ impl<M: SegmentMemory> HotLog<M> {
         }
     }
 
-    /// Takes rules out.
+    /// Enables planted bugs for the simulator.
     #[cfg(feature = "sim")]
     pub fn plant(&mut self, mutants: Mutants) {
         self.mutants = mutants;
     }
 
-    /// End of the log, and all that is needed to judge or write the next frame.
+    /// The end of the log, with everything needed to verify or write the next frame.
     #[must_use]
     pub fn tail(&self) -> Predecessor {
         self.tail
     }
 
-    /// End of the last frame that chains. In this log that is its tail.
+    /// The end of the last verified frame. This is always the tail.
     #[must_use]
     pub fn verified(&self) -> Verified {
         Verified(self.tail.position)
     }
 
-    /// Lowest position held. Equal to the tail's when there are no segments.
+    /// The lowest position in memory, or the tail if there are no segments.
     #[must_use]
     pub fn hot_base(&self) -> Position {
         self.segments.base().unwrap_or(self.tail.position)
     }
 
-    /// End of the last segment: there is no room from here on.
+    /// The end of the last segment. Nothing can be written at or above it.
     #[must_use]
     pub fn end_of_room(&self) -> Position {
         self.segments.end().unwrap_or(self.tail.position)
     }
 
-    /// Segments held.
+    /// The number of segments in memory.
     #[must_use]
     pub fn segments(&self) -> usize {
         self.segments.count()
@@ -216,14 +225,15 @@ impl<M: SegmentMemory> HotLog<M> {
         self.segments.bytes()
     }
 
-    /// End of the frames of which it is known whose they are: padding that a new leader wrote in front of its term start is
-    /// its own only together with that. Nothing above counts as committed: where logs part is told by leadership.
+    /// The end of the frames whose leadership is known. Padding that a new leader wrote before its term
+    /// start has no known leadership until that entry follows. Nothing above this position may count as
+    /// committed, because the divergence search compares leaderships.
     #[must_use]
     pub fn named_end(&self) -> Position {
         self.terms.unnamed().unwrap_or(self.tail.position)
     }
 
-    /// Where the newest member list stands that joined the log since this was asked last. It may have been cut since.
+    /// The position of the newest member list appended since the last call. It may since have been truncated.
     pub fn take_list(&mut self) -> Option<Position> {
         self.list.take()
     }
@@ -233,26 +243,26 @@ impl<M: SegmentMemory> HotLog<M> {
         self.list.is_some()
     }
 
-    /// Starts of terms that are remembered.
+    /// The term starts that are still indexed in memory.
     #[must_use]
     pub fn terms(&self) -> &TermTable {
         &self.terms
     }
 
-    /// The newest leadership in this log at or below `leadership`, and where its frames lie. `None`: it has none so old, or
-    /// has forgotten it.
+    /// The newest leadership in this log at or below `leadership`, and the range of its frames. `None` if
+    /// the log has none that old, or if it is no longer indexed in memory.
     #[must_use]
     pub fn latest_at_or_below(&self, leadership: Leadership) -> Option<TermSpan> {
         self.terms.latest_at_or_below(leadership, self.tail.position)
     }
 
-    /// From where on it remembers all starts of terms; older ones are in the durable files alone. None: it remembers all.
+    /// The position below which term starts are only in the segment files. `None` if all are in memory.
     #[must_use]
     pub fn forgot_terms_below(&self) -> Option<Position> {
         self.terms.forgot_below(self.tail.position)
     }
 
-    /// Remembers no more starts of terms than this: tests make it few.
+    /// Limits the number of term starts kept in memory, so that tests can exceed it.
     #[cfg(any(test, feature = "sim"))]
     pub fn set_terms_max(&mut self, most: usize) {
         self.terms.set_most(most);
@@ -273,7 +283,7 @@ impl<M: SegmentMemory> HotLog<M> {
         self.segments.offset(position)
     }
 
-    /// Finds the tail's segment. Whenever it may be another one, or be held now.
+    /// Refreshes `here`. Call it whenever the tail may have changed segment, or its segment was added.
     #[cold]
     fn settle(&mut self) {
         let tail = self.tail.position;
@@ -281,7 +291,7 @@ impl<M: SegmentMemory> HotLog<M> {
         self.here = Here {
             number: self.segments.number(tail),
             room_end: held.unwrap_or(tail),
-            // The next frame is looked at whatever it is, and says when the one after it is.
+            // The next frame always goes through `step`, which sets the real value.
             step_at: tail,
         };
     }
@@ -297,7 +307,7 @@ impl<M: SegmentMemory> HotLog<M> {
         }
     }
 
-    /// A frame that opens its segment, or that the index wants to know.
+    /// Handles a frame that is the first of its segment or is due for the sparse index.
     #[cold]
     fn step(&mut self) {
         if self.offset(self.tail.position) == 0 {
@@ -327,7 +337,7 @@ impl<M: SegmentMemory> HotLog<M> {
         let payload = length as usize - FRAME_HEADER_BYTES;
         let before = self.last_generation();
         let payload = self.slot().memory.bytes(offset, payload);
-        // One too short to name its generation is of the generation before.
+        // A term start that is too short to hold a generation keeps the previous one.
         let generation = TermStart::read_from_prefix(payload)
             .map_or(before, |(start, _)| Generation::from_u64(start.generation.get()));
         self.terms.push(Leadership { generation, term }, self.tail.position);
@@ -346,7 +356,7 @@ impl<M: SegmentMemory> HotLog<M> {
         slot.entered = true;
     }
 
-    /// The tail's segment, which the caller has found to be held.
+    /// The tail's segment. Panics if it is not in memory.
     #[inline]
     fn slot(&mut self) -> &mut Slot<M> {
         self.segments.numbered(self.here.number)

@@ -1,17 +1,26 @@
-//! The way back after a stop, a crash or a power loss: run once, before the threads start.
+//! Restores the log after a stop, a crash or a power loss. Runs once, before any thread starts.
 //!
-//! 1. **Examine** (reads only): every segment file's header page and seals; then the chain of frames from the start of the log,
-//!    first through the durable files by explicit reads, then, if the hot tier is the one of last time, through the hot
-//!    segments; old ones may be passed over ([`RecoverySettings::read_back_bytes`]). Where it stops,
-//!    [`super::recovery_table`] decides.
-//! 2. **Record** the start in the node state: what this node may have lost is durable before anything is cut.
-//! 3. **Settle**: bytes that are cut are saved to `quarantine/`; everything above what is certain is written into new files,
-//!    which replace the old ones (a sync that failed is never tried again on a file, and after one the old pages may read well
-//!    and not be on the disk); the log is sealed, and its extent is recorded in the node state.
-//!    From here on all of it is durable and certain.
-//! 4. **Rebuild** the hot segments from the durable files.
+//! 1. **Scan** (read-only). Read the header page and seals (sync markers) of every segment file.
+//!    Follow the checksum chain from the start of the log through the files, and then through the
+//!    hot tier if it survived. Old segments may be skipped ([`RecoverySettings::read_back_bytes`]).
+//!    Where the chain stops, [`super::recovery_table`] decides what to do.
+//! 2. **Record** the start, and any loss of acknowledged entries, in the node state.
+//! 3. **Settle**. Save truncated bytes to `quarantine/`. Rewrite everything above the certain
+//!    position into new files that replace the old ones. Seal the log and record its extent in the
+//!    node state. The whole log is now durable and certain.
+//! 4. **Rebuild** the hot segments from the segment files.
 //!
-//! A crash in any step leaves a directory that the next run handles the same way.
+//! Raft assumes that stable storage keeps everything that a node acknowledged (Figure 2). Here a
+//! node that may have lost such entries starts as provisional instead.
+//!
+//! # Invariants
+//!
+//! * Entries below the certain position are never truncated. If they are corrupt, recovery fails
+//!   before it writes anything.
+//! * A possible loss is durable in the node state before anything is truncated.
+//! * Bytes above the certain position are rewritten, not synced again in place. After a failed
+//!   sync, the old pages may be readable without being on disk.
+//! * A crash in any step leaves a directory that the next run handles in the same way.
 
 mod by_hand;
 #[cfg(test)]
@@ -63,30 +72,30 @@ use crate::link::Identity;
 use crate::mutants::{Mutant, Mutants};
 use crate::types::{Commit, Durable, GroupId, Incarnation, Leadership, NodeId, Position};
 
-/// What recovery is told about the log and the node.
+/// The configuration that recovery needs.
 #[derive(Clone, Debug)]
 pub struct RecoverySettings {
-    /// Whose log.
+    /// The group that the log must belong to.
     pub group: GroupId,
-    /// Which node.
+    /// This node's id.
     pub node: NodeId,
-    /// Payload bytes of a segment: the group's constant.
+    /// Payload bytes of a segment. The same on every node of the group.
     pub segment_bytes: u64,
-    /// Lowest position that must be there, unless a snapshot covers what is missing above it.
+    /// The lowest position that must be present, unless a snapshot covers the missing prefix.
     pub log_start: Position,
-    /// Bytes below the tail that are hot again when the node starts: at least two windows.
+    /// Bytes below the tail to load into the hot tier: at least two replication windows.
     pub hot_bytes: u64,
-    /// Bytes below the oldest snapshot whose frames are still judged. Of older segments the header pages are believed, and the
-    /// frames left to the scrub: nothing that a start does depends on them.
+    /// How many bytes below the oldest snapshot are still verified frame by frame. In older segments
+    /// only the header page is checked. Start-up does not need their frames, and the scrub reads them.
     pub read_back_bytes: u64,
-    /// Names, and beginnings of names that end in `/`, which others put into the data directory.
+    /// Other file names allowed in the data directory. A name that ends in `/` is a prefix.
     pub known_names: Vec<String>,
-    /// Rules taken out, to prove that this is noticed.
+    /// Planted bugs, which tests use to prove that a violation is detected.
     pub mutants: Mutants,
 }
 
 impl RecoverySettings {
-    /// A whole log, and the defaults.
+    /// Default settings, for a log that starts at position 0 and is verified in full.
     #[must_use]
     pub fn new(group: GroupId, node: NodeId, segment_bytes: u64) -> Self {
         Self {
@@ -102,42 +111,42 @@ impl RecoverySettings {
     }
 }
 
-/// What the host says about this start.
+/// Values that the host supplies for this start.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Boot {
-    /// The machine's boot.
+    /// Identifies the current boot of the machine.
     pub boot_id: BootId,
     /// See [`StartInput::first_incarnation`].
     pub first_incarnation: Incarnation,
 }
 
-/// A log that is whole, durable and certain, and the node that owns it, started.
+/// The result of recovery: a complete, durable and certain log, and the started node's state.
 #[derive(Debug)]
 pub struct Recovered<M, V> {
     /// End of the log.
     pub tail: Predecessor,
     /// Leadership of the last frame.
     pub last: Leadership,
-    /// Starts of terms, oldest first.
+    /// The term start entries, oldest first.
     pub terms: Vec<TermStartAt>,
-    /// Commit position that this node knew.
+    /// The last commit position that this node recorded, capped at the tail.
     pub known_commit: Commit,
-    /// End of what is on the disk: the tail.
+    /// The durable position. It equals the tail.
     pub durable: Durable,
     /// Hot segments, contiguous, the last one holding the tail.
     pub segments: Vec<(Position, M, V)>,
-    /// What the sync thread starts with.
+    /// The initial state of the sync thread.
     pub sync: SyncerStart,
     /// The node state as written for this start.
     pub state: NodeState,
-    /// The node has no state of an earlier life.
+    /// The node has no state from an earlier run.
     pub stateless: bool,
-    /// What was found and done.
+    /// What recovery found and did.
     pub report: RecoveryReport,
 }
 
 impl<M, V> Recovered<M, V> {
-    /// What the core is told about itself.
+    /// The identity and voter status that the core thread starts with.
     #[must_use]
     pub fn identity(&self) -> Identity {
         Identity {
@@ -151,38 +160,38 @@ impl<M, V> Recovered<M, V> {
     }
 }
 
-/// Why a node does not start.
+/// Why recovery failed. The node does not start.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RecoveryError {
-    /// A file that is not ours lies in the data directory.
+    /// The data directory contains an unknown file.
     #[error("{}: {}", name.escape_debug(), foreign_file_advice(name))]
     ForeignFile {
-        /// Its name.
+        /// The file name.
         name: String,
     },
-    /// A segment file is not one of this log.
+    /// A segment file does not belong to this log.
     #[error("{name}: {error}")]
     Header {
-        /// Its name.
+        /// The file name.
         name: String,
-        /// Why.
+        /// What is wrong with its header.
         #[source]
         error: HeaderError,
     },
-    /// The beginning of the log is not there, and no snapshot covers it.
+    /// The start of the log is missing, and no snapshot covers it.
     #[error(
         "{name}: the log before position {lowest} is missing, and no snapshot covers it; restore \
          the missing segments or a snapshot, or empty the data directory to copy everything from \
          the group"
     )]
     NoStart {
-        /// The oldest segment file that is there.
+        /// The oldest segment file that exists.
         name: String,
-        /// Where it begins.
+        /// Its base position.
         lowest: Position,
     },
-    /// Bytes that were durable are damaged: never cut, never denied.
+    /// Durable entries are corrupt or missing. They are never truncated, and must be repaired.
     #[error(
         "durable log entries are damaged, and were left unchanged:{}\nStart the node while a peer \
          that has these entries is running, or empty the data directory to copy everything from \
@@ -190,20 +199,20 @@ pub enum RecoveryError {
         super::indented(ranges)
     )]
     Damage {
-        /// The damaged ranges, in order (the first ones, if there are very many).
+        /// The damaged ranges, in order. A very long list is cut short.
         ranges: Vec<DamagedRange>,
-        /// End of what is certain.
+        /// The certain position: the log is known to have been synced up to here.
         certain: Predecessor,
     },
     /// The node state cannot be used.
     #[error("{0}")]
     NodeState(#[source] NodeStateError),
-    /// The host failed.
+    /// An I/O operation failed.
     #[error("{action}: {error}")]
     Io {
-        /// What was being done, and to what.
+        /// The operation and its target.
         action: String,
-        /// What the host said.
+        /// The underlying error.
         #[source]
         error: io::Error,
     },
@@ -217,7 +226,7 @@ fn foreign_file_advice(name: &str) -> &'static str {
     }
 }
 
-/// Brings the log of this node back. `disk` must be locked against other processes.
+/// Recovers this node's log. `disk` must be locked against other processes.
 ///
 /// # Errors
 /// [`RecoveryError`]. Nothing that could be needed has been removed.
@@ -280,10 +289,10 @@ pub(crate) fn recover_with_rollback<D: Disk, H: HotTier>(
     Ok((recovered, rollback))
 }
 
-/// What was found of a log, with the hot segments that were opened for it.
+/// The result of a scan, with the segments of hot tier `H` that it opened.
 type Scanned<H> = scan::Scan<<H as HotTier>::Memory, <H as HotTier>::View>;
 
-/// Examines the log, and decides what the node is from now on. Nothing is changed.
+/// Scans the log and decides the node's voter status and incarnation. Writes nothing.
 fn judge<D: Disk, H: HotTier>(
     disk: &D,
     hot: &mut H,
@@ -298,7 +307,7 @@ fn judge<D: Disk, H: HotTier>(
     }
     let rollback = rollback::detect(disk, settings, previous, &scan)?;
     if rollback.is_some() {
-        // The seals that are gone may have claimed more than the log now holds.
+        // The lost seals may have claimed more than the log now holds.
         (scan.zone, scan.decision) = (Zone::Claimed, Decision::CutProvisional);
     }
     let input = StartInput {
@@ -319,7 +328,7 @@ fn judge<D: Disk, H: HotTier>(
     Ok((scan, start, rollback))
 }
 
-/// Whether the hot tier is the one that the node was last started with, in the same boot of the machine.
+/// Whether the node last started with this hot tier, during the current boot of the machine.
 fn is_same_tier<H: HotTier>(previous: Option<&NodeState>, hot: &H, boot: Boot) -> bool {
     previous.is_some_and(|state| state.boot_id == boot.boot_id && state.hot_tier_id == hot.id())
 }
@@ -333,13 +342,13 @@ fn damaged<D: Disk, M, V>(
     RecoveryError::Damage { ranges, certain: scan.marks.certain }
 }
 
-/// Names an I/O error after what was being done.
+/// Returns a function that adds the operation and its target to an I/O error.
 fn io_error(action: &str, name: impl fmt::Display) -> impl FnOnce(io::Error) -> RecoveryError {
     let action = format!("{action} {name}");
     move |error| RecoveryError::Io { action, error }
 }
 
-/// A stop of the log, as the scan saw it.
+/// Why the checksum chain stops.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Stop {
     finding: Finding,

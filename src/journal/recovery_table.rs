@@ -1,70 +1,76 @@
-//! What recovery decides where the log stops: one row per finding, one column per zone, nothing left to a special case.
+//! The decision table of recovery: one row per finding and one column per zone.
 //!
-//! The rows match the table in `docs/internals/recovery.md`.
-//! A log *stops* where the next frame is not there or not good, both
-//! on the disk and, after a crash of the process alone, in the hot tier, whose frames go on where the disk's stop.
+//! The log *stops* where the next frame is missing or invalid. After a process crash, the hot tier
+//! may continue the log beyond the point where the files stop. The rows match the table in
+//! `docs/internals/recovery.md`.
+//!
+//! # Invariants
+//!
+//! * Every pair of finding and zone has a decision.
+//! * A stop below the certain position is always `Damage`, so synced entries are never truncated.
+//! * A stop in the claimed zone makes the node provisional, unless it is `Damage`.
 
-/// Where a stop stands against the newest seal (or clean mark, or record of a cut).
+/// Where the log stops, relative to the newest seal, clean-shutdown mark or recorded truncation.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(usize)]
 pub enum Zone {
-    /// Below what is certain: it was on the disk when a sync returned.
+    /// Below the certain position: a completed sync covered these bytes.
     BelowCertain = 0,
-    /// From what is certain up to what is claimed: a sync was asked for, and may have returned.
+    /// From the certain to the claimed position: a sync was started and may have completed.
     Claimed = 1,
-    /// At or above what is claimed: nobody was ever told that it is on the disk.
+    /// At or above the claimed position: these bytes were never reported as durable.
     AboveClaimed = 2,
 }
 
-/// What stands where the next frame should.
+/// What the scan found where the next frame should be.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(usize)]
 pub enum Finding {
-    /// A. A frame that follows: the log goes on.
+    /// A. A valid next frame.
     GoodFrame = 0,
-    /// B. Nothing, and nothing behind it: zeroes to the end of all files.
+    /// B. Only zeros, to the end of the last file.
     End = 1,
-    /// C. Nothing here (length 0), and bytes behind it.
+    /// C. A length of 0, with non-zero bytes after it.
     Hole = 2,
-    /// D. Bytes that are not a frame that follows.
+    /// D. Bytes that are not a valid next frame.
     BadFrame = 3,
-    /// E. The file, or this part of it, is missing.
+    /// E. The file is missing or too short.
     Missing = 4,
-    /// F. The medium gives an error.
+    /// F. A read error.
     Unreadable = 5,
-    /// G. A segment of our group whose header page names another predecessor: another history, or a leftover.
+    /// G. A segment of this group whose header names another predecessor: another history, or a stale file.
     OtherHistory = 6,
-    /// H. The frames chain, and the one that is certain is not among them: another log of our group.
+    /// H. The chain is valid but lacks the certain frame: this is a different log of the same group.
     NotTheSealedLog = 7,
-    /// I. The hot tier's log ends here, as it should: nothing published, in a segment that is there.
+    /// I. The normal end of the hot log: the segment exists, and no frame is published here.
     HotEnd = 8,
-    /// J. The hot tier shows a published frame that does not follow.
+    /// J. A published frame in the hot tier is invalid.
     HotBadFrame = 9,
-    /// K. The hot tier's next segment is not there.
+    /// K. The next hot segment is missing.
     HotMissing = 10,
-    /// L. The record of a cut says that the log ends here.
+    /// L. A recorded truncation ends the log here.
     CutRecorded = 11,
-    /// M. Both seals of a file are damaged, and what they said decides what the log's end is worth.
+    /// M. Both seals of a file are corrupt, and they would decide the outcome.
     SealsLost = 12,
 }
 
-/// What is done about it.
+/// What recovery does about a finding.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Decision {
     /// The frame belongs to the log.
     Keep,
     /// The log ends here, and nothing is missing.
     CleanEnd,
-    /// Never promised: cut, reported, and whatever bytes are there kept aside.
+    /// The bytes were never reported as durable. Save them to `quarantine/`, truncate and report.
     CutTorn,
-    /// It may have been promised: as [`Decision::CutTorn`], and the node comes back provisional.
+    /// The bytes may have been acknowledged. As [`Decision::CutTorn`], and the node becomes provisional.
     CutProvisional,
-    /// It was promised and is damaged: never cut. The node does not start; the range is to be brought from a peer.
+    /// Durable bytes are damaged. Nothing is truncated, and the node does not start until they are repaired.
     Damage,
 }
 
 impl Finding {
-    /// All of them, in the order of the rows.
+    /// Every finding, in row order.
     pub const ALL: [Self; 13] = [
         Self::GoodFrame,
         Self::End,
@@ -81,7 +87,7 @@ impl Finding {
         Self::SealsLost,
     ];
 
-    /// Its name in reports.
+    /// The name used in reports.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -103,10 +109,10 @@ impl Finding {
 }
 
 impl Zone {
-    /// All of them, in the order of the columns.
+    /// Every zone, in column order.
     pub const ALL: [Self; 3] = [Self::BelowCertain, Self::Claimed, Self::AboveClaimed];
 
-    /// Its name in reports.
+    /// The name used in reports.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -118,7 +124,7 @@ impl Zone {
 }
 
 impl Decision {
-    /// Its name in reports.
+    /// The name used in reports.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -135,10 +141,12 @@ use Decision::{CleanEnd, CutProvisional, CutTorn, Damage, Keep};
 
 /// The table: rows as in [`Finding::ALL`], columns as in [`Zone::ALL`].
 ///
-/// In row B the middle column cuts nothing but the claim: the bytes it spoke of are not there. Rows I to K speak of a hot tier
-/// that is the one of last time; whether it being incomplete lost promises made from memory is decided by the node state
-/// (`NodeState::start`), in every column. In row L the bytes are in `quarantine/` already. Seals are written by turns, with a
-/// sync between them: power that fails tears one of the two, so in row M it is not known what is certain, and nothing is cut.
+/// * Row B, middle column: only the claim is withdrawn, because the claimed bytes do not exist.
+/// * Rows I to K apply to a hot tier that survived. In every column, `NodeState::start` decides
+///   whether an incomplete hot tier has lost entries that were acknowledged from memory.
+/// * Row L: the truncated bytes are already in `quarantine/`.
+/// * Row M: the two seals are written alternately with a sync in between, so a power loss tears at
+///   most one. With both corrupt, the certain position is unknown and nothing may be truncated.
 pub const RECOVERY_TABLE: [[Decision; 3]; 13] = [
     /* A good frame          */ [Keep, Keep, Keep],
     /* B end                 */ [Damage, CutProvisional, CleanEnd],
@@ -155,7 +163,7 @@ pub const RECOVERY_TABLE: [[Decision; 3]; 13] = [
     /* M seals lost          */ [Damage, Damage, Damage],
 ];
 
-/// The table's answer.
+/// Looks up the decision for `finding` in `zone`.
 #[must_use]
 pub const fn decide(finding: Finding, zone: Zone) -> Decision {
     RECOVERY_TABLE[finding as usize][zone as usize]

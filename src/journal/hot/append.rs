@@ -1,4 +1,4 @@
-//! The leader's half: frames written in place.
+//! The leader's side of the hot log: frames are written in place.
 
 use super::{Claim, Here, HotLog};
 use crate::frame::{FrameHeader, Kind, Predecessor, crc, span};
@@ -9,32 +9,32 @@ use crate::types::{Position, Sequence, Term, Timestamp};
 /// Bytes of a publish word.
 const WORD_BYTES: usize = 4;
 
-/// A frame that joined the log.
+/// A frame that was appended to the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Appended {
-    /// Where it stands.
+    /// The position at which it starts.
     pub position: Position,
     /// Its entry number.
     pub sequence: Sequence,
-    /// Where the next one will stand.
+    /// Its end, where the next frame starts.
     pub end: Position,
 }
 
-/// Why no space was given.
+/// Why no space could be claimed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ClaimError {
-    /// The payload would make a frame longer than any may be.
+    /// The payload exceeds the maximum frame size.
     #[error("a payload of {payload_bytes} bytes, at most {limit} fit in a frame")]
     TooLong {
-        /// Bytes asked for.
+        /// The requested payload size.
         payload_bytes: usize,
-        /// Bytes that a frame may carry.
+        /// The maximum payload size, in bytes.
         limit: usize,
     },
     /// The next segment is not ready: try again.
     #[error("no segment is ready after position {position}")]
     NoRoom {
-        /// Where the log stops.
+        /// The end of the log.
         position: Position,
     },
 }
@@ -151,20 +151,20 @@ impl<M: SegmentMemory> HotLog<M> {
         Ok(())
     }
 
-    /// Largest payload of a frame, in bytes: of any frame, and in segments this small.
+    /// The largest payload in bytes, limited by both the frame size and the segment size.
     #[must_use]
     pub fn payload_bytes_max(&self) -> usize {
         self.payload_bytes_max
     }
 
-    /// A payload of this many bytes would find room now.
+    /// Whether a payload of this size can be appended now.
     #[must_use]
     pub fn room_for(&self, payload_bytes: usize) -> bool {
         self.place_for(payload_bytes).is_ok()
     }
 
-    /// Hands out the space of the next frame's payload, in place. [`HotLog::commit`] makes the frame; without it nothing has
-    /// happened, and the next claim gets the same space.
+    /// Reserves space for the next frame's payload, to be written in place. [`HotLog::commit`] appends the
+    /// frame. Without that call the log is unchanged, and the next claim reuses the space.
     ///
     /// # Errors
     /// [`ClaimError`]; nothing has changed.
@@ -186,7 +186,8 @@ impl<M: SegmentMemory> HotLog<M> {
         Ok(&mut body[..payload_bytes])
     }
 
-    /// Makes a frame of what was claimed. Panics when nothing was, or when `term` is older than the log's.
+    /// Appends the claimed payload as a frame. This is not a Raft commit. Panics if nothing is claimed,
+    /// if `kind` is padding, or if `term` is older than the last frame's.
     #[inline]
     pub fn commit(&mut self, kind: Kind, term: Term, timestamp: Timestamp) -> Appended {
         let claim = self.claimed.take().expect("commit follows claim");
@@ -222,7 +223,7 @@ impl<M: SegmentMemory> HotLog<M> {
         Ok(self.commit(kind, term, timestamp))
     }
 
-    /// Where the next frame will stand, and whether the segment before must be padded.
+    /// The position of the next frame, and whether the current segment must be padded first.
     #[inline]
     fn place_for(&self, payload_bytes: usize) -> Result<(Position, bool), ClaimError> {
         let limit = self.payload_bytes_max;
@@ -241,7 +242,7 @@ impl<M: SegmentMemory> HotLog<M> {
         Err(ClaimError::NoRoom { position })
     }
 
-    /// What was written into space that was claimed and not committed must be zeroed one day.
+    /// Abandons a claim, and marks its space as dirty so that it is zeroed later.
     #[cold]
     pub(super) fn drop_claim(&mut self) {
         let Some(claim) = self.claimed.take() else { return };
@@ -252,7 +253,7 @@ impl<M: SegmentMemory> HotLog<M> {
         }
     }
 
-    /// Fills the segment to its end.
+    /// Appends a padding frame that fills the rest of the segment.
     #[cold]
     fn pad(&mut self, term: Term, timestamp: Timestamp) {
         let left = self.segments.bytes() - self.offset(self.tail.position);
@@ -261,7 +262,7 @@ impl<M: SegmentMemory> HotLog<M> {
         self.seal(FrameHeader::new(left as u32, Kind::Padding, term, sequence, timestamp), 0);
     }
 
-    /// Zeroes whatever was ever written behind a padding header at the tail.
+    /// Zeroes the dirty bytes in the body of a padding frame at the tail.
     pub(super) fn clear_padding_body(&mut self) {
         let body = self.offset(self.tail.position) + FRAME_HEADER_BYTES as u64;
         let slot = self.slot();
@@ -271,10 +272,10 @@ impl<M: SegmentMemory> HotLog<M> {
         }
     }
 
-    /// Writes header and checksum in front of a payload that is in place, and publishes.
+    /// Writes the header and checksum in front of a payload that is in place, and publishes the frame.
     ///
-    /// The order of the stores is what a crash relies on: the next publish word is 0 (see [`HotLog::claim`]; padding has none
-    /// behind it) before this one is stored.
+    /// Crash recovery relies on the store order: the next publish word is 0 before this one is stored.
+    /// [`HotLog::claim`] zeroes it. A padding frame has no next word in its segment.
     #[inline(always)]
     fn seal(&mut self, header: FrameHeader, payload_bytes: usize) {
         self.note(header);

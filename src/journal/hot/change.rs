@@ -1,4 +1,4 @@
-//! Segments come and go, and a log is cut.
+//! Adds and retires hot segments, and truncates the hot log.
 
 use core::fmt;
 
@@ -11,36 +11,36 @@ use crate::journal::memory::SegmentMemory;
 use crate::limits::{FRAME_HEADER_BYTES, HOT_SEGMENTS_MAX, HOT_WINDOWS_MIN};
 use crate::types::Position;
 
-/// A segment that was not taken, and why.
+/// A segment that could not be added.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot add the segment: {reason}")]
 pub struct AddError<M> {
-    /// Given back.
+    /// The segment's memory, returned to the caller.
     pub memory: M,
-    /// Why.
+    /// Why it was rejected.
     pub reason: AddRefusal,
 }
 
-/// Why a segment is not taken.
+/// Why a segment was rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AddRefusal {
-    /// It does not follow the last one, or, as the first, does not start at or below the tail's segment.
+    /// It does not follow the last segment, or it is the first and starts above the tail's segment.
     Base {
-        /// Where it would have to start (the first: at or below).
+        /// The required base. For the first segment, the highest allowed base.
         expected: Position,
     },
-    /// Its payload is not of the group's size.
+    /// Its payload size is not the group's segment size.
     Size {
-        /// As found, in bytes.
+        /// Its actual payload size.
         payload_bytes: u64,
     },
-    /// As many are held as may be.
+    /// The log already holds the maximum number of segments.
     Full,
     /// It lies below the tail, and its header page is missing or invalid.
     Header,
-    /// It lies below the tail, and its frames do not lead there.
+    /// It starts below the tail, and its frames are not consistent with the tail.
     Content {
-        /// The first place where they do not.
+        /// The first inconsistent position.
         position: Position,
     },
 }
@@ -61,13 +61,13 @@ impl fmt::Display for AddRefusal {
     }
 }
 
-/// Why a log was not cut.
+/// Why the log was not truncated.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum CutError {
-    /// Below what is held in memory.
+    /// The position is below the part of the log in memory.
     #[error("cannot truncate below position {lowest}, the lowest in memory")]
     BelowHot {
-        /// Lowest position held.
+        /// The lowest position in memory.
         lowest: Position,
     },
     /// Above the end of the log.
@@ -76,22 +76,22 @@ pub enum CutError {
         /// End of the log.
         tail: Position,
     },
-    /// The frame before that position is not the one named, or no frame starts there.
+    /// A different frame ends at that position, or it is not a frame boundary.
     #[error(
         "cannot truncate: {}",
         own.map_or("no frame starts there".to_owned(), |own| format!("a different frame, of term {}, ends there", own.term))
     )]
     OtherLog {
-        /// What stands before it here, if a frame starts there.
+        /// This log's predecessor at that position, if it is a frame boundary.
         own: Option<Predecessor>,
     },
 }
 
 impl<M: SegmentMemory> HotLog<M> {
-    /// Takes the next segment upward. The first one may start anywhere at or below the tail's segment.
+    /// Adds the next segment. The first one may start anywhere at or below the tail's segment.
     ///
-    /// A segment that starts below the tail holds the log's bytes up to there, and whatever lies above the tail in it is
-    /// zeroed. One that starts at or above the tail is zero-filled: a found one must be made anew.
+    /// A segment that starts below the tail must hold the log up to the tail; its bytes above the tail are
+    /// zeroed here. Any other segment must be zero-filled, so an existing one has to be recreated.
     ///
     /// # Errors
     /// [`AddRefusal`], with the memory; nothing has changed.
@@ -130,7 +130,7 @@ impl<M: SegmentMemory> HotLog<M> {
         Ok(())
     }
 
-    /// Learns a segment whose frames are in the log already: walks it up to the tail. Only at start.
+    /// Indexes a segment that already holds frames of the log, up to the tail. Used only at start-up.
     fn adopt(&mut self, slot: &mut Slot<M>) -> Result<(), AddRefusal> {
         let mut before = (self.header.before)(slot.memory.header_mut())
             .filter(|before| before.position == slot.base)
@@ -169,8 +169,8 @@ impl<M: SegmentMemory> HotLog<M> {
         Ok(())
     }
 
-    /// Gives up the oldest segment when the log below `below` is on the disk and nobody needs it hot: it ends at or below
-    /// `below`, and two windows remain between its end and the tail.
+    /// Removes the oldest segment if it ends at or below `below`, and at least two windows below the tail.
+    /// The caller guarantees that the log below `below` is on disk and no longer needed in memory.
     pub fn retire(&mut self, below: Position) -> Option<(Position, M)> {
         let end = self.segments.base()?.plus(self.segments.bytes());
         let kept = end.plus(HOT_WINDOWS_MIN * self.window_bytes);
@@ -180,9 +180,9 @@ impl<M: SegmentMemory> HotLog<M> {
         self.segments.pop_oldest().map(|slot| (slot.base, slot.memory))
     }
 
-    /// Cuts the log behind the frame that `at` describes, and zeroes everything above, published or not.
+    /// Truncates the log after the frame that `at` describes, and zeroes everything above, published or not.
     ///
-    /// Readers on other threads must have stopped reading above `at`: this is the middle of the cut protocol.
+    /// This is one step of the truncation protocol. Other threads must have stopped reading above `at`.
     ///
     /// # Errors
     /// [`CutError`]; nothing has changed.
@@ -213,7 +213,7 @@ impl<M: SegmentMemory> HotLog<M> {
         Ok(())
     }
 
-    /// Zeroes every byte above the tail: placed out of order, or claimed and never committed.
+    /// Zeroes every byte above the tail: data received out of order, and abandoned claims.
     pub fn forget_above_tail(&mut self) {
         self.frontier = [0; 4];
         self.drop_claim();

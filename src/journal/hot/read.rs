@@ -1,4 +1,4 @@
-//! What is below the tail, for sending, applying, and finding one's place. Every slice lies inside the map.
+//! Reads the hot log below its tail, to send, apply and seek. Slices point into the segments' memory.
 
 use zerocopy::FromBytes;
 
@@ -11,17 +11,18 @@ use crate::types::{Position, Sequence};
 /// One contiguous piece of the log, to be sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Chunk<'a> {
-    /// The bytes.
+    /// The log bytes, without the body of a padding frame.
     pub bytes: &'a [u8],
-    /// The range goes on as zeros to the end of the segment: the last frame is padding.
+    /// The last frame is padding, so the range continues as zeros to the end of the segment.
     pub pads: bool,
-    /// First position after the piece, and after the zeros when it pads.
+    /// The first position after the chunk, including any padding.
     pub next: Position,
 }
 
 impl<M: SegmentMemory> HotLog<M> {
-    /// At most `max` bytes of the log from `from` on, and none at or above `to` or the tail. Ends at a segment's end and
-    /// behind a padding header; from inside padding it is empty and pads. None: nothing of that range is held.
+    /// At most `max` bytes starting at `from`, below both `to` and the tail. A chunk ends at a segment
+    /// boundary or after a padding header; inside padding it is empty and has `pads` set. `None` if the
+    /// range is empty or `from` is not in memory.
     #[must_use]
     pub fn chunk(&self, from: Position, to: Position, max: usize) -> Option<Chunk<'_>> {
         let to = to.min(self.tail.position);
@@ -44,15 +45,15 @@ impl<M: SegmentMemory> HotLog<M> {
         Some(Chunk { bytes, pads: false, next: from.plus(length) })
     }
 
-    /// The frames from `from` (where one starts) up to `to`, each as its position, header and payload. Padding is among
-    /// them, without a payload.
+    /// The position, header and payload of each frame from `from`, a frame boundary, up to `to`. Padding
+    /// frames are included, with an empty payload.
     #[must_use]
     pub fn frames(&self, from: Position, to: Position) -> Frames<'_, M> {
         Frames { log: self, rest: &[], at: from, to: to.min(self.tail.position) }
     }
 
-    /// What stands before the frame that starts at `position`. None: no frame starts there, or it is not held. At most one
-    /// step of the sparse index is walked.
+    /// The predecessor of the frame at `position`. `None` if that is not a frame boundary or not in
+    /// memory. Walks at most one interval of the sparse index.
     #[must_use]
     pub fn predecessor_at(&self, position: Position) -> Option<Predecessor> {
         if position == self.tail.position {
@@ -66,7 +67,7 @@ impl<M: SegmentMemory> HotLog<M> {
         (before.position == position).then_some(before)
     }
 
-    /// Where the entry `sequence` stands. None: it is not held, or not written yet.
+    /// The position of entry `sequence`. `None` if it is not in memory or not yet written.
     #[must_use]
     pub fn seek_sequence(&self, sequence: Sequence) -> Option<Position> {
         if sequence > self.tail.sequence || sequence == Sequence(0) {

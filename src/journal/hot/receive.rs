@@ -1,4 +1,10 @@
-//! The follower's half: bytes placed as they come, frames verified in order.
+//! The follower's side of the hot log: bytes are placed as they arrive, and frames are verified in order.
+//!
+//! # Invariants
+//!
+//! * A frame is published only if it continues the checksum chain and its term is not above the
+//!   sender's. This maintains log matching (Raft §5.3) after the divergence search.
+//! * The publish word at the tail stays 0 in memory until its frame is verified.
 
 use zerocopy::FromBytes;
 
@@ -14,54 +20,54 @@ use crate::types::{Position, Received, Term};
 const TERM_START_FRAME_BYTES: u64 =
     (FRAME_HEADER_BYTES + size_of::<TermStart>()).next_multiple_of(FRAME_ALIGNMENT) as u64;
 
-/// How far [`HotLog::verify`] came.
+/// The result of [`HotLog::verify`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Verification {
-    /// Frames that joined the log.
+    /// The number of frames accepted into the log.
     pub frames: usize,
-    /// The frame at the tail, if it does not belong there. Its range is zero again and must be received again.
+    /// Set if the frame at the tail is invalid. Its range was zeroed and must be received again.
     pub bad: Option<BadFrame>,
-    /// Where the frame at the tail ends, by its own account, when only a part of it is here. One that ends above the
-    /// sender's log is a bad one: [`HotLog::reopen`] it.
+    /// The end that the header of a partly received frame at the tail declares. If that is above the
+    /// sender's log, the frame is invalid: call [`HotLog::reopen`].
     pub incomplete: Option<Position>,
 }
 
-/// A frame that arrived and does not belong.
+/// A received frame that failed verification.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct BadFrame {
-    /// Where it stands: the start of the range to receive again.
+    /// Its position: the start of the range to receive again.
     pub position: Position,
     /// End of that range.
     pub reopened_to: Position,
-    /// The rule it broke.
+    /// Why it was rejected.
     pub refusal: Refusal,
 }
 
-/// The rule that a received frame broke.
+/// Why a received frame was rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Refusal {
-    /// One of the format's.
+    /// It violates the frame format or the checksum chain.
     #[error("{0}")]
     Frame(#[source] FrameError),
-    /// Its term is newer than that of the leadership it came from.
+    /// Its term is newer than the sender's.
     #[error("the frame has term {found}, but its sender leads term {highest}")]
     TermAhead {
-        /// As found.
+        /// The frame's term.
         found: Term,
-        /// Newest that may stand in this leadership's log.
+        /// The highest term that the sender's log can contain.
         highest: Term,
     },
-    /// It ends above the sender's log: the caller found out.
+    /// It ends above the sender's log. The caller detects this case.
     #[error("the frame ends after the sender's log")]
     BeyondSender,
 }
 
 impl<M: SegmentMemory> HotLog<M> {
-    /// Copies received bytes to their place above the tail. Only for ranges that were missing, and below
-    /// [`HotLog::end_of_room`]: panics otherwise.
+    /// Copies received bytes to their position. Use it only for ranges that are still missing. Panics
+    /// unless the range lies between the tail and [`HotLog::end_of_room`].
     ///
-    /// The four bytes at the tail itself are kept beside the map until their frame is verified, so that memory never shows a
-    /// frame that was not.
+    /// The publish word at the tail is held in `frontier` until its frame is verified, so the segment
+    /// never shows an unverified frame.
     pub fn place(&mut self, from: Position, bytes: &[u8]) {
         if self.claimed.is_some() {
             self.drop_claim();
@@ -87,8 +93,8 @@ impl<M: SegmentMemory> HotLog<M> {
         }
     }
 
-    /// Lets up to `frames_max` whole frames below `received` join the log, as long as they chain and no term is above
-    /// `highest_term`.
+    /// Accepts up to `frames_max` whole frames below `received`, as long as they continue the chain and
+    /// no term is above `highest_term`.
     ///
     /// The body of a padding frame is never sent: the caller counts the rest of the segment as received.
     pub fn verify(
@@ -122,7 +128,7 @@ impl<M: SegmentMemory> HotLog<M> {
         let position = self.tail.position;
         let word = u32::from_le_bytes(self.frontier);
         let length = match refusal {
-            // Where the next frame would start is not known: what is sure to be wrong is the header.
+            // The length cannot be trusted, so only the header is known to be wrong.
             Refusal::Frame(FrameError::Length { .. }) | Refusal::BeyondSender => 0,
             Refusal::Frame(FrameError::Unpublished) => self.zeros_at_tail(received.0),
             _ => span(word),
@@ -142,7 +148,7 @@ impl<M: SegmentMemory> HotLog<M> {
         BadFrame { position, reopened_to: end, refusal }
     }
 
-    /// The frame at the tail, if it is whole. None: not even its header is.
+    /// Verifies the frame at the tail and returns its header. `None` if more bytes are needed first.
     fn next_frame(
         &self,
         received: Position,
@@ -168,7 +174,8 @@ impl<M: SegmentMemory> HotLog<M> {
         if header.term() > highest {
             return Err(Refusal::TermAhead { found: header.term(), highest });
         }
-        // Padding in front of a term start joins with it: alone it would not be known whose it is, and be cut where logs part.
+        // Accept a new term's padding only once the term start after it has arrived. Alone, its
+        // leadership would be unknown, and a divergence search would truncate it.
         let opens = header.kind == Kind::Padding as u8 && header.term() > self.tail.term;
         if opens && received.0 < position.0 + header.span() + TERM_START_FRAME_BYTES {
             return Ok(None);
@@ -176,9 +183,9 @@ impl<M: SegmentMemory> HotLog<M> {
         Ok(Some(header))
     }
 
-    /// Accepts the verified frame `first` and the good frames after it, up to one that must start
-    /// another run. One store publishes them, after the word behind the run has been taken out of
-    /// memory. Returns their number, at most `frames_max`.
+    /// Accepts the verified frame `first` and the valid frames after it, up to one that must start
+    /// another run. One store publishes them, after the publish word that follows the run has been
+    /// moved to `frontier`. Returns their number, at most `frames_max`.
     fn accept_run(&mut self, first: &FrameHeader, received: Position, frames_max: usize) -> usize {
         let offset = self.offset(self.tail.position);
         if first.kind == Kind::Padding as u8 {
@@ -212,7 +219,7 @@ impl<M: SegmentMemory> HotLog<M> {
         frames
     }
 
-    /// The publish word at `position`, taken out of memory.
+    /// Returns the publish word at `position` and zeroes it in memory.
     fn take_word(&mut self, position: Position) -> [u8; 4] {
         let offset = self.offset(position);
         let Some(slot) = self.segments.at_mut(position) else { return [0; 4] };
@@ -221,7 +228,7 @@ impl<M: SegmentMemory> HotLog<M> {
         word.to_le_bytes()
     }
 
-    /// Bytes from the tail on that are zero, in whole frame alignments, up to `received`.
+    /// The number of zero bytes from the tail towards `received`, in whole alignment blocks.
     fn zeros_at_tail(&self, received: Position) -> u64 {
         let position = self.tail.position;
         let Some(slot) = self.segments.at(position) else { return 0 };

@@ -1,4 +1,4 @@
-//! The segments a hot log holds: contiguous, in a ring, so that a position leads to its segment by a shift and a mask.
+//! A ring of contiguous hot segments. A shift and a mask map a position to its segment.
 
 use crate::frame::Predecessor;
 use crate::journal::index::SparseIndex;
@@ -9,21 +9,21 @@ use crate::types::Position;
 /// The segments, oldest first.
 #[derive(Clone, Hash)]
 pub(super) struct Segments<M> {
-    /// Bytes of a segment's payload, the same as a shift, and what of a position is its offset.
+    /// Payload bytes of a segment. `shift` is its base-2 logarithm, and `mask` extracts an offset.
     bytes: u64,
     shift: u32,
     mask: u64,
-    /// The segment numbered n (its base / its bytes) is at n modulo the length.
+    /// The segment at `base` has the index `base / bytes`, modulo the ring's length.
     ring: Box<[Entry<M>; HOT_SEGMENTS_MAX]>,
     oldest: Position,
     count: usize,
 }
 
-/// A power of two in size, so that its place is found by a shift.
+/// A ring element. Its size is a power of two, so indexing needs only a shift.
 #[derive(Clone, Hash)]
 #[repr(align(128))]
 struct Entry<M> {
-    /// Stays when the segment goes: its memory is taken once.
+    /// Reused for the next segment in this element, so it is allocated only once.
     index: SparseIndex,
     slot: Option<Slot<M>>,
 }
@@ -35,14 +35,14 @@ pub(super) struct Slot<M> {
     pub(super) memory: M,
     /// Above this offset every byte is zero, unless it lies below the tail.
     pub(super) dirty_end: u64,
-    /// Where its padding frame stands.
+    /// The offset of its padding frame.
     pub(super) pad: Option<u64>,
     /// Its header page is filled: a frame was published in it.
     pub(super) entered: bool,
 }
 
 impl<M> Segments<M> {
-    /// None yet, of `bytes` payload each (a power of two).
+    /// An empty ring for segments of `bytes` payload bytes, a power of two.
     pub(super) fn new(bytes: u64) -> Self {
         let entry = |_| Entry { index: SparseIndex::new(bytes), slot: None };
         let ring = Box::new(core::array::from_fn(entry));
@@ -62,7 +62,6 @@ impl<M> Segments<M> {
         self.bytes
     }
 
-    /// How many are held.
     pub(super) fn count(&self) -> usize {
         self.count
     }
@@ -72,7 +71,7 @@ impl<M> Segments<M> {
         (self.count > 0).then_some(self.oldest)
     }
 
-    /// First position above all that is held.
+    /// The end of the newest segment.
     pub(super) fn end(&self) -> Option<Position> {
         (self.count > 0).then(|| self.oldest.plus(self.count as u64 * self.bytes))
     }
@@ -90,7 +89,7 @@ impl<M> Segments<M> {
         (slot.base == position.segment_base(self.bytes)).then_some(slot)
     }
 
-    /// As [`Segments::at`], to be written.
+    /// The mutable form of [`Segments::at`].
     #[inline]
     pub(super) fn at_mut(&mut self, position: Position) -> Option<&mut Slot<M>> {
         let base = position.segment_base(self.bytes);
@@ -104,19 +103,20 @@ impl<M> Segments<M> {
         (position.0 >> self.shift) as usize % HOT_SEGMENTS_MAX
     }
 
-    /// The segment of a number that is known to be held.
+    /// The segment with this number. Panics if the ring has none.
     #[inline]
     pub(super) fn numbered(&mut self, number: usize) -> &mut Slot<M> {
         self.ring[number % HOT_SEGMENTS_MAX].slot.as_mut().expect("a segment that is held")
     }
 
-    /// The index over the segment of `position`; empty, or of another one, unless that is held.
+    /// The sparse index of the segment at `position`. If the ring does not hold that segment, the
+    /// index is empty or belongs to another one.
     #[inline]
     pub(super) fn index(&self, position: Position) -> &SparseIndex {
         &self.ring[self.number(position)].index
     }
 
-    /// Takes note of a frame. Returns where the next one stands of which the index wants to know.
+    /// Records a frame in the index. Returns the position at which the next index entry is due.
     pub(super) fn record(&mut self, before: Predecessor) -> Position {
         let number = self.number(before.position);
         let index = &mut self.ring[number].index;
@@ -124,12 +124,12 @@ impl<M> Segments<M> {
         index.next()
     }
 
-    /// Forgets what the index says of frames at or above `position` in the segment of `within`.
+    /// Removes the index entries at or above `position` from the segment that holds `within`.
     pub(super) fn cut_index(&mut self, within: Position, position: Position) {
         self.ring[self.number(within)].index.cut(position);
     }
 
-    /// Adds the next segment upward; the first may stand anywhere.
+    /// Adds the next segment. The first one may have any base.
     pub(super) fn push(&mut self, slot: Slot<M>) {
         assert!(self.count < HOT_SEGMENTS_MAX && self.end().is_none_or(|end| end == slot.base));
         if self.count == 0 {
@@ -140,7 +140,6 @@ impl<M> Segments<M> {
         self.ring[number].slot = Some(slot);
     }
 
-    /// Gives up the oldest.
     pub(super) fn pop_oldest(&mut self) -> Option<Slot<M>> {
         let number = self.number(self.oldest);
         let slot = self.ring[number].slot.take()?;
@@ -150,12 +149,12 @@ impl<M> Segments<M> {
         Some(slot)
     }
 
-    /// All of them, oldest first.
+    /// The segments, oldest first.
     pub(super) fn iter(&self) -> impl DoubleEndedIterator<Item = &Slot<M>> {
         (0..self.count as u64).filter_map(|n| self.at(Position(self.oldest.0 + n * self.bytes)))
     }
 
-    /// All of them, in no order.
+    /// The segments, in no particular order.
     pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Slot<M>> {
         self.ring.iter_mut().filter_map(|entry| entry.slot.as_mut())
     }

@@ -1,11 +1,14 @@
-//! What a person does to the log of a node that does not run: bring it in order, or cut it.
+//! Operator actions on the log of a stopped node: recover it, or truncate it.
 //!
-//! Either is a start of the node that nothing follows, and an orderly stop. Recovery does all the writing: a cut is recorded
-//! in the node state, as the sync thread records one, and recovery finishes it. So whatever a crash leaves is the log as it
-//! was, or one that the next start, or the next try, brings to its end.
+//! Each action is a start of the node followed at once by a clean stop. A truncation is recorded in
+//! the node state, as the sync thread would record it, and recovery then carries it out.
 //!
-//! Whoever cuts by hand takes away what the node may have promised. In the same write as the cut the node takes a new
-//! incarnation and is provisional: it neither votes nor counts until it has been re-admitted.
+//! # Invariants
+//!
+//! * A crash leaves either the unchanged log, or a truncation that the next start or attempt finishes.
+//! * The suffix is saved to `quarantine/` before the truncation is recorded.
+//! * A manual truncation may remove acknowledged entries. The write that records it therefore also
+//!   gives the node a new incarnation and makes it provisional.
 
 use std::collections::BTreeMap;
 
@@ -26,38 +29,39 @@ use crate::journal::segment_header::{Content, SegmentHeader};
 use crate::journal::snapshot::{snapshots, verify};
 use crate::types::{CutEpoch, Position, Sequence};
 
-/// A log that is in order, and its node, stopped in order.
+/// The result of recovering a log and stopping its node cleanly.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct InOrder {
-    /// What was found and done.
+    /// What recovery found and did.
     pub report: RecoveryReport,
-    /// What the node starts with next time.
+    /// The node state that the next start will read.
     pub state: NodeState,
 }
 
-/// What a cut by hand takes away.
+/// The suffix that a manual truncation removes.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Taken {
-    /// The log's end after it.
+    /// The end of the log after the truncation.
     pub at: Predecessor,
-    /// End of the bytes behind it.
+    /// The end of the removed bytes.
     pub end: Position,
-    /// The last entry among them that can still be read.
+    /// The last removed entry that is still readable.
     pub last: Sequence,
-    /// The file that keeps them; none: there are no bytes, or nothing was cut yet.
+    /// The quarantine file. `None` if the suffix is empty or this is a dry run.
     pub kept_at: Option<String>,
 }
 
-/// Why a log was not cut by hand. It is as it was.
+/// Why a manual truncation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CutError {
-    /// No entry that can be proven ends there.
+    /// No valid entry ends at the requested position.
     #[error("no valid entry ends at position {position}")]
     NoEntry {
-        /// Where the log was to end.
+        /// The requested end of the log.
         position: Position,
     },
-    /// The log's beginning has left, and no good snapshot stands between it and the cut: the node could not start.
+    /// The start of the log was purged, and no valid snapshot lies between the first position and
+    /// the truncation point. The node could not start afterwards.
     #[error(
         "the log begins at position {first}, and no valid snapshot that covers the earlier entries would remain"
     )]
@@ -65,10 +69,10 @@ pub enum CutError {
         /// Where the log begins.
         first: Position,
     },
-    /// There is no node state: nobody can be told that it may have forgotten.
+    /// There is no node state in which to record the loss.
     #[error("the directory has no node state: no node has run in it")]
     NoState,
-    /// As a start is refused.
+    /// Recovery failed, as it would at a normal start.
     #[error("{0}")]
     Recovery(#[source] RecoveryError),
 }
@@ -79,7 +83,7 @@ impl From<RecoveryError> for CutError {
     }
 }
 
-/// What a start would find and do. Nothing is changed, and what is kept aside has no name yet.
+/// Dry run of recovery: reports what a start would find and do. Quarantine files have no names yet.
 ///
 /// # Errors
 /// As [`recover`].
@@ -96,7 +100,7 @@ pub fn foresee<D: Disk, H: HotTier>(
     Ok(report)
 }
 
-/// Brings the log in order as a start does, and stops the node.
+/// Recovers the log as a start does, then records a clean stop.
 ///
 /// # Errors
 /// As [`recover`].
@@ -113,7 +117,7 @@ pub fn bring_in_order<D: Disk, H: HotTier>(
     Ok(InOrder { report: recovered.report, state: stopped.map_err(RecoveryError::NodeState)? })
 }
 
-/// What cutting the log behind `at` would take away. Nothing is changed.
+/// Dry run of a truncation: reports what truncating the log after `at` would remove.
 ///
 /// # Errors
 /// [`CutError`].
@@ -128,10 +132,11 @@ pub fn foresee_cut<D: Disk, H: HotTier>(
     Ok(Plan::new(disk, hot, settings, previous, boot, at)?.taken)
 }
 
-/// Cuts the log behind `at`: what stands there is kept in `quarantine/`, the node may have forgotten, and the log is in order.
+/// Truncates the log after `at`, saves the suffix to `quarantine/`, makes the node provisional and
+/// recovers the log.
 ///
 /// # Errors
-/// [`CutError`]. After one of the host the cut may be recorded already: the next start, or another try, finishes it.
+/// [`CutError`]. After an I/O error the truncation may be recorded; the next start or attempt finishes it.
 pub fn cut_by_hand<D: Disk, H: HotTier>(
     disk: &D,
     hot: &mut H,
@@ -150,11 +155,11 @@ pub fn cut_by_hand<D: Disk, H: HotTier>(
     Ok((taken, bring_in_order(disk, hot, settings, store, boot)?))
 }
 
-/// A cut, thought through to its end.
+/// A truncation that has been validated but not yet written.
 struct Plan<'a, D: Disk, M> {
-    /// The node state that records it.
+    /// The node state that records the truncation.
     state: NodeState,
-    /// Of the file that keeps what is cut.
+    /// The header of the quarantine file.
     header: SegmentHeader,
     suffix: Suffix<'a, D, M>,
     taken: Taken,
@@ -182,7 +187,7 @@ impl<'a, D: Disk, M: SegmentMemory> Plan<'a, D, M> {
         let mut state = NodeState::start(previous, settings.group, settings.node, input).state;
         let recorded = state.truncate(Truncation { at, epoch });
         recorded.map_err(|refused| RecoveryError::NodeState(NodeStateError::Refused(refused)))?;
-        // Recovery is asked what it would make of the record, before it is written.
+        // Scan with the new state before writing it, to check that recovery would accept it.
         let scan = scan::examine(disk, hot, settings, Some(&state), same_tier)?;
         if scan.stop.finding != Finding::CutRecorded {
             return Err(CutError::NoEntry { position: at.position });
@@ -205,14 +210,14 @@ impl<'a, D: Disk, M: SegmentMemory> Plan<'a, D, M> {
         let last_byte = suffix.hot_end(at.position).max(beyond).unwrap_or(at.position);
         let top = Position(u64::MAX);
         let read = follow_chain(&suffix, settings.segment_bytes, at, header.generation, top).tail;
-        // An entry may end with zeroes.
+        // The last entry may end in zeros, after the last non-zero byte.
         let end = read.position.max(last_byte);
         let taken = Taken { at, end, last: read.sequence, kept_at: None };
         Ok(Self { state, header, suffix, taken })
     }
 }
 
-/// A log whose beginning has left starts from a snapshot, and one above its end is none of it.
+/// A log with a purged prefix needs a valid snapshot between its first position and its new end.
 fn has_snapshot<D: Disk, M, V>(
     disk: &D,
     settings: &RecoverySettings,
@@ -228,7 +233,7 @@ fn has_snapshot<D: Disk, M, V>(
     if good { Ok(()) } else { Err(CutError::NoSnapshot { first }) }
 }
 
-/// What stands behind a cut, in either tier.
+/// Reads the bytes after a truncation point, from the files and the hot tier.
 struct Suffix<'a, D: Disk, M> {
     files: LogFiles<'a, D>,
     segment_bytes: u64,
@@ -246,12 +251,12 @@ impl<'a, D: Disk, M: SegmentMemory> Suffix<'a, D, M> {
         let first = at.position.segment_base(segment_bytes);
         let listed = hot.list().map_err(io_error("listing", "the hot tier"))?;
         let above = listed.into_iter().filter(|&base| same_tier && base >= first);
-        // One of another size is no segment of this log.
+        // Opening fails for a segment of another size, which is not part of this log.
         let hot = above.filter_map(|base| Some((base, hot.open(base).ok()?.0))).collect();
         Ok(Self { files: LogFiles::new(disk, segment_bytes), segment_bytes, hot })
     }
 
-    /// End of the last hot byte above `at` that is not zero.
+    /// The end of the last non-zero byte above `at` in the hot tier.
     fn hot_end(&self, at: Position) -> Option<Position> {
         self.hot.iter().rev().find_map(|(&base, memory)| {
             let bytes = memory.bytes(0, self.segment_bytes as usize);
@@ -262,13 +267,13 @@ impl<'a, D: Disk, M: SegmentMemory> Suffix<'a, D, M> {
 }
 
 impl<D: Disk, M: SegmentMemory> LogBytes for Suffix<'_, D, M> {
-    /// Both tiers hold the same bytes, or none yet: what the disk lacks is in the hot tier.
+    /// The files hold either the same bytes as the hot tier or zeros, so the hot tier fills the gaps.
     fn read(&self, position: Position, bytes: &mut [u8]) -> std::io::Result<usize> {
         let base = position.segment_base(self.segment_bytes);
         let left = base.plus(self.segment_bytes).since(position) as usize;
         let length = bytes.len().min(left);
         let bytes = &mut bytes[..length];
-        // What cannot be read cannot be kept: it counts as nothing, as when recovery cuts.
+        // Unreadable bytes cannot be saved. They count as zeros, as in a truncation by recovery.
         let read = self.files.read(position, bytes).unwrap_or(0);
         bytes[read..].fill(0);
         if let Some(memory) = self.hot.get(&base) {

@@ -1,4 +1,4 @@
-//! Where exactly a log is damaged: from the first frame that cannot be proven to the first that can be again.
+//! Locates damage in a log. A range runs from the first invalid frame to where the chain resumes.
 
 use core::fmt;
 use std::collections::BTreeMap;
@@ -14,23 +14,23 @@ use crate::limits::{FRAME_ALIGNMENT, FRAME_BYTES_MAX, FRAME_HEADER_BYTES};
 use crate::types::Position;
 use zerocopy::FromBytes;
 
-/// Ranges listed, at most: an operator needs the first ones, and a peer sends whole ranges anyway.
+/// The most ranges reported. An operator needs only the first ones, and a peer sends whole ranges.
 const RANGES_MAX: usize = 64;
 
-/// Bytes of the log that were durable and cannot be proven any more.
+/// A range of the log that was durable and no longer passes verification.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DamagedRange {
-    /// The file in which it begins.
+    /// The file in which the range begins.
     pub file: String,
-    /// Where in that file.
+    /// The byte offset in that file.
     pub offset: u64,
-    /// First position that is not proven.
+    /// The first position that fails verification.
     pub from: Position,
-    /// First position behind it at which the chain goes on, or the end of what is certain.
+    /// The position at which the chain resumes, or else the certain position.
     pub to: Position,
-    /// What was found.
+    /// What the scan found at `from`.
     pub finding: Finding,
-    /// The rule that the frame there broke, if it is one.
+    /// Why the frame at `from` is invalid, if there is a frame.
     pub frame: Option<FrameError>,
 }
 
@@ -56,7 +56,7 @@ impl fmt::Display for DamagedRange {
     }
 }
 
-/// All damaged ranges below what is certain.
+/// The damaged ranges below the certain position.
 pub(super) fn ranges<D: Disk, M, V>(
     disk: &D,
     settings: &RecoverySettings,
@@ -102,8 +102,8 @@ pub(super) fn ranges<D: Disk, M, V>(
     ranges
 }
 
-/// Entries on the disk from the log's end up to `end`, as far as they can be told apart: frames from whose checksum the next
-/// one's follows, and one that ends where the bytes do.
+/// Counts the recognisable entries on disk between the tail and `end`. A frame counts if the next
+/// frame chains from its checksum, or if it reaches `end`.
 pub(super) fn count_entries<D: Disk, M, V>(
     disk: &D,
     settings: &RecoverySettings,
@@ -154,8 +154,8 @@ impl<'a, D: Disk> Search<'a, D> {
         }
     }
 
-    /// Where the chain goes on behind the bad frame that follows `before`: a stored checksum from which the next frame's
-    /// checksum follows, or the header page of the next segment.
+    /// Finds where the chain resumes after the invalid frame that follows `before`: at a stored checksum
+    /// from which the next frame chains, or else at the header page of the next segment.
     pub(super) fn resume(&mut self, before: Predecessor) -> Option<Predecessor> {
         let segment_bytes = self.settings.segment_bytes;
         let end = before.position.segment_base(segment_bytes).plus(segment_bytes);
@@ -172,7 +172,7 @@ impl<'a, D: Disk> Search<'a, D> {
         Some(next.before)
     }
 
-    /// The place behind something at `at` that looks like a frame later than `before`.
+    /// If the bytes at `at` look like the header of a frame later than `before`, returns that frame's end.
     fn candidate(
         &mut self,
         before: Predecessor,
@@ -190,11 +190,11 @@ impl<'a, D: Disk> Search<'a, D> {
             && header.term() >= before.term
             && header.sequence() >= before.sequence;
         let after = Predecessor { position: at, ..before }.after(&header);
-        // No entry can follow a number at the end of all numbers.
+        // No entry can follow a frame whose numbers are already at their maximum.
         Some(after).filter(|after| plausible && after.is_possible())
     }
 
-    /// A frame follows from `after`, or a segment says it begins there.
+    /// Whether a valid frame follows `after`, or a segment header names `after` as its predecessor.
     fn continues(&mut self, after: Predecessor) -> bool {
         if let Some(header) = self.files.get(&after.position).and_then(|f| f.header) {
             return header.before == after;

@@ -1,8 +1,12 @@
-//! A node that does not run gives up all that it has, and stays the node that it was: it takes everything from its group.
+//! Discards the whole log and all snapshots of a stopped node, which then catches up from its group.
 //!
-//! An emptied data directory would do as well, but for what the node has promised: its votes, its term, and that it was part of
-//! a group that was founded. That stays here, so that it neither votes twice nor founds anything. What it acknowledged it no
-//! longer has: it is provisional before the first file leaves.
+//! Unlike emptying the data directory, this keeps the node state.
+//!
+//! # Invariants
+//!
+//! * The term, the vote and the record of the bootstrap survive, so the node neither votes twice in
+//!   a term nor bootstraps a new group.
+//! * The node is durably provisional before the first file is moved.
 
 use super::{Boot, InOrder, RecoveryError, RecoverySettings, bring_in_order, io_error, scan};
 use crate::frame::Predecessor;
@@ -15,13 +19,12 @@ use crate::journal::snapshot::{set_aside, snapshots};
 use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::types::{CutEpoch, Position};
 
-/// Moves the whole log and all snapshots to `quarantine/`, and leaves an empty log in order.
+/// Moves the whole log and all snapshots to `quarantine/`, and leaves a recovered, empty log.
 ///
-/// Wherever it is stopped the node has forgotten, durably, and what is left is the beginning of its log: the same can be done
-/// again.
+/// An interrupted call leaves a prefix of the log, and can be repeated.
 ///
 /// # Errors
-/// As a start is refused; then nothing was moved.
+/// As for a normal start. If the initial recovery fails, nothing has been moved.
 pub fn give_up_all<D: Disk, H: HotTier>(
     disk: &D,
     hot: &mut H,
@@ -29,7 +32,7 @@ pub fn give_up_all<D: Disk, H: HotTier>(
     store: &NodeStateStore<D::File>,
     boot: Boot,
 ) -> Result<InOrder, RecoveryError> {
-    // All of it is in the files then.
+    // Recover first, so that the whole log is in the files and none of it only in the hot tier.
     let previous = bring_in_order(disk, hot, settings, store, boot)?.state;
     let epoch = CutEpoch(scan::newest_epoch(disk, settings, Some(&previous))?.0 + 1);
     let input = StartInput {
@@ -50,7 +53,7 @@ pub fn give_up_all<D: Disk, H: HotTier>(
     bring_in_order(disk, hot, settings, store, boot)
 }
 
-/// The newest segment first: what a crash leaves follows from the log's beginning.
+/// Moves the newest segment first, so that a crash leaves a prefix of the log.
 fn move_log<D: Disk>(disk: &D) -> Result<(), RecoveryError> {
     let names = disk.list().map_err(io_error("listing", "the data directory"))?;
     let mut bases: Vec<_> = names.iter().filter_map(|name| parse_segment_name(name)).collect();
@@ -66,7 +69,7 @@ fn move_log<D: Disk>(disk: &D) -> Result<(), RecoveryError> {
     Ok(())
 }
 
-/// One that was only prepared is worth nothing.
+/// Moves a segment to `quarantine/`, or deletes it if it was only preallocated.
 fn move_segment<D: Disk>(disk: &D, name: &str) -> std::io::Result<()> {
     let mut page = [0; SEGMENT_HEADER_BYTES];
     let read = disk.open(name)?.read_at(&mut page, 0)?;

@@ -1,4 +1,4 @@
-//! The hot segments as the core wants them: what the durable files hold, and zeroes above.
+//! Rebuilds the hot segments for the core thread: the bytes of the segment files, then zeros.
 
 use std::collections::BTreeMap;
 
@@ -16,8 +16,8 @@ type Segments<H> = Vec<(Position, <H as HotTier>::Memory, <H as HotTier>::View)>
 
 /// Fills hot segments for the last `settings.hot_bytes` of the log, and removes all others.
 ///
-/// The segments of a hot tier that was intact are filled again in place, with the bytes they had: until then, or until the
-/// state says otherwise, they may not be missing.
+/// The segments of an intact hot tier are refilled in place with the same bytes. The node state
+/// relies on that tier, so they must not be missing if the process crashes during this step.
 pub(super) fn rebuild<D: Disk, H: HotTier>(
     disk: &D,
     hot: &mut H,
@@ -29,7 +29,7 @@ pub(super) fn rebuild<D: Disk, H: HotTier>(
     let tail = scan.tail.position;
     let tail_base = tail.segment_base(segment_bytes);
     let most = (HOT_SEGMENTS_MAX as u64 / 2 - 1) * segment_bytes;
-    // What may still have to be applied is hot too: it is read from there.
+    // Entries that may still have to be applied are read from the hot tier, so load them too.
     let below = Position(tail.0.saturating_sub(settings.hot_bytes));
     let below = below.min(scan.marks.commit.position());
     let first = below
@@ -56,7 +56,7 @@ pub(super) fn rebuild<D: Disk, H: HotTier>(
     Ok(segments)
 }
 
-/// A hot segment that is there, or a new one; and whether it was there.
+/// Opens the hot segment at `base`, or creates it. The flag is true if it already existed.
 fn open<H: HotTier>(
     hot: &mut H,
     settings: &RecoverySettings,
@@ -70,7 +70,7 @@ fn open<H: HotTier>(
     if listed.contains(&base) {
         match hot.open(base) {
             Ok((memory, view)) => return Ok((memory, view, true)),
-            // Of another size, or unreadable: of no use to anybody.
+            // It has the wrong size or is unreadable, so replace it.
             Err(_) => hot.remove(base).map_err(io_error("removing hot segment", base))?,
         }
     }
@@ -127,7 +127,7 @@ fn fill<D: Disk, M: SegmentMemory>(
     Ok(())
 }
 
-/// Stores the publish word of every frame below `end` as the core would have: readers see them then.
+/// Stores the publish word of every frame below `end`, which makes the frames visible to readers.
 fn publish<M: SegmentMemory>(memory: &mut M, end: u64) {
     let mut offset = 0;
     while offset < end {

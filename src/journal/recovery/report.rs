@@ -1,4 +1,4 @@
-//! What recovery found and did, for people and for programs.
+//! The report of what recovery found and did.
 
 use core::fmt;
 
@@ -9,60 +9,60 @@ use crate::types::{Incarnation, Position, Sequence};
 
 /// What recovery found and did. Its `Display` is one line of `key=value` pairs.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[allow(clippy::struct_excessive_bools)] // each is a fact of its own
+#[allow(clippy::struct_excessive_bools)] // the flags are independent
 pub struct RecoveryReport {
     /// End of the log.
     pub tail: Position,
     /// Sequence of its last entry.
     pub sequence: Sequence,
-    /// Why it ends there.
+    /// Why the log ends there.
     pub finding: Finding,
-    /// Where that is.
+    /// The zone in which the log ends.
     pub zone: Zone,
-    /// What was decided.
+    /// The recovery table's decision.
     pub decision: Decision,
-    /// End of what was certain.
+    /// The certain position before recovery: known to be synced.
     pub certain: Position,
-    /// End of what was claimed.
+    /// The claimed position before recovery: possibly synced.
     pub claimed: Position,
     /// Bytes that were only in the hot tier and are on the disk now.
     pub from_hot_bytes: u64,
-    /// Bytes of old segments that were passed over, and are left to the scrub.
+    /// Bytes of old segments that were skipped and left to the scrub.
     pub unread_bytes: u64,
-    /// Position at which the disk's bytes were bad below the end of the log, and good in the hot tier.
+    /// Where the files were corrupt and the hot tier supplied valid bytes instead.
     pub repaired_at: Option<Position>,
-    /// Segment files written anew.
+    /// Base positions of the segment files that were rewritten.
     pub rewritten: Vec<Position>,
-    /// What was cut, if anything.
+    /// The truncated suffix, if any.
     pub cut: Option<CutReport>,
-    /// Segment files that did not adjoin the log, where they are now.
+    /// The new names of segment files that did not adjoin the log and were moved to `quarantine/`.
     pub moved: Vec<String>,
-    /// A cut that was recorded before the crash has been finished.
+    /// Recovery finished a truncation that had been recorded earlier.
     pub finished_cut: bool,
-    /// The last stop was an orderly one.
+    /// The last shutdown was clean.
     pub clean_start: bool,
-    /// The hot tier is the one of last time, and whole.
+    /// The hot tier of the last run survived and is complete.
     pub hot_intact: bool,
-    /// Segment files were found and no node state: whatever this node promised is unknown.
+    /// There are segment files but no node state, so the node's earlier term and vote are unknown.
     pub state_missing: bool,
-    /// The node is provisional from here on.
+    /// The node starts as provisional.
     pub provisional: bool,
-    /// Its incarnation.
+    /// The node's incarnation after this start.
     pub incarnation: Incarnation,
 }
 
-/// Bytes that recovery took out of the log.
+/// The suffix that recovery truncated.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CutReport {
-    /// First byte cut.
+    /// The first truncated position.
     pub from: Position,
-    /// End of the bytes found.
+    /// The end of the truncated bytes.
     pub to: Position,
-    /// Whole frames among them, as far as they can be told apart.
+    /// The number of recognisable whole frames in the suffix.
     pub entries: u64,
-    /// The file that keeps them.
+    /// The quarantine file that holds the suffix.
     pub kept_at: String,
-    /// They may have been promised.
+    /// The suffix may have been acknowledged.
     pub promised: bool,
 }
 

@@ -1,4 +1,10 @@
-//! Reads the files, follows the chain, and finds where and why it stops.
+//! The read-only step of recovery: follows the checksum chain and finds where and why it stops.
+//!
+//! # Invariants
+//!
+//! * A frame that reaches the certain position is accepted only if it is the frame recorded there.
+//! * The hot tier is read only if it is the one of the last run, in the same boot of the machine.
+//! * A recorded truncation overrides the seals of older epochs.
 
 use core::ops::Range;
 use std::collections::BTreeMap;
@@ -28,24 +34,24 @@ use crate::types::{Commit, CutEpoch, Generation, Leadership, Position};
 /// Bytes read at a time: more than the largest frame.
 pub(super) const READ_BYTES: usize = 2 * 1024 * 1024;
 const _: () = assert!(READ_BYTES >= FRAME_BYTES_MAX);
-/// Ending of a file that recovery was about to put in the place of another.
+/// Suffix of a replacement file that recovery has not yet renamed into place.
 pub(super) const NEW_SUFFIX: &str = ".new";
 
-/// A segment file as found.
+/// What the header page and length of a segment file show.
 pub(super) struct Found {
     pub(super) length: u64,
-    /// `None`: the page cannot be read or is torn or blank.
+    /// `None` if the page is unreadable, torn or blank.
     pub(super) header: Option<SegmentHeader>,
     /// The magic or version is corrupt. `header` was read with both restored.
     pub(super) restored: bool,
     /// The page was never written.
     pub(super) blank: bool,
     pub(super) seal: Option<Seal>,
-    /// Both its seals are damaged.
+    /// Both of the file's seals are corrupt.
     pub(super) seals_lost: bool,
 }
 
-/// What is known about the end of the log before looking at it.
+/// What the seals and the node state record about the end of the log.
 #[derive(Clone, Copy)]
 pub(super) struct Marks {
     pub(super) certain: Predecessor,
@@ -53,36 +59,36 @@ pub(super) struct Marks {
     pub(super) commit: Commit,
     pub(super) seal_number: u64,
     pub(super) epoch: CutEpoch,
-    /// A cut is recorded and not finished: the log ends here.
+    /// The point of a truncation that is recorded but not finished. The log ends here.
     pub(super) limit: Option<Predecessor>,
 }
 
-/// Everything the examination found out.
+/// The result of the scan.
 pub(super) struct Scan<M, V> {
-    /// The lowest position that must be there.
+    /// The lowest position that must be present.
     pub(super) log_start: Position,
     pub(super) files: BTreeMap<Position, Found>,
-    /// Left by an earlier recovery that was cut short.
+    /// Temporary files left by an interrupted recovery.
     pub(super) leftovers: Vec<String>,
     pub(super) marks: Marks,
     pub(super) first_generation: Generation,
     pub(super) terms: TermTable,
-    /// What stands before each segment that the log has entered, and the generation there.
+    /// The predecessor and generation at the base of each segment that the log has entered.
     pub(super) bases: BTreeMap<Position, (Predecessor, Generation)>,
     pub(super) unread_bytes: u64,
-    /// End of the good frames on the disk, and why they end.
+    /// The end of the valid frames on disk.
     pub(super) durable_end: Predecessor,
     pub(super) durable_stop: Stop,
-    /// End of the log, and why it ends.
+    /// The end of the log, including frames that are only in the hot tier.
     pub(super) tail: Predecessor,
     pub(super) stop: Stop,
     pub(super) zone: Zone,
     pub(super) decision: Decision,
-    /// End of the last byte on the disk that is not zero, if it is above the tail.
+    /// The end of the last non-zero byte on disk, if it is above the tail.
     pub(super) beyond: Option<Position>,
-    /// Files above the log that do not adjoin what is kept, and were written to.
+    /// Non-blank segment files above the log that are separated from it by a missing file.
     pub(super) strays: Vec<Position>,
-    /// The file whose seals would say what this stop is worth, if both are damaged.
+    /// The file whose seals would decide the outcome, if both of them are corrupt.
     pub(super) lost_seals: Option<Position>,
     pub(super) hot: BTreeMap<Position, (M, V)>,
     pub(super) hot_whole: bool,
@@ -95,7 +101,7 @@ impl<M, V> Scan<M, V> {
     }
 }
 
-/// Reads everything, changes nothing.
+/// Scans the segment files, and the hot tier if `same_tier`. Writes nothing.
 pub(super) fn examine<D: Disk, H: HotTier>(
     disk: &D,
     hot: &mut H,
@@ -110,7 +116,7 @@ pub(super) fn examine<D: Disk, H: HotTier>(
     let (mut start, mut terms) = (Predecessor::genesis(settings.group), TermTable::new([]));
     if let Some(header) = first.filter(|_| log_start > Position(0)) {
         start = header.before;
-        // The last frame that has left was of it: where two logs part may be just there.
+        // Record the leadership of the last purged frame: a divergence search may end exactly there.
         let leadership = Leadership { generation: header.generation, term: start.term };
         terms.push(leadership, Position(log_start.0 - FRAME_ALIGNMENT as u64));
     }
@@ -177,8 +183,8 @@ pub(super) fn examine<D: Disk, H: HotTier>(
     Ok(scan)
 }
 
-/// Where the log begins: at its birth, or, where segments have left, with the oldest file that is there, if a snapshot covers
-/// all before it.
+/// Where the log begins: at the oldest written segment if a snapshot covers everything before it,
+/// and otherwise at `settings.log_start`.
 fn log_start<D: Disk>(
     disk: &D,
     settings: &RecoverySettings,
@@ -196,7 +202,7 @@ fn log_start<D: Disk>(
     Ok(if covered { lowest } else { settings.log_start })
 }
 
-/// Below this nothing is replayed, cut or made hot again.
+/// The position below which nothing is replayed, truncated or loaded into the hot tier.
 fn old_end<D: Disk>(
     disk: &D,
     settings: &RecoverySettings,
@@ -208,7 +214,7 @@ fn old_end<D: Disk>(
     Ok(Position(needed.0.saturating_sub(settings.read_back_bytes.max(settings.hot_bytes))))
 }
 
-/// Of a log whose beginning is in neither tier, with files of it further on, nothing is left that could be answered for.
+/// Fails if the start of the log is in neither tier although later segment files exist.
 fn has_start<M, V>(scan: &Scan<M, V>) -> Result<(), RecoveryError> {
     let written = scan.files.iter().find(|(_, found)| found.header.is_some());
     match written {
@@ -233,7 +239,7 @@ fn zone(marks: &Marks, position: Position) -> Zone {
     }
 }
 
-/// What "nothing here" is called, now that it is known whether there is anything behind it.
+/// Refines an `End` or `Missing` finding, given whether any data lies `beyond` the stop.
 fn name_nothing(
     stop: Stop,
     beyond: bool,
@@ -244,7 +250,7 @@ fn name_nothing(
     let base = position.segment_base(settings.segment_bytes);
     let finding = match (stop.finding, beyond) {
         (Finding::End, true) => Finding::Hole,
-        // A file that ends early, or is not there, with nothing behind it: at its base that is just the end of the log.
+        // A missing file is the normal end of the log if the log ends at its base and nothing follows.
         (Finding::Missing, false) if position == base && !files.contains_key(&base) => Finding::End,
         (finding, _) => finding,
     };
@@ -287,7 +293,7 @@ fn look<D: Disk>(
     let file = disk.open(name).map_err(io_error("opening", name))?;
     let length = file.length().map_err(io_error("measuring", name))?;
     let mut page = [0; SEGMENT_HEADER_BYTES];
-    // A file shorter than the page reads as if zeroes followed.
+    // A file shorter than the page reads as if padded with zeros.
     if file.read_at(&mut page, 0).is_err() {
         let (header, seal) = (None, None);
         return Ok(Found {
@@ -314,7 +320,7 @@ fn look<D: Disk>(
     Ok(Found { length, header, restored, blank, seal, seals_lost })
 }
 
-/// Number of the newest cut that the seals or the node state know of.
+/// The highest truncation epoch in the seals and the node state.
 pub(super) fn newest_epoch<D: Disk>(
     disk: &D,
     settings: &RecoverySettings,
@@ -326,7 +332,7 @@ pub(super) fn newest_epoch<D: Disk>(
     Ok(sealed.max(recorded).unwrap_or_default())
 }
 
-/// The newest seal, lowered by a recorded cut that is not finished, raised by a clean mark.
+/// The marks of the newest seal, raised by a clean-shutdown mark and lowered by an unfinished truncation.
 fn marks(
     files: &BTreeMap<Position, Found>,
     previous: Option<&NodeState>,
@@ -353,7 +359,7 @@ fn marks(
     if let Some(cut) = previous.and_then(|state| state.truncation)
         && cut.epoch > marks.epoch
     {
-        // The record is written when everything below the cut is durable, and voids what older seals say.
+        // A truncation is recorded only once the log below it is durable. It voids older seals.
         marks.certain = cut.at;
         marks.claimed = cut.at;
         marks.commit = marks.commit.min(Commit(cut.at.position));
@@ -363,12 +369,13 @@ fn marks(
     marks
 }
 
-/// Follows the chain.
+/// A cursor that follows the checksum chain.
 struct Walk<'a> {
     segment_bytes: u64,
     files: &'a BTreeMap<Position, Found>,
     marks: &'a Marks,
-    /// Segments within this may be passed over. Never the first: its page does not tell whether its term has begun.
+    /// Segments in this range may be skipped. It excludes the first segment, whose header does not
+    /// show whether its term has started.
     old: Range<Position>,
     unread_bytes: u64,
     generation: Generation,
@@ -378,7 +385,7 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    /// Over the files, until they stop.
+    /// Follows the chain through the segment files until it stops.
     fn durable<D: Disk>(&mut self, reader: &mut Reader<'_, D>) -> Stop {
         loop {
             if let Some(stop) = self.limit() {
@@ -406,7 +413,7 @@ impl Walk<'_> {
         }
     }
 
-    /// Goes behind the segment that begins here, if it is old and all there, and no term begins in it.
+    /// Skips the segment that begins here, if it is old and complete and no term starts in it.
     fn pass_over(&mut self) -> Option<()> {
         let (base, end) = (self.at.position, self.at.position.plus(self.segment_bytes));
         let own = self.files.get(&base).filter(|own| own.header.is_some())?;
@@ -421,7 +428,7 @@ impl Walk<'_> {
         })
     }
 
-    /// On through the hot tier, until it stops.
+    /// Continues along the chain through the hot tier until it stops.
     fn hot<H: HotTier>(
         &mut self,
         hot: &mut H,
@@ -436,7 +443,7 @@ impl Walk<'_> {
             let (memory, _) = match opened.entry(base) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(place) => {
-                    // A file of another size is no segment of this log.
+                    // Opening fails for a file of another size, which is not part of this log.
                     let found = listed.contains(&base).then(|| hot.open(base).ok()).flatten();
                     let Some(found) = found else { return Ok(Stop::new(Finding::HotMissing)) };
                     place.insert(found)
@@ -468,7 +475,7 @@ impl Walk<'_> {
         (self.at == limit).then(|| Stop::new(Finding::CutRecorded))
     }
 
-    /// Takes the frame into the log, unless it contradicts what is certain.
+    /// Accepts the frame into the log, unless it contradicts the frame recorded as certain.
     fn accept(&mut self, header: &FrameHeader, payload: &[u8]) -> Option<Stop> {
         let (before, after) = (self.at, self.at.after(header));
         let certain = self.marks.certain;
@@ -495,13 +502,14 @@ fn needed(word: u32, kind: u8, left: u64) -> usize {
     if whole { span as usize } else { FRAME_HEADER_BYTES }
 }
 
-/// Reads frames out of the durable files, by explicit reads: a media error is a finding here, not a signal.
+/// Reads frames from the segment files. It uses explicit reads, because a media error in a mapped
+/// file would raise a signal.
 pub(super) struct Reader<'a, D: Disk> {
     disk: &'a D,
     segment_bytes: u64,
     file: Option<(Position, D::File)>,
     buffer: Vec<u8>,
-    /// Where in the log the buffer's bytes stand.
+    /// The log position of the buffer's first byte.
     start: Position,
     filled: usize,
 }
@@ -560,7 +568,7 @@ impl<'a, D: Disk> Reader<'a, D> {
         }
         let Some((_, file)) = &self.file else { return Err(Stop::new(Finding::Missing)) };
         let left = base.plus(self.segment_bytes).since(at) as usize;
-        // A bad sector further on must not hide the good frames before it: if much cannot be read, little may.
+        // If the large read fails, try a small one: a later bad sector must not hide valid frames.
         for length in [READ_BYTES.min(left), want.min(left)] {
             if let Ok(read) = file.read_at(&mut self.buffer[..length], file_offset(base, at)) {
                 self.filled = read;
@@ -571,8 +579,8 @@ impl<'a, D: Disk> Reader<'a, D> {
     }
 }
 
-/// End of the last byte at or above `from` that is not zero, in whichever of the files that adjoin. What cannot be read counts
-/// as bytes.
+/// The end of the last non-zero byte at or above `from`, in the contiguous files from there on.
+/// Unreadable bytes count as non-zero.
 fn last_byte<D: Disk>(
     disk: &D,
     settings: &RecoverySettings,
@@ -593,7 +601,7 @@ fn last_byte<D: Disk>(
     Ok(None)
 }
 
-/// End of the run of files that begins with the one at `first`.
+/// The end of the contiguous run of files that begins at `first`.
 fn adjoining_end(
     settings: &RecoverySettings,
     files: &BTreeMap<Position, Found>,
@@ -603,7 +611,7 @@ fn adjoining_end(
     while files.contains_key(&end) {
         end = end.plus(settings.segment_bytes);
     }
-    // The one that would hold `first` may itself be missing, and the next one be there.
+    // The range covers at least the segment at `first`, even if its file is missing.
     end.max(first.plus(settings.segment_bytes))
 }
 
@@ -648,7 +656,8 @@ fn last_byte_of<D: Disk>(
     Ok(None)
 }
 
-/// Block by block, since nearly all of them are zeros: a start looks through every segment that was made ahead.
+/// The index of the last non-zero byte. Compares whole blocks for speed, because every start
+/// searches all preallocated segments, which are nearly all zeros.
 fn last_not_zero(bytes: &[u8]) -> Option<usize> {
     const ZEROS: [u8; 1024] = [0; 1024];
     let mut blocks = bytes.chunks(ZEROS.len()).enumerate();

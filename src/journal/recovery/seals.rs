@@ -1,4 +1,8 @@
-//! When the seals that are gone were those that mattered.
+//! Decides whether a file with two corrupt seals makes the end of the log uncertain.
+//!
+//! # Invariants
+//!
+//! * Recovery does not truncate bytes that a lost seal may have recorded as durable.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +13,7 @@ use crate::journal::recovery_table::{Decision, Finding};
 use crate::journal::segment_file::seal_base;
 use crate::types::Position;
 
-/// What is known of the directory once its log has been followed.
+/// What is known about the directory after the chain has been followed.
 pub(super) struct Known<'a> {
     pub(super) settings: &'a RecoverySettings,
     pub(super) files: &'a BTreeMap<Position, Found>,
@@ -18,8 +22,8 @@ pub(super) struct Known<'a> {
 }
 
 impl Known<'_> {
-    /// The file whose two damaged seals may have said that what is about to be cut at `tail` is durable. None: nothing is
-    /// cut, or the seals that say how far all is certain are there.
+    /// The file whose two corrupt seals may have recorded the bytes after `tail` as durable. `None` if
+    /// nothing is to be truncated, or if the seals that determine the certain position are intact.
     pub(super) fn lost_seals(
         &self,
         stop: Stop,
@@ -28,14 +32,15 @@ impl Known<'_> {
     ) -> Option<Position> {
         let RecoverySettings { log_start, segment_bytes, .. } = *self.settings;
         let lowest = match decision {
-            // The record of a cut is newer than all seals that are left: was it finished, or were its own seals lost?
+            // The recorded truncation is newer than every surviving seal. Either it is unfinished, or
+            // it was finished and the later seals are lost.
             Decision::CleanEnd if stop.finding == Finding::CutRecorded => {
                 seal_base(tail, log_start, segment_bytes)
             }
             Decision::CutTorn | Decision::CutProvisional => self.newest_seal_at(),
             Decision::Keep | Decision::CleanEnd | Decision::Damage => return None,
         };
-        // The log reaches the file, or stops right in front of it.
+        // Consider the files that the log enters, and one whose base is exactly at the tail.
         let reached = self
             .files
             .range(lowest..)
@@ -46,14 +51,15 @@ impl Known<'_> {
         reached.filter(lost).map(|(&base, _)| base).last()
     }
 
-    /// Base of the file with the newest seal that is left.
+    /// The base of the file with the newest surviving seal.
     fn newest_seal_at(&self) -> Position {
         let seals = self.files.iter().filter_map(|(&base, found)| Some((found.seal?, base)));
         let newest = seals.max_by_key(|(seal, _)| seal.order());
         newest.map_or(self.settings.log_start, |(_, base)| base)
     }
 
-    /// Files above a cut are blanked, with both seals, once the cut's own seal is durable; none was begun after it.
+    /// Whether a truncation explains the file's corrupt seals. Once its own seal is durable, a truncation
+    /// blanks the later files with both their seals. This excludes files that were started afterwards.
     fn torn_by_a_cut(&self, base: Position, found: &Found) -> bool {
         let cut = self.previous.and_then(|state| state.truncation);
         cut.is_some_and(|cut| {

@@ -1,4 +1,10 @@
-//! Makes the disk say what the examination found: cut bytes kept aside, everything else in good files, sealed and certain.
+//! The writing step of recovery: saves truncated bytes, rewrites uncertain files and seals the log.
+//!
+//! # Invariants
+//!
+//! * Truncated bytes are saved to `quarantine/` before any segment is replaced or removed.
+//! * A replacement file is synced before it is renamed into place.
+//! * The certain position advances only after all replacements and the directory are synced.
 
 use super::damage;
 use super::report::{CutReport, RecoveryReport};
@@ -13,7 +19,7 @@ use crate::journal::segment_file::{file_bytes, file_offset, seal_base, write_sea
 use crate::journal::segment_header::{Content, SegmentHeader};
 use crate::types::{Commit, Generation, Position};
 
-/// Does it; returns the number of the newest seal.
+/// Applies the result of the scan to the disk. Returns the number of the newest seal.
 pub(super) fn settle<D: Disk, M: SegmentMemory, V>(
     disk: &D,
     settings: &RecoverySettings,
@@ -42,7 +48,7 @@ pub(super) fn settle<D: Disk, M: SegmentMemory, V>(
     Ok(seal_number)
 }
 
-/// Says what [`settle`] would cut, move and write anew.
+/// Reports what [`settle`] would truncate, move and rewrite.
 pub(super) fn foresee<D: Disk, M: SegmentMemory, V>(
     disk: &D,
     settings: &RecoverySettings,
@@ -64,12 +70,12 @@ struct Settling<'a, D, M, V> {
 }
 
 impl<D: Disk, M: SegmentMemory, V> Settling<'_, D, M, V> {
-    /// Base of the file that takes the log's seal: the last one that holds any of it.
+    /// The base of the file that takes the seal: the last file that holds part of the log.
     fn last_base(&self) -> Position {
         seal_base(self.scan.tail.position, self.scan.log_start, self.settings.segment_bytes)
     }
 
-    /// Nothing on the disk has to change but for prepared files.
+    /// Whether nothing on disk has to change, apart from preallocated files.
     fn is_settled(&self) -> bool {
         let Scan { marks, tail, files, bases, .. } = self.scan;
         let last = self.last_base();
@@ -84,8 +90,8 @@ impl<D: Disk, M: SegmentMemory, V> Settling<'_, D, M, V> {
             && files.iter().all(|(&base, found)| base <= last || found.blank)
     }
 
-    /// The file has a good header page, not two damaged seals, and all its bytes: a padding frame's zero body is never looked
-    /// at, and may be missing.
+    /// Whether the file has a valid header page, has not lost both seals, and has its full length.
+    /// The scan never reads the body of a padding frame, so it can miss a short file.
     fn is_whole(&self, base: Position) -> bool {
         let bytes = file_bytes(self.settings.segment_bytes);
         let found = self.scan.files.get(&base);
@@ -94,11 +100,11 @@ impl<D: Disk, M: SegmentMemory, V> Settling<'_, D, M, V> {
         })
     }
 
-    /// End of the bytes that are to be cut, if there are any.
+    /// The end of the bytes to truncate, if there are any.
     fn to_cut(&self) -> Option<Position> {
         let Scan { tail, stop, .. } = self.scan;
         let end = match stop.finding {
-            // What a recorded cut takes away was saved before it was recorded.
+            // The suffix was saved before the truncation was recorded.
             Finding::CutRecorded => None,
             Finding::HotBadFrame => self.hot_end(),
             _ => self.scan.beyond,
@@ -113,7 +119,7 @@ impl<D: Disk, M: SegmentMemory, V> Settling<'_, D, M, V> {
         CutReport { from, to: end, entries, kept_at, promised }
     }
 
-    /// Saves what is cut to `quarantine/`.
+    /// Saves the truncated suffix to `quarantine/`.
     fn keep_aside(&self) -> Result<Option<CutReport>, RecoveryError> {
         let Scan { tail, stop, .. } = self.scan;
         let from_hot = stop.finding == Finding::HotBadFrame;
@@ -135,7 +141,7 @@ impl<D: Disk, M: SegmentMemory, V> Settling<'_, D, M, V> {
         Ok(Some(self.cut_report(end, kept_at)))
     }
 
-    /// Files that do not adjoin the log go to `quarantine/` as they are.
+    /// Moves files that do not adjoin the log to `quarantine/`, unchanged.
     fn move_strays(&self) -> Result<Vec<String>, RecoveryError> {
         let names = self.disk.list().map_err(io_error("listing", "the data directory"))?;
         let mut moved = Vec::new();
@@ -153,7 +159,7 @@ impl<D: Disk, M: SegmentMemory, V> Settling<'_, D, M, V> {
         Ok(moved)
     }
 
-    /// End of the last byte in the hot segment of the tail that is not zero.
+    /// The end of the last non-zero byte after the tail, in the tail's hot segment.
     fn hot_end(&self) -> Option<Position> {
         let base = self.scan.tail.position.segment_base(self.settings.segment_bytes);
         let (memory, _) = self.scan.hot.get(&base)?;
@@ -163,7 +169,7 @@ impl<D: Disk, M: SegmentMemory, V> Settling<'_, D, M, V> {
         Some(self.scan.tail.position.plus(last as u64 + 1))
     }
 
-    /// Bytes of the durable files as they are; what cannot be read is zero.
+    /// Reads unverified bytes from a segment file. Unreadable bytes are returned as zeros.
     fn read(&self, from: Position, bytes: &mut [u8]) -> usize {
         let base = from.segment_base(self.settings.segment_bytes);
         let left = base.plus(self.settings.segment_bytes).since(from) as usize;
@@ -185,8 +191,8 @@ impl<D: Disk, M: SegmentMemory, V> Settling<'_, D, M, V> {
         length
     }
 
-    /// The files that are written anew: those that hold anything above what is certain, or are not whole; in ascending order.
-    /// With what stands before each, and whether it takes a seal.
+    /// The files to rewrite, in ascending order: those that are incomplete or hold anything above the
+    /// certain position. Each item is the base, predecessor, generation and whether the file gets a seal.
     fn to_rewrite(&self) -> impl Iterator<Item = (Position, Predecessor, Generation, bool)> {
         let Scan { marks, tail, durable_end, bases, .. } = self.scan;
         let trusted = marks.certain.position.min(durable_end.position).min(tail.position);
@@ -194,14 +200,14 @@ impl<D: Disk, M: SegmentMemory, V> Settling<'_, D, M, V> {
         let last = self.last_base();
         let nothing = (*tail, self.scan.generation());
         let entered = bases.iter().map(|(&base, &before)| (base, before));
-        // A log without entries has a first file all the same: it says whose log this is.
+        // An empty log still has a first file, whose header identifies the group.
         let empty = bases.is_empty().then_some((last, nothing));
         let wanted = move |&(base, _): &(Position, _)| base >= first || !self.is_whole(base);
         let files = entered.chain(empty).filter(wanted);
         files.map(move |(base, (before, generation))| (base, before, generation, base >= first))
     }
 
-    /// Writes them, the lowest first, so that a crash leaves good files below old ones.
+    /// Rewrites the files in ascending order, so that a crash leaves new files below old ones.
     fn rewrite(&self) -> Result<Vec<Position>, RecoveryError> {
         let mut rewritten = Vec::new();
         for (base, before, generation, sealed) in self.to_rewrite() {
@@ -245,7 +251,7 @@ impl<D: Disk, M: SegmentMemory, V> Settling<'_, D, M, V> {
         let end = base.plus(self.settings.segment_bytes).min(self.scan.tail.position);
         file.write_at(&header.encode(), 0)?;
         if sealed {
-            // Until all files are in place this is no more certain than it was.
+            // The certain position must not advance until all files are in place.
             write_seal(file, &self.interim_seal(), self.settings.group)?;
         }
         let mut buffer = vec![0; READ_BYTES.min(end.0.saturating_sub(base.0) as usize)];
@@ -277,7 +283,7 @@ impl<D: Disk, M: SegmentMemory, V> Settling<'_, D, M, V> {
         }
     }
 
-    /// Everything is in synced files: all of it is certain.
+    /// Seals the whole log as certain. All of it must already be in synced files.
     fn seal(&self) -> Result<(), RecoveryError> {
         let Scan { marks, tail, .. } = self.scan;
         let name = segment_name(self.last_base());
@@ -293,7 +299,7 @@ impl<D: Disk, M: SegmentMemory, V> Settling<'_, D, M, V> {
         file.sync().map_err(io_error("syncing", &name))
     }
 
-    /// Removes the files above the log: prepared ones, and what has been kept aside.
+    /// Removes the files above the log. They are preallocated, or their bytes are in `quarantine/`.
     fn remove_above(&self) -> Result<(), RecoveryError> {
         let last = self.last_base();
         let above = self.scan.files.keys().filter(|&&base| base > last);
@@ -304,7 +310,7 @@ impl<D: Disk, M: SegmentMemory, V> Settling<'_, D, M, V> {
         Ok(())
     }
 
-    /// The file for the next frame is there, if the log ends with a full one.
+    /// Creates the file for the next frame if the log ends exactly at a segment boundary.
     fn prepare_tail(&self) -> Result<(), RecoveryError> {
         let base = self.scan.tail.position.segment_base(self.settings.segment_bytes);
         if base <= self.last_base() {
