@@ -28,6 +28,7 @@ mod solo;
 mod speak;
 mod strangers;
 mod takeover;
+mod transition;
 mod vote;
 
 #[cfg(test)]
@@ -62,6 +63,7 @@ use self::lead::Reign;
 use self::members::Known;
 use self::reserve::Reservation;
 use self::takeover::GivingWay;
+use self::transition::Reason;
 use self::vote::Candidacy;
 use super::disk::DiskState;
 use super::event::{Event, TransferFailure};
@@ -440,15 +442,18 @@ impl Election {
         match &self.phase {
             Phase::Waiting { until } if now >= *until => {
                 if self.is_electable() {
-                    self.look(now);
+                    self.look(now, Reason::WaitEnded);
                 } else {
-                    self.phase = Phase::Waiting { until: Nanos(u64::MAX) };
+                    self.transition(
+                        Phase::Waiting { until: Nanos(u64::MAX) },
+                        Reason::NotElectable,
+                    );
                 }
             }
             Phase::Following { since, .. }
                 if self.is_electable() && now >= self.loses_leader_at(*since) =>
             {
-                self.look(now);
+                self.look(now, Reason::LeaderSilent);
             }
             Phase::Looking(_) => self.consider(now),
             Phase::Standing(_) => self.campaign(now),
@@ -527,7 +532,7 @@ impl Election {
             return;
         }
         let leadership = intent.leadership();
-        self.phase = Phase::Fencing(intent);
+        self.transition(Phase::Fencing(intent), Reason::FenceNeeded);
         self.outputs.push_back(Output::ToCore(ControlToCore::Fence(leadership)));
     }
 
@@ -585,7 +590,7 @@ impl Election {
         if self.has(Mutant::AckMemoryUnrecorded) {
             promise.may_ack_memory = false;
         }
-        self.phase = Phase::Persisting { intent, promise, recency };
+        self.transition(Phase::Persisting { intent, promise, recency }, Reason::WriteNeeded);
         if self.is_durable(&promise) {
             return self.on_persisted(now);
         }
@@ -633,16 +638,16 @@ impl Election {
             }
             Intent::Found { leadership } => {
                 self.event(Event::Founded { generation: leadership.generation });
-                self.phase = Phase::Waiting { until: now };
+                self.transition(Phase::Waiting { until: now }, Reason::Persisted);
             }
             Intent::Readmit { target, since, .. } => {
                 self.may_ack(self.settings.durability.follower);
                 self.event(Event::Readmitted);
-                self.phase = Phase::Following { target, since };
+                self.transition(Phase::Following { target, since }, Reason::Persisted);
                 self.announce_at = Nanos(0);
             }
             Intent::Pull { from, recency } => {
-                self.phase = Phase::Pulling;
+                self.transition(Phase::Pulling, Reason::Persisted);
                 self.outputs.push_back(Output::Pull { from, recency });
             }
         }
@@ -704,7 +709,7 @@ impl Election {
         let Target { leadership, leader } = target;
         self.may_ack(self.settings.durability.follower);
         self.outputs.push_back(Output::ToCore(ControlToCore::Follow { leadership, leader }));
-        self.phase = Phase::Following { target, since: now };
+        self.transition(Phase::Following { target, since: now }, Reason::LeaderAccepted);
         self.hint = None;
         self.announce_at = Nanos(0);
         if let Some(to) = self.handing.take() {

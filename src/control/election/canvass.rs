@@ -1,7 +1,7 @@
 //! The canvass: who would vote, who is the best, and when this node stands.
 
 use super::vote::STAND_SPREAD_PARTS;
-use super::{Election, Intent, Member, Mutant, Mutants, Output, Phase};
+use super::{Election, Intent, Member, Mutant, Mutants, Output, Phase, Reason};
 use crate::control::event::Event;
 use crate::control::message::{Envelope, Message, Opinion, Standing};
 use crate::link::Recency;
@@ -151,10 +151,10 @@ pub fn can_elect(members: &[Member], opinions: &[Option<Opinion>]) -> bool {
 
 impl Election {
     /// Begins a canvass.
-    pub(super) fn look(&mut self, now: Nanos) {
+    pub(super) fn look(&mut self, now: Nanos, reason: Reason) {
         let lost = self.leader().filter(|leader| *leader != self.settings.node);
         self.round += 1;
-        self.phase = Phase::Looking(Looking {
+        let looking = Looking {
             round: self.round,
             since: now,
             ask_at: now,
@@ -163,7 +163,8 @@ impl Election {
             stand: None,
             lost,
             collected: false,
-        });
+        };
+        self.transition(Phase::Looking(looking), reason);
         self.announce_at = self.announce_at.min(now.plus(self.wait_ns(super::CALL_NS)));
         self.consider(now);
     }
@@ -194,7 +195,8 @@ impl Election {
             self.send(node, self.promised, Message::Canvass { round });
         }
         if matches!(self.phase, Phase::Following { .. }) && !opinion.hears && self.is_electable() {
-            self.look(now); // the other's clock ran out a little earlier: the best should not come late
+            // The sender timed out slightly earlier. Join now, so that the best candidate is not late.
+            self.look(now, Reason::LeaderSilent);
         }
     }
 
@@ -326,7 +328,7 @@ impl Election {
         if recency.last > self.fenced.min(self.promised) {
             self.fence(intent);
         } else {
-            self.phase = Phase::Pulling;
+            self.transition(Phase::Pulling, Reason::LogSyncStarted);
             self.outputs.push_back(Output::Pull { from: node, recency });
         }
     }
@@ -336,7 +338,7 @@ impl Election {
             if whole {
                 self.pull_not_before = now;
             }
-            self.look(now);
+            self.look(now, Reason::LogSyncEnded);
         }
     }
 
@@ -346,7 +348,7 @@ impl Election {
         let spread = step << self.attempts.min(4);
         self.attempts = self.attempts.saturating_add(1);
         self.not_before = now.plus(self.draw(spread));
-        self.look(now);
+        self.look(now, Reason::ElectionFailed);
     }
 }
 

@@ -2,7 +2,7 @@
 
 use core::cmp::Reverse;
 
-use super::{Election, Member, Output, Phase};
+use super::{Election, Member, Output, Phase, Reason};
 use crate::control::disk::DiskState;
 use crate::control::event::{Event, TransferFailure};
 use crate::control::message::Message;
@@ -90,6 +90,6 @@ impl Election {
         self.send(node, leadership, Message::Stand);
         let timeout_ns = self.settings.leader_timeout_ns;
         self.not_before = now.plus(timeout_ns + self.draw(timeout_ns / 2));
-        self.look(now);
+        self.look(now, Reason::SteppedDown);
     }
 }

@@ -2,7 +2,7 @@
 
 use super::members::Known;
 use super::takeover::GivingWay;
-use super::{Election, Intent, Mutants, Phase};
+use super::{Election, Intent, Mutants, Phase, Reason};
 use crate::types::{Nanos, NodeId};
 
 impl Election {
@@ -32,7 +32,7 @@ impl Election {
     pub fn look_at_once(&mut self, now: Nanos) {
         let idle = matches!(self.phase, Phase::Waiting { .. } | Phase::Following { .. });
         if idle && self.is_electable() {
-            self.look(now);
+            self.look(now, Reason::Explored);
         }
     }
 
@@ -51,7 +51,7 @@ impl Election {
         let never = Nanos(u64::MAX);
         match &mut self.phase {
             Phase::Waiting { until } => *until = never,
-            Phase::Looking(_) => self.phase = Phase::Waiting { until: never },
+            Phase::Looking(_) => self.transition(Phase::Waiting { until: never }, Reason::Explored),
             Phase::Standing(candidacy) => candidacy.fold(),
             Phase::Leading(reign) => {
                 if let Some(hand_over) = &mut reign.hand_over {

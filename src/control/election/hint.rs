@@ -5,7 +5,7 @@
 //! and votes before the leader timeout. Nothing else changes. [`Election::hears`] stays true until
 //! that timeout, so the solo wait and every other user of it keep their timing.
 
-use super::{Election, Mutant, Phase, Target};
+use super::{Election, Mutant, Phase, Reason, Target};
 use crate::control::message::{Message, Opinion};
 #[cfg(any(test, feature = "io", feature = "sim"))]
 use crate::types::Leadership;
@@ -118,7 +118,7 @@ impl Election {
             self.hint = Some(Hint { confirmed: Some(now), ..hint });
             self.heard_until = timeout_at;
             if self.is_electable() {
-                self.look(now);
+                self.look(now, Reason::LeaderSilent);
             }
         } else if now >= hint.probe_at {
             hint.probe_at = now.plus(self.heartbeat_ns / PROBES_PER_HEARTBEAT);
@@ -147,7 +147,7 @@ impl Election {
             && matches!(self.phase, Phase::Looking(_))
             && self.fenced == target.leadership
         {
-            self.phase = Phase::Following { target, since };
+            self.transition(Phase::Following { target, since }, Reason::HintRefuted);
         }
     }
 

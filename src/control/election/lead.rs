@@ -2,7 +2,7 @@
 
 use super::members::Known;
 use super::reserve::HandOver;
-use super::{CALL_NS, Election, Intent, Mutant, Output, Phase, Target};
+use super::{CALL_NS, Election, Intent, Mutant, Output, Phase, Reason, Target};
 use crate::control::event::{Event, TransferFailure};
 use crate::control::message::{Message, Standing};
 use crate::link::ControlToCore;
@@ -94,7 +94,8 @@ impl Election {
         }
         self.may_ack(self.settings.durability.leader);
         self.outputs.push_back(Output::ToCore(ControlToCore::Lead(leadership)));
-        self.phase = Phase::Leading(Reign { leadership, founding, newer: None, hand_over: None });
+        let reign = Reign { leadership, founding, newer: None, hand_over: None };
+        self.transition(Phase::Leading(reign), Reason::Elected);
         self.handing = None;
         self.announce_at = Nanos(0);
         self.call_at = now;
@@ -212,7 +213,7 @@ impl Election {
         // Those who still hear each other go first.
         let half_ns = self.settings.leader_timeout_ns / 2;
         self.not_before = now.plus(half_ns + self.draw(half_ns));
-        self.look(now);
+        self.look(now, Reason::SteppedDown);
     }
 
     pub(super) fn fail_transfer(&mut self, why: TransferFailure) {
@@ -356,7 +357,7 @@ impl Election {
         match &self.phase {
             // Places on the list have changed: what refers to them begins again. So does who could not stand until now.
             Phase::Looking(_) | Phase::Standing(_) | Phase::Waiting { until: Nanos(u64::MAX) } => {
-                self.phase = Phase::Waiting { until: now };
+                self.transition(Phase::Waiting { until: now }, Reason::MembersChanged);
             }
             Phase::Leading(Reign { hand_over: Some(_), .. }) => {
                 if let Phase::Leading(reign) = &mut self.phase {

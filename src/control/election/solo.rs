@@ -1,7 +1,7 @@
 //! Of two voters one may go on without the other, if both have agreed to it beforehand: when it does, and what it is worth to
 //! the other one.
 
-use super::{Election, Output, Phase};
+use super::{Election, Output, Phase, Reason};
 use crate::control::message::{Message, Standing};
 use crate::frame::members::Pact;
 use crate::link::ControlToCore;
@@ -36,7 +36,7 @@ impl Election {
         let alone = !self.hears(now) && now.since(self.led_at) >= wait_ns;
         if may && able && alone && !asked && !self.is_busy() {
             self.solo.asked = true;
-            self.phase = Phase::Waiting { until: Nanos(u64::MAX) };
+            self.transition(Phase::Waiting { until: Nanos(u64::MAX) }, Reason::ContinuingAlone);
             self.outputs.push_back(Output::GoAlone);
         }
     }

@@ -1,7 +1,7 @@
 //! Those who are not on the list, or not of this history.
 
 use super::members::Known;
-use super::{Election, Intent, Mutant, Output, Phase, Target};
+use super::{Election, Intent, Mutant, Output, Phase, Reason, Target};
 use crate::control::event::{Event, IntruderReason};
 use crate::control::message::{Envelope, Message, Opinion, Standing};
 use crate::types::{Leadership, Nanos, NodeId};
@@ -91,7 +91,7 @@ impl Election {
         let ends = self.leaves(leadership);
         if ends {
             (self.promised, self.vote, self.standing) = (leadership, None, Standing::Provisional);
-            self.phase = Phase::Waiting { until: Nanos(u64::MAX) };
+            self.transition(Phase::Waiting { until: Nanos(u64::MAX) }, Reason::GenerationLeft);
             self.outputs.push_back(Output::Renew);
         }
         ends

@@ -1,6 +1,6 @@
 //! Standing, and voting.
 
-use super::{Election, Intent, Mutant, Phase};
+use super::{Election, Intent, Mutant, Phase, Reason};
 use crate::control::message::{Message, Standing};
 use crate::link::Recency;
 use crate::types::{Incarnation, Leadership, Nanos, NodeId};
@@ -75,14 +75,8 @@ impl Election {
         }
         let half_ns = self.election_ns() / 2;
         let until = now.plus(half_ns + self.draw(half_ns / 2));
-        self.phase = Phase::Standing(Candidacy {
-            leadership,
-            recency,
-            transfer,
-            ballots,
-            ask_at: now,
-            until,
-        });
+        let candidacy = Candidacy { leadership, recency, transfer, ballots, ask_at: now, until };
+        self.transition(Phase::Standing(candidacy), Reason::Persisted);
         self.count(now);
         self.campaign(now);
     }
@@ -250,6 +244,7 @@ impl Election {
         let timeout = self.settings.leader_timeout_ns;
         // A candidate that it refused is behind: somebody better should stand soon.
         let wait = if granted { timeout / 2 } else { 0 };
-        self.phase = Phase::Waiting { until: now.plus(wait + self.draw(timeout / 4)) };
+        let until = now.plus(wait + self.draw(timeout / 4));
+        self.transition(Phase::Waiting { until }, Reason::Persisted);
     }
 }
