@@ -21,6 +21,7 @@ mod disk;
 mod explored;
 mod hint;
 mod intent;
+mod invariants;
 mod lead;
 mod members;
 mod reserve;
@@ -565,6 +566,7 @@ impl Election {
                     // It will follow, most likely: one write for both.
                     promise.may_ack_memory = clean && memory(durability.follower);
                 }
+                self.assert_single_vote(&promise);
             }
             Intent::Stand { .. } => {
                 promise.vote = Some(self.settings.node);

@@ -95,7 +95,7 @@ fn is_legal(from: &Phase, to: &Phase, reason: Reason) -> bool {
 }
 
 impl Election {
-    /// Changes the phase. Panics if the transition is not in the table.
+    /// Changes the phase. Panics if the transition is not in the table, or breaks an invariant.
     pub(super) fn transition(&mut self, to: Phase, reason: Reason) {
         let from = &self.phase;
         assert!(
@@ -103,6 +103,7 @@ impl Election {
             "illegal election transition ({reason:?}): {from:?} -> {to:?}"
         );
         self.phase = to;
+        self.assert_role();
     }
 }
 
@@ -153,5 +154,11 @@ mod tests {
     #[should_panic(expected = "illegal election transition (HintRefuted): Waiting")]
     fn illegal_transition_panics_with_its_reason() {
         election().transition(following(1), Reason::HintRefuted);
+    }
+
+    #[test]
+    #[should_panic(expected = "a follower has fenced its core")]
+    fn following_a_newer_term_without_a_fence_panics() {
+        election().transition(following(2), Reason::LeaderAccepted);
     }
 }

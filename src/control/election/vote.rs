@@ -37,6 +37,10 @@ pub(super) struct Candidacy {
 }
 
 impl Candidacy {
+    pub(super) fn leadership(&self) -> Leadership {
+        self.leadership
+    }
+
     pub(super) fn deadline(&self) -> Nanos {
         self.ask_at.min(self.until)
     }
@@ -217,6 +221,9 @@ impl Election {
     }
 
     fn answer(&mut self, candidate: NodeId, granted: bool, instance: u64) {
+        if granted {
+            self.assert_voted(self.promised, candidate);
+        }
         let message = Message::Vote {
             granted,
             instance,
