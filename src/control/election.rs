@@ -25,6 +25,7 @@ mod invariants;
 mod lead;
 mod members;
 mod reserve;
+mod rules;
 mod solo;
 mod speak;
 mod strangers;
@@ -555,12 +556,7 @@ impl Election {
         };
         match &mut intent {
             Intent::Vote { candidate, recency: theirs, granted, .. } => {
-                let own = if self.has(Mutant::VoteOnOldPositions) {
-                    self.glance.recency
-                } else {
-                    recency
-                };
-                *granted = *theirs >= own || self.has(Mutant::VoteForOlderLog);
+                *granted = rules::is_up_to_date(*theirs, self.own_log_for_vote(recency, *theirs));
                 if *granted {
                     promise.vote = Some(*candidate);
                     // It will follow, most likely: one write for both.

@@ -1,5 +1,6 @@
 //! Standing, and voting.
 
+use super::rules::{Outcome, Request, Screening, Tally};
 use super::{Election, Intent, Mutant, Phase, Reason};
 use crate::control::message::{Message, Standing};
 use crate::link::Recency;
@@ -120,104 +121,154 @@ impl Election {
         instance: u64,
         (ballot, least): (Option<Ballot>, Recency),
     ) {
-        let any = self.has(Mutant::CountOldVotes);
+        let count_old_votes = self.has(Mutant::CountOldVotes);
         let Phase::Standing(candidacy) = &mut self.phase else {
             return self.call_voter(from, leadership);
         };
-        // A vote counts in its own term, for the life of the process that asked for it, and its log.
+        let (leadership, instance, least) = if count_old_votes {
+            (candidacy.leadership, self.settings.instance, candidacy.recency)
+        } else {
+            (leadership, instance, least)
+        };
+        // A vote counts only in its own term, for the process instance that requested it, and for a
+        // log at least as up to date as the one that the voter compared.
         let for_this = leadership == candidacy.leadership
             && instance == self.settings.instance
             && least <= candidacy.recency;
-        // While this process stood still, one whose ballot it has may have lost its disk, come back, and voted again.
+        // Votes expire. While this process was paused, a voter that it has counted may have lost its
+        // disk, been readmitted, and voted again in this term.
         let in_time = now < candidacy.until;
-        if let Some(ballot) = ballot
-            && (for_this || any)
-            && in_time
-        {
-            candidacy.ballots[from] = Some(ballot);
+        if ballot.is_some() && for_this && in_time {
+            candidacy.ballots[from] = ballot;
             self.count(now);
         }
     }
 
-    /// Whether the votes are enough: a quorum of those who forgot nothing, at once; or every voter's.
+    /// Becomes leader if the votes so far win the election.
     fn count(&mut self, now: Nanos) {
         let Phase::Standing(candidacy) = &self.phase else { return };
-        let leadership = candidacy.leadership;
-        let voters = self.settings.members.iter().zip(&candidacy.ballots);
-        let ballots: Vec<_> = voters.filter(|(m, _)| m.voter).map(|(_, b)| *b).collect();
-        let with = |standing| ballots.iter().flatten().filter(|b| b.standing == standing).count();
-        let stateless = with(Standing::Stateless);
-        let mut clean = with(Standing::Clean);
-        if self.has(Mutant::ProvisionalVotesCount) {
-            clean += with(Standing::Provisional);
+        let Candidacy { leadership, recency, .. } = *candidacy;
+        let founding = match self.tally(candidacy).outcome() {
+            Outcome::Open => return,
+            Outcome::Majority => return self.wins(now, leadership, false),
+            Outcome::Unanimous => false,
+            Outcome::Bootstrap => true,
+        };
+        if founding {
+            for (known, ballot) in self.known.iter_mut().zip(&candidacy.ballots) {
+                known.founder = ballot.map(|ballot| ballot.incarnation);
+            }
         }
-        if self.has(Mutant::StatelessVotesCount) {
-            clean += stateless;
-        }
-        let all = ballots.iter().all(Option::is_some);
-        let founding = stateless == ballots.len();
-        let witnessed = stateless == 0 || founding || self.has(Mutant::StatelessIsWitness);
-        if clean >= self.settings.quorum()
-            && (self.standing == Standing::Clean
-                || self.has(Mutant::ProvisionalVotesCount)
-                || self.has(Mutant::StatelessVotesCount))
-        {
+        if self.standing == Standing::Clean {
             self.wins(now, leadership, false);
-        } else if all && witnessed && (founding || !self.has(Mutant::NoElectionByAll)) {
-            if founding {
-                for (known, ballot) in self.known.iter_mut().zip(&candidacy.ballots) {
-                    known.founder = ballot.map(|ballot| ballot.incarnation);
-                }
-            }
-            if self.standing == Standing::Clean {
-                self.wins(now, leadership, false);
-            } else {
-                let recency = candidacy.recency;
-                self.persist(now, Intent::Win { leadership, founding }, recency);
-            }
+        } else {
+            // Winning makes this node clean, which must be durable before it leads.
+            self.persist(now, Intent::Win { leadership, founding }, recency);
         }
     }
 
-    /// Another node asks for this one's vote; `intent` is the vote asked for.
+    /// The input of `Tally::outcome`. Planted bugs falsify it here.
+    fn tally(&self, candidacy: &Candidacy) -> Tally {
+        let with = |standing| {
+            let ballots = self.settings.members.iter().zip(&candidacy.ballots);
+            let of_voters = ballots.filter_map(|(member, ballot)| ballot.filter(|_| member.voter));
+            of_voters.filter(|ballot| ballot.standing == standing).count()
+        };
+        let clean = with(Standing::Clean);
+        let provisional = with(Standing::Provisional);
+        let stateless = with(Standing::Stateless);
+        let mut tally = Tally {
+            own: self.standing,
+            voters: self.settings.voters(),
+            quorum: self.settings.quorum(),
+            granted: clean + provisional + stateless,
+            clean,
+            stateless,
+        };
+
+        let bootstrap = stateless == tally.voters;
+        if self.has(Mutant::ProvisionalVotesCount) {
+            (tally.own, tally.clean) = (Standing::Clean, tally.clean + provisional);
+        }
+        if self.has(Mutant::StatelessVotesCount) {
+            (tally.own, tally.clean) = (Standing::Clean, tally.clean + stateless);
+        }
+        if self.has(Mutant::StatelessIsWitness) && !bootstrap {
+            tally.stateless = 0;
+        }
+        if self.has(Mutant::NoElectionByAll) && !bootstrap {
+            tally.granted = 0;
+        }
+        tally
+    }
+
+    /// Handles a vote request, which `intent` describes. `transfer` is set if the old leader asked the
+    /// candidate to campaign.
     pub(super) fn on_vote_request(&mut self, now: Nanos, intent: Intent, transfer: bool) {
         let Intent::Vote { candidate, leadership, instance, .. } = intent else { return };
         if self.is_busy() || self.phase == Phase::Pulling {
-            return; // it asks again
+            return; // the candidate resends its request
         }
-        if leadership < self.promised {
-            return self.answer(candidate, false, instance);
+        match self.vote_request(now, candidate, leadership, transfer).screen() {
+            Screening::Refuse => self.answer(candidate, false, instance),
+            Screening::GrantAgain => self.answer(candidate, true, instance),
+            // Continues in `on_fenced`, `persist` (which compares the logs) and `voted`.
+            Screening::CompareLogs => self.fence_for_vote(now, intent),
         }
-        if leadership == self.promised {
-            let entered = self.role() == Some(leadership);
-            let decided = self.decided || self.has(Mutant::ReservedVoteUndecided);
-            let bound = self.decided || !self.has(Mutant::ReservedVoteTwice);
-            match self.vote {
-                Some(voted) if voted == candidate && decided => {
-                    return self.answer(candidate, true, instance);
-                }
-                Some(voted) if voted != candidate && bound && !self.has(Mutant::VoteTwice) => {
-                    return self.answer(candidate, false, instance);
-                }
-                _ if entered => return self.answer(candidate, false, instance),
-                // If it is kept for the candidate, or an earlier life gave it: the logs decide, after the fence.
-                _ => {}
-            }
+    }
+
+    /// The input of `Request::screen`. Planted bugs falsify it here.
+    fn vote_request(
+        &self,
+        now: Nanos,
+        candidate: NodeId,
+        leadership: Leadership,
+        transfer: bool,
+    ) -> Request {
+        let leader_consents = transfer || self.leader() == Some(candidate);
+        let mut request = Request {
+            candidate,
+            leadership,
+            promised: self.promised,
+            vote: self.vote,
+            decided: self.decided,
+            role: self.role(),
+            protects_leader: self.backs_leader(now) && !leader_consents,
+            outlived: self.is_outlived(),
+        };
+
+        if self.has(Mutant::VoteTwice) || (self.has(Mutant::ReservedVoteTwice) && !self.decided) {
+            request.vote = self.vote.filter(|&node| node == candidate);
         }
-        // Nobody helps to depose a leader that it hears, but for a leader that asks for it.
-        let own_leader = self.leader() == Some(candidate);
-        if self.backs_leader(now) && !transfer && !own_leader && !self.has(Mutant::IgnoreLeader) {
-            return self.answer(candidate, false, instance);
+        if self.has(Mutant::ReservedVoteUndecided) {
+            request.decided = true;
         }
-        if self.is_outlived() {
-            return self.answer(candidate, false, instance);
+        if self.has(Mutant::IgnoreLeader) {
+            request.protects_leader = false;
         }
+        request
+    }
+
+    /// The voter's input of `is_up_to_date`: its log after the fence, unless a bug is planted.
+    pub(super) fn own_log_for_vote(&self, fenced: Recency, candidate: Recency) -> Recency {
+        if self.has(Mutant::VoteForOlderLog) {
+            candidate
+        } else if self.has(Mutant::VoteOnOldPositions) {
+            self.glance.recency
+        } else {
+            fenced
+        }
+    }
+
+    /// Fences the core before the logs are compared. A planted bug reverses that order.
+    fn fence_for_vote(&mut self, now: Nanos, intent: Intent) {
         if self.has(Mutant::VoteBeforeFence) {
             self.persist(now, intent, self.glance.recency);
-            let fence = crate::link::ControlToCore::Fence(leadership);
+            let fence = crate::link::ControlToCore::Fence(intent.leadership());
             self.outputs.push_back(super::Output::ToCore(fence));
-            return;
+        } else {
+            self.fence(intent);
         }
-        self.fence(intent);
     }
 
     fn answer(&mut self, candidate: NodeId, granted: bool, instance: u64) {
