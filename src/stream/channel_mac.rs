@@ -105,7 +105,7 @@ impl ChannelMac {
         valid.then_some((counter.get(), bytes))
     }
 
-    /// The lane header needs no cover: the key belongs to one session and epoch.
+    /// The MAC need not cover the lane header, because the key belongs to one session and epoch.
     fn datagram_tag(
         &self,
         sender: Side,

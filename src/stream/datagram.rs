@@ -1,7 +1,8 @@
-//! What one datagram is: 64 bytes of header, then a body whose meaning the kind gives.
+//! The datagram wire format: a 64-byte header, then a body that depends on the datagram's kind.
 //!
-//! The same header serves the replication stream between nodes and the *lanes* between clients and nodes. On a lane the
-//! flag [`FLAG_LANE`] is set, the body starts with a [`LaneHeader`], and positions are positions of that lane.
+//! The replication stream between nodes and the client channels (*lanes*) use the same header. On a
+//! client channel [`FLAG_LANE`] is set, the body starts with a [`LaneHeader`], and positions are
+//! offsets in that channel, not in the log.
 
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -11,22 +12,22 @@ use crate::types::{Generation, GroupId, Incarnation, Leadership, Nanos, NodeId, 
 
 /// First two bytes of every datagram: "Qr".
 pub const DATAGRAM_MAGIC: u16 = u16::from_le_bytes(*b"Qr");
-/// Version of the protocol that this program speaks.
+/// The protocol version that this build sends and accepts.
 pub const DATAGRAM_VERSION: u8 = 1;
-/// The `node` of a sender that is no node: a client.
+/// The header's `node` field when the sender is a client.
 pub const NODE_NONE: u16 = u16::MAX;
 
-/// The body's last frame is padding: the range goes on, as zeros, to the end of the segment.
+/// The body's last frame is padding: the range continues, as zeros, to the end of the segment.
 pub const FLAG_PADS: u8 = 1;
-/// These bytes were sent before and are sent again because somebody asked.
+/// The datagram is a retransmission in response to a NAK.
 pub const FLAG_REPAIR: u8 = 2;
-/// This belongs to a client lane.
+/// The datagram belongs to a client channel.
 pub const FLAG_LANE: u8 = 4;
 
 /// Heartbeat: `position` is the end of the sender's log, so a frame ends there.
 pub const FLAG_WHOLE: u8 = 8;
 
-/// Hello: the client does not reach the leader, and asks the node to pass its datagrams on.
+/// Hello: the client cannot reach the leader, and asks this node to forward its datagrams.
 pub const FLAG_FORWARD: u8 = 16;
 
 /// Data, heartbeat: sent to the multicast group by a leader that chooses the transport per member.
@@ -38,7 +39,7 @@ pub(crate) const FLAG_NAK_UNICAST: u8 = 64;
 /// Heartbeat: padded with zeros to the full datagram size, to test the path MTU.
 pub(crate) const FLAG_MTU_PROBE: u8 = 128;
 
-/// [`RefuseBody::reason`] for a request whose tag the node could not verify. It is not a
+/// [`RefuseBody::reason`] for a request whose MAC the node could not verify. It is not a
 /// [`RefuseReason`], because the client usually cannot verify the refusal either.
 pub(crate) const REFUSE_BAD_KEY: u32 = 8;
 /// [`RefuseBody::reason`] for a hello whose credential is unknown, revoked or wrongly proved.
@@ -50,45 +51,45 @@ pub(crate) const REFUSE_NO_IDENTITY_KEY: u32 = 10;
 /// leader. The lower 16 bits are the voters that the node does not hear.
 pub(crate) const REFUSE_BOOTSTRAPPING: u32 = 1 << 16;
 
-/// What a datagram is.
+/// The message type, which determines the format of the body.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(u8)]
 pub enum DatagramKind {
-    /// Bytes of the stream from `position` on.
+    /// Stream bytes that start at `position`.
     Data = 1,
-    /// No bytes: `position` is the sender's tail, `commit` its commit position.
+    /// Carries no stream bytes: `position` is the sender's tail, `commit` its commit position.
     Heartbeat = 2,
-    /// Ranges that are missing: [`NakRange`]s.
+    /// Requests retransmission of missing ranges: a list of [`NakRange`]s.
     Nak = 3,
-    /// How far a receiver is: [`StatusBody`].
+    /// A receiver's progress and window: [`StatusBody`].
     Status = 4,
-    /// The bytes asked for are no longer in memory: `position` is the lowest that are.
+    /// The requested bytes are no longer in memory. `position` is the lowest position that is.
     Gone = 5,
-    /// Where do our logs part? [`MatchRequest`].
+    /// A follower asks where its log diverges from the leader's: [`MatchRequest`].
     MatchRequest = 6,
-    /// Here: [`MatchAnswer`].
+    /// The leader's response to a match request: [`MatchAnswer`].
     MatchAnswer = 7,
-    /// A client asks for a session: [`HelloBody`].
+    /// A client opens or resumes a session: [`HelloBody`].
     Hello = 8,
-    /// It has one: [`WelcomeBody`].
+    /// The leader accepts a hello: [`WelcomeBody`].
     Welcome = 9,
-    /// The leader is elsewhere: its address as text. Empty: not known.
+    /// This node is not the leader. The body is the leader's address as text, or empty if unknown.
     Redirect = 10,
-    /// No, and why: [`RefuseBody`].
+    /// A refusal and its reason: [`RefuseBody`].
     Refuse = 11,
-    /// A client asks this node by itself: [`LocalQueryBody`](super::local::LocalQueryBody), and the question.
+    /// A local read: [`LocalQueryBody`](super::local::LocalQueryBody), then the query.
     LocalQuery = 12,
-    /// The node answers: [`LocalAnswerBody`](super::local::LocalAnswerBody), and the reply.
+    /// The response to a local read: [`LocalAnswerBody`](super::local::LocalAnswerBody), then the reply.
     LocalAnswer = 13,
-    /// A follower asks its leader how far everything reaches that anybody was told by now:
+    /// A follower asks the leader for a read index:
     /// [`CommitQuestion`](super::local::CommitQuestion).
     CommitQuestion = 14,
-    /// So far: [`CommitAnswer`](super::local::CommitAnswer).
+    /// The leader's read index: [`CommitAnswer`](super::local::CommitAnswer).
     CommitAnswer = 15,
 }
 
 impl DatagramKind {
-    /// The kind with this number.
+    /// Decodes the wire value; `None` if it is unknown.
     #[must_use]
     pub const fn from_u8(number: u8) -> Option<Self> {
         Some(match number {
@@ -111,15 +112,15 @@ impl DatagramKind {
         })
     }
 
-    /// Whether only a leader sends it to other nodes: what else speaks of a leadership comes from one who follows, or has no
-    /// key of the nodes behind it.
+    /// Whether only a leader sends this kind to other nodes. Other kinds also carry a leadership,
+    /// but they may come from a follower, or lack the authentication of the group key.
     #[must_use]
     pub const fn is_of_leader(self) -> bool {
         matches!(self, Self::Data | Self::Heartbeat)
     }
 }
 
-/// The header.
+/// The header of every datagram. All fields are little-endian.
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -133,32 +134,33 @@ pub struct DatagramHeader {
     pub kind: u8,
     /// [`FLAG_PADS`], [`FLAG_REPAIR`], [`FLAG_LANE`], [`FLAG_WHOLE`], [`FLAG_FORWARD`].
     pub flags: u8,
-    /// Key of the trailing tag; 0: no tag.
+    /// Id of the key of the trailing MAC; 0 if there is no MAC.
     pub key_id: u8,
-    /// Sender; [`NODE_NONE`] for a client.
+    /// The sender's node id; [`NODE_NONE`] for a client.
     pub node: U16,
-    /// Group.
+    /// The cluster's id.
     pub group: U64,
-    /// Generation of the sender's leadership (for a follower: of the one it follows).
+    /// Generation of the leadership that the sender holds or follows.
     pub generation: U64,
-    /// Term of it.
+    /// Term of that leadership.
     pub term: U32,
     /// The sender's incarnation.
     pub incarnation: U32,
-    /// Stream position the datagram is about.
+    /// A stream position, whose meaning depends on the kind.
     pub position: U64,
-    /// Commit position the sender knows.
+    /// The sender's commit position. On a client channel, the end of the bytes it has received.
     pub commit: U64,
-    /// The sender's monotonic clock, ns; echoed by statuses. Of a hello: what invited it, or 0.
+    /// Send time on the sender's monotonic clock, in nanoseconds; statuses echo it. In a hello, the
+    /// leader's invitation (a single-use challenge), or 0.
     pub stamp: U64,
-    /// Rises with each datagram of this sender: for the replay window.
+    /// Increases with each datagram of this sender. The replay window checks it.
     pub counter: U64,
 }
 
 const _: () = assert!(size_of::<DatagramHeader>() == DATAGRAM_HEADER_BYTES);
 
 impl DatagramHeader {
-    /// A header of this kind, otherwise zero but for magic and version.
+    /// Creates a header with the magic, the version and the given fields. All others are zero.
     #[must_use]
     #[inline]
     pub fn new(
@@ -184,7 +186,7 @@ impl DatagramHeader {
             counter: U64::new(0),
         }
     }
-    /// The leadership it speaks of.
+    /// The leadership that the sender holds or follows.
     #[must_use]
     pub fn leadership(&self) -> Leadership {
         Leadership {
@@ -192,61 +194,49 @@ impl DatagramHeader {
             term: Term(self.term.get()),
         }
     }
-    /// The sending node, if it is one.
+    /// The sending node; `None` for a client.
     #[must_use]
     pub fn node(&self) -> Option<NodeId> {
         (self.node.get() != NODE_NONE).then(|| NodeId(self.node.get()))
     }
-    /// Position.
     #[must_use]
     pub fn position(&self) -> Position {
         Position(self.position.get())
     }
-    /// Commit position.
     #[must_use]
     pub fn commit(&self) -> Position {
         Position(self.commit.get())
     }
-    /// Send stamp.
+    /// The send time, on the sender's clock.
     #[must_use]
     pub fn stamp(&self) -> Nanos {
         Nanos(self.stamp.get())
     }
-    /// Incarnation.
     #[must_use]
     pub fn incarnation(&self) -> Incarnation {
         Incarnation(self.incarnation.get())
     }
 }
 
-/// Why a datagram is not looked at; each reason has a counter.
+/// Why a datagram is dropped as malformed or foreign. Each reason has a counter.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[non_exhaustive]
 pub enum DatagramError {
-    /// Shorter than a header, or than its body must be.
+    /// Too short for the header, or for the body that its kind requires.
     Short,
-    /// Not ours at all.
+    /// Wrong magic number: not a Quorate datagram.
     Magic,
     /// Another version of the protocol.
-    Version {
-        /// As found.
-        version: u8,
-    },
+    Version { version: u8 },
     /// Unknown kind.
-    Kind {
-        /// As found.
-        kind: u8,
-    },
-    /// Of another group.
-    Group {
-        /// As found.
-        group: GroupId,
-    },
-    /// A body that does not fit its kind.
+    Kind { kind: u8 },
+    /// Belongs to another cluster.
+    Group { group: GroupId },
+    /// The body is not valid for its kind.
     Body,
 }
 
-/// Splits a datagram into header, kind and body, and refuses what is not for this group.
+/// Splits a datagram into header, kind and body, and checks that it belongs to `group`.
 ///
 /// # Errors
 /// The first reason that applies, in the order of [`DatagramError`]'s variants.
@@ -279,22 +269,22 @@ pub fn parse(
 pub struct NakRange {
     /// First missing byte.
     pub from: U64,
-    /// First byte that is not missing.
+    /// End of the range, exclusive.
     pub to: U64,
 }
 
-/// [`StatusBody::flags`]: the sender may have forgotten what it promised.
+/// [`StatusBody::flags`]: the sender is provisional: it may have lost acknowledged entries.
 pub const STATUS_PROVISIONAL: u32 = 1;
-/// [`StatusBody::flags`]: it has no node state of an earlier life: it neither counts nor votes.
+/// [`StatusBody::flags`]: the sender has no persisted node state. It neither counts nor votes.
 pub const STATUS_STATELESS: u32 = 2;
-/// [`StatusBody::flags`]: it has not found its match point yet: only the echo means something.
+/// [`StatusBody::flags`]: the sender has not found its match point yet. Only the echo is valid.
 pub const STATUS_ENTERING: u32 = 4;
 /// [`StatusBody::flags`]: an MTU probe arrived since the previous status.
 pub(crate) const STATUS_MTU_PROBED: u32 = 8;
 /// [`StatusBody::flags`]: the sender has subscribers, which wait for each new commit position.
 pub(crate) const STATUS_SUBSCRIBED: u32 = 16;
 
-/// How far a receiver is.
+/// A receiver's progress report, which serves as acknowledgement and window update.
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -304,15 +294,15 @@ pub struct StatusBody {
     pub received: U64,
     /// End of the last verified frame.
     pub verified: U64,
-    /// End of what is on its disk.
+    /// End of the bytes that are synced to the receiver's disk.
     pub durable: U64,
-    /// What it promises to keep: counts for commit.
+    /// The acknowledged position, which counts towards the commit quorum.
     pub promised: U64,
-    /// First position it has no room for.
+    /// End of the receive window, exclusive.
     pub window_end: U64,
-    /// The last send stamp it saw from the one it answers.
+    /// The newest `stamp` received from the peer that this status goes to.
     pub echo: U64,
-    /// How long it held that stamp before answering, ns: not part of the round trip.
+    /// Nanoseconds between receiving that stamp and sending this status. Excluded from the round trip.
     pub held: U64,
     /// [`STATUS_PROVISIONAL`], [`STATUS_STATELESS`], [`STATUS_ENTERING`].
     pub flags: U32,
@@ -320,40 +310,40 @@ pub struct StatusBody {
     pub reserved: U32,
 }
 
-/// A follower that enters a leadership asks where the logs part.
+/// Sent by a follower that joins a leadership, to find where its log diverges from the leader's.
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct MatchRequest {
-    /// Number of the request: the answer is bound to it and used once.
+    /// Request id. The answer repeats it and is used only once.
     pub request: U64,
-    /// End of the asker's frames of `generation` and `term`.
+    /// End of the follower's frames of `generation` and `term`.
     pub end: U64,
     /// Generation of those frames.
     pub generation: U64,
     /// Term of those frames.
     pub term: U32,
-    /// Chain at `end`.
+    /// The follower's chain checksum at `end`.
     pub chain: U32,
 }
 
-/// The leader's answer: its own latest frames at or below the asked (generation, term).
+/// The leader's answer: its own latest frames at or below the requested (generation, term).
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 #[derive(Hash)]
 pub struct MatchAnswer {
-    /// The request it answers.
+    /// The id of the request.
     pub request: U64,
-    /// The logs agree up to here, if `agreed` is 1; else the asker asks again below `generation` and `term`.
+    /// The match point, if `agreed` is 1. Otherwise the follower asks again below `generation` and `term`.
     pub position: U64,
     /// Generation of the leader's frames that end at `position`.
     pub generation: U64,
-    /// Term of them.
+    /// Term of those frames.
     pub term: U32,
-    /// The leader's chain at `position`.
+    /// The leader's chain checksum at `position`.
     pub chain: U32,
     /// 1: agreed. 0: ask again. 2: `position` is below what the leader holds in memory.
     pub agreed: u8,
@@ -361,35 +351,36 @@ pub struct MatchAnswer {
     pub reserved: [u8; 7],
 }
 
-/// What starts the body of a datagram on a lane. `epoch` is drawn by the client at each hello: older lanes are ignored.
+/// The start of the body of every datagram on a client channel.
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct LaneHeader {
-    /// Session.
+    /// The session id.
     pub session: U64,
-    /// Lane.
+    /// Identifies the channel within the session. The client raises it to open a new channel, and
+    /// datagrams of other epochs are ignored.
     pub epoch: U64,
 }
 
-/// A client asks for a session. Its name (UTF-8) follows.
+/// A client's request to open or resume a session. Its name (UTF-8) or its credential proof follows.
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct HelloBody {
-    /// Identifies the request: opening twice with one nonce opens one session.
+    /// Makes the request idempotent: hellos with the same nonce open one session.
     pub nonce: U64,
-    /// Session to resume; 0 opens one.
+    /// The session to resume; 0 opens a new one.
     pub session: U64,
-    /// The lane that starts with the welcome.
+    /// Epoch of the channel that the welcome will open.
     pub epoch: U64,
-    /// Silence after which the session may be closed, ns.
+    /// Idle time after which the session may be closed, in nanoseconds.
     pub timeout: U64,
 }
 
-/// The client has a session.
+/// The leader's acceptance of a hello.
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -397,15 +388,16 @@ pub struct HelloBody {
 pub struct WelcomeBody {
     /// Nonce of the hello.
     pub nonce: U64,
-    /// Session.
+    /// The session id.
     pub session: U64,
-    /// Lane.
+    /// Epoch of the opened channel.
     pub epoch: U64,
-    /// Last client sequence that took effect: the client goes on behind it and asks for replies it lacks.
+    /// The last client sequence that took effect. The client continues after it, and requests the
+    /// replies that it lacks.
     pub last_client_sequence: U64,
     /// Largest command, in bytes.
     pub command_bytes_max: U32,
-    /// Commands that may be unanswered at once.
+    /// Most commands that may be in flight.
     pub in_flight_max: U32,
 }
 
@@ -415,7 +407,7 @@ pub struct WelcomeBody {
 )]
 #[repr(C)]
 pub struct RefuseBody {
-    /// Nonce of the hello, or 0 on an open lane.
+    /// Nonce of the hello, or 0 on an open channel.
     pub nonce: U64,
     /// [`RefuseReason`].
     pub reason: U32,
@@ -424,28 +416,28 @@ pub struct RefuseBody {
     pub reserved: U32,
 }
 
-/// The reasons.
+/// The values of [`RefuseBody::reason`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(u32)]
 pub enum RefuseReason {
-    /// No quorum hears the leader.
+    /// The leader has no contact with a quorum.
     NoQuorum = 1,
-    /// As many sessions are open as may be.
+    /// The session limit is reached.
     SessionsFull = 2,
-    /// That session does not exist (any more).
+    /// The session does not exist, or has been closed.
     UnknownSession = 3,
-    /// The node cannot take more now: try again.
+    /// The node is overloaded. The client retries.
     BackPressure = 4,
     /// The node is stopping.
     Stopping = 5,
-    /// There is no room on the leader's disk, or in its memory, for more of the log.
+    /// The leader has no disk space or memory for the log.
     NoSpace = 6,
-    /// Somebody may have captured the hello: it is to be said again with the `stamp` of this refusal.
+    /// A challenge, because the hello may be a replay. The client resends it with this refusal's `stamp`.
     SayAgain = 7,
 }
 
 impl RefuseReason {
-    /// The reason with this number.
+    /// Decodes the wire value; `None` if it is unknown.
     #[must_use]
     pub const fn from_u32(number: u32) -> Option<Self> {
         Some(match number {

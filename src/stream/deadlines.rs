@@ -1,26 +1,26 @@
-//! When each of many lanes wants to be looked at again: a heap in which each lane stands at most once, so that a duty
-//! cycle touches only those whose time has come.
+//! Timers of the client channels (*lanes*): an indexed min-heap with at most one entry per channel,
+//! so that a duty cycle visits only the channels that are due.
 
 use crate::types::Nanos;
 
-/// A lane that stands nowhere in the heap.
+/// Marks a channel that is not in the heap.
 const ABSENT: u32 = u32::MAX;
 
 /// The heap. Never allocates after construction.
 #[derive(Clone, Debug)]
 pub(crate) struct Deadlines {
     heap: Vec<(Nanos, u32)>,
-    /// Where in the heap each lane stands.
+    /// Each channel's index in `heap`.
     places: Box<[u32]>,
 }
 
 impl Deadlines {
-    /// For lanes numbered below `lanes`.
+    /// Creates an empty heap for channels numbered below `lanes`.
     pub(crate) fn new(lanes: usize) -> Self {
         Self { heap: Vec::with_capacity(lanes), places: vec![ABSENT; lanes].into_boxed_slice() }
     }
-    /// Looks at `lane` at `due` at the latest. A later time than the one it has is not noted: when that one comes the lane
-    /// is asked again, which is cheaper than moving it each time something happens.
+    /// Schedules `lane` for `due` at the latest. An existing deadline is never postponed: one
+    /// spurious wake-up is cheaper than moving the entry on every event.
     #[inline]
     pub(crate) fn by(&mut self, lane: u32, due: Nanos) {
         match self.places[lane as usize] {
@@ -37,12 +37,11 @@ impl Deadlines {
             _ => {}
         }
     }
-    /// The earliest time of all.
     #[inline]
     pub(crate) fn earliest(&self) -> Option<Nanos> {
         self.heap.first().map(|&(due, _)| due)
     }
-    /// Takes out a lane whose time has come.
+    /// Removes and returns the earliest channel, if it is due.
     pub(crate) fn pop(&mut self, now: Nanos) -> Option<u32> {
         let &(due, lane) = self.heap.first()?;
         if due > now {
@@ -51,7 +50,6 @@ impl Deadlines {
         self.remove(lane);
         Some(lane)
     }
-    /// Takes a lane out.
     pub(crate) fn remove(&mut self, lane: u32) {
         let place = core::mem::replace(&mut self.places[lane as usize], ABSENT);
         if place == ABSENT {

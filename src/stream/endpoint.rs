@@ -1,9 +1,10 @@
-//! One end of a lane, on a node or a client: a receiver and its buffer for what comes, a sender for what goes, and the
-//! statuses between them. The bytes that go are the caller's: in the shared pool on a node, in a ring on a client.
+//! One end of a client channel (*lane*), on a node or a client: a receiver with its input buffer, a
+//! sender, and status reporting. The caller owns the outgoing bytes, which are in the shared pool on
+//! a node and in a ring on a client.
 //!
-//! Every datagram of a lane says in its header's `commit` field how far its sender has received the other direction. So a
-//! status of its own is needed only when nothing else goes out soon, when much room came free, or now and then to measure
-//! the round trip.
+//! Every datagram acknowledges the opposite direction in its header's `commit` field. A separate
+//! status is needed only if nothing else is sent soon, if the window has grown by half its size, or
+//! periodically to measure the round trip.
 
 use core::net::SocketAddr;
 
@@ -25,26 +26,27 @@ use super::sender::{Sender, SenderSettings, Transmit};
 use crate::limits::{LANE_GAPS_MAX, LANE_REPAIRS_MAX, LANE_WINDOW_BYTES_DEFAULT};
 use crate::types::{Nanos, Position, Received, SessionId};
 
-/// A status is sent at least this often while data comes, in nanoseconds: it alone measures the round trip.
+/// Longest interval between statuses while data arrives, in nanoseconds. Only statuses measure the
+/// round trip.
 const STATUS_EVERY_NS: u64 = 20 * Nanos::MILLISECOND;
 
-/// What an end of a lane is built with.
+/// Settings of a [`LaneEnd`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct EndSettings {
-    /// Room for what comes, beyond what was taken, in bytes. Also believed of the other end.
+    /// Receive window beyond the consumed position, in bytes. The peer's is assumed to be the same.
     pub window_bytes: u64,
-    /// How long an acknowledgement may wait for a datagram that goes anyway, in nanoseconds.
+    /// How long an acknowledgement may wait to be piggybacked on another datagram, in nanoseconds.
     pub status_delay_ns: u64,
-    /// Silence after which the tail is repeated while something is unacknowledged, at most, in nanoseconds.
+    /// Longest interval between heartbeats while bytes are unacknowledged, in nanoseconds.
     pub heartbeat_ns: u64,
-    /// Silence after which a word is said although there is nothing to say, in nanoseconds; `u64::MAX`: never.
+    /// Idle time after which a keep-alive heartbeat is sent, in nanoseconds; `u64::MAX` disables it.
     pub keep_alive_ns: u64,
-    /// Round trip believed until it is measured, in nanoseconds.
+    /// Initial round-trip estimate, in nanoseconds.
     pub round_trip_ns: u64,
 }
 
 impl Default for EndSettings {
-    /// Those of a node: it acknowledges at once and never speaks unasked.
+    /// The settings of a node: immediate acknowledgements and no keep-alives.
     fn default() -> Self {
         Self {
             window_bytes: LANE_WINDOW_BYTES_DEFAULT,
@@ -56,39 +58,36 @@ impl Default for EndSettings {
     }
 }
 
-/// Why a datagram changed nothing. Each is counted by the caller.
+/// Why a datagram was dropped. The caller counts each reason.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum LaneError {
-    /// It is not of a lane, or not of a kind that belongs on one.
+    /// It is not a channel datagram, or its kind is not valid on a channel.
     Kind,
-    /// Its body does not fit its kind.
+    /// Its body is malformed, or the channel's MAC is wrong.
     Body,
-    /// No lane of that session is open here.
-    UnknownSession {
-        /// As found.
-        session: SessionId,
-    },
-    /// Of an older (or another) lane of the session.
+    /// This node has no open channel for the session.
+    UnknownSession { session: SessionId },
+    /// Its epoch is not that of the session's current channel.
     StaleEpoch,
-    /// Not from where the other end is.
+    /// Its source address is not the peer's.
     ForeignAddress,
-    /// It came before.
+    /// The replay window rejected it.
     Replayed,
-    /// It speaks of bytes that were never sent.
+    /// It acknowledges bytes that were never sent.
     Future,
-    /// Beyond the window, or one gap too many.
+    /// Its bytes are beyond the window, or would exceed the gap limit.
     NoRoom,
-    /// The pool has nothing to spare.
+    /// The pool has no memory for its bytes.
     PoolEmpty,
 }
 
-/// Where the bytes lie that go out.
+/// The source of a channel's outgoing bytes.
 pub trait Outgoing {
-    /// Bytes of the lane from `from` on, at least one and at most up to `to`.
+    /// Returns a non-empty prefix of the channel's bytes in `from..to`.
     fn bytes(&mut self, from: Position, to: Position) -> &[u8];
 }
 
-/// One end.
+/// One end of a client channel.
 #[derive(Clone, Debug)]
 pub struct LaneEnd {
     session: SessionId,
@@ -97,26 +96,26 @@ pub struct LaneEnd {
     window_bytes: u64,
     status_delay_ns: u64,
     came: LaneWindow,
-    /// Of an authenticated session.
+    /// Present if the session is authenticated.
     mac: Option<ChannelMac>,
     receiver: Receiver,
     input: LaneIn,
     sender: Sender,
     path: PathMtu,
-    /// When anything valid came last.
+    /// When the last valid datagram arrived.
     heard: Nanos,
-    /// The newest stamp of the other end, and when it came.
+    /// The peer's newest send stamp, and when it arrived.
     echo: (Nanos, Nanos),
-    /// When an acknowledgement must be out; `u64::MAX`: none is owed.
+    /// Deadline for the next acknowledgement; `u64::MAX` if none is pending.
     status_due: Nanos,
-    /// When a status was sent last.
+    /// When the last status was sent.
     status_sent: Nanos,
-    /// The window end told last.
+    /// The window end that was last advertised.
     told_window_end: Position,
 }
 
 impl LaneEnd {
-    /// An end of no lane yet. `lane` names it to its pool.
+    /// Creates an unconnected end. `lane` identifies it to the pool.
     #[must_use]
     pub fn new(settings: &EndSettings, lane: u32, seed: u64) -> Self {
         let receiver = ReceiverSettings {
@@ -159,7 +158,7 @@ impl LaneEnd {
         end.begin(Nanos(0), SessionId(0), 0, nowhere);
         end
     }
-    /// A new lane begins: both directions at position 0, nothing under way. The caller has cleared the buffers.
+    /// Starts a new channel, with both directions at position 0. The caller must have cleared the buffers.
     pub fn begin(&mut self, now: Nanos, session: SessionId, epoch: u64, peer: SocketAddr) {
         if peer != self.peer {
             self.path = PathMtu::new(usize::MAX);
@@ -184,21 +183,22 @@ impl LaneEnd {
     pub(crate) fn mac(&self) -> Option<&ChannelMac> {
         self.mac.as_ref()
     }
-    /// Gives back what the input holds.
+    /// Returns the input buffer's chunks to the pool.
     pub fn clear_input(&mut self, pool: &mut Pool) {
         self.input.clear(pool);
     }
 
-    /// Whether a datagram of this lane comes for the first time, as far as its tag vouches for its number.
+    /// Checks a datagram against the replay window and records its counter. Returns true without a
+    /// check if no MAC covers the counter, or if the channel has its own MAC.
     pub fn is_new(&mut self, header: &DatagramHeader) -> bool {
         // On a lane with a MAC the window holds the counters that the MAC covers.
         self.mac.is_some() || self.came.take_datagram(header)
     }
 
-    /// Takes a datagram of this lane: `body` is what follows the [`LaneHeader`].
+    /// Processes a datagram of this channel. `body` is what follows the [`LaneHeader`].
     ///
     /// # Errors
-    /// Why it changed nothing.
+    /// Why it was dropped. After `NoRoom` or `PoolEmpty`, its acknowledgement still takes effect.
     pub fn on_datagram(
         &mut self,
         now: Nanos,
@@ -224,7 +224,7 @@ impl LaneEnd {
             DatagramKind::Data => self.on_data(now, header, body, pool),
             DatagramKind::Heartbeat => {
                 self.receiver.on_tail(now, header.position());
-                // It may be asking for room: what was told before may have been lost.
+                // This may be a window probe: the last window update may have been lost.
                 self.told_window_end = Position(0);
                 self.status_due = now;
                 Ok(())
@@ -248,48 +248,48 @@ impl LaneEnd {
         outcome
     }
 
-    /// The message at the front, once whole.
+    /// The first unconsumed message, if it is complete.
     ///
     /// # Errors
-    /// The other end breaks the protocol.
+    /// The peer sent an invalid message length.
     #[inline]
     pub fn message<'p>(&self, pool: &'p Pool) -> Result<Option<Message<'p>>, BadMessage> {
         self.input.message(pool, self.receiver.received().position())
     }
-    /// Whether [`LaneEnd::message`] has something to say.
+    /// Whether [`LaneEnd::message`] would return a message or an error.
     #[must_use]
     #[inline]
     pub fn has_message(&self) -> bool {
         self.input.has_message(self.receiver.received().position())
     }
-    /// The message at the front was taken.
+    /// Consumes the first message, which must be complete.
     pub fn consume(&mut self, now: Nanos, pool: &mut Pool) {
         self.consume_run(now, pool, self.input.front_span());
     }
-    /// All whole messages, from the front.
+    /// Iterates over the complete messages, in order.
     #[inline(always)]
     pub(crate) fn messages<'p>(&self, pool: &'p Pool) -> Messages<'p> {
         self.input.messages(pool, self.receiver.received().position())
     }
-    /// The first messages were taken. `bytes` is the sum of their spans.
+    /// Consumes several messages. `bytes` is the sum of their spans.
     pub(crate) fn consume_run(&mut self, now: Nanos, pool: &mut Pool, bytes: u64) {
         self.input.consume_run(pool, self.receiver.received().position(), bytes);
         self.move_window(now, pool);
     }
 
-    /// There are bytes to send up to `tail`.
+    /// Makes the bytes up to `tail` available for sending.
     #[inline]
     pub fn set_tail(&mut self, tail: Position) {
         self.sender.set_tail(tail);
     }
-    /// The other end has everything below.
+    /// The peer has received all bytes below this position.
     #[must_use]
     #[inline]
     pub fn acknowledged(&self) -> Position {
         self.sender.acknowledged()
     }
 
-    /// What came is acknowledged with the next [`LaneEnd::transmit`].
+    /// Makes the next [`LaneEnd::transmit`] acknowledge the received bytes.
     pub fn acknowledge_now(&mut self) {
         self.status_due = Nanos(0);
     }
@@ -299,8 +299,8 @@ impl LaneEnd {
         self.sender.speak_now();
     }
 
-    /// Sends all that is due; returns how many times it called the network. `template` gives group, node, leadership and
-    /// incarnation.
+    /// Sends everything that is due, and returns the number of sends. `template` supplies the
+    /// header's group, node, leadership and incarnation.
     pub fn transmit<N: Network>(
         &mut self,
         now: Nanos,
@@ -359,7 +359,7 @@ impl LaneEnd {
         }
         let spoke = calls > 0;
         if spoke && !self.has_much_room_to_tell() && !self.has_long_been_silent(now) {
-            // What went out has acknowledged what came, and there is nothing else to tell.
+            // The datagrams just sent carried the acknowledgement, so no status is needed.
             self.status_due = Nanos(u64::MAX);
         } else if spoke || now >= self.status_due {
             header.kind = DatagramKind::Status as u8;
@@ -375,7 +375,7 @@ impl LaneEnd {
         }
         calls
     }
-    /// When [`LaneEnd::transmit`] has something to do; 0: now.
+    /// When [`LaneEnd::transmit`] next has work; 0 means now.
     #[must_use]
     #[inline]
     pub fn deadline(&self) -> Nanos {
@@ -383,17 +383,15 @@ impl LaneEnd {
         self.sender.deadline().min(nak).min(self.status_due)
     }
 
-    /// Session.
     #[must_use]
     pub fn session(&self) -> SessionId {
         self.session
     }
-    /// Which lane of the session.
+    /// Distinguishes this channel from earlier ones of the same session.
     #[must_use]
     pub fn epoch(&self) -> u64 {
         self.epoch
     }
-    /// Where the other end is.
     #[must_use]
     pub fn peer(&self) -> SocketAddr {
         self.peer
@@ -404,17 +402,15 @@ impl LaneEnd {
     pub fn datagram_bytes(&self) -> usize {
         self.path.datagram_bytes()
     }
-    /// When anything valid came last.
+    /// When the last valid datagram arrived.
     #[must_use]
     pub fn heard(&self) -> Nanos {
         self.heard
     }
-    /// The sender, to look at.
     #[must_use]
     pub fn sender(&self) -> &Sender {
         &self.sender
     }
-    /// The receiver, to look at.
     #[must_use]
     pub fn receiver(&self) -> &Receiver {
         &self.receiver
@@ -427,7 +423,7 @@ impl LaneEnd {
         body: &[u8],
         pool: &mut Pool,
     ) -> Result<(), LaneError> {
-        // Something came: what is there already is acknowledged again, or the other end would send it for ever.
+        // Acknowledge duplicates too, or the peer would retransmit them forever.
         self.status_due = self.status_due.min(now.plus(self.status_delay_ns));
         let from = header.position();
         let Some(to) = from.0.checked_add(body.len() as u64).map(Position) else {
@@ -465,15 +461,16 @@ impl LaneEnd {
             return Err(LaneError::Future);
         }
         if self.sender.last_echo(0) != before {
-            // The way back is the same way.
+            // Both directions share one path, so the receiver can use the sender's measurement.
             self.receiver.hint_round_trip(self.sender.round_trip(0).smoothed_ns());
         }
-        // What is acknowledged is never asked for again.
+        // Acknowledged bytes are never requested again.
         self.sender.set_lowest(self.sender.acknowledged());
         Ok(())
     }
 
-    /// Room is given behind what was taken; a message that is larger than the window gets as much as it needs.
+    /// Advances the window to `window_bytes` after the consumed position. It extends further if the
+    /// first message is larger than that, so that the message can complete.
     fn move_window(&mut self, now: Nanos, pool: &Pool) {
         let received = self.receiver.received().position();
         let front = self.input.look(pool, received).unwrap_or(Position(0));

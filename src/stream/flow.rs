@@ -1,34 +1,34 @@
-//! How far each receiver is, and how far the pace it sets lets the sender go.
+//! Flow control: each receiver's progress, and the send limit that follows from it.
 
 use super::datagram::StatusBody;
 use super::round_trip::RoundTrip;
 use crate::limits::NODES_MAX;
 use crate::types::{Nanos, Position, Received};
 
-/// Who sets the pace of a sender.
+/// Which receivers limit a sender.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Pace {
-    /// The slowest: nobody is left behind.
+    /// The slowest receiver, so that none falls behind.
     All,
-    /// The so-many-th fastest: the others may fall behind and are then left to another lane. 0: nobody.
+    /// The N-th fastest receiver. Slower ones may fall behind and then need catch-up. 0 means no limit.
     Fastest(usize),
 }
 
-/// What a receiver says of itself in a status.
+/// The flow-control fields of a receiver's status.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Report {
     /// End of its contiguous bytes.
     pub received: Received,
-    /// First position it has no room for; 0: it does not say.
+    /// End of its receive window, exclusive; 0 if not reported.
     pub window_end: Position,
-    /// Newest send stamp of ours that it saw; 0: it does not say.
+    /// The newest send stamp that it has received; 0 if not reported.
     pub echo: Nanos,
-    /// How long it held that stamp, in nanoseconds.
+    /// Time between receiving that stamp and reporting it, in nanoseconds.
     pub held_ns: u64,
 }
 
 impl Report {
-    /// Only an end of contiguous bytes, as every datagram of a lane carries it.
+    /// A report with only the received position, as piggybacked on every client channel datagram.
     #[must_use]
     pub fn received(received: Received) -> Self {
         Self { received, window_end: Position(0), echo: Nanos(0), held_ns: 0 }
@@ -49,19 +49,18 @@ impl From<&StatusBody> for Report {
 /// What the sender knows of one receiver.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Peer {
-    /// End of its contiguous bytes: assumed at first, then the best heard.
+    /// End of its contiguous bytes: an assumption until the first report, then the highest reported.
     pub(crate) received: Position,
-    /// First position it has no room for: assumed at first, then the best heard.
+    /// End of its receive window: an assumption until it is reported, then the highest reported.
     pub(crate) window_end: Position,
-    /// It has reported: nothing is assumed any more.
+    /// Whether a report has arrived.
     reported: bool,
-    /// Newest of our send stamps that it echoed.
+    /// The newest send stamp that it has echoed.
     pub(crate) echo: Option<Nanos>,
-    /// Round trip to it.
     pub(crate) round_trip: RoundTrip,
-    /// Tails repeated since it last made progress.
+    /// Heartbeats sent since it last made progress: the exponent of the backoff.
     pub(crate) repeats: u32,
-    /// Whether it counts for the pace.
+    /// Whether it takes part in flow control.
     pub(crate) paces: bool,
 }
 
@@ -77,16 +76,17 @@ impl Peer {
             paces: true,
         }
     }
-    /// It starts over at `start`: what it said before no longer holds. The way to it is the same.
+    /// Restarts the receiver at `start` and discards its reports. Keeps `round_trip` and `paces`.
     pub(crate) fn begin_again(&mut self, start: Position, window_bytes: u64) {
         let fresh = Self::new(start, window_bytes, 0);
         *self = Self { round_trip: self.round_trip, paces: self.paces, ..fresh };
     }
-    /// Takes a report in that is no lie about the future; true if it made progress or got more room.
+    /// Applies a report, which the caller has checked against the send position. Returns whether the
+    /// received position or the window end changed.
     pub(crate) fn report(&mut self, now: Nanos, report: &Report) -> bool {
         if report.echo.0 > 0 && report.echo <= now {
             let round_trip_ns = now.since(report.echo).saturating_sub(report.held_ns);
-            // A status that was overtaken, or a repeated one, says nothing new about the way.
+            // A reordered or duplicate status is not a new round-trip sample.
             if self.echo.is_none_or(|newest| report.echo > newest) {
                 self.echo = Some(report.echo);
                 self.round_trip.sample(round_trip_ns);
@@ -94,7 +94,7 @@ impl Peer {
         }
         let before = (self.received, self.window_end);
         if !self.reported {
-            // It may have begun below the start: what was assumed of it does not hold against its own word.
+            // The receiver may be below the assumed start, so its first report replaces the assumption.
             self.reported = true;
             self.received = report.received.position();
             if report.window_end > Position(0) {
@@ -111,7 +111,7 @@ impl Peer {
     }
 }
 
-/// The position that the `pace` of these peers allows, of those that `position` gives: `None` if nobody sets the pace.
+/// The `position` of the peer that `pace` selects; `None` if no peer limits the sender.
 #[inline(always)]
 pub(crate) fn paced(
     peers: &[Peer],
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn who_does_not_count_does_not_slow() {
+    fn excluded_receiver_does_not_limit_the_sender() {
         let mut peers = peers(&[5, 40, 20]);
         peers[0].paces = false;
         assert_eq!(paced(&peers, Pace::All, |peer| peer.received), Some(Position(20)));

@@ -1,28 +1,27 @@
-//! The set of missing ranges below the highest byte known to exist: sorted, disjoint, of bounded number.
+//! A receiver's missing ranges: a sorted, disjoint list of bounded length.
 
 use crate::types::{Nanos, Position};
 
-/// One missing range and what was done about it.
+/// One missing range and its NAK state.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Gap {
     /// First missing byte.
     pub(crate) from: Position,
-    /// First byte behind it that is not missing (or belongs to the next gap).
+    /// End of the range, exclusive. The next gap may start here.
     pub(crate) to: Position,
-    /// When to ask (again).
+    /// When the next NAK is due.
     pub(crate) due: Nanos,
-    /// When it was asked for first; only meaningful once asked.
+    /// When the first NAK was sent. Valid only if `asked` is above 0.
     pub(crate) first_asked: Nanos,
-    /// How often it was asked for.
+    /// NAKs sent for it. Partial progress lowers this to 2, which resets the backoff.
     pub(crate) asked: u32,
 }
 
 impl Gap {
-    /// A gap just seen, to be asked for at `due`.
+    /// A newly detected gap whose first NAK is due at `due`.
     pub(crate) fn seen(from: Position, to: Position, due: Nanos) -> Self {
         Self { from, to, due, first_asked: Nanos(0), asked: 0 }
     }
-    /// Bytes missing.
     pub(crate) fn bytes(&self) -> u64 {
         self.to.since(self.from)
     }
@@ -36,7 +35,6 @@ pub(crate) struct Gaps {
 }
 
 impl Gaps {
-    /// None missing, room for `capacity` gaps.
     pub(crate) fn new(capacity: usize) -> Self {
         assert!(capacity > 0, "a receiver that cannot remember a gap cannot repair it");
         Self { list: Vec::with_capacity(capacity), capacity }
@@ -75,13 +73,13 @@ impl Gaps {
         self.list.iter_mut()
     }
 
-    /// Whether taking `from..to` out leaves one gap more than before.
+    /// Whether filling `from..to` would split a gap in two.
     pub(crate) fn splits(&self, from: Position, to: Position) -> bool {
         let gap = self.list.get(self.first_behind(from));
         gap.is_some_and(|gap| gap.from < from && to < gap.to)
     }
 
-    /// Adds a gap that stands where no other does; false if there is no room.
+    /// Adds a gap, which must not overlap another. Returns false if the list is full.
     pub(crate) fn insert(&mut self, gap: Gap) -> bool {
         assert!(gap.from < gap.to);
         if self.is_full() {
@@ -93,7 +91,7 @@ impl Gaps {
         true
     }
 
-    /// Cuts the gap at `index` in two at `at`, strictly inside it; false if there is no room.
+    /// Splits the gap at `index` at `at`, which is strictly inside it. Returns false if the list is full.
     pub(crate) fn split(&mut self, index: usize, at: Position) -> bool {
         if self.is_full() {
             return false;
@@ -105,9 +103,8 @@ impl Gaps {
         true
     }
 
-    /// Takes `from..to` out of the set; calls back for each part that was missing, with the gap it was missing from.
-    /// The caller has made sure that a split
-    /// finds room.
+    /// Removes `from..to` from the set, and calls `missing` with each part that was missing and its
+    /// gap. If this splits a gap, the list must not be full.
     pub(crate) fn fill(
         &mut self,
         from: Position,
@@ -115,12 +112,12 @@ impl Gaps {
         mut missing: impl FnMut(Position, Position, &Gap),
     ) {
         let mut index = self.first_behind(from);
-        // Gaps covered whole stand side by side: they go in one piece.
+        // Fully covered gaps are adjacent in the list, so one `drain` removes them.
         let mut covered = index..index;
         while let Some(gap) = self.list.get_mut(index).filter(|gap| gap.from < to) {
             let (start, end) = (gap.from.max(from), gap.to.min(to));
             missing(start, end, gap);
-            // Repairs come: what is left of the gap does not wait as long as if none did.
+            // Data is getting through, so reset the backoff for the rest of the gap.
             gap.asked = gap.asked.min(2);
             match (gap.from < start, end < gap.to) {
                 (false, false) => covered.end = index + 1,
@@ -143,9 +140,9 @@ impl Gaps {
         }
     }
 
-    /// Index of the first gap that ends behind `position`.
+    /// Index of the first gap that ends after `position`.
     fn first_behind(&self, position: Position) -> usize {
-        // Repairs and new data come mostly in order: the first or no gap is the usual answer.
+        // Data arrives mostly in order, so the answer is usually 0.
         match self.list.first() {
             None => 0,
             Some(first) if first.to > position => 0,
@@ -183,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_set_takes_no_more_and_only_the_inside_of_a_gap_splits_it() {
+    fn full_set_refuses_inserts_and_only_an_interior_fill_splits() {
         let mut gaps = Gaps::new(1);
         assert!(gaps.insert(gap(10, 20)));
         assert!(gaps.is_full() && !gaps.insert(gap(30, 40)));

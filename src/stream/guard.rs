@@ -1,8 +1,16 @@
-//! The guard of a socket: puts a tag on what goes out, and lets in only what has one.
+//! The datagram authenticator (*guard*) of a socket. It adds a MAC (*tag*) to outgoing datagrams,
+//! and checks the MAC and counter of incoming ones.
 //!
-//! It stands between the socket and whoever believes what datagrams say, on the core as on the control thread, and neither
-//! allocates nor waits. What it refuses is counted by reason. A group without keys has a guard too: it refuses what is keyed,
-//! so that a node that lacks the keys is told so, and lets everything else through.
+//! Both the core thread and the control thread use one, so the checks neither allocate nor block.
+//! Refusals are counted by reason. A cluster without keys has an authenticator too. It refuses
+//! datagrams that have a MAC, which reveals a node's missing keys, and passes all others.
+//!
+//! # Invariants
+//!
+//! * A replay window changes only after the datagram's MAC was verified or it was decrypted.
+//! * Each counter of a node is accepted once from that node's address. A datagram from another
+//!   address does not advance the node's window.
+//! * Datagrams of another cluster or version pass unchecked. The caller's parser must reject them.
 
 use crossbeam_channel::Receiver;
 use zerocopy::little_endian::{U16, U64};
@@ -15,25 +23,25 @@ use crate::limits::NODES_MAX;
 use crate::mutants::{Mutant, Mutants};
 use crate::types::{GroupId, NodeId};
 
-/// Why a datagram is not let in.
+/// Why a datagram failed authentication.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(usize)]
 pub enum KeyRefusal {
-    /// It has no tag.
+    /// It has no MAC.
     Untagged = 0,
-    /// It names a key that is not known here.
+    /// Its key id is unknown to this node.
     UnknownKey = 1,
-    /// Its tag is not the one that the key gives.
+    /// Its MAC is wrong.
     WrongTag = 2,
-    /// It came before, or was sent before its sender was started the last time.
+    /// Its counter was already seen, or is too old, for example from before the sender's last restart.
     Replayed = 3,
 }
 
 impl KeyRefusal {
-    /// All, in the order of their numbers.
+    /// All variants, in discriminant order.
     pub const ALL: [Self; 4] = [Self::Untagged, Self::UnknownKey, Self::WrongTag, Self::Replayed];
 
-    /// In a word.
+    /// The label for reports.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -48,7 +56,7 @@ impl KeyRefusal {
 /// How many datagrams were refused, for each [`KeyRefusal`].
 pub type KeyRefusals = [u64; KeyRefusal::ALL.len()];
 
-/// Behind a control datagram of a keyed group.
+/// The trailer of a control datagram in a cluster with keys.
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -56,15 +64,15 @@ pub type KeyRefusals = [u64; KeyRefusal::ALL.len()];
 pub struct ControlTag {
     /// [`CONTROL_TAG_MAGIC`].
     pub magic: U16,
-    /// Sender.
+    /// The sender's node id.
     pub node: U16,
-    /// Key of the tag.
+    /// Id of the MAC's key.
     pub key_id: u8,
     /// Reserved, 0.
     pub reserved: [u8; 3],
-    /// Rises with each datagram of this sender, across its restarts.
+    /// Increases with each datagram of this sender, also across restarts.
     pub counter: U64,
-    /// Of the datagram and the fields before.
+    /// MAC of the datagram and of the fields above.
     pub tag: U64,
 }
 
@@ -73,25 +81,25 @@ pub const CONTROL_TAG_MAGIC: u16 = u16::from_le_bytes(*b"Qk");
 /// Bytes of a [`ControlTag`].
 pub const CONTROL_TAG_BYTES: usize = size_of::<ControlTag>();
 
-/// The guard of one socket.
+/// The datagram authenticator of one socket.
 #[derive(Debug, Default)]
 pub struct Guard {
-    /// Whose datagrams it judges; none: it lets everything through.
+    /// The cluster whose datagrams are checked. With `None`, everything passes.
     group: Option<GroupId>,
     keys: Option<Keyring>,
-    /// Where new keys are left.
+    /// Delivers new keys after a reload.
     renewed: Option<Receiver<Keyring>>,
-    /// Number of the last datagram to nodes, and to or from clients.
+    /// The last counter sent, indexed by `KeyKind`.
     numbers: [u64; 2],
-    /// Of each node.
+    /// One replay window per node id.
     windows: Box<[NodeWindow]>,
     refusals: KeyRefusals,
     mutants: Mutants,
 }
 
 impl Guard {
-    /// The guard of a group that has these keys, if it has any. Datagrams are numbered from `first` on, which is above all that
-    /// this sender has ever used. Each keyring that comes by `renewed` takes the place of the one before.
+    /// Creates an authenticator. Outgoing counters start after `first`, which must be above every
+    /// counter that this sender has ever used. A keyring from `renewed` replaces the current one.
     #[must_use]
     pub fn new(
         group: GroupId,
@@ -111,13 +119,13 @@ impl Guard {
         }
     }
 
-    /// Takes rules out, to prove that this is noticed.
+    /// Enables planted bugs, to check that the tests detect them.
     #[must_use]
     pub fn plant(self, mutants: Mutants) -> Self {
         Self { mutants, ..self }
     }
 
-    /// Whether datagrams have a tag.
+    /// Whether datagrams carry a MAC.
     #[must_use]
     pub const fn is_keyed(&self) -> bool {
         self.keys.is_some()
@@ -129,19 +137,19 @@ impl Guard {
         self.keys.as_ref()
     }
 
-    /// Bytes that a tag takes of each datagram.
+    /// Bytes that the MAC adds to each datagram.
     #[must_use]
     pub const fn tag_bytes(&self) -> usize {
         if self.is_keyed() { TAG_BYTES } else { 0 }
     }
 
-    /// What was refused so far.
+    /// Refusal counts since creation.
     #[must_use]
     pub const fn refusals(&self) -> KeyRefusals {
         self.refusals
     }
 
-    /// Takes over new keys, if some were left for it.
+    /// Installs the next keyring from the `renewed` channel, if one is waiting.
     pub fn renew(&mut self) {
         self.take_renewed();
     }
@@ -156,12 +164,12 @@ impl Guard {
         true
     }
 
-    /// Uses these keys from now on. Whether datagrams have tags at all does not change.
+    /// Replaces the keys. Does nothing if the authenticator was created without keys.
     pub fn set_keys(&mut self, keys: Keyring) {
         self.keys = self.keys.is_some().then_some(keys);
     }
 
-    /// Numbers a datagram that is about to go out, and names its key.
+    /// Sets the counter and key id of an outgoing datagram.
     pub fn number(&mut self, header: &mut DatagramHeader) {
         let kind = KeyKind::of(header);
         let number = &mut self.numbers[kind as usize];
@@ -171,7 +179,7 @@ impl Guard {
         header.key_id = signer.map_or(0, |key| key.id);
     }
 
-    /// The tag of a datagram that was numbered, of which these are the parts behind the header.
+    /// The MAC of a datagram, after `number` was called on its header. `parts` follow the header.
     #[must_use]
     pub fn tag(&self, header: &DatagramHeader, parts: [&[u8]; 2]) -> U64 {
         let keys = self.keys.as_ref();
@@ -179,9 +187,12 @@ impl Guard {
         U64::new(key.map_or(0, |key| key.tag(&[header.as_bytes(), parts[0], parts[1]])))
     }
 
-    /// Judges a datagram that came. Returns its length without the tag, or counts why it is refused. What is not of this group
-    /// or this version is let through: whoever reads it refuses it by that name. So is what `is_elsewhere` says came from another
-    /// address than its sender has: a copy of a node has its keys and its name, and may not use up its numbers.
+    /// Authenticates an incoming datagram. Returns its length without the MAC, or counts a refusal.
+    ///
+    /// A datagram of another cluster or version passes, so that the parser reports that reason.
+    /// `is_elsewhere` tells whether the source address differs from the claimed node's. Such a
+    /// datagram is checked, but its counter is not recorded: a clone of a node has the same keys
+    /// and id, and must not push the real node out of the replay window.
     pub fn admit(
         &mut self,
         bytes: &[u8],
@@ -212,7 +223,7 @@ impl Guard {
         self.count(judged).then_some(signed.len())
     }
 
-    /// Puts a tag behind a control datagram of `node`, if the group is keyed.
+    /// Appends a [`ControlTag`] to a control datagram from `node`, if the cluster has keys.
     pub fn append(&mut self, node: NodeId, datagram: &mut Vec<u8>) {
         let Some(key) = self.keys.as_ref().and_then(|keys| keys.signer(KeyKind::Group)) else {
             return;
@@ -232,9 +243,9 @@ impl Guard {
         datagram.extend_from_slice(behind.as_bytes());
     }
 
-    /// Judges a control datagram that came, of which `is_ours` says whether its version and group are those of this node.
-    /// Returns it without its tag, or counts why it is refused. What is not ours, or comes from elsewhere, is let through, as by
-    /// [`Guard::admit`].
+    /// Authenticates an incoming control datagram. Returns it without its trailer, or counts a
+    /// refusal. `is_ours` tells whether its version and cluster are this node's. Foreign datagrams
+    /// and `is_elsewhere` are handled as in [`Guard::admit`].
     pub fn strip<'a>(
         &mut self,
         bytes: &'a [u8],
@@ -263,7 +274,7 @@ impl Guard {
         self.count(judged).then_some(datagram)
     }
 
-    /// The tag first: nothing that the datagram says of itself is used before, but for the name of the key.
+    /// Verifies the MAC, then the counter. Before that, only the key's kind and id are used.
     fn judge(
         &mut self,
         claim: Claim,
@@ -277,7 +288,7 @@ impl Guard {
         }
         let key = self.keys.as_ref().and_then(|keys| keys.find(kind, key_id));
         let key = key.ok_or(KeyRefusal::UnknownKey)?;
-        // One comparison of two words: it takes as long wherever they differ.
+        // A single word comparison, so its time does not depend on where the MACs differ.
         if key.tag(&[signed]) != tag && !self.mutants.has(Mutant::AnyTag) {
             return Err(KeyRefusal::WrongTag);
         }
@@ -290,7 +301,8 @@ impl Guard {
         (kind, node, counter): (KeyKind, u16, u64),
         is_elsewhere: impl FnOnce(NodeId) -> bool,
     ) -> Result<(), KeyRefusal> {
-        // What clients and nodes say to each other bears repeating: by nonces, epochs, positions and client sequences.
+        // Client traffic has no window here: nonces, epochs, positions and client sequences make
+        // duplicates harmless.
         let window = (kind == KeyKind::Group).then(|| self.windows.get_mut(usize::from(node)));
         let is_new = window.flatten().is_none_or(|window| {
             if is_elsewhere(NodeId(node)) { window.is_new(counter) } else { window.take(counter) }
@@ -340,7 +352,7 @@ impl Guard {
     }
 }
 
-/// What a datagram says of itself.
+/// The unverified header fields that authentication needs.
 #[derive(Clone, Copy, Debug)]
 struct Claim {
     kind: KeyKind,
@@ -394,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_key_vouches_for_comes_in_once_and_whole() {
+    fn valid_datagram_is_admitted_and_its_replay_between_nodes_refused() {
         let (mut one, mut two) = (guard(BOTH, 0), guard(BOTH, 0));
         for kind in [DatagramKind::Data, DatagramKind::Hello] {
             let bytes = sent(&mut one, kind, b"body");
@@ -404,9 +416,9 @@ mod tests {
         }
     }
 
-    /// A turned bit anywhere, and an end that is missing, is refused here, or by whoever reads the datagram.
+    /// Any flipped bit or truncation is refused, either here or by the parser.
     #[test]
-    fn no_changed_datagram_is_believed() {
+    fn modified_datagram_is_rejected() {
         let bytes = sent(&mut guard(BOTH, 0), DatagramKind::Status, &[3; 64]);
         for bit in 0..8 * bytes.len() {
             let mut changed = bytes.clone();
@@ -423,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn each_reason_has_its_name() {
+    fn refusals_are_counted_by_reason() {
         let plain = sent(&mut Guard::new(GROUP, None, 0, None), DatagramKind::Data, b"x");
         let keyed = sent(&mut guard(BOTH, 0), DatagramKind::Data, b"x");
         assert_eq!(refused(&mut guard(BOTH, 0), &plain), Some(KeyRefusal::Untagged));
@@ -436,9 +448,9 @@ mod tests {
         assert_eq!(refused(&mut elsewhere, &plain), None, "refused by whoever reads it: the group");
     }
 
-    /// A client has no key of the nodes, so it can say nothing in their name.
+    /// A client lacks the group key, so it cannot impersonate a node.
     #[test]
-    fn the_key_of_clients_is_worth_nothing_among_nodes() {
+    fn client_key_cannot_sign_node_datagrams() {
         let mut client = guard(&[(KeyKind::Client, 1)], 0);
         let mut header = header(DatagramKind::Heartbeat, 0);
         client.number(&mut header);
@@ -455,9 +467,9 @@ mod tests {
         assert_eq!(refused(&mut guard(BOTH, 0), &forged), Some(KeyRefusal::WrongTag));
     }
 
-    /// Accepted everywhere first, then used, then the old one leaves: nothing is refused on the way.
+    /// Rotation: accept the new key everywhere, then sign with it, then remove the old key.
     #[test]
-    fn one_key_takes_the_place_of_another_without_a_gap() {
+    fn key_rotation_refuses_no_datagram() {
         let steps: [&[(KeyKind, u8)]; 4] = [
             &[(KeyKind::Group, 1)],
             &[(KeyKind::Group, 1), (KeyKind::Group, 2)],
@@ -488,7 +500,7 @@ mod tests {
     }
 
     #[test]
-    fn a_datagram_of_an_earlier_life_is_refused() {
+    fn datagram_from_before_a_restart_is_refused() {
         let (mut before, mut after) = (guard(BOTH, 0), guard(BOTH, 1 << 40));
         let mut receiver = guard(BOTH, 0);
         let captured: Vec<_> =
@@ -500,7 +512,7 @@ mod tests {
         }
     }
 
-    /// It has the node's keys, name and numbers, and was started later.
+    /// The clone has the node's keys and id, and higher counters because it started later.
     #[test]
     fn a_copy_of_a_node_at_another_address_does_not_silence_it() {
         let (mut node, mut copy) = (guard(BOTH, 0), guard(BOTH, 1 << 40));
@@ -521,7 +533,7 @@ mod tests {
     }
 
     #[test]
-    fn control_datagrams_have_their_tag_behind_them() {
+    fn control_datagrams_are_authenticated_by_their_trailer() {
         let (mut one, mut two, ours) =
             (guard(BOTH, 5), guard(BOTH, 0), |bytes: &[u8]| bytes == b"hello");
         let mut bytes = b"hello".to_vec();

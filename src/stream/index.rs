@@ -1,6 +1,6 @@
-//! From a session's number to its lane: a table of fixed size with open addressing and a fixed hash.
+//! Maps a session id to its channel: a fixed-size hash table with linear probing and a fixed hash.
 
-/// Nothing stands here: sessions are numbered by log entries, which begin at 1.
+/// Marks an empty slot. Session ids are log sequences, which start at 1.
 const EMPTY: u64 = 0;
 
 /// The table. Never allocates after construction; at most half full.
@@ -10,7 +10,7 @@ pub(crate) struct SessionIndex {
 }
 
 impl SessionIndex {
-    /// Room for `sessions`.
+    /// Creates a table for up to `sessions` entries.
     pub(crate) fn new(sessions: usize) -> Self {
         let slots = (2 * sessions.max(1)).next_power_of_two();
         Self { slots: vec![(EMPTY, 0); slots].into_boxed_slice() }
@@ -19,7 +19,7 @@ impl SessionIndex {
         let slot = self.slots[self.locate(session)];
         (slot.0 == session && session != EMPTY).then_some(slot.1)
     }
-    /// The caller keeps to the room and uses no number twice.
+    /// The caller must stay within the capacity. An existing entry for `session` is replaced.
     pub(crate) fn insert(&mut self, session: u64, lane: u32) {
         assert!(session != EMPTY, "no session has number 0");
         let at = self.locate(session);
@@ -30,7 +30,7 @@ impl SessionIndex {
         if self.slots[free].0 != session || session == EMPTY {
             return;
         }
-        // What stands behind the free slot and does not belong behind it moves up.
+        // Backward-shift deletion: move up each later entry whose probe path crosses the free slot.
         let mask = self.slots.len() - 1;
         let mut at = free;
         loop {
@@ -48,7 +48,7 @@ impl SessionIndex {
         self.slots[free] = (EMPTY, 0);
     }
 
-    /// Where `session` stands, or would.
+    /// The slot that holds `session`, or the empty slot where it would go.
     fn locate(&self, session: u64) -> usize {
         let mask = self.slots.len() - 1;
         let mut at = self.home(session);

@@ -1,10 +1,10 @@
-//! The keys of a group, and the tag that one of them puts on a datagram.
+//! A cluster's shared keys, the key file format, and the MAC (*tag*) of a datagram.
 //!
-//! Two kinds: what nodes say to each other, and what clients and nodes say, have keys of their own, so that a client can speak
-//! as no node. A key has a number, which stands in each datagram; so several can be in use at once, and one takes the place of
-//! another while the group runs. The first key of a kind signs; all of them are accepted.
+//! Traffic between nodes and traffic with clients use separate keys, so that a client cannot
+//! impersonate a node. Each datagram carries the id of its key, so keys can be rotated while the
+//! cluster runs. The first key of a kind signs, and all keys of that kind are accepted.
 //!
-//! A tag is `HighwayHash` with 64 bits, [for these reasons](../../docs/decisions/the-tag-of-a-datagram.md).
+//! The MAC is 64-bit `HighwayHash`. `docs/internals/decisions.md` gives the reasons.
 
 use core::fmt::{self, Write};
 
@@ -13,11 +13,11 @@ use highway::{HighwayHash, HighwayHasher};
 use super::datagram::{DatagramHeader, DatagramKind, FLAG_LANE};
 use super::identity_keys::{IDENTITY_KEY_KIND, IdentityKeys};
 
-/// Bytes of a tag, at the end of a datagram.
+/// Size of the MAC at the end of a datagram.
 pub const TAG_BYTES: usize = 8;
-/// Bytes that encryption adds to a datagram, in place of the tag.
+/// Bytes that encryption adds to a datagram, in place of the MAC.
 pub(crate) const ENCRYPTION_BYTES: usize = 52;
-/// Keys in use at once, of both kinds together.
+/// Most keys in a keyring, group and client keys together.
 pub const KEYS_MAX: usize = 8;
 /// Bytes of a secret.
 pub const SECRET_BYTES: usize = 32;
@@ -32,10 +32,9 @@ pub enum KeyKind {
 }
 
 impl KeyKind {
-    /// Both.
     pub const ALL: [Self; 2] = [Self::Group, Self::Client];
 
-    /// Whose key a datagram has to have.
+    /// The kind of key that must authenticate this datagram.
     #[must_use]
     pub fn of(header: &DatagramHeader) -> Self {
         let with_clients = matches!(
@@ -53,7 +52,7 @@ impl KeyKind {
         if is_client { Self::Client } else { Self::Group }
     }
 
-    /// As it stands in a key file.
+    /// The kind's name in a key file.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -92,20 +91,20 @@ impl Encryption {
     }
 }
 
-/// One key.
+/// A MAC key.
 #[derive(Clone)]
 pub struct Key {
     /// Who shares it.
     pub kind: KeyKind,
-    /// Its number, never 0.
+    /// The key id, never 0.
     pub id: u8,
     secret: [u8; SECRET_BYTES],
-    /// A hasher that has taken the secret in.
+    /// A hasher initialised with the secret, cloned for each MAC.
     hasher: HighwayHasher,
 }
 
 impl Key {
-    /// A key of this secret.
+    /// Panics if `id` is 0, which means "no key" on the wire.
     #[must_use]
     pub fn new(kind: KeyKind, id: u8, secret: [u8; SECRET_BYTES]) -> Self {
         assert!(id != 0, "0 stands for no key");
@@ -120,7 +119,7 @@ impl Key {
         self.secret
     }
 
-    /// The tag of these bytes.
+    /// The MAC of the concatenated `parts`.
     #[must_use]
     pub fn tag(&self, parts: &[&[u8]]) -> u64 {
         let mut hasher = self.hasher.clone();
@@ -132,7 +131,7 @@ impl Key {
 }
 
 impl fmt::Debug for Key {
-    /// Never the secret.
+    /// Omits the secret.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.kind.name(), self.id)
     }
@@ -142,7 +141,7 @@ impl fmt::Debug for Key {
 #[derive(Clone, Debug, Default)]
 pub struct Keyring([Option<Key>; KEYS_MAX], IdentityKeys, Encryption);
 
-/// Why a text is no key file.
+/// Why a key file is invalid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum KeyFault {
     /// A line that is not a kind, a number and a secret.
@@ -153,7 +152,7 @@ pub enum KeyFault {
     Secret,
     /// Two keys of one kind with one number.
     Twice,
-    /// More keys than there may be.
+    /// More than [`KEYS_MAX`] keys.
     TooMany,
     /// No key of this kind.
     Missing(KeyKind),
@@ -176,10 +175,10 @@ impl fmt::Display for KeyFault {
 }
 
 impl Keyring {
-    /// Reads a key file: one key to a line, `#` begins a remark.
+    /// Parses a key file: one key per line, and `#` starts a comment.
     ///
     /// # Errors
-    /// The first line that is wrong, from 1, and why.
+    /// The number of the first invalid line, counted from 1, and the reason.
     pub fn parse(text: &str) -> Result<Self, (usize, KeyFault)> {
         let mut keys = Self::default();
         for (line, number) in text.lines().zip(1..) {
@@ -197,7 +196,7 @@ impl Keyring {
         Ok(keys)
     }
 
-    /// Puts a key behind the others.
+    /// Adds a key after the others.
     ///
     /// # Errors
     /// [`KeyFault::Twice`] and [`KeyFault::TooMany`].
@@ -210,7 +209,7 @@ impl Keyring {
         Ok(())
     }
 
-    /// Lets a key sign from now on; false if there is none of this number.
+    /// Makes a key the signing key of its kind. Returns false if there is no such key.
     pub fn put_first(&mut self, kind: KeyKind, id: u8) -> bool {
         let is_it = |key: &Key| key.kind == kind && key.id == id;
         let found = self.0.iter().position(|place| place.as_ref().is_some_and(is_it));
@@ -220,7 +219,7 @@ impl Keyring {
         found.is_some()
     }
 
-    /// Takes a key out; false if there is none of this number.
+    /// Removes a key. Returns false if there is no such key.
     pub fn remove(&mut self, kind: KeyKind, id: u8) -> bool {
         let is_it = |key: &mut Key| key.kind == kind && key.id == id;
         self.0.iter_mut().any(|place| place.take_if(is_it).is_some())
@@ -232,13 +231,12 @@ impl Keyring {
         self.of(kind).next()
     }
 
-    /// The key with this number.
     #[must_use]
     pub fn find(&self, kind: KeyKind, id: u8) -> Option<&Key> {
         self.of(kind).find(|key| key.id == id)
     }
 
-    /// The keys of a kind, the one that signs first.
+    /// The keys of a kind, starting with the signing key.
     pub fn of(&self, kind: KeyKind) -> impl Iterator<Item = &Key> {
         self.0.iter().flatten().filter(move |key| key.kind == kind)
     }
@@ -249,7 +247,7 @@ impl Keyring {
         &self.1
     }
 
-    /// The same, to change them.
+    /// Mutable access to the identity keys.
     pub const fn identity_mut(&mut self) -> &mut IdentityKeys {
         &mut self.1
     }
@@ -329,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_a_key_file_is_named_with_its_line() {
+    fn key_file_errors_report_line_and_reason() {
         let good = key(KeyKind::Group, 1);
         let mut keys = Keyring::default();
         keys.add(good).unwrap();
@@ -373,7 +371,7 @@ mod tests {
         assert!(!printed.contains("ab") && !printed.contains("171"), "{printed}");
     }
 
-    /// The values of `HighwayHash`'s own test vectors: another program can make the same tags.
+    /// Matches a `HighwayHash` test vector, so other implementations can compute the same MACs.
     #[test]
     fn tags_are_those_of_the_published_function() {
         let secret = core::array::from_fn(|n| n as u8);

@@ -1,5 +1,5 @@
-//! The two buffers of a lane, in the shared pool: bytes that arrived until their message is taken, and bytes written until
-//! they are acknowledged.
+//! The two buffers of a client channel (*lane*), both in a shared pool. The input buffer holds bytes
+//! until their message is consumed, and the output buffer until they are acknowledged.
 
 use zerocopy::IntoBytes;
 
@@ -10,14 +10,14 @@ use super::pool::{Chain, Claim, Parts, Pool, PoolEmpty};
 use crate::limits::{LANE_MESSAGE_ALIGNMENT, LANE_MESSAGE_HEADER_BYTES as HEADER_BYTES};
 use crate::types::Position;
 
-/// Why a message is not taken. Nothing of it was written.
+/// Why a message was refused. None of it was written.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum LaneRefusal {
-    /// As many bytes as may be are unacknowledged on this lane.
+    /// The channel has reached its limit of unacknowledged bytes.
     LaneFull,
-    /// The memory shared by all lanes is used up.
+    /// The memory that all channels share is exhausted.
     PoolEmpty,
-    /// It is longer than a message may be.
+    /// The message exceeds the maximum length.
     TooLong {
         /// Its payload, in bytes.
         payload_bytes: usize,
@@ -30,24 +30,22 @@ impl From<PoolEmpty> for LaneRefusal {
     }
 }
 
-/// The bytes at the front of a lane are no message: the other side breaks the protocol.
+/// The next message has an invalid length: the peer has violated the protocol.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct BadMessage {
-    /// The length it claims.
     pub length: u32,
 }
 
-/// A whole message at the front of a lane.
+/// A complete message, read in place from the input buffer.
 #[derive(Clone, Debug)]
 pub struct Message<'p> {
-    /// In words, so that it stays in registers.
+    /// Stored as words, so that it stays in registers.
     header: [u64; HEADER_BYTES / 8],
-    /// The payload.
     pub payload: Parts<'p>,
 }
 
 impl Message<'_> {
-    /// The bytes that it takes in the lane.
+    /// The bytes that it occupies in the stream, including padding.
     #[inline(always)]
     pub(crate) fn span(&self) -> u64 {
         message_span(self.request().length.get())
@@ -89,17 +87,17 @@ impl<'p> Iterator for Messages<'p> {
     }
 }
 
-/// What arrives on a lane. Which bytes are there the lane's receiver knows.
+/// The input buffer of a channel. The channel's `Receiver` tracks which bytes are present.
 #[derive(Clone, Debug)]
 pub struct LaneIn {
-    /// Names this lane to the pool.
+    /// Identifies this channel to the pool.
     lane: u32,
     chain: Chain,
-    /// Everything below was taken.
+    /// End of the consumed messages.
     consumed: Position,
-    /// End of the highest byte there is memory for.
+    /// End of the range for which chunks are allocated.
     covered: Position,
-    /// End of the message at the front, once its length is there.
+    /// End of the first unconsumed message, once its header has arrived.
     front: Option<Front>,
 }
 
@@ -110,17 +108,18 @@ enum Front {
 }
 
 impl LaneIn {
-    /// Nothing arrived yet. `lane` is different for each lane of a pool.
+    /// Creates an empty buffer. `lane` must be unique among the channels of a pool.
     #[must_use]
     pub fn new(lane: u32) -> Self {
         let start = Position(0);
         Self { lane, chain: Chain::new(start), consumed: start, covered: start, front: None }
     }
-    /// Makes room for bytes up to `to`, to be called before the receiver takes them in. `in_order` says that they follow
-    /// what is contiguous: only such bytes, and those of the message at the front, may use the pool's reserve.
+    /// Allocates memory up to `to`; call it before passing the bytes to the receiver. `in_order` means
+    /// that no gap precedes them. Only such bytes, and those of the first message, may use the
+    /// pool's reserve.
     ///
     /// # Errors
-    /// The pool has nothing to spare: the datagram is dropped, and comes again.
+    /// The pool has no memory to spare. The caller drops the datagram, and the peer retransmits it.
     #[inline]
     pub fn cover(
         &mut self,
@@ -137,13 +136,13 @@ impl LaneIn {
         self.covered = to;
         Ok(())
     }
-    /// Places bytes that the receiver says are new.
+    /// Copies in bytes that the receiver has reported as new.
     #[inline]
     pub fn place(&mut self, pool: &mut Pool, at: Position, bytes: &[u8]) {
         self.chain.write(pool, at, bytes);
     }
-    /// Looks at what is contiguous up to `received`. Returns the end of the message at the front if its length is known:
-    /// the window must reach there, or the message could never be taken.
+    /// Reads the first message's length from the contiguous bytes up to `received`, and returns its
+    /// end if known. The window must extend that far, or the message could never complete.
     #[inline]
     pub fn look(&mut self, pool: &Pool, received: Position) -> Option<Position> {
         if self.front.is_none()
@@ -162,7 +161,7 @@ impl LaneIn {
             _ => None,
         }
     }
-    /// Whether [`LaneIn::message`] has something to say.
+    /// Whether [`LaneIn::message`] would return a message or an error.
     #[must_use]
     #[inline]
     pub fn has_message(&self, received: Position) -> bool {
@@ -172,10 +171,10 @@ impl LaneIn {
             None => false,
         }
     }
-    /// The message at the front, once whole.
+    /// The first unconsumed message, if it is complete.
     ///
     /// # Errors
-    /// What is there can be no message; nothing behind it can be understood.
+    /// Its length is invalid, so the rest of the stream cannot be parsed.
     #[inline]
     pub fn message<'p>(
         &self,
@@ -188,12 +187,12 @@ impl LaneIn {
             None => Ok(None),
         }
     }
-    /// All whole messages, from the front.
+    /// Iterates over the complete messages, in order.
     #[inline(always)]
     pub(crate) fn messages<'p>(&self, pool: &'p Pool, received: Position) -> Messages<'p> {
         Messages(self.chain.parts(pool, self.consumed, received))
     }
-    /// The message at the front was taken.
+    /// Consumes the first message, which must be complete.
     pub fn consume(&mut self, pool: &mut Pool, received: Position) {
         self.consume_run(pool, received, self.front_span());
     }
@@ -202,7 +201,7 @@ impl LaneIn {
         let Some(Front::Ends(end)) = self.front else { panic!("only a whole message is taken") };
         end.since(self.consumed)
     }
-    /// The first messages were taken. `bytes` is the sum of their spans.
+    /// Consumes several messages. `bytes` is the sum of their spans.
     #[inline]
     pub(crate) fn consume_run(&mut self, pool: &mut Pool, received: Position, bytes: u64) {
         let end = self.consumed.plus(bytes);
@@ -216,12 +215,12 @@ impl LaneIn {
         pool.return_permit(self.lane);
         self.look(pool, received);
     }
-    /// Everything below was taken.
+    /// End of the consumed messages.
     #[must_use]
     pub fn consumed(&self) -> Position {
         self.consumed
     }
-    /// Forgets everything and starts over at position 0.
+    /// Frees all chunks and restarts at position 0.
     pub fn clear(&mut self, pool: &mut Pool) {
         let start = Position(0);
         self.chain.clear(pool, start);
@@ -230,31 +229,31 @@ impl LaneIn {
     }
 }
 
-/// What leaves on a lane.
+/// The output buffer of a channel.
 #[derive(Clone, Debug)]
 pub struct LaneOut {
-    /// Names this lane to the pool.
+    /// Identifies this channel to the pool.
     lane: u32,
     chain: Chain,
     /// Everything below is acknowledged.
     acknowledged: Position,
     /// End of what was written.
     written: Position,
-    /// Unacknowledged bytes at most, but for a single message that is larger.
+    /// Limit on unacknowledged bytes. A single larger message may exceed it.
     buffer_bytes: u64,
 }
 
 impl LaneOut {
-    /// Nothing written yet; up to `buffer_bytes` may be unacknowledged. `lane` is different for each lane of a pool.
+    /// Creates an empty buffer. `lane` must be unique among the channels of a pool.
     #[must_use]
     pub fn new(lane: u32, buffer_bytes: u64) -> Self {
         let start = Position(0);
         Self { lane, chain: Chain::new(start), acknowledged: start, written: start, buffer_bytes }
     }
-    /// Writes a message whose payload is the `parts` one behind the other. Returns the new end of the lane.
+    /// Appends a message whose payload is the concatenated `parts`. Returns the new end position.
     ///
     /// # Errors
-    /// [`LaneRefusal`]: nothing was written; later it may be.
+    /// [`LaneRefusal`]: nothing was written. Unless the message is too long, a retry may succeed.
     #[inline(always)]
     pub fn write(
         &mut self,
@@ -269,7 +268,7 @@ impl LaneOut {
         if held > 0 && end.since(self.acknowledged) > self.buffer_bytes {
             return Err(LaneRefusal::LaneFull);
         }
-        // Alone on its lane, a message may use the reserve: so every lane gets its turn, however full the pool is.
+        // A message that is alone in its buffer may use the reserve, so that a full pool starves no channel.
         let claim = if held == 0 { Claim::Front(self.lane) } else { Claim::Ordinary };
         self.chain.cover(pool, end, claim)?;
         let header = AnswerHeader { length: length.into(), ..header };
@@ -308,7 +307,7 @@ impl LaneOut {
     pub fn written(&self) -> Position {
         self.written
     }
-    /// Everything below was received by the other side: its memory is given back.
+    /// Records that the peer has all bytes below `received`, and frees their chunks.
     #[inline]
     pub fn acknowledge(&mut self, pool: &mut Pool, received: Position) {
         assert!(received <= self.written, "the sender lets nobody acknowledge the future");
@@ -328,7 +327,7 @@ impl LaneOut {
     pub fn acknowledged(&self) -> Position {
         self.acknowledged
     }
-    /// Bytes from `from` on, up to `to`: in place if they lie together, else gathered in `scratch` as far as it goes.
+    /// A prefix of `from..to`: in place if possible, otherwise copied into `scratch`, as much as fits.
     #[inline]
     pub fn chunk<'a>(
         &mut self,
@@ -346,7 +345,7 @@ impl LaneOut {
         self.chain.parts(pool, from, to).copy_to(scratch);
         &scratch[..length]
     }
-    /// Forgets everything and starts over at position 0.
+    /// Frees all chunks and restarts at position 0.
     pub fn clear(&mut self, pool: &mut Pool) {
         let start = Position(0);
         self.chain.clear(pool, start);
@@ -388,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_from_nothing_to_the_largest_come_out_as_they_went_in() {
+    fn messages_of_all_sizes_round_trip() {
         let mut pool = Pool::new(16 << 20, 2048);
         let free = pool.free_count();
         let (mut out, mut lane_in) = (LaneOut::new(0, 64 * 1024), LaneIn::new(0));
@@ -414,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_are_by_name_and_write_nothing() {
+    fn refused_write_gives_its_reason_and_writes_nothing() {
         let mut pool = Pool::new(4 << 20, 2048);
         let mut out = LaneOut::new(0, 100);
         let long = vec![0; COMMAND_BYTES_MAX];
@@ -434,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn a_length_that_cannot_be_is_said_and_not_believed() {
+    fn invalid_message_length_is_an_error() {
         for length in [0_u32, 23, u32::MAX] {
             let mut pool = Pool::new(4 << 20, 2048);
             let mut lane_in = LaneIn::new(0);
@@ -450,7 +449,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(48))]
         #[test]
-        fn any_cut_of_the_lane_gives_the_messages(
+        fn messages_survive_any_fragmentation(
             sizes in prop::collection::vec(0_usize..6_000, 1..20),
             piece in 1_usize..4_000,
             chunk in prop::sample::select(vec![64_usize, 256, 2048]),

@@ -1,5 +1,5 @@
-//! All client lanes of a node. A duty cycle touches only lanes that have something to do: those that something happened
-//! to, and those whose time has come.
+//! All client channels (*lanes*) of a node. A duty cycle visits only the channels that had an event
+//! or whose deadline has passed.
 //!
 //! ```text
 //! datagram -> on_datagram -> ready list -> message / consume    (commands to the log)
@@ -26,24 +26,23 @@ use crate::limits::{
 };
 use crate::types::{Nanos, Position, SessionId};
 
-/// Bytes gathered at once where they do not lie together.
+/// Size of the buffer that joins non-contiguous chunks for sending.
 const SCRATCH_BYTES: usize = 60 * 1024;
 
-/// What the lanes of a node are built with.
+/// Settings of [`NodeLanes`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct LanesSettings {
-    /// Lanes at most: one per session.
+    /// Most open channels. Each session has at most one.
     pub lanes: usize,
-    /// Memory shared by all of them, in bytes: half for what comes, half for what goes, so that neither ever waits for the
-    /// other to make room.
+    /// Memory that all channels share, in bytes. Input and output each get half, so that neither
+    /// direction waits for the other to free memory.
     pub pool_bytes: usize,
-    /// Piece in which it is given out, in bytes; a power of two.
+    /// The pool's allocation unit, in bytes; a power of two.
     pub chunk_bytes: usize,
-    /// Answers of one lane that may be unacknowledged, in bytes; one larger answer alone always may.
+    /// Limit on a channel's unacknowledged answers, in bytes. A single larger answer may exceed it.
     pub buffer_bytes: u64,
-    /// Each end.
     pub end: EndSettings,
-    /// Makes lanes differ from those of other nodes.
+    /// Seeds the channels' random generators. It should differ between nodes.
     pub seed: u64,
 }
 
@@ -60,30 +59,29 @@ impl Default for LanesSettings {
     }
 }
 
-/// Which lane. Valid until that lane is closed.
+/// A handle to a channel, valid until the channel is closed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct LaneIndex(pub u32);
 
-/// Why no lane is opened.
+/// Why a channel was not opened.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum OpenError {
-    /// As many are open as may be.
+    /// All channels are in use.
     Full,
-    /// A newer lane of that session is open: the hello was under way for long.
+    /// The session already has a newer channel: the hello was delayed.
     OlderEpoch,
 }
 
-/// What opening a lane did.
+/// The result of opening a channel.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Opened {
-    /// A lane begins.
+    /// A new channel was opened.
     New(LaneIndex),
-    /// That very lane was open already: the hello came twice.
+    /// The same channel was already open: the hello is a duplicate.
     Same(LaneIndex),
 }
 
 impl Opened {
-    /// Which lane.
     #[must_use]
     pub fn lane(self) -> LaneIndex {
         let (Self::New(lane) | Self::Same(lane)) = self;
@@ -97,22 +95,22 @@ struct NodeLane {
     end: LaneEnd,
     output: LaneOut,
     life: Life,
-    /// Stands in the ready list.
+    /// Whether it is in the ready list.
     ready: bool,
-    /// Stands in the dirty list.
+    /// Whether it is in the dirty list.
     dirty: bool,
 }
 
-/// Of a lane.
+/// The lifecycle state of a channel.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Life {
     Closed,
     Open,
-    /// Ends with the next transmission.
+    /// Closes after the next transmission.
     Leaving,
 }
 
-/// All lanes.
+/// The table of a node's client channels, with their shared memory pools.
 #[derive(Clone, Debug)]
 pub struct NodeLanes {
     lanes: Box<[NodeLane]>,
@@ -129,7 +127,7 @@ pub struct NodeLanes {
 }
 
 impl NodeLanes {
-    /// No lane open yet; all memory is there.
+    /// Allocates all memory up front. No channel is open.
     #[must_use]
     pub fn new(settings: &LanesSettings) -> Self {
         assert!(settings.lanes > 0 && settings.lanes < u32::MAX as usize);
@@ -155,7 +153,8 @@ impl NodeLanes {
         }
     }
 
-    /// A hello was accepted: lane `epoch` of `session` begins, both ways at position 0, in place of any older one.
+    /// Opens channel `epoch` of `session` for an accepted hello, replacing any older one. Both
+    /// directions start at position 0.
     ///
     /// # Errors
     /// [`OpenError`].
@@ -188,7 +187,7 @@ impl NodeLanes {
     pub(crate) fn protect(&mut self, lane: LaneIndex, mac: ChannelMac) {
         self.lanes[lane.0 as usize].end.protect(mac);
     }
-    /// Forgets a lane and all it holds.
+    /// Closes a channel and frees its buffers.
     pub fn close(&mut self, lane: LaneIndex) {
         let slot = &mut self.lanes[lane.0 as usize];
         assert!(slot.life != Life::Closed, "a lane is closed once");
@@ -205,8 +204,8 @@ impl NodeLanes {
         }
         self.free.push(lane.0);
     }
-    /// Closes a lane with the next [`NodeLanes::transmit`], which says a last time what came in: the client that asked for
-    /// the end hears that it was heard. Should that word be lost, its next one finds no lane and is told so.
+    /// Closes a channel after the next [`NodeLanes::transmit`], which acknowledges the client's close
+    /// request. If that acknowledgement is lost, the client's retry is refused as an unknown session.
     pub fn close_after_last_word(&mut self, lane: LaneIndex) {
         let slot = &mut self.lanes[lane.0 as usize];
         assert!(slot.life != Life::Closed, "a lane is closed once");
@@ -217,7 +216,7 @@ impl NodeLanes {
             self.dirty.push_back(lane.0);
         }
     }
-    /// Forgets all lanes, as when this node no longer leads.
+    /// Closes all channels, for example when this node stops being the leader.
     pub fn close_all(&mut self) {
         self.ready.clear();
         self.dirty.clear();
@@ -248,22 +247,22 @@ impl NodeLanes {
         let numbers = (0..).zip(&self.lanes);
         numbers.filter(|(_, lane)| lane.life != Life::Closed).map(|(number, _)| LaneIndex(number))
     }
-    /// The first open lane that is not below `from`.
+    /// The first open channel whose index is at least `from`.
     #[must_use]
     pub fn open_from(&self, from: LaneIndex) -> Option<LaneIndex> {
         let mut numbers = (from.0..).zip(&self.lanes[from.0 as usize..]);
         numbers.find(|(_, lane)| lane.life != Life::Closed).map(|(number, _)| LaneIndex(number))
     }
-    /// How many are open.
     #[must_use]
     pub fn open_count(&self) -> usize {
         self.lanes.len() - self.free.len()
     }
 
-    /// Takes a datagram that has [`FLAG_LANE`] set. `body` is the whole body, with its [`LaneHeader`].
+    /// Processes a datagram that has [`FLAG_LANE`] set. `body` includes the [`LaneHeader`].
     ///
     /// # Errors
-    /// Why it changed nothing; [`LaneError::UnknownSession`] is worth an answer, so that the client says hello again.
+    /// Why it was dropped. The caller should answer [`LaneError::UnknownSession`], so that the client
+    /// sends a new hello.
     pub fn on_datagram(
         &mut self,
         now: Nanos,
@@ -295,20 +294,20 @@ impl NodeLanes {
         outcome.map(|()| lane)
     }
 
-    /// The next lane with a whole message, each in turn. It stands in the list again after [`NodeLanes::consume`] if there
-    /// is another message, or after [`NodeLanes::put_back`].
+    /// Pops the next channel with a complete message, round-robin. [`NodeLanes::consume`] queues it
+    /// again if it has another message, and so does [`NodeLanes::put_back`].
     #[inline]
     pub fn next_ready(&mut self) -> Option<LaneIndex> {
         let number = self.ready.pop_front()?;
         self.lanes[number as usize].ready = false;
         Some(LaneIndex(number))
     }
-    /// Lanes with a whole message.
+    /// Number of channels in the ready list.
     #[must_use]
     pub fn ready_count(&self) -> usize {
         self.ready.len()
     }
-    /// The message of this lane cannot be taken now: it is the next one again.
+    /// Returns a channel to the front of the ready list, because its message cannot be handled yet.
     pub fn put_back(&mut self, lane: LaneIndex) {
         let slot = &mut self.lanes[lane.0 as usize];
         if slot.life != Life::Closed && !slot.ready {
@@ -316,24 +315,24 @@ impl NodeLanes {
             self.ready.push_front(lane.0);
         }
     }
-    /// The message at the front of a lane.
+    /// The channel's first unconsumed message, if it is complete.
     ///
     /// # Errors
-    /// The client breaks the protocol: its session is to be closed.
+    /// The client has violated the protocol. The caller should close its session.
     pub fn message(&self, lane: LaneIndex) -> Result<Option<Message<'_>>, BadMessage> {
         self.lane(lane).end.message(&self.input_pool)
     }
-    /// The message at the front was taken.
+    /// Consumes the channel's first message.
     pub fn consume(&mut self, now: Nanos, lane: LaneIndex) {
         self.lanes[lane.0 as usize].end.consume(now, &mut self.input_pool);
         self.after_consume(now, lane);
     }
-    /// All whole messages of a lane, from the front.
+    /// Iterates over the channel's complete messages, in order.
     #[inline(always)]
     pub(crate) fn messages(&self, lane: LaneIndex) -> Messages<'_> {
         self.lane(lane).end.messages(&self.input_pool)
     }
-    /// The first messages of a lane were taken. `bytes` is the sum of their spans.
+    /// Consumes several messages of a channel. `bytes` is the sum of their spans.
     pub(crate) fn consume_run(&mut self, now: Nanos, lane: LaneIndex, bytes: u64) {
         self.lanes[lane.0 as usize].end.consume_run(now, &mut self.input_pool, bytes);
         self.after_consume(now, lane);
@@ -348,10 +347,10 @@ impl NodeLanes {
         self.attend(now, lane);
     }
 
-    /// Writes an answer, its payload the `parts` one behind the other.
+    /// Queues an answer whose payload is the concatenated `parts`.
     ///
     /// # Errors
-    /// [`LaneRefusal`]: nothing was written; after the client has acknowledged something it may be.
+    /// [`LaneRefusal`]: nothing was written. A retry may succeed once acknowledgements free memory.
     #[inline(always)]
     pub fn answer(
         &mut self,
@@ -369,8 +368,8 @@ impl NodeLanes {
         Ok(())
     }
 
-    /// Sends what is due, of at most `lanes_max` lanes; returns how many lanes that were. `template` gives group, node,
-    /// leadership and incarnation.
+    /// Sends what is due on at most `lanes_max` channels, and returns how many it served. `template`
+    /// supplies the header's group, node, leadership and incarnation.
     pub fn transmit<N: Network>(
         &mut self,
         now: Nanos,
@@ -381,7 +380,7 @@ impl NodeLanes {
         self.transmit_telling(now, network, template, lanes_max, |_| ())
     }
 
-    /// As [`NodeLanes::transmit`]; tells `sent` of each lane as soon as it has sent.
+    /// As [`NodeLanes::transmit`], and calls `sent` right after serving each channel.
     pub fn transmit_telling<N: Network>(
         &mut self,
         now: Nanos,
@@ -415,19 +414,19 @@ impl NodeLanes {
         }
         done
     }
-    /// When [`NodeLanes::transmit`] has something to do; 0: now. `None`: not before something happens.
+    /// When [`NodeLanes::transmit`] next has work; 0 means now, and `None` not before another event.
     #[must_use]
     #[inline]
     pub fn deadline(&self) -> Option<Nanos> {
         if self.dirty.is_empty() { self.deadlines.earliest() } else { Some(Nanos(0)) }
     }
 
-    /// One end, to look at: session, epoch, address, when it was heard.
+    /// This node's end of an open channel.
     #[must_use]
     pub fn end(&self, lane: LaneIndex) -> &LaneEnd {
         &self.lane(lane).end
     }
-    /// The memory for what comes and for what goes, to look at.
+    /// The input pool and the output pool.
     #[must_use]
     pub fn pools(&self) -> [&Pool; 2] {
         [&self.input_pool, &self.output_pool]
@@ -439,7 +438,7 @@ impl NodeLanes {
         slot
     }
 
-    /// Something happened to a lane: it is looked at now or at its time.
+    /// Reschedules a channel after an event: into the dirty list if it is due, otherwise on a timer.
     fn attend(&mut self, now: Nanos, lane: LaneIndex) {
         let slot = &mut self.lanes[lane.0 as usize];
         let due = slot.end.deadline();

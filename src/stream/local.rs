@@ -1,94 +1,98 @@
-//! What travels when a client asks one node by itself, whoever leads: a question in one datagram, and an answer that states
-//! how far the node's state is and how old it may be.
+//! The wire format of local reads. A client sends a query in one datagram to any node, and the answer
+//! reports the node's applied position and staleness. To bound staleness, a follower asks the leader
+//! for a read index (Raft dissertation §6.4).
 //!
 //! ```text
 //!  client --LocalQuery--> any node --CommitQuestion--> its leader
 //!  client <-LocalAnswer-- any node <--CommitAnswer---- its leader
 //! ```
 //!
-//! A reply may take several datagrams. Each begins with the whole [`LocalAnswerBody`], and the header's `position` says where
-//! in the reply its bytes belong; those of one answer have the same `stamp`.
+//! A reply may span several datagrams, which share one `stamp`. Each starts with the whole
+//! [`LocalAnswerBody`], and its header's `position` is the offset of its bytes in the reply.
 
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// [`LocalQueryBody::within`]: however old the state is. [`LocalAnswerBody::lag`] and `heard`: nobody can tell.
+/// In [`LocalQueryBody::within`]: any staleness is fine. In [`LocalAnswerBody::lag`] and `heard`: unknown.
 pub const ANY_AGE_NS: u64 = u64::MAX;
 /// Flag in [`LocalAnswerBody::reserved`]: the node's control port answers diagnostic requests.
 pub(crate) const ANSWERS_DIAGNOSTICS: u8 = 1;
 
-/// A question to one node. What is asked follows.
+/// A local read request. The query's bytes follow.
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct LocalQueryBody {
-    /// Drawn by the client: tells clients at one address apart.
+    /// Chosen by the client. Distinguishes clients at one address.
     pub nonce: U64,
-    /// The client's number for it.
+    /// The client's request id.
     pub number: U64,
-    /// The answer holds all that anybody was told up to so long before the question came, ns; [`ANY_AGE_NS`]: what there is.
+    /// Maximum staleness in nanoseconds: the answer reflects every result that any client saw up to
+    /// this long before the query arrived. [`ANY_AGE_NS`] sets no bound.
     pub within: U64,
-    /// The answer holds this entry of the log; 0: any.
+    /// The log sequence that the node must have applied; 0 for any.
     pub at_least: U64,
-    /// How long the question may wait for that, ns.
+    /// How long the node may wait to meet these bounds, in nanoseconds.
     pub wait: U64,
 }
 
-/// The answer of a node. The reply follows, or a part of it.
+/// The response to a local read. The reply, or a part of it, follows.
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct LocalAnswerBody {
-    /// Of the question.
+    /// Copied from the request.
     pub nonce: U64,
-    /// Of the question.
+    /// Copied from the request.
     pub number: U64,
     /// [`LocalOutcome`].
     pub outcome: u8,
     /// Flags. 1: the node's control port answers diagnostic requests.
     pub reserved: u8,
-    /// Of a rejection.
+    /// The rejection code, if the outcome is `Rejected`.
     pub code: U16,
     /// Bytes of the whole reply.
     pub length: U32,
-    /// Term of the last entry that the answer holds.
+    /// Term of the last entry that the answer reflects.
     pub term: U32,
     /// Reserved, 0.
     pub reserved_term: U32,
-    /// Where that entry ends.
+    /// End position of that entry.
     pub applied: U64,
-    /// Its number.
+    /// Sequence of that entry.
     pub sequence: U64,
-    /// The answer holds all that anybody was told up to so long before it was given, ns; [`ANY_AGE_NS`]: nobody can tell.
+    /// Staleness in nanoseconds: the answer reflects every result that any client saw up to this long
+    /// before it was produced. [`ANY_AGE_NS`] if unknown.
     pub lag: U64,
-    /// How long ago something of the leader was taken in, ns; 0 on the leader; [`ANY_AGE_NS`]: nobody is followed, or heard.
+    /// Nanoseconds since the node last heard from the leader. 0 on the leader, and [`ANY_AGE_NS`] if
+    /// the node follows no leader or has not heard from it.
     pub heard: U64,
 }
 
-/// What became of a question to one node.
+/// The result of a local read.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(u8)]
 pub enum LocalOutcome {
-    /// Answered as was asked.
+    /// Answered within the requested bounds.
     Answered = 1,
-    /// The service (or the engine, by its codes) refused it. `code` says why.
+    /// The service or the engine rejected the query. `code` gives the reason.
     Rejected = 2,
-    /// In the time it could wait, the node could not make sure that its state is as fresh as was asked.
+    /// The node could not confirm the staleness bound within the wait time.
     TooStale = 3,
-    /// In the time it could wait, the entry that the answer had to hold did not come.
+    /// The node did not apply the required entry within the wait time.
     Behind = 4,
-    /// The node is stopping, or has stopped for good.
+    /// The node is stopping or has stopped.
     Stopping = 5,
-    /// As many questions wait as may.
+    /// Too many queries are waiting.
     BackPressure = 6,
-    /// It is longer than a node takes.
+    /// The query exceeds the node's size limit.
     TooLong = 7,
 }
 
 impl LocalOutcome {
-    /// The outcome with this number.
+    /// Decodes the wire value; `None` if it is unknown.
     #[must_use]
     pub const fn from_u8(number: u8) -> Option<Self> {
         Some(match number {
@@ -104,25 +108,26 @@ impl LocalOutcome {
     }
 }
 
-/// A follower asks its leader where everything ends that anybody in the group was told by now.
+/// A follower's request for a read index: a position that covers every result any client has seen.
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct CommitQuestion {
-    /// Number of the question: the answer is bound to it.
+    /// Request id, repeated in the answer.
     pub number: U64,
 }
 
-/// The leader's answer, once a quorum has echoed a stamp that it took after the question came.
+/// The leader's answer. It is sent once a quorum has echoed a stamp taken after the request arrived,
+/// which confirms that the node was still the leader.
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct CommitAnswer {
-    /// The question it answers.
+    /// The id of the request.
     pub number: U64,
-    /// Everything that anybody was told before the question was asked ends here or below.
+    /// The read index. Every result that a client saw before the request is at or below it.
     pub commit: U64,
 }
 

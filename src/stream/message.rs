@@ -1,4 +1,4 @@
-//! What travels on a lane: messages, back to back, each at a multiple of 8 bytes.
+//! Message framing on a client channel (*lane*). Messages are consecutive and aligned to 8 bytes.
 //!
 //! ```text
 //! client to node
@@ -22,24 +22,24 @@ use crate::limits::{
 };
 use crate::types::{ClientSequence, Sequence};
 
-/// What a client wants.
+/// The type of a client's message.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(u8)]
 pub enum RequestKind {
     /// One command, to be applied once.
     Command = 1,
-    /// Several commands that take effect together or not at all; the payload is theirs.
+    /// Several commands that take effect atomically. The payload contains them.
     Batch = 2,
-    /// A question that changes nothing; numbered apart from commands.
+    /// A read-only query. Queries are numbered separately from commands.
     Query = 3,
-    /// The session is no longer needed.
+    /// Closes the session.
     Close = 4,
-    /// Nothing, but the client is there and has received replies.
+    /// Keeps the session alive and acknowledges replies.
     KeepAlive = 5,
 }
 
 impl RequestKind {
-    /// The kind with this number.
+    /// Decodes the wire value; `None` if it is unknown.
     #[must_use]
     pub const fn from_u8(number: u8) -> Option<Self> {
         Some(match number {
@@ -53,32 +53,32 @@ impl RequestKind {
     }
 }
 
-/// What became of it.
+/// The outcome of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(u8)]
 pub enum AnswerKind {
     /// Done; the payload is the reply.
     Applied = 1,
-    /// The service (or the engine, by its codes) refused it, and it left no trace. `code` says why.
+    /// The service or the engine rejected it, and it had no effect. `code` gives the reason.
     Rejected = 2,
-    /// A command before it is missing: it was not logged. The client sends from there on again.
+    /// Not logged, because an earlier command is missing. The client resends from that command on.
     Gap = 3,
-    /// It was decided earlier, and its reply is no longer kept.
+    /// A duplicate of a command whose reply is no longer cached.
     Forgotten = 4,
-    /// The session does not exist (any more).
+    /// The session does not exist, or has been closed.
     UnknownSession = 5,
-    /// No quorum hears the leader: it was not logged. The client tries again.
+    /// Not logged, because the leader has no quorum. The client retries.
     NoQuorum = 6,
-    /// There was no room: it was not logged. The client tries again.
+    /// Not logged, because the leader is overloaded. The client retries.
     BackPressure = 7,
-    /// It is longer than the node takes: it was not logged, and never will be.
+    /// Not logged, because it exceeds the node's size limit. A retry cannot succeed.
     TooLong = 8,
-    /// There is no room on the leader's disk, or in its memory, for more of the log: it was not logged. The client tries again.
+    /// Not logged, because the leader has no disk space or memory for the log. The client retries.
     NoSpace = 9,
 }
 
 impl AnswerKind {
-    /// The outcome with this number.
+    /// Decodes the wire value; `None` if it is unknown.
     #[must_use]
     pub const fn from_u8(number: u8) -> Option<Self> {
         Some(match number {
@@ -113,9 +113,9 @@ pub struct RequestHeader {
     pub flags: u8,
     /// Reserved, 0.
     pub reserved: U16,
-    /// The client's number for it.
+    /// The client's sequence number for this request.
     pub client_sequence: U64,
-    /// The client has every reply up to here: they need not be kept.
+    /// The client has all replies up to this number, so the cluster may discard them.
     pub received_through: U64,
 }
 
@@ -131,11 +131,11 @@ pub struct AnswerHeader {
     pub outcome: u8,
     /// [`ANSWER_TO_QUERY`].
     pub flags: u8,
-    /// Of a rejection.
+    /// The rejection code, if the outcome is `Rejected`.
     pub code: U16,
-    /// What it answers.
+    /// The client sequence of the request.
     pub client_sequence: U64,
-    /// The entry of the log that decided it, 0 if none.
+    /// Sequence of the log entry that decided the request; 0 if there is none.
     pub sequence: U64,
 }
 
@@ -143,7 +143,7 @@ const _: () = assert!(size_of::<RequestHeader>() == HEADER_BYTES);
 const _: () = assert!(size_of::<AnswerHeader>() == HEADER_BYTES);
 
 impl RequestHeader {
-    /// A header; [`super::lane`] sets the length.
+    /// Creates a header with length 0. The output buffer sets the length.
     #[must_use]
     pub fn new(
         kind: RequestKind,
@@ -159,17 +159,16 @@ impl RequestHeader {
             received_through: U64::new(received_through.0),
         }
     }
-    /// Its kind, if it is one.
+    /// `None` if the kind is unknown.
     #[must_use]
     pub fn kind(&self) -> Option<RequestKind> {
         RequestKind::from_u8(self.kind)
     }
-    /// The client's number for it.
     #[must_use]
     pub fn client_sequence(&self) -> ClientSequence {
         ClientSequence(self.client_sequence.get())
     }
-    /// The client has every reply up to here.
+    /// The client has all replies up to this number.
     #[must_use]
     pub fn received_through(&self) -> ClientSequence {
         ClientSequence(self.received_through.get())
@@ -177,7 +176,7 @@ impl RequestHeader {
 }
 
 impl AnswerHeader {
-    /// A header; [`super::lane`] sets the length.
+    /// Creates a header with length 0. [`super::lane`] sets the length.
     #[must_use]
     pub fn new(outcome: AnswerKind, client_sequence: ClientSequence, sequence: Sequence) -> Self {
         Self {
@@ -189,7 +188,7 @@ impl AnswerHeader {
             sequence: U64::new(sequence.0),
         }
     }
-    /// Its outcome, if it is one.
+    /// `None` if the outcome is unknown.
     #[must_use]
     pub fn outcome(&self) -> Option<AnswerKind> {
         AnswerKind::from_u8(self.outcome)
@@ -199,12 +198,12 @@ impl AnswerHeader {
     pub fn is_to_query(&self) -> bool {
         self.flags & ANSWER_TO_QUERY != 0
     }
-    /// What it answers.
+    /// The client sequence of the request.
     #[must_use]
     pub fn client_sequence(&self) -> ClientSequence {
         ClientSequence(self.client_sequence.get())
     }
-    /// The entry of the log that decided it.
+    /// Sequence of the log entry that decided the request; 0 if there is none.
     #[must_use]
     pub fn sequence(&self) -> Sequence {
         Sequence(self.sequence.get())
@@ -218,7 +217,7 @@ pub const fn message_span(length: u32) -> u64 {
     (length as u64 + MASK) & !MASK
 }
 
-/// The length word of a message with `payload_bytes`, if that is allowed.
+/// The `length` field for a payload of `payload_bytes`; `None` if it is too long.
 #[must_use]
 pub const fn message_length(payload_bytes: usize) -> Option<u32> {
     if payload_bytes <= LANE_MESSAGE_BYTES_MAX - HEADER_BYTES {
@@ -228,7 +227,7 @@ pub const fn message_length(payload_bytes: usize) -> Option<u32> {
     }
 }
 
-/// Whether a length word found on a lane may be believed.
+/// Whether a received `length` field is within the valid range.
 #[must_use]
 pub const fn is_message_length(length: u32) -> bool {
     length as usize >= HEADER_BYTES && length as usize <= LANE_MESSAGE_BYTES_MAX

@@ -1,7 +1,22 @@
-//! The reliable byte-range machine: what was sent, what is missing, who needs it again. No I/O; the caller moves bytes.
+//! Reliable byte streams over unreliable datagrams, with NAK-based retransmission and flow control.
+//! This module does no I/O: the caller passes in the time and moves the bytes.
 //!
-//! [`Sender`] and [`Receiver`] know positions only. The same pair carries leader → followers (the log itself), client →
-//! leader (commands) and leader → client (replies); on the last two the bytes lie in a [`lane`] buffer instead of the journal.
+//! [`Sender`] and [`Receiver`] track byte positions only. The same pair carries the log from the
+//! leader to its followers, commands from a client to the leader, and replies back. A *lane* is a
+//! client channel: the two streams between one client and the leader. Its bytes are in a [`lane`]
+//! buffer instead of the journal. A *repair* is a retransmission, and a *tag* is a MAC.
+//!
+//! For the log, this replaces the delivery half of Raft's `AppendEntries` (§5.3). The leader streams
+//! bytes without waiting, and a follower requests the ranges that it lacks. Log matching and the
+//! commit rule are in `replica`.
+//!
+//! # Invariants
+//!
+//! * A receiver hands each byte to its caller once, unless the caller reopens the range.
+//! * A receiver never retracts a window end, except on a restart of the stream.
+//! * A sender ignores a status that acknowledges bytes beyond its send position.
+//! * Gap lists, retransmission queues and channel buffers have a fixed capacity. Input that does
+//!   not fit is dropped, and retransmission recovers it.
 
 pub mod channel_mac;
 pub mod datagram;

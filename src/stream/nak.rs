@@ -1,31 +1,31 @@
-//! When to ask for what is missing, and for how much: the pace of NAKs.
+//! NAK timing and congestion control: when a receiver requests missing bytes, and how many at once.
 
 use super::prng::Prng;
 use super::round_trip::RoundTrip;
 use crate::types::Nanos;
 
-/// Who hears what a sender sends: it decides how soon a receiver asks.
+/// How the sender's datagrams are delivered, which determines how soon a receiver sends a NAK.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Medium {
-    /// Nobody else: a receiver asks at once.
+    /// To this receiver only. It sends a NAK immediately.
     Unicast,
-    /// `receivers` hear the same datagrams and mostly miss the same ones: each waits a short random time, so that the
-    /// repair that the first one gets spares the others their question.
+    /// To several receivers, which tend to lose the same datagrams. Each delays its NAK by a short
+    /// random time, so that one retransmission makes the other NAKs unnecessary.
     Multicast {
-        /// How many hear it.
+        /// Number of receivers in the multicast group.
         receivers: u16,
     },
 }
 
-/// Bytes asked for and not yet come, at the start.
+/// Initial limit on requested bytes that have not arrived.
 const ASK_BYTES_INITIAL: u64 = 256 * 1024;
-/// Bytes asked for and not yet come, at least: 64 repairs of a default datagram always fit.
+/// Floor of that limit. It always allows 64 datagrams of the default size.
 const ASK_BYTES_MIN: u64 = 96 * 1024;
-/// Questions asked a round trip apart; later ones wait twice as long each.
+/// NAKs for one gap that are sent a round trip apart. After these, the interval doubles each time.
 const STEADY_RETRIES: u32 = 4;
-/// Doublings of the wait at most.
+/// Most doublings of the interval.
 const DOUBLINGS_MAX: u32 = 6;
-/// Longest wait between two questions for the same bytes, in nanoseconds, unless the round trip itself is longer.
+/// Longest interval between NAKs for one gap, in nanoseconds, unless the round trip is longer.
 const RETRY_MAX_NS: u64 = 100 * Nanos::MILLISECOND;
 
 const _: () = assert!(
@@ -33,8 +33,9 @@ const _: () = assert!(
     "one NAK full of lost datagrams is asked for at once"
 );
 
-/// Decides when a gap is due, and how many bytes may be asked for at once: doubled per round trip while repairs come,
-/// halved when they get lost, so that a receiver that is far behind does not have its own socket buffer flooded.
+/// Decides when a gap is due for a NAK, and limits the requested bytes in flight. The limit doubles
+/// per round trip while retransmissions arrive, and halves when they are lost. This keeps a receiver
+/// that is far behind from overflowing its own socket buffer.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct NakPace {
     medium: Medium,
@@ -43,9 +44,9 @@ pub(crate) struct NakPace {
     ask_bytes: u64,
     ask_bytes_max: u64,
     halved_at: Nanos,
-    /// When the gaps that wait for their first question are asked for.
+    /// When the first NAK for newly detected gaps is due.
     first_due: Nanos,
-    /// When the first guess was raised last.
+    /// When the initial round-trip estimate was last raised.
     guessed_at: Nanos,
 }
 
@@ -69,8 +70,8 @@ impl NakPace {
     pub(crate) fn round_trip(&self) -> &RoundTrip {
         &self.round_trip
     }
-    /// A repair came so long after it was asked for. On multicast it may be the answer to somebody else, who asked a little
-    /// sooner, or later when one's own question was lost: once something was measured, such times count for little.
+    /// Records the time from a NAK to its retransmission. On multicast, the retransmission may answer
+    /// another receiver's earlier or later NAK, so samples after the first are clamped.
     pub(crate) fn answered_after(&mut self, nanoseconds: u64) {
         let smoothed = self.round_trip.smoothed_ns();
         let doubtful =
@@ -81,8 +82,8 @@ impl NakPace {
             nanoseconds
         });
     }
-    /// Repairs come so late, or get lost so often, that nothing could be measured yet: the first guess grows, once per
-    /// round of questions, and never beyond what a lost repair may cost.
+    /// Raises the initial round-trip estimate, because retransmissions are too late or too often lost
+    /// to give a sample. Acts once per two estimated round trips, and stays within `RETRY_MAX_NS`.
     pub(crate) fn guess_longer(&mut self, now: Nanos, at_most_ns: u64) {
         if now.since(self.guessed_at) >= 2 * self.round_trip.smoothed_ns() {
             self.guessed_at = now;
@@ -92,16 +93,17 @@ impl NakPace {
     pub(crate) fn round_trip_mut(&mut self) -> &mut RoundTrip {
         &mut self.round_trip
     }
-    /// Bytes that may be on their way at once.
+    /// The current limit on requested bytes in flight.
     pub(crate) fn ask_bytes(&self) -> u64 {
         self.ask_bytes
     }
-    /// When a gap seen now is asked for. Gaps seen while an earlier one waits are asked for with it, in one datagram.
+    /// When to send the first NAK for a gap detected now. Gaps detected during the delay share that NAK.
     pub(crate) fn first(&mut self, now: Nanos) -> Nanos {
         let Medium::Multicast { receivers } = self.medium else { return now };
         if self.first_due <= now {
-            // Of those who miss the same, one or two ask early; the others hear that half a round trip later, before their
-            // own time comes. Nobody waits as long as a round trip, so that gaps that only one has are soon repaired too.
+            // On average 1.5 receivers send early. The others wait over half a round trip, long enough
+            // to overhear that NAK. All delays are below one round trip, so that a loss at a single
+            // receiver is also repaired quickly.
             let round_trip = self.round_trip.smoothed_ns();
             let early = self.random.below(2 * u64::from(receivers.max(1))) < 3;
             let delay = if early {
@@ -113,25 +115,25 @@ impl NakPace {
         }
         self.first_due
     }
-    /// Drawn once per question, so that all its ranges stay together: what each of its retries waits longer.
+    /// A random extra retry delay. It is drawn once per NAK, so that the NAK's ranges are retried together.
     pub(crate) fn retry_jitter_ns(&mut self) -> u64 {
         match self.medium {
             Medium::Unicast => 0,
             Medium::Multicast { .. } => self.random.below(self.round_trip.retry_ns() / 4),
         }
     }
-    /// When a gap that has now been asked for `asked` times is asked for again.
+    /// When to retry a gap that has now been requested `asked` times.
     pub(crate) fn again(&self, now: Nanos, asked: u32, jitter_ns: u64) -> Nanos {
         let retry = self.round_trip.retry_ns();
         let doublings = asked.saturating_sub(STEADY_RETRIES).min(DOUBLINGS_MAX);
         let wait = (retry << doublings).min(RETRY_MAX_NS.max(retry));
         now.plus(wait + jitter_ns)
     }
-    /// Repairs of `bytes` came.
+    /// Raises the limit after `bytes` of retransmissions have arrived.
     pub(crate) fn repaired(&mut self, bytes: u64) {
         self.ask_bytes = (self.ask_bytes + bytes).min(self.ask_bytes_max);
     }
-    /// A repair did not come in time.
+    /// Halves the limit after a retransmission timed out, at most once per round trip.
     pub(crate) fn repair_lost(&mut self, now: Nanos) {
         if now.since(self.halved_at) >= self.round_trip.smoothed_ns() {
             self.halved_at = now;

@@ -1,11 +1,15 @@
-//! The memory that all lanes share: chunks of one size, taken and given back, joined to chains by links beside them.
+//! The memory pool that all client channels (*lanes*) share: fixed-size chunks, linked into chains
+//! through a separate array.
 //!
-//! Three rules keep ten thousand lanes within one bound without any of them stopping the others:
-//! * a lane that holds nothing gets a chunk as long as there is one;
-//! * a lane may hold at most a quarter of what is still free, so that those who take without giving back (a client that
-//!   died with replies under way) leave something for the rest, however many they are;
-//! * room for one message of the largest size is kept apart, for one lane at a time, so that messages that arrived in part
-//!   never block each other for ever.
+//! # Invariants
+//!
+//! These keep ten thousand channels within one memory bound, and keep any one from blocking the rest.
+//!
+//! * A channel that holds nothing gets one chunk as long as any is free outside the reserve.
+//! * Otherwise a channel grows to at most a quarter of the free chunks. Channels that never free
+//!   theirs (a client that died with replies in flight) thus leave memory for the others.
+//! * A reserve for one message of the maximum size is exempt from that limit. One channel at a time
+//!   may use it, so that partly received messages cannot deadlock.
 
 use core::ops::Range;
 
@@ -16,15 +20,15 @@ use crate::types::Position;
 /// No chunk.
 const NONE: u32 = u32::MAX;
 
-/// Why no chunk is given.
+/// The pool refused an allocation.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct PoolEmpty;
 
-/// The shared memory.
+/// A fixed set of chunks with a free list.
 #[derive(Clone, Debug)]
 pub struct Pool {
     memory: Room,
-    /// Behind each chunk of a chain, or of the free list, the next one.
+    /// For each chunk, the next one in its chain or in the free list.
     links: Box<[u32]>,
     chunk_bytes: usize,
     /// The base-2 logarithm of `chunk_bytes`.
@@ -33,16 +37,16 @@ pub struct Pool {
     free_count: usize,
     /// Chunks kept for the lane that holds the permit.
     reserve: usize,
-    /// Whose turn it is to use the reserve.
+    /// The channel that may currently use the reserve.
     permit: Option<u32>,
 }
 
-/// How a lane asks for a chunk.
+/// The priority of an allocation.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Claim {
-    /// By the common rules.
+    /// Subject to the quota, and may not use the reserve.
     Ordinary,
-    /// To complete the message at the front of lane `.0`: may use the reserve if nobody else does.
+    /// Completes the first message of channel `.0`. May use the reserve if no other channel does.
     Front(u32),
 }
 
@@ -51,7 +55,7 @@ impl Pool {
     #[must_use]
     pub fn new(bytes: usize, chunk_bytes: usize) -> Self {
         assert!(chunk_bytes.is_power_of_two() && chunk_bytes >= 64);
-        // One chunk more at each end, for a message that starts and ends inside one.
+        // Two extra chunks, because a message may start and end in the middle of one.
         let reserve = LANE_MESSAGE_BYTES_MAX / chunk_bytes + 2;
         let count = (bytes / chunk_bytes).max(2 * reserve);
         assert!(count < NONE as usize);
@@ -68,17 +72,15 @@ impl Pool {
             permit: None,
         }
     }
-    /// Chunks nobody holds.
+    /// Number of free chunks, including the reserve.
     #[must_use]
     pub fn free_count(&self) -> usize {
         self.free_count
     }
-    /// Chunks in all.
     #[must_use]
     pub fn chunk_count(&self) -> usize {
         self.links.len()
     }
-    /// Bytes of a chunk.
     #[must_use]
     pub fn chunk_bytes(&self) -> usize {
         self.chunk_bytes
@@ -96,7 +98,7 @@ impl Pool {
         self.free = self.links[chunk as usize];
         self.links[chunk as usize] = NONE;
         self.free_count -= 1;
-        self.part_mut(chunk, 0, self.chunk_bytes); // from now on it can be read
+        self.part_mut(chunk, 0, self.chunk_bytes); // initialises the chunk, so that it can be read
         chunk
     }
     fn give_back(&mut self, chunk: u32) {
@@ -118,7 +120,7 @@ impl Pool {
     fn start(&self, chunk: u32, offset: usize) -> usize {
         (chunk as usize).wrapping_shl(self.chunk_shift) | offset
     }
-    /// The reserve is free for others again.
+    /// Releases the reserve for other channels, if `lane` holds the permit.
     #[inline]
     pub(crate) fn return_permit(&mut self, lane: u32) {
         if self.permit == Some(lane) {
@@ -127,7 +129,7 @@ impl Pool {
     }
 }
 
-/// A row of chunks that holds a range of lane positions.
+/// A linked list of chunks that stores a range of a channel's stream.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Chain {
     /// Position of the first byte of the first chunk.
@@ -135,7 +137,7 @@ pub(crate) struct Chain {
     first: u32,
     last: u32,
     count: usize,
-    /// The chunk used last, and which of the row it is: bytes come and go mostly in order.
+    /// Index in the chain and id of the last chunk used. Access is mostly sequential.
     recent: (usize, u32),
 }
 
@@ -145,7 +147,7 @@ impl Chain {
     pub(crate) fn new(start: Position) -> Self {
         Self { base: start, first: NONE, last: NONE, count: 0, recent: (0, NONE) }
     }
-    /// Makes sure that positions up to `to` have a chunk. All or nothing.
+    /// Allocates chunks for all positions below `to`, or none on failure.
     #[inline]
     pub(crate) fn cover(
         &mut self,
@@ -181,7 +183,7 @@ impl Chain {
         }
         Ok(())
     }
-    /// Copies `bytes` to where `at` lies; the chain covers it.
+    /// Copies `bytes` to position `at`. The chain must cover the range.
     #[inline]
     pub(crate) fn write(&mut self, pool: &mut Pool, at: Position, mut bytes: &[u8]) {
         let mut at = at;
@@ -208,7 +210,7 @@ impl Chain {
         }
         Some(pool.part_mut(chunk, offset, length))
     }
-    /// The bytes from `from` on that lie together, at most up to `to`.
+    /// The longest prefix of `from..to` that is in one chunk.
     #[inline]
     pub(crate) fn slice<'p>(&mut self, pool: &'p Pool, from: Position, to: Position) -> &'p [u8] {
         let (chunk, offset) = self.find(pool, from);
@@ -225,7 +227,7 @@ impl Chain {
         let front = pool.part(chunk, offset, length.min(pool.chunk_bytes.wrapping_sub(offset)));
         Parts { pool, front, chunk, later: length - front.len() }
     }
-    /// Gives back the chunks that lie wholly below `position`.
+    /// Frees the chunks that are entirely below `position`.
     pub(crate) fn release(&mut self, pool: &mut Pool, position: Position) {
         let chunk_bytes = pool.chunk_bytes as u64;
         while self.count > 0 && self.base.plus(chunk_bytes) <= position {
@@ -243,7 +245,7 @@ impl Chain {
             (self.first, self.last, self.recent) = (NONE, NONE, (0, NONE));
         }
     }
-    /// Gives back everything and starts over at `start`.
+    /// Frees all chunks and restarts at `start`.
     #[inline]
     pub(crate) fn clear(&mut self, pool: &mut Pool, start: Position) {
         while self.count > 0 {
@@ -302,13 +304,13 @@ impl<'p> Parts<'p> {
     pub fn is_empty(&self) -> bool {
         self.front.is_empty()
     }
-    /// All that is left in one slice, if it lies together.
+    /// The remaining bytes as one slice, if they are in one chunk.
     #[inline]
     #[must_use]
     pub fn contiguous(&self) -> Option<&'p [u8]> {
         (self.later == 0).then_some(self.front)
     }
-    /// Copies all that is left to the front of `buffer`, which has room for it.
+    /// Copies the remaining bytes to the start of `buffer`, which must be large enough.
     #[inline(always)]
     pub fn copy_to(self, buffer: &mut [u8]) {
         let (front, rest) = buffer.split_at_mut(self.front.len());
@@ -317,7 +319,7 @@ impl<'p> Parts<'p> {
             copy_after(self.pool, self.chunk, &mut rest[..self.later]);
         }
     }
-    /// A copy of the first `N` bytes, if there are so many. `N` is at most the size of a chunk.
+    /// A copy of the first `N` bytes, or `None` if there are fewer. `N` is at most the chunk size.
     #[inline(always)]
     pub(crate) fn first_bytes<const N: usize>(&self) -> Option<[u8; N]> {
         match self.front.first_chunk() {
@@ -332,7 +334,7 @@ impl<'p> Parts<'p> {
         self.split_across(N, 0..N)?.0.copy_to(&mut bytes);
         Some(bytes)
     }
-    /// Removes the first `length` bytes, if there are so many, and returns the range `part` of them.
+    /// Removes the first `length` bytes and returns the range `part` of them; `None` if there are fewer.
     #[inline(always)]
     pub(crate) fn split_front(&mut self, length: usize, part: Range<usize>) -> Option<Self> {
         if length < self.front.len() || (length == self.front.len() && self.later == 0) {
@@ -356,7 +358,7 @@ impl<'p> Parts<'p> {
         self.advance(length - part.start);
         Some((taken, self))
     }
-    /// Drops the first `length` bytes. There are at least so many.
+    /// Skips `length` bytes, which must not exceed the remaining length.
     fn advance(&mut self, mut length: usize) {
         while length >= self.front.len() && self.later > 0 {
             length -= self.front.len();

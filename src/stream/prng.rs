@@ -1,4 +1,4 @@
-//! A small deterministic generator of random numbers: the same seed gives the same numbers, on every host and for ever.
+//! A small deterministic random number generator. A seed gives the same sequence on every platform.
 //!
 //! `xoshiro256**`, seeded by `SplitMix64`, both as published by David Blackman and Sebastiano Vigna ("Scrambled linear
 //! pseudorandom number generators", ACM Transactions on Mathematical Software 47, 2021; placed in the public domain). For
@@ -8,19 +8,19 @@
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Prng([u64; 4]);
 
-/// A chance between 0 and 1 as an integer threshold, so that nothing is decided with floats.
+/// A probability, stored as an integer threshold so that draws need no floating point.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Share(u64);
 
 impl Share {
-    /// This share; `None` if it is not within 0 to 1.
+    /// Converts a probability; `None` if it is outside 0 to 1.
     #[must_use]
     #[allow(clippy::cast_sign_loss)] // just checked
     pub fn new(share: f64) -> Option<Self> {
-        // A float that large rounds to 2^64, and the cast saturates: 1 happens practically always.
+        // `u64::MAX` rounds to 2^64 as a float, and the cast saturates, so 1 maps to `u64::MAX`.
         (0.0..=1.0).contains(&share).then_some(Self((share * u64::MAX as f64) as u64))
     }
-    /// It never happens.
+    /// Whether the probability is 0.
     #[must_use]
     pub const fn is_zero(self) -> bool {
         self.0 == 0
@@ -28,14 +28,13 @@ impl Share {
 }
 
 impl Prng {
-    /// Seeded; any seed is as good as any other.
+    /// Creates a generator. Any seed is valid, including 0.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         let mut state = seed;
         Self([(); 4].map(|()| split_mix(&mut state)))
     }
 
-    /// The next number.
     pub fn next_u64(&mut self) -> u64 {
         let [s0, s1, s2, s3] = &mut self.0;
         let result = s1.wrapping_mul(5).rotate_left(7).wrapping_mul(9);
@@ -55,7 +54,7 @@ impl Prng {
         ((u128::from(self.next_u64()) * u128::from(bound)) >> 64) as u64
     }
 
-    /// True with this chance.
+    /// Returns true with probability `share`.
     pub fn chance(&mut self, share: Share) -> bool {
         let drawn = self.next_u64();
         drawn < share.0 || share.0 == u64::MAX

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Each arrow is a keyed hash. The hello's proof and the channel key depend on the leader's
-//! single-use invitation and on the client's epoch, so neither side accepts a recording.
+//! single-use invitation (a challenge) and on the client's epoch, so neither side accepts a replay.
 
 use core::fmt;
 
@@ -157,7 +157,7 @@ pub(crate) fn equal_tags(first: [u8; 16], second: [u8; 16]) -> bool {
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 pub struct WelcomeProof {
-    /// Of the hello that opened the channel. A repeated hello has another.
+    /// The invitation in the hello that opened the channel. A resent hello may carry a different one.
     invitation: U64,
     tag: U64,
 }

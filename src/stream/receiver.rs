@@ -1,8 +1,16 @@
-//! The receiving side of a stream: which bytes are new, which are missing, when to ask for them.
+//! The receiving side of a stream: it detects duplicates and gaps, and schedules NAKs.
 //!
-//! It knows positions only. The caller hands in what arrives, places the bytes it is told are new, sends the NAKs that
-//! [`Receiver::poll`] gives it, and calls again at [`Receiver::deadline`]. Nothing here reads a clock or allocates after
-//! construction, and two receivers that are fed the same are the same.
+//! It tracks positions only. The caller passes in each range that arrives, stores the parts that are
+//! reported as new, sends the NAKs from [`Receiver::poll`], and polls again at [`Receiver::deadline`].
+//! The receiver is deterministic. It reads no clock, and does not allocate after construction.
+//!
+//! # Invariants
+//!
+//! * Each byte from the start position to `highest` is either received or in exactly one gap.
+//! * A byte is reported as new only once, so a duplicate never overwrites stored bytes. The
+//!   exceptions are explicit: `reopen` and `restart`.
+//! * The window end never decreases, except in `restart`.
+//! * Incoming data leaves one gap slot free for `reopen`.
 
 use super::datagram::NakRange;
 use super::gaps::{Gap, Gaps};
@@ -11,18 +19,18 @@ use super::round_trip::RoundTrip;
 use crate::limits::{GAPS_MAX, NAK_RANGES_MAX, WINDOW_BYTES_DEFAULT};
 use crate::types::{Nanos, Position, Received};
 
-/// What a receiver is built with.
+/// Settings of a [`Receiver`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct ReceiverSettings {
-    /// Room behind what is contiguous, in bytes.
+    /// Receive window beyond the contiguous bytes.
     pub window_bytes: u64,
-    /// Who else hears the sender.
+    /// Unicast or multicast, which determines the NAK delay.
     pub medium: Medium,
-    /// Round trip believed until the first one is measured, in nanoseconds.
+    /// Initial round-trip estimate, in nanoseconds.
     pub round_trip_ns: u64,
-    /// Separate gaps kept track of, at least 2.
+    /// Most gaps to track; at least 2.
     pub gaps_max: usize,
-    /// Draws the delays on multicast: different on each receiver.
+    /// Seeds the multicast NAK delays. It should differ between receivers.
     pub seed: u64,
 }
 
@@ -38,41 +46,38 @@ impl Default for ReceiverSettings {
     }
 }
 
-/// What became of a range that arrived.
+/// The result of receiving a range.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum DataOutcome {
-    /// So many bytes were new.
-    Placed {
-        /// New bytes, in bytes.
-        new_bytes: u64,
-    },
-    /// All of it was there already.
+    /// Some or all of its bytes were new.
+    Placed { new_bytes: u64 },
+    /// All of it had already been received.
     Duplicate,
-    /// It reaches beyond the window: not taken.
+    /// Dropped, because it extends beyond the window.
     BeyondWindow,
-    /// It would open one gap more than is kept track of: not taken, and asked for later.
+    /// Dropped, because it would exceed the gap limit. It is requested again later.
     TooManyGaps,
 }
 
-/// What a receiver wants sent.
+/// A datagram that the caller must send.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ReceiverOutput<'a> {
-    /// Ask for these ranges: one datagram.
+    /// One NAK for these ranges.
     Nak(&'a [NakRange]),
 }
 
-/// What happened so far.
+/// A receiver's cumulative statistics.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 pub struct ReceiverCounters {
-    /// NAKs given out.
+    /// NAKs produced.
     pub naks: u64,
-    /// Ranges asked for, repeated ones included.
+    /// Ranges requested, including retries.
     pub ranges: u64,
-    /// Ranges asked for again because no repair came.
+    /// Ranges requested again because no retransmission arrived.
     pub retries: u64,
-    /// Bytes that arrived though they were there.
+    /// Bytes received more than once.
     pub duplicate_bytes: u64,
-    /// Datagrams not taken: outside the window, or one gap too many.
+    /// Datagrams dropped because of the window or the gap limit.
     pub dropped: u64,
 }
 
@@ -82,24 +87,24 @@ pub struct Receiver {
     window_bytes: u64,
     gaps: Gaps,
     pace: NakPace,
-    /// End of what is known to exist and fits: everything below is received or in `gaps`.
+    /// End of the tracked range: every byte below is either received or in `gaps`.
     highest: Position,
-    /// End of what the sender is known to have sent, whether it fits or not.
+    /// End of what the sender is known to have sent. It may be beyond the window.
     tail: Position,
-    /// First position not taken; never goes back.
+    /// End of the receive window, exclusive. It never decreases.
     window_end: Position,
-    /// Where the caller's room ends.
+    /// End of the caller's buffer space, which caps the window.
     limit: Position,
     /// No gap is due before this.
     next_due: Nanos,
-    /// A gap is due, but as many bytes as may be are on their way already.
+    /// A gap is due, but the limit on requested bytes in flight has been reached.
     waits_for_room: bool,
     nak: Box<[NakRange]>,
     counters: ReceiverCounters,
 }
 
 impl Receiver {
-    /// A receiver of everything from `start` on.
+    /// Creates a receiver that expects the stream from `start` on.
     #[must_use]
     pub fn new(settings: ReceiverSettings, start: Position) -> Self {
         assert!(settings.window_bytes > 0 && settings.gaps_max >= 2);
@@ -120,8 +125,7 @@ impl Receiver {
         }
     }
 
-    /// Forgets what only says when things happen, so that those who explore every schedule see states that differ in
-    /// nothing else as one.
+    /// Clears timers and counters, so that the model checker merges states that differ only in these.
     #[cfg(feature = "sim")]
     pub fn fold(&mut self) {
         for gap in self.gaps.iter_mut() {
@@ -133,7 +137,7 @@ impl Receiver {
         self.pace.fold();
     }
 
-    /// Forgets every range and starts over at `start`, as on entering a leadership. What was measured stays.
+    /// Discards all ranges and restarts at `start`, as for a new leadership. Keeps the round-trip estimate.
     pub fn restart(&mut self, start: Position) {
         self.gaps.clear();
         (self.highest, self.tail) = (start, start);
@@ -143,8 +147,8 @@ impl Receiver {
         self.waits_for_room = false;
     }
 
-    /// The range `from..to` arrived; `repair` says that it was sent because somebody asked. Calls `missing` for each part
-    /// of it that was not there yet, in order: those bytes, and only those, are to be placed.
+    /// Records the arrival of `from..to`; `repair` marks a retransmission. Calls `missing` for each
+    /// new part, in order. The caller must store exactly those bytes.
     pub fn on_data(
         &mut self,
         now: Nanos,
@@ -166,8 +170,8 @@ impl Receiver {
         self.take(now, from, to, repair, missing)
     }
 
-    /// The caller has `from..to` without it having been sent (the body of padding is zeros): counts as received, also
-    /// beyond the window.
+    /// Marks `from..to` as received although it was not sent, even beyond the window. This is for the
+    /// body of a padding frame, which is all zeros.
     pub fn advance_over(&mut self, now: Nanos, from: Position, to: Position) -> DataOutcome {
         if to <= from {
             return DataOutcome::Duplicate;
@@ -176,7 +180,7 @@ impl Receiver {
         self.take(now, from, to, false, |_, _| {})
     }
 
-    /// The sender has sent everything below `tail`: what of it is not here is missing.
+    /// Records that the sender has sent everything below `tail`, which reveals a loss at the end.
     pub fn on_tail(&mut self, now: Nanos, tail: Position) {
         if tail > self.tail {
             self.tail = tail;
@@ -184,8 +188,8 @@ impl Receiver {
         self.learn_tail(now);
     }
 
-    /// Somebody else asked for these ranges where this receiver hears it: it waits for that repair. On multicast, NAKs
-    /// that go to the whole group spare more questions than those that go to the sender alone.
+    /// Handles another receiver's multicast NAK: postpones this receiver's NAKs for the gaps that it
+    /// covers. This suppresses more duplicates than NAKs sent only to the sender would.
     pub fn on_overheard_nak(&mut self, now: Nanos, ranges: &[NakRange]) {
         let jitter_ns = self.pace.retry_jitter_ns();
         let wait = self.pace.again(now, 1, jitter_ns);
@@ -197,8 +201,8 @@ impl Receiver {
         }
     }
 
-    /// What stands in `from..to` is not what the sender meant: it is missing again. False if that cannot be remembered
-    /// now; then the caller does it again later. `from..to` must have been received.
+    /// Marks the received range `from..to` as missing again, because its bytes failed verification.
+    /// Returns false if the gap list is full; the caller must then retry later.
     #[must_use]
     pub fn reopen(&mut self, now: Nanos, from: Position, to: Position) -> bool {
         assert!(from < to && to <= self.highest, "only what was received can be bad");
@@ -209,24 +213,24 @@ impl Receiver {
         true
     }
 
-    /// Room ends at `limit`, whatever the window says; a window end once told is never taken back.
+    /// Caps the window at `limit`. The current window end is never retracted.
     pub fn set_limit(&mut self, now: Nanos, limit: Position) {
         self.limit = limit;
         self.move_window(now);
     }
-    /// Room behind what is contiguous is now `window_bytes`; a window end once told is never taken back.
+    /// Changes the window size. The current window end is never retracted.
     pub fn set_window_bytes(&mut self, now: Nanos, window_bytes: u64) {
         self.window_bytes = window_bytes;
         self.move_window(now);
     }
 
-    /// End of what is contiguous.
+    /// End of the contiguous received bytes.
     #[must_use]
     #[inline]
     pub fn received(&self) -> Received {
         Received(self.gaps.first().map_or(self.highest, |gap| gap.from))
     }
-    /// First position that is not taken now.
+    /// End of the receive window, exclusive.
     #[must_use]
     pub fn window_end(&self) -> Position {
         self.window_end
@@ -236,32 +240,30 @@ impl Receiver {
     pub fn tail(&self) -> Position {
         self.tail
     }
-    /// Separate gaps below the highest byte known.
     #[must_use]
     pub fn gap_count(&self) -> usize {
         self.gaps.len()
     }
-    /// The round trip as measured between questions and repairs.
+    /// The round-trip estimate, measured from NAK to retransmission.
     #[must_use]
     pub fn round_trip(&self) -> &RoundTrip {
         self.pace.round_trip()
     }
-    /// A round trip measured by other means, in nanoseconds.
+    /// Adds a round-trip sample that was measured elsewhere, in nanoseconds.
     pub fn hint_round_trip(&mut self, round_trip_ns: u64) {
         self.pace.round_trip_mut().sample(round_trip_ns);
     }
-    /// As [`Receiver::hint_round_trip`], but only a better guess: the first repair replaces it, and once something was
-    /// measured it is not believed.
+    /// Replaces the initial estimate. Unlike [`Receiver::hint_round_trip`] this is not a sample: the
+    /// first sample replaces it, and it is ignored after that.
     pub fn guess_round_trip(&mut self, round_trip_ns: u64) {
         self.pace.round_trip_mut().guess(round_trip_ns);
     }
-    /// What happened so far.
     #[must_use]
     pub fn counters(&self) -> &ReceiverCounters {
         &self.counters
     }
 
-    /// When [`Receiver::poll`] has something to say, if nothing arrives before.
+    /// When [`Receiver::poll`] next has work, unless data arrives first; `None` if there are no gaps.
     #[must_use]
     #[inline]
     pub fn deadline(&self) -> Option<Nanos> {
@@ -282,7 +284,8 @@ impl Receiver {
         Some(ReceiverOutput::Nak(&self.nak[..count]))
     }
 
-    /// Fills `nak` with what is due and may be asked for; sets the next due time. Returns the ranges filled.
+    /// Fills `nak` with the due ranges, within the in-flight limit, and updates `next_due`. Returns
+    /// the number of ranges.
     fn collect_due(&mut self, now: Nanos) -> usize {
         let waiting = |gap: &&Gap| gap.asked > 0 && gap.due > now;
         let on_the_way: u64 = self.gaps.iter().filter(waiting).map(Gap::bytes).sum();
@@ -319,7 +322,8 @@ impl Receiver {
                 count += 1;
             }
             if to < gap.to {
-                // What does not fit is a gap of its own, due as it was; without room for it, it is asked for with the rest.
+                // The part over the limit becomes its own gap and stays due. If the list is full, it is
+                // retried with the first part.
                 self.gaps.split(index, to);
             }
             room -= to.since(gap.from);
@@ -342,7 +346,7 @@ impl Receiver {
         self.next_due = self.next_due.min(gap.due);
     }
 
-    /// Takes a range in that fits the window.
+    /// Accepts a range that needs no further window check.
     fn take(
         &mut self,
         now: Nanos,
@@ -351,7 +355,7 @@ impl Receiver {
         repair: bool,
         mut missing: impl FnMut(Position, Position),
     ) -> DataOutcome {
-        // The last slot is kept for `reopen`, which must not fail just because much is missing.
+        // The last slot is kept for `reopen`, which must not fail just because there are many gaps.
         if self.is_nearly_full() && (from > self.highest || self.gaps.splits(from, to)) {
             self.counters.dropped += 1;
             return DataOutcome::TooManyGaps;
@@ -377,7 +381,8 @@ impl Receiver {
         DataOutcome::Placed { new_bytes }
     }
 
-    /// Takes `from..to`, all of it below `highest`, out of the gaps; learns the round trip from it.
+    /// Removes `from..to`, which is below `highest`, from the gaps, and updates the round-trip
+    /// estimate. Returns the number of new bytes.
     fn fill(
         &mut self,
         now: Nanos,
@@ -412,9 +417,9 @@ impl Receiver {
         self.gaps.len() + 1 >= self.gaps.capacity()
     }
 
-    /// Notes that `from..to`, at the high end, is missing.
+    /// Adds the gap `from..to` after all other gaps.
     fn open(&mut self, now: Nanos, from: Position, to: Position) {
-        // A missing tail that grows before it was asked for stays one gap.
+        // Extend an adjacent last gap if it has not been requested yet.
         if let Some(last) = self.gaps.last_mut().filter(|last| last.to == from && last.asked == 0) {
             last.to = to;
             return;
@@ -425,7 +430,7 @@ impl Receiver {
         self.next_due = self.next_due.min(due);
     }
 
-    /// What the sender has sent, as far as it fits, and is not here, is missing.
+    /// Opens a gap from `highest` to the sender's tail, as far as the window allows.
     fn learn_tail(&mut self, now: Nanos) {
         let known = self.tail.min(self.window_end);
         if known > self.highest && !self.is_nearly_full() {
@@ -443,17 +448,18 @@ impl Receiver {
     }
 }
 
-/// What the repair of a gap shows of the round trip.
+/// What a retransmission reveals about the round trip.
 #[derive(Clone, Copy)]
 enum Shown {
-    /// It took so long, in nanoseconds.
+    /// A sample, in nanoseconds.
     Took(u64),
-    /// It takes longer than believed, but not longer than this, in nanoseconds.
+    /// The round trip exceeds the estimate, but not this bound, in nanoseconds.
     Longer(u64),
 }
 
-/// The repair of a gap that was asked for more than once may answer any of the questions. Where nothing was measured yet,
-/// the first guess is then too short. Later it says nothing: what is lost must never be taken for a long way.
+/// Karn's rule: after several NAKs, a retransmission may answer any of them, so it is not a sample.
+/// Before the first sample, it suggests that the initial estimate is too short. Later it is ignored,
+/// so that loss is not mistaken for latency.
 fn shown_by(now: Nanos, gap: &Gap, measured: bool) -> Option<Shown> {
     let since_first_ns = now.since(gap.first_asked);
     match gap.asked {
@@ -513,7 +519,7 @@ mod tests {
     }
 
     #[test]
-    fn beyond_the_window_nothing_is_taken_but_what_fits_below_is_asked_for() {
+    fn data_beyond_the_window_is_dropped_and_the_window_is_requested() {
         let mut receiver = receiver(16);
         assert_eq!(data(&mut receiver, 1_050, 1_101).0, DataOutcome::BeyondWindow);
         assert_eq!(asked(&mut receiver, NOW), [(100, 1_100)]);
@@ -545,7 +551,7 @@ mod tests {
     }
 
     #[test]
-    fn more_gaps_than_are_kept_are_not_taken_and_one_slot_stays_for_bad_frames() {
+    fn gap_limit_drops_data_and_keeps_a_slot_for_reopen() {
         let mut receiver = receiver(3);
         data(&mut receiver, 110, 120);
         data(&mut receiver, 130, 140);
@@ -569,7 +575,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_far_behind_is_asked_for_in_amounts_that_grow_with_the_repairs() {
+    fn requested_amount_grows_as_retransmissions_arrive() {
         let settings = ReceiverSettings { window_bytes: 4 << 20, ..Default::default() };
         let mut receiver = Receiver::new(settings, Position(0));
         receiver.on_tail(NOW, Position(4 << 20));
@@ -595,7 +601,7 @@ mod tests {
         let far = 80_000_000;
         let (mut now, mut at) = (NOW, 100);
         for _ in 0..40 {
-            // One gap, asked for again and again until the first answer is here.
+            // One gap, requested repeatedly until the first retransmission arrives.
             receiver.on_data(now, Position(at + 10), Position(at + 20), false, |_, _| {});
             let answered = now.plus(far);
             while receiver.deadline().is_some_and(|due| due < answered) {
@@ -628,7 +634,7 @@ mod tests {
     }
 
     #[test]
-    fn an_overheard_question_spares_ones_own() {
+    fn overheard_nak_postpones_own_nak() {
         let medium = Medium::Multicast { receivers: 3 };
         let settings = ReceiverSettings { medium, ..Default::default() };
         let mut receiver = Receiver::new(settings, Position(0));

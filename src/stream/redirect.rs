@@ -1,4 +1,4 @@
-//! The body of a redirect: the leader's address as text, or nothing when nobody knows it.
+//! The body of a redirect: the leader's address as text, or empty if the leader is unknown.
 
 use core::fmt::Write;
 use core::net::SocketAddr;
@@ -14,7 +14,7 @@ pub struct RedirectText {
 }
 
 impl RedirectText {
-    /// The text of `leader`; empty for nobody.
+    /// Formats `leader`; `None` gives an empty body.
     #[must_use]
     pub fn new(leader: Option<SocketAddr>) -> Self {
         let mut text = Self { bytes: [0; TEXT_BYTES_MAX], length: 0 };
@@ -44,7 +44,7 @@ impl Write for RedirectText {
 /// The address a redirect names. `Ok(None)`: the leader is not known.
 ///
 /// # Errors
-/// The body is no address.
+/// The body is not a socket address.
 pub fn parse_redirect(body: &[u8]) -> Result<Option<SocketAddr>, BadRedirect> {
     if body.is_empty() {
         return Ok(None);
@@ -53,7 +53,7 @@ pub fn parse_redirect(body: &[u8]) -> Result<Option<SocketAddr>, BadRedirect> {
     text.parse().map(Some).map_err(|_| BadRedirect)
 }
 
-/// The body of a redirect is no address.
+/// The body of a redirect is not a socket address.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct BadRedirect;
 

@@ -1,20 +1,26 @@
-//! Which datagrams of one sender have come already.
+//! Replay protection: a sliding window over one sender's datagram counters.
 //!
-//! A sender numbers its datagrams, and its numbers rise across its restarts. So whatever was sent in an earlier life is behind
-//! the window as soon as anything of the new life has come, and within a life each number is taken once. Datagrams that the
-//! network has reordered are taken as long as their number is within the window.
+//! A sender's counter increases across its restarts. Datagrams from before a restart therefore fall
+//! out of the window once the new process is heard. Reordered datagrams are accepted while their
+//! counter is within the window.
+//!
+//! # Invariants
+//!
+//! * A window accepts each counter at most once.
+//! * It never accepts 0, or a counter that is older than the window.
 
 use super::datagram::DatagramHeader;
 
 const WORD: u64 = u64::BITS as u64;
 
-/// Of a node: 65,536 numbers, what may still be on its way, or in a socket, while newer ones are taken. Two full socket buffers,
-/// of multicast and of unicast, hold less.
+/// The window for a node: 65,536 counters. That is more than two full socket buffers (multicast and
+/// unicast) hold, so a datagram that is merely queued stays within it.
 pub type NodeWindow = ReplayWindow<1024>;
-/// Of the other end of a lane: 1,024 numbers. What is older is taken for lost, and comes again under another number.
+/// The window for a client channel: 1,024 counters. An older datagram is treated as lost, and its
+/// bytes are retransmitted with a new counter.
 pub type LaneWindow = ReplayWindow<16>;
 
-/// The window of one sender: so many words of bits.
+/// A replay window of `WORDS` times 64 counters.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ReplayWindow<const WORDS: usize> {
     highest: u64,
@@ -29,7 +35,7 @@ impl<const WORDS: usize> Default for ReplayWindow<WORDS> {
 }
 
 impl<const WORDS: usize> ReplayWindow<WORDS> {
-    /// Whether a number is yet to be taken; false if it is so old that this cannot be known. 0 is no number.
+    /// Whether a counter has not been seen. False for 0, and for a counter older than the window.
     #[must_use]
     pub const fn is_new(&self, number: u64) -> bool {
         let (word, newest) = (number / WORD, self.highest / WORD);
@@ -38,7 +44,7 @@ impl<const WORDS: usize> ReplayWindow<WORDS> {
         !is_old && (word > newest || self.taken[word as usize % WORDS] & bit == 0)
     }
 
-    /// Takes a number; false if it is not new.
+    /// Records a counter. Returns false if it is not new.
     pub fn take(&mut self, number: u64) -> bool {
         if !self.is_new(number) {
             return false;
@@ -52,7 +58,8 @@ impl<const WORDS: usize> ReplayWindow<WORDS> {
         true
     }
 
-    /// Takes a datagram of a lane. Without a tag anybody may have numbered it: then nothing follows from that.
+    /// Records a channel datagram's counter. A datagram without a MAC always passes and is not
+    /// recorded, because its counter could be forged.
     pub fn take_datagram(&mut self, header: &DatagramHeader) -> bool {
         header.key_id == 0 || self.take(header.counter.get())
     }
@@ -90,7 +97,7 @@ mod tests {
     }
 
     proptest! {
-        /// Against a set that forgets nothing: never twice, and everything that is not too old.
+        /// Compared with an unbounded set: no counter passes twice, and every new one in the window passes.
         #[test]
         fn it_agrees_with_a_set(jumps in proptest::collection::vec((0_u64..200_000, any::<bool>()), 1..400)) {
             let (mut window, mut seen, mut highest) = (NodeWindow::default(), BTreeSet::new(), 0);

@@ -1,10 +1,11 @@
-//! Bytes whose memory is allocated at the start, and cleared only as far as it comes to be used.
+//! A byte buffer that is allocated up front and zeroed lazily.
 //!
-//! Most of a buffer for the largest message never is. Clearing all of them was half of what a short simulated world cost.
+//! Most of a buffer sized for the largest message is never used, and zeroing it all would double the
+//! cost of a short simulation.
 
 use core::ops::{Deref, Range};
 
-/// Room for a fixed number of bytes. It reads as those that were handed out so far, and never allocates again.
+/// A fixed-capacity buffer that never reallocates. It dereferences to its initialised prefix.
 #[derive(Debug)]
 pub(crate) struct Room {
     used: Vec<u8>,
@@ -16,12 +17,12 @@ impl Room {
         Self { used: Vec::with_capacity(size), size }
     }
 
-    /// Bytes that it has room for.
+    /// The capacity, in bytes.
     pub(crate) const fn size(&self) -> usize {
         self.size
     }
 
-    /// These bytes, to be written; zeros the first time.
+    /// Returns `range` for writing. Bytes are zero on first use.
     #[inline]
     pub(crate) fn part(&mut self, range: Range<usize>) -> &mut [u8] {
         if range.end > self.used.len() {
@@ -33,7 +34,7 @@ impl Room {
     #[cold]
     fn grow(&mut self, end: usize) {
         assert!(end <= self.size, "outside the room");
-        // By blocks: without optimisation `resize` goes byte by byte.
+        // Extend in blocks: in unoptimised builds `resize` writes byte by byte.
         let zeros = [0; 512];
         while self.used.len() < end {
             self.used.extend_from_slice(&zeros[..zeros.len().min(end - self.used.len())]);
@@ -62,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_keeps_what_was_written_and_never_moves_nor_does_its_clone() {
+    fn buffer_and_its_clone_keep_contents_and_never_reallocate() {
         let mut first = Room::new(100_000);
         first.part(2..4).copy_from_slice(b"ab");
         for mut room in [first.clone(), first] {

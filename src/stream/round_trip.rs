@@ -1,10 +1,10 @@
-//! How long an answer takes: a running mean and its variation, from which every retry of the stream is derived.
+//! Round-trip time estimation: a smoothed mean and variation, from which the stream's timeouts derive.
 
-/// Shortest round trip believed, in nanoseconds: below it a host answers from its own queue.
+/// Lower clamp for samples, in nanoseconds. A faster response came from the host's own queue.
 const SHORTEST_NS: u64 = 1_000;
-/// Longest round trip believed, in nanoseconds: above it a node was away, not far.
+/// Upper clamp for samples, in nanoseconds. A slower response means a pause, not network latency.
 const LONGEST_NS: u64 = 1_000_000_000;
-/// A retry never comes sooner than this, in nanoseconds: the other side must get a turn on its CPU.
+/// Shortest retry timeout, in nanoseconds. The peer needs time to be scheduled.
 const RETRY_FLOOR_NS: u64 = 20_000;
 
 /// A measured round trip, smoothed (weights 1/8 for the mean, 1/4 for the variation).
@@ -16,13 +16,13 @@ pub struct RoundTrip {
 }
 
 impl RoundTrip {
-    /// Nothing measured yet: `initial_ns` is believed until the first sample.
+    /// Uses `initial_ns` as the estimate until the first sample.
     #[must_use]
     pub fn new(initial_ns: u64) -> Self {
         let smoothed_ns = initial_ns.clamp(SHORTEST_NS, LONGEST_NS);
         Self { smoothed_ns, variation_ns: 0, measured: false }
     }
-    /// Takes a sample in; the first one replaces what was believed.
+    /// Adds a sample. The first one replaces the initial estimate.
     pub fn sample(&mut self, round_trip_ns: u64) {
         let sample = round_trip_ns.clamp(SHORTEST_NS, LONGEST_NS);
         if self.measured {
@@ -35,13 +35,13 @@ impl RoundTrip {
             self.measured = true;
         }
     }
-    /// A better guess than the first: believed until there is a sample.
+    /// Replaces the initial estimate. Does nothing once there is a sample.
     pub fn guess(&mut self, round_trip_ns: u64) {
         if !self.measured {
             *self = Self::new(round_trip_ns);
         }
     }
-    /// It is longer than believed, and at most `at_most_ns`: grows by half, without the leap counting as variation.
+    /// Raises the estimate by half, up to `at_most_ns`. The jump does not count as variation.
     pub fn raise(&mut self, at_most_ns: u64) {
         let raised = (self.smoothed_ns / 2 * 3).min(at_most_ns).clamp(SHORTEST_NS, LONGEST_NS);
         self.smoothed_ns = self.smoothed_ns.max(raised);
@@ -57,13 +57,13 @@ impl RoundTrip {
     pub const fn is_measured(&self) -> bool {
         self.measured
     }
-    /// An answer that has not come after this long is lost: a round trip and a little, in nanoseconds.
+    /// The retry timeout: one round trip plus a margin, in nanoseconds.
     #[must_use]
     pub fn retry_ns(&self) -> u64 {
         let slack = (2 * self.variation_ns).max(self.smoothed_ns / 16);
         (self.smoothed_ns + slack).max(RETRY_FLOOR_NS)
     }
-    /// Silence after which a sender repeats its tail: one and a half round trips, in nanoseconds.
+    /// Idle time before a sender probes with a heartbeat: about 1.5 round trips, in nanoseconds.
     #[must_use]
     pub fn repeat_ns(&self) -> u64 {
         (self.smoothed_ns + self.smoothed_ns / 2 + self.variation_ns).max(RETRY_FLOOR_NS)
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn absurd_samples_stay_within_what_is_believed() {
+    fn extreme_samples_are_clamped() {
         let mut round_trip = RoundTrip::new(0);
         round_trip.sample(u64::MAX);
         assert_eq!(round_trip.smoothed_ns(), LONGEST_NS);

@@ -1,5 +1,5 @@
-//! Whose datagrams a node passes on between its leader and clients that do not reach the leader themselves: a table of fixed
-//! size. What it holds is not needed for anything but the next datagram: a client whose route is gone says hello again.
+//! The fixed-size table with which a follower forwards datagrams between the leader and clients that
+//! cannot reach it. Routes are soft state: a client whose route is gone sends a new hello.
 //!
 //! ```text
 //!          hello, lane                    hello, lane
@@ -15,22 +15,22 @@ use super::index::SessionIndex;
 use super::replay::LaneWindow;
 use crate::types::Nanos;
 
-/// A route whose client said nothing for so long gives way to another client when all are taken, ns.
+/// Idle time after which a route may be evicted from a full table, in nanoseconds.
 const ROUTE_IDLE_NS: u64 = 5 * Nanos::SECOND;
 
-/// One client that is passed on.
+/// One forwarded client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Route {
-    /// Of its hellos; 0: no route.
+    /// The nonce of its hellos; 0 marks a free slot.
     nonce: u64,
-    /// The lane it asked for last.
+    /// The channel epoch in its newest hello.
     epoch: u64,
     /// 0 until the leader has welcomed it.
     session: u64,
     client: SocketAddr,
-    /// When it said something last.
+    /// When the client last sent a datagram.
     heard: Nanos,
-    /// What came on its lane: from the leader, and from the client.
+    /// Replay windows for datagrams from the leader and from the client, in that order.
     came: [LaneWindow; 2],
 }
 
@@ -50,7 +50,7 @@ pub struct Routes {
 }
 
 impl Routes {
-    /// Room for `routes` clients.
+    /// Creates a table for up to `routes` clients.
     #[must_use]
     pub fn new(routes: usize) -> Self {
         let client = SocketAddr::from(([0, 0, 0, 0], 0));
@@ -63,13 +63,13 @@ impl Routes {
         }
     }
 
-    /// How many clients are passed on.
+    /// Number of routes in use.
     #[must_use]
     pub fn count(&self) -> usize {
         self.table.len() - self.free.len()
     }
 
-    /// A client that does not reach the leader says hello: whether it is passed on.
+    /// Creates or updates the route for a client's hello. Returns whether to forward the hello.
     pub fn on_hello(&mut self, now: Nanos, client: SocketAddr, nonce: u64, epoch: u64) -> bool {
         if nonce == 0 {
             return false;
@@ -77,7 +77,7 @@ impl Routes {
         if let Some(number) = self.by_nonce.find(nonce) {
             let route = &mut self.table[number as usize];
             if epoch < route.epoch {
-                return false; // it was under way for long
+                return false; // a delayed hello
             }
             if epoch > route.epoch {
                 route.came = [LaneWindow::default(); 2];
@@ -91,13 +91,13 @@ impl Routes {
         true
     }
 
-    /// The leader answers the hello with this nonce: for whom that is.
+    /// The address of the client whose hello had this nonce.
     #[must_use]
     pub fn asker(&self, nonce: u64) -> Option<SocketAddr> {
         self.by_nonce.find(nonce).map(|number| self.table[number as usize].client)
     }
 
-    /// The leader welcomes a client to a lane: for whom that is.
+    /// Binds a route to the session in the leader's welcome. Returns the address to forward it to.
     pub fn on_welcome(&mut self, nonce: u64, session: u64, epoch: u64) -> Option<SocketAddr> {
         let number = self.by_nonce.find(nonce)?;
         let Route { epoch: asked, session: known, client, .. } = self.table[number as usize];
@@ -115,7 +115,7 @@ impl Routes {
         Some(client)
     }
 
-    /// A datagram of a lane came from `client`: whether it is passed on to the leader.
+    /// Whether to forward a channel datagram from `client` to the leader. If so, refreshes the route.
     pub fn on_client(&mut self, now: Nanos, client: SocketAddr, lane: &LaneHeader) -> bool {
         let Some(number) = self.by_session.find(lane.session.get()) else { return false };
         let route = &mut self.table[number as usize];
@@ -126,7 +126,7 @@ impl Routes {
         known
     }
 
-    /// A datagram of a lane came from the leader: for whom it is.
+    /// The address to which to forward a channel datagram from the leader.
     #[must_use]
     pub fn client(&self, lane: &LaneHeader) -> Option<SocketAddr> {
         let number = self.by_session.find(lane.session.get())?;
@@ -134,14 +134,15 @@ impl Routes {
         (route.epoch == lane.epoch.get()).then_some(route.client)
     }
 
-    /// Whether a datagram of a lane that is passed on comes for the first time: it goes on under a number of this node.
+    /// Checks a datagram against the route's replay window. The final receiver cannot do so, because
+    /// forwarding gives the datagram a new counter.
     pub fn is_new(&mut self, lane: &LaneHeader, header: &DatagramHeader) -> bool {
         let Some(number) = self.by_session.find(lane.session.get()) else { return false };
         let from_client = header.node.get() == NODE_NONE;
         self.table[number as usize].came[usize::from(from_client)].take_datagram(header)
     }
 
-    /// Forgets all of them: the leader they lead to leads no more.
+    /// Removes all routes, because the leader has changed.
     pub fn clear(&mut self) {
         for number in 0..self.table.len() as u32 {
             if self.table[number as usize].nonce != 0 {
@@ -181,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_is_passed_on_on_the_lane_it_was_welcomed_to_and_on_no_other() {
+    fn client_is_forwarded_only_on_its_welcomed_channel() {
         let mut routes = Routes::new(2);
         assert!(routes.on_hello(Nanos(1), address(1), 11, 5));
         assert_eq!(routes.asker(11), Some(address(1)));
@@ -205,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_table_takes_a_new_client_only_in_place_of_a_silent_one() {
+    fn full_table_evicts_only_idle_routes() {
         let mut routes = Routes::new(2);
         assert!(routes.on_hello(Nanos(1), address(1), 11, 1));
         assert!(routes.on_hello(Nanos(1), address(2), 12, 1));
@@ -222,7 +223,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(200))]
         #[test]
-        fn whatever_comes_it_stays_whole(
+        fn indexes_stay_consistent_under_any_operations(
             acts in prop::collection::vec((0..5_u8, 0..12_u64, 0..8_u64, 0..3_u64, 0..4_u64), 1..400),
         ) {
             let (mut routes, mut now) = (Routes::new(4), Nanos(0));

@@ -1,10 +1,17 @@
-//! The sending side of a stream, to one receiver or many: what is sent next, again, or only said.
+//! The sending side of a stream, to one or more receivers.
 //!
-//! It knows positions only. The caller reports how far the bytes reach and what the receivers say, and sends what
-//! [`Sender::poll`] gives it, cut into datagrams as the network likes. What `poll` gives out counts as sent.
+//! It tracks positions only. The caller reports the end of the stream and the receivers' statuses and
+//! NAKs, and splits the ranges from [`Sender::poll`] into datagrams. A returned range counts as sent.
 //!
-//! Three things go out, in this order: repairs that were asked for; fresh bytes, as far as the window of those receivers
-//! reaches that set the pace; and, after silence, the tail, so that a lost last datagram is noticed within round trips.
+//! In order of priority, `poll` returns requested retransmissions (*repairs*), new bytes up to the
+//! flow-control limit, and a heartbeat after an idle period. The heartbeat carries the send position,
+//! so that a receiver detects the loss of the last datagram within a few round trips.
+//!
+//! # Invariants
+//!
+//! * `lowest <= next <= tail`, and none of them decreases, except in `restart`.
+//! * Retransmissions stay within `lowest..next`.
+//! * A status that acknowledges bytes beyond `next` changes nothing.
 
 use super::datagram::NakRange;
 use super::flow::{Pace, Peer, Report, paced};
@@ -13,29 +20,29 @@ use crate::limits::{NODES_MAX, REPAIRS_MAX, WINDOW_BYTES_DEFAULT};
 use crate::types::{Nanos, Position, Received};
 use std::collections::VecDeque;
 
-/// Doublings of the silence between repeated tails, at most (the heartbeat bounds it before).
+/// Most doublings of the heartbeat backoff. In practice `heartbeat_ns` caps it earlier.
 const REPEATS_MAX: u32 = 32;
 
-/// What a sender is built with.
+/// Settings of a [`Sender`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct SenderSettings {
-    /// Number of receivers, at most [`NODES_MAX`]; they are named by their index.
+    /// Number of receivers, at most [`NODES_MAX`]. They are identified by index.
     pub receivers: usize,
-    /// Who sets the pace.
+    /// Which receivers limit the sender.
     pub pace: Pace,
-    /// Room every receiver has at the start, in bytes.
+    /// The window assumed for a receiver until it reports one, in bytes.
     pub window_bytes: u64,
-    /// Largest piece given out at once, in bytes: what one duty cycle sends before it looks at its input again.
+    /// Largest range that one poll returns. It bounds how long a duty cycle sends without reading input.
     pub burst_bytes: u64,
-    /// Silence after which the tail is said while something is not acknowledged, at most, in nanoseconds.
+    /// Longest interval between heartbeats while bytes are unacknowledged, in nanoseconds.
     pub heartbeat_ns: u64,
-    /// The same while everything is acknowledged; `u64::MAX`: never.
+    /// Heartbeat interval while all bytes are acknowledged; `u64::MAX` disables these heartbeats.
     pub idle_heartbeat_ns: u64,
-    /// Round trip believed until the first one is measured, in nanoseconds.
+    /// Initial round-trip estimate, in nanoseconds.
     pub round_trip_ns: u64,
-    /// One datagram reaches every receiver: a repair for one is sent to all.
+    /// Whether every datagram reaches all receivers, so that one retransmission serves them all.
     pub multicast: bool,
-    /// Repairs kept waiting, and as many remembered as sent.
+    /// Capacity of the retransmission queue, and of the history that suppresses duplicate NAKs.
     pub repairs_max: usize,
 }
 
@@ -58,58 +65,58 @@ impl Default for SenderSettings {
 /// What to send.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Transmit {
-    /// Bytes not sent before, to everybody.
+    /// New bytes, for all receivers.
     Fresh {
         /// First byte.
         from: Position,
-        /// First byte behind it.
+        /// End of the range, exclusive.
         to: Position,
     },
-    /// Bytes asked for.
+    /// A retransmission.
     Repair {
-        /// Who asked; `None`: to everybody.
+        /// The receiver that requested it; `None` to send to all.
         to_receiver: Option<usize>,
         /// First byte.
         from: Position,
-        /// First byte behind it.
+        /// End of the range, exclusive.
         to: Position,
     },
-    /// Only how far it reaches, to everybody.
+    /// A heartbeat, for all receivers.
     Heartbeat {
         /// End of what was sent.
         tail: Position,
     },
 }
 
-/// What became of a NAK.
+/// The result of processing a NAK.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 pub struct NakOutcome {
-    /// Ranges that will be repaired.
+    /// Ranges queued for retransmission.
     pub queued: u32,
-    /// Ranges whose repair is on its way already.
+    /// Ranges ignored because their retransmission is already queued or in flight.
     pub suppressed: u32,
-    /// Ranges for which there is no room now; they will be asked for again.
+    /// Ranges dropped because the queue is full. The receiver will request them again.
     pub dropped: u32,
-    /// Some range begins below the lowest position held: answer with [`Sender::lowest`].
+    /// A range starts below the retained bytes. The caller should answer with [`Sender::lowest`].
     pub gone: bool,
 }
 
-/// What happened so far.
+/// A sender's cumulative statistics.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 pub struct SenderCounters {
-    /// Repairs given out.
+    /// Retransmitted ranges.
     pub repairs: u64,
-    /// Bytes of them.
+    /// Retransmitted bytes.
     pub repair_bytes: u64,
-    /// NAK ranges answered by nothing, because their repair was on its way.
+    /// NAK ranges ignored because their retransmission was already queued or in flight.
     pub suppressed: u64,
-    /// NAK ranges for which there was no room.
+    /// NAK ranges dropped because the queue was full.
     pub dropped: u64,
-    /// Heartbeats and repeated tails given out.
+    /// Heartbeats produced.
     pub heartbeats: u64,
 }
 
-/// A range somebody asked for; once sent, when.
+/// A requested range. `sent` is set once it has been retransmitted.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Repair {
     receiver: Option<usize>,
@@ -130,11 +137,11 @@ pub struct Sender {
     settings: SenderSettings,
     /// Lowest position the caller still has.
     lowest: Position,
-    /// End of what was given out.
+    /// The send position: end of the bytes that `poll` has returned.
     next: Position,
-    /// End of what there is.
+    /// End of the bytes that are available to send.
     tail: Position,
-    /// End of what the pace allows.
+    /// The flow-control limit.
     limit: Position,
     peers: Vec<Peer>,
     repairs: VecDeque<Repair>,
@@ -146,13 +153,13 @@ pub struct Sender {
 }
 
 impl Sender {
-    /// A sender of everything from `start` on.
+    /// Creates a sender whose stream starts at `start`.
     #[must_use]
     pub fn new(settings: SenderSettings, start: Position) -> Self {
         assert!(settings.receivers <= NODES_MAX && settings.repairs_max > 0);
         assert!(settings.burst_bytes > 0 && settings.heartbeat_ns > 0);
         let peer = Peer::new(start, settings.window_bytes, settings.round_trip_ns);
-        let mut peers = Vec::with_capacity(2 * NODES_MAX); // room to change them without allocation
+        let mut peers = Vec::with_capacity(2 * NODES_MAX); // so that `relist` does not allocate
         peers.resize(settings.receivers, peer);
         let mut sender = Self {
             settings,
@@ -170,8 +177,9 @@ impl Sender {
         sender.move_limit();
         sender
     }
-    /// Starts over at `start` with the same receivers, as on entering a leadership; what lies in `lowest..start` counts as
-    /// sent and is repaired when asked for. Round trips stay; who counts for the pace stays; echoes are forgotten.
+    /// Restarts at `start` with the same receivers, as for a new leadership. `lowest..start` counts
+    /// as sent and can be retransmitted. Keeps round-trip estimates and flow-control membership, and
+    /// discards echoes.
     pub fn restart(&mut self, lowest: Position, start: Position) {
         assert!(lowest <= start, "what is held ends at the start");
         for peer in &mut self.peers {
@@ -185,7 +193,8 @@ impl Sender {
         self.move_limit();
     }
 
-    /// Other receivers from now on: for each, its index until now; none: it is new. What was asked for is asked for again.
+    /// Replaces the receiver list. Each item is the receiver's previous index, or `None` if it is new.
+    /// Queued retransmissions are dropped, and the receivers request them again.
     pub fn relist(&mut self, receivers: impl Iterator<Item = Option<usize>>) {
         let before = self.peers.len();
         let Self { settings, next, .. } = *self;
@@ -201,46 +210,47 @@ impl Sender {
         self.schedule_heartbeat();
     }
 
-    /// There are bytes up to `tail`.
+    /// Makes the bytes up to `tail` available for sending.
     #[inline]
     pub fn set_tail(&mut self, tail: Position) {
         assert!(tail >= self.tail, "a stream never shrinks");
         self.tail = tail;
         if self.next >= self.limit {
-            // The window is closed: whoever opens it may have said so in a status that was lost.
+            // The window is closed. Probe it, because the status that opened it may have been lost.
             self.schedule_heartbeat();
         }
     }
-    /// The caller has nothing below `lowest` any more.
+    /// Records that the caller no longer holds the bytes below `lowest`.
     pub fn set_lowest(&mut self, lowest: Position) {
         assert!(lowest <= self.tail, "what was not sent is not let go");
         self.lowest = self.lowest.max(lowest);
-        // Nobody will place what is gone: those who need it get it by another lane.
+        // Skip unsent bytes that are gone. Receivers that need them use catch-up.
         self.next = self.next.max(self.lowest);
     }
-    /// A receiver has everything below `position`, which it got another way: it is not sent for it any more.
+    /// Advances the send position to `position`, because a receiver got those bytes another way.
     pub fn skip_to(&mut self, position: Position) {
         assert!(position <= self.tail, "nobody has more than there is");
         self.next = self.next.max(position);
     }
-    /// Who sets the pace from now on.
+    /// Changes which receivers limit the sender.
     pub fn set_pace(&mut self, pace: Pace) {
         self.settings.pace = pace;
         self.move_limit();
     }
-    /// Whether this receiver counts for the pace.
+    /// Includes this receiver in flow control, or excludes it.
     pub fn set_paces(&mut self, receiver: usize, paces: bool) {
         self.peers[receiver].paces = paces;
         self.move_limit();
     }
-    /// This receiver starts over at `start` (it re-joined): what it said before no longer holds.
+    /// Restarts a receiver that has rejoined at `start`, and discards its earlier reports.
     pub fn reset_receiver(&mut self, receiver: usize, start: Position) {
         self.peers[receiver].begin_again(start, self.settings.window_bytes);
         self.move_limit();
         self.schedule_heartbeat();
     }
 
-    /// A receiver reports. False, and nothing changes, if it claims what was never sent.
+    /// Applies a receiver's status. Returns false, and changes nothing, if the receiver is unknown or
+    /// acknowledges bytes that were never sent.
     pub fn on_status(&mut self, now: Nanos, receiver: usize, report: &Report) -> bool {
         if report.received.position() > self.next {
             return false;
@@ -253,13 +263,13 @@ impl Sender {
         true
     }
 
-    /// A receiver asks for ranges. What was never sent is not sent for it.
+    /// Queues retransmissions for a NAK. Ranges are clipped to the bytes that were sent and are retained.
     pub fn on_nak(&mut self, now: Nanos, receiver: usize, ranges: &[NakRange]) -> NakOutcome {
         let mut outcome = NakOutcome::default();
         let Some(peer) = self.peers.get(receiver) else { return outcome };
         let round_trip_ns = peer.round_trip.smoothed_ns();
-        // A question sent before the last repair arrived is answered by that repair. On multicast the others ask within
-        // a round trip of the first one; the first one itself asks again only after more than that.
+        // Suppress a NAK that crossed its retransmission in flight. On multicast, other receivers
+        // send theirs within a round trip of the first, and the first retries only after that.
         let answered_ns =
             if self.settings.multicast { round_trip_ns / 8 * 7 } else { round_trip_ns / 2 };
         let to_receiver = (!self.settings.multicast).then_some(receiver);
@@ -314,30 +324,30 @@ impl Sender {
         }
         None
     }
-    /// When [`Sender::poll`] has something to give out, if nothing happens before; 0: now.
+    /// When [`Sender::poll`] next has work, unless an event comes first; 0 means now.
     #[must_use]
     #[inline]
     pub fn deadline(&self) -> Nanos {
         let due = !self.repairs.is_empty() || self.next < self.tail.min(self.limit);
         if due { Nanos(0) } else { self.heartbeat_due }
     }
-    /// Makes the next [`Sender::poll`] say the tail even if nothing is due: something else in the header changed.
+    /// Makes a heartbeat due now, for example because another header field has changed.
     pub fn speak_now(&mut self) {
         self.heartbeat_due = Nanos(0);
     }
 
-    /// The tail is known at the other side by other means: silence counts from now.
+    /// Restarts the heartbeat timer, because the receivers have just learned the send position.
     pub fn spoke(&mut self, now: Nanos) {
         self.last_sent = now;
         self.schedule_heartbeat();
     }
 
-    /// End of what was given out.
+    /// The send position: end of the bytes that `poll` has returned.
     #[must_use]
     pub fn next(&self) -> Position {
         self.next
     }
-    /// End of what there is.
+    /// End of the bytes that are available to send.
     #[must_use]
     pub fn tail(&self) -> Position {
         self.tail
@@ -347,28 +357,28 @@ impl Sender {
     pub fn lowest(&self) -> Position {
         self.lowest
     }
-    /// First position that the pace does not allow yet.
+    /// The flow-control limit, exclusive.
     #[must_use]
     pub fn limit(&self) -> Position {
         self.limit
     }
-    /// Everything below has been received by those who set the pace.
+    /// The received position of the receiver that sets the pace; the send position if none does.
     #[must_use]
     #[inline]
     pub fn acknowledged(&self) -> Position {
         paced(&self.peers, self.settings.pace, |peer| peer.received).unwrap_or(self.next)
     }
-    /// How far this receiver is.
+    /// End of this receiver's contiguous bytes.
     #[must_use]
     pub fn received(&self, receiver: usize) -> Received {
         Received(self.peers[receiver].received)
     }
-    /// First position this receiver has no room for.
+    /// End of this receiver's window, exclusive.
     #[must_use]
     pub fn window_end(&self, receiver: usize) -> Position {
         self.peers[receiver].window_end
     }
-    /// The newest of our send stamps that this receiver echoed: it heard us then, and we heard it since.
+    /// The newest send stamp that this receiver has echoed. It proves two-way contact since that time.
     #[must_use]
     pub fn last_echo(&self, receiver: usize) -> Option<Nanos> {
         self.peers[receiver].echo
@@ -378,12 +388,11 @@ impl Sender {
     pub fn round_trip(&self, receiver: usize) -> &RoundTrip {
         &self.peers[receiver].round_trip
     }
-    /// Whether this receiver has fallen behind the window: what is sent now is beyond what it can place.
+    /// Whether this receiver is more than a window behind, so that it cannot accept new bytes.
     #[must_use]
     pub fn lagging(&self, receiver: usize) -> bool {
         self.next.since(self.peers[receiver].received.min(self.next)) > self.settings.window_bytes
     }
-    /// What happened so far.
     #[must_use]
     pub fn counters(&self) -> &SenderCounters {
         &self.counters
@@ -394,7 +403,7 @@ impl Sender {
         let (receiver, from) = (repair.receiver, repair.from.max(self.lowest));
         let to = repair.to.min(from.plus(self.settings.burst_bytes));
         if from >= to {
-            // The caller let it go in the meantime.
+            // The caller has released these bytes since the NAK.
             self.repairs.pop_front();
             return self.next_repair(now);
         }
@@ -412,7 +421,7 @@ impl Sender {
         Some(Transmit::Repair { to_receiver: receiver, from, to })
     }
 
-    /// Whether this range waits to be sent, or was sent to this receiver less than `answered_ns` ago.
+    /// Whether this range is queued, or was sent to this receiver less than `answered_ns` ago.
     fn is_on_its_way(
         &self,
         now: Nanos,
@@ -427,8 +436,9 @@ impl Sender {
                 .any(|repair| repair.covers(receiver, from, to))
     }
 
-    /// The tail is said again after silence: a round trip and a half of the receiver that lacks something, doubled each
-    /// time that changed nothing, up to the heartbeat; or the idle heartbeat if nobody lacks anything.
+    /// Sets the heartbeat deadline. While a receiver lacks bytes, the interval is 1.5 of its round
+    /// trips, doubled for each heartbeat without progress, up to `heartbeat_ns`. Otherwise it is
+    /// `idle_heartbeat_ns`.
     fn schedule_heartbeat(&mut self) {
         let mut silence = self.settings.idle_heartbeat_ns;
         for peer in self.peers.iter().filter(|peer| peer.received < self.tail) {
@@ -521,7 +531,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_gone_is_said_and_what_has_no_room_is_counted() {
+    fn nak_reports_released_ranges_and_counts_queue_overflow() {
         let mut sender = sender(1);
         sender.set_tail(Position(900));
         drain(&mut sender, NOW);
@@ -535,7 +545,7 @@ mod tests {
     }
 
     #[test]
-    fn who_begins_below_the_start_gets_what_it_asks_for_and_the_others_nothing_twice() {
+    fn receiver_below_the_start_is_served_by_retransmission_only() {
         let mut sender = sender(2);
         sender.restart(Position(2_000), Position(5_000));
         assert_eq!(drain(&mut sender, NOW), [Transmit::Heartbeat { tail: Position(5_000) }]);
@@ -552,7 +562,7 @@ mod tests {
     }
 
     #[test]
-    fn receivers_come_and_go_and_the_others_are_where_they_were() {
+    fn relist_keeps_the_progress_of_remaining_receivers() {
         let mut sender = sender(2);
         sender.set_tail(Position(500));
         drain(&mut sender, NOW);
@@ -581,7 +591,7 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_window_is_asked_about_in_round_trips() {
+    fn closed_window_is_probed_within_round_trips() {
         let mut sender = sender(1);
         sender.set_tail(Position(1_000));
         drain(&mut sender, NOW);
