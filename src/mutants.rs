@@ -1,7 +1,7 @@
 //! Planted bugs, which prove that the simulator and the model checker detect a broken rule. Only tests and builds with the `sim`
 //! feature can enable one.
 
-/// One rule taken out.
+/// A planted bug: one rule of the production code that is disabled.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(u8)]
 pub enum Mutant {
@@ -9,143 +9,146 @@ pub enum Mutant {
     VoteBeforeFence,
     /// A voter decides on positions that it knew before the fence.
     VoteOnOldPositions,
-    /// A voter grants its vote to a log that is behind its own.
+    /// A voter grants its vote to a candidate whose log is older than its own.
     VoteForOlderLog,
     /// Votes and terms are acted on before they are on the disk.
     AnswerBeforeDurable,
-    /// A second vote in the same term, for another candidate.
+    /// A voter votes for a second candidate in the same term.
     VoteTwice,
-    /// Votes of nodes that may have forgotten what they promised count like others.
+    /// Votes of provisional nodes, which may have lost acknowledged entries, count as clean votes.
     ProvisionalVotesCount,
-    /// Votes of nodes without state count like others.
+    /// Votes of stateless nodes (empty data directory) count as clean votes.
     StatelessVotesCount,
-    /// A node without state is a witness in an election by all votes.
+    /// The vote of a stateless node counts in a unanimous election.
     StatelessIsWitness,
-    /// Answers to an earlier life of the candidate, or about another term, count.
+    /// A candidate counts votes addressed to its previous process instance, or from another term.
     CountOldVotes,
-    /// Priority decides before recency.
+    /// Candidates are ranked by priority before last log position.
     PriorityBeatsRecency,
-    /// Readmission meant for an earlier life, or given by an earlier leader, is taken.
+    /// A node accepts a readmission for an earlier incarnation, or from an earlier leader.
     ReadmitAnyLife,
-    /// A voter that hears its leader helps to depose it.
+    /// A voter that still hears its leader votes for another candidate.
     IgnoreLeader,
-    /// The most recent log of a node that may not lead is left behind.
+    /// A would-be leader skips the log sync from a node that has the newest log but cannot lead.
     NoLeaderSync,
     /// A leader counts acknowledgements given in an older leadership.
     CountOldAcks,
-    /// A leader commits entries of older terms by counting.
+    /// A leader commits entries of older terms by counting replicas (Raft §5.4.2).
     CommitOldTerm,
-    /// A leader commits what it holds alone.
+    /// A leader commits without any follower's acknowledgement.
     CommitAlone,
-    /// A leader commits before its own disk has what its rung asks for.
+    /// A leader at durability level `disk` counts its own copy before it is synced.
     CommitBeforeDisk,
-    /// A follower acknowledges what its leader has, before it has it.
+    /// A follower acknowledges the leader's tail before it has received those entries.
     AcknowledgeAhead,
-    /// A follower acknowledges its old log before it knows where that parts from its leader's.
+    /// A follower acknowledges its old log before it has found the divergence point.
     AcknowledgeUnmatched,
-    /// A leader that no quorum hears goes on.
+    /// A leader keeps serving after it has lost contact with a majority.
     NoCheckQuorum,
-    /// A command that came again takes effect again.
+    /// A resent command is applied again.
     ApplyTwice,
-    /// A question is answered without asking whether this node still leads.
+    /// A leader answers a query without confirming its leadership with a majority.
     AnswerWithoutQuorum,
-    /// A follower gives up more of its log than it must.
+    /// A follower truncates its log below the divergence point.
     CutCommitted,
-    /// A follower takes its own old bytes for committed before it knows where its log parts from its leader's.
+    /// A follower applies the leader's commit position to its own log before it has found the
+    /// divergence point.
     CommitUnmatched,
-    /// What two generations say is mixed.
+    /// A node accepts election messages from another generation.
     MixGenerations,
-    /// The clean mark of a stop is still on the disk when the next life acknowledges.
+    /// The clean-shutdown mark is still on disk when the restarted node acknowledges entries.
     KeepCleanMark,
-    /// Bytes that were asked for before the fence are taken after it.
+    /// Log sync data that was requested before a fence is accepted after it.
     LateChunk,
-    /// A status that lay in the socket says that the leader is heard now.
+    /// A leader dates a follower's status by its arrival, instead of by the echoed timestamp.
     EchoOnArrival,
     /// A leader serves clients before an entry of its own term is committed and applied.
     OpenEarly,
-    /// A node forgets for whom it voted when its process starts again.
+    /// A node forgets its vote when it restarts.
     ForgetVote,
-    /// An answer to where the logs part is used again.
+    /// A follower acts on a late or duplicate answer of the divergence search.
     MatchTwice,
-    /// What was received out of order from one leader counts as received from the next.
+    /// Out-of-order data from one leader counts as received from the next leader.
     KeepOldRanges,
-    /// Cluster time is the clock of whoever leads.
+    /// Cluster time follows the current leader's clock, even backwards.
     ClockGoesBack,
-    /// What is cut is kept nowhere.
+    /// Truncated entries are not saved in the quarantine directory.
     CutUnsaved,
-    /// Nobody is told of a cut.
+    /// A truncation is not reported as an event.
     CutUntold,
-    /// A node that a majority contradicts goes on.
+    /// A node keeps running although a majority reports a different state hash.
     IgnoreStateHash,
-    /// A follower gives up what it acknowledged when it enters a term, before it knows the match point.
+    /// On entering a term, a follower truncates acknowledged entries before it has found the
+    /// divergence point.
     ForgetAtEntering,
-    /// Memory is relied on before the node state says that it may be.
+    /// A node acknowledges from memory before `may_ack_memory` is on disk.
     AckMemoryUnrecorded,
-    /// No election by all votes, but for the founding.
+    /// A unanimous election succeeds only at bootstrap.
     NoElectionByAll,
-    /// A vote that is kept for somebody is given without a fence, and without a look at the logs.
+    /// A vote reserved for a leadership transfer is granted without a fence or a log comparison.
     ReservedVoteUndecided,
-    /// A vote that is kept for one candidate is given to another, and then to the one all the same.
+    /// A vote reserved for one candidate is granted to another, and then to the first as well.
     ReservedVoteTwice,
-    /// A timer that is pending no more fires all the same.
+    /// A timer that is no longer pending still fires.
     FireCancelled,
     /// A timer that fired stays pending.
     FireTwice,
-    /// A timer fires before its time.
+    /// A timer fires before it is due.
     FireEarly,
     /// A leader fires no timer that was due before its term.
     ForgetTimers,
-    /// The cursor goes past events that nobody was given.
+    /// The event cursor advances past service events that were never delivered.
     CursorAhead,
-    /// A follower takes what it hears of its leader for what the leader says now.
+    /// A follower treats a message from its leader as current, ignoring the time in transit.
     FreshOnHearing,
-    /// A leader answers what is committed without asking whether it still leads.
+    /// A leader confirms its commit position for local reads without hearing from a majority.
     ConfirmWithoutQuorum,
-    /// A state counts as fresh before what was committed is applied to it.
+    /// A node's state counts as fresh before the confirmed commit position is applied.
     FreshUnapplied,
-    /// A node answers from a state that does not hold the entry that was asked for.
+    /// A local read is answered before the entry that the reader required is applied.
     IgnoreDemand,
-    /// Segments leave though no snapshot covers them.
+    /// Retention deletes segments that no snapshot covers.
     TrimUncovered,
-    /// A datagram is believed whatever its tag is.
+    /// A datagram with a wrong MAC is accepted.
     AnyTag,
-    /// A datagram is taken though it came before, or was sent before its sender was started the last time.
+    /// A replayed datagram is accepted: a duplicate, or one from an earlier process instance.
     TakeReplays,
-    // From here on: rules that the simulator does not plant.
-    /// A snapshot that came from another node is used without a look at its blocks (`journal/incoming/tests.rs`).
+    // The simulator does not plant the next one.
+    /// A snapshot from a peer is used without verifying its blocks (`journal/incoming/tests.rs`).
     TakeUnverified,
-    // From here on: rules that only the model looks for (`tests/model/main.rs`), because it sees further or sooner.
-    /// A frame is taken whatever stands before it.
+    // Only the model checker plants the next ones, because it finds them more reliably or sooner.
+    /// A frame is accepted although its checksum chain does not continue the log.
     SkipChain,
-    /// The clean mark of the last stop is not removed by a start.
+    /// Start-up does not remove the previous clean-shutdown mark.
     CleanMarkStays,
-    /// A clean mark makes a node that may have forgotten a voter again.
+    /// A clean-shutdown mark clears the provisional status.
     CleanMarkClears,
-    /// The clean mark is written before the last sync.
+    /// The clean-shutdown mark is written before the final sync.
     CleanMarkBeforeSync,
-    /// Memory is promised before that is allowed on the disk.
+    /// The node state allows acknowledgements from memory although `may_ack_memory` is not set.
     PromiseBeforeAllowed,
-    /// The permission to promise memory is taken back before everything promised is on the disk.
+    /// `may_ack_memory` is cleared before all acknowledged entries are synced.
     ForbidBeforeSync,
-    /// That a node may have forgotten what it promised is itself forgotten by its next start.
+    /// A restart clears the provisional status.
     ForgetProvisional,
-    /// A node is a voter again before it holds what it lacked.
+    /// A provisional node is readmitted before it has synced the entries that it lacked.
     ReadmitBeforeSync,
-    /// A leader changes the list before anything of its own term is committed.
+    /// A leader changes the member list before it has committed an entry of its own term.
     ChangeBeforeOwnCommit,
-    /// A leader changes the list though its last change is not committed.
+    /// A leader changes the member list while its previous change is uncommitted.
     ManyChanges,
-    /// A list that was cut goes on holding.
+    /// A member list stays in force after its entry is truncated.
     KeepCutList,
-    /// A node that may have forgotten, or lacks something, becomes a voter.
+    /// An observer that is provisional or lacks committed entries is promoted to voter.
     PromoteUnready,
-    /// Who is not on a node's own list is not listened to.
+    /// A node ignores messages from nodes that are missing from its own member list.
     JudgeByList,
-    /// A node that meets another generation cuts whatever it must to follow.
+    /// A node truncates possibly committed entries to follow another generation.
     NeverRefuse,
-    /// A node that restarted answers only for what it knows as committed.
+    /// A restarted node protects only its known commit position from another generation, instead of
+    /// its whole log.
     KnownCommitOnly,
-    // The simulator plants this one. It comes last so that no discriminant changes.
+    // The simulator plants the rest. They come last so that no discriminant changes.
     /// The leader appends a resent command again. It is still applied once.
     LogTwice,
     /// A leader raises the service version without the members' reports.
@@ -163,7 +166,7 @@ pub enum Mutant {
 }
 
 impl Mutant {
-    /// Those that the simulator plants: the name that each goes by, and the checkers of which one must notice it.
+    /// The bugs that the simulator plants, each with its name and the checkers that may detect it.
     pub const ALL: &'static [(Self, &'static str, &'static [&'static str])] = &[
         (Self::VoteBeforeFence, "vote-before-fence", ELECTED_WRONGLY),
         (Self::VoteOnOldPositions, "vote-on-old-positions", ELECTED_WRONGLY),
@@ -243,14 +246,14 @@ impl Mutant {
         (Self::PublishRolledBack, "publish-rolled-back", &["output"]),
     ];
 
-    /// The one with this name.
+    /// Looks a bug up by its name in `ALL`.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.iter().find(|(_, known, _)| *known == name).map(|(mutant, ..)| *mutant)
     }
 }
 
-/// What a wrong vote comes to: two leaders, a leader that lacks something, a promise that was not kept.
+/// The checkers that can detect a wrong vote.
 const ELECTED_WRONGLY: &[&str] = &[
     "elected",
     "one_leader",
@@ -262,7 +265,7 @@ const ELECTED_WRONGLY: &[&str] = &[
     "assertion",
 ];
 
-/// The rules that are taken out: none, but in tests and in the simulator.
+/// A set of planted bugs. Always empty outside tests and builds with the `sim` feature.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Mutants {
     #[cfg(any(test, feature = "sim"))]
@@ -270,26 +273,26 @@ pub struct Mutants {
 }
 
 impl Mutants {
-    /// All rules stand.
+    /// The empty set.
     pub const NONE: Self = Self {
         #[cfg(any(test, feature = "sim"))]
         planted: 0,
     };
 
-    /// With this rule taken out too.
+    /// Returns this set with `mutant` added.
     #[cfg(any(test, feature = "sim"))]
     #[must_use]
     pub const fn with(self, mutant: Mutant) -> Self {
         Self { planted: self.planted | 1 << mutant as u128 }
     }
 
-    /// Whether the rule is taken out.
+    /// Whether `mutant` is planted.
     #[cfg(any(test, feature = "sim"))]
     pub(crate) const fn has(self, mutant: Mutant) -> bool {
         self.planted >> mutant as u128 & 1 == 1
     }
 
-    /// Whether the rule is taken out: never.
+    /// Always false: this build cannot plant bugs.
     #[cfg(not(any(test, feature = "sim")))]
     #[allow(clippy::unused_self)] // the same call in both builds
     pub(crate) const fn has(self, _: Mutant) -> bool {

@@ -1,4 +1,4 @@
-//! What the nemesis does besides cutting ways and stopping threads: aimed strikes, stories, blank disks, rot, hand-over.
+//! Fault injection helpers: faults aimed at the leader, stories, crashes, wiped disks and corruption.
 
 use super::faults::{Fault, Strike};
 use super::nemesis::Phase;
@@ -10,13 +10,13 @@ use crate::journal::{Disk, DurableFile};
 use crate::replica::Doing;
 use crate::types::Nanos;
 
-/// From one story to the next, at most, ns.
+/// The longest gap between two stories, ns.
 const STORY_GAP_NS: u64 = 900 * Nanos::MILLISECOND;
-/// The last story is told so long before the faults end, at most, ns.
+/// `Event::LastStory` happens at most this long before the faults end, ns.
 const LAST_STORY_NS: u64 = 60 * Nanos::MILLISECOND;
 
 impl World {
-    /// The node that leads, by the newest leadership.
+    /// The leader with the newest leadership.
     pub(super) fn leader(&self) -> Option<usize> {
         let leads = |node: &usize| {
             let seen = self.machines[*node].process.as_ref()?.core.observe();
@@ -25,7 +25,7 @@ impl World {
         (0..self.plan.nodes).filter_map(|node| leads(&node)).max().map(|(_, node)| node)
     }
 
-    /// Where an aimed strike goes.
+    /// Converts the leader-relative node numbers of a fault to absolute ones.
     pub(super) fn aim(&self, strike: &Strike) -> Strike {
         let nodes = self.plan.nodes;
         let first = if strike.aimed { self.leader().unwrap_or(0) } else { 0 };
@@ -65,7 +65,8 @@ impl World {
         }
     }
 
-    /// Whoever may lead next lags, by what is sent from now on; those who never lead do not.
+    /// Cuts data traffic from the leader to every follower with a nonzero priority. Nodes that cannot
+    /// lead then have newer logs.
     pub(super) fn tell_last_story(&mut self) {
         let Some(node) = self.leader() else { return };
         for other in (0..self.plan.nodes).filter(|&other| other != node) {
@@ -83,7 +84,7 @@ impl World {
         }
     }
 
-    /// Tells a story; the next one comes a while after its end.
+    /// Schedules the faults of a story, and the next story after it.
     pub(super) fn tell_story(&mut self) {
         let stories = self.plan.stories.len() as u64;
         let story = self.plan.stories[self.fault_random.below(stories) as usize];
@@ -105,24 +106,24 @@ impl World {
         self.next_story(end + gap);
     }
 
-    /// The process or the machine of a node ends at `at`, whatever comes before.
+    /// Records that a crash or power loss of `node` is scheduled for `at`.
     pub(super) fn doom(&mut self, node: usize, at: Nanos) {
         self.doomed_until[node] = self.doomed_until[node].max(at);
     }
 
-    /// A process dies.
+    /// Crashes a node's process.
     pub(super) fn crash(&mut self, node: usize) {
         self.count_process(node);
         self.machines[node].crash_process();
         self.hint_at_crash(node);
     }
 
-    /// It holds no state of an earlier life, or will not when it starts; or some of its log has rotted.
+    /// Whether the node is stateless, will be at its next start, or has damaged files.
     pub(super) fn is_blank(&self, node: usize) -> bool {
         self.blank & 1 << node != 0 || self.rotten[node].is_some()
     }
 
-    /// A machine comes back with another disk.
+    /// Gives a node an empty disk.
     pub(super) fn wipe(&mut self, node: usize) {
         self.count_process(node);
         self.machines[node].replace_disk();
@@ -139,7 +140,7 @@ impl World {
         self.trace.line(self.now, || format!("node {node}: an empty disk"));
     }
 
-    /// A process dies, and some bytes of one of its files of the log change before it comes back.
+    /// Crashes a process and corrupts a few bytes of a segment or of the node state.
     pub(super) fn rot(&mut self, node: usize, draw: u64) {
         let process = self.machines[node].process.as_ref();
         let written = process.map_or(0, |process| process.core.observe().tail.position.0);
@@ -155,10 +156,10 @@ impl World {
             .filter(|name| crate::journal::parse_segment_name(name).is_some())
             .collect();
         let Some(name) = names.get(draw as usize % names.len().max(1)) else { return };
-        // The log of a run fills little of its first file, and the header page is a page among many.
+        // Aim at the header and the written part: a simulated log fills little of its first file.
         let reach = written.clamp(1, self.plan.segment_bytes);
         let anywhere = (draw >> 8) % (crate::limits::SEGMENT_HEADER_BYTES as u64 + reach);
-        // Now and then it goes for both seals of the file, which lie side by side.
+        // Sometimes hit both seals of the file, which are adjacent.
         let between_seals = crate::journal::segment_header::SEAL_OFFSETS[1] as u64 - 1;
         let offset = if (draw >> 54).is_multiple_of(16) { between_seals } else { anywhere };
         disk.rot(name, offset, |bytes| {
@@ -169,7 +170,7 @@ impl World {
         self.trace.line(self.now, || format!("node {node}: {name} rots at {offset}"));
     }
 
-    /// One of the two copies of what it must never forget: the other one is enough.
+    /// Corrupts one of the two copies of the node state, provided that the other is intact.
     fn rot_state(&mut self, node: usize, draw: u64) {
         let copy = NODE_STATE_COPY_BYTES as u64;
         let within = (draw >> 8) % copy;
@@ -179,7 +180,7 @@ impl World {
         let file = self.machines[node].disk.open(NODE_STATE_NAME);
         let read = file.and_then(|file| file.read_at(&mut other, (!draw >> 40 & 1) * copy));
         if read.is_ok() && decode_node_state(&other).is_err() {
-            return; // a power loss has torn it
+            return; // a power loss has torn the other copy
         }
         self.machines[node].disk.rot(NODE_STATE_NAME, offset, |bytes| {
             bytes.iter_mut().take(length).for_each(|byte| *byte ^= 0x10);
@@ -188,13 +189,14 @@ impl World {
         self.trace.line(self.now, || format!("node {node}: its state rots at {offset}"));
     }
 
-    /// The run ends here: nobody may lead, and nobody did.
+    /// Ends the run without a violation, because no election is possible without an operator.
     pub(super) fn stop_as_it_must(&mut self) {
         self.coverage.hit("needs-a-person", 1);
         self.phase = Phase::Over;
     }
 
-    /// No quorum is left that remembers, and those who have no state are no witnesses: a person is needed.
+    /// Whether an operator is needed: the clean voters cannot elect a leader, and a stateless voter
+    /// rules out a unanimous election.
     pub(super) fn is_hopeless(&self) -> bool {
         let standing = |node: usize| {
             let process = self.machines[node].process.as_ref();
@@ -206,7 +208,7 @@ impl World {
         let (clean, stateless) = (count(Standing::Clean), count(Standing::Stateless));
         let electable = who(Standing::Clean).any(|node| voters.may_lead(node));
         let by_quorum = clean >= voters.majority() && electable;
-        // Who has no state goes by its configuration, and founds nothing beside a voter of that one which remembers.
+        // Stateless nodes go by their configuration, and do not bootstrap while a configured voter has state.
         let mut remember = who(Standing::Clean).chain(who(Standing::Provisional));
         let is_new = stateless == voters.count() && remember.all(|node| self.plan.observers[node]);
         !by_quorum && stateless > 0 && !is_new && self.phase != Phase::Chaos

@@ -1,7 +1,7 @@
-//! What happens next: what is on its way, and who wakes up by itself.
+//! The event queue: scheduled events, and the wake-up times of threads, clients and readers.
 //!
-//! Nearly all that happens is that somebody wakes up, and most alarms are set anew before they ring. So each sleeper has one
-//! alarm, which costs little to move, and only what is on its way is kept in order.
+//! Nearly all events are wake-ups, and most are rescheduled before they are due. Each sleeper therefore
+//! has one slot in a tournament tree, which is cheap to update. Only other events go into the heap.
 
 use core::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -12,10 +12,10 @@ use crate::types::Nanos;
 
 /// An alarm that is not set.
 const NEVER: u128 = u128::MAX;
-/// The lowest bits of a moment say whose it is.
+/// The low bits of a sort key that hold the index of its sleeper or event.
 const PLACE_BITS: u32 = 26;
 
-/// Who wakes up by itself.
+/// An actor with a wake-up time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Sleeper {
     Thread(usize, Part),
@@ -23,25 +23,25 @@ pub(super) enum Sleeper {
     Reader(usize),
 }
 
-/// Something that happens.
+/// The next item of the queue.
 #[derive(Debug)]
 pub(super) enum Next {
     Wakes(Sleeper),
     Event(Event),
 }
 
-/// All that will happen. Of several things at one moment the first that was put down comes first.
+/// The event queue. Items with equal times come out in insertion order.
 #[derive(Debug)]
 pub(super) struct Agenda {
     /// Threads, clients, readers.
     sleepers: Vec<Sleeper>,
-    /// A tournament: the alarms are its second half, and place `n` holds the earlier of `2n` and `2n + 1`.
+    /// A tournament tree. Its second half holds the alarms, and slot `n` is the minimum of `2n` and `2n + 1`.
     alarms: Vec<u128>,
-    /// Moments alone, for a queue moves its entries all the time.
+    /// Holds only sort keys, because a heap moves its entries often.
     queue: BinaryHeap<Reverse<u128>>,
     events: Vec<Option<Event>>,
     free: Vec<usize>,
-    /// Things put down so far.
+    /// The number of insertions so far, which breaks ties.
     count: u64,
     first_client: usize,
     first_reader: usize,
@@ -64,7 +64,6 @@ impl Agenda {
         }
     }
 
-    /// `event` happens at `at`.
     pub(super) fn schedule(&mut self, at: Nanos, event: Event) {
         let place = self.free.pop().unwrap_or_else(|| {
             self.events.push(None);
@@ -75,7 +74,7 @@ impl Agenda {
         self.queue.push(Reverse(moment));
     }
 
-    /// `sleeper` wakes up at `at`, and no longer when it would have.
+    /// Sets the wake-up time of `sleeper`, replacing the previous one.
     pub(super) fn wake(&mut self, sleeper: Sleeper, at: Nanos) {
         let place = match sleeper {
             Sleeper::Thread(node, part) => node * Part::ALL.len() + part as usize,
@@ -97,14 +96,14 @@ impl Agenda {
         alarms[1] = moment;
     }
 
-    /// A moment at `at` that is behind all others there, of the sleeper or event at `place`.
+    /// Builds a sort key from the time, the insertion count and the index `place`.
     fn moment(&mut self, at: Nanos, place: usize) -> u128 {
         assert!(place >> PLACE_BITS == 0, "too much is on its way");
         self.count += 1;
         u128::from(at.0) << u64::BITS | u128::from(self.count << PLACE_BITS | place as u64)
     }
 
-    /// What happens next, and when.
+    /// Removes and returns the earliest item, with its time.
     pub(super) fn next(&mut self) -> Option<(Nanos, Next)> {
         let rings = self.alarms[1];
         let arrives = self.queue.peek().map_or(NEVER, |Reverse(moment)| *moment);
@@ -125,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn things_happen_in_order_and_an_alarm_rings_when_it_was_set_last() {
+    fn events_are_ordered_and_the_latest_wake_up_time_wins() {
         let mut agenda = Agenda::new(1, 1, 1);
         agenda.schedule(Nanos(7), Event::Start(1));
         agenda.wake(Sleeper::Client(0), Nanos(9));

@@ -1,4 +1,4 @@
-//! A simulated client: the shipped library under a program that sends commands and questions, and remembers what it was told.
+//! A simulated client: a workload that sends commands and queries through the production client library.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -14,43 +14,39 @@ use crate::client::{Client, ClientSettings, ClientState, Outcome, Request, Sessi
 use crate::stream::prng::Prng;
 use crate::types::Nanos;
 
-/// A request's end, as the checkers want it.
+/// The result of a request, in the form that the checkers use.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Told {
-    /// The command has this place in the order.
+    /// The command was applied.
     Placed {
-        /// Its number.
+        /// The command's id.
         number: u64,
-        /// Its place.
+        /// The command's index in the applied order.
         place: u64,
     },
     /// The command was refused by the service.
     Refused {
-        /// Its number.
         number: u64,
     },
-    /// So many commands had taken effect.
+    /// A query's reply: the number of applied commands.
     Counted {
-        /// How many.
         count: u64,
     },
-    /// Nobody knows (the session was lost), or the reply is no longer kept.
+    /// The result is unknown because the session was lost, or the reply is no longer kept.
     Unknown,
     /// A command was answered before one that was sent earlier.
     OutOfOrder {
-        /// Its number.
         number: u64,
     },
-    /// Something that no request of this program can end with.
+    /// An outcome that this workload should never get.
     Wrong(Outcome),
 }
 
-/// A request that has ended.
+/// A finished request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Ended {
-    /// When it was given to the library, in the world's time.
+    /// When the request was given to the library, in simulated time.
     pub(super) sent_at: Nanos,
-    /// How.
     pub(super) told: Told,
 }
 
@@ -59,13 +55,13 @@ pub(super) struct Ended {
 struct Waiting {
     number: u64,
     sent_at: Nanos,
-    /// Of the command, in bytes.
+    /// The length of the command, in bytes.
     length: usize,
-    /// By an earlier life.
+    /// The request was first sent by an earlier instance of the client.
     resumed: bool,
 }
 
-/// One client, life after life.
+/// One client, across its restarts.
 pub(super) struct SimClient {
     number: usize,
     pub(super) clock: Clock,
@@ -73,24 +69,24 @@ pub(super) struct SimClient {
     pub(super) library: Client<SimNetwork>,
     random: Prng,
     waiting: BTreeMap<Request, Waiting>,
-    /// What an earlier life sent without an answer: to be sent again, in this order, before anything else.
+    /// Unanswered commands of an earlier instance. They are resent first, in this order.
     again: VecDeque<(Request, Waiting)>,
-    /// Of those, how many were answered.
+    /// How many resent commands were answered as applied.
     pub(super) resolved: u64,
-    /// Commands sent, in all lives; and questions.
+    /// Commands sent by all instances. `asked` counts the queries of a query-only client.
     sent: u64,
     asked: u64,
     next_at: Nanos,
     pub(super) wake_at: Nanos,
-    /// Until then its program stands still.
+    /// The client is paused until this time.
     pub(super) asleep_until: Nanos,
-    /// Commands answered, in all lives.
+    /// Requests answered, over all instances.
     pub(super) answered: u64,
-    /// Sessions lost.
+    /// The number of sessions that the client has started.
     pub(super) lives: u64,
-    /// The last command that it was told of: its entry, and its place.
+    /// The sequence and applied index of the last acknowledged command.
     pub(super) wrote: Option<Wrote>,
-    /// Commands it may send.
+    /// The total number of commands that the client may send.
     pub(super) budget: u64,
 }
 
@@ -120,22 +116,22 @@ impl SimClient {
         }
     }
 
-    /// Whether nothing is owed to it.
+    /// Whether the client has no unanswered requests.
     pub(super) fn is_satisfied(&self) -> bool {
         self.waiting.is_empty() && self.again.is_empty()
     }
 
-    /// Redirects that it has followed in this life.
+    /// Redirects that the current instance has followed.
     pub(super) fn redirects(&self) -> u64 {
         self.library.counters().redirects
     }
 
-    /// Where it stands, for the trace.
+    /// The library's state, for the trace.
     pub(super) fn state(&self) -> ClientState {
         self.library.state()
     }
 
-    /// The program dies; another one takes its place, with a session of its own.
+    /// Replaces the client with a new instance that opens a new session.
     pub(super) fn restart(&mut self, plan: &Plan) {
         self.port.borrow_mut().clear();
         self.library = library(self.number, plan, &self.port, self.random.next_u64(), None);
@@ -144,7 +140,7 @@ impl SimClient {
         self.lives += 1;
     }
 
-    /// The program dies; another one goes on with its session, and asks what became of what had no answer.
+    /// Replaces the client with a new instance that resumes the session and resends unanswered commands.
     pub(super) fn resume(&mut self, plan: &Plan) {
         let Some(ticket) = self.library.ticket() else { return self.restart(plan) };
         self.port.borrow_mut().clear();
@@ -157,7 +153,7 @@ impl SimClient {
         self.library = library(self.number, plan, &self.port, seed, Some(ticket));
     }
 
-    /// One turn at `now`. What ended goes to `ended`.
+    /// Runs one step, and appends finished requests to `ended`.
     pub(super) fn step(&mut self, now: Nanos, plan: &Plan, ended: &mut Vec<Ended>) {
         let local = self.clock.local(now);
         let (waiting, resolved, before) = (&mut self.waiting, &mut self.resolved, ended.len());
@@ -202,7 +198,7 @@ impl SimClient {
             let Ok(number) = self.library.send(&command(waiting.number, waiting.length)) else {
                 return;
             };
-            // Under another number it would be another command.
+            // With another client sequence number it would be a different command.
             assert_eq!(Request::Command(number), request, "a resumed client sends it again");
             self.again.pop_front();
             self.waiting.insert(request, waiting);

@@ -1,4 +1,4 @@
-//! The clock of a machine: it began at some time of its own, and runs a little too fast or too slow.
+//! A machine's clocks: a monotonic clock with its own offset and drift, and a wall clock that can step.
 
 use crate::types::{Nanos, Timestamp};
 
@@ -10,7 +10,7 @@ const MILLION: u64 = 1_000_000;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Clock {
     offset_ns: u64,
-    /// Its second lasts so many millionths of a second.
+    /// Local nanoseconds per million nanoseconds of simulated time.
     rate: u64,
     wall_ns: i64,
 }
@@ -22,25 +22,25 @@ impl Clock {
         Self { offset_ns: offset_ns.max(1), rate, wall_ns: 0 }
     }
 
-    /// What it shows at `now`.
+    /// Converts simulated time to this monotonic clock.
     pub(super) fn local(&self, now: Nanos) -> Nanos {
         let (whole, rest) = (now.0 / MILLION, now.0 % MILLION);
         Nanos(self.offset_ns + whole * self.rate + rest * self.rate / MILLION)
     }
 
-    /// The first moment at which it shows `local`.
+    /// The earliest simulated time at which this clock shows `local`.
     pub(super) fn world(&self, local: Nanos) -> Nanos {
         let since = local.0.saturating_sub(self.offset_ns);
         let (whole, rest) = (since / self.rate, since % self.rate);
         Nanos(whole.saturating_mul(MILLION).saturating_add((rest * MILLION).div_ceil(self.rate)))
     }
 
-    /// Its wall clock.
+    /// The wall clock's reading at `now`.
     pub(super) fn wall(&self, now: Nanos) -> Timestamp {
         Timestamp((WALL_START_NS + now.0).saturating_add_signed(self.wall_ns))
     }
 
-    /// The wall clock is set.
+    /// Steps the wall clock by `by_ns`.
     pub(super) fn step_wall(&mut self, by_ns: i64) {
         self.wall_ns += by_ns;
     }
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn there_and_back() {
+    fn local_time_converts_back_to_simulated_time() {
         for drift in [-200, 0, 37, 200] {
             let clock = Clock::new(12_345, drift);
             for now in [0, 1, 999, 1_000_003, 77 * Nanos::SECOND] {

@@ -1,6 +1,13 @@
-//! The whole group is told to end at one position (`quorate stop --group`), with commands under way and one more fault perhaps.
-//! Then all machines lose their power, the configuration says otherwise who votes, where somebody observes, and the group must
-//! come back with everything. It happens to some worlds after their ordinary end, so that this stays what it was.
+//! The group stop phase (`quorate stop --group`), which some runs enter after they have converged.
+//!
+//! The stop is requested with commands in flight, and possibly with one more fault. All machines then
+//! lose power. If the cluster has observers, one node's configured role changes. The cluster must then
+//! recover with all its data.
+//!
+//! # Invariants
+//!
+//! * `one_end`: all nodes that stop by themselves stop at the same position, and no node with state
+//!   restarts with a shorter log.
 
 use super::check::Violation;
 use super::faults::{Fault, Strike};
@@ -13,22 +20,22 @@ use crate::frame::controls::Who;
 use crate::link::ControlToCore;
 use crate::types::{Nanos, Position, Sequence};
 
-/// How long it may take, with a fault, and an order that has to be given again, ns.
+/// Time allowed for the stop, including one fault and a repeated request, ns.
 pub(super) const CLOSE_NS: u64 = 60 * Nanos::SECOND;
-/// Commands that each client may send then.
+/// Additional commands that each client may send in this phase.
 const COMMANDS: u64 = 5;
 
-/// What there is to know of it.
+/// The state of a group stop.
 pub(super) struct GroupEnd {
-    /// By node: where it has ended with its group. It does not run any more.
+    /// By node: the position at which it stopped. It is not restarted while this is set.
     ended: Vec<Option<(Position, Sequence)>>,
-    /// By node: it was left behind by the others, and a person has ended it. It may lack the last entries.
+    /// By node: it missed the stop, and the operator stopped it. It may lack the last entries.
     by_hand: Vec<bool>,
-    /// A fault has struck since the order was given.
+    /// A fault has occurred since the stop was requested.
     struck: bool,
-    /// Some are out of reach, until then.
+    /// When the current network isolation ends.
     heals_at: Option<Nanos>,
-    /// By node: all had ended once, this one here. Its log is never shorter again.
+    /// Each node's final position, once all have stopped. Its log must never be shorter again.
     all_at: Option<Vec<Position>>,
 }
 
@@ -37,12 +44,12 @@ impl GroupEnd {
         self.ended[node].is_some()
     }
 
-    /// A node halts: what had rotted in it unseen is a fault, too.
+    /// Counts a halted node as a fault: undetected corruption can cause the halt.
     pub(super) fn halts_one(&mut self) {
         self.struck = true;
     }
 
-    /// A node starts. Rot that nobody had come upon may have cost it its disk.
+    /// Checks a restarted node's log. Undetected corruption may have left the node stateless.
     pub(super) fn starts(&self, node: usize, started: &Started) -> Result<(), Violation> {
         let tail = started.tail.position;
         match self.all_at.as_ref().map(|ends| ends[node]) {
@@ -57,7 +64,7 @@ impl GroupEnd {
 }
 
 impl Plan {
-    /// Whether it happens in this world.
+    /// Whether the run includes a group stop.
     pub(super) fn is_stopped(&self) -> bool {
         let ordinary = !self.members_change && !self.loses_quorum && self.far.0 == 0;
         self.stops && self.mutant.is_none() && ordinary
@@ -65,7 +72,7 @@ impl Plan {
 }
 
 impl World {
-    /// The ordinary end was good.
+    /// Begins the phase, after the cluster has converged.
     pub(super) fn begin_closing(&mut self) -> Result<(), Violation> {
         self.paths.heal();
         let (ended, by_hand) = (vec![None; self.plan.nodes], vec![false; self.plan.nodes]);
@@ -82,7 +89,7 @@ impl World {
         self.group_end.as_mut().expect("it is being stopped")
     }
 
-    /// Looks how far it is.
+    /// Checks the progress of the stop, and acts as the operator.
     pub(super) fn see_closing(&mut self, until: Nanos) -> Result<(), Violation> {
         let now = self.now;
         if self.group_end().heals_at.take_if(|at| now >= *at).is_some() {
@@ -96,7 +103,7 @@ impl World {
         if let Some(leader) = self.leader()
             && !self.process(leader).closing.is_under_way()
         {
-            // Nobody has asked yet, or the group has gone on. Who has ended all the same is started again by a person.
+            // The stop was not requested yet, or was abandoned. The operator restarts any stopped node.
             for node in nodes {
                 self.group_end().by_hand[node] = false;
                 if self.group_end().ended[node].take().is_some() {
@@ -105,7 +112,7 @@ impl World {
             }
             self.ask_to_end(leader);
         } else if now >= until && self.group_end().struck {
-            // Who was started again while the others ended waits for them. A person ends it, too.
+            // A node that restarted while the others stopped is waiting for them. The operator stops it.
             for node in nodes.filter(|&node| !self.group_end().has_ended(node)).collect::<Vec<_>>()
             {
                 let Some(process) = &self.machines[node].process else { continue };
@@ -118,7 +125,7 @@ impl World {
         self.look_again(until.plus(Nanos::SECOND), Phase::Closing { until })
     }
 
-    /// Gives the order, unless somebody would miss the end.
+    /// Requests the stop if the leader hears all nodes, and may inject one fault.
     fn ask_to_end(&mut self, leader: usize) {
         let nodes = self.plan.nodes;
         let local = self.machines[leader].clock.local(self.now);
@@ -144,7 +151,7 @@ impl World {
                 self.schedule(soon, Event::Die { node, life, down_ns });
             }
             2 => {
-                // Shorter or longer than the leader has patience.
+                // Either shorter or longer than the leader waits for a missing node.
                 let out_ns = [Nanos::SECOND / 2, 12 * Nanos::SECOND][node % 2];
                 (self.group_end().struck, self.group_end().heals_at) =
                     (true, Some(self.now.plus(out_ns)));
@@ -153,14 +160,14 @@ impl World {
             }
             _ => {}
         }
-        // Who was cut off until now, and has entered a newer term meanwhile, is out of reach as well; the leader cannot know.
+        // A previously isolated node in a newer term is unreachable too, and the leader cannot know.
         let leadership = self.process(leader).core.observe().fence;
         let mut all = self.machines.iter().filter_map(|machine| machine.process.as_ref());
         let left = all.any(|process| process.core.observe().fence > leadership);
         self.group_end().struck |= left;
     }
 
-    /// Control of `node` looks whether it ends with its group.
+    /// Lets the control thread of `node` decide whether to stop with the group.
     pub(super) fn see_group_stop(&mut self, node: usize, local: Nanos) {
         let leader_timeout_ns = self.plan.leader_timeout_ns;
         let process = self.process(node);
@@ -180,14 +187,14 @@ impl World {
             Some(Ending::GoesOn) => {
                 self.coverage.hit("group-not-stopped", 1);
                 self.process(node).control.ends_group(false);
-                // A full mailbox means that the core stands still: it is fenced then.
+                // A full channel means that the core is stuck; it is fenced in that case.
                 let _ = self.process(node).control_link.to_core.try_send(ControlToCore::KeepLead);
                 self.wake_soon(node, Part::Core);
             }
         }
     }
 
-    /// All of them say that they have, and where.
+    /// Checks that all nodes stopped at one position, then cuts the power and restarts them.
     fn all_have_ended(&mut self) -> Result<(), Violation> {
         let nodes = self.plan.nodes;
         let end = self.group_end();
@@ -209,8 +216,8 @@ impl World {
         self.enter(Phase::Calm)
     }
 
-    /// The configuration of all nodes says of an observer that it votes, or of a voter that it observes. Where the log has a
-    /// list, that holds.
+    /// Changes one node from observer to voter, or the reverse, in every node's configuration. A member
+    /// list in the log takes precedence over it.
     fn change_who_votes(&mut self) {
         let several = self.plan.voters().count() > 2;
         let observer = self.plan.observers.iter().position(|observes| *observes);

@@ -1,6 +1,6 @@
-//! What a campaign has really hit: faults, and states of the protocol.
+//! Counts the faults and protocol states that a campaign reaches.
 
-/// States of the protocol that a campaign should reach, each counted where it is seen.
+/// The protocol states that a campaign should reach.
 pub const STATES: &[&str] = &[
     "founded",
     "leader",
@@ -68,7 +68,7 @@ pub const STATES: &[&str] = &[
     "local-behind",
 ];
 
-/// Faults and states that short worlds are too short for.
+/// Faults and states that short runs cannot reach.
 pub const TAKE_LONG: &[&str] = &[
     "client-nap",
     "output-purged",
@@ -91,12 +91,12 @@ pub const TAKE_LONG: &[&str] = &[
 /// Counts by name.
 #[derive(Clone, Default, Debug)]
 pub struct Coverage {
-    /// What is hit most comes first.
+    /// Frequently hit names move towards the front, to shorten the linear search.
     counts: Vec<(&'static str, u64)>,
 }
 
 impl Coverage {
-    /// `what` was seen `times` more.
+    /// Adds `times` to the count of `what`.
     pub(super) fn hit(&mut self, what: &'static str, times: u64) {
         if times == 0 {
             return;

@@ -1,4 +1,5 @@
-//! Clients that reach one node alone: whatever that node is to the group, it lets them take part.
+//! Clients that can reach only one node (their *door*). Whatever its role, that node must serve them
+//! or forward their traffic.
 
 use super::client::SimClient;
 use super::faults::{Fault, Strike};
@@ -8,15 +9,15 @@ use super::world::{Event, World};
 use crate::stream::prng::Prng;
 use crate::types::Nanos;
 
-/// Mean time between two clients that are left one door, ns.
+/// Mean time between two such restrictions, ns.
 const GAP_NS: u64 = Nanos::SECOND;
-/// How long it is their only one at most, ns.
+/// The longest duration of a restriction, ns.
 const LASTS_NS: u64 = 2 * Nanos::SECOND;
-/// Requests that a client must have answered through its only door when all is well again.
+/// Replies that a restricted client must get in the convergence phase.
 const THROUGH: u64 = 3;
 
 impl Plan {
-    /// In a third of the worlds clients reach one node alone now and then. Drawn apart, so that a seed stays what it was.
+    /// Enables the restrictions in a third of the runs, using a separate random generator.
     pub(super) fn draw_doors(&mut self) {
         let happens = Prng::new(self.seed ^ 0x444F_4F52).below(3) == 0 && self.nodes > 1;
         let bit = Fault::OneDoor.bit();
@@ -44,14 +45,14 @@ impl World {
         }
     }
 
-    /// A client reaches only `door`, or all again.
+    /// Restricts a client to the node `door`, or lifts the restriction if `cut` is false.
     pub(super) fn shut(&mut self, client: usize, door: usize, cut: bool) {
         for node in (0..self.plan.nodes).filter(|&node| node != door) {
             self.paths.cut_client(client, node, cut);
         }
     }
 
-    /// All is well, but for one client that reaches one node alone.
+    /// Restricts one client to one node for the convergence phase.
     pub(super) fn leave_one_door(&mut self) {
         if !self.plan.has(Fault::OneDoor) || self.plan.far.0 > 0 {
             return;
@@ -65,7 +66,7 @@ impl World {
         self.behind_a_door = Some((client, behind.answered + THROUGH));
     }
 
-    /// Whether that client got its answers.
+    /// Whether the restricted client, if there is one, has had enough replies.
     pub(super) fn is_served_through_its_door(&self) -> bool {
         assert!(matches!(self.phase, Phase::Whole { .. }), "there is none before");
         self.behind_a_door.is_none_or(|(client, enough)| self.clients[client].answered >= enough)
@@ -73,7 +74,7 @@ impl World {
 }
 
 impl SimClient {
-    /// Lanes through nodes that pass on, in this life.
+    /// How many forwarded channels the current client instance has used.
     pub(super) fn forwarded(&self) -> u64 {
         self.library.counters().forwarded
     }
@@ -84,7 +85,7 @@ mod tests {
     use super::super::run;
     use super::*;
 
-    /// A quiet world in which clients reach one node alone, now and then.
+    /// Runs a quiet cluster whose only fault restricts clients to one node.
     fn with_doors(forward: bool) -> super::super::Outcome {
         let ordinary = |plan: &Plan| plan.stories.is_empty() && plan.far.0 == 0;
         let mut plan =
@@ -101,7 +102,7 @@ mod tests {
         let outcome = with_doors(true);
         assert!(outcome.violation.is_none(), "{:?}", outcome.violation);
         assert!(outcome.coverage.of("forwarded") > 0 && outcome.coverage.of("one-door") > 5);
-        // Without it the same world does not come to its end: the simulator sees the difference.
+        // Without forwarding, the same run must fail the liveness check.
         let violation = with_doors(false).violation.expect("a client waits for ever");
         assert_eq!(violation.1.checker, "liveness", "{violation:?}");
     }

@@ -1,4 +1,4 @@
-//! What goes wrong: kinds of faults, when they strike, and what they leave alone.
+//! The kinds of fault, and how random faults are drawn.
 
 use super::plan::Plan;
 use crate::stream::prng::Prng;
@@ -18,12 +18,12 @@ macro_rules! faults {
             pub fn named(name: &str) -> Option<Self> {
                 Self::KINDS.iter().copied().find(|kind| kind.name() == name)
             }
-            /// Its bit in a plan.
+            /// The fault's bit in `Plan::faults`.
             #[must_use]
             pub(super) const fn bit(self) -> u32 {
                 1 << self as u32
             }
-            /// Its name in reports.
+            /// The fault's name in reports.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$name => $text),* }
@@ -33,71 +33,71 @@ macro_rules! faults {
 }
 
 faults! {
-    /// A process dies; what it wrote is there.
+    /// A process crashes; its writes survive.
     Crash = "crash",
     /// A machine loses power, perhaps in the middle of a write.
     PowerLoss = "power-loss",
     /// All machines lose power at once.
     Blackout = "blackout",
-    /// A process stops in order, and starts again.
+    /// A process stops cleanly and restarts.
     Restart = "orderly-restart",
-    /// All threads of a process stand still.
+    /// All threads of a process pause.
     Pause = "pause",
-    /// One thread of a process stands still.
+    /// One thread of a process pauses.
     Stall = "thread-stall",
-    /// The nodes are parted in two; clients are on either side.
+    /// The network splits in two, with clients on either side.
     Partition = "partition",
-    /// What one node sends to another is lost, not the other way round.
+    /// Messages from one node to another are lost; the reverse direction works.
     OneWay = "one-way-loss",
-    /// A node's control thread hears nobody and is heard by nobody; its core is.
+    /// A node's control traffic is cut in both directions; its data traffic works.
     ControlCut = "control-cut",
-    /// A node's core hears nobody and is heard by nobody; its control thread is.
+    /// A node's data traffic to and from its peers is cut; its control traffic works.
     DataCut = "data-cut",
-    /// A node is cut off from everybody.
+    /// A node is cut off from all nodes and clients.
     Isolate = "isolation",
-    /// A wall clock is set.
+    /// A wall clock steps by up to two seconds.
     ClockStep = "clock-step",
-    /// A disk fails to sync a segment, and says so once.
+    /// A segment sync fails, and the disk reports the error only once.
     SyncFails = "sync-failure",
     /// A disk is full for a while.
     DiskFull = "disk-full",
-    /// A client dies.
+    /// A client crashes.
     ClientDies = "client-death",
-    /// A core hears nothing of another one; control threads hear each other.
+    /// Data traffic from one node to another is lost; control traffic works.
     Lag = "one-way-data-loss",
-    /// Two parts of the group hear each other no more; one node hears both.
+    /// The cluster splits in two, but one node still reaches both sides.
     Bridge = "bridge",
-    /// What was sent to a node a while ago comes once more.
+    /// Old datagrams are delivered to a node again.
     Replay = "replay",
-    /// A process dies while a vote of its node is being made durable, or right after.
+    /// A process crashes while it persists a vote, or just after.
     VoteCrash = "crash-at-a-vote",
     /// A machine comes back with an empty disk.
     Wipe = "wiped-disk",
-    /// Bytes of a file of the log change while the machine is down.
+    /// A segment or the node state file is corrupted while the node is down.
     Rot = "rot",
-    /// A disk does nothing for a while: no write and no sync returns.
+    /// A disk stalls: no write or sync returns for a while.
     DiskStall = "disk-stall",
-    /// The service of a node goes another way than the others.
+    /// One node's service state diverges from the others.
     Diverge = "divergence",
-    /// No fault, but as good a time for others to strike: the leader is told to hand over. Drawn by itself.
+    /// The leader is asked to transfer leadership. Drawn separately.
     HandOver = "hand-over",
-    /// Neither: the leader is told to change the durability of the group. Drawn by itself.
+    /// The leader is asked to change the durability policy. Drawn separately.
     Ladder = "durability-change",
-    /// A client reaches one node alone. Drawn by itself.
+    /// A client can reach only one node. Drawn separately.
     OneDoor = "one-door",
-    /// A client's program stands still, longer than its session lasts. Drawn by itself.
+    /// A client pauses for longer than its session timeout. Drawn separately.
     Nap = "client-nap",
-    /// A machine comes back with a disk of another founding. Only stories tell of it, and of what follows.
+    /// A machine comes back with a disk from another bootstrap. Only in stories.
     OtherFounding = "other-founding",
-    /// What a node was told as a leader of older terms comes once more.
+    /// Messages that a node received as leader of older terms are delivered again. Only in stories.
     OldWords = "old-words",
-    /// The core of the next node that takes a log over stands still when it is given the first bytes.
+    /// The next core to start a log sync stalls when the first bytes arrive. Only in stories.
     PullStall = "take-over-stall",
-    /// No fault either: the leader is told to change the member list. Drawn by itself.
+    /// The leader is asked to change the member list. Drawn separately.
     Members = "member-change",
 }
 
-/// Kinds that are drawn by themselves, or told of by stories alone.
+/// The kinds that `draw` never picks: they are drawn separately, or used only by stories.
 const APART: [Fault; 8] = [
     Fault::HandOver,
     Fault::OneDoor,
@@ -109,28 +109,28 @@ const APART: [Fault; 8] = [
     Fault::Members,
 ];
 
-/// One strike.
+/// One injected fault.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Strike {
     pub(super) fault: Fault,
-    /// Nodes are counted from the one that leads when it strikes: 0 is the leader.
+    /// Node numbers are relative to the current leader, which is 0.
     pub(super) aimed: bool,
     pub(super) node: usize,
     pub(super) other: usize,
-    /// Bits: one for each node, and more.
+    /// Random bits: the side of each node in a partition, or other details of the fault.
     pub(super) sides: u64,
     /// How long it lasts, ns.
     pub(super) lasts_ns: u64,
 }
 
-/// Draws the next hand-over and the time until it.
+/// Draws the time until the next leadership transfer, and that transfer.
 pub(super) fn draw_hand_over(random: &mut Prng, plan: &Plan) -> (u64, Strike) {
     let wait = random.below(2 * plan.hand_over_gap_ns) + 1;
     let other = random.below(plan.nodes as u64) as usize;
     (wait, Strike { fault: Fault::HandOver, aimed: false, node: 0, other, sides: 0, lasts_ns: 0 })
 }
 
-/// In some worlds the durability of the group changes now and then. Drawn apart, so that all else stays what it was for a seed.
+/// Draws the durability changes of a run and their times. About a sixth of the runs have some.
 pub(super) fn draw_ladder(plan: &Plan) -> Vec<(u64, Strike)> {
     let mut random = Prng::new(plan.seed ^ 0x4C41_4444);
     let some = random.below(6) == 0 && plan.has(Fault::Ladder);
@@ -143,7 +143,7 @@ pub(super) fn draw_ladder(plan: &Plan) -> Vec<(u64, Strike)> {
     (0..count).map(&mut draw).collect()
 }
 
-/// In the worlds whose member list changes: when, and about whom.
+/// Draws the member changes of a run and their times.
 pub(super) fn draw_members(plan: &Plan) -> Vec<(u64, Strike)> {
     let mut random = Prng::new(plan.seed ^ 0x4C49_5354);
     let count = if plan.members_change { 5 + random.below(20) } else { 0 };
@@ -156,7 +156,7 @@ pub(super) fn draw_members(plan: &Plan) -> Vec<(u64, Strike)> {
     (0..count).map(&mut draw).collect()
 }
 
-/// Draws the next strike and the time until it.
+/// Draws the time until the next random fault, and that fault.
 pub(super) fn draw(random: &mut Prng, plan: &Plan) -> (u64, Strike) {
     let wait = random.below(2 * plan.fault_gap_ns) + 1;
     let kinds = Fault::KINDS.iter().filter(|kind| !APART.contains(kind) && plan.has(**kind));
@@ -168,7 +168,7 @@ pub(super) fn draw(random: &mut Prng, plan: &Plan) -> (u64, Strike) {
     let longest = [5, 60, 300, 2_000][random.below(4) as usize] * Nanos::MILLISECOND / plan.pace;
     let strike = Strike {
         fault,
-        // Every other one goes for who leads, or for who does not.
+        // Half of the faults choose their targets relative to the leader.
         aimed: random.below(2) == 0,
         node,
         other,

@@ -18,7 +18,7 @@ pub(super) struct Hints {
     nodes: Vec<Inbox>,
 }
 
-/// What one node's control thread was given. Times are on that node's clock.
+/// The hints and messages that one node received. Times are on that node's clock.
 #[derive(Clone, Default)]
 struct Inbox {
     /// The nodes that undelivered hints are about.
@@ -50,7 +50,7 @@ impl World {
         self.plan.crash_hints && self.plan.stories.is_empty()
     }
 
-    /// The process of `node` has ended, and its host tells most of the other nodes.
+    /// Sends hints about the crash of node `about` to most of the other nodes.
     pub(super) fn hint_at_crash(&mut self, about: usize) {
         if !self.has_hints() {
             return;
@@ -72,7 +72,7 @@ impl World {
         }
     }
 
-    /// Most nodes are told at the same moment that their leader is gone.
+    /// Gives most followers a hint about their leader at the same moment.
     pub(super) fn give_false_hints(&mut self) {
         for node in 0..self.plan.nodes {
             let process = self.machines[node].process.as_ref();

@@ -1,7 +1,7 @@
 //! Faults of a host: segment files that are removed, emptied or truncated, corruption that is found
 //! at start while no leader exists, and a wall clock that steps by a year.
 //!
-//! They come from a random stream of their own, and only in worlds that ask for them.
+//! They use a separate random generator, and occur only in runs with `Plan::host_faults`.
 
 #[cfg(test)]
 #[cfg(feature = "sim")]
@@ -17,7 +17,7 @@ use crate::types::{Nanos, Position};
 
 const DAY_NS: u64 = 86_400 * Nanos::SECOND;
 const YEAR_NS: i64 = 365 * DAY_NS.cast_signed();
-/// A world has about this many host faults.
+/// A run has about this many host faults.
 const FAULTS_PER_WORLD: u64 = 8;
 /// Longest time for which a node stays down, ns.
 const DOWN_NS: u64 = 2 * Nanos::SECOND;
@@ -52,7 +52,7 @@ enum Damage {
 }
 
 impl Plan {
-    /// The same world with host faults. Most such worlds get a log of many small segments.
+    /// Enables host faults. Long runs without stories or remote observers also get small segments.
     #[doc(hidden)]
     #[must_use]
     pub fn with_host_faults(mut self) -> Self {
@@ -73,7 +73,7 @@ impl Plan {
 impl World {
     /// Schedules the next host fault.
     pub(super) fn draw_host_fault(&mut self) {
-        // Scripted worlds have no random faults.
+        // Scripted runs have no random faults.
         if !self.plan.host_faults || self.plan.fault_gap_ns > self.plan.chaos_ns {
             return;
         }
@@ -133,8 +133,8 @@ impl World {
         Err(Violation::new("cluster_time", text))
     }
 
-    /// The whole group goes down, and as many nodes as it can afford come back damaged. The others
-    /// come back one by one, so a repair often has to finish before an election is possible.
+    /// Takes all nodes down, and damages as many as the fault budget allows. The others return one by
+    /// one, so a repair often has to finish before an election is possible.
     fn damage_without_leader(&mut self, first: usize) {
         if !self.may_damage(first) {
             return;

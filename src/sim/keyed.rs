@@ -1,4 +1,9 @@
-//! Worlds in which datagrams have tags: anything may come with other bytes, or once more, and nobody believes it.
+//! Datagram authentication in the simulator: the keys, and an independent audit of accepted datagrams.
+//!
+//! # Invariants
+//!
+//! * `keyed`: no process accepts a datagram with a wrong MAC. It never accepts a peer's datagram twice,
+//!   or one from an older process instance than it has already heard.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,10 +15,10 @@ use crate::stream::datagram::{DatagramHeader, parse};
 use crate::stream::guard::{ControlTag, Guard};
 use crate::stream::keys::{Key, KeyKind, Keyring, SECRET_BYTES, TAG_BYTES};
 
-/// Numbers of one life of a process.
+/// Log2 of the datagram counter range that each process instance gets.
 const LIFE_DATAGRAMS_LOG2: u32 = 40;
 
-/// Whether a datagram of this group is as it was sent, as far as its tag says so.
+/// Whether a datagram parses, belongs to this group, and has a valid MAC or none.
 pub(super) fn is_whole(bytes: &[u8]) -> bool {
     parse(bytes, GROUP).is_ok_and(|(header, ..)| {
         header.key_id == 0 || vouches(&keys(), KeyKind::of(header), header.key_id, bytes)
@@ -34,13 +39,13 @@ fn keys() -> Keyring {
     keys
 }
 
-/// The guard of a socket in this life of its process.
+/// The authenticator for a socket of process instance `life`.
 pub(super) fn guard(plan: &Plan, life: u64) -> Guard {
     let keys = plan.is_keyed().then(keys);
     Guard::new(GROUP, keys, life << LIFE_DATAGRAMS_LOG2, None).plant(plan.mutants())
 }
 
-/// Remembers all that one process has believed, and says when it should not have.
+/// Records every datagram that one process accepts, and detects forgeries and replays among them.
 #[derive(Debug, Default)]
 pub(super) struct Witness {
     keys: Option<Keyring>,
@@ -50,7 +55,7 @@ pub(super) struct Witness {
 }
 
 impl Witness {
-    /// The process has let this datagram in.
+    /// Audits an accepted data datagram.
     pub(super) fn datagram(&mut self, bytes: &[u8]) {
         let Ok((header, ..)) = parse(bytes, GROUP) else { return };
         if header.key_id == 0 {
@@ -64,14 +69,14 @@ impl Witness {
         }
     }
 
-    /// The process has let this control datagram in.
+    /// Audits an accepted control datagram.
     pub(super) fn letter(&mut self, bytes: &[u8]) {
         let Ok((_, behind)) = ControlTag::ref_from_suffix(bytes) else { return };
         self.tag(KeyKind::Group, behind.key_id, bytes);
         self.number(behind.node.get(), behind.counter.get());
     }
 
-    /// What was believed and should not have been, if anything.
+    /// Takes the description of a wrongly accepted datagram, if there was one.
     pub(super) fn wrong(&mut self) -> Option<String> {
         self.wrong.take()
     }
@@ -101,7 +106,7 @@ mod tests {
     use crate::sim::plan::KEYED_EVERY;
     use crate::sim::{Plan, run};
 
-    /// A world in which much comes with other bytes, and much comes again.
+    /// A plan with frequent corruption and duplication.
     fn rough(seed: u64, mutant: Option<Mutant>) -> Plan {
         let mut plan = Plan::draw(KEYED_EVERY * seed, Some(3));
         (plan.corrupt, plan.duplicate) = (5_000, 10_000);
@@ -110,8 +115,8 @@ mod tests {
     }
 
     #[test]
-    fn where_datagrams_have_tags_any_bit_may_turn_and_nothing_comes_of_it() {
-        // A story may be over before anything has changed.
+    fn corrupted_authenticated_datagrams_cause_no_violation() {
+        // A run with a story may end before any datagram is corrupted.
         let worlds = (0..).map(|seed| rough(seed, None)).filter(|plan| plan.stories.is_empty());
         for plan in worlds.take(6) {
             let outcome = run(&plan, false);
@@ -121,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn without_either_rule_a_datagram_is_believed_that_should_not_be() {
+    fn disabled_mac_or_replay_check_is_detected() {
         for mutant in [Mutant::AnyTag, Mutant::TakeReplays] {
             let outcome = run(&rough(1, Some(mutant)), false);
             let (_, violation) = outcome.violation.expect("it is noticed");

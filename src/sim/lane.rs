@@ -1,5 +1,5 @@
-//! The catch-up lane between simulated nodes: requests and answers that are late, lost, or come when nobody wants them any
-//! more. A source reads them from its disk.
+//! Catch-up traffic (the *lane*) between simulated nodes. Requests and answers can be late, lost or
+//! obsolete on arrival. A source serves them from its disk.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -20,20 +20,20 @@ use crate::link::{ControlToCore, MatchReply};
 use crate::replica::Doing;
 use crate::types::{Nanos, NodeId, Position};
 
-/// A take-over whose first bytes do not come that soon is not disturbed, ns.
+/// A `PullStall` fault expires if no log sync data arrives within this time, ns.
 const PULL_SOON_NS: u64 = 500 * Nanos::MILLISECOND;
 
-/// What one control thread says to another on the lane.
+/// A catch-up message between two control threads.
 #[derive(Clone, Debug)]
 pub(super) enum LaneLetter {
     Request(LaneRequest),
     Answer(LaneAnswer),
-    /// The connection to the one that it comes from broke.
+    /// The connection to the sender broke.
     Broken,
 }
 
 impl World {
-    /// Something of the lane arrives: it waits until the control thread looks.
+    /// Queues a catch-up message for the node, or drops it if the node is down or the queue full.
     pub(super) fn lane_arrives(&mut self, from: usize, to: usize, letter: LaneLetter) {
         const WAITING_MAX: usize = 64;
         let machine = &mut self.machines[to];
@@ -48,7 +48,7 @@ impl World {
         }
     }
 
-    /// Gives the lane of a node what has come for it; who asks for bytes is answered from the disk.
+    /// Handles a node's queued catch-up messages. Range and snapshot requests are served from disk.
     pub(super) fn read_lane(&mut self, node: usize) {
         let letters = core::mem::take(&mut self.machines[node].lane_letters);
         for (from, letter) in letters {
@@ -90,7 +90,7 @@ impl World {
         process.lane.handle(local, input);
     }
 
-    /// Does what the lane of a node wants; returns whether its process lives on.
+    /// Executes the catch-up state machine's outputs. Returns false if the process must halt.
     pub(super) fn obey_lane(&mut self, node: usize) -> bool {
         while let Some(output) = self.process(node).lane.poll() {
             match output {
@@ -143,12 +143,12 @@ impl World {
         true
     }
 
-    /// The core of the next node that takes a log over before it stands will stand still, if it comes to that soon.
+    /// Arms a stall for the core of the next node that starts a log sync within `PULL_SOON_NS`.
     pub(super) fn stall_next_pull(&mut self, lasts_ns: u64) {
         self.stalls_pulling = Some((self.now.plus(PULL_SOON_NS), lasts_ns));
     }
 
-    /// It is given the first bytes.
+    /// Applies an armed stall when a core without a role receives log sync data.
     fn stall_pulling(&mut self, node: usize) {
         let without_role = self.process(node).core.observe().doing == Doing::Idle;
         let armed = self.stalls_pulling.filter(|_| without_role && self.phase == Phase::Chaos);
@@ -161,7 +161,7 @@ impl World {
         }
     }
 
-    /// Bytes that a node may send to one that asks for them. A disk that cannot be read answers with none.
+    /// Answers a range request from the node's files. An unreadable disk gives an empty answer.
     pub(super) fn serve(&self, node: usize, source: Source, range: &RangeRequest) -> LaneAnswer {
         let (to, end) = source.serves(range);
         let machine = &self.machines[node];
@@ -177,7 +177,7 @@ impl World {
         LaneAnswer::Bytes { number, from, end, committed: source.committed, bytes }
     }
 
-    /// Another core's reply, with what only the own files hold.
+    /// Completes a peer's divergence reply from the part of the node's own log that is only on disk.
     fn own(&mut self, node: usize, reply: MatchReply) -> MatchReply {
         let words = self.process(node).shared.words();
         let word = |word: &AtomicU64| Position(word.load(Acquire));
@@ -186,14 +186,14 @@ impl World {
         LogFiles::new(&machine.disk, machine.segment_bytes).own(GROUP, known, reply)
     }
 
-    /// The answer, with what only the files hold.
+    /// Completes the node's answer to a divergence query from the part of its log that is only on disk.
     fn filed(&self, node: usize, answer: MatchAnswer) -> MatchAnswer {
         let machine = &self.machines[node];
         let files = LogFiles::new(&machine.disk, machine.segment_bytes);
         MatchAnswer { reply: files.filed(GROUP, answer.reply), ..answer }
     }
 
-    /// What is lost breaks the connection: the asker learns of it after a while.
+    /// Sends a catch-up message. Half of the losses also report a broken connection to the requester.
     pub(super) fn send_lane(&mut self, from: usize, to: NodeId, letter: &LaneLetter) {
         const BREAK_NS: u64 = 20 * Nanos::MILLISECOND;
         let to = usize::from(to.0);

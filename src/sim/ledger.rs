@@ -1,7 +1,7 @@
-//! The service of simulated groups: a list of the commands that took effect, in their order.
+//! The simulated service: a list of the applied commands, in order.
 //!
-//! Its answers say all that a checker wants to know: a command's place in that order, and for a query how many there are and
-//! which is the last.
+//! Its replies give the checkers all they need. A command returns its index in the list. A query
+//! returns the list's length and last command.
 
 use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::collections::BTreeMap;
@@ -17,34 +17,34 @@ use crate::types::{Nanos, Timestamp};
 
 const MAGIC: [u8; 4] = *b"QSIM";
 const VERSION: u32 = 2;
-/// Commands whose number divides by this are refused, after they have made a mess.
+/// Commands whose number is a multiple of this change the state and are then refused, to test rollback.
 const REFUSED_EVERY: u64 = 13;
-/// What they are refused with.
+/// The rejection code of those commands.
 pub(super) const REFUSED: Rejection = Rejection(13);
 
-/// The list.
+/// The service state.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Ledger {
     entries: Vec<u64>,
     hash: u64,
     before: (usize, u64),
-    /// Timers that it waits for, and when each is due.
+    /// Pending timers and their due times.
     pending: BTreeMap<u64, Timestamp>,
     pending_before: BTreeMap<u64, Timestamp>,
-    /// Firings, and the first that must not have been.
+    /// The number of fired timers. `wrong` is the first that fired when not pending or not due.
     fired: u64,
     wrong: Option<(u64, Timestamp)>,
-    /// It uses timers and events.
+    /// Whether the service uses timers and events.
     effects: bool,
-    /// It publishes each command on [`Ledger::ALL`] and on a private stream.
+    /// Whether it publishes each command on [`Ledger::ALL`] and on a private stream.
     publishes: bool,
-    /// What its hash is made to go wrong by; 0: nothing.
+    /// Mixed into the state hash. A nonzero value simulates divergence.
     twist: Arc<AtomicU64>,
     /// The newest version that this build runs, and the one in force. Version 2 hashes commands
     /// differently, and its snapshots have one more word.
     build: u32,
     in_force: u32,
-    /// The commands that had taken effect at the upgrade to version 2.
+    /// The number of applied commands at the upgrade to version 2.
     inherited: u64,
 }
 
@@ -52,7 +52,7 @@ impl Ledger {
     /// The public stream of all commands.
     pub(super) const ALL: StreamName = StreamName::public("all");
 
-    /// An empty one, which goes wrong by what `twist` says.
+    /// An empty ledger, whose state hash diverges once `twist` is nonzero.
     pub(super) fn of(plan: &Plan, twist: Arc<AtomicU64>, build: u32) -> Self {
         let (effects, publishes) = (plan.effects(), plan.publishes());
         Self { effects, publishes, twist, build, in_force: build, ..Self::default() }
@@ -63,35 +63,35 @@ impl Ledger {
         StreamName::private(IdentityName::parse(&[b'a' + (number % 5) as u8]).expect("a letter"))
     }
 
-    /// A command's place and number, and padding whose length depends on the number.
+    /// Encodes a command's index and number, with padding whose length depends on the number.
     fn message(place: usize, number: u64) -> Vec<u8> {
         let mut message = [(place as u64).to_le_bytes(), number.to_le_bytes()].concat();
         message.resize(message.len() + (number % 61) as usize, number as u8);
         message
     }
 
-    /// The place and number in a message, if all its bytes are right.
+    /// Decodes the index and number of a message, if all its bytes are right.
     pub(super) fn parse_message(message: &[u8]) -> Option<(usize, u64)> {
         let (place, number) = (Self::number(message)? as usize, Self::number(message.get(8..)?)?);
         (message == Self::message(place, number)).then_some((place, number))
     }
 
-    /// The commands that took effect.
+    /// The applied commands, in order.
     pub(super) fn entries(&self) -> &[u64] {
         &self.entries
     }
 
-    /// A timer that fired though it was not pending or not due, and at what time.
+    /// The first timer that fired when it was not pending or not due, and the time.
     pub(super) fn wrong(&self) -> Option<(u64, Timestamp)> {
         self.wrong
     }
 
-    /// Timers that fired.
+    /// The number of fired timers.
     pub(super) fn fired(&self) -> u64 {
         self.fired
     }
 
-    /// By its number a command schedules a timer, moves or cancels the last one, or tells the outside its place.
+    /// Depending on the command's number: schedules a timer, moves or cancels one, or emits an event.
     fn use_effects(&mut self, context: &Context<'_>, number: u64) -> Result<(), Rejection> {
         let after = Nanos::MILLISECOND * (1 + number * 7 % 300);
         let due = Timestamp(context.time.0 + after);
@@ -178,7 +178,7 @@ impl Service for Ledger {
         }
         if Self::refuses(number) { Err(REFUSED) } else { Ok(()) }
     }
-    /// What fires must be pending and due; the outside is told.
+    /// Emits an event, and records a violation unless the timer is pending and due.
     fn timer(&mut self, context: &Context<'_>, id: u64) -> Result<(), Rejection> {
         context.emit(&id.to_le_bytes())?;
         match self.pending.remove(&id) {

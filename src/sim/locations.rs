@@ -1,5 +1,10 @@
-//! Locations change while faults strike, by orders that are right, late, or about nothing; what a node's control knows of them is
-//! what its core has.
+//! Changes location records during the faults, with both current and stale requests.
+//!
+//! # Invariants
+//!
+//! * `state_hash`: once up to date, the control thread's copy of the locations equals the core's.
+//! * `in_charge`: only one node ever drives a location with a given fencing token, and only after
+//!   it has applied that token's epoch.
 
 use zerocopy::FromZeros;
 
@@ -11,11 +16,11 @@ use crate::frame::locations::{Body, LocationRecord, Ordered, Record, RecordKind,
 use crate::link::mail;
 use crate::types::{Leadership, Nanos, Sequence};
 
-/// So few that they are made, changed and removed again and again.
+/// Few ids, so that each location is created, changed and removed many times.
 const IDS: [&str; 3] = ["london", "paris", "tokyo"];
 
 impl World {
-    /// Whoever leads is told to change one: which and how is drawn by `bits`.
+    /// Asks the leader to change a location. `bits` selects the location and the change.
     pub(super) fn change_location(&mut self, bits: u64) {
         let Some(leader) = self.leader() else { return };
         let Some(process) = &mut self.machines[leader].process else { return };
@@ -33,12 +38,12 @@ impl World {
             location.name = Text::new(&bits.to_string()).expect("a short one");
             Record::new(id, ordered, &Body::Location(&location))
         };
-        // What finds no room is lost: nobody waits for it.
+        // A full channel drops the request; nothing waits for it.
         let _ = process.control_link.to_locations.try_send(record.expect("a record"));
         self.wake_soon(leader, Part::Core);
     }
 
-    /// Control takes what its core tells of them. When it has heard all, both have the same.
+    /// Applies the core's location updates to the control thread's copy, and compares the two.
     pub(super) fn see_locations(&mut self, node: usize, local: Nanos) -> Result<(), Violation> {
         let process = self.process(node);
         let mut changes = 0;
@@ -56,7 +61,7 @@ impl World {
         self.coverage.hit("location-changed", changes);
         Ok(())
     }
-    /// A leader knows all that was before it: it decides who is in charge from now on.
+    /// Starts ownership decisions on a leader that has applied all earlier terms.
     pub(super) fn lead_locations(
         &mut self,
         node: usize,
@@ -71,8 +76,8 @@ impl World {
         Ok(())
     }
 
-    /// No edge is there, so the leader takes each location after its time-out. Whoever acts with a token is the only one that
-    /// ever does, and the log has said so before.
+    /// Drives location ownership. These runs have no edges, so the leader takes each location after its
+    /// timeout. Checks that no other node has used the token, and that its epoch is in the log.
     pub(super) fn charge_locations(&mut self, node: usize, local: Nanos) -> Result<(), Violation> {
         let process = self.machines[node].process.as_mut().expect("it runs");
         if process.masters.leads() && !process.control.leads() {
@@ -90,7 +95,8 @@ impl World {
                     let Some(token) = token else { continue };
                     self.coverage.hit("location-taken", 1);
                     let first = *self.acted.entry((place, token)).or_insert(node);
-                    // As control knows it, which is compared with its core's. That may have removed the location just now.
+                    // Use control's copy, which is checked against the core's: the core may already have
+                    // removed the location.
                     let applied = process.locations.at(place);
                     let epoch = applied.map_or(0, |kept| kept.assigned.record.epoch.get());
                     if first != node || epoch < token.epoch.0 {

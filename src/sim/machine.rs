@@ -1,5 +1,5 @@
-//! One machine of a simulated group: what outlives its process, and the process with the machines of its four threads, which
-//! are the shipped ones, over a disk, a hot tier, a network and a clock of the simulated world.
+//! One simulated host: the state that outlives a process, and the process itself. The process runs
+//! the production state machines of four threads on a simulated disk, hot tier, network and clock.
 
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::collections::VecDeque;
@@ -60,20 +60,21 @@ use crate::types::{
     Position,
 };
 
-/// Group of all simulated nodes.
+/// The group id of all simulated nodes.
 pub(super) const GROUP: GroupId = GroupId(0x5147_0001);
 pub(super) const SESSIONS_MAX: usize = 32;
-/// For what is on its way from and to clients, in whole worlds and in short ones, bytes.
+/// Size of the client channel buffer pool in full-length and in short runs, in bytes.
 const LANE_POOL_BYTES: (usize, usize) = (2 * 1024 * 1024, 256 * 1024);
 const REPLY_BYTES_MAX: usize = 64;
-/// Timers, and events, in a short world: its nodes start so often that to clear larger tables would be most of their work.
+/// Capacity for timers and for events in short runs. Nodes restart so often there that clearing
+/// larger tables would dominate the run time.
 const SHORT_EFFECTS_MAX: usize = 512;
-/// From one round of the scrub to the next where files rot, and where none do, ns.
+/// The scrub interval in runs with and without corruption of running nodes, ns.
 const SCRUB_NS: (u64, u64) = (300 * Nanos::MILLISECOND, 5 * Nanos::SECOND);
-/// When a disk counts as short of room, and as stalled.
+/// The thresholds at which a disk counts as low on space, and as stalled.
 const DISK: DiskSettings =
     DiskSettings { low_bytes: LOW_BYTES, full_bytes: 0, stall_ns: 400 * Nanos::MILLISECOND };
-/// A disk with less room than this is low.
+/// A disk with fewer free bytes than this is low on space.
 pub(super) const LOW_BYTES: u64 = 1 << 40;
 /// Entries between two comparisons of the state hashes.
 const HASH_INTERVAL: u64 = 16;
@@ -84,6 +85,7 @@ pub(super) enum Part {
     Core,
     Control,
     Sync,
+    /// The segment allocator.
     Keeper,
 }
 
@@ -91,7 +93,7 @@ impl Part {
     pub(super) const ALL: [Self; 4] = [Self::Core, Self::Control, Self::Sync, Self::Keeper];
 }
 
-/// A thread's bell: rung by a core.
+/// A thread's wake-up flag, which the core sets.
 #[derive(Debug, Default)]
 pub(super) struct Bell(AtomicBool);
 
@@ -102,7 +104,7 @@ impl Wake for Bell {
 }
 
 impl Bell {
-    /// Whether it rang since the last time.
+    /// Returns and clears the flag.
     pub(super) fn rang(&self) -> bool {
         self.0.swap(false, Ordering::Relaxed)
     }
@@ -111,11 +113,11 @@ impl Bell {
 type BroughtUp = (State<Ledger>, Start, Option<StartedOutput<MemoryDisk>>);
 pub(super) type SimCore = Core<SimNetwork, HeapMemory, Ledger>;
 
-/// A process: the machines of its threads, joined by their mailboxes.
+/// A process: the state machines of its threads, connected by their channels.
 pub(super) struct Process {
     pub(super) core: SimCore,
     pub(super) control: Election,
-    /// In a world with an upgrade: the members' builds, when a leader asks next, and the replay hashes.
+    /// The service versions that the members report. Used in runs with an upgrade.
     pub(super) versions: VersionReports,
     pub(super) levels: LevelSwitch,
     pub(super) ask_version_at: Nanos,
@@ -123,15 +125,15 @@ pub(super) struct Process {
     /// Its monotonic clock is the world's, so that drift does not change timestamps.
     pub(super) clock_guard: ClockGuard,
     pub(super) lane: Lane,
-    /// Who is in the group, and what of that is to change; what was asked for last.
+    /// The member list and its pending changes. `change` names the last requested change.
     pub(super) changes: Changes,
     pub(super) change: Option<&'static str>,
-    /// What control knows of the locations.
+    /// The control thread's copy of the locations.
     pub(super) locations: Locations,
-    /// Who is in charge of them, while this node leads.
+    /// The cluster side of location ownership, active while this node leads.
     pub(super) masters: Masters,
     pub(super) incoming: Incoming<MemoryFile>,
-    /// Its replay worker, where there is one.
+    /// The replay worker, which takes snapshots, if the run has one.
     pub(super) worker: Option<Worker>,
     pub(super) mender: Mender<MemoryDisk>,
     pub(super) repairs: Repairs,
@@ -143,38 +145,38 @@ pub(super) struct Process {
     pub(super) shared: Shared,
     pub(super) control_bell: Arc<Bell>,
     pub(super) sync_bell: Arc<Bell>,
-    /// Control waits for this to be durable, until then.
+    /// The hard state that the control thread is writing, and when the write completes.
     pub(super) persisting: Option<(Promise, Nanos)>,
-    /// Control has looked at the core, and was held up before it did anything about it.
+    /// A core status that control sampled before it was delayed, and the time of the sample.
     pub(super) looked: Option<(Glance, Nanos)>,
     pub(super) stopping: Stopping,
-    /// Whether it ends because its group does.
+    /// This node's progress in a group stop.
     pub(super) closing: Closing,
-    /// It stops for the snapshot at this position, all of which is here.
+    /// The node is stopping to install the fully received snapshot at this position.
     pub(super) renews: Option<Position>,
-    /// Where the service's events come out.
+    /// The receiver of service events.
     pub(super) inlet: Inlet,
-    /// The last of them that came out in this life.
+    /// The number of the last service event that this process delivered.
     pub(super) event_seen: u64,
     pub(super) output: Option<SimOutput>,
-    /// Of the control thread's socket.
+    /// The datagram authenticator of the control socket.
     pub(super) guard: Guard,
-    /// Of what that has let in.
+    /// Audits the datagrams that `guard` accepts.
     pub(super) witness: Witness,
 }
 
-/// An orderly stop.
+/// The progress of a clean stop.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Stopping {
     No,
-    /// The core was told.
+    /// The core has been asked to stop.
     Asked,
-    /// The core's last word: its log and its commit position.
+    /// The core has reported its final tail and commit position.
     Said(Predecessor, Commit),
 }
 
-/// What is known of a start.
-#[allow(clippy::struct_excessive_bools)] // each is a fact of its own
+/// The result of a node's start, for the checkers.
+#[allow(clippy::struct_excessive_bools)] // the flags are independent
 pub(super) struct Started {
     pub(super) tail: Predecessor,
     pub(super) provisional: bool,
@@ -182,28 +184,28 @@ pub(super) struct Started {
     pub(super) incarnation: Incarnation,
     pub(super) cut_epoch: CutEpoch,
     pub(super) fence: Leadership,
-    /// In that leadership.
+    /// The recovered vote in the leadership `fence`.
     pub(super) vote: Option<NodeId>,
-    /// Recovery cut bytes that were torn.
+    /// Recovery truncated a torn tail.
     pub(super) torn: bool,
-    /// Recovery took the vote from it, because a recorded segment is lost.
+    /// Recovery made a voter provisional, because a recorded segment is lost.
     pub(super) rolled_back: bool,
-    /// A snapshot of another node has taken the place of the log.
+    /// The position of a peer's snapshot that has replaced the log.
     pub(super) installed: Option<Position>,
-    /// Bytes of its files had changed.
+    /// The node's files had been damaged.
     pub(super) rotted: bool,
-    /// Its disk is one of another founding: what it has is worth nothing here.
+    /// The disk is from another bootstrap, so its state does not count in this cluster.
     pub(super) stranger: bool,
-    /// It goes on alone in this generation.
+    /// The generation that the node opened to continue alone.
     pub(super) opened: Option<Opened>,
 }
 
-/// Why a node goes on alone.
+/// Why a node continues alone.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Alone {
-    /// Two have agreed on it.
+    /// It is the designated primary of two voters.
     Agreed,
-    /// A person decided it: nobody else is left.
+    /// An operator forced a new cluster after a quorum loss.
     Survivor,
 }
 
@@ -211,13 +213,13 @@ pub(super) enum Alone {
 #[derive(Debug)]
 pub(super) struct Opened {
     pub(super) generation: Generation,
-    /// Where its log ended before.
+    /// The end of the log before the new generation.
     pub(super) behind: Predecessor,
-    /// Of what it wrote then.
+    /// The ends of the frames that opened the generation.
     pub(super) ends: Vec<Predecessor>,
 }
 
-/// The machine.
+/// A simulated host.
 pub(super) struct Machine {
     pub(super) node: usize,
     pub(super) disk: MemoryDisk,
@@ -231,29 +233,30 @@ pub(super) struct Machine {
     pub(super) repairing: Option<Repairing>,
     /// The last process was provisional, or the power has failed since.
     forgot: bool,
-    /// Lives of its process so far: wake-ups of an earlier one are void.
+    /// The process instance counter. Events for an earlier instance are ignored.
     pub(super) life: u64,
     /// Datagrams that wait at the control thread's socket.
     pub(super) letters: VecDeque<Rc<[u8]>>,
-    /// What other nodes said on the lane, and which.
+    /// Received catch-up messages, each with its sender.
     pub(super) lane_letters: VecDeque<(usize, LaneLetter)>,
     /// When each thread runs next.
     pub(super) wake_at: [Nanos; 4],
-    /// None of it runs before this.
+    /// By thread: it does not run before this time.
     pub(super) paused_until: [Nanos; 4],
-    /// Its disk does nothing before this.
+    /// The disk is stalled until this time.
     pub(super) disk_stalls_until: Nanos,
-    /// What its service is made to go wrong by; 0: nothing.
+    /// A nonzero value makes the service state diverge.
     pub(super) twist: Arc<AtomicU64>,
     /// The newest service version of its build.
     pub(super) build: u32,
-    /// Why a replay at start refused to go on.
+    /// Why the start-up replay stopped, if it did.
     pub(super) stopped: Option<ApplyStop>,
-    /// It does not run, and its next life is to go on alone.
+    /// The node is to continue alone at its next start.
     pub(super) alone: Option<Alone>,
-    /// What it was about to open, or has; a disk that was full then may have held it up behind its hot memory.
+    /// The generation being opened. It outlives a failed start, because a full disk can interrupt the
+    /// start after the entries have reached the hot tier.
     pub(super) opening: Option<Opened>,
-    /// Its output store has dropped messages, or its files have rotted.
+    /// The output store has dropped messages, or its files are corrupt.
     pub(super) output_lost: bool,
 }
 
@@ -285,13 +288,13 @@ impl Machine {
         }
     }
 
-    /// Another disk takes the place of the one it had.
+    /// Powers the machine off and gives it an empty disk.
     pub(super) fn replace_disk(&mut self) {
         self.power_off(0);
         self.disk = MemoryDisk::new();
     }
 
-    /// The process dies.
+    /// Crashes the process. The disk and the hot tier survive.
     pub(super) fn crash_process(&mut self) {
         self.forgot = self.may_have_forgotten();
         (self.process, self.repairing) = (None, None);
@@ -316,12 +319,12 @@ impl Machine {
         self.process.as_ref().map_or(self.forgot, |process| process.core.observe().provisional)
     }
 
-    /// Whether its disk refuses every change: it is about to lose power.
+    /// Whether the disk refuses writes, because it is full or about to lose power.
     pub(super) fn is_failing(&self) -> bool {
         self.disk.has_stopped() || self.disk.is_full()
     }
 
-    /// The power goes: memory is lost, and the disk keeps what `seed` says.
+    /// Cuts the power. The hot tier is lost, and `seed` selects which unsynced writes survive.
     pub(super) fn power_off(&mut self, seed: u64) {
         self.crash_process();
         self.disk.crash(seed);
@@ -341,7 +344,7 @@ impl Machine {
         let mut settings =
             RecoverySettings::new(GROUP, NodeId(self.node as u16), plan.segment_bytes);
         settings.hot_bytes = 2 * plan.window_bytes;
-        // Simulated logs are short: some nodes start as those of a long one do.
+        // Simulated logs are short, so odd nodes skip old segments as they would with a long log.
         if self.node % 2 == 1 {
             settings.read_back_bytes = 0;
         }
@@ -351,7 +354,7 @@ impl Machine {
         settings
     }
 
-    /// Starts the process: recovery, then the machines.
+    /// Runs recovery, then starts the process.
     pub(super) fn start(
         &mut self,
         plan: &Plan,
@@ -400,7 +403,8 @@ impl Machine {
         Ok(started)
     }
 
-    /// Builds the start-up state and the core's start parameters. With a bell, also opens the output store.
+    /// Builds the start-up state and the core's start parameters. With `output_bell`, also opens the
+    /// output store.
     pub(super) fn bring_up(
         &mut self,
         plan: &Plan,
@@ -433,7 +437,7 @@ impl Machine {
         }
         let replayed = replayed.expect("recovery has read the same files");
         for (position, error) in &replayed.refused {
-            let _ = set_aside_for(&self.disk, *position, error); // one that cannot be moved is refused again
+            let _ = set_aside_for(&self.disk, *position, error); // if this fails, it is refused again
         }
         let applied = replayed.at.before.position;
         let commit = recovered.known_commit.max(Commit(applied));
@@ -450,7 +454,7 @@ impl Machine {
         Ok((state, start, output.map_err(output_failed)?))
     }
 
-    /// Its replay hashes, in a world that records them.
+    /// The node's replay hashes, in a run that records them.
     fn records(&self, plan: &Plan) -> Option<Records> {
         plan.upgrade.then(|| Records::read(&self.disk).unwrap_or_default().0)
     }
@@ -571,7 +575,7 @@ impl Machine {
 }
 
 impl Process {
-    /// How long sync gathers now: not at all where somebody waits for the disk.
+    /// The group commit delay of the sync thread, ns. It is 0 if acknowledgements wait for the disk.
     pub(super) fn sync_delay(&self) -> u64 {
         const GATHER_NS: u64 = 5 * Nanos::MILLISECOND;
         const LEADER: u64 = 2;
@@ -616,7 +620,7 @@ fn hot_settings(plan: &Plan, recovered: &Recovered<HeapMemory, HeapView>) -> Hot
     }
 }
 
-/// What the word of a node is worth that starts.
+/// The voter status of a node after recovery.
 pub(super) fn standing(recovered: &Recovered<HeapMemory, HeapView>) -> Standing {
     match (recovered.stateless, recovered.state.provisional) {
         (true, _) => Standing::Stateless,

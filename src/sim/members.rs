@@ -1,5 +1,5 @@
-//! The member list changes while faults strike: nodes leave, come back, and vote or observe, by the shipped machines. A node that
-//! has left goes on, and knows nothing of it.
+//! Changes the member list during the faults, through the production code: nodes are added, removed,
+//! promoted and demoted. A removed node keeps running, and may not know that it was removed.
 
 use core::sync::atomic::Ordering::Acquire;
 
@@ -16,7 +16,7 @@ use crate::types::{Commit, Nanos, NodeId, Position};
 /// How long a change may take, ns.
 const PATIENCE_NS: u64 = Nanos::SECOND;
 
-/// Nodes by their bits: who votes, and who of them may lead.
+/// Bit masks of the voters, and of the voters that may lead.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(super) struct Voters {
     pub(super) all: u32,
@@ -24,7 +24,7 @@ pub(super) struct Voters {
 }
 
 impl Voters {
-    /// By the list that a core goes by.
+    /// The voters of the member list in force on `core`, or of the configuration if there is no list.
     pub(super) fn of(plan: &Plan, core: &SimCore) -> Self {
         if core.list().list.is_empty() {
             return Self::planned(plan);
@@ -38,7 +38,7 @@ impl Voters {
         voters
     }
 
-    /// By the configuration.
+    /// The configured voters.
     fn planned(plan: &Plan) -> Self {
         let mut voters = Self::default();
         plan.voters().for_each(|node| voters.add(node, plan.priorities[node]));
@@ -62,7 +62,7 @@ impl Voters {
         self.all.count_ones() as usize
     }
 
-    /// Votes that elect, acknowledgements that commit.
+    /// The number of votes or acknowledgements that form a quorum.
     pub(super) fn majority(self) -> usize {
         self.count() / 2 + 1
     }
@@ -76,13 +76,13 @@ fn record(plan: &Plan, node: usize) -> ListedMember {
     member.at(address, address, address)
 }
 
-/// The list of the configuration.
+/// The configured member list.
 pub(super) fn configured(plan: &Plan) -> MemberList {
     let list = MemberList::of((0..plan.nodes).map(|node| record(plan, node)));
     list.expect("a few nodes")
 }
 
-/// What a node's control thread knows of the list when it starts.
+/// The membership state of a node's control thread at start.
 pub(super) fn changes(plan: &Plan, node: usize, granted: bool) -> Changes {
     let mut changes = Changes::new(NodeId(node as u16), configured(plan), ListInForce::default());
     changes.plant(plan.mutants());
@@ -93,7 +93,7 @@ pub(super) fn changes(plan: &Plan, node: usize, granted: bool) -> Changes {
 }
 
 impl Process {
-    /// Takes the lists that the core tells, as the shell of the control thread does.
+    /// Adopts the member lists that the core has sent, as the runtime's control loop does.
     pub(super) fn take_lists(&mut self, now: Nanos) {
         while let Some(list) = mail(&self.control_link.from_lists) {
             self.changes.adopt(&list);
@@ -108,7 +108,7 @@ impl Process {
         }
     }
 
-    /// Control hears a fact of the core, and every list that was told in front of it.
+    /// Handles a notification from the core, after every member list that was sent before it.
     pub(super) fn take_fact(&mut self, now: Nanos, fact: CoreToControl) {
         self.take_lists(now);
         if let CoreToControl::Weighed(known) = &fact {
@@ -118,7 +118,7 @@ impl Process {
         self.control.handle(now, Input::Core(fact));
     }
 
-    /// Goes on with what is to change; returns whether the core has something to do.
+    /// Advances the pending member change. Returns whether it produced a request for the core.
     fn change_members(&mut self, now: Nanos, solo_wait_ns: u64) -> bool {
         let commit = Commit(Position(self.shared.words().commit.load(Acquire)));
         self.control.agree(self.changes.pact(commit), solo_wait_ns);
@@ -126,7 +126,7 @@ impl Process {
         let mut told = false;
         while let Some(output) = self.changes.poll() {
             told = true;
-            // What finds no room is ordered again.
+            // A request that a full channel drops is retried.
             let _ = match output {
                 ChangeOutput::ToCore(order) => self.control_link.to_core.try_send(order).is_ok(),
                 ChangeOutput::List(order) => self.control_link.to_lists.try_send(order).is_ok(),
@@ -137,7 +137,7 @@ impl Process {
 }
 
 impl World {
-    /// Who votes by the newest list that a running node goes by.
+    /// The voters of the newest member list on any running node.
     pub(super) fn voters(&self) -> Voters {
         let cores =
             self.machines.iter().filter_map(|machine| Some(&machine.process.as_ref()?.core));
@@ -145,7 +145,7 @@ impl World {
         newest.map_or_else(|| Voters::planned(&self.plan), |core| Voters::of(&self.plan, core))
     }
 
-    /// Whoever leads is told to change what `node` is: how, is drawn by `bits`.
+    /// Asks the leader to change the membership of `node`. `bits` selects the change.
     pub(super) fn change_member(&mut self, node: usize, bits: u64) {
         let Some(leader) = self.leader() else { return };
         let member = record(&self.plan, node).with(MemberRole::Observer, 1);
@@ -173,7 +173,7 @@ impl World {
         }
     }
 
-    /// Control goes on with what it was asked to change; counts what is done.
+    /// Advances a node's pending member change, and counts it in the coverage when it is done.
     pub(super) fn change_members(&mut self, node: usize, local: Nanos) {
         let wait_ns = self.plan.solo_wait_ns();
         if self.process(node).change_members(local, wait_ns) {
@@ -186,7 +186,7 @@ impl World {
         }
     }
 
-    /// Whether a node is in the group as it is now: as the one that leads sees it.
+    /// Whether `node` is in the leader's member list. True for all nodes if there is no leader.
     pub(super) fn belongs(&self, node: usize) -> bool {
         let leader = self.leader().and_then(|leader| self.machines[leader].process.as_ref());
         let list = leader.map(|process| process.changes.list());

@@ -1,4 +1,4 @@
-//! Rot in the files of nodes that run, and the scrub and repair that must undo it.
+//! Corrupts the files of running nodes, and drives the scrub and repair that must restore them.
 
 use super::world::{Event, World};
 use crate::control::repair::{RepairEvent, RepairOutput};
@@ -9,19 +9,19 @@ use crate::journal::snapshot::snapshots;
 use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::types::{Nanos, Position};
 
-/// Steps of the mender in one turn of the keeper.
+/// Repair worker steps per step of the segment allocator thread.
 const STEPS: usize = 4;
-/// From one rot to the next, at most, ns.
+/// The longest gap between two corruptions, ns.
 const ROT_GAP_NS: u64 = 3 * Nanos::SECOND;
-/// Longest burst, bytes.
+/// The most bytes that one corruption changes.
 const BURST_BYTES: u64 = 600;
-/// Of a header page the part with its fields, bytes.
+/// The size of the part of a segment header that holds its fields, in bytes.
 const FIELDS_BYTES: u64 = 512;
 
 impl World {
-    /// When the next bytes rot: in worlds whose logs are many files long, for others hardly leave one.
+    /// Schedules the next corruption, in runs whose logs span many files.
     pub(super) fn draw_rot(&mut self) {
-        // In a script nothing goes wrong by itself.
+        // Scripted runs have no random faults.
         if !self.plan.rots() || self.plan.fault_gap_ns > self.plan.chaos_ns {
             return;
         }
@@ -31,7 +31,7 @@ impl World {
         }
     }
 
-    /// Some bytes of what a node has written for good change on its disk, and it does not know.
+    /// Silently corrupts some synced bytes on the disk of a running node.
     pub(super) fn rot_running(&mut self) {
         let node = self.rot_random.below(self.plan.nodes as u64) as usize;
         let draw = self.rot_random.next_u64();
@@ -54,7 +54,7 @@ impl World {
         let page = SEGMENT_HEADER_BYTES as u64;
         let end = page + reach.since(base).min(segment);
         let offset = (draw >> 8) % end;
-        // The seals of the file that is being written change all the time, and what they take with them is for the sync thread.
+        // Spare the seals of the active segment: the sync thread owns them and rewrites them constantly.
         let written = base.0 + segment >= reach.0;
         let offset = if written && offset < page { offset % FIELDS_BYTES } else { offset };
         let room = if offset < page && written { FIELDS_BYTES } else { end } - offset;
@@ -70,16 +70,19 @@ impl World {
             .line(self.now, || format!("node {node}: {length} bytes of {name} rot at {offset}"));
     }
 
-    /// One good copy is left, as for disks that are lost: a node that starts before it is repaired may lose its own.
+    /// The same fault budget as for wiped disks, because a node that restarts before its repair may
+    /// lose its copy.
     fn may_rot(&self, node: usize) -> bool {
         let founded = self.founders.count_ones() as usize == self.plan.voters().count();
         let others = (0..self.plan.nodes).filter(|&other| other != node && self.is_blank(other));
         founded && others.count() + 1 < self.voters().majority() && !self.is_blank(node)
     }
 
-    /// Nothing of its log is damaged any more. But for a log's first file whose header page has rotted: what stood before it no
-    /// bytes of others say, and until somebody has a snapshot above it, which takes a log that grows, nothing covers it. Nor has
-    /// the last member of a group anybody to ask.
+    /// Whether the node's log is repaired as far as is possible. Two kinds of damage may remain:
+    ///
+    /// * A corrupt header of the first segment. Peers' log bytes do not say what preceded it, so repair
+    ///   waits for a later snapshot, which needs the log to grow.
+    /// * Damage on the only member, which has no peer to ask.
     pub(super) fn is_mended(&self, node: usize) -> bool {
         let Some(process) = self.machines[node].process.as_ref() else { return false };
         let first = first_segment(&self.machines[node].disk).ok().flatten();
@@ -96,7 +99,7 @@ impl World {
         self.rotten[node].is_none() || (damaged.peek().is_some() && (damaged.all(waits) || alone()))
     }
 
-    /// A turn of who reads the files of a node again.
+    /// Runs a node's scrub and repair worker for a few steps.
     pub(super) fn mend(&mut self, node: usize, local: Nanos) {
         for _ in 0..STEPS {
             let Some(process) = &mut self.machines[node].process else { return };
@@ -104,7 +107,7 @@ impl World {
                 break;
             }
             while let Some(event) = process.mender.poll_event() {
-                // A whole round has read everything since, and nothing is wrong.
+                // A whole scrub round that began after the corruption has found no damage.
                 if let ScrubEvent::Round(round) = &event
                     && round.flaws == 0
                     && self.rotten[node].is_some_and(|since| round.began >= since)
@@ -116,7 +119,7 @@ impl World {
         }
     }
 
-    /// What is to be repaired, as control decides.
+    /// Drives the control thread's repair state machine, and executes its outputs.
     pub(super) fn obey_repairs(&mut self, node: usize) {
         let local = self.machines[node].clock.local(self.now);
         let Some(process) = &mut self.machines[node].process else { return };

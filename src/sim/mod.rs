@@ -1,10 +1,20 @@
-//! The simulated world (feature `sim`): whole groups in which the shipped machines run, deterministically, through faults.
+//! The deterministic simulator (feature `sim`): runs the production state machines of a whole
+//! cluster on one thread, in virtual time, through injected faults.
 //!
-//! [`run`] plays the world that a [`Plan`] describes. Time is virtual; every thread of every node is scheduled on its own,
-//! with delays of its own, over the same mailboxes as on a host; the network loses, doubles, delays, changes and parts;
-//! disks lose what was not synced; processes die and stand still; clocks are set. Checkers look after every step
-//! ([`check::CHECKERS`]). When the faults end, the group must come back to work by itself. The same plan gives the same
-//! run, event for event: [`Outcome::trace_hash`] says so.
+//! [`run`] executes a [`Plan`]. Each thread of each node is scheduled separately, with random
+//! delays, and uses the production inter-thread channels. The network drops, duplicates, delays,
+//! corrupts and partitions. Disks lose unsynced data, processes crash and pause, and clocks step.
+//!
+//! A *world* is one run, a *strike* is one injected fault, and a *story* is a scripted sequence of
+//! faults. The *nemesis* is the fault injector.
+//!
+//! # Invariants
+//!
+//! * The same plan produces the same run, event for event. [`Outcome::trace_hash`] verifies this.
+//! * The safety checkers ([`check::CHECKERS`]) run as the threads step, and the first violation
+//!   ends the run.
+//! * Once the faults end, the cluster must recover within a deadline, unless too few nodes have
+//!   state to elect a leader.
 
 // Without the feature only a few seeds are tested, and the helpers of the scenarios (`cargo test-sim`) are unused.
 #![cfg_attr(not(feature = "sim"), allow(dead_code))]

@@ -1,4 +1,5 @@
-//! Clients that stand still for longer than their sessions last: a leader ends these, and no other.
+//! Clients that pause (*nap*) for longer than their session timeout, so that the leader expires their
+//! sessions.
 
 use super::faults::{Fault, Strike};
 use super::plan::Plan;
@@ -6,15 +7,15 @@ use super::world::{Event, World};
 use crate::stream::prng::Prng;
 use crate::types::Nanos;
 
-/// Mean time between two naps, ns.
+/// Mean time between two pauses, ns.
 const GAP_NS: u64 = 2 * Nanos::SECOND;
-/// A nap takes that long at least, and as much again at most: longer than a leader waits after the beginning of its term.
+/// A pause lasts one to two times this long, ns. That exceeds a new leader's grace period for sessions.
 const LASTS_NS: u64 = 3 * Nanos::SECOND;
-/// Sessions of such worlds outlive their clients' silence so long, ns: the shortest that the nodes allow.
+/// The session timeout of these runs, ns: the shortest that the nodes allow.
 const SESSION_TIMEOUT_NS: u64 = Nanos::SECOND;
 
 impl Plan {
-    /// In a quarter of the worlds clients stand still now and then. Drawn apart, so that a seed stays what it was.
+    /// Enables client pauses in a quarter of the runs, using a separate random generator.
     pub(super) fn draw_naps(&mut self) {
         let happens = Prng::new(self.seed ^ 0x4E41_5053).below(4) == 0;
         let bit = Fault::Nap.bit();
@@ -45,7 +46,7 @@ impl World {
         }
     }
 
-    /// A client's program stands still.
+    /// Pauses a client.
     pub(super) fn nap(&mut self, strike: &Strike) {
         let client = strike.sides as usize;
         let until = self.now.plus(strike.lasts_ns);

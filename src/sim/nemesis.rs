@@ -1,4 +1,11 @@
-//! The course of a run: faults, then a healed quorum that must make progress, then a whole group that must agree.
+//! The fault injector and the phases of a run: faults, then a healed majority that must make progress,
+//! then the whole cluster, which must converge.
+//!
+//! # Invariants
+//!
+//! * `may_strike` skips a fault that could destroy the last good copy of an acknowledged command.
+//! * A phase that misses its deadline is a `liveness` violation, unless the cluster needs an operator
+//!   (`is_hopeless`).
 
 use core::sync::atomic::Ordering::Relaxed;
 
@@ -17,36 +24,36 @@ use crate::types::{Nanos, NodeId, Position};
 
 /// Time in which a healed quorum must answer every client, ns.
 pub(super) const PROGRESS_NS: u64 = 10 * Nanos::SECOND;
-/// Time in which a whole group must agree, ns.
+/// Time in which the whole cluster must converge, ns.
 pub(super) const AGREE_NS: u64 = 10 * Nanos::SECOND;
-/// How often it is looked whether it does, ns.
+/// The interval at which a phase checks whether it is complete, ns.
 const LOOK_NS: u64 = 20 * Nanos::MILLISECOND;
-/// Processes that were started are given this long before it is decided which of them make a quorum, ns.
+/// Time for restarted processes to come up before the healed majority is chosen, ns.
 const SETTLE_NS: u64 = Nanos::MILLISECOND;
 /// Commands that each client may send after the faults.
 const AFTERWARDS: u64 = 5;
 
-/// Where a run is.
+/// The phase of a run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Phase {
-    /// Faults.
+    /// Faults are injected.
     Chaos,
     /// No more faults; every process is started.
     Calm,
-    /// A quorum is healed, the others are cut off. It must answer every client by then.
+    /// At least a majority is connected. It must answer every client before `until`.
     Quorum { until: Nanos },
-    /// All are healed, and must agree by then.
+    /// All nodes are connected, and must converge before `until`.
     Whole { until: Nanos },
-    /// The group is told to end, and must have by then.
+    /// A group stop has been requested, and must finish before `until`.
     Closing { until: Nanos },
-    /// A quorum is lost for good, and a person sees to it.
+    /// The quorum is lost permanently, and an operator forces a recovery.
     Lost(Stage),
-    /// Done.
+    /// The run has ended.
     Over,
 }
 
 impl World {
-    /// The first events.
+    /// Schedules the first events.
     pub(super) fn begin(&mut self) {
         for node in 0..self.plan.nodes {
             let at = Nanos(self.random.below(50 * Nanos::MILLISECOND));
@@ -100,7 +107,7 @@ impl World {
         }
     }
 
-    /// A fault strikes.
+    /// Injects a fault, if the phase and the fault budget allow it.
     pub(super) fn strike(&mut self, strike: &Strike) {
         let strike = &self.aim(strike);
         if self.phase != Phase::Chaos || !self.may_strike(strike) {
@@ -179,7 +186,7 @@ impl World {
         }
     }
 
-    /// A client's program dies; the next one goes on with its session, or not.
+    /// Crashes a client. With `resumes`, its successor continues the session.
     fn end_client(&mut self, client: usize, resumes: bool) {
         if resumes {
             self.clients[client].resume(&self.plan);
@@ -188,11 +195,12 @@ impl World {
         }
     }
 
-    /// The atlas: one good copy of everything acknowledged is left, so that a group that stops is a bug.
+    /// The fault budget: one good copy of everything acknowledged must remain, so that a stalled
+    /// cluster is always a bug.
     fn may_strike(&self, strike: &Strike) -> bool {
         let memory_counts = self.plan.durability.leader == Rung::Memory || self.memory_may_count;
-        // A node that loses its power while the group is being founded may be left without state beside others that have
-        // one: a known limit, which a person resolves.
+        // A power loss during bootstrap can leave a stateless node beside nodes with state. That is a
+        // known limit, which an operator must resolve.
         let founded = self.founders.count_ones() as usize == self.plan.voters().count();
         if matches!(strike.fault, Fault::Blackout | Fault::PowerLoss) && !founded {
             return false;
@@ -202,7 +210,7 @@ impl World {
         match strike.fault {
             Fault::Blackout if damaged => false,
             Fault::PowerLoss if damaged && self.blank != 1 << strike.node => false,
-            // What is acknowledged may be in memory alone: that of a minority may go.
+            // Committed entries may exist only in memory, so only a minority may lose power.
             Fault::Blackout => !memory_counts,
             Fault::PowerLoss if self.plan.observers[strike.node] => true,
             Fault::PowerLoss if memory_counts => {
@@ -217,18 +225,18 @@ impl World {
             }
             Fault::OneWay | Fault::Lag => strike.node != strike.other,
             Fault::Bridge => self.plan.nodes > 2,
-            // A minority may be blank: then everybody who may lead knows of everything that is committed.
+            // Only a minority may be stateless or damaged, so that any leader has all committed entries.
             Fault::Wipe | Fault::Rot | Fault::OtherFounding => {
                 let blank = |&node: &usize| node != strike.node && self.is_blank(node);
                 let others = (0..self.plan.nodes).filter(blank).count();
                 founded && others + 1 < self.voters().majority() && !self.is_blank(strike.node)
             }
-            // Whom a majority contradicts stops. Two that contradict each other both do, for ever.
+            // A node stops when a majority contradicts its state hash. Two voters would both stop for good.
             Fault::Diverge => {
                 let runs = self.machines[strike.node].process.is_some();
                 runs && self.plan.voters().count() > 2 && !self.checks.has_diverged()
             }
-            // The dead leave their sessions behind until these time out: there must be room for the living.
+            // Sessions of crashed clients remain until they time out; leave room for new ones.
             Fault::ClientDies => {
                 let lives: u64 = self.clients.iter().map(|client| client.lives).sum();
                 lives < SESSIONS_MAX as u64 / 2
@@ -237,7 +245,7 @@ impl World {
         }
     }
 
-    /// Whoever leads is told to hand over to `other`, or to the best if it is that one itself.
+    /// Asks the leader to transfer leadership to `other`, or to the best candidate if `other` leads.
     fn hand_over(&mut self, other: usize) {
         for node in 0..self.plan.nodes {
             let machine = &mut self.machines[node];
@@ -255,7 +263,7 @@ impl World {
         }
     }
 
-    /// Whoever leads is told to change the durability to what two bits say.
+    /// Asks the leader to set the durability policy that the two lowest bits encode.
     fn change_durability(&mut self, bits: u64) {
         let rung = |bit: u64| if bits >> bit & 1 == 0 { Rung::Memory } else { Rung::Disk };
         let wanted = Durability { leader: rung(0), follower: rung(1) };
@@ -269,7 +277,7 @@ impl World {
     }
 
     fn lose_power(&mut self, node: usize, seed: u64, until: Nanos) {
-        // Perhaps in the middle of what its threads are writing.
+        // The disk stops within a few operations, possibly in the middle of a batch of writes.
         self.machines[node].disk.stop_after(seed % 16);
         let at = self.now.plus(seed % (2 * Nanos::MILLISECOND));
         self.doom(node, at);
@@ -296,7 +304,7 @@ impl World {
         }
     }
 
-    /// Cuts ways, or opens them.
+    /// Cuts the network paths of a fault, or restores them if `cut` is false.
     pub(super) fn cut(&mut self, strike: &Strike, cut: bool) {
         let &Strike { fault, node, other, sides, .. } = strike;
         let nodes = self.plan.nodes;
@@ -330,7 +338,7 @@ impl World {
                     for to in (0..nodes).filter(|&to| side(from) != side(to)) {
                         self.paths.cut(from, to, Traffic::Both, cut);
                     }
-                    // A reader stands beside a client.
+                    // Each local reader is on the same side as the client with its index.
                     let clients = (0..self.plan.clients).map(|client| (client, client));
                     let readers = (0..self.plan.askers).map(|at| (self.plan.clients + at, at));
                     for (end, beside) in clients.chain(readers) {
@@ -345,7 +353,7 @@ impl World {
         }
     }
 
-    /// The next phase begins, or is looked at again.
+    /// Enters a phase, or checks again whether it is complete.
     pub(super) fn enter(&mut self, phase: Phase) -> Result<(), Violation> {
         let first = phase != self.phase;
         if first {
@@ -381,7 +389,7 @@ impl World {
                     return Ok(());
                 }
                 if first && self.plan.far.0 > 0 {
-                    // Who is far away is never at the end while there is more all the time.
+                    // A remote observer never reaches the tail while commands keep arriving.
                     self.clients.iter_mut().for_each(|client| client.budget = 0);
                 }
                 if first {
@@ -439,8 +447,8 @@ impl World {
         }
     }
 
-    /// In half of the worlds only a majority comes back at first, none of which has forgotten anything, or is about to: what
-    /// struck in the last moment of the chaos may still be on its way.
+    /// In half of the runs, isolates all nodes but a majority. The majority excludes provisional and
+    /// corrupt nodes, and nodes with a crash still pending from the fault phase.
     fn cut_off_the_rest(&mut self) {
         let sides = self.fault_random.next_u64();
         let whole = |node: usize| {
@@ -452,12 +460,12 @@ impl World {
         let mut order: Vec<usize> = self.plan.voters().filter(|&node| whole(node)).collect();
         let told = self.plan.stories.contains(&super::stories::Story::NeverLeads);
         if self.plan.members_change {
-            return; // whose quorum it is may change yet
+            return; // the set of voters may still change
         }
         if (sides.is_multiple_of(2) && !told) || order.len() < self.plan.majority() {
             return;
         }
-        // In half of those, whoever leads is not among them.
+        // In half of those runs, exclude the current leader.
         let leader = self.leader().filter(|_| sides & 2 != 0 || told);
         if order.len() > self.plan.majority() {
             order.retain(|node| Some(*node) != leader);
@@ -500,7 +508,7 @@ impl World {
             && self.clients.iter().all(SimClient::is_satisfied)
     }
 
-    /// A timer that is due waits still. Not that of a node which was removed, and holds itself for a leader without a quorum.
+    /// Whether a leader has an overdue timer. Ignores a removed node that still believes that it leads.
     fn timers_are_overdue(&self) -> bool {
         self.machines.iter().filter(|machine| self.belongs(machine.node)).any(|machine| {
             let Some(process) = &machine.process else { return false };
@@ -511,7 +519,7 @@ impl World {
         })
     }
 
-    /// Where everybody stands, for those who ask why nothing goes on.
+    /// Describes all nodes and clients, for a liveness violation.
     fn describe(&self) -> String {
         use core::fmt::Write;
         let mut text = format!("by {:?}", self.voters());

@@ -1,7 +1,7 @@
-//! Worlds in which some members get no multicast, and some paths drop large datagrams.
+//! Networks in which some members get no multicast, and some paths drop large datagrams.
 //!
 //! These are properties of the network, not faults: they last to the end of the run, when the
-//! group must still serve. They are drawn apart from the seed's other choices.
+//! cluster must still serve. They are drawn with a separate random generator.
 
 use super::plan::Plan;
 use super::wire::Endpoint;
@@ -21,7 +21,7 @@ pub(super) enum Multicast {
     Intermittent,
 }
 
-/// The link of each node.
+/// The multicast reception and MTU of each node's link.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct OddNetwork {
     pub(super) multicast: Vec<Multicast>,
@@ -30,7 +30,7 @@ pub struct OddNetwork {
 }
 
 impl Plan {
-    /// The same world with `transport.kind = auto`, on a network that is drawn from the seed.
+    /// The same plan with `transport.kind = auto`, on a network that is drawn from the seed.
     #[must_use]
     pub fn on_odd_network(mut self) -> Self {
         let mut random = Prng::new(self.seed ^ 0x004F_4444);

@@ -1,4 +1,4 @@
-//! The output store of a simulated node. A quarter of the worlds publish; the others have no store.
+//! The output store of a simulated node. A quarter of the runs publish; the others have no store.
 
 use std::sync::Arc;
 
@@ -22,10 +22,10 @@ use crate::replica::{Place, ReplayLog};
 use crate::session::State;
 use crate::types::{Nanos, Position, Timestamp};
 
-/// Of each four seeds, the one that publishes. No draw is spent on it.
+/// Seeds with this remainder modulo 4 publish.
 const PUBLISHES_OF_FOUR: u64 = 3;
 const KIB: usize = 1024;
-/// In worlds whose files rot, one write in so many is followed by a flipped bit in an output file.
+/// In runs with corruption, one write in this many is followed by a flipped bit in an output file.
 const ROTS_EVERY: u64 = 64;
 
 pub(super) struct SimOutput {
@@ -41,14 +41,15 @@ impl SimOutput {
 }
 
 impl Plan {
-    /// Whether the service publishes. It does not with other planted bugs, whose seeds then stay.
+    /// Whether the service publishes. It does not when an unrelated bug is planted, so that the seeds
+    /// recorded for those bugs stay valid.
     pub(super) fn publishes(&self) -> bool {
         use Mutant::{PublishRolledBack, RepeatOutput, SkipOutput};
         let of_output = |mutant| matches!(mutant, SkipOutput | RepeatOutput | PublishRolledBack);
         self.seed % 4 == PUBLISHES_OF_FOUR && self.mutant.is_none_or(of_output)
     }
 
-    /// Small sizes, so that segments close and the queue fills. Half of the worlds keep everything.
+    /// Small sizes, so that segments close and the queue fills. Half of the runs keep everything.
     pub(super) fn output_settings(&self) -> OutputSettings {
         let size_bytes = self.seed / 4 % 2 * 48 * KIB as u64;
         OutputSettings {
@@ -106,7 +107,7 @@ impl World {
         Ok(())
     }
 
-    /// A turn of the writer and of the keeper.
+    /// Runs one step of the output store's writer and keeper, and may corrupt an output file.
     pub(super) fn step_output(&mut self, node: usize, local: Nanos) {
         let machine = &mut self.machines[node];
         let Some(output) = machine.process.as_mut().and_then(|process| process.output.as_mut())

@@ -1,21 +1,21 @@
-//! Which ways are cut, and what becomes of a datagram on an open one.
+//! The network paths: which are cut, and the loss, delay and duplication on the open ones.
 
 use super::plan::{MILLION, Plan};
 use super::wire::Endpoint;
 use crate::stream::prng::Prng;
 
-/// A way between two nodes, for one of their two kinds of traffic.
+/// The number of active cuts on a path between two nodes, for each kind of traffic.
 #[derive(Clone, Copy, Default)]
 struct Cuts {
     data: u32,
     control: u32,
 }
 
-/// All ways of a world. Cuts are counted: faults overlap.
+/// All paths of a run. Cuts are counted, because faults overlap.
 pub(super) struct Paths {
     nodes: usize,
     between: Vec<Cuts>,
-    /// Clients by nodes.
+    /// The number of active cuts between each client and each node.
     clients: Vec<u32>,
     calm: bool,
 }
@@ -38,14 +38,14 @@ impl Paths {
         }
     }
 
-    /// Everything is open and nothing is lost any more.
+    /// Restores all paths, and ends random loss, duplication, corruption and detours.
     pub(super) fn heal(&mut self) {
         self.between.fill(Cuts::default());
         self.clients.fill(0);
         self.calm = true;
     }
 
-    /// Cuts the way from one node to another, or opens it again.
+    /// Cuts the path from one node to another, or undoes one cut.
     pub(super) fn cut(&mut self, from: usize, to: usize, traffic: Traffic, cut: bool) {
         let way = &mut self.between[from * self.nodes + to];
         let count = |count: &mut u32| {
@@ -59,7 +59,7 @@ impl Paths {
         }
     }
 
-    /// Cuts the way between a client and a node, or opens it again.
+    /// Cuts the path between a client and a node, or undoes one cut.
     pub(super) fn cut_client(&mut self, client: usize, node: usize, cut: bool) {
         let way = &mut self.clients[client * self.nodes + node];
         *way = if cut { *way + 1 } else { way.saturating_sub(1) };
@@ -79,7 +79,7 @@ impl Paths {
         }
     }
 
-    /// Draws what becomes of a datagram: the ways that its copies take, ns, and whether a copy is changed.
+    /// Draws the delivery of a datagram: zero, one or two copies, each delayed and possibly corrupted.
     pub(super) fn fates(
         &self,
         random: &mut Prng,
@@ -98,7 +98,7 @@ impl Paths {
         let far = if is_far(from) || is_far(to) { plan.far } else { (0, 0) };
         let copies = 1 + usize::from(chance(random, plan.duplicate));
         for fate in &mut fates[..copies] {
-            // Distance stays when faults end.
+            // The loss and delay of remote observers persist after the faults end.
             if chance(random, plan.loss) || (far.1 > 0 && random.below(MILLION) < far.1) {
                 continue;
             }
@@ -113,7 +113,7 @@ impl Paths {
     }
 }
 
-/// What becomes of one copy of a datagram.
+/// How one copy of a datagram is delivered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Fate {
     pub(super) after_ns: u64,

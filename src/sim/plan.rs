@@ -1,5 +1,8 @@
-//! What a seed stands for: the group, its clients, and how hostile their world is. Everything is drawn here, so that a run
-//! is a function of its plan.
+//! The parameters that a seed selects: the cluster, its clients, the network and the faults. A run is
+//! a function of its plan.
+//!
+//! Several options use a separate random generator, or are computed from the seed directly. They do
+//! not consume numbers from the main generator, so they leave a seed's other parameters unchanged.
 
 use super::faults::Fault;
 use super::odd_network::OddNetwork;
@@ -11,132 +14,135 @@ use crate::mutants::{Mutant, Mutants};
 use crate::stream::prng::Prng;
 use crate::types::Nanos;
 
-/// The world of one run.
+/// The parameters of one run.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[allow(clippy::struct_excessive_bools)] // each is a fact of its own
+#[allow(clippy::struct_excessive_bools)] // the flags are independent
 pub struct Plan {
-    /// Seeds everything else.
+    /// Seeds every random generator of the run.
     pub seed: u64,
-    /// Nodes of the group.
+    /// The number of nodes.
     pub nodes: usize,
-    /// Clients.
+    /// The number of clients.
     pub clients: usize,
-    /// Payload of a segment, in bytes: small, so that a node is quickly made.
+    /// Payload of a segment, in bytes. It is small, so that nodes start quickly.
     pub segment_bytes: u64,
-    /// Window of the replication stream, in bytes: two of them stay in memory.
+    /// Window of the replication stream, in bytes. Two windows stay in memory.
     pub window_bytes: u64,
-    /// Commands of each client, at most.
+    /// The most commands that each client sends.
     pub commands: u64,
     /// Mean time between two commands of a client, ns.
     pub think_ns: u64,
-    /// Unanswered commands of a client, at most.
+    /// The most unanswered commands per client.
     pub in_flight: usize,
     /// Longest command, in bytes.
     pub command_bytes_max: usize,
-    /// The ladder.
+    /// The initial durability policy.
     pub durability: Durability,
     /// Priority of each node.
     pub priorities: Vec<u8>,
     /// Which nodes only observe.
     pub observers: Vec<bool>,
-    /// What the ways to and from observers take longer, ns, and lose besides, in a million: they stand elsewhere.
+    /// Extra delay (ns) and loss (parts per million) on paths to and from remote observers.
     pub far: (u64, u64),
-    /// Replication by multicast.
+    /// Whether the leader replicates by multicast.
     pub multicast: bool,
-    /// Of the group, ns.
+    /// The heartbeat interval, ns.
     pub heartbeat_ns: u64,
-    /// Of the group, ns.
+    /// The leader timeout, ns.
     pub leader_timeout_ns: u64,
-    /// Chance of a datagram to be lost, to come twice, to come with other bytes, in a million.
+    /// Probability that a datagram is lost, in parts per million.
     pub loss: u64,
-    /// See `loss`.
+    /// Probability that a datagram is duplicated, in parts per million.
     pub duplicate: u64,
-    /// See `loss`.
+    /// Probability that a datagram is corrupted, in parts per million.
     pub corrupt: u64,
-    /// Shortest way of a datagram, and what chance adds at most, ns.
+    /// Minimum network delay and maximum added jitter, ns.
     pub delay_ns: (u64, u64),
-    /// Chance, in a million, and length at most of a datagram's detour, ns.
+    /// Probability (parts per million) and maximum length (ns) of an extra delay of a datagram.
     pub detour: (u64, u64),
-    /// How long a disk takes for a sync, at most, ns.
+    /// The longest duration of a disk sync, ns.
     pub sync_ns: u64,
-    /// What each write of a node state takes besides, ns. Drawn for no seed.
+    /// Extra duration of each node state write, ns. No seed sets it.
     pub slow_state_ns: u64,
-    /// Clocks run faster or slower by so many millionths, at most.
+    /// The largest clock drift, in parts per million.
     pub drift_ppm: u64,
-    /// How long the sessions of clients outlive their silence, ns.
+    /// The session timeout of the clients, ns.
     pub session_timeout_ns: u64,
-    /// How long there are faults, ns.
+    /// The duration of the fault phase, ns.
     pub chaos_ns: u64,
-    /// So many times sooner than in a whole world a fault is over, and a story told.
+    /// Divides the durations of faults and stories: 1 in a full-length run, more in a short one.
     pub pace: u64,
-    /// Mean time between two of them, ns.
+    /// Mean time between two random faults, ns.
     pub fault_gap_ns: u64,
-    /// Mean time between two orders to hand over, ns.
+    /// Mean time between two leadership transfer requests, ns.
     pub hand_over_gap_ns: u64,
-    /// A rule that is taken out, to see that this is noticed.
+    /// The planted bug that a checker should detect, if any.
     pub mutant: Option<Mutant>,
-    /// Kinds of faults that happen, a bit each (`Fault::KINDS`).
+    /// Bit mask of the enabled faults, in the order of `Fault::KINDS`.
     pub faults: u32,
-    /// How long a control thread may be held up, at most, between its look at the core and what it does about it, ns.
+    /// The longest delay between control's sample of the core status and its use of that sample, ns.
     pub look_ns: u64,
-    /// Starts of terms that a core remembers.
+    /// The most term starts that a core keeps in memory.
     pub terms_max: usize,
-    /// How long the first election of a group that starts waits for all voters, ns.
+    /// How long the first election after a start waits for all voters, ns.
     pub start_wait_ns: u64,
-    /// Clients ask nodes to pass on what a leader out of reach and they say to each other.
+    /// Whether a client that cannot reach the leader asks another node to forward its traffic.
     pub forward: bool,
-    /// So many of the clients only ask questions.
+    /// How many of the clients send only queries.
     pub readers: usize,
-    /// Readers besides: they ask nodes by themselves.
+    /// The number of additional clients that make only local reads.
     pub askers: usize,
-    /// Faults that belong together, told over and over.
+    /// The fault sequences that the run repeats.
     pub stories: Vec<Story>,
-    /// Bytes of the log that stay, and twice that for a member that lacks them; snapshots are taken as often. 0: all stays.
+    /// The log size that retention keeps and the snapshot interval, in bytes. Twice as much is kept
+    /// for a lagging member. 0 disables retention.
     pub retention_bytes: u64,
-    /// Nodes leave and come back, and vote or observe.
+    /// Whether members are added, removed, promoted and demoted.
     pub members_change: bool,
-    /// Two voters agree that one of them may go on alone: in two of three groups of two. No draw is spent on it.
+    /// Whether there is a designated primary: in two thirds of the two-node clusters.
     pub solo: bool,
-    /// After its end the group is told to stop, and starts again: in a third of the worlds. No draw is spent on it either.
+    /// Whether the run ends with a group stop and a restart: in a third of the seeds.
     pub stops: bool,
-    /// After its end the quorum is lost for good, and a person sees to it. Drawn for no seed.
+    /// Whether the run ends with a permanent quorum loss and a forced recovery. No seed sets it.
     pub loses_quorum: bool,
-    /// See [`Plan::on_odd_network`]. Drawn for no seed.
+    /// See [`Plan::on_odd_network`]. No seed sets it.
     pub odd_network: Option<OddNetwork>,
-    /// Segment files are lost or damaged, and a wall clock steps by a year. Drawn for no seed.
+    /// Whether segment files are lost or damaged, and a wall clock steps by a year. No seed sets it.
     pub host_faults: bool,
     /// Voters get true and false crash hints: in two thirds of the seeds.
     pub crash_hints: bool,
-    /// See [`Plan::with_upgrade`]. Drawn for no seed.
+    /// See [`Plan::with_upgrade`]. No seed sets it.
     pub upgrade: bool,
 }
 
-/// In a million.
+/// The denominator of probabilities.
 pub(super) const MILLION: u64 = 1_000_000;
 
-/// Starts of terms that the cores of some worlds remember. No log is cut below what its node remembers. A real one remembers
-/// thousands, and never has so many at its end that were not committed; with 3 a simulated one had, and never came back.
+/// The reduced `terms_max` of some runs. A node cannot truncate below the term starts that it keeps.
+/// Production nodes keep thousands, far more than can be uncommitted. A simulated node can have more
+/// than three uncommitted ones, and with so low a limit it could never rejoin.
 const TERM_STARTS_FEW: usize = 8;
 
-/// Of each four seeds, the one with timers and events: no draw is spent on it, so that the others stay as they were.
+/// Seeds with this remainder modulo 4 use timers and service events.
 const EFFECTS_OF_FOUR: u64 = 2;
-/// Of so many seeds one has readers; no draw is spent on it either.
+/// One seed in this many has local readers.
 const ASKERS_EVERY: u64 = 5;
 
-/// Of so many seeds the group of one is stopped.
+/// One seed in this many ends with a group stop.
 const STOPS_EVERY: u64 = 3;
 
-/// Of so many seeds the datagrams of one have tags; no draw is spent on it either.
+/// One seed in this many authenticates datagrams with MACs.
 pub(super) const KEYED_EVERY: u64 = 3;
 
-/// Readers of a seed's world.
+/// The number of local readers for a seed.
 fn askers(seed: u64) -> usize {
     let some = seed.is_multiple_of(ASKERS_EVERY);
     if some { 1 + (seed / ASKERS_EVERY % 2) as usize } else { 0 }
 }
 
 impl Plan {
-    /// Whether datagrams have tags: not where another rule is taken out, of which what comes once more is often the proof.
+    /// Whether datagrams have MACs. They do not when an unrelated bug is planted, because many such
+    /// bugs show only with replayed datagrams, which authentication rejects.
     pub(super) fn is_keyed(&self) -> bool {
         let of_keys = |mutant| matches!(mutant, Mutant::AnyTag | Mutant::TakeReplays);
         self.seed.is_multiple_of(KEYED_EVERY) && self.mutant.is_none_or(of_keys)
@@ -147,7 +153,7 @@ impl Plan {
         self.seed % 4 == EFFECTS_OF_FOUR
     }
 
-    /// The plan of a seed; `nodes` where the group's size is given.
+    /// Draws the plan of a seed. `nodes` fixes the cluster size.
     #[must_use]
     pub fn draw(seed: u64, nodes: Option<usize>) -> Self {
         let (mut random, given) = (Prng::new(seed), nodes);
@@ -216,7 +222,7 @@ impl Plan {
         };
         plan.calm_down(&mut random);
         plan.draw_priorities(&mut random);
-        // Half of the worlds know only some kinds of faults: what all of them together hide, few of them show.
+        // Half of the runs enable only a few kinds of fault, because some faults mask the effects of others.
         if random.below(2) == 0 {
             plan.faults = random.next_u64() as u32 & random.next_u64() as u32;
         }
@@ -232,7 +238,7 @@ impl Plan {
         plan
     }
 
-    /// A quarter of the worlds are quieter and last longer: hours count there, in the others what happens in them.
+    /// Makes a quarter of the runs long and quiet, to cover more simulated time.
     fn calm_down(&mut self, random: &mut Prng) {
         if random.below(4) == 0 {
             self.think_ns *= 50;
@@ -241,8 +247,8 @@ impl Plan {
         }
     }
 
-    /// A short world: what the seed stands for in a second or so, with leaders that are given up sooner, so that elections and
-    /// what can go wrong in them stand close together. What takes longer stays away: long logs, far nodes, naps.
+    /// Draws a run of about a second with a shorter leader timeout, so that elections are frequent.
+    /// It omits what needs more time: long logs, remote observers and client pauses.
     #[must_use]
     pub fn draw_short(seed: u64, nodes: Option<usize>) -> Self {
         let whole = Self::draw(seed, nodes);
@@ -271,18 +277,19 @@ impl Plan {
         }
     }
 
-    /// Whether it lasts a second or so.
+    /// Whether this is a short run, of about a second.
     pub(super) fn is_short(&self) -> bool {
         self.pace > 1
     }
 
-    /// Whether files rot while nodes run: where a log is many of them long, for otherwise they hardly leave one.
+    /// Whether files are corrupted while nodes run. This needs small segments; otherwise the log
+    /// rarely grows past its first file.
     pub(super) fn rots(&self) -> bool {
         self.segment_bytes == SEGMENT_BYTES_MIN && !self.is_short()
     }
 
-    /// In a sixth of the worlds without stories the member list changes. What a node forgot, and who may be left without a
-    /// quorum, depends on the list there: nothing is forgotten in these. Drawn apart, so that all else stays as it was.
+    /// Enables member changes in a sixth of the runs without stories. These runs have no faults that
+    /// lose state, because the fault budget would depend on the changing member list.
     fn draw_member_changes(&mut self) {
         let mut random = Prng::new(self.seed ^ 0x4D45_4D42);
         if self.nodes < 3 || random.below(6) > 0 {
@@ -298,13 +305,13 @@ impl Plan {
             Fault::OneDoor,
         ];
         self.faults &= !forgets.iter().fold(0, |bits, kind| bits | kind.bit());
-        // Anybody may vote there: a vote must be back before its candidate gives up.
+        // Any node may become a voter, and its vote must arrive before the candidate gives up.
         self.far = (0, 0);
-        // Leaders that no quorum follows are many: one node may log more of their starts than three.
+        // Many leaders fail to reach a quorum here, so a log can have many uncommitted term starts.
         self.terms_max = TERM_STARTS_MAX;
     }
 
-    /// In a third of the worlds some are preferred, and some never lead.
+    /// Draws election priorities from 0 (never leads) to 3, in a third of the runs.
     fn draw_priorities(&mut self, random: &mut Prng) {
         if random.below(3) > 0 {
             return;
@@ -317,8 +324,8 @@ impl Plan {
         }
     }
 
-    /// In a third of the worlds the lead is handed over now and then, and in a third clients are left one door. Drawn apart, so
-    /// that the other two thirds do not change.
+    /// Enables leadership transfers in a third of the runs. Also decides on single-node client
+    /// restrictions and client pauses.
     fn draw_hand_overs(&mut self) {
         let mut random = Prng::new(self.seed ^ 0x4841_4E44);
         self.hand_over_gap_ns = [30, 200, 1_000][index(&mut random, 3)] * Nanos::MILLISECOND;
@@ -333,7 +340,7 @@ impl Plan {
         self.faults & kind.bit() != 0
     }
 
-    /// A quarter of the groups have observers, some of them far away. Drawn apart, so that the rest of a seed's world stays.
+    /// Gives a quarter of the clusters observers, which are remote in a third of those.
     fn draw_observers(&mut self) {
         let mut random = Prng::new(self.seed ^ 0x4F42_5345);
         if self.nodes == 1 || random.below(4) > 0 {
@@ -357,26 +364,25 @@ impl Plan {
         !self.observers[node] && self.priorities[node] > 0
     }
 
-    /// The nodes that vote and count.
+    /// The indexes of the configured voters.
     pub fn voters(&self) -> impl Iterator<Item = usize> + '_ {
         (0..self.nodes).filter(|&node| !self.observers[node])
     }
 
-    /// In a part of the worlds memory holds only a small part of the log: nodes that were away fall behind it. Drawn apart,
-    /// so that all else stays what it was for a seed.
+    /// In a third of the runs, keeps so little log in memory that a returning node needs catch-up.
     fn shrink_memory(&mut self) {
         let mut random = Prng::new(self.seed ^ 0x4c41_4e45);
         if random.below(3) == 0 {
             self.segment_bytes = 64 * 1024;
             self.window_bytes = 32 * 1024;
             self.command_bytes_max = [200, 1_000, 4_000][index(&mut random, 3)];
-            // In half of them the log on the disk is short, too.
+            // Half of these also enable retention.
             self.retention_bytes = [0, 128 * 1024][index(&mut random, 2)];
             self.terms_max = [TERM_STARTS_MAX, TERM_STARTS_FEW][index(&mut random, 2)];
         }
     }
 
-    /// The world of a seed with this story instead of its own, for a group of the size that it asks for.
+    /// Draws the plan of a seed with only this story, at the cluster size that the story needs.
     #[must_use]
     pub fn telling(seed: u64, story: Story) -> Self {
         let mut plan = Self::draw(seed, Some(story.size().unwrap_or(3)));
@@ -387,7 +393,7 @@ impl Plan {
         plan
     }
 
-    /// Stories are told, in a world that is made for them: busy, and without much else.
+    /// Selects stories, and adapts the run to them: busy clients, and usually few random faults.
     fn tell(&mut self, random: &mut Prng, any_size: bool) {
         let mut story = Story::ALL[index(random, Story::ALL.len() as u64)];
         self.stories = vec![story];
@@ -415,7 +421,7 @@ impl Plan {
         story.set_up(self, random);
     }
 
-    /// Only these kinds of faults happen.
+    /// Enables only these kinds of fault.
     pub fn only(&mut self, faults: &[Fault]) {
         self.faults = faults.iter().fold(0, |bits, kind| bits | kind.bit());
     }
@@ -424,7 +430,7 @@ impl Plan {
         self.mutant.map_or(Mutants::NONE, |mutant| Mutants::NONE.with(mutant))
     }
 
-    /// Votes that elect, acknowledgements that commit.
+    /// The number of votes or acknowledgements that form a quorum.
     #[must_use]
     pub fn majority(&self) -> usize {
         self.voters().count() / 2 + 1
@@ -432,7 +438,7 @@ impl Plan {
 }
 
 const MICROSECOND: u64 = 1_000;
-/// See [`Plan::pace`], in short worlds.
+/// The [`Plan::pace`] of short runs.
 const SHORT_PACE: u64 = 3;
 
 fn index(random: &mut Prng, bound: u64) -> usize {

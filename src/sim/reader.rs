@@ -1,4 +1,5 @@
-//! A simulated reader: the shipped one under a program that asks nodes by themselves, and remembers what each had said before.
+//! A simulated local reader. It queries single nodes through the production reader, and records what
+//! each node has answered before.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -12,53 +13,53 @@ use crate::client::{Demand, Lag, ReadOutcome, Reader};
 use crate::stream::prng::Prng;
 use crate::types::{Nanos, Sequence};
 
-/// What a bounded answer may be old, at most, ns.
+/// Upper bound of the maximum staleness that a read asks for, ns.
 const WITHIN_NS: u64 = 50 * Nanos::MILLISECOND;
-/// How long a question may wait, at most, ns.
+/// Upper bound of the time that a read may wait, ns.
 const WAIT_NS: u64 = 200 * Nanos::MILLISECOND;
 
-/// A command that a client was told of: its entry, and its place in the order.
+/// An acknowledged command: its sequence, and its index in the applied order.
 pub(super) type Wrote = (Sequence, u64);
 
-/// A question on its way.
+/// A read in flight.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Asked {
     pub(super) node: usize,
-    /// Of the node's process, when it was asked.
+    /// The node's process instance when the read was sent.
     pub(super) life: u64,
     pub(super) sent_at: Nanos,
     pub(super) demand: Demand,
-    /// What it must hold by its demand.
+    /// The command that the answer must include.
     pub(super) wrote: Option<Wrote>,
-    /// What that process had answered before: entry, and commands.
+    /// The highest sequence and command count that this process instance has answered before.
     pub(super) before: (Sequence, u64),
 }
 
-/// A question that has ended.
+/// A finished read.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Read {
     pub(super) asked: Asked,
     pub(super) outcome: ReadOutcome,
     pub(super) lag: Option<Lag>,
-    /// Commands that had taken effect, and the last of them.
+    /// The reply: the number of applied commands, and the last of them.
     pub(super) told: Option<(u64, u64)>,
 }
 
-/// One reader.
+/// A client that makes only local reads.
 pub(super) struct SimReader {
     pub(super) clock: Clock,
     pub(super) port: SharedPort,
     library: Reader<SimNetwork>,
     random: Prng,
     waiting: BTreeMap<u64, Asked>,
-    /// By node: life of its process, and the most that it answered.
+    /// By node: its process instance, and the highest sequence and command count that it has answered.
     seen: Vec<(u64, (Sequence, u64))>,
     next_at: Nanos,
     pub(super) wake_at: Nanos,
 }
 
 impl SimReader {
-    /// The reader at the address of client `number`, which is nobody else's.
+    /// A reader at the address of client `number`, which no real client may use.
     pub(super) fn new(number: usize, plan: &Plan, clock: Clock, seed: u64) -> Self {
         let port = SharedPort::default();
         let network =
@@ -75,7 +76,8 @@ impl SimReader {
         }
     }
 
-    /// One turn at `now`. `lives` are those of the nodes' processes, `wrote` is what a client was told last.
+    /// Runs one step and returns the finished reads. `lives` has each node's process instance, and
+    /// `wrote` is the last acknowledged command of the paired client.
     pub(super) fn step(
         &mut self,
         now: Nanos,
@@ -136,7 +138,7 @@ impl super::world::World {
     pub(super) fn step_reader(&mut self, reader: usize) -> Result<(), super::check::Violation> {
         self.trace.event(self.now, [3, reader as u64, 0]);
         let lives: Vec<u64> = self.machines.iter().map(|machine| machine.life).collect();
-        // It stands beside a client, and reads what that one wrote.
+        // Each reader is paired with a client, and tests read-your-writes for it.
         let client = reader % self.clients.len();
         let wrote = self.clients[client].wrote;
         for read in self.readers[reader].step(self.now, &self.plan, &lives, wrote) {
@@ -173,7 +175,7 @@ mod tests {
     use crate::mutants::Mutant;
     use crate::types::Nanos;
 
-    /// A world with readers in which `mutant` is planted.
+    /// Runs a seed with two local readers and `mutant` planted.
     fn world(seed: u64, nodes: usize, mutant: Option<Mutant>) -> Outcome {
         let mut plan = Plan::draw(seed, Some(nodes));
         plan.askers = 2;
@@ -183,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn readers_are_told_the_truth_whatever_happens_to_nodes_and_network() {
+    fn local_reads_are_correct_under_node_and_network_faults() {
         let mut total = super::super::Coverage::default();
         for seed in 0..6 {
             let outcome = world(seed, 3, None);
@@ -196,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_claims_more_than_it_knows_is_found_out() {
+    fn planted_local_read_bugs_are_detected() {
         for (mutant, checker) in [
             (Mutant::FreshOnHearing, "local_lag"),
             (Mutant::FreshUnapplied, "local_lag"),

@@ -1,4 +1,4 @@
-//! Datagrams that come once more, long after: what a network may do with what it was once given.
+//! Captures datagrams and delivers them again much later, as a network may.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -8,24 +8,24 @@ use super::world::{Event, World};
 use crate::stream::datagram::{DatagramKind, FLAG_LANE, parse};
 use crate::types::{Leadership, Nanos};
 
-/// Datagrams of each kind that are remembered for a node.
+/// The most control datagrams, and the most data datagrams, that are kept per node.
 const KEPT_MAX: usize = 512;
-/// Of each kind, as many come again at once.
+/// The most datagrams of each kind that one fault replays.
 const BURST_MAX: usize = 48;
 
-/// Leaderships whose acknowledgements are remembered for a node, and how many of each.
+/// How many leaderships' acknowledgements are kept per node. `WORDS_MAX` are kept for each.
 const REIGNS_MAX: usize = 4;
 const WORDS_MAX: usize = 128;
 
-/// Datagrams of cores, and who sent each.
+/// Data datagrams, each with its sender.
 type Words = VecDeque<(usize, Rc<[u8]>)>;
 
-/// What was sent to one node: the newest, oldest first.
+/// The most recent datagrams sent to one node, oldest first.
 #[derive(Default)]
 pub(super) struct Captured {
     control: VecDeque<Rc<[u8]>>,
     data: Words,
-    /// What it was told as a leader, apart: of the last leaderships the newest each.
+    /// The most recent status messages that the node received as leader, by leadership.
     reigns: VecDeque<(Leadership, Words)>,
 }
 
@@ -37,26 +37,26 @@ impl Captured {
         self.control.push_back(Rc::clone(bytes));
     }
 
-    /// What the core of `from` sent, oldest first.
+    /// The data datagrams from `from`, oldest first.
     #[cfg(test)]
     pub(super) fn data_of(&self, from: usize) -> Vec<Rc<[u8]>> {
         let own = self.data.iter().filter(|(sender, _)| *sender == from);
         own.map(|(_, bytes)| Rc::clone(bytes)).collect()
     }
 
-    /// What all cores sent, each time with which, oldest first.
+    /// All data datagrams with their senders, oldest first.
     #[cfg(test)]
     pub(super) fn datagrams(&self) -> Vec<(usize, Rc<[u8]>)> {
         self.data.iter().cloned().collect()
     }
 
-    /// What control threads sent, oldest first.
+    /// The control datagrams, oldest first.
     #[cfg(test)]
     pub(super) fn letters(&self) -> Vec<Rc<[u8]>> {
         self.control.iter().cloned().collect()
     }
 
-    /// Of one core to another: but for heartbeats, which are many and say little.
+    /// Captures a datagram between cores. Skips heartbeats, which are frequent and carry little.
     pub(super) fn data(&mut self, from: usize, bytes: &Rc<[u8]>) {
         let Ok((header, kind, _)) = parse(bytes, super::machine::GROUP) else { return };
         if kind == DatagramKind::Heartbeat {
@@ -78,7 +78,7 @@ impl Captured {
             self.reigns.drain(..old);
         }
         let Some((_, words)) = self.reigns.iter_mut().find(|(known, _)| *known == of) else {
-            return; // what came again is known, or forgotten
+            return; // a replayed status of an older leadership that is not kept
         };
         if words.len() == WORDS_MAX {
             words.pop_front();
@@ -88,7 +88,7 @@ impl Captured {
 }
 
 impl World {
-    /// Some of what was sent to `node` comes again, in its order.
+    /// Redelivers a random window of the datagrams sent to `node`, in their original order.
     pub(super) fn replay(&mut self, node: usize, draw: u64) {
         let captured = &self.captured[node];
         let window = |kept: usize, draw: u64| {
@@ -113,7 +113,7 @@ impl World {
         }
     }
 
-    /// What `node` was told as a leader of older terms comes again.
+    /// Redelivers the status messages that `node` received as leader of older terms.
     pub(super) fn replay_old_words(&mut self, node: usize) {
         let Some(process) = &self.machines[node].process else { return };
         let fence = process.core.observe().fence;

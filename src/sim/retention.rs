@@ -1,4 +1,4 @@
-//! Snapshots that simulated nodes take, segments that leave their logs, and snapshots that they take of each other.
+//! Snapshots, log retention and snapshot transfer on simulated nodes.
 
 use std::sync::Arc;
 
@@ -19,18 +19,18 @@ use crate::replica::retainer::{Retainer, RetainerSettings, RetentionEvent};
 use crate::replica::snapshotter::{SnapshotEvent, SnapshotSettings, Snapshotter};
 use crate::types::{Nanos, NodeId, Position, Timestamp};
 
-/// The replay worker: it takes snapshots, and lets segments go.
+/// The replay worker: it takes snapshots and deletes old segments.
 pub(super) struct Worker {
     pub(super) snapshotter: Snapshotter<MemoryDisk, Ledger>,
     retainer: Retainer<MemoryDisk>,
-    /// Where the logs of the others end, as far as they said.
+    /// The durable positions that the peers have reported.
     pub(super) holdings: Holdings,
-    /// Why its replay refused to go on.
+    /// Why the replay stopped, if it did.
     pub(super) stopped: Option<ApplyStop>,
 }
 
 impl Worker {
-    /// Of a node in a world in which segments leave.
+    /// Creates a node's worker, or returns `None` if the run has no retention.
     pub(super) fn of(
         plan: &Plan,
         machine: &Machine,
@@ -70,14 +70,14 @@ impl Worker {
 }
 
 impl Worker {
-    /// A snapshot of another node has come into the folder.
+    /// Notifies the snapshotter that a peer's snapshot has been added to the snapshot directory.
     pub(super) fn brought(&mut self) {
-        let _ = self.snapshotter.brought(); // a disk that fails now is looked at later
+        let _ = self.snapshotter.brought(); // a disk error is retried later
     }
 }
 
 impl World {
-    /// A turn of the replay worker.
+    /// Runs one step of the replay worker.
     pub(super) fn step_worker(&mut self, node: usize, local: Nanos) {
         let Some(worker) = self.process(node).worker.as_mut() else { return };
         let (mut taken, mut left, mut damaged) = (0, 0, 0);
@@ -99,7 +99,7 @@ impl World {
             }
         }
         if damaged > 0 {
-            let _ = worker.snapshotter.look_again(); // a disk that fails now is looked at later
+            let _ = worker.snapshotter.look_again(); // a disk error is retried later
         }
         self.coverage.hit("snapshot-taken", taken);
         self.coverage.hit("segment-left", left);
@@ -110,7 +110,7 @@ impl World {
         IncomingSettings { group: GROUP, segment_bytes, mutants: self.plan.mutants() }
     }
 
-    /// A part of a snapshot for one that asks for it. A disk that cannot be read has none.
+    /// Answers a request for a piece of a snapshot. An unreadable disk gives an empty answer.
     pub(super) fn serve_snapshot(&mut self, node: usize, request: &SnapshotRequest) -> LaneAnswer {
         let SnapshotRequest { number, at_most, from } = *request;
         let settings = self.incoming_settings(node);
@@ -119,7 +119,7 @@ impl World {
         LaneAnswer::Part { number, piece: piece.unwrap_or_default() }
     }
 
-    /// A part arrives.
+    /// Stores a received piece of a snapshot.
     pub(super) fn take_snapshot(&mut self, node: usize, number: u64, piece: &Piece) {
         let disk = self.machines[node].disk.clone();
         let what = if piece.position == Position(0) {
@@ -140,10 +140,10 @@ impl World {
 
     pub(super) fn discard_snapshot(&mut self, node: usize) {
         let disk = self.machines[node].disk.clone();
-        let _ = self.process(node).incoming.discard(&disk); // what stays is reported, and thrown away, again
+        let _ = self.process(node).incoming.discard(&disk); // leftovers are discarded again later
     }
 
-    /// All of a snapshot is here: the process stops for it, in order, unless its own log goes further.
+    /// Stops the process cleanly to install a received snapshot, unless its own log already reaches it.
     pub(super) fn install_snapshot(&mut self, node: usize, position: Position) {
         let process = self.process(node);
         let seen = process.core.observe();
@@ -154,7 +154,7 @@ impl World {
         self.stop(node);
     }
 
-    /// The process has stopped, and what it said is on its disk: a snapshot that goes further takes the place of its log.
+    /// After a clean stop, adopts the received snapshot in place of the log if it lies after `tail`.
     pub(super) fn renew(&mut self, node: usize, tail: Position) {
         let Some(position) = self.process(node).renews.filter(|&position| position > tail) else {
             return;

@@ -1,4 +1,5 @@
-//! Two nodes agree that one of them may go on without the other, and it does, by the shipped machines.
+//! The designated primary: two voters agree that one of them may continue alone, and it does so
+//! through the production code.
 
 use std::io;
 
@@ -20,22 +21,23 @@ use crate::replica::alone::agreed;
 use crate::replica::members::in_force;
 use crate::types::{Leadership, Nanos, NodeId, Term};
 
-/// How long such a wish is followed, ns.
+/// The timeout of the request for that agreement, ns.
 const PATIENCE_NS: u64 = Nanos::SECOND;
-/// The other one must have been gone for so many leader timeouts.
+/// The other voter must have been absent for this many leader timeouts.
 const WAIT_TIMEOUTS: u64 = 8;
 
 pub(super) type Log = Recovered<HeapMemory, HeapView>;
 
 impl Plan {
-    /// How long one of two waits for the other before it goes on alone, ns.
+    /// How long the designated primary waits for the other voter before it continues alone, ns.
     pub(super) fn solo_wait_ns(&self) -> u64 {
         WAIT_TIMEOUTS * self.leader_timeout_ns
     }
 }
 
 impl Machine {
-    /// Opens a generation if the log says that this node may go on alone, and keeps it in mind; returns what a start finds then.
+    /// Opens a new generation and records it in `opening`, if the node may continue alone. Returns the
+    /// result of a second recovery.
     pub(super) fn go_alone(
         &mut self,
         plan: &Plan,
@@ -83,7 +85,7 @@ impl Machine {
 }
 
 impl World {
-    /// A process stops in order, and its next life goes on alone, if that is agreed.
+    /// Stops a process cleanly, so that its next start continues alone if that is agreed.
     pub(super) fn stop_to_go_alone(&mut self, node: usize) {
         self.machines[node].alone = Some(Alone::Agreed);
         self.stop(node);
@@ -103,7 +105,7 @@ impl World {
         }
     }
 
-    /// What a node that went on alone wrote before it started.
+    /// Records the frames that opened the generation, which the node wrote before its core started.
     pub(super) fn see_opened(&mut self, node: usize, opened: &mut Opened) {
         let log = self.process(node).core.log();
         let mut end = opened.behind;
@@ -113,13 +115,13 @@ impl World {
         }
     }
 
-    /// The leader of two asks for it, until both have agreed.
+    /// Makes the leader of two voters request a designated primary, until the member list names one.
     pub(super) fn agree_on_solo(&mut self, node: usize, local: Nanos) {
         let alone = NodeId((self.plan.seed / 2 % 2) as u16);
         let solo = self.plan.solo && self.plan.voters().count() == 2;
         let process = self.process(node);
         if solo && process.control.leads() && process.changes.list().pact().is_none() {
-            // One that is under way is followed.
+            // Refused while another change is in progress.
             let _ = process.changes.ask(
                 local,
                 Wish::Solo { node: alone, after_s: Some(SOLO_WAIT_S_DEFAULT) },

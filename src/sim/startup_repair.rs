@@ -29,7 +29,7 @@ pub(super) struct Repairing {
     mender: Mender<MemoryDisk>,
     first_damaged: Position,
     certain: Predecessor,
-    /// The time of its next turn. Turns that were scheduled for other times are void.
+    /// The time of its next step. Events that were scheduled for other times are ignored.
     turn_at: Nanos,
 }
 
@@ -72,7 +72,7 @@ impl World {
         Some(Repairing { machine, mender, first_damaged, certain, turn_at: Nanos(u64::MAX) })
     }
 
-    /// Gives a repairing node a turn soon.
+    /// Schedules a step of a repairing node soon.
     pub(super) fn wake_repair(&mut self, node: usize) {
         let at = self.now.plus(1 + self.random.below(TURN_NS));
         self.schedule_repair(node, at);
@@ -87,7 +87,7 @@ impl World {
         }
     }
 
-    /// One turn of a repairing node.
+    /// Runs one step of a repairing node.
     pub(super) fn step_repair(&mut self, node: usize) -> Result<(), Violation> {
         let (now, host) = (self.now, &mut self.machines[node]);
         let Some(mut repairing) = host.repairing.take_if(|repairing| repairing.turn_at == now)

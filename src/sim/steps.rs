@@ -1,4 +1,5 @@
-//! One turn of each thread, as the shells of the runtime give it to the same machines.
+//! One step of each simulated thread. This stands in for the thread loops of `src/runtime`, and drives
+//! the same state machines.
 
 use core::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::rc::Rc;
@@ -24,15 +25,15 @@ use crate::mutants::Mutant;
 use crate::replica::{Doing, Now};
 use crate::types::{Durable, Nanos, NodeId, Position};
 
-/// Longest and shortest sleep of the control thread, ns.
+/// Shortest and longest sleep of the control thread, ns.
 const CONTROL_SLEEP_NS: (u64, u64) = (Nanos::MILLISECOND, 50 * Nanos::MILLISECOND);
-/// Longest sleep of the sync thread while bytes wait, ns.
+/// Longest sleep of the sync thread while there are unsynced bytes, ns.
 const SYNC_SLEEP_NS: u64 = 20 * Nanos::MILLISECOND;
-/// Sleep of the keeper, ns.
+/// Sleep of the segment allocator, ns.
 const KEEPER_SLEEP_NS: u64 = 20 * Nanos::MILLISECOND;
-/// A soft deadline is this late at most, ns.
+/// The longest delay past a soft deadline, ns.
 const SOFT_NS: u64 = 2 * Nanos::MILLISECOND;
-/// A process that has ended is started again after this, ns.
+/// The longest time until the supervisor restarts a process, ns.
 const SUPERVISOR_NS: u64 = 300 * Nanos::MILLISECOND;
 
 impl World {
@@ -134,7 +135,7 @@ impl World {
         self.wake(node, Part::Sync, next);
     }
 
-    /// Whether its disk stands still: then the thread does, too.
+    /// Whether the node's disk is stalled. If so, reschedules the thread for the end of the stall.
     fn waits_for_disk(&mut self, node: usize, part: Part) -> bool {
         let until = self.machines[node].disk_stalls_until;
         if self.now < until {
@@ -166,7 +167,7 @@ impl World {
         self.wake(node, Part::Keeper, self.now.plus(sleep));
     }
 
-    /// A datagram for a control thread arrives: it waits in the socket until the thread looks.
+    /// Queues a control datagram in the node's socket, or drops it if the node is down or the queue full.
     pub(super) fn control_arrives(&mut self, to: usize, bytes: Rc<[u8]>) {
         const WAITING_MAX: usize = 512;
         self.captured[to].control(&bytes);
@@ -205,7 +206,7 @@ impl World {
         let process = self.process(node);
         process.take_lists(local);
         let fresh = Glance::of(process.shared.words());
-        // What was looked at before it was held up, and the time of then.
+        // After a delay, control continues with the stale sample and its time.
         let (glance, local) = process.looked.take().unwrap_or((fresh, local));
         process.control.handle(local, Input::Glance(glance));
         for letter in letters {
@@ -225,7 +226,7 @@ impl World {
         self.change_members(node, local);
         self.charge_locations(node, local)?;
         self.read_lane(node);
-        // What one of the machines wants may be a word for the other.
+        // The election and catch-up state machines can each produce input for the other.
         let alive =
             self.obey(node)? && self.obey_lane(node) && self.obey(node)? && self.obey_lane(node);
         self.obey_repairs(node);
@@ -248,7 +249,7 @@ impl World {
         Ok(())
     }
 
-    /// What the core has said since.
+    /// Handles the notifications from the core.
     fn take_facts(&mut self, node: usize, local: Nanos) -> Result<(), Violation> {
         let facts: Vec<_> = self.process(node).control_link.from_core.try_iter().collect();
         for fact in facts {
@@ -272,7 +273,7 @@ impl World {
         Ok(())
     }
 
-    /// A control datagram has come.
+    /// Authenticates, decodes and handles a control datagram.
     fn open_letter(&mut self, node: usize, local: Nanos, letter: &[u8]) -> Result<(), Violation> {
         let process = self.process(node);
         let ours = |bytes: &[u8]| is_ours(bytes, GROUP);
@@ -330,7 +331,7 @@ impl World {
             }
             CoreToControl::Event(CoreEvent::DiskFailed) => {
                 self.coverage.hit("disk-failed", 1);
-                // Whoever looks after the process starts it again: recovery writes the range into a new file.
+                // The supervisor restarts the process, and recovery rewrites the range into a new file.
                 let at = self.now.plus(self.random.below(SUPERVISOR_NS));
                 let life = self.machines[node].life;
                 self.schedule(at, Event::Replace { node, life });
@@ -347,7 +348,7 @@ impl World {
         Ok(())
     }
 
-    /// Does what control wants; returns whether the process lives on.
+    /// Executes the election's outputs. Returns false if the process must halt.
     fn obey(&mut self, node: usize) -> Result<bool, Violation> {
         let constants = GroupConstants::from_fn(|_| 0);
         while let Some(output) = self.process(node).control.poll() {
@@ -360,7 +361,7 @@ impl World {
                     if let ControlToCore::Lead(_) = order {
                         self.send_founding_level(node);
                     }
-                    // The core takes its mail every duty cycle: a full mailbox means that it stands still.
+                    // The core drains its channel every duty cycle, so a full channel means that it is stuck.
                     if self.process(node).control_link.to_core.try_send(order).is_err() {
                         return Ok(false);
                     }
@@ -370,7 +371,7 @@ impl World {
                     self.trace.line(self.now, || format!("node {node}: persists {promise:?}"));
                     let until = self.write_ends(node, &promise);
                     self.process(node).persisting = Some((promise, until));
-                    return Ok(true); // the thread stands still until it is written
+                    return Ok(true); // the thread blocks until the write completes
                 }
                 Output::Send(to, envelope) => {
                     self.trace.line(self.now, || format!("node {node}: to {to:?} {envelope:?}"));
@@ -461,7 +462,7 @@ impl World {
         let update = process.store.update(|state| {
             let kept = state.keep(&promise, durable);
             if kept.is_err() && forced && promise.leadership >= state.leadership {
-                // A planted bug may want what the node state refuses: two rules stand in its way, and both are out.
+                // The node state is a second defence that would mask this planted bug, so bypass it.
                 (state.leadership, state.vote) = (promise.leadership, promise.vote);
                 state.provisional &= promise.readmitted.is_none();
                 return Ok(());
@@ -478,7 +479,7 @@ impl World {
         Ok(update.map(drop))
     }
 
-    /// An orderly stop: the core's last word, the disk, the clean mark.
+    /// Advances a clean stop: waits for the core's final tail and its sync, then writes the clean mark.
     fn step_stopping(&mut self, node: usize) {
         self.record_hashes(node);
         let process = self.process(node);
@@ -504,7 +505,7 @@ impl World {
         self.wake(node, Part::Control, self.now.plus(Nanos::MILLISECOND));
     }
 
-    /// Stops a process in order.
+    /// Begins a clean stop.
     pub(super) fn stop(&mut self, node: usize) {
         let Some(process) = &mut self.machines[node].process else { return };
         if process.stopping == Stopping::No
@@ -516,7 +517,7 @@ impl World {
         }
     }
 
-    /// The process ends, and is started again after a while.
+    /// Ends the process and schedules its restart.
     pub(super) fn end(&mut self, node: usize, how: &'static str) {
         self.trace.line(self.now, || format!("node {node}: {how}"));
         self.coverage.hit(how, 1);
@@ -532,7 +533,8 @@ impl World {
         self.schedule(at, Event::Start(node));
     }
 
-    /// Whether control was held up after it had looked at the core: it goes on with what it saw then.
+    /// Randomly delays control after it has sampled the core status, so that it later acts on a stale
+    /// sample. Returns whether it did.
     fn is_held_up(&mut self, node: usize, local: Nanos) -> bool {
         const ONE_IN: u64 = 2;
         let held_ns = self.plan.look_ns;
@@ -552,7 +554,7 @@ impl World {
         true
     }
 
-    /// When the write of `promise` will be done; perhaps the process dies at about that time.
+    /// Returns when the write of `promise` completes. Schedules a pending `VoteCrash` near that time.
     fn write_ends(&mut self, node: usize, promise: &Promise) -> Nanos {
         let took = 1_000 + self.plan.slow_state_ns + self.random.below(self.plan.sync_ns);
         let until = self.now.max(self.machines[node].disk_stalls_until).plus(took);
@@ -570,14 +572,15 @@ impl World {
         until
     }
 
-    /// Control hears another node. One that hears its leader does not help to depose it.
+    /// Delivers a control message, and checks that a follower that hears its leader does not help to
+    /// depose it.
     fn hear(&mut self, node: usize, local: Nanos, envelope: Envelope) -> Result<(), Violation> {
         if let Some(worker) = &mut self.process(node).worker {
             worker.holdings.hear(&envelope);
         }
         self.hints.heard(node, envelope.from, local);
         let control = &mut self.process(node).control;
-        // A leader that learns of a newer term stands again, above it: that is no follower that gives its leader up.
+        // Leaders are exempt: one that learns of a newer term campaigns again, in a higher term.
         let follows = control.backs_leader(local) && !control.leads();
         let before = follows && !control.is_led_by(envelope.from);
         control.handle(local, Input::Message(envelope));
@@ -593,7 +596,7 @@ impl World {
         Ok(())
     }
 
-    /// Starts the process of a node, if it does not run.
+    /// Starts a node's process, unless it is running or must stay down.
     pub(super) fn start(&mut self, node: usize) -> Result<(), Violation> {
         let is_down = self.lost.as_ref().is_some_and(|lost| lost.is_down(node))
             || self.group_end.as_ref().is_some_and(|end| end.has_ended(node));
@@ -627,7 +630,7 @@ impl World {
                 self.coverage.hit("went-on-alone", u64::from(started.opened.is_some()));
                 self.checks.started(node, &started)?;
                 self.group_end.as_ref().map_or(Ok(()), |end| end.starts(node, &started))?;
-                self.rotten[node] = None; // it has read everything, and found it good
+                self.rotten[node] = None; // recovery found no corruption
                 self.coverage.hit("lost-segment-noticed", started.rolled_back.into());
                 // What a damaged node has lost counts against the fault budget until it is readmitted.
                 let lacks_entries = self.plan.host_faults && started.rotted && provisional;
@@ -640,7 +643,7 @@ impl World {
                 Ok(())
             }
             Err(error) if self.machines[node].is_failing() => {
-                // The machine dies in the middle of it.
+                // The disk is full or is losing power: retry later.
                 self.trace.line(self.now, || format!("node {node}: does not start: {error}"));
                 let at = self.now.plus(SUPERVISOR_NS);
                 self.schedule(at, Event::Start(node));
@@ -701,7 +704,7 @@ impl World {
         Ok(())
     }
 
-    /// Adds what the process of a node has counted.
+    /// Adds the counters of a node's process to the coverage.
     pub(super) fn count_process(&mut self, node: usize) {
         let Some(process) = &self.machines[node].process else { return };
         let words = process.shared.words();
@@ -717,7 +720,7 @@ impl World {
         }
     }
 
-    /// Adds what all processes have counted.
+    /// Adds the counters of all processes to the coverage.
     pub(super) fn count_processes(&mut self) {
         (0..self.machines.len()).for_each(|node| self.count_process(node));
     }

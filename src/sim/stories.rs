@@ -1,7 +1,7 @@
-//! Stories: faults that belong together, because only in that order do they put a rule to the test.
+//! Stories: sequences of faults that test a rule which matters only in one order of events.
 //!
-//! Single faults drawn at random hardly ever make such a schedule. A story draws its details and is told over and over,
-//! aimed at who leads at the time; the world around it is an ordinary one, which the shipped code must get through.
+//! Independent random faults rarely produce such an order. A story draws its timings at random and
+//! repeats throughout an otherwise ordinary run. Its node numbers are relative to the leader, which is 0.
 
 use super::faults::{Fault, Strike};
 use super::plan::Plan;
@@ -11,45 +11,47 @@ use crate::types::Nanos;
 
 const MS: u64 = Nanos::MILLISECOND;
 
-/// What is told.
+/// A scripted sequence of faults.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Story {
-    /// The leader dies, and those who could follow it hear only it: both want its vote, and it dies once more while it votes.
+    /// The leader crashes and returns as the only link between two candidates. Both ask for its vote,
+    /// and it crashes again while voting.
     Rivals,
-    /// A leader is cut off with a client that reads there, and the others, who have just started, elect another at once.
+    /// The leader is partitioned off with a reading client, while freshly restarted peers elect another.
     Usurped,
-    /// One node lags, another one forgets, and the leader goes: nobody who is left may lead.
+    /// One follower lags, another loses state, and the leader fails. No remaining node may be elected.
     Forgetful,
-    /// A leader goes on for a moment with too few, follows another, and leads again: what was said to it then comes now.
+    /// A leader continues briefly with a minority, follows another, then leads again and receives
+    /// messages from its earlier term.
     Returning,
-    /// A node that forgot is told what an earlier life of it was told.
+    /// A node that lost power receives messages addressed to its earlier incarnation.
     LateWords,
-    /// A voter is held up between its look at its core and its vote, while its core takes in a last entry.
+    /// A voter is delayed between sampling its core's status and voting, while the core appends.
     LateLook,
-    /// The one who may lead next lags behind one who never leads when the faults end.
+    /// When the faults end, every electable follower lags behind a node that cannot lead.
     NeverLeads,
-    /// Leaders die one after the other, while others have not found out where the logs part.
+    /// Leaders crash in succession, before their followers have found the divergence point.
     Dynasty,
-    /// The lead is handed from node to node while votes are late.
+    /// Leadership is transferred repeatedly while votes are delayed.
     HandedRound,
-    /// A process stops in order and starts again, and soon after the power goes.
+    /// A process stops cleanly and restarts, and loses power soon after.
     CleanThenDark,
     /// All machines lose power.
     Dark,
-    /// A leader that is cut off is told again what it was told before.
+    /// A leader's data traffic is cut, and old datagrams are replayed to it.
     Echoes,
-    /// Two who know nothing of each other found the group, each a generation of its own.
+    /// Two nodes that cannot hear each other each try to bootstrap their own generation.
     Founders,
-    /// The leader is cut off, who could follow it takes over the log of one who never leads, and it is back before that is done.
+    /// The leader is isolated, and returns while a candidate is syncing the log of a node that cannot lead.
     Heir,
-    /// A node comes back with the disk of another founding, and the leader goes.
+    /// A node returns with a disk from another bootstrap, and the leader fails.
     Foundling,
-    /// One lacks a piece in the middle, the other the end, and the leader dies.
+    /// One follower has a gap in its log, the other lacks the tail, and the leader crashes.
     Riddled,
 }
 
 impl Story {
-    /// Those that are drawn with the rest of a world.
+    /// The stories that a plan's main random generator chooses from.
     pub const ALL: &'static [Self] = &[
         Self::Rivals,
         Self::Usurped,
@@ -65,10 +67,10 @@ impl Story {
         Self::Echoes,
         Self::Founders,
     ];
-    /// Those that take the place of another, drawn apart, so that the other worlds stay what they were.
+    /// The stories that a separate generator may substitute, which leaves other seeds unchanged.
     pub const APART: &'static [Self] = &[Self::Heir, Self::Foundling, Self::Riddled];
 
-    /// Its name.
+    /// The name used with `--story`.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -91,13 +93,13 @@ impl Story {
         }
     }
 
-    /// The one of that name.
+    /// Looks a story up by name.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.iter().chain(Self::APART).copied().find(|story| story.name() == name)
     }
 
-    /// What puts a rule to the test that hardly any other world does.
+    /// The story that exposes a planted bug which other runs rarely reach.
     #[must_use]
     pub const fn about(mutant: Mutant) -> Option<Self> {
         match mutant {
@@ -109,7 +111,7 @@ impl Story {
         }
     }
 
-    /// The size of a group in which it comes to most, where any size will do.
+    /// The cluster size at which the story is most effective, if the size matters.
     pub(super) const fn size(self) -> Option<usize> {
         match self {
             Self::Usurped | Self::LateLook | Self::Riddled => Some(3),
@@ -118,17 +120,17 @@ impl Story {
         }
     }
 
-    /// Its strikes go for who leads then, and not for who led when it began.
+    /// Whether each fault targets the current leader, instead of the leader at the story's start.
     pub(super) const fn follows_the_lead(self) -> bool {
         matches!(self, Self::Dynasty | Self::HandedRound | Self::NeverLeads)
     }
 
-    /// At its beginning whoever may lead next lags behind one who never leads.
+    /// Whether the story begins by making the electable followers lag.
     pub(super) const fn lags_first(self) -> bool {
         matches!(self, Self::NeverLeads | Self::Heir)
     }
 
-    /// What the world must be like for it.
+    /// Adapts a plan to the story.
     pub(super) fn set_up(self, plan: &mut Plan, random: &mut Prng) {
         match self {
             Self::LateLook => plan.look_ns = 10 * MS,
@@ -163,14 +165,14 @@ impl Story {
                 plan.priorities[(first + 2) % plan.nodes] = 0;
                 plan.fault_gap_ns = 4 * Nanos::SECOND;
                 if random.below(2) == 0 {
-                    plan.detour = (300_000, 100 * MS); // a take-over takes its time
+                    plan.detour = (300_000, 100 * MS); // slows the log sync down
                 }
             }
             _ => {}
         }
     }
 
-    /// Its strikes, each with the time since it began, ns.
+    /// Draws the story's faults, each with its time since the story's start, ns.
     pub(super) fn strikes(self, random: &mut Prng, nodes: usize) -> Vec<(u64, Strike)> {
         let mut told = Teller { random, nodes, strikes: Vec::new() };
         match self {
@@ -245,7 +247,7 @@ impl Teller<'_> {
             self.way(0, Fault::Lag, 0, node, 500 * MS);
         }
         let at = self.draw(180 * MS, 260 * MS);
-        // The leader and the first client, who asks questions.
+        // Partition off the leader and the first client, which sends queries.
         self.strike(at, Fault::Partition, (0, 0), 1 | 1 << 32, 300 * MS);
         for node in 1..majority {
             let (after, down) = (self.draw(0, 10 * MS), self.draw(MS, 5 * MS));
@@ -268,7 +270,7 @@ impl Teller<'_> {
             0 => self.at(at, Fault::Isolate, 0, away),
             1 => self.at(at, Fault::Crash, 0, away),
             _ => {
-                // It comes back for the canvass and goes before the vote.
+                // The leader returns for the pre-vote and is cut off before the vote.
                 self.at(at, Fault::Crash, 0, 5 * MS);
                 let at = at + self.draw(10 * MS, 150 * MS);
                 self.at(at, Fault::ControlCut, 0, away);
@@ -321,7 +323,7 @@ impl Teller<'_> {
     }
 
     fn never_leads(&mut self) {
-        // Those who may lead lag already: see `World::tell_last_story`.
+        // The electable followers already lag: see `World::tell_last_story`.
         let at = self.draw(20 * MS, 55 * MS);
         let away = self.draw(300 * MS, 600 * MS);
         self.at(at, Fault::Isolate, 0, away);
@@ -349,7 +351,7 @@ impl Teller<'_> {
         let end = hole + self.draw(2 * MS, 8 * MS);
         let lag = end + self.draw(0, 6 * MS);
         let dies = lag + self.draw(MS, 15 * MS);
-        // It cannot say what it lacks.
+        // Block the follower's NAKs, so that its gap stays open.
         self.way(0, Fault::Lag, 1, 0, dies);
         self.way(hole, Fault::Lag, 0, 1, end - hole);
         self.way(lag, Fault::Lag, 0, 2, dies - lag + MS);

@@ -1,5 +1,5 @@
-//! A machine that comes back with the disk of another founding of the group. It keeps what it promised there and is
-//! refused here, until a person gives it an empty disk.
+//! A machine that returns with a disk from another bootstrap of the cluster (a *stranger*). It keeps
+//! that hard state and is refused here, until the operator gives it an empty disk.
 
 use super::faults::Strike;
 use super::machine::{GROUP, Machine};
@@ -7,12 +7,12 @@ use super::world::{Event, World};
 use crate::journal::node_state::{NodeState, NodeStateStore};
 use crate::types::{Generation, Leadership, Nanos, NodeId};
 
-/// It starts so long after it got that disk, at most, ns.
+/// The longest time until the node starts with that disk, ns.
 const START_NS: u64 = 5 * Nanos::MILLISECOND;
 
 impl World {
-    /// The disk of `node` is one of another founding from now on. The leadership that was promised there is older or newer than
-    /// the one here only by the random part of its generation: the terms are equal.
+    /// Gives the fault's node a disk from another bootstrap. Its leadership differs from the current
+    /// one only in the random part of the generation: the terms are equal.
     pub(super) fn estrange(&mut self, strike: &Strike) {
         let (node, draw) = (strike.node, strike.sides);
         let leader = self.leader();
@@ -29,7 +29,7 @@ impl World {
         self.schedule(self.now.plus(strike.lasts_ns), Event::Relent(*strike));
     }
 
-    /// A person finds out what is wrong, and gives it an empty disk.
+    /// Acts as the operator, and gives such a node an empty disk.
     pub(super) fn end_estrangement(&mut self, node: usize) {
         if self.is_stranger(node) {
             self.wipe(node);
@@ -37,14 +37,14 @@ impl World {
         }
     }
 
-    /// Whether it is of another founding.
+    /// Whether the node's disk is from another bootstrap.
     pub(super) fn is_stranger(&self, node: usize) -> bool {
         self.strangers & 1 << node != 0
     }
 }
 
 impl Machine {
-    /// Its empty disk gets the state of a node that was part of a founding, with nothing in its log.
+    /// Writes to the empty disk the state of a node that bootstrapped `leadership` and has no log.
     fn found_apart(&self, leadership: Leadership) {
         let node = NodeId(self.node as u16);
         let store = NodeStateStore::open(&self.disk, GROUP, node).expect("the disk is empty");

@@ -1,9 +1,18 @@
-//! A quorum is lost for good: a person has the last node go on alone, and the others come back one day, some with a log that the
-//! group has given up, some with nothing. It happens to a world after its ordinary end, so that this stays what it was.
+//! The forced-recovery phase, which some runs enter after they have converged. The quorum is lost
+//! permanently, and the operator forces one survivor to form a new cluster. The other nodes return
+//! later, some with a divergent log and some with an empty disk.
 //!
-//! From the loss on the ordinary checkers rest, for what was promised by those who are gone may be lost, and a person was told
-//! so. What holds instead is checked at the end: what the survivor had stays, what was answered since stays, nothing takes
-//! effect twice, all have the same, and nobody gave up in silence what it knew as committed.
+//! A forced recovery may lose committed entries, so the ordinary checkers are suspended. Raft has no
+//! such procedure.
+//!
+//! # Invariants
+//!
+//! The `lost_in_silence` checker verifies at the end, once all members have the same log:
+//!
+//! * Every member has all commands that the survivor had applied.
+//! * Every member has all commands that were sent and acknowledged after the loss.
+//! * No command was applied twice.
+//! * No node dropped entries that it knew to be committed without reporting them first.
 
 use std::collections::BTreeSet;
 
@@ -28,57 +37,59 @@ use crate::link::Recency;
 use crate::replica::{Doing, Observation};
 use crate::types::{Nanos, NodeId, Position, Tail};
 
-/// Commands that each client may send until then, and as many again since.
+/// Additional commands that each client may send before the loss, and again after it.
 const COMMANDS: u64 = 20;
-/// It happens so long after the ordinary end, at most, and a person comes after as long again, ns.
+/// The longest delay before the loss, and before each later step of the operator, ns.
 const SOON_NS: u64 = 250 * Nanos::MILLISECOND;
 /// How long a change of the member list may take, ns.
 const CHANGE_NS: u64 = Nanos::SECOND;
 
-/// How far it has come.
+/// The stages of the phase.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Stage {
-    /// All others die.
+    /// All nodes but the survivor are lost.
     Loss,
-    /// One goes on, and must answer every client by then.
+    /// The survivor continues alone, and must answer every client before `until`.
     Alone { until: Nanos },
-    /// All are back, and must be one group by then.
+    /// All nodes have returned, and must converge before `until`.
     Back { until: Nanos },
 }
 
-/// Where a node's log parts from the group's.
+/// Where a node's log diverges from the cluster's.
 #[derive(Clone, Copy, Debug)]
 enum Parts {
     Behind(Position),
-    /// Nobody can tell any more: the group's log has left there.
+    /// Unknown, because retention has deleted that part of the cluster's log.
     Somewhere,
 }
 
-/// What there is to know of it.
+/// The state of the phase.
 pub(super) struct Lost {
     survivor: usize,
-    /// Nodes that do not run before the survivor has gone on, a bit each.
+    /// Bit mask of the nodes that stay down until the survivor serves clients.
     down: u32,
-    /// Nodes that know more as committed than the survivor has; those that said that they keep their logs, and where they part.
+    /// Bit mask of the nodes that know committed entries which the survivor lacks. `keep` has the
+    /// divergence point of each node that has refused to truncate.
     know_more: u32,
     keep: Vec<Option<Parts>>,
-    /// The first that does is to hold.
+    /// The first node that refuses to truncate becomes the survivor of a second forced recovery.
     overwrites: bool,
-    /// When the others were lost, commands that the survivor had applied then, and those that were sent and answered since.
+    /// The time of the loss. `before` has the commands that the survivor had applied by then, and
+    /// `answered` those that were sent and acknowledged since.
     since: Nanos,
     before: Vec<u64>,
     answered: BTreeSet<u64>,
 }
 
 impl Plan {
-    /// Whether it happens in this world.
+    /// Whether the run includes this phase.
     pub(super) fn loses_its_quorum(&self) -> bool {
         let ordinary = !self.solo && !self.members_change && self.far.0 == 0;
         self.loses_quorum && self.mutant.is_none() && ordinary && self.voters().count() > 1
     }
 }
 
-/// The list with which a node goes on that is all that is left, by the rules for a person.
+/// The survivor's new member list, under the same rules as an operator's forced recovery.
 pub(super) fn survivors_list(
     plan: &Plan,
     own: NodeId,
@@ -95,9 +106,9 @@ pub(super) fn survivors_list(
 }
 
 impl Lost {
-    /// A client was told something.
+    /// Records a reply to a client.
     pub(super) fn hear(&mut self, ended: &Ended) {
-        // What those who are gone had answered may still be on its way.
+        // Ignore earlier commands: replies from the lost nodes may still be in flight.
         if let Told::Placed { number, .. } = ended.told
             && ended.sent_at > self.since
         {
@@ -109,27 +120,27 @@ impl Lost {
         self.down >> node & 1 != 0
     }
 
-    /// A node gives nothing up for its leader's log.
+    /// Records that `node` refuses to truncate its log after `from`.
     pub(super) fn keeps(&mut self, node: usize, from: Position) {
         self.keep[node] = Some(Parts::Behind(from));
     }
 
-    /// A node has another disk: nobody expects to hear from the old one.
+    /// Stops expecting `node` to report committed entries: its log was wiped or dealt with.
     pub(super) fn forgets(&mut self, node: usize) {
         self.know_more &= !(1 << node);
     }
 
-    /// A node can be told by nobody whether its log leads up to the group's.
+    /// Records that no peer can determine where the log of `node` diverges.
     pub(super) fn is_cut_off(&mut self, node: usize) {
         self.keep[node] = Some(Parts::Somewhere);
     }
 }
 
 impl World {
-    /// The ordinary end was good. Who survives may lag behind by then.
+    /// Begins the phase after convergence. Chooses the survivor, and may isolate it so that it lags.
     pub(super) fn begin_loss(&mut self) {
         self.paths.heal();
-        // Who has never been part of the group has nothing to go on with.
+        // A stateless node has nothing to continue from.
         let able = |node: &usize| {
             let process = self.machines[*node].process.as_ref();
             process.is_some_and(|process| process.control.standing() != Standing::Stateless)
@@ -140,7 +151,7 @@ impl World {
         {
             able = vec![observer]; // the site of all voters is lost
         }
-        // Nor has one that will name damage at its start.
+        // Exclude nodes that would refuse to start because of corruption.
         able.retain(|node| self.rotten[*node].is_none());
         if able.is_empty() {
             return;
@@ -162,7 +173,7 @@ impl World {
         self.schedule(at, Event::Next(Phase::Lost(Stage::Loss)));
     }
 
-    /// The next stage begins, or is looked at again.
+    /// Enters a stage, or checks again whether it is complete.
     pub(super) fn enter_loss(&mut self, stage: Stage) -> Result<(), Violation> {
         match stage {
             Stage::Loss => self.lose_the_others(),
@@ -207,10 +218,10 @@ impl World {
         self.go_on_with(survivor, know_more);
     }
 
-    /// Nobody else runs, and a person has this node go on alone.
+    /// Stops all nodes, and forces `survivor` to continue alone.
     fn go_on_with(&mut self, survivor: usize, know_more: u32) {
         self.checks.rest(survivor);
-        // Its configuration has to say first that it may vote.
+        // An observer must first be configured as a voter.
         let observed = core::mem::take(&mut self.plan.observers[survivor]);
         self.coverage.hit("observer-survives", observed.into());
         let process = self.machines[survivor].process.as_ref();
@@ -232,9 +243,9 @@ impl World {
         self.schedule(at, Event::Next(Phase::Lost(Stage::Alone { until })));
     }
 
-    /// The log of a node that keeps it is to hold, from where it parts on, and not what the group has done since.
+    /// Forces a second recovery from the log of `keeper`. The cluster's history after `from` is given up.
     fn overwrite_with(&mut self, keeper: usize, from: Position) {
-        // Those who keep a log of their own may have the same one.
+        // Count only the leader and its followers: other divergent nodes may share the keeper's log.
         let more = |machine: &&Machine| {
             let seen = machine.process.as_ref().map(|process| process.core.observe());
             let belongs = |seen: &Observation| {
@@ -248,8 +259,8 @@ impl World {
         self.go_on_with(keeper, know_more);
     }
 
-    /// A person reads what nodes say that keep their logs, and has them give up what the group does not have; or one of them is
-    /// to hold. Returns whether the group is the same.
+    /// Acts as the operator of the nodes that refuse to truncate: discards their divergent entries, or
+    /// makes one of them the new survivor. Returns false in the second case.
     fn decide_who_keeps(&mut self) -> Result<bool, Violation> {
         for node in 0..self.plan.nodes {
             let standing = self.machines[node].process.as_ref().map(|p| p.control.standing());
@@ -281,7 +292,7 @@ impl World {
         Ok(true)
     }
 
-    /// Whether all vote who did; whoever leads is told to promote one who does not.
+    /// Whether all configured voters vote again. If not, asks the leader to promote one.
     fn are_voters_again(&mut self) -> bool {
         let Some(leader) = self.leader() else { return false };
         let voters: Vec<usize> = self.plan.voters().collect();
@@ -295,7 +306,7 @@ impl World {
             return true;
         };
         let wish = Wish::Promote { node: NodeId(node as u16), priority: 1 };
-        // One that is under way is followed.
+        // Refused while another change is in progress.
         if process.changes.ask(local, wish, CHANGE_NS).is_ok() {
             self.wake_soon(leader, Part::Control);
         }
@@ -329,7 +340,7 @@ impl World {
 }
 
 impl Machine {
-    /// A person has a node that does not run give up what stands behind `at`, or all it has.
+    /// Discards a stopped node's log after `at`, or all of it, as an operator would.
     fn give_up(&mut self, plan: &Plan, at: Option<Predecessor>) -> Result<(), RecoveryError> {
         let store = NodeStateStore::open(&self.disk, GROUP, NodeId(self.node as u16));
         let store = store.map_err(RecoveryError::NodeState)?;
@@ -339,7 +350,7 @@ impl Machine {
         if let Some(at) = at {
             match cut_by_hand(&self.disk, &mut self.tier, &settings, &store, boot, at) {
                 Ok(_) => return Ok(()),
-                // No snapshot goes back that far: the person is told to give up all of it.
+                // No snapshot is old enough, so the operator must discard everything.
                 Err(CutError::NoSnapshot { .. }) => {}
                 Err(error) => {
                     let (action, error) = ("cutting by hand".to_owned(), error.to_string());
@@ -359,7 +370,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lost_quorum_is_replaced_by_a_person_and_no_history_is_given_up_in_silence() {
+    fn forced_recovery_discards_no_history_silently() {
         let mut total = Coverage::default();
         let worlds: u64 = std::env::var("QUORATE_LOSSES").map_or(16, |n| n.parse().unwrap());
         for seed in 0..worlds {

@@ -1,10 +1,10 @@
-//! The simulator itself: it repeats, it finds nothing where nothing is wrong, and it hits what it is meant to hit.
+//! Tests of the simulator's determinism, and of remote observers.
 
 use super::*;
 use crate::types::Nanos;
 
 #[test]
-fn a_seed_plays_the_same_run_again() {
+fn same_seed_produces_the_same_run() {
     let short = (0..4).map(|seed| Plan::draw_short(seed, None));
     for plan in short.chain([Plan::draw(0, None)]) {
         let (first, second) = (run(&plan, false), run(&plan, true));
@@ -13,7 +13,7 @@ fn a_seed_plays_the_same_run_again() {
     }
 }
 
-/// A quiet world of three voters and two observers, and what became of it with the observers `far` away.
+/// Runs three voters and two observers without faults. `far` is the observers' extra delay and loss.
 fn with_observers(far: (u64, u64)) -> Outcome {
     let ordinary = |plan: &Plan| plan.stories.is_empty() && plan.chaos_ns < 20 * Nanos::SECOND;
     let plan = (0..100).map(|seed| Plan::draw(seed, Some(5))).find(ordinary);
@@ -32,7 +32,7 @@ fn with_observers(far: (u64, u64)) -> Outcome {
 }
 
 #[test]
-fn two_observers_behind_80_ms_and_1_per_cent_loss_slow_nobody_and_stay_close() {
+fn remote_observers_do_not_slow_clients_and_lag_little() {
     let near = with_observers((0, 0));
     let far = with_observers((80 * Nanos::MILLISECOND, 10_000));
     for outcome in [&near, &far] {
@@ -40,11 +40,11 @@ fn two_observers_behind_80_ms_and_1_per_cent_loss_slow_nobody_and_stay_close() {
         assert!(outcome.coverage.of("observer-follows") > 0);
         assert!(outcome.pace.answers > 1000, "{outcome:?}");
     }
-    // Clients wait as long as without the distance, to within a tenth, at the mean and at the worst.
+    // Mean and worst client latency stay within a tenth of those with nearby observers.
     let mean = |outcome: &Outcome| outcome.pace.waited_ns / outcome.pace.answers;
     assert!(mean(&far) <= mean(&near) * 11 / 10, "{} and {} ns", mean(&far), mean(&near));
     assert!(far.pace.longest_wait_ns <= near.pace.longest_wait_ns * 11 / 10 + Nanos::MILLISECOND);
-    // One way, and for what was lost one more there and back: never as long as three of those.
+    // The lag is one one-way delay plus a round trip per retransmission, and below three of those.
     let way = 80 * Nanos::MILLISECOND;
     assert!(near.pace.observer_lag_ns < way / 2, "{}", near.pace.observer_lag_ns);
     assert!(

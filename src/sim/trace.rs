@@ -1,11 +1,11 @@
-//! What happened in a run: always as a hash, so that two runs of a seed can be compared, and as text where somebody reads it.
+//! The trace of a run: always a hash, to compare two runs of a seed, and text on request.
 
 use std::collections::VecDeque;
 
 use crate::service::hash::Fingerprint;
 use crate::types::Nanos;
 
-/// Lines kept, at most: the last ones.
+/// The most lines that are kept. Older ones are dropped.
 const LINES_MAX: usize = 100_000;
 
 /// The trace of a run.
@@ -16,19 +16,19 @@ pub(super) struct Trace {
 }
 
 impl Trace {
-    /// An empty one, with text or without.
+    /// An empty trace, which records lines only if `text` is set.
     pub(super) fn new(text: bool) -> Self {
         Self { hash: 0, lines: text.then(VecDeque::new) }
     }
 
-    /// Something happened: `what` in numbers.
+    /// Mixes an event into the hash.
     pub(super) fn event(&mut self, now: Nanos, what: [u64; 3]) {
         let [first, second, third] = what;
         let hash = Fingerprint::new(self.hash).word(now.0);
         self.hash = hash.word(first).word(second).word(third).finish();
     }
 
-    /// The same in words, if anybody reads them.
+    /// Appends a line of text, if text is recorded.
     pub(super) fn line(&mut self, now: Nanos, text: impl FnOnce() -> String) {
         if let Some(lines) = &mut self.lines {
             if lines.len() == LINES_MAX {
@@ -44,7 +44,7 @@ impl Trace {
         self.hash
     }
 
-    /// The last lines so far.
+    /// The last 60 lines.
     #[cfg(test)]
     pub(super) fn text(&self) -> String {
         let lines = self.lines.iter().flatten();
@@ -52,7 +52,7 @@ impl Trace {
         lines.skip(passed).map(|line| line.clone() + "\n").collect()
     }
 
-    /// The text so far.
+    /// All retained lines.
     pub(super) fn into_lines(self) -> Vec<String> {
         self.lines.unwrap_or_default().into()
     }

@@ -1,9 +1,9 @@
 //! A service upgrade amid the faults: each node restarts with a build that runs versions 1 and 2,
 //! and leaders ask for version 2 until it is in force. Nodes also record replay hashes, which must
-//! never raise a false alarm. The old build reports feature level 2, so these worlds also switch to
+//! never raise a false alarm. The old build reports feature level 2, so these runs also switch to
 //! level 3 in the middle of the log.
 //!
-//! The times come from a random stream of their own, and only in worlds that ask for an upgrade.
+//! The restart times come from a separate random generator.
 
 use super::check::Violation;
 use super::faults::Fault;
@@ -35,7 +35,7 @@ pub const UPGRADE_STATES: &[&str] = &[
 ];
 
 impl Plan {
-    /// The same world with a service upgrade.
+    /// The same plan with a service upgrade.
     #[doc(hidden)]
     #[must_use]
     pub fn with_upgrade(mut self) -> Self {
@@ -45,7 +45,7 @@ impl Plan {
         self
     }
 
-    /// Whether the planted bug shows only in a world with an upgrade.
+    /// Whether the planted bug shows only in a run with an upgrade.
     #[doc(hidden)]
     #[must_use]
     pub fn needs_upgrade(&self) -> bool {
@@ -65,8 +65,8 @@ impl Plan {
 }
 
 impl World {
-    /// Whether `node` is to get the new build now. The group is founded first: a leader with the
-    /// new build would found it at version 2, which the other nodes cannot run.
+    /// Whether `node` is to get the new build now. The cluster bootstraps first: a leader with the
+    /// new build would bootstrap at version 2, which the other nodes cannot run.
     fn needs_new_build(&self, node: usize) -> bool {
         let (old, (_, committed)) =
             (self.machines[node].build != NEW_VERSION, self.checks.totals());
@@ -81,7 +81,7 @@ impl World {
         }
     }
 
-    /// A turn of the operator at `node`, and of its recorder.
+    /// Records replay hashes, and performs the operator's next upgrade step on `node`.
     pub(super) fn upgrade_service(&mut self, node: usize) -> Result<(), Violation> {
         if !self.plan.upgrade {
             return Ok(());
@@ -112,7 +112,7 @@ impl World {
     pub(super) fn send_founding_level(&mut self, node: usize) {
         let process = self.process(node);
         let order = process.levels.founding_order(process.changes.list());
-        // If the mailbox is full, the order to lead fails too and ends the process.
+        // If the channel is full, the request to lead fails too and ends the process.
         let _ = process.control_link.to_core.try_send(order);
     }
 

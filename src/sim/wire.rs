@@ -1,4 +1,4 @@
-//! The network as its users see it: ports with bounded buffers. What becomes of a datagram on its way, the world decides.
+//! Simulated sockets with bounded buffers. `paths.rs` decides what happens to a datagram in transit.
 
 use core::net::{Ipv4Addr, SocketAddr};
 use std::cell::RefCell;
@@ -14,17 +14,17 @@ use crate::stream::guard::Guard;
 use crate::stream::network::{Destination, Network, PathOptions, Recipients};
 use crate::types::NodeId;
 
-/// Bytes that wait at a port, at most: a socket's buffer.
+/// The size of a socket's receive buffer, in bytes.
 const INBOX_BYTES_MAX: usize = 1024 * 1024;
-/// Datagrams of one batch, at most.
+/// The most datagrams that one poll returns.
 const BATCH_MAX: usize = 32;
-/// Bytes of a whole datagram, at most.
+/// The largest datagram, including its header and MAC, in bytes.
 const DATAGRAM_BYTES: usize = 1408;
 
 const DATA_PORTS: u16 = 1000;
 const CLIENT_PORTS: u16 = 3000;
 
-/// Who is at an address.
+/// The owner of a socket address.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Endpoint {
     /// A node's core.
@@ -34,7 +34,6 @@ pub(super) enum Endpoint {
 }
 
 impl Endpoint {
-    /// Its address.
     pub(super) fn address(self) -> SocketAddr {
         let port = match self {
             Self::Node(node) => DATA_PORTS + node as u16,
@@ -43,7 +42,7 @@ impl Endpoint {
         SocketAddr::from((Ipv4Addr::LOCALHOST, port))
     }
 
-    /// Who is at `address`.
+    /// The inverse of `address`.
     pub(super) fn at(address: SocketAddr) -> Self {
         match address.port() {
             port if port >= CLIENT_PORTS => Self::Client(usize::from(port - CLIENT_PORTS)),
@@ -59,18 +58,18 @@ pub(super) struct Sent {
     pub(super) bytes: Rc<[u8]>,
 }
 
-/// One socket: what has arrived, and what was sent since the world looked.
+/// One socket: its received datagrams, and those sent since the last `World::transmit`.
 #[derive(Debug, Default)]
 pub(super) struct Port {
     inbox: VecDeque<(SocketAddr, Rc<[u8]>)>,
     inbox_bytes: usize,
     pub(super) outbox: Vec<Sent>,
     pub(super) overflowed: u64,
-    /// Of what its owner has let in.
+    /// Audits the datagrams that the owner accepts.
     pub(super) witness: Witness,
 }
 
-/// A port that its owner and the world share.
+/// A socket that its owner shares with the simulator.
 pub(super) type SharedPort = Rc<RefCell<Port>>;
 
 impl Port {
@@ -84,13 +83,13 @@ impl Port {
         self.inbox.push_back((from.address(), bytes));
     }
 
-    /// Its owner has died.
+    /// Resets the socket after its owner has crashed.
     pub(super) fn clear(&mut self) {
         *self = Self { overflowed: self.overflowed, ..Self::default() };
     }
 }
 
-/// A port as the stream machines use it.
+/// Implements `Network` on a simulated socket.
 #[derive(Debug)]
 pub(super) struct SimNetwork {
     own: Endpoint,
@@ -98,14 +97,14 @@ pub(super) struct SimNetwork {
     port: SharedPort,
     guard: Guard,
     options: Option<PathOptions>,
-    /// From whom, what, and its length without the tag.
+    /// The last polled datagrams: sender, bytes, and length without the MAC.
     batch: Vec<(SocketAddr, Rc<[u8]>, usize)>,
-    /// Where a datagram is put together.
+    /// Scratch buffer for assembling a datagram.
     joined: Vec<u8>,
 }
 
 impl SimNetwork {
-    /// The network of `own` in the world of `plan`.
+    /// The network of the endpoint `own`.
     pub(super) fn new(own: Endpoint, plan: &Plan, port: SharedPort, guard: Guard) -> Self {
         let members = (0..plan.nodes).map(Endpoint::Node).collect();
         let options = PathOptions::new(DATAGRAM_BYTES, matches!(own, Endpoint::Node(_)));

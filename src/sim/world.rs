@@ -1,4 +1,4 @@
-//! The world: what happens next, and when.
+//! The state of one simulated run, its event loop, and datagram delivery.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -29,98 +29,99 @@ use crate::stream::datagram::{DatagramKind, FLAG_LANE, StatusBody, parse};
 use crate::stream::prng::Prng;
 use crate::types::Nanos;
 
-/// Events of one run, at most: a world that never comes to rest is a bug, too.
+/// The most events in one run. Exceeding it is a liveness violation.
 const EVENTS_MAX: u64 = 50_000_000;
-/// Machines' clocks begin somewhere below this.
+/// Upper bound of the random initial value of each monotonic clock.
 const CLOCK_OFFSETS_NS: u64 = 1_000 * Nanos::SECOND;
 
-/// What became of a run.
+/// The result of a run.
 #[derive(Debug)]
 pub struct Outcome {
-    /// The first promise that was broken, and when.
+    /// The first violation, and its time.
     pub violation: Option<(Nanos, Violation)>,
     /// Virtual time that passed.
     pub simulated: Nanos,
-    /// Events played.
+    /// The number of events processed.
     pub events: u64,
-    /// Commands that took effect.
+    /// The number of applied commands.
     pub commands: u64,
-    /// Entries committed.
+    /// The number of committed entries.
     pub entries: u64,
     /// How long clients waited, and how far behind observers were.
     pub pace: Pace,
-    /// Equal for two runs of one plan.
+    /// A hash of the event trace. Two runs of one plan have the same hash.
     pub trace_hash: u64,
-    /// What was hit.
+    /// The faults and protocol states that the run reached.
     pub coverage: Coverage,
-    /// The trace in words, if it was asked for.
+    /// The trace as text, if it was requested.
     pub lines: Vec<String>,
 }
 
-/// What clients and observers saw of a run's speed.
+/// Client latency and observer lag in a run.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Pace {
-    /// Requests of clients that ended.
+    /// The number of finished client requests.
     pub answers: u64,
-    /// From sending to the end of each, together, ns.
+    /// The sum of their latencies, in nanoseconds.
     pub waited_ns: u64,
-    /// The longest of them, ns.
+    /// The highest latency, in nanoseconds.
     pub longest_wait_ns: u64,
-    /// How long the first entry that an observer lacked had been committed, at most, while it followed, ns.
+    /// The longest time that a following observer lacked a committed entry, in nanoseconds.
     pub observer_lag_ns: u64,
 }
 
-/// What happens at a moment.
+/// A scheduled event.
 #[derive(Debug)]
 pub(super) enum Event {
     /// A datagram arrives.
     Arrive { from: Endpoint, to: Endpoint, bytes: Rc<[u8]> },
     /// A datagram between control threads arrives.
     Control { to: usize, bytes: Rc<[u8]> },
-    /// Something of the catch-up lane arrives.
+    /// A catch-up message arrives.
     Lane { from: usize, to: usize, letter: LaneLetter },
-    /// A fault strikes, and the next one is drawn.
+    /// Injects a random fault and schedules the next one.
     Drawn(Strike),
-    /// A fault of a story or of a script strikes.
+    /// Injects a fault that was scheduled in advance, for example by a story or script.
     Strike(Strike),
-    /// An order to hand over, and the next one is drawn.
+    /// Requests a leadership transfer and schedules the next one.
     HandOver(Strike),
-    /// A client is left one door, and the next one is drawn.
+    /// Restricts a client to one node and schedules the next restriction.
     Door(Strike),
-    /// A client falls asleep, and the next one is drawn.
+    /// Pauses a client and schedules the next pause.
     Nap(Strike),
-    /// Bytes of a node that runs change on its disk, and the next time is drawn.
+    /// Corrupts a file of a running node and schedules the next corruption.
     Rot,
     /// A node receives a hint that the process of another node is gone.
     Hint { node: usize, about: usize },
-    /// Followers get false crash hints, and the next time is drawn.
+    /// Sends false crash hints to followers and schedules the next burst.
     FalseHints,
-    /// A host fault strikes, and the next one is drawn.
+    /// Injects a host fault and schedules the next one.
     HostFault,
-    /// A node that repairs its log before it starts has a turn.
+    /// Runs one step of a node's start-up repair.
     Repair(usize),
     /// A story begins.
     Story,
-    /// The one that is told when the faults end.
+    /// Makes the electable followers lag, shortly before the faults end.
     LastStory,
-    /// It ends.
+    /// Ends a fault.
     Relent(Strike),
     /// A process starts.
     Start(usize),
-    /// A process that has halted is ended and started again, if it is still the one of this life.
+    /// Restarts a halted process, if it is still instance `life`.
     Replace { node: usize, life: u64 },
-    /// A process dies, if it is still the one of this life.
+    /// Crashes a process, if it is still instance `life`.
     Die { node: usize, life: u64, down_ns: u64 },
-    /// A machine loses its power.
+    /// A machine loses power.
     PowerOff { node: usize, seed: u64 },
-    /// The next phase of the run.
+    /// Enters a phase of the run, or polls it again.
     Next(Phase),
 }
 
 pub(super) struct World {
     pub(super) plan: Plan,
     pub(super) now: Nanos,
-    /// Of the schedule and the network; faults have one of their own, so that they stay when a schedule changes.
+    /// Drives scheduling and the network. Faults have separate generators, so a change in scheduling
+    /// does not change which faults are drawn.
     pub(super) random: Prng,
     pub(super) fault_random: Prng,
     pub(super) hand_over_random: Prng,
@@ -129,19 +130,19 @@ pub(super) struct World {
     pub(super) hints: Hints,
     /// How far the one bad wall clock is off, ns.
     pub(super) clock_error_ns: i64,
-    /// When a start-up repair last had a turn.
+    /// When a start-up repair last ran a step.
     pub(super) repair_seen_at: Nanos,
-    /// By node: since when, on its own clock, bytes of its files are not what they were.
+    /// By node: since when, on its own clock, its files have been corrupt.
     pub(super) rotten: Vec<Option<Nanos>>,
     /// By node: it reported that retention has deleted the point where its log diverges from the leader's.
     pub(super) stranded: Vec<bool>,
-    /// By node: what rotted last was of a header page.
+    /// By node: its latest corruption hit a segment header.
     pub(super) page_rotted: Vec<bool>,
-    /// The durability changes in this world: what is acknowledged may be in memory alone.
+    /// The durability changes in this run, so committed entries may exist only in memory.
     pub(super) memory_may_count: bool,
     pub(super) door_random: Prng,
     pub(super) nap_random: Prng,
-    /// A client that reaches one node alone at the end, and how many answers it must have had then.
+    /// The client that is restricted to one node in the last phase, and the reply count it must reach.
     pub(super) behind_a_door: Option<(usize, u64)>,
     pub(super) machines: Vec<Machine>,
     pub(super) clients: Vec<SimClient>,
@@ -153,32 +154,32 @@ pub(super) struct World {
     pub(super) pace: Pace,
     pub(super) trace: Trace,
     pub(super) phase: Phase,
-    /// Nodes that know the group as founded, a bit each.
+    /// Bit mask of the nodes that know that the cluster is bootstrapped.
     pub(super) founders: u32,
-    /// Nodes whose process dies at their next vote, until when, and for how long.
+    /// By node: crash at the next vote before this time, and stay down for this many nanoseconds.
     pub(super) dies_voting: Vec<Option<(Nanos, u64)>>,
-    /// By node: until when an end that it cannot escape is on its way.
+    /// By node: the time of its latest scheduled crash or power loss.
     pub(super) doomed_until: Vec<Nanos>,
     pub(super) captured: Vec<Captured>,
-    /// Nodes without state, or with damage, a bit each.
+    /// Bit mask of the nodes that are stateless or damaged.
     pub(super) blank: u32,
-    /// Nodes of another founding, a bit each.
+    /// Bit mask of the nodes whose disk is from another bootstrap.
     pub(super) strangers: u32,
-    /// The next core that is given bytes of another log stands still: until when that holds, and for how long.
+    /// Stall the next core that receives log sync data before this time, for this many nanoseconds.
     pub(super) stalls_pulling: Option<(Nanos, u64)>,
-    /// Who has acted at a location, by its place, with which token.
+    /// The node that acted at each location (by index) with each fencing token.
     pub(super) acted: BTreeMap<(usize, Token), usize>,
-    /// Commands each client had answered when the faults ended.
+    /// Each client's reply count when the faults ended.
     pub(super) answered_before: Vec<u64>,
-    /// Its quorum, for good.
+    /// The state of the forced-recovery phase, after a permanent quorum loss.
     pub(super) lost: Option<Lost>,
-    /// It was told to end.
+    /// The state of the group stop phase, once it has begun.
     pub(super) group_end: Option<GroupEnd>,
     agenda: Agenda,
     played: u64,
 }
 
-/// Plays a plan to its end, or to the first broken promise.
+/// Runs a plan to its end or to the first violation. With `text`, records a readable trace.
 #[must_use]
 pub fn run(plan: &Plan, text: bool) -> Outcome {
     let mut world = World::new(plan, text);
@@ -186,7 +187,7 @@ pub fn run(plan: &Plan, text: bool) -> Outcome {
     play_out(world)
 }
 
-/// The same, with strikes at given times, ns, besides those that the plan draws.
+/// Runs a plan with additional faults at the given times, in nanoseconds.
 #[cfg(test)]
 pub(super) fn run_script(plan: &Plan, script: &[(u64, Strike)]) -> Outcome {
     let mut world = World::new(plan, true);
@@ -197,7 +198,7 @@ pub(super) fn run_script(plan: &Plan, script: &[(u64, Strike)]) -> Outcome {
     play_out(world)
 }
 
-/// Plays on to the end, or to the first broken promise.
+/// Continues a run to its end or to the first violation.
 pub(super) fn play_out(mut world: World) -> Outcome {
     let mut violation = None;
     while !world.is_over() {
@@ -288,12 +289,12 @@ impl World {
         }
     }
 
-    /// `event` happens at `at`, or now.
+    /// Schedules `event` for `at`, or for now if `at` has passed.
     pub(super) fn schedule(&mut self, at: Nanos, event: Event) {
         self.agenda.schedule(at.max(self.now), event);
     }
 
-    /// Plays the next event.
+    /// Processes the next event.
     pub(super) fn play(&mut self) -> Result<(), Violation> {
         let Some((at, next)) = self.agenda.next() else {
             return Err(Violation::liveness("nothing is left to happen".to_owned()));
@@ -309,7 +310,7 @@ impl World {
         }
     }
 
-    /// Somebody wakes up.
+    /// Runs the thread, client or reader whose wake-up time has come.
     fn wakes(&mut self, sleeper: Sleeper) -> Result<(), Violation> {
         let (node, part) = match sleeper {
             Sleeper::Thread(node, part) => (node, part),
@@ -319,7 +320,7 @@ impl World {
         let machine = &mut self.machines[node];
         let index = part as usize;
         if machine.wake_at[index] != self.now {
-            return Ok(()); // of an earlier life
+            return Ok(()); // stale wake-up from an earlier process instance
         }
         machine.wake_at[index] = Nanos(u64::MAX);
         let until = machine.paused_until[index];
@@ -388,7 +389,7 @@ impl World {
         Ok(())
     }
 
-    /// A thread of a node runs at `at`, if it does not run before.
+    /// Schedules a thread of a node for `at`, unless it is already scheduled earlier.
     pub(super) fn wake(&mut self, node: usize, part: Part, at: Nanos) {
         let machine = &mut self.machines[node];
         if machine.process.is_none() || at >= machine.wake_at[part as usize] {
@@ -399,7 +400,7 @@ impl World {
         self.agenda.wake(Sleeper::Thread(node, part), at);
     }
 
-    /// As [`World::wake`], after the time that it takes one thread to see what another has done.
+    /// Like [`World::wake`], after a random inter-thread latency.
     pub(super) fn wake_soon(&mut self, node: usize, part: Part) {
         let slow = self.random.below(100) == 0;
         let longest = if slow { 5 * Nanos::MILLISECOND } else { 20 * Nanos::MICROSECOND };
@@ -419,7 +420,7 @@ impl World {
         self.agenda.wake(Sleeper::Reader(reader), at);
     }
 
-    /// Sends what a port holds on its way.
+    /// Passes the endpoint's outgoing datagrams to the network.
     pub(super) fn transmit(&mut self, from: Endpoint) {
         let port = match from {
             Endpoint::Node(node) => &self.machines[node].port,
@@ -443,8 +444,8 @@ impl World {
         }
     }
 
-    /// Changes a bit: anywhere where datagrams have tags. Where they have none, of the log's bytes only, which are chained:
-    /// the rest is covered by the datagram's own checksum on a network.
+    /// Flips one bit, anywhere if datagrams have MACs. Without MACs it flips only log bytes, which
+    /// the checksum chain protects: on a real network, the UDP checksum covers the rest.
     fn corrupted(&mut self, bytes: &Rc<[u8]>) -> Rc<[u8]> {
         if self.plan.is_keyed() {
             return self.changed(bytes, 0);
@@ -458,7 +459,7 @@ impl World {
         self.changed(bytes, crate::limits::DATAGRAM_HEADER_BYTES)
     }
 
-    /// Changes a bit from `first` on.
+    /// Flips one random bit at or after byte `first`.
     pub(super) fn changed(&mut self, bytes: &Rc<[u8]>, first: usize) -> Rc<[u8]> {
         self.coverage.hit("corrupted", 1);
         let mut changed = bytes.to_vec();
@@ -505,11 +506,11 @@ impl World {
     }
 }
 
-/// The stamp that a status echoes.
+/// The timestamp that a status message echoes.
 fn echo(bytes: &[u8]) -> Option<Nanos> {
     let (header, kind, body) = parse(bytes, GROUP).ok()?;
     let (status, _) = StatusBody::read_from_prefix(body).ok()?;
-    // What is passed on for a client speaks of that client's clock.
+    // A status that is forwarded for a client echoes that client's clock.
     let own = kind == DatagramKind::Status && header.flags & FLAG_LANE == 0;
     own.then_some(Nanos(status.echo.get()))
 }

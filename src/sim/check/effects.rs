@@ -1,4 +1,9 @@
-//! Timers fire once, when due and while pending; events come out in order, none skipped, whoever leads.
+//! Checks timers and service events.
+//!
+//! # Invariants
+//!
+//! * `timers`: a timer fires only while it is pending and due, and therefore only once.
+//! * `events`: no service event is skipped, and each has the same bytes on every node.
 
 use std::collections::BTreeMap;
 
@@ -7,15 +12,15 @@ use crate::sim::coverage::Coverage;
 use crate::sim::machine::Process;
 use crate::types::{Nanos, NodeId};
 
-/// Whoever takes events says so this often, of moments cut into milliseconds.
+/// The consumer acknowledges events during one millisecond in this many.
 const TAKES_EVERY: u64 = 8;
 
-/// What came out, and how far it was taken.
+/// The service events delivered so far, and the last one that the consumer acknowledged.
 #[derive(Default)]
 pub(super) struct Effects {
     events: BTreeMap<u64, Vec<u8>>,
     taken: u64,
-    /// Who handed out last.
+    /// The node that delivered the last event.
     from: Option<NodeId>,
     fired: BTreeMap<usize, u64>,
 }

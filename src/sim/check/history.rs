@@ -1,7 +1,18 @@
-//! What clients were told, against what took effect.
+//! Checks client replies against the order in which commands were applied.
 //!
-//! A command's answer is its place in the one order of all commands, so the history is linearizable if and only if the places
-//! agree with that order, and no request that began after another had ended has an earlier place.
+//! A command's reply is its index (its *place*) in the applied order. The history is therefore
+//! linearizable if and only if the indexes match that order, and no request that began after
+//! another had ended has an earlier index.
+//!
+//! # Invariants
+//!
+//! * `applied_order`, `state_hash`: all nodes apply the same commands in the same order and reach the
+//!   same state (Raft §5.4.3).
+//! * `applied_twice`, `linearizable`: commands apply once, and replies are linearizable (Raft §8).
+//! * `answered_too_early`: a reply describes only commands that have been applied.
+//! * `wrong_answer`: a client's commands are answered once and in order, and a refused one has no effect.
+//! * `acknowledged_lost`: at the end, every member has applied every acknowledged command.
+//! * `cluster_time`: cluster time never decreases within a process instance.
 
 use core::sync::atomic::Ordering::Relaxed;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,26 +23,26 @@ use crate::sim::client::{Ended, Told};
 use crate::sim::ledger::Ledger;
 use crate::types::{Nanos, NodeId, Sequence, Timestamp};
 
-/// By entry: a node's own hash, and those of the others.
+/// By sequence: a node's own state hash, and the hashes that its peers reported.
 type Hashes = BTreeMap<u64, (Option<u64>, BTreeMap<NodeId, u64>)>;
 
 /// The history of all clients.
 pub(super) struct History {
-    /// Whose hashes make a majority.
+    /// The nodes whose hashes count towards a majority.
     voters: Vec<NodeId>,
-    /// Commands in the order in which they took effect, and the same as a set.
+    /// Commands in applied order. `known` holds the same commands as a set.
     order: Vec<u64>,
     known: BTreeSet<u64>,
-    /// Of `order`, how many each node has applied in its present life.
+    /// By node: how many commands of `order` its current process instance has applied.
     applied: Vec<usize>,
     hashes: BTreeMap<u64, (u64, usize)>,
     hashed: Vec<u64>,
-    /// Places that were answered: by the time of the answer, the number of commands known to have taken effect.
+    /// For each reply: its time, and the highest command count that any client knew by then.
     told: Vec<(Nanos, u64)>,
     acknowledged: BTreeMap<u64, u64>,
-    /// By node: cluster time as last seen there.
+    /// By node: the last observed cluster time.
     times: Vec<Timestamp>,
-    /// By node whose service was made to go another way: what it shared since, and what others told it.
+    /// By node: the hashes seen since its service was made to diverge, if it was.
     diverged: Vec<Option<Hashes>>,
 }
 
@@ -51,22 +62,22 @@ impl History {
         }
     }
 
-    /// Others vote now.
+    /// Replaces the set of voters.
     pub(super) fn configured(&mut self, voters: Vec<NodeId>) {
         self.voters = voters;
     }
 
-    /// Commands that took effect.
+    /// The number of applied commands.
     pub(super) fn commands(&self) -> u64 {
         self.order.len() as u64
     }
 
-    /// The command at this place.
+    /// The command at this index of the applied order.
     pub(super) fn at(&self, place: u64) -> Option<u64> {
         self.order.get(place as usize).copied()
     }
 
-    /// Commands that somebody had been told of before `time`.
+    /// The highest command count that any client had learned before `time`.
     pub(super) fn known_before(&self, time: Nanos) -> u64 {
         let before = self.told.partition_point(|(at, _)| *at < time);
         before.checked_sub(1).map_or(0, |index| self.told[index].1)
@@ -136,7 +147,7 @@ impl History {
         Ok(())
     }
 
-    /// Compares the hash that a node's core shares.
+    /// Compares the state hash that a node's core publishes with those of the other nodes.
     pub(super) fn hash(&mut self, node: usize, shared: &Shared) -> Checked {
         let words = shared.words();
         let (sequence, hash) = (words.hash_sequence.load(Relaxed), words.state_hash.load(Relaxed));
@@ -193,7 +204,7 @@ impl History {
             }
         };
         let known = self.known_before(ended.sent_at);
-        // A command takes a place above all that was known when it was sent; a count reaches at least as far.
+        // A command is ordered after all commands known when it was sent; a query counts at least those.
         let least = match ended.told {
             Told::Placed { .. } => known + 1,
             _ => known,
@@ -207,13 +218,13 @@ impl History {
         Ok(())
     }
 
-    /// Somebody was told that so many commands had taken effect.
+    /// Records that a client has learned that `reached` commands were applied.
     pub(super) fn told(&mut self, now: Nanos, reached: u64) {
         let highest = self.told.last().map_or(0, |(_, reached)| *reached);
         self.told.push((now, highest.max(reached)));
     }
 
-    /// Everything that was acknowledged has its place still, on every node of the group.
+    /// Checks that every member has applied every acknowledged command at its reported index.
     pub(super) fn finish(&self, belongs: impl Fn(usize) -> bool) -> Checked {
         let applied = || self.applied.iter().enumerate().filter(|(node, _)| belongs(*node));
         let whole = applied().map(|(_, applied)| *applied as u64).min().unwrap_or(0);

@@ -1,4 +1,18 @@
-//! Who leads, who voted for whom, and that nobody goes back.
+//! Election checkers (Raft §5.2). A leadership, the pair (generation, term), replaces Raft's term.
+//!
+//! # Invariants
+//!
+//! * `one_leader`: each leadership has at most one leader.
+//! * `one_vote`: a vote is durable before it is sent. A node votes once per leadership, unless it
+//!   was stateless or its disk was wiped.
+//! * `elected`: a leader has the votes of a majority of clean voters, or the votes of all voters
+//!   with none or all of them stateless. Raft has only the first case.
+//! * `never_leads`: only an electable node becomes leader.
+//! * `fence`: the core's fence and the durable leadership never decrease. The core is fenced before
+//!   a vote is sent, and before a leadership is persisted unless the write is a reservation.
+//! * `one_generation`: leaders and members stay in the bootstrap generation, or in one that a node
+//!   opened by continuing alone.
+//! * `check_quorum`: a leader does not claim a quorum after two leader timeouts without one.
 
 use std::collections::BTreeMap;
 
@@ -11,46 +25,46 @@ use crate::sim::members::Voters;
 use crate::sim::plan::Plan;
 use crate::types::{Generation, Leadership, Nanos, NodeId};
 
-/// One leader for each term of each generation; one vote; fences only rise.
+/// The leaders, votes and fences observed so far.
 pub(super) struct Leaderships {
     plan: Plan,
     leaders: BTreeMap<Leadership, usize>,
     generation: Option<Generation>,
-    /// Those in which one of two went on alone.
+    /// Generations that a node opened by continuing alone.
     opened: Vec<Generation>,
     nodes: Vec<Node>,
 }
 
-/// A vote that is durable.
+/// A durable vote.
 #[derive(Clone, Copy)]
 struct Given {
     to: NodeId,
-    /// As what it was given.
+    /// The voter status when the vote was first cast.
     first: Standing,
-    /// As what it can have been told since: who has been admitted may say it again.
+    /// The best voter status with which it may have been sent: an admitted node may repeat its vote.
     best: Standing,
 }
 
 #[derive(Clone, Default)]
 struct Node {
-    /// Newest leadership that is durable there.
+    /// The newest durable leadership.
     promised: Leadership,
-    /// The vote in it was made durable ahead of the fence.
+    /// The vote in `promised` was persisted before the fence, as a reservation.
     ahead: bool,
-    /// For whom it voted, and what its word was worth.
+    /// The node's vote in each leadership.
     votes: BTreeMap<Leadership, Given>,
-    /// Votes in terms in which it had voted with a disk that it has no more.
+    /// Second votes in leaderships in which the node had voted before its disk was wiped.
     again: Vec<(Leadership, Given)>,
-    /// It is part of a group that was founded, and has not forgotten it.
+    /// The node belongs to a bootstrapped cluster and still has its state.
     member: bool,
-    /// Its votes up to here were on a disk that it has no more.
+    /// Votes up to this leadership were on a disk that has been wiped.
     wiped_at: Leadership,
-    /// The core's fence in this life.
+    /// The core's fence in the current process instance.
     fence: Leadership,
-    /// Since when it leads, as its core sees it, and when datagrams of each other node last arrived there.
+    /// Since when the core has claimed a quorum. `heard` has the newest send time that each peer echoed.
     leads_since: Option<Nanos>,
     heard: Vec<Nanos>,
-    /// By the list that it went by then.
+    /// The voters at the last observation.
     voters: Voters,
 }
 
@@ -67,12 +81,12 @@ impl Leaderships {
         }
     }
 
-    /// The configuration is another one.
+    /// Adopts a changed configuration.
     pub(super) fn configured(&mut self, plan: &Plan) {
         self.plan = plan.clone();
     }
 
-    /// The core's fence never falls.
+    /// Checks that the core's fence never decreases.
     pub(super) fn fence(&mut self, node: usize, observed: &Observation) -> Checked {
         let known = &mut self.nodes[node];
         if observed.fence < known.fence {
@@ -83,7 +97,7 @@ impl Leaderships {
         Ok(())
     }
 
-    /// Takes note of leaders; returns whether this one is new.
+    /// Checks and records a leader. Returns whether its leadership is new.
     pub(super) fn role(
         &mut self,
         node: usize,
@@ -119,7 +133,8 @@ impl Leaderships {
         }
     }
 
-    /// It has the durable votes of a quorum that has forgotten nothing; or every voter's, none or all of them without state.
+    /// Checks that `node` has durable votes from a majority of clean voters, or from all voters with
+    /// none or all of them stateless.
     fn elected(&self, node: usize, leadership: Leadership, voters: Voters) -> Checked {
         let vote = |voter: &Node| {
             let again =
@@ -144,10 +159,10 @@ impl Leaderships {
         Err(Violation::new("elected", text))
     }
 
-    /// The node has forgotten everything.
+    /// Records that the node's disk was replaced.
     pub(super) fn wiped(&mut self, node: usize) {
         let known = &mut self.nodes[node];
-        // What it promised in another founding is no word of this group's.
+        // Hard state from another bootstrap does not bind the node in this cluster.
         let ours = self.opened.contains(&known.promised.generation);
         if ours || self.generation.is_none_or(|of| of == known.promised.generation) {
             known.wiped_at = known.wiped_at.max(known.promised);
@@ -157,13 +172,14 @@ impl Leaderships {
         known.fence = Leadership::default();
     }
 
-    /// A core has got an answer to what it sent at `now`.
+    /// Records that `node` received from `from` an echo of a timestamp that it sent at `now`.
     pub(super) fn heard(&mut self, now: Nanos, node: usize, from: usize) {
         let known = &mut self.nodes[node].heard[from];
         *known = now.max(*known);
     }
 
-    /// A leader that hears no quorum for longer than its time-out says so: an echo cannot have come without a datagram.
+    /// Checks that a leader stops claiming a quorum within two leader timeouts of the last echoes
+    /// from a majority.
     pub(super) fn quorum(
         &mut self,
         now: Nanos,
@@ -199,7 +215,7 @@ impl Leaderships {
             let text = format!("node {node} promised {to}, its core is fenced at {}", known.fence);
             return Err(Violation::new("fence", text));
         }
-        // Who is part of one founding has no part in another.
+        // A member of one bootstrap must not join another.
         let other = to.generation != known.promised.generation;
         if known.member && other && !self.opened.contains(&to.generation) {
             let text = format!("node {node}, which promised {}, promises {to}", known.promised);
@@ -218,7 +234,8 @@ impl Leaderships {
         known.vote(node, to, promise.vote, by)
     }
 
-    /// A vote is sent only when it is durable, and the core takes nothing older any more.
+    /// Checks that a vote is sent only after it is durable and the core is fenced. Returns whether
+    /// the vote had been reserved.
     pub(super) fn votes(
         &mut self,
         node: usize,
@@ -247,7 +264,8 @@ impl Leaderships {
         Ok(known.ahead && known.promised == of)
     }
 
-    /// What is on its disk may be more than it said: the power went while it wrote.
+    /// Checks the recovered hard state. It may be newer than the last one reported, if the power
+    /// failed during a write.
     pub(super) fn started(&mut self, node: usize, started: &Started) -> Checked {
         let &Started { fence, vote, provisional, stateless, .. } = started;
         self.opened.extend(started.opened.iter().map(|opened| opened.generation));
@@ -273,7 +291,7 @@ impl Node {
     fn vote(&mut self, node: usize, of: Leadership, vote: Option<NodeId>, by: Standing) -> Checked {
         let Some(vote) = vote else { return Ok(()) };
         if of <= self.wiped_at && self.votes.contains_key(&of) {
-            // It cannot know. Whether two lead by it is for `one_leader` to say.
+            // The node cannot know its earlier vote. `one_leader` detects two leaders, if they result.
             self.again.push((of, Given { to: vote, first: by, best: by }));
             return Ok(());
         }

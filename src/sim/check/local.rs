@@ -1,4 +1,12 @@
-//! What readers were told by nodes, each of its own state, against what took effect and who was told so when.
+//! Checks local reads, which any node answers from its own state, against the command history.
+//!
+//! # Invariants
+//!
+//! * `local_answer`: an answer shows a prefix of the applied order, the same one for the same entry.
+//! * `local_lag`: an answer is as fresh as the reader required and as the node stated.
+//! * `local_demand`: an answer includes the required entry, and a node that has that entry does not
+//!   refuse the read for lacking it.
+//! * `local_backward`: the answers of one process instance to one reader never go back.
 
 use std::collections::BTreeMap;
 
@@ -9,19 +17,19 @@ use crate::service::Rejection;
 use crate::sim::reader::Read;
 use crate::types::{Nanos, Sequence};
 
-/// A clock of the world runs too fast or too slow by so little that a time differs by less than one part in so many.
+/// Simulated clocks drift by less than one part in this many.
 const DRIFT: u64 = 1_000;
 
-/// What all readers were told.
+/// The states that local reads have returned.
 #[derive(Default)]
 pub(super) struct Locals {
-    /// By entry: commands that had taken effect with it, and the last of them.
+    /// By sequence: the number of commands applied up to that entry, and the last of them.
     states: BTreeMap<Sequence, (u64, u64)>,
 }
 
 impl Locals {
-    /// A question has ended. `life` is that of the node's process now; all that anybody was told before `certain` is in the
-    /// answer, as the node says.
+    /// Checks a finished read. `life` is the node's current process instance. The node claims that
+    /// the answer includes everything acknowledged before `certain`.
     pub(super) fn ended(
         &mut self,
         history: &History,
@@ -35,7 +43,7 @@ impl Locals {
             (ReadOutcome::Behind, Some(lag)) if lag.sequence >= asked.demand.at_least => {
                 return fail("local_demand", "it holds what it refuses");
             }
-            // One of two voters keeps its log until it learns that the other continued as agreed.
+            // One of two voters keeps its log until it learns that the designated primary continued alone.
             (ReadOutcome::Rejected { code }, _) if code == Rejection::DIVERGED.0 => return Ok(()),
             (ReadOutcome::Rejected { .. } | ReadOutcome::TooLong, _) => {
                 return fail("local_answer", "no question is one to be rejected");
@@ -114,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn each_claim_that_is_not_so_is_noticed() {
+    fn each_false_claim_is_a_violation() {
         let sequence = |number| {
             move |read: &mut Read| read.lag.as_mut().expect("there").sequence = Sequence(number)
         };

@@ -1,4 +1,24 @@
-//! The logs of the nodes, frame by frame, and the one log that is committed.
+//! Log checkers. They shadow each node's log frame by frame, and build the one committed log.
+//!
+//! # Invariants
+//!
+//! * `log_matching`: frames with the same term and end position have the same checksum chain
+//!   (Raft §5.3).
+//! * `committed_changed`: all nodes agree on the committed entries (Raft §5.4.3).
+//! * `committed_cut`: no node truncates an entry that it knows to be committed, or that was
+//!   committed in a leadership up to its fence.
+//! * `committed_on_a_quorum`: a majority holds a newly committed entry at the configured durability
+//!   level. Unlike in Raft, that level may be `memory`.
+//! * `own_term_commit`: a leader advances the commit position only to an entry of its own term
+//!   (Raft §5.4.2).
+//! * `leader_completeness`: a new leader has all entries committed in older leaderships (Raft §5.4).
+//! * `fence`: after a fence, a log does not grow until the node has a role or starts a log sync.
+//! * `durable_lost`: a restart keeps all synced entries, unless the files were damaged and the node
+//!   starts as provisional.
+//! * `promise_lost`: a node that lost acknowledged entries starts as provisional.
+//! * `readmitted_early`: a readmitted node has synced all that was committed when it returned.
+//! * `snapshot_committed`: an installed snapshot ends at a committed entry.
+//! * `cut_kept`: every truncation is reported, and its bytes are saved in quarantine.
 
 use std::collections::BTreeMap;
 
@@ -14,64 +34,66 @@ use crate::sim::members::Voters;
 use crate::sim::plan::Plan;
 use crate::types::{Chain, CutEpoch, Incarnation, Leadership, Nanos, Position, Term};
 
-/// Log matching, commitment, durability and promises.
+/// Shadow copies of all nodes' logs and of the committed log.
 pub(super) struct Logs {
     plan: Plan,
     nodes: Vec<Node>,
     /// Ends of all committed frames.
     committed: Vec<Predecessor>,
-    /// In which leaderships, and how many were committed at the end of each.
+    /// Each leadership that committed entries, with the length of `committed` after its last commit.
     committed_in: Vec<(Leadership, usize)>,
-    /// When each of them was.
+    /// The time at which each entry of `committed` was committed.
     committed_at: Vec<Nanos>,
-    /// How long the first committed entry that an observer lacked had been so, at most, ns.
+    /// The longest time that a following observer lacked a committed entry, in nanoseconds.
     pub(super) observer_lag_ns: u64,
-    /// The chain at the end of each frame ever seen, and whose it was first.
+    /// The checksum chain at the end of every frame seen, and the first node that had the frame.
     chains: BTreeMap<(Term, Position), (Chain, usize)>,
 }
 
 struct Node {
-    /// Ends of the frames of its log, whatever became of them later.
+    /// The end of each frame in the node's log, starting with the genesis position.
     ends: Vec<Predecessor>,
-    /// What of `ends` a power loss took: how many frames were left, and the ends of the others. What it acknowledged of them
-    /// may still be on its way, and counts; that it has forgotten them is known, and bars it from voting.
+    /// The frames lost to a power loss or wipe: the index of the first, and their ends. Their
+    /// acknowledgements may still be in flight and count for commit. That is safe because the node
+    /// restarts as provisional or stateless.
     forgotten: (usize, Vec<Predecessor>),
-    /// How much of them was durable: the disk is another one now.
+    /// The position up to which the lost frames had been synced, if the disk was wiped or damaged.
     durable_then: Position,
     cut_epoch: CutEpoch,
-    /// Of `ends`, how many are known to be committed.
+    /// How many of `ends` the node knows to be committed.
     committed: usize,
-    /// In force when it was last looked at.
+    /// The durability policy at the last observation.
     durability: Durability,
-    /// What its core was told is on its disk, and what it may have promised.
+    /// The synced position known to the core. `promised` is the highest that it may have acknowledged.
     durable: Position,
     promised: Position,
-    /// Its life as a voter, and what was committed when that began.
+    /// The node's incarnation. `committed_then` is the length of the committed log when it began.
     incarnation: Incarnation,
     committed_then: usize,
-    /// The newest fence that its core was told of in this life, and the one when it was last told to take over a log.
+    /// The newest fence sent to the core of this process. `pull_fence` is its value at the start of
+    /// the last log sync.
     fence_sent: Leadership,
     pull_fence: Option<Leadership>,
-    /// Its fence when it was last looked at.
+    /// The core's fence at the last observation.
     fence_seen: Leadership,
-    /// If nothing may have grown its log since: that fence, and where the log ended when it was first seen.
+    /// The fence and the tail when that fence was first observed, if the log was not allowed to grow.
     fenced_at: Option<(Leadership, Position)>,
     cuts: Cuts,
 }
 
-/// Cuts in this life of a process.
+/// The truncations of one process instance.
 #[derive(Default)]
 struct Cuts {
-    /// Done, with the number of each.
+    /// The epoch of each completed truncation.
     done: Vec<CutEpoch>,
-    /// Told: from where to where.
+    /// The range of each reported truncation.
     told: Vec<(Position, Position)>,
     looked_at: usize,
-    /// The fence under which the one that is under way began.
+    /// The fence under which the current truncation began.
     fence: Option<Leadership>,
 }
 
-/// For each role the lower of the two rungs.
+/// The weaker of two durability levels, for each role.
 fn looser(one: Durability, other: Durability) -> Durability {
     let follower = one.follower.min(other.follower);
     Durability { leader: one.leader.min(other.leader), follower }
@@ -107,7 +129,7 @@ impl Logs {
         }
     }
 
-    /// The configuration is another one.
+    /// Adopts a changed configuration.
     pub(super) fn configured(&mut self, plan: &Plan) {
         self.plan = plan.clone();
     }
@@ -121,12 +143,12 @@ impl Logs {
         self.nodes[node].ends.iter().find(|end| end.position == position).copied()
     }
 
-    /// Entries committed.
+    /// The number of committed entries.
     pub(super) fn committed(&self) -> u64 {
         self.committed.len() as u64 - 1
     }
 
-    /// Takes note of what a core has appended, cut and committed.
+    /// Records and checks what a core has truncated, appended and committed since its last step.
     pub(super) fn follow(
         &mut self,
         now: Nanos,
@@ -157,8 +179,8 @@ impl Logs {
         Ok(())
     }
 
-    /// What a node cut, fenced to `fence`. Who follows the leader of an older leadership still may cut what a newer one has
-    /// committed without it, if it does not know.
+    /// Checks a truncation made under `fence`. A follower of an older leadership may truncate an entry
+    /// that a newer leadership has committed, provided that it does not know of the commit.
     fn cut(&mut self, node: usize, core: &SimCore, fence: Leadership) -> Checked {
         let log = core.log();
         let known = &mut self.nodes[node];
@@ -195,8 +217,8 @@ impl Logs {
         if end.position == observed.tail.position {
             return Ok(());
         }
-        // What was asked for before a fence is not taken after it. One step may append (a leader's change of the
-        // durability, say) and fence behind that: what the fence reports has it then.
+        // Data requested before a fence must not be appended after it. One step may append (a
+        // durability change, for example) and then fence; the fence reply then includes that entry.
         let fenced_before = observed.fence == known.fence_seen;
         let pulls = known.pull_fence.is_some_and(|at| at >= observed.fence);
         if observed.doing == Doing::Idle && fenced_before && !pulls {
@@ -276,11 +298,11 @@ impl Logs {
         self.newly_committed(node, observed, voters)
     }
 
-    /// `node` is the first to know: it has counted.
+    /// Checks the commit rule. `node` is the first to report this commit, so it counted the quorum.
     fn newly_committed(&self, node: usize, observed: &Observation, voters: Voters) -> Checked {
         let index = self.committed.len() - 1;
         let end = self.committed[index];
-        // An entry that changes it may be committed and applied in one step.
+        // An entry that changes the durability may be committed and applied in one step.
         let rungs = looser(self.nodes[node].durability, observed.durability);
         let holds = |other: &usize| self.holds(*other, node, index, rungs);
         let held = (0..self.nodes.len()).filter(|&n| voters.has(n)).filter(holds).count();
@@ -295,7 +317,7 @@ impl Logs {
         Ok(())
     }
 
-    /// Whether a node holds a committed entry as its rung of the ladder asks.
+    /// Whether `other` holds the committed entry `index` at the durability level of its role.
     fn holds(&self, other: usize, leader: usize, index: usize, durability: Durability) -> bool {
         let rung = if other == leader { durability.leader } else { durability.follower };
         let (known, end) = (&self.nodes[other], self.committed[index]);
@@ -308,8 +330,8 @@ impl Logs {
         there && (rung == Rung::Memory || known.durable >= end.position)
     }
 
-    /// A new leader's log holds everything that was committed in older leaderships. One that is elected late may lack what was
-    /// committed in a newer one: no quorum listens to it any more.
+    /// Checks that a new leader has everything committed in older leaderships. A leader that is
+    /// elected late may lack entries of a newer leadership, but no quorum follows it any more.
     pub(super) fn leader_is_complete(&self, node: usize, leadership: Leadership) -> Checked {
         let older = self.committed_in.iter().filter(|(of, _)| *of < leadership);
         let Some(index) = older.map(|(_, count)| count - 1).max() else { return Ok(()) };
@@ -328,7 +350,7 @@ impl Logs {
         known.fence_sent = known.fence_sent.max(to);
     }
 
-    /// Within one step: what the core says of its log at a fence is all that it has after it.
+    /// Checks that the core appended nothing after its fence reply within the same step.
     pub(super) fn ended_at_fence(
         &mut self,
         node: usize,
@@ -346,7 +368,8 @@ impl Logs {
         }
     }
 
-    /// What a core's answer to a fence says of its log holds, until it has a role or takes over a log again.
+    /// Checks that the log has not grown past a fence reply, unless the node has since taken a role
+    /// or started a log sync.
     pub(super) fn fenced(
         &self,
         node: usize,
@@ -372,7 +395,7 @@ impl Logs {
         self.nodes[node].cuts.told.push((from, to));
     }
 
-    /// Every cut was told, and what was cut is in a file of its own.
+    /// Checks that every truncation was reported and has its own quarantine file of the right size.
     pub(super) fn cuts_are_kept(&mut self, node: usize, disk: &MemoryDisk) -> Checked {
         let cuts = &mut self.nodes[node].cuts;
         while let Some(epoch) = cuts.done.get(cuts.looked_at) {
@@ -382,7 +405,7 @@ impl Logs {
             };
             cuts.looked_at += 1;
             let stem = format!("quarantine/{:08x}-{:016x}-{:016x}", epoch.0, from.0, to.0);
-            // A number stands behind it where an attempt that was broken off left a file.
+            // The name has a numeric suffix if an interrupted attempt left a file.
             let names = disk.list().unwrap_or_default().into_iter();
             let name = names.filter(|name| name.starts_with(&stem)).max_by_key(String::len);
             let kept =
@@ -395,7 +418,7 @@ impl Logs {
         Ok(())
     }
 
-    /// A node that may have forgotten something is a voter again: what was committed when it came back is on its disk.
+    /// Checks that a readmitted node has synced everything that was committed when it returned.
     pub(super) fn readmitted(&self, node: usize) -> Checked {
         let known = &self.nodes[node];
         let end = self.committed[known.committed_then - 1];
@@ -407,11 +430,12 @@ impl Logs {
         Err(Violation::new("readmitted_early", text))
     }
 
-    /// The node has forgotten everything.
+    /// Resets the shadow log of a node whose disk was replaced.
     pub(super) fn wiped(&mut self, node: usize) {
         let known = &mut self.nodes[node];
         let had = known.ends.split_off(1);
-        // Wiped twice: it had nothing in between, and what it said before that may be on its way still.
+        // After a second wipe with an empty log, acknowledgements from before the first one may
+        // still be in flight.
         let (forgotten, durable_then) = if had.is_empty() {
             (core::mem::take(&mut known.forgotten), known.durable_then)
         } else {
@@ -436,7 +460,7 @@ impl Logs {
         };
     }
 
-    /// A snapshot of another node has taken the place of the log: it is of what is committed, and goes further.
+    /// Checks that a snapshot from a peer ends at a committed entry, at or after the node's own commit.
     fn installed(&mut self, node: usize, position: Position) -> Checked {
         let Some(index) = self.committed.iter().position(|end| end.position == position) else {
             let text =
@@ -455,14 +479,15 @@ impl Logs {
         Ok(())
     }
 
-    /// What came back after a crash: a prefix, with everything that was durable, or it is known that it may not be.
+    /// Checks a recovered log. It must be a prefix of the previous log and contain all synced and
+    /// acknowledged entries, unless the node knows that it may have lost some.
     pub(super) fn started(&mut self, node: usize, started: &Started) -> Checked {
         if let Some(position) = started.installed {
             self.installed(node, position)?;
         }
         let known = &mut self.nodes[node];
         if let Some(opened) = &started.opened {
-            // It had stopped in order before it wrote these.
+            // The node stopped cleanly before it wrote the new generation's entries.
             if known.ends.last() != Some(&opened.behind) {
                 let text = format!("node {node} stopped at {:?}, {opened:?}", known.ends.last());
                 return Err(Violation::new("durable_lost", text));
@@ -474,8 +499,8 @@ impl Logs {
             let text = format!("node {node} came back with {tail:?}, which it never had");
             return Err(Violation::new("durable_lost", text));
         };
-        // Damage to entries that no seal makes certain looks like a torn write, and the node starts
-        // as provisional. A truncated or lost segment may leave no bytes to cut.
+        // Damage to entries that no seal covers looks like a torn write, and the node starts as
+        // provisional. A truncated or lost segment may leave no torn bytes to remove.
         let noticed = started.torn || started.rolled_back || self.plan.host_faults;
         let admits_loss = started.rotted && noticed && started.provisional;
         if started.rolled_back && !started.rotted && !started.stateless {
@@ -494,7 +519,7 @@ impl Logs {
             );
             return Err(Violation::new("promise_lost", text));
         }
-        // One that comes back while it is provisional has promised nothing since.
+        // A node that was already provisional keeps its incarnation and its readmission target.
         if started.provisional
             && core::mem::replace(&mut known.incarnation, started.incarnation)
                 != started.incarnation
@@ -502,7 +527,7 @@ impl Logs {
             known.committed_then = self.committed.len();
         }
         let forgotten = known.ends.split_off(last + 1);
-        // What was wiped before is forgotten still.
+        // A stateless node with an empty log keeps the record of its earlier wipe.
         if !started.stateless || !forgotten.is_empty() {
             known.forgotten = (last + 1, if started.provisional { forgotten } else { Vec::new() });
             known.durable_then = if admits_loss { known.durable } else { Position(0) };
@@ -513,7 +538,7 @@ impl Logs {
         (known.fence_sent, known.pull_fence) = (started.fence, None);
         (known.fence_seen, known.fenced_at) = (started.fence, None);
         known.cuts = Cuts::default();
-        // Recovery numbers no cuts of its own; the core's count goes on from the node state.
+        // Recovery does not advance the cut epoch; the core continues from the node state.
         known.cut_epoch = started.cut_epoch;
         Ok(())
     }

@@ -1,4 +1,18 @@
-//! What must always hold, looked at after every step of every thread. One file for each kind of promise.
+//! The safety checkers. The simulator reports thread steps and client replies to `Checks`, which
+//! passes them to one submodule per family of properties.
+//!
+//! # Invariants
+//!
+//! Four of the five properties in Figure 3 of the Raft paper have direct checkers:
+//!
+//! * Election Safety: `one_leader`, `one_vote` and `elected`, in `leadership.rs`.
+//! * Log Matching: `log_matching`, in `log.rs`.
+//! * Leader Completeness: `leader_completeness`, in `log.rs`.
+//! * State Machine Safety: `committed_changed` in `log.rs`; `applied_order` and `state_hash` in
+//!   `history.rs`.
+//!
+//! Each submodule lists its further invariants. Most checks are suspended after a forced recovery,
+//! which may lose committed entries.
 
 mod commands;
 mod effects;
@@ -31,10 +45,10 @@ use crate::link::{Promise, Shared};
 use crate::replica::Observation;
 use crate::types::{Leadership, Nanos, NodeId, Position, Sequence};
 
-/// A promise that was broken.
+/// A violated property.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Violation {
-    /// Which checker says so.
+    /// The name of the checker that detected it.
     pub checker: &'static str,
     /// What happened.
     pub text: String,
@@ -45,17 +59,17 @@ impl Violation {
         Self { checker, text }
     }
 
-    /// The group does not come back to work.
+    /// The cluster did not recover in time.
     pub(super) fn liveness(text: String) -> Self {
         Self::new("liveness", text)
     }
 
-    /// A leader that is heard was given up.
+    /// A follower abandoned a leader that it could still hear.
     pub(super) fn deposed(text: String) -> Self {
         Self::new("heard_leader_deposed", text)
     }
 
-    /// A node has believed what it should not have, if it has.
+    /// Fails if `wrong` describes a forged or replayed datagram that a node accepted.
     pub(super) fn keyed(wrong: Option<String>) -> Result<(), Self> {
         wrong.map_or(Ok(()), |text| Err(Self::new("keyed", text)))
     }
@@ -69,7 +83,7 @@ impl Violation {
         )
     }
 
-    /// A node does not come back.
+    /// A node failed to restart.
     pub(super) fn recovery(text: String) -> Self {
         Self::new("recovery", text)
     }
@@ -130,9 +144,9 @@ pub(super) struct Checks {
     commands: Commands,
     locals: Locals,
     effects: Effects,
-    /// Nothing is checked any more.
+    /// Checks are suspended, because the quorum was lost permanently.
     rests: bool,
-    /// The node whose log holds after a forced recovery. That log is still checked for repeats.
+    /// The survivor of a forced recovery. Its log is still checked for duplicate commands.
     survivor: Option<usize>,
 }
 
@@ -157,7 +171,7 @@ impl Checks {
         }
     }
 
-    /// The core of `node` has done a step.
+    /// Runs the leadership, log and state checks after a step of the core of `node`.
     pub(super) fn core_stepped(
         &mut self,
         now: Nanos,
@@ -185,7 +199,7 @@ impl Checks {
         self.history.hash(node, shared)
     }
 
-    /// What the service did besides commands, after a step of the core of `node`.
+    /// Checks timers and service events after a step of the core of `node`.
     pub(super) fn effects(
         &mut self,
         node: usize,
@@ -199,12 +213,12 @@ impl Checks {
         self.effects.look(node, now, process, coverage)
     }
 
-    /// The core of `node` has got an answer of another one to what it sent at `now`.
+    /// Records that `node` received from `from` an echo of a timestamp that it sent at `now`.
     pub(super) fn heard(&mut self, now: Nanos, node: usize, from: usize) {
         self.leaderships.heard(now, node, from);
     }
 
-    /// Control of `node` made this durable.
+    /// Checks the hard state that `node` has just persisted, with voter status `by`.
     pub(super) fn promised(&mut self, node: usize, promise: &Promise, by: Standing) -> Checked {
         if self.rests {
             return Ok(());
@@ -215,12 +229,12 @@ impl Checks {
         self.leaderships.promised(node, promise, by)
     }
 
-    /// Control of `node` tells its core to fence.
+    /// Records that the control thread of `node` has asked its core to fence.
     pub(super) fn fence_sent(&mut self, node: usize, to: Leadership) {
         self.logs.fence_sent(node, to);
     }
 
-    /// The core of `node` says that it was fenced, and where its log ended then.
+    /// Checks the tail in a fence reply against the log at the end of the step that fenced.
     pub(super) fn ended_at_fence(
         &mut self,
         node: usize,
@@ -233,7 +247,7 @@ impl Checks {
         self.logs.ended_at_fence(node, at, tail)
     }
 
-    /// Control of `node` reads its core's answer to a fence: up to where its log went then. It has got to `now` since.
+    /// Checks the tail in a fence reply against `now`, the core's state when control reads the reply.
     pub(super) fn fenced(
         &self,
         node: usize,
@@ -246,17 +260,17 @@ impl Checks {
         self.logs.fenced(node, answer, now)
     }
 
-    /// Control of `node` tells its core to take over a log.
+    /// Records that the control thread of `node` has asked its core to start a log sync.
     pub(super) fn take_over(&mut self, node: usize) {
         self.logs.take_over(node);
     }
 
-    /// The core of `node` says that it cuts.
+    /// Records a truncation event from the core of `node`.
     pub(super) fn cut_told(&mut self, node: usize, from: Position, to: Position) {
         self.logs.cut_told(node, from, to);
     }
 
-    /// Every cut of `node` was told, and what was cut is kept.
+    /// Checks that every truncation on `node` was reported and saved in quarantine.
     pub(super) fn cuts_are_kept(&mut self, node: usize, disk: &MemoryDisk) -> Checked {
         if self.rests {
             return Ok(());
@@ -264,7 +278,7 @@ impl Checks {
         self.logs.cuts_are_kept(node, disk)
     }
 
-    /// The configuration of all nodes is another one.
+    /// Adopts a changed configuration for all nodes.
     pub(super) fn configured(&mut self, plan: &Plan) {
         self.plan = plan.clone();
         self.leaderships.configured(plan);
@@ -272,49 +286,50 @@ impl Checks {
         self.history.configured(voters(plan));
     }
 
-    /// A quorum is lost for good: earlier guarantees are void, and the log of `survivor` holds.
+    /// Suspends the checks after a permanent quorum loss. The log of `survivor` is authoritative.
     pub(super) fn rest(&mut self, survivor: usize) {
         (self.rests, self.survivor, self.commands) = (true, Some(survivor), Commands::default());
     }
 
-    /// Whether `node` knows entries as committed that `other` does not have.
+    /// Whether `other` lacks entries that `node` knows to be committed.
     pub(super) fn knows_more(&self, node: usize, other: usize) -> bool {
         self.logs.knows_more(node, other)
     }
 
-    /// The end at `position` of an entry that `node` had when they were last looked at.
+    /// The frame boundary at `position` in the last observed log of `node`.
     pub(super) fn end_at(&self, node: usize, position: Position) -> Option<Predecessor> {
         self.logs.end_at(node, position)
     }
 
-    /// The disk of `node` is another one now.
+    /// Records that `node` has been given an empty disk.
     pub(super) fn wiped(&mut self, node: usize) {
         self.leaderships.wiped(node);
         self.logs.wiped(node);
         self.history.restarted(node);
     }
 
-    /// The service of `node` goes another way from here on.
+    /// Records that the service state of `node` has been made to diverge.
     pub(super) fn diverged(&mut self, node: usize) {
         self.history.diverged(node);
     }
 
-    /// Control of `node` hears what hash another one has.
+    /// Records a state hash that `node` received from a peer.
     pub(super) fn hash_heard(&mut self, node: usize, from: NodeId, after: Sequence, hash: u64) {
         self.history.hash_heard(node, from, after, hash);
     }
 
-    /// Whether some service does.
+    /// Whether any node's service has been made to diverge.
     pub(super) fn has_diverged(&self) -> bool {
         self.history.has_diverged()
     }
 
-    /// Whether a node still goes on that a majority contradicts.
+    /// Whether a node has not restarted although a majority has reported a different state hash.
     pub(super) fn is_contradicted(&self) -> bool {
         !self.rests && self.history.is_contradicted()
     }
 
-    /// Control of `node` sends its vote, its core being fenced to `fence`. Whether that vote had been kept ahead.
+    /// Checks a vote that `node` sends while its core is fenced at `fence`. Returns whether the vote
+    /// had been reserved in advance.
     pub(super) fn votes(
         &mut self,
         node: usize,
@@ -329,7 +344,7 @@ impl Checks {
         self.leaderships.votes(node, of, to, fence, by)
     }
 
-    /// The process of `node` has started again.
+    /// Checks the state that `node` recovered at start.
     pub(super) fn started(&mut self, node: usize, started: &Started) -> Checked {
         if self.rests {
             return Ok(());
@@ -339,7 +354,7 @@ impl Checks {
         self.logs.started(node, started)
     }
 
-    /// A client was told something.
+    /// Checks the result of a client request.
     pub(super) fn ended(&mut self, now: Nanos, ended: &Ended) -> Checked {
         if self.rests {
             return Ok(());
@@ -347,7 +362,7 @@ impl Checks {
         self.history.ended(now, ended)
     }
 
-    /// A reader was told something by a node whose process is in this life now.
+    /// Checks the result of a local read. `life` is the answering node's current process instance.
     pub(super) fn read(
         &mut self,
         now: Nanos,
@@ -365,17 +380,17 @@ impl Checks {
         Ok(())
     }
 
-    /// The end: everything acknowledged is there, on all nodes that belong to the group.
+    /// Checks at the end of a run that every member has applied every acknowledged command.
     pub(super) fn finish(&self, belongs: impl Fn(usize) -> bool) -> Checked {
         self.history.finish(belongs)
     }
 
-    /// How far behind an observer that followed was, at most, ns.
+    /// The longest commit lag of an observer while it was following, in nanoseconds.
     pub(super) fn observer_lag_ns(&self) -> u64 {
         self.logs.observer_lag_ns
     }
 
-    /// Commands that took effect, entries committed.
+    /// The numbers of applied commands and of committed entries.
     pub(super) fn totals(&self) -> (u64, u64) {
         (self.history.commands(), self.logs.committed())
     }

@@ -1,7 +1,12 @@
-//! Subscribers that move between nodes see exactly the commands that took effect, in order.
+//! Checks output streams, with subscribers that move between nodes.
 //!
-//! Each message names its command and that command's place in the ledger, so the check depends on
+//! Each message names its command and that command's index in the ledger, so the check depends on
 //! neither the store nor the replicated counters.
+//!
+//! # Invariants
+//!
+//! * `output`: a subscriber receives exactly the applied commands of its stream, in order. Messages
+//!   may be missing only where retention or a disk fault can have removed them.
 
 use super::{Checked, Violation};
 use crate::frame::output::StreamName;
@@ -13,19 +18,19 @@ use crate::sim::plan::Plan;
 use crate::stream::prng::Prng;
 use crate::types::{Generation, Nanos};
 
-/// A subscriber stays with one node for at most this long, in a whole world, ns.
+/// The longest time that a subscriber stays with one node in a full-length run, in nanoseconds.
 const STAY_NS: u64 = 400 * Nanos::MILLISECOND;
-/// One move in so many goes back to the first message.
+/// One move in this many rewinds to the first message.
 const REWINDS_EVERY: u64 = 4;
 
 struct Subscriber {
     cursor: Cursor,
     node: usize,
-    /// The life of the node's process for which the cursor is valid.
+    /// The process instance of the node for which the cursor is valid.
     life: u64,
     moves_at: Nanos,
     generation: Generation,
-    /// The place and command of the previous message, unless a hole follows it.
+    /// The ledger index and command of the previous message, unless the subscriber has jumped since.
     last: Option<(usize, u64)>,
     /// The last read found nothing, and the node has not published since.
     waits: bool,

@@ -1,4 +1,17 @@
-//! What must always hold, whatever fails.
+//! The checkers of the edge simulation.
+//!
+//! # Invariants
+//!
+//! * `guard_went_back`: a guard never accepts a lower fencing token than it has accepted before.
+//! * `one_token`: no two processes act at a location with the same token.
+//! * `off_the_record`: the leader starts modules only with an assignment that is in the log.
+//! * `strict_double`: under an agreed lease, the edge and the cluster never both act.
+//! * `edge_refused`: the cluster never acts with a higher token than an active edge.
+//! * `two_in_charge`: once the sides are connected and agree, only the owner acts.
+//! * `no_incident`: if both sides acted, an incident is raised, unless the edge lost its record.
+//! * `liveness`: after the faults, each location settles on one active owner.
+//!
+//! `strict_double` and `edge_refused` exempt an edge that was paused, voided, or fenced at a guard.
 
 use super::links::{Item, Way};
 use super::sites::Gate;
@@ -8,7 +21,7 @@ use crate::frame::locations::Body;
 use crate::sim::Violation;
 use crate::types::Nanos;
 
-/// Modules do something so often, ns.
+/// The interval between the modules' device actions, ns.
 pub(super) const ACTS_NS: u64 = 200 * Nanos::MILLISECOND;
 
 impl EdgeWorld {
@@ -16,7 +29,7 @@ impl EdgeWorld {
         self.violation.get_or_insert(Violation::new(checker, text));
     }
 
-    /// What a node begins with is in its log.
+    /// Checks that the log has the assignment with which the leader starts modules.
     pub(super) fn on_record(&mut self, number: usize, place: usize, token: Option<Token>) {
         let (Some(token), Some(site)) = (token, self.sites.get(place)) else { return };
         let kept = self.log.iter().rev().filter(|(record, _)| record.head().id == site.id);
@@ -36,7 +49,7 @@ impl EdgeWorld {
         }
     }
 
-    /// All modules that run do something, and guards let it pass or not.
+    /// Lets every running module act on its devices, subject to the guards.
     pub(super) fn act(&mut self) {
         for place in 0..self.sites.len() {
             let mut passed = [false; 2];
@@ -71,7 +84,7 @@ impl EdgeWorld {
         }
     }
 
-    /// An act at the devices of a place; returns the highest token that a guard has seen, if one refuses it.
+    /// Presents `token` to a location's guards. If any rejects it, returns the highest token they saw.
     fn touch(&mut self, place: usize, token: Token) -> Option<Token> {
         let site = &mut self.sites[place];
         let local = site.clock.local(self.now);
@@ -94,7 +107,7 @@ impl EdgeWorld {
         refused
     }
 
-    /// After every step.
+    /// Checks the invariants after a step.
     pub(super) fn check(&mut self) {
         for place in 0..self.sites.len() {
             let edge = self.sites[place].acts();
@@ -130,10 +143,11 @@ impl EdgeWorld {
         }
     }
 
-    /// Where both sides are connected, and agree, the other one has stopped, and whatever happened before is told.
+    /// Once both sides are connected and agree, checks that only the owner acts and that any overlap
+    /// has raised an incident.
     fn check_settled(&mut self, place: usize, edge: Option<Token>, group: &[(usize, Token)]) {
         if !self.opened {
-            return; // who leads now knows what it knew when it led before
+            return; // the new leader may still have the state of an earlier term
         }
         let (leader, site) = (self.leader, &self.sites[place]);
         let node = &self.nodes[leader];
@@ -170,7 +184,7 @@ impl EdgeWorld {
         }
     }
 
-    /// Nothing has failed for long enough: each location has one side that acts, and is not refused.
+    /// Checks at the end that each location has one active side, with a token that no guard rejects.
     pub(super) fn check_healed(&mut self) {
         for place in 0..self.sites.len() {
             let node = &self.nodes[self.leader];
@@ -197,7 +211,7 @@ impl EdgeWorld {
         }
     }
 
-    /// A path fails or works again; `refuses`: connections break at once.
+    /// Sets which directions of a location's path work. With `refuses`, a failure resets connections.
     pub(super) fn set_path(&mut self, site: usize, path: [bool; 2], refuses: bool) {
         let place = &mut self.sites[site];
         (place.path, place.refuses) = (path, refuses);

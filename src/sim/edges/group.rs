@@ -1,4 +1,4 @@
-//! The group: a log, nodes that apply it each at their own pace, and one that leads.
+//! The simplified cluster: one committed log, nodes that apply it at their own pace, and a leader.
 
 use std::collections::BTreeMap;
 
@@ -16,22 +16,22 @@ use crate::types::{Generation, Leadership, Nanos, Sequence, Term, Timestamp};
 /// Modules of a location, on a node or at the edge.
 #[derive(Clone, Copy, Default, Debug)]
 pub(super) struct Modules {
-    /// With what they act.
+    /// The fencing token of the running modules.
     pub(super) token: Option<Token>,
-    /// The last order that they were given.
+    /// The number of the last start or stop request.
     pub(super) order: u64,
-    /// They said that they have stopped, and have not.
+    /// The token of modules that have reported a stop but are still running.
     pub(super) late: Option<Token>,
 }
 
 impl Modules {
-    /// With what they really act.
+    /// The token with which the modules actually act.
     pub(super) fn acts(&self) -> Option<Token> {
         self.token.or(self.late)
     }
 }
 
-/// A node.
+/// A node of the simplified cluster.
 #[derive(Debug)]
 pub(super) struct Node {
     pub(super) clock: Clock,
@@ -40,7 +40,7 @@ pub(super) struct Node {
     pub(super) masters: Masters,
     pub(super) modules: BTreeMap<usize, Modules>,
     pub(super) tick_at: Nanos,
-    /// It has started with all others, and heard of no leader since.
+    /// The node is the first leader after a cold start of the whole cluster.
     boots: bool,
 }
 
@@ -59,12 +59,12 @@ impl Node {
 }
 
 impl EdgeWorld {
-    /// What the log says of a location, as the leader knows it.
+    /// A location's record in the leader's table.
     pub(super) fn kept(&self, site: usize) -> Option<&Kept> {
         self.nodes[self.leader].table.find(RecordKind::Location, &self.sites[site].id)
     }
 
-    /// Whoever leads appends it, one at a time; what another believes to append is lost.
+    /// Appends a record. It is dropped unless `node` is the established leader and none is pending.
     pub(super) fn order(&mut self, node: usize, record: &Record) {
         if node != self.leader || self.pending.is_some() || !self.opened {
             return;
@@ -78,7 +78,7 @@ impl EdgeWorld {
         self.schedule(at, Event::Commit(self.term));
     }
 
-    /// What was appended is committed.
+    /// Commits the pending record, and schedules each node to apply it.
     pub(super) fn commit(&mut self) {
         let Some(record) = self.pending.take() else { return };
         if let Some(Body::Assignment(new)) = record.body()
@@ -98,7 +98,7 @@ impl EdgeWorld {
         }
     }
 
-    /// A node applies what is committed.
+    /// Applies all committed records on a node.
     pub(super) fn apply(&mut self, number: usize) {
         let (node, now) = (&mut self.nodes[number], self.now);
         let local = node.clock.local(now);
@@ -113,12 +113,12 @@ impl EdgeWorld {
         self.follow_node(number);
     }
 
-    /// Another node leads, or the same one again. `dies`: the one before is gone at once, and says nothing.
+    /// Elects a random node, possibly the same one. With `dies`, the previous leader crashes first.
     pub(super) fn elect(&mut self, dies: bool) {
         let before = self.leader;
         self.leader = self.random.below(self.nodes.len() as u64) as usize;
         (self.term, self.opened) = (self.term + 1, false);
-        // What was on its way is in the new leader's log, or nowhere.
+        // The pending record either survives in the new leader's log or is lost.
         if self.random.below(2) == 0 {
             self.commit();
         }
@@ -135,7 +135,7 @@ impl EdgeWorld {
         }
     }
 
-    /// All nodes end, and start again.
+    /// Restarts all nodes.
     pub(super) fn restart_group(&mut self) {
         for node in 0..self.nodes.len() {
             self.restart(node);
@@ -144,7 +144,7 @@ impl EdgeWorld {
         self.nodes[self.leader].boots = true;
     }
 
-    /// A node is gone at once, says nothing, and starts again.
+    /// Crashes and restarts a node, without notifying its edges.
     fn restart(&mut self, node: usize) {
         self.nodes[node] = Node::new(self.nodes[node].clock);
         let those = self.links.iter().filter(|(_, link)| link.node == node);
@@ -155,7 +155,7 @@ impl EdgeWorld {
         self.apply(node);
     }
 
-    /// The new leader has applied all that was before it.
+    /// Lets the new leader apply all earlier terms and start making decisions.
     pub(super) fn open(&mut self) {
         self.apply(self.leader);
         self.opened = true;
@@ -180,7 +180,7 @@ impl EdgeWorld {
         self.follow_node(self.leader);
     }
 
-    /// All nodes are made anew from a backup of the first entries of the log: a person opens a new generation.
+    /// Restores all nodes from a backup of the first `entries` records, in a new generation.
     #[cfg(test)]
     pub(super) fn restore_backup(&mut self, entries: usize) {
         self.log.truncate(entries);
@@ -200,7 +200,7 @@ impl EdgeWorld {
         self.open();
     }
 
-    /// A node learns that another one leads.
+    /// Lets a node learn that it is no longer the leader.
     pub(super) fn depose(&mut self, node: usize) {
         if node != self.leader {
             self.nodes[node].masters.resign();
@@ -208,7 +208,7 @@ impl EdgeWorld {
         }
     }
 
-    /// A node is told something by an edge.
+    /// Delivers an item from an edge to a node.
     pub(super) fn node_hears(&mut self, number: usize, id: LinkId, item: Item) {
         let node = &mut self.nodes[number];
         let local = node.clock.local(self.now);
@@ -223,7 +223,7 @@ impl EdgeWorld {
         self.follow_node(number);
     }
 
-    /// Modules of a node have started or stopped.
+    /// Completes a request to start or stop a node's modules.
     pub(super) fn node_drives(
         &mut self,
         number: usize,
@@ -249,7 +249,7 @@ impl EdgeWorld {
         self.follow_node(number);
     }
 
-    /// Does what the masters of a node want.
+    /// Ticks a node's ownership state machine, and executes its outputs.
     pub(super) fn follow_node(&mut self, number: usize) {
         let local = self.nodes[number].clock.local(self.now);
         self.nodes[number].masters.tick(local);
@@ -287,7 +287,7 @@ impl EdgeWorld {
     }
 }
 
-/// The same, without a word of incidents.
+/// A copy of `record` with an incident count of zero.
 fn untold(record: &Record) -> Record {
     let Some(Body::Assignment(said)) = record.body() else { return *record };
     let (head, said) = (record.head(), AssignmentRecord { incidents: 0.into(), ..*said });
@@ -296,7 +296,7 @@ fn untold(record: &Record) -> Record {
     Record::new(head.id, ordered, &Body::Assignment(&said)).expect("it was one")
 }
 
-/// An output in few words.
+/// Formats an output for the trace.
 fn told(output: &MastersOutput) -> String {
     match output {
         MastersOutput::Log(record) => format!("orders {:?} {:?}", record.head().id, record.body()),
@@ -304,7 +304,7 @@ fn told(output: &MastersOutput) -> String {
     }
 }
 
-/// What a location is called.
+/// The record id of a location.
 pub(super) fn id_of(site: usize) -> RecordId {
     RecordId::new(&format!("place-{site}")).expect("a short one")
 }

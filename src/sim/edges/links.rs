@@ -1,4 +1,4 @@
-//! Connections between edges and the nodes of the group, over paths that fail in each direction by itself.
+//! Connections between edges and cluster nodes. Each direction of a path can fail separately.
 
 use std::collections::VecDeque;
 
@@ -6,10 +6,10 @@ use super::world::{EdgeWorld, Event};
 use crate::edge::{LinkId, Word};
 use crate::types::Nanos;
 
-/// How long a lost packet takes to be sent again, ns.
+/// The retransmission delay of a lost packet, ns.
 const RESENT_NS: u64 = 200 * Nanos::MILLISECOND;
 
-/// Which way.
+/// A direction of a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Way {
     ToEdge = 0,
@@ -19,7 +19,7 @@ pub(super) enum Way {
 /// What a connection carries, in order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Item {
-    /// The edge is let in: the answer to this attempt.
+    /// The node accepts the connection attempt with this number.
     Welcome(u64),
     Word(Word),
     /// The other end is closed.
@@ -30,16 +30,16 @@ pub(super) enum Item {
 #[derive(Debug)]
 pub(super) struct Link {
     pub(super) site: usize,
-    /// The life of the edge.
+    /// The process instance of the edge.
     pub(super) life: u64,
     pub(super) node: usize,
-    /// By [`Way`]: whoever is to hear it still listens.
+    /// By [`Way`]: whether the receiving end is still open.
     pub(super) open: [bool; 2],
     under_way: [VecDeque<Item>; 2],
 }
 
 impl EdgeWorld {
-    /// An edge reaches a node that believes to lead.
+    /// Opens a connection from an edge to a node that believes that it leads.
     pub(super) fn link(&mut self, site: usize, life: u64, node: usize) -> LinkId {
         self.linked += 1;
         let id = LinkId(self.linked);
@@ -48,7 +48,7 @@ impl EdgeWorld {
         id
     }
 
-    /// Something is sent on a connection.
+    /// Queues an item on a connection, and schedules its arrival.
     pub(super) fn send(&mut self, id: LinkId, way: Way, item: Item) {
         let Some(link) = self.links.get_mut(&id) else { return };
         link.under_way[way as usize].push_back(item);
@@ -56,7 +56,7 @@ impl EdgeWorld {
         self.schedule(at, Event::Arrive(id, way));
     }
 
-    /// One end is closed, and the other is to hear of it if it can.
+    /// Closes the end that receives direction `hears`. With `says_so`, notifies the other end.
     pub(super) fn close(&mut self, id: LinkId, hears: Way, says_so: bool) {
         let Some(link) = self.links.get_mut(&id) else { return };
         link.open[hears as usize] = false;
@@ -68,7 +68,7 @@ impl EdgeWorld {
         }
     }
 
-    /// The next thing on a connection arrives, or is sent again later.
+    /// Delivers the next item on a connection, or retries later if the path is down.
     pub(super) fn arrive(&mut self, id: LinkId, way: Way) {
         let Some(link) = self.links.get_mut(&id) else { return };
         let (site, node, life) = (link.site, link.node, link.life);

@@ -1,9 +1,17 @@
-//! Locations through faults: edges and their links, modules, guards and devices, and a group with a log and leaders.
+//! The edge handoff simulation: edges, their connections, modules, guards and devices, under faults.
 //!
-//! The group here is a simple one: what is committed is on one list, and leaders are replaced by a throw of the dice. That the
-//! shipped group keeps such a log is what the other worlds are about. What decides who is in charge is the shipped code: the
-//! leader's [`Masters`](crate::edge::Masters) over its own copy of the table, [`Outpost`](crate::edge::Outpost)s, and
-//! [`Guard`](crate::edge::Guard)s.
+//! The cluster is simplified. Its committed log is one shared list, and leaders are replaced at random;
+//! the main simulator tests the real consensus code. Ownership is decided by production code: the
+//! leader's [`Masters`](crate::edge::Masters) over its own copy of the location table, the edge agents
+//! ([`Outpost`](crate::edge::Outpost)), and the fencing guards ([`Guard`](crate::edge::Guard)).
+//!
+//! # Invariants
+//!
+//! * A guard never accepts a lower token than before, and no two processes act with the same token.
+//! * Once both sides are connected and agree, only the owner acts.
+//! * Each location has one active owner within `HEALED_NS` of the end of the faults.
+//!
+//! `checks.rs` has the full list.
 
 mod checks;
 mod group;

@@ -1,4 +1,4 @@
-//! What goes wrong, and what people want meanwhile.
+//! Faults and operator actions of the edge simulation.
 
 use super::plan::EdgeFlaw;
 use super::world::{EdgeWorld, Event};
@@ -7,7 +7,7 @@ use crate::frame::controls::Who;
 use crate::frame::locations::{Body, LocationRecord, Ordered, Record};
 use crate::types::Nanos;
 
-/// Names of what can happen, as a campaign counts it.
+/// The names under which a campaign counts the faults and operator actions.
 pub const EDGE_FAULTS: &[&str] = &[
     "link-reset",
     "link-dead",
@@ -27,7 +27,7 @@ pub const EDGE_FAULTS: &[&str] = &[
     "wish",
 ];
 
-/// States that a campaign reaches.
+/// The states that a campaign should reach.
 pub const EDGE_STATES: &[&str] = &[
     "leader",
     "edge-alone",
@@ -39,41 +39,41 @@ pub const EDGE_STATES: &[&str] = &[
     "guard-spoke",
 ];
 
-/// One of them, at a place.
+/// A fault or operator action. The first `usize` is the index of the location.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Fault {
-    /// The path is so from now on, by [`Way`](super::links::Way); whether connections break at once.
+    /// Sets which directions ([`Way`](super::links::Way)) work, and whether connections are reset.
     Path(usize, [bool; 2], bool),
-    /// Another node leads; whether the one before is dead.
+    /// Holds an election. If true, the previous leader crashes.
     Election(bool),
-    /// All nodes end, and start again.
+    /// Restarts all nodes.
     GroupStarts,
     EdgeDies {
         site: usize,
         power: bool,
     },
     EdgeStarts(usize),
-    /// With an empty disk.
+    /// The edge loses power and its disk.
     DiskLost(usize),
     StandsStill(usize, u64),
     GuardRestart(usize),
-    /// The group's modules reach the devices, or not.
+    /// Sets whether the cluster's modules can reach the devices.
     Reach(usize, bool),
     Window(usize, bool),
     Pin(usize, bool),
-    /// The edge is to be allowed something else: by its number, with that time-out, ms.
+    /// Sets the location's profile (by number) and timeout (ms).
     Profile(usize, u8, u32),
     Want(usize, Wish),
 }
 
 impl EdgeWorld {
-    /// Something happens, is over after a while, and the next thing is drawn.
+    /// Schedules a random fault, its end, and the next draw.
     pub(super) fn draw_fault(&mut self) {
         if self.calm {
             return;
         }
         let site = self.random.below(self.sites.len() as u64) as usize;
-        // Often short, at times longer than any time-out.
+        // Most faults are short, but some outlast every timeout.
         let longest = [1, 5, 15, 45][self.random.below(4) as usize];
         let lasts = self.random.below(longest * Nanos::SECOND);
         let over = self.now.plus(lasts);
@@ -134,7 +134,7 @@ impl EdgeWorld {
                 (place.disk, place.forgot) = (None, true);
             }
             Fault::StandsStill(site, ns) => {
-                // In a world with faults of its own all of them end together.
+                // During the fault phase, a pause must not outlast that phase.
                 let end = Nanos(self.plan.faults_s * Nanos::SECOND).max(self.now);
                 let until = self.now.plus(ns);
                 let until = if self.calm { until } else { until.min(end) };
@@ -175,7 +175,7 @@ impl EdgeWorld {
         }
     }
 
-    /// An operator edits the location; that may come to nothing, like any order.
+    /// Edits a location as an operator would. Like any request, the edit may be dropped.
     fn edit(&mut self, site: usize, change: impl FnOnce(&mut LocationRecord)) {
         let Some(kept) = self.kept(site).copied() else { return };
         let Some(Body::Location(location)) = kept.record.body() else { return };
@@ -187,7 +187,7 @@ impl EdgeWorld {
         }
     }
 
-    /// Everything works again.
+    /// Ends all faults, and starts any edge that is down.
     pub(super) fn calm_down(&mut self) {
         self.calm = true;
         self.agenda_without_faults();

@@ -1,28 +1,28 @@
-//! What a world of edges is like.
+//! The parameters of an edge simulation run.
 
 use crate::stream::prng::Prng;
 
-/// A promise of the surroundings, or a rule, that is not kept: to prove that this is noticed.
+/// A planted bug or broken assumption, which proves that the checkers detect it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum EdgeFlaw {
-    /// Modules say that they have stopped, and stop later.
+    /// Modules report that they have stopped, but stop two seconds later.
     StopsLate,
-    /// What an edge writes down is not on its disk when it starts again.
+    /// An edge's disk loses synced writes.
     DiskForgets,
-    /// Guards begin anew when they start again.
+    /// Guards forget their highest token when they restart.
     GuardForgets,
-    /// The group takes over before an edge can know that it is alone.
+    /// The cluster takes over before an edge can detect that it is disconnected.
     TimeoutShort,
-    /// A new leader decides before it knows what the log says.
+    /// A new leader decides ownership before it has applied the log.
     DecidesEarly,
-    /// What happened while both sides were in charge is told to nobody.
+    /// No incident is recorded when both sides were active.
     TellsNothing,
-    /// The clocks of edges run at a third of their speed: leases last too long.
+    /// Edge clocks run at a third of their speed, so leases last too long.
     ClockSlow,
 }
 
 impl EdgeFlaw {
-    /// All of them, by name, with the checkers that notice.
+    /// Every flaw, with its name and the checkers that may detect it.
     pub const ALL: &[(Self, &'static str, &'static [&'static str])] = &[
         (Self::StopsLate, "stops-late", &["two_in_charge", "edge_refused"]),
         (Self::DiskForgets, "disk-forgets", &["edge_refused", "one_token", "liveness"]),
@@ -33,38 +33,38 @@ impl EdgeFlaw {
         (Self::ClockSlow, "clock-slow", &["strict_double", "edge_refused", "liveness"]),
     ];
 
-    /// The one with this name.
+    /// Looks a flaw up by name.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.iter().find(|(_, other, _)| *other == name).map(|(flaw, ..)| *flaw)
     }
 }
 
-/// A world of edges.
+/// The parameters of one run.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct EdgePlan {
-    /// All that is drawn follows from it.
+    /// Seeds all random choices of the run.
     pub seed: u64,
-    /// Locations, each with an edge.
+    /// The number of locations, each with an edge.
     pub locations: usize,
-    /// Guards of each location's devices; 0: the devices take whatever comes.
+    /// The number of guards per location. With 0, the devices accept every action.
     pub guards: usize,
-    /// The group takes over when an edge is silent.
+    /// Whether the cluster takes over from a silent edge.
     pub failover: bool,
-    /// After so long, ms.
+    /// The failover timeout, ms.
     pub timeout_ms: u32,
-    /// What edges may do while they cannot hear the group, by its number in a location's record.
+    /// What a disconnected edge may do: the profile's number in a location record.
     pub profile: u8,
-    /// The group gets what nobody has.
+    /// Whether the cluster, instead of the edge, gets a location that neither side owns.
     pub literal: bool,
-    /// How long faults go on, s; 0: there are none but those of a script.
+    /// The duration of the fault phase, in seconds. With 0, only scripted faults occur.
     pub faults_s: u64,
-    /// What is taken out.
+    /// The planted flaw, if any.
     pub flaw: Option<EdgeFlaw>,
 }
 
 impl EdgePlan {
-    /// The world of a seed.
+    /// Draws the plan of a seed.
     #[must_use]
     pub fn draw(seed: u64) -> Self {
         let mut random = Prng::new(seed ^ 0x4544_4745);
@@ -81,7 +81,7 @@ impl EdgePlan {
         }
     }
 
-    /// One location with a guard, in a world in which nothing goes wrong by itself.
+    /// A plan with one location, one guard and no random faults.
     #[must_use]
     pub const fn calm() -> Self {
         Self {

@@ -1,4 +1,4 @@
-//! Scenarios by number: one location, and faults at given times. Whatever happens, the checks after every step look on.
+//! Scripted edge scenarios: one location, and faults at given times. The checkers run after every step.
 
 use super::nemesis::Fault;
 use super::plan::{EdgeFlaw, EdgePlan};
@@ -14,11 +14,11 @@ const MS: u64 = Nanos::MILLISECOND;
 const UP: [bool; 2] = [true; 2];
 const DOWN: [bool; 2] = [false; 2];
 
-/// A world that is told what goes wrong.
+/// A run whose faults the test injects.
 struct Stage(EdgeWorld);
 
 impl Stage {
-    /// The edge has the location, for some seconds already.
+    /// A run in which the edge has owned the location for a few seconds.
     fn with(change: impl FnOnce(&mut EdgePlan)) -> Self {
         let mut plan = EdgePlan::calm();
         change(&mut plan);
@@ -32,7 +32,7 @@ impl Stage {
         Self::with(|_| {})
     }
 
-    /// The edge has died, and the group has taken the location.
+    /// A run in which the edge has died and the cluster has taken over.
     fn taken() -> Self {
         let mut stage = Self::new();
         stage.strike(Fault::EdgeDies { site: 0, power: true });
@@ -52,7 +52,7 @@ impl Stage {
         self.0.check();
     }
 
-    /// The edge starts on a host whose wall clock says so many seconds.
+    /// Starts the edge on a host whose wall clock shows `clock_s` seconds.
     fn start_by_clock(&mut self, clock_s: u64) {
         let place = &mut self.0.sites[0];
         place.starts = (next_life(place.starts << 32, clock_s, 0) >> 32) - 1;
@@ -71,13 +71,13 @@ impl Stage {
         self.0.nodes[self.0.leader].modules.get(&0)?.acts()
     }
 
-    /// By what right the edge acts, and the group.
+    /// The claims with which the edge and the cluster are acting.
     fn acts(&self) -> (Option<Claim>, Option<Claim>) {
         let claim = |token: Option<Token>| token.map(|token| token.claim);
         (claim(self.edge()), claim(self.group()))
     }
 
-    /// Waits until it is so; returns after how many ms.
+    /// Runs until the claims equal `what`. Returns the elapsed time, ms.
     fn until(&mut self, what: (Option<Claim>, Option<Claim>), at_most_ms: u64) -> u64 {
         let begin = self.0.now;
         while self.acts() != what {
@@ -119,7 +119,7 @@ fn a_short_break_changes_nothing() {
 }
 
 #[test]
-fn a_lost_link_leaves_the_edge_in_charge_by_itself_after_three_seconds_and_an_attempt() {
+fn edge_acts_alone_after_three_seconds_and_a_failed_redial() {
     for (path, refuses) in
         [(DOWN, true), (DOWN, false), ([true, false], false), ([false, true], false)]
     {
@@ -191,7 +191,7 @@ fn a_strict_edge_that_starts_again_without_the_group_does_nothing() {
 }
 
 #[test]
-fn a_strict_edge_that_stood_still_and_acted_too_late_is_an_incident() {
+fn paused_strict_edge_that_outlives_its_lease_raises_an_incident() {
     let mut stage = Stage::with(|plan| {
         (plan.profile, plan.guards) = (STRICT, 0);
     });
@@ -217,9 +217,9 @@ fn a_sticky_edge_is_in_charge_by_itself_only_if_it_had_the_location() {
     assert_eq!(stage.acts(), TAKEN, "it let go of it: {}", stage.text());
 }
 
-/// The last row of the table, as the seed's rules have it literally.
+/// The last ownership rule, with `--neither-has-control master`.
 #[test]
-fn the_group_gets_what_nobody_has_where_that_is_wanted() {
+fn cluster_gets_an_unowned_location_if_configured() {
     let plan = EdgePlan { literal: true, ..EdgePlan::calm() };
     let mut stage = Stage(EdgeWorld::new(&plan, true));
     stage.until(GROUP, 5_000);
@@ -241,7 +241,7 @@ fn another_profile_counts_when_both_sides_have_agreed_to_it() {
     assert_eq!(stage.acts(), EDGE, "nothing was stopped for it: {}", stage.text());
     stage.strike(Fault::Path(0, DOWN, false));
     stage.wait(5_000);
-    // The edge hears nothing of this one, and is offered nothing.
+    // The edge is disconnected, so it gets no offer for this change.
     stage.strike(Fault::Profile(0, 0, 10_000));
     stage.until(NOBODY, 7_000);
     stage.wait(10_000);
@@ -249,7 +249,7 @@ fn another_profile_counts_when_both_sides_have_agreed_to_it() {
     stage.until(TAKEN, 10_000);
 }
 
-/// The edge has written an offer down, and its answer is lost. That it is ahead of the log then says nothing of who acted when.
+/// The edge has persisted an offer, but its answer is lost. Its newer epoch does not prove an overlap.
 #[test]
 fn an_agreement_that_never_arrived_is_no_incident() {
     let mut stage = Stage::with(|plan| plan.guards = 0);
@@ -271,7 +271,7 @@ fn a_looser_profile_that_an_edge_has_not_heard_of_does_not_shorten_its_lease() {
     for looser in [0, 1] {
         let mut stage = Stage::with(|plan| plan.profile = STRICT);
         stage.strike(Fault::Path(0, DOWN, false));
-        // The group does not know yet that the link is cut, and offers.
+        // The cluster does not yet know that the link is cut, and makes an offer.
         stage.strike(Fault::Profile(0, looser, 10_000));
         stage.until(NOBODY, 21_000);
         stage.wait(10_000);
@@ -281,7 +281,7 @@ fn a_looser_profile_that_an_edge_has_not_heard_of_does_not_shorten_its_lease() {
 }
 
 #[test]
-fn without_failover_only_a_person_takes_over() {
+fn without_failover_takeover_needs_an_operator() {
     let mut stage = Stage::with(|plan| plan.failover = false);
     stage.strike(Fault::EdgeDies { site: 0, power: true });
     stage.wait(3_600_000);
@@ -303,7 +303,7 @@ fn an_edge_that_is_back_waits_for_the_window() {
 }
 
 #[test]
-fn an_edge_that_is_back_in_the_window_gets_it_and_the_group_stops_first() {
+fn failback_in_the_restore_window_stops_the_cluster_side_first() {
     let mut stage = Stage::taken();
     stage.strike(Fault::Window(0, true));
     stage.strike(Fault::EdgeStarts(0));
@@ -316,7 +316,7 @@ fn an_edge_that_is_back_in_the_window_gets_it_and_the_group_stops_first() {
 }
 
 #[test]
-fn without_a_window_only_a_person_gives_it_back() {
+fn without_a_restore_window_failback_needs_an_operator() {
     let mut stage = Stage::taken();
     stage.strike(Fault::EdgeStarts(0));
     stage.wait(24 * 3_600_000);
@@ -332,7 +332,7 @@ fn a_long_partition_ends_with_the_edge_in_charge_and_an_incident() {
         stage.strike(Fault::Reach(0, reached));
         stage.strike(Fault::Path(0, DOWN, false));
         stage.wait(40_000);
-        // A guard that the group reaches has told it that the edge is there.
+        // A reachable guard rejects the cluster, which shows that the edge is alive.
         let refused = guards > 0 && reached;
         let expected =
             if refused { ALONE } else { (Some(Claim::Autonomous), Some(Claim::Failover)) };
@@ -362,7 +362,7 @@ fn an_edge_that_starts_again_during_the_partition_has_a_higher_token() {
 }
 
 #[test]
-fn an_edge_without_its_disk_takes_nothing_until_it_is_given_it() {
+fn edge_with_an_empty_disk_waits_for_an_assignment() {
     let mut stage = Stage::new();
     stage.strike(Fault::DiskLost(0));
     stage.strike(Fault::Path(0, DOWN, false));
@@ -374,7 +374,7 @@ fn an_edge_without_its_disk_takes_nothing_until_it_is_given_it() {
 }
 
 #[test]
-fn another_leader_goes_on_with_what_the_group_had() {
+fn new_leader_keeps_the_clusters_assignment() {
     for dies in [false, true] {
         let mut stage = Stage::taken();
         let before = stage.group().expect("it acts");
@@ -434,7 +434,7 @@ fn of_two_edges_with_one_name_the_older_one_ends() {
     let old_life = old.life;
     stage.0.start_edge(0);
     stage.until(EDGE, 6_000);
-    // What the leader tells the one that was there before.
+    // The leader tells the older edge that it was replaced.
     assert!(stage.0.trace.text().contains("Replaced"), "{}", stage.text());
     let new = stage.0.sites[0].edge.as_ref().expect("it runs").life;
     assert!(new > old_life);
@@ -453,8 +453,8 @@ fn what_a_silent_edge_does_can_be_declared_void() {
     assert_eq!(stage.raised(), 1);
 }
 
-/// The wall clock of the edge's host is a day fast at one start and a day slow at the next, or the other way round. Only the
-/// order of its starts goes by it.
+/// The edge host's wall clock is a day fast at one start and a day slow at the next, or the reverse.
+/// The clock is used only to order the edge's starts.
 #[test]
 fn wall_clocks_that_are_wrong_and_step_change_nothing() {
     const DAY: u64 = 86_400;
@@ -491,9 +491,9 @@ fn a_later_start_is_higher_whatever_the_clock_says() {
     assert!(next_life(0, 1_700_000_000, 0) >= 1_700_000_000 << 32);
 }
 
-/// The edge, then the leader, dies at each moment of a hand-over, one after the other.
+/// Crashes the edge or the leader, or cuts the link, at each moment of a handoff.
 #[test]
-fn a_hand_over_is_cut_off_at_each_of_its_steps() {
+fn handoff_survives_a_fault_at_each_step() {
     for after_ms in (0..1_000).step_by(7) {
         for fault in [
             Fault::EdgeDies { site: 0, power: true },
@@ -529,7 +529,7 @@ fn a_hand_over_that_the_window_began_goes_on_when_it_closes() {
 }
 
 #[test]
-fn guards_speak_for_an_edge_that_acted_alone_and_died() {
+fn guards_fence_an_edge_that_acted_alone_and_died() {
     let mut stage = Stage::new();
     stage.strike(Fault::Path(0, DOWN, false));
     stage.until(ALONE, 10_000);
@@ -546,7 +546,7 @@ fn guards_speak_for_an_edge_that_acted_alone_and_died() {
     stage.until(GROUP, 6_000);
 }
 
-/// The end of what happened in a world.
+/// The last 200 trace lines of a seed.
 fn told(seed: u64) -> String {
     let lines = run_edges(&EdgePlan::draw(seed), true).lines;
     lines[lines.len().saturating_sub(200)..].join("\n")
@@ -576,9 +576,9 @@ fn late_acceptance_of_an_offer_is_an_incident_unless_it_had_a_lease() {
     }
 }
 
-/// The campaign of ten times ten thousand is `quorate simulate --edges`.
+/// `quorate simulate --edges` runs larger campaigns.
 #[test]
-fn some_hundred_worlds_and_the_same_seed_is_the_same_world() {
+fn random_runs_pass_and_are_deterministic() {
     for seed in 0..400 {
         let outcome = run_edges(&EdgePlan::draw(seed), false);
         assert_eq!(outcome.violation, None, "seed {seed}: {}", told(seed));
@@ -590,7 +590,7 @@ fn some_hundred_worlds_and_the_same_seed_is_the_same_world() {
 }
 
 #[test]
-fn what_is_taken_out_is_missed() {
+fn every_planted_flaw_is_detected() {
     for (flaw, name, checkers) in EdgeFlaw::ALL {
         let found = (0..2_000).find_map(|seed| {
             let plan = EdgePlan { flaw: Some(*flaw), ..EdgePlan::draw(seed) };

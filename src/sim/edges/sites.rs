@@ -1,4 +1,4 @@
-//! Locations: the edge there with its disk and its modules, the path to the group, devices and their guards.
+//! A simulated location: its edge agent with disk and modules, its path to the cluster, and its guards.
 
 use super::group::Modules;
 use super::links::{Item, Way};
@@ -13,45 +13,46 @@ use crate::types::Nanos;
 
 /// A location.
 #[derive(Debug)]
-#[allow(clippy::struct_excessive_bools)] // each is a fact of its own
+#[allow(clippy::struct_excessive_bools)] // the flags are independent
 pub(super) struct Place {
     pub(super) id: RecordId,
     pub(super) clock: Clock,
-    /// What survives the edge's process.
+    /// The edge's persisted state.
     pub(super) disk: Option<SiteRecord>,
     pub(super) starts: u64,
     pub(super) edge: Option<Edge>,
-    /// The whole host stands still until then.
+    /// The edge's host is paused until this time.
     pub(super) stands_until: Nanos,
-    /// By [`Way`]: packets come through.
+    /// By [`Way`]: whether packets get through.
     pub(super) path: [bool; 2],
-    /// Where they do not, whoever tries is told so at once.
+    /// While the path is down, connection attempts fail at once instead of timing out.
     pub(super) refuses: bool,
-    /// The group's modules reach the devices.
+    /// Whether the cluster's modules can reach the devices.
     pub(super) reached: bool,
     pub(super) guards: Vec<Gate>,
     pub(super) window: bool,
-    /// The assignment that the log has.
+    /// The epoch of the last committed assignment.
     pub(super) epoch: Epoch,
-    /// What the log says of incidents, and how many there ever were.
+    /// The incident count in the log. `raised` is the total over the whole run.
     pub(super) incidents: u32,
     pub(super) raised: u64,
-    /// The same when both sides last agreed.
+    /// The value of `raised` when both sides last agreed.
     pub(super) raised_before: u64,
-    /// Since then both were seen to act.
+    /// Both sides have acted since they last agreed.
     pub(super) double: bool,
-    /// Since then somebody has spoken for the edge, or it has stood still, or lost its disk.
+    /// Since then, the edge was paused, voided or fenced at a guard, which excuses an overlap. `forgot`
+    /// means that it may have lost the record of its actions.
     pub(super) excused: bool,
     pub(super) forgot: bool,
 }
 
-/// A guard before some devices.
+/// A fencing guard in front of some devices.
 #[derive(Debug)]
 pub(super) struct Gate {
     pub(super) guard: Guard,
-    /// What it has written down.
+    /// The guard's persisted highest token.
     pub(super) disk: Option<Token>,
-    /// The highest that ever passed.
+    /// The highest token that it has ever accepted.
     pub(super) passed: Option<Token>,
 }
 
@@ -93,12 +94,12 @@ impl Place {
         }
     }
 
-    /// With what the edge's modules act.
+    /// The token with which the edge's modules act.
     pub(super) fn acts(&self) -> Option<Token> {
         self.edge.as_ref().and_then(|edge| edge.modules.acts())
     }
 
-    /// Both have agreed that the edge stops before the group takes over.
+    /// Whether both sides have agreed on a lease: the edge stops before the cluster takes over.
     pub(super) fn is_leased(&self) -> bool {
         let agreed = self.edge.as_ref().map(|edge| edge.outpost.site().record());
         agreed.is_some_and(|by| by.epoch == self.epoch && by.profile.lease_ns().is_some())
@@ -106,7 +107,7 @@ impl Place {
 }
 
 impl EdgeWorld {
-    /// The edge of a location starts, unless it runs.
+    /// Starts a location's edge, unless it is running.
     pub(super) fn start_edge(&mut self, site: usize) {
         let drawn = self.random.next_u64() >> 32;
         let place = &mut self.sites[site];
@@ -129,7 +130,7 @@ impl EdgeWorld {
         self.follow_edge(site);
     }
 
-    /// It ends: its host loses power, or the process alone is gone, and the host says so.
+    /// Kills an edge. After a power loss its connection goes silent; otherwise the host closes it.
     pub(super) fn kill_edge(&mut self, site: usize, power: bool) {
         let written = self.random.below(2) == 0;
         let place = &mut self.sites[site];
@@ -139,7 +140,7 @@ impl EdgeWorld {
         {
             place.disk = Some(record);
         }
-        // What it did since it was given the location nobody will ever know.
+        // Unless it has persisted that it acted alone, nothing records what it did since its assignment.
         place.forgot |= place.disk.is_none_or(|record| !record.alone);
         if let Some(link) = edge.link {
             self.close(link, Way::ToEdge, !power);
@@ -147,7 +148,7 @@ impl EdgeWorld {
         self.trace.line(self.now, || format!("edge {site} dies"));
     }
 
-    /// The process of this life, unless the host stands still: then the event comes later.
+    /// Returns the edge if it is still instance `life`. If the host is paused, postpones `event` instead.
     fn edge_now(&mut self, site: usize, life: u64, event: Event) -> Option<&mut Edge> {
         let until = self.sites[site].stands_until;
         if until > self.now {
@@ -157,7 +158,7 @@ impl EdgeWorld {
         self.sites[site].edge.as_mut().filter(|edge| edge.life == life)
     }
 
-    /// An attempt to reach the group arrives there.
+    /// Delivers a connection attempt to the cluster.
     pub(super) fn knock(&mut self, site: usize, life: u64, attempt: u64) {
         let Place { path, refuses, edge, .. } = &self.sites[site];
         if edge.as_ref().is_none_or(|edge| (edge.life, edge.attempt) != (life, attempt)) {
@@ -192,7 +193,7 @@ impl EdgeWorld {
         self.schedule(self.now, Event::Fails(site, life, attempt));
     }
 
-    /// An attempt has failed, or took too long.
+    /// Handles a connection attempt that failed or timed out.
     pub(super) fn fails(&mut self, site: usize, life: u64, attempt: u64) {
         let random = self.random.next_u64();
         let local = self.sites[site].clock.local(self.now);
@@ -206,7 +207,7 @@ impl EdgeWorld {
         }
     }
 
-    /// An edge is told something by a node.
+    /// Delivers an item from a node to an edge.
     pub(super) fn edge_hears(&mut self, site: usize, life: u64, id: LinkId, item: Item) {
         let random = self.random.next_u64();
         let local = self.sites[site].clock.local(self.now);
@@ -219,7 +220,7 @@ impl EdgeWorld {
                 edge.attempt += 1;
                 edge.outpost.connected(local);
             }
-            // It has given up that attempt.
+            // The edge has abandoned that attempt.
             Item::Welcome(_) => self.close(id, Way::ToEdge, true),
             Item::Word(word) if edge.link == Some(id) => edge.outpost.hear(local, word),
             Item::End if edge.link == Some(id) => {
@@ -232,7 +233,7 @@ impl EdgeWorld {
         self.follow_edge(site);
     }
 
-    /// What the edge wrote down is on its disk.
+    /// Completes the edge's disk write.
     pub(super) fn written(&mut self, site: usize, life: u64) {
         let keeps = self.plan.flaw != Some(EdgeFlaw::DiskForgets);
         let local = self.sites[site].clock.local(self.now);
@@ -246,7 +247,7 @@ impl EdgeWorld {
         self.follow_edge(site);
     }
 
-    /// Its modules have started or stopped.
+    /// Completes a request to start or stop the edge's modules.
     pub(super) fn edge_drives(&mut self, site: usize, life: u64, order: u64, token: Option<Token>) {
         let late = self.plan.flaw == Some(EdgeFlaw::StopsLate) && token.is_none();
         let event = Event::EdgeDrives(site, life, order, token);
@@ -265,7 +266,7 @@ impl EdgeWorld {
         self.follow_edge(site);
     }
 
-    /// Does what the edge wants.
+    /// Ticks the edge agent, and executes its outputs.
     pub(super) fn follow_edge(&mut self, site: usize) {
         let (now, clock) = (self.now, self.sites[site].clock);
         let Some(edge) = &mut self.sites[site].edge else { return };
@@ -325,7 +326,7 @@ impl EdgeWorld {
         }
     }
 
-    /// The edge looks at the time.
+    /// Handles the edge's timer, unless it has been rescheduled.
     pub(super) fn edge_looks(&mut self, site: usize, life: u64, at: Nanos) {
         if let Some(edge) = self.edge_now(site, life, Event::Edge(site, life, at))
             && edge.tick_at == at
@@ -335,7 +336,7 @@ impl EdgeWorld {
         }
     }
 
-    /// A node asks a guard to speak for the edge.
+    /// Delivers a node's request that a guard fence an edge which has been silent for `ns`.
     pub(super) fn ask(&mut self, node: usize, place: usize, guard: usize, epoch: Epoch, ns: u64) {
         let site = &mut self.sites[place];
         let local = site.clock.local(self.now);

@@ -1,4 +1,4 @@
-//! The world: what happens next, and when.
+//! The state and event loop of an edge simulation run.
 
 use std::collections::BTreeMap;
 
@@ -19,54 +19,54 @@ use crate::sim::{Coverage, Violation};
 use crate::stream::prng::Prng;
 use crate::types::{Nanos, Timestamp};
 
-/// Nodes of the group.
+/// The number of cluster nodes.
 const NODES: usize = 3;
-/// Clocks run fast or slow by at most so many millionths.
+/// The largest clock drift, in parts per million.
 const DRIFT_PPM: u64 = 200;
-/// Those of edges, where they are slow ([`EdgeFlaw::ClockSlow`]).
+/// The drift of edge clocks with [`EdgeFlaw::ClockSlow`].
 const SLOW_PPM: i64 = -666_667;
-/// After the last fault every location is in order within this, ns.
+/// Every location must settle within this time after the faults end, ns.
 pub(super) const HEALED_NS: u64 = 15 * Nanos::SECOND;
 
-/// What happens at a moment.
+/// A scheduled event.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Event {
-    /// What a leader of this term has appended is committed.
+    /// Commits the pending record, if this is still the current term.
     Commit(u32),
     /// A node applies what is committed.
     Apply(usize),
-    /// The leader of this term knows what was before.
+    /// The leader of this term has applied all earlier terms.
     Open(u32),
-    /// A node learns that it leads no more.
+    /// A node learns that it is no longer the leader.
     Deposed(usize),
-    /// A node looks at the time.
+    /// A node's timer fires.
     Node(usize, Nanos),
     NodeDrives(usize, usize, u64, Option<Token>),
-    /// A node's question reaches a guard.
+    /// A node's fencing request reaches a guard.
     Ask(usize, usize, usize, Epoch, u64),
     Arrive(LinkId, Way),
-    /// An edge's attempt reaches the group, and fails.
+    /// An edge's connection attempt reaches the cluster.
     Knock(usize, u64, u64),
     Fails(usize, u64, u64),
     Hears(usize, u64, LinkId, Item),
     Written(usize, u64),
     EdgeDrives(usize, u64, u64, Option<Token>),
-    /// An edge looks at the time.
+    /// An edge's timer fires.
     Edge(usize, u64, Nanos),
-    /// Modules that claimed to have stopped do: a node's, or the edge's.
+    /// Modules that had reported a stop really stop: those of a node, or with `None` the edge's.
     StopsLate(Option<usize>, usize),
-    /// All modules do something.
+    /// All running modules act on their devices.
     Act,
-    /// A fault, and the next one is drawn.
+    /// Draws a random fault.
     Drawn,
     Fault(Fault),
-    /// No more faults.
+    /// The faults end.
     Calm,
-    /// All must be well.
+    /// Checks that every location has settled.
     End,
 }
 
-/// All of it.
+/// The state of a run.
 pub(super) struct EdgeWorld {
     pub(super) plan: EdgePlan,
     pub(super) now: Nanos,
@@ -75,13 +75,13 @@ pub(super) struct EdgeWorld {
     pub(super) leader: usize,
     pub(super) term: u32,
     pub(super) generation: u32,
-    /// The leader knows what was before its term.
+    /// The leader has applied all earlier terms.
     pub(super) opened: bool,
     pub(super) log: Vec<(Record, Timestamp)>,
     pub(super) pending: Option<Record>,
     pub(super) sites: Vec<Place>,
     pub(super) links: BTreeMap<LinkId, Link>,
-    /// Connections there ever were.
+    /// The number of connections opened so far.
     pub(super) linked: u64,
     pub(super) calm: bool,
     pub(super) violation: Option<Violation>,
@@ -92,7 +92,7 @@ pub(super) struct EdgeWorld {
     played: u64,
 }
 
-/// Plays a plan to its end, or to the first broken promise.
+/// Runs an edge plan to its end or to the first violation. With `text`, records a readable trace.
 #[must_use]
 pub fn run_edges(plan: &EdgePlan, text: bool) -> Outcome {
     let mut world = EdgeWorld::new(plan, text);
@@ -162,13 +162,13 @@ impl EdgeWorld {
         self.log.push((record.expect("a location"), Timestamp(0)));
     }
 
-    /// `event` happens at `at`.
+    /// Schedules `event` for `at`, or for now if `at` has passed.
     pub(super) fn schedule(&mut self, at: Nanos, event: Event) {
         self.scheduled += 1;
         self.agenda.insert((at.max(self.now), self.scheduled), event);
     }
 
-    /// Plays on until `end`, or until a promise is broken.
+    /// Runs until `end` or the first violation.
     pub(super) fn run_to(&mut self, end: Nanos) {
         while self.violation.is_none()
             && let Some(entry) = self.agenda.first_entry().filter(|entry| entry.key().0 <= end)
@@ -232,7 +232,7 @@ impl EdgeWorld {
         }
     }
 
-    /// Faults that were still to come, or to go, are no more.
+    /// Cancels all scheduled faults and fault endings.
     pub(super) fn agenda_without_faults(&mut self) {
         self.agenda.retain(|_, event| !matches!(event, Event::Fault(_) | Event::Drawn));
     }

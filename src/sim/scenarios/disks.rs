@@ -1,13 +1,13 @@
-//! Disks that are full for a while, and disks that stand still.
+//! Full and stalled disks.
 
 use super::{Fault, MS, Nanos, Script};
 
-/// All of them.
+/// Injects the fault on all three nodes.
 fn everywhere(script: Script, fault: Fault, for_ms: u64) -> Script {
     (0..3).fold(script, |script, node| script.at(1000, fault, node, for_ms))
 }
 
-/// A group whose log soon comes to the end of the segments that are there.
+/// A cluster whose log soon fills the allocated segments.
 fn with_short_segments() -> Script {
     let mut script = Script::of(3);
     script.plan.segment_bytes = 64 * 1024;
@@ -16,11 +16,11 @@ fn with_short_segments() -> Script {
     script
 }
 
-/// `Fault::DiskStall` makes four of it.
+/// `Fault::DiskStall` multiplies its duration by this.
 const STALL_PARTS: u64 = 4;
 
 #[test]
-fn a_leader_whose_disk_gets_full_hands_over_to_one_with_room() {
+fn leader_with_a_full_disk_transfers_leadership() {
     let played = Script::of(3).at(1000, Fault::DiskFull, 0, 1500).play();
     let leads = played.leads();
     assert!(leads.len() == 2 && leads[1].0 < 1700, "{leads:?}");
@@ -29,7 +29,7 @@ fn a_leader_whose_disk_gets_full_hands_over_to_one_with_room() {
 }
 
 #[test]
-fn a_follower_whose_disk_is_full_stays_one_and_comes_back_by_itself() {
+fn follower_with_a_full_disk_recovers_without_an_election() {
     let played = with_short_segments().at(1000, Fault::DiskFull, 1, 1500).play();
     assert_eq!(played.leads().len(), 1);
     assert!(played.answered(1000, 2500) > 100);
@@ -37,7 +37,7 @@ fn a_follower_whose_disk_is_full_stays_one_and_comes_back_by_itself() {
 }
 
 #[test]
-fn a_group_without_any_room_says_so_and_goes_on_when_there_is_some() {
+fn cluster_with_all_disks_full_refuses_commands_and_then_recovers() {
     let played = everywhere(with_short_segments(), Fault::DiskFull, 2000).play();
     assert_eq!(played.leads().len(), 1, "another would be no better");
     assert!(played.outcome.coverage.of("no-space-refused") > 0);
@@ -46,8 +46,8 @@ fn a_group_without_any_room_says_so_and_goes_on_when_there_is_some() {
 }
 
 #[test]
-fn a_node_without_room_does_not_lead_where_another_can() {
-    // The leader dies, and the first of the others by the list has a full disk.
+fn election_prefers_a_node_with_free_space() {
+    // The leader crashes, and the follower with the highest priority has a full disk.
     let script = Script::of(3).priorities(&[3, 2, 1]).at(1000, Fault::DiskFull, 1, 3000);
     let leads = script.at(1500, Fault::Crash, 0, 1000).play().leads();
     assert_eq!(leads[1].1, 2, "{leads:?}");
@@ -55,7 +55,7 @@ fn a_node_without_room_does_not_lead_where_another_can() {
 }
 
 #[test]
-fn a_disk_that_stands_still_on_a_follower_slows_nobody() {
+fn stalled_follower_disk_does_not_slow_clients() {
     let played = Script::of(3).at(1000, Fault::DiskStall, 1, 3000 / STALL_PARTS).play();
     assert_eq!(played.leads().len(), 1);
     assert_eq!(played.outcome.coverage.of("disk-stall-told"), 1);
@@ -64,7 +64,7 @@ fn a_disk_that_stands_still_on_a_follower_slows_nobody() {
 }
 
 #[test]
-fn a_disk_that_stands_still_under_the_leader_makes_it_give_the_lead_up() {
+fn leader_with_a_stalled_disk_steps_down() {
     let played = Script::of(3).at(1000, Fault::DiskStall, 0, 3000 / STALL_PARTS).play();
     let leads = played.leads();
     assert!(leads.len() == 2 && leads[1].0 < 1600, "{leads:?}");
@@ -73,7 +73,7 @@ fn a_disk_that_stands_still_under_the_leader_makes_it_give_the_lead_up() {
 }
 
 #[test]
-fn where_every_disk_stands_still_nobody_gives_anything_up() {
+fn leader_stays_when_all_disks_stall() {
     let mut script = everywhere(Script::of(3), Fault::DiskStall, 2000 / STALL_PARTS);
     script.plan.chaos_ns = 5 * Nanos::SECOND;
     let played = script.play();
@@ -82,9 +82,9 @@ fn where_every_disk_stands_still_nobody_gives_anything_up() {
     assert!(played.answered(3100, 5000) > 100);
 }
 
-/// Each vote came when its candidate had given up, term after term, and nobody led ever again.
+/// With a fixed election timeout, every vote would arrive after its candidate had given up.
 #[test]
-fn a_group_whose_votes_take_longer_than_an_election_finds_a_leader_all_the_same() {
+fn leader_is_elected_despite_slow_vote_writes() {
     for (nodes, write_ms) in [(3, 120), (3, 400), (5, 120), (5, 400)] {
         let mut script = Script::of(nodes).at(15_000, Fault::Crash, 0, 15_000);
         (script.plan.slow_state_ns, script.plan.chaos_ns) = (write_ms * MS, 30 * Nanos::SECOND);

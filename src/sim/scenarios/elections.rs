@@ -1,8 +1,8 @@
-//! Who leads, and when somebody else does.
+//! Elections and failover.
 
 use super::{Fault, Script};
 
-/// A crash of the leader is over in under 2.5 leader timeouts.
+/// The outage after a leader crash must be shorter than this: 2.5 leader timeouts.
 const OUTAGE_MS: u64 = 375;
 
 #[test]
@@ -21,7 +21,7 @@ fn a_follower_dies_and_no_client_notices() {
 }
 
 #[test]
-fn the_lead_is_handed_over_three_times_under_load_and_g13_the_order_stays() {
+fn three_leadership_transfers_under_load_keep_the_command_order() {
     let mut script = Script::of(3);
     for turn in 0..3 {
         script = script.at(1000 + 400 * turn, Fault::HandOver, 1, 0);
@@ -35,7 +35,7 @@ fn the_lead_is_handed_over_three_times_under_load_and_g13_the_order_stays() {
 fn of_equal_logs_the_highest_priority_leads() {
     for (priorities, order) in [([1, 3, 2], [1, 2]), ([2, 1, 3], [2, 0]), ([1, 1, 1], [0, 1])] {
         let mut script = Script::of(3).priorities(&priorities);
-        script.plan.commands = 20; // all are as recent as the others when it dies
+        script.plan.commands = 20; // so that all logs are equal when the leader crashes
         let leads = script.at(1500, Fault::Crash, 0, 1500).play().leads();
         let nodes: Vec<_> = leads.iter().map(|(_, node)| *node).collect();
         assert_eq!(nodes, order, "{priorities:?}");
@@ -53,7 +53,7 @@ fn nodes_that_never_lead_vote_and_acknowledge() {
 }
 
 #[test]
-fn one_that_never_leads_has_the_newest_log_and_it_is_taken_over() {
+fn candidate_syncs_the_newer_log_of_a_priority_zero_node() {
     // Node 1 leads, node 2 never does, node 0 lags.
     let script = Script::of(3).priorities(&[1, 2, 0]);
     let played = script.way(1000, Fault::Lag, (0, 2), 400).at(1100, Fault::Isolate, 0, 1500).play();
@@ -62,13 +62,13 @@ fn one_that_never_leads_has_the_newest_log_and_it_is_taken_over() {
 }
 
 #[test]
-fn a_leader_that_was_parted_comes_back_as_a_follower() {
+fn isolated_leader_returns_as_a_follower() {
     let leads = Script::of(3).at(1000, Fault::Isolate, 0, 1000).play().leads();
     assert_eq!(leads.len(), 2, "{leads:?}");
 }
 
 #[test]
-fn the_larger_part_goes_on_when_its_leader_dies_too() {
+fn majority_partition_survives_a_leader_crash() {
     let script = Script::of(5).part(1000, 0b01111, 2500);
     let played = script.at(1500, Fault::Crash, 0, 1500).play();
     assert_eq!(played.leads().len(), 2);
@@ -85,21 +85,21 @@ fn leaders_die_one_after_the_other() {
 }
 
 #[test]
-fn nobody_founds_a_group_before_all_are_there() {
+fn bootstrap_waits_for_all_voters() {
     let script = Script::of(3).at(50, Fault::Crash, 2, 1500);
     let first = script.play().leads()[0];
     assert!(first.0 > 1550, "{first:?}");
 }
 
 #[test]
-fn one_that_comes_back_from_alone_disturbs_nobody() {
+fn isolated_follower_returns_without_raising_the_term() {
     let played = Script::of(3).at(1000, Fault::Isolate, 1, 1500).play();
     assert_eq!(played.leads().len(), 1);
     assert!(played.lines("Term(2)").is_empty(), "no term was raised");
 }
 
 #[test]
-fn clocks_that_are_set_elect_nobody() {
+fn clock_steps_cause_no_election() {
     let mut script = Script::of(3);
     for node in 0..3 {
         script = script.at(1000 + 300 * node as u64, Fault::ClockStep, node, 0);
@@ -109,7 +109,7 @@ fn clocks_that_are_set_elect_nobody() {
 
 /// The clocks differ by up to two seconds in either direction.
 #[test]
-fn a_leader_with_another_clock_takes_time_no_way_back() {
+fn cluster_time_is_monotonic_across_leaders_with_different_clocks() {
     let script = Script::of(3).at(1000, Fault::ClockStep, 1, 0).at(1500, Fault::HandOver, 1, 0);
     let played = script.at(2000, Fault::ClockStep, 1, 0).at(2500, Fault::HandOver, 1, 0).play();
     assert_eq!(played.leads().len(), 3);
@@ -126,7 +126,7 @@ fn clients_find_the_leader_through_any_node() {
 }
 
 #[test]
-fn one_way_of_many_is_cut_and_the_leader_stays() {
+fn leader_survives_one_way_loss_on_one_path() {
     let script = Script::of(3).way(1000, Fault::OneWay, (0, 1), 800);
     let played = script.way(2200, Fault::OneWay, (1, 0), 800).play();
     assert_eq!(played.leads().len(), 1);
@@ -134,14 +134,14 @@ fn one_way_of_many_is_cut_and_the_leader_stays() {
 }
 
 #[test]
-fn two_who_hear_only_the_third_agree_on_who_leads() {
+fn bridged_partition_elects_a_leader() {
     let script = Script::of(3).at(1000, Fault::Bridge, 0, 1500);
     let played = script.at(1200, Fault::Crash, 0, 50).play();
     assert!(played.answered(1800, 2500) > 10, "one of them, or the third");
 }
 
 #[test]
-fn a_leader_that_slept_too_long_leads_no_more() {
+fn paused_leader_is_replaced() {
     let played = Script::of(3).at(1000, Fault::Pause, 0, 600).play();
     assert_eq!(played.leads().len(), 2, "d9: what it does when it wakes, the checkers see");
 }
@@ -162,7 +162,7 @@ fn an_election_that_failed_is_tried_again() {
 }
 
 #[test]
-fn a_slow_node_stalls_nobody_and_r16_its_gap_heals_without_an_election() {
+fn lagging_follower_catches_up_without_a_stall_or_an_election() {
     let played = Script::of(3).way(1000, Fault::Lag, (0, 1), 1000).play();
     assert_eq!(played.leads().len(), 1);
     assert!(played.answered(1000, 2000) > 50);

@@ -1,4 +1,4 @@
-//! R: what went wrong elsewhere with quorums, priorities and late answers, and must not here.
+//! Failures known from other systems, involving quorums, priorities and late votes.
 
 use std::rc::Rc;
 
@@ -10,10 +10,10 @@ use super::{Fault, MS, Played, Script, Strike};
 use crate::control::message::{Envelope, Message, Standing};
 use crate::mutants::Mutant;
 
-/// A crash of the leader is over in under 2.5 leader timeouts.
+/// The outage after a leader crash must be shorter than this: 2.5 leader timeouts.
 const OUTAGE_MS: u64 = 375;
 
-/// The leader alone with all clients, from 1 s on.
+/// Partitions off the leader with all clients, starting at 1 s.
 fn alone_with_its_clients() -> Script {
     busy(Script::of(3)).part(1000, 0b001, 1500)
 }
@@ -22,7 +22,7 @@ fn alone_with_its_clients() -> Script {
 fn a_leader_that_loses_its_quorum_acknowledges_nothing_from_then_on_and_another_leads() {
     let played = alone_with_its_clients().play();
     assert!(played.answered(900, 1000) > 10, "they were at work");
-    // What was committed before is told within the two ways to a client.
+    // Allow 2 ms for replies to commands that committed before the partition.
     assert_eq!(played.answered(1002, 2500), 0, "nobody holds what it takes in now");
     let lost = played.lines("Quorum { present: false }")[0].0;
     assert!((1100..1250).contains(&lost), "and it says so: {lost}");
@@ -31,7 +31,7 @@ fn a_leader_that_loses_its_quorum_acknowledges_nothing_from_then_on_and_another_
 }
 
 #[test]
-fn without_its_rule_a_leader_that_goes_on_alone_is_noticed() {
+fn planted_commit_alone_and_no_check_quorum_are_detected() {
     let noticed = |rule| alone_with_its_clients().without(rule).noticed();
     assert_eq!(noticed(Mutant::CommitAlone), Some("committed_on_a_quorum"));
     assert_eq!(noticed(Mutant::NoCheckQuorum), Some("check_quorum"));
@@ -55,8 +55,8 @@ fn priorities_1_1_0_elect_somebody_whoever_dies() {
     }
 }
 
-/// Node 1, which is preferred, was elected once and follows again; it stands once more, and nobody hears that. Then the votes
-/// of its first election come again.
+/// Node 1, which has the highest priority, was leader once and is now a follower. It campaigns again
+/// while cut off, and the votes of its earlier election are replayed to it.
 fn old_votes(rule: Option<Mutant>) -> Result<Played, Violation> {
     let mut script = Script::of(3).priorities(&[1, 3, 1]);
     script.plan.mutant = rule;
@@ -96,7 +96,7 @@ fn votes_of_an_older_election_never_count_in_a_newer_one() {
 }
 
 #[test]
-fn without_its_rule_votes_of_an_older_election_elect_somebody_wrongly() {
+fn planted_count_old_votes_is_detected() {
     let broken = old_votes(Some(Mutant::CountOldVotes)).map(drop).unwrap_err();
     assert_eq!(broken.checker, "elected");
 }

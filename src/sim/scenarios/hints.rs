@@ -28,7 +28,7 @@ fn false_hints_never_depose_a_healthy_leader() {
 }
 
 #[test]
-fn without_its_rule_a_trusted_hint_is_noticed() {
+fn planted_trust_crash_hint_is_detected() {
     assert_eq!(hinted(3).without(Mutant::TrustCrashHint).noticed(), Some("heard_leader_deposed"));
 }
 
