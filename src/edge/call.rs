@@ -1,4 +1,4 @@
-//! What a module at an edge wants of one that runs elsewhere: the edge asks the group, which finds it.
+//! A call from a module at an edge to a module elsewhere. The edge sends it to the leader, which routes it.
 
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -8,28 +8,28 @@ use super::task::text_of;
 use super::wire::{EdgeFrameError, WordFrame};
 use crate::frame::locations::{RecordId, Text, is_id};
 
-/// How long a call may take, ms.
+/// The allowed timeout of a call, in milliseconds.
 pub const CALL_MS: core::ops::RangeInclusive<u32> = 1..=3_600_000;
 
-/// A module is to do something for another one.
+/// A method call from one module to another.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct ModuleCall {
-    /// The system that it belongs to.
+    /// The system of the target module.
     pub system: RecordId,
-    /// What it is called there, with `index`.
+    /// The target's name in that system.
     pub name: Text<32>,
-    /// Tells those of one name apart.
+    /// Distinguishes modules with the same name. Starts at 1.
     pub index: u16,
-    /// What it is to do.
+    /// The method to run.
     pub method: RecordId,
-    /// With what: one line.
+    /// The argument: one line of text.
     pub text: String,
-    /// How long it may take, ms.
+    /// The timeout of the call.
     pub within_ms: u32,
 }
 
 impl ModuleCall {
-    /// What is wrong with it, if anything is.
+    /// The name of the first invalid field, if any.
     #[must_use]
     pub fn fault(&self) -> Option<&'static str> {
         let clean = |text: &RecordId| RecordId::new(text.as_str()) == Some(*text);
@@ -44,27 +44,27 @@ impl ModuleCall {
     }
 }
 
-/// What a call begins with, behind which its text stands.
+/// The fixed part of a call frame. The argument text follows it.
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct CallFrame {
-    /// As in each; `number` is the call's.
+    /// The common header. `number` is the call's id.
     pub head: WordFrame,
     /// All calls with lower numbers have ended.
     pub ended_below: U64,
-    /// The leadership to which it was sent first: another one does not know whether it was done.
+    /// The leadership to which the call was first sent. Another leader cannot know whether it ran.
     pub sent_to: U64,
-    /// The system of the module.
+    /// The system of the target module.
     pub system: RecordId,
-    /// What the module is called there.
+    /// The target's name in that system.
     pub name: Text<32>,
-    /// What it is to do.
+    /// The method to run.
     pub method: RecordId,
-    /// How long it may take, ms.
+    /// The timeout, in milliseconds.
     pub within: U32,
-    /// Which one of that name.
+    /// Distinguishes modules with the same name.
     pub index: U16,
     /// Reserved, 0.
     pub reserved: [u8; 2],
@@ -72,7 +72,7 @@ pub struct CallFrame {
 
 const _: () = assert!(size_of::<CallFrame>() == 136);
 
-/// What follows the head of a call.
+/// Appends a call frame that starts with `head`.
 pub(super) fn append_call(head: WordFrame, of: &Request<ModuleCall>, to: &mut Vec<u8>) {
     let ModuleCall { system, name, index, method, text, within_ms } = &of.body;
     let [ended_below, sent_to] = [of.ended_below, of.sent_to].map(U64::new);
@@ -84,7 +84,7 @@ pub(super) fn append_call(head: WordFrame, of: &Request<ModuleCall>, to: &mut Ve
     to.extend_from_slice(text.as_bytes());
 }
 
-/// A whole frame that is one.
+/// Parses a complete call frame.
 pub(super) fn read_call(bytes: &[u8]) -> Result<Request<ModuleCall>, EdgeFrameError> {
     let (frame, text) = CallFrame::read_from_prefix(bytes).map_err(|_| EdgeFrameError("length"))?;
     let CallFrame { head, system, name, method, reserved, .. } = frame;

@@ -1,53 +1,59 @@
-//! Requests between the two sides: many at once, each with an end that is true.
+//! Concurrent requests between the edge and the cluster, executed at most once.
 //!
-//! Who asks numbers its requests. Who answers keeps what it said until the other side has it, so a request that is sent again
-//! after the link broke is answered and not done again. When who answers has started anew in between, nobody knows whether it
-//! was done: the end is then [`End::Unknown`], never a second try.
+//! The caller numbers its requests and resends the open ones after a reconnect. The callee caches its
+//! replies, so it answers a resent request without executing it again. This resembles Raft's client
+//! sessions (dissertation §6.3), but the cache is only in memory.
+//!
+//! # Invariants
+//!
+//! * A request is executed at most once. If the callee has restarted or evicted the request, the
+//!   outcome is [`End::Unknown`].
+//! * Each request has at most one outcome, and `NotSent` means that it was never transmitted.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::types::Nanos;
 
-/// Requests that one side has open at most.
+/// The most requests that one side can have open.
 pub const CALLS_MAX: usize = 1024;
-/// Requests that the other side remembers: behind one that is slow, many come and go.
+/// The most requests that the callee caches. Many can complete while one slow request stays open.
 const KEPT_MAX: usize = 2 * CALLS_MAX;
 
-/// Number of a request, from 1.
+/// The number of a request, starting at 1.
 pub type CallId = u64;
-/// Which start of a side it is.
+/// Identifies one instance of a side: a start of the edge, or a leadership of the cluster.
 pub type Life = u64;
 
-/// A request, as it goes over the link.
+/// A request as it is sent.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Request<T> {
     /// Its number.
     pub id: CallId,
     /// Every request below has ended.
     pub ended_below: CallId,
-    /// The life of the other side to which it was sent first.
+    /// The callee instance to which the request was first sent.
     pub sent_to: Life,
-    /// What is wanted.
+    /// The operation to execute.
     pub body: T,
 }
 
-/// An answer, as it goes over the link. None: nobody knows.
+/// A reply as it is sent.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Response<R> {
-    /// Of the request.
+    /// The id of the request.
     pub id: CallId,
-    /// What came of it.
+    /// The result, or `None` if the outcome is unknown.
     pub result: Option<R>,
 }
 
-/// How a request ended.
+/// The outcome of a request.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum End<R> {
-    /// It was done, and this came of it.
+    /// It was executed, with this result.
     Answered(R),
-    /// It was not done, and will not be: it never left.
+    /// It was never sent, so it was not and will not be executed.
     NotSent,
-    /// It may have been done, or may still be.
+    /// It may have been executed, or may still be.
     Unknown,
 }
 
@@ -58,14 +64,14 @@ struct Open<T> {
     sent_to: Option<Life>,
 }
 
-/// The side that asks.
+/// The caller's state.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Calls<T> {
     next: CallId,
     open: BTreeMap<CallId, Open<T>>,
-    /// The other side's life, while the link is up.
+    /// The callee's instance, while the connection is up.
     up: Option<Life>,
-    /// To be sent on this link.
+    /// Requests still to be sent on the current connection.
     due: VecDeque<CallId>,
 }
 
@@ -76,7 +82,7 @@ impl<T: Clone> Default for Calls<T> {
 }
 
 impl<T: Clone> Calls<T> {
-    /// Wants something, until then. None: too much is open.
+    /// Queues a request that expires at `until`. `None` if too many are open.
     pub fn ask(&mut self, body: T, until: Nanos) -> Option<CallId> {
         if self.open.len() == CALLS_MAX {
             return None;
@@ -90,13 +96,13 @@ impl<T: Clone> Calls<T> {
         Some(id)
     }
 
-    /// The link is up, to that life of the other side: all that is open goes over it, oldest first.
+    /// Records a connection to callee instance `life`, and queues all open requests, oldest first.
     pub fn connected(&mut self, life: Life) {
         self.up = Some(life);
         self.due = self.open.keys().copied().collect();
     }
 
-    /// The link broke.
+    /// Records that the connection was lost.
     pub const fn broken(&mut self) {
         self.up = None;
     }
@@ -114,8 +120,8 @@ impl<T: Clone> Calls<T> {
         }
     }
 
-    /// A request is wanted no more. One that has not left ends here. For one that has, `recall` goes out under its number, also
-    /// on later links, and the other side answers what came of it.
+    /// Cancels a request. One that was never sent ends at once. Otherwise `recall` replaces its body under
+    /// the same id, also on later connections, and the callee reports the outcome.
     pub fn cancel<R>(&mut self, id: CallId, recall: T) -> Option<End<R>> {
         let open = self.open.get_mut(&id)?;
         if open.sent_to.is_none() {
@@ -129,13 +135,13 @@ impl<T: Clone> Calls<T> {
         None
     }
 
-    /// An answer came. None: its request has ended already.
+    /// Handles a reply. `None` if its request has already ended.
     pub fn answered<R>(&mut self, response: Response<R>) -> Option<(CallId, End<R>)> {
         self.open.remove(&response.id)?;
         Some((response.id, response.result.map_or(End::Unknown, End::Answered)))
     }
 
-    /// The next request whose time is over.
+    /// Ends and returns the next request that has timed out.
     pub fn expired<R>(&mut self, now: Nanos) -> Option<(CallId, End<R>)> {
         let late = self.open.iter().find(|(_, open)| open.until <= now);
         let id = *late?.0;
@@ -143,45 +149,45 @@ impl<T: Clone> Calls<T> {
         Some((id, if open.sent_to.is_some() { End::Unknown } else { End::NotSent }))
     }
 
-    /// When the next one is over.
+    /// When the next request times out.
     #[must_use]
     pub fn deadline(&self) -> Nanos {
         self.open.values().map(|open| open.until).min().unwrap_or(Nanos(u64::MAX))
     }
 }
 
-/// What to do with a request that came.
+/// What the callee must do with a received request.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Verdict<R> {
-    /// Do it; then [`Served::done`].
+    /// Execute it, then call [`Served::done`].
     Do,
-    /// It is being done: its answer comes.
+    /// It is already executing. The reply follows when it finishes.
     Wait,
-    /// This is the answer.
+    /// Send this reply without executing anything.
     Say(Response<R>),
-    /// It breaks the protocol: it has ended.
+    /// Protocol violation: the caller has already declared this request ended.
     Void,
 }
 
-/// The side that answers, for one life of the side that asks.
+/// The callee's state for one instance of the caller.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Served<R> {
     life: Life,
-    /// By request: what was answered, or that it is being done.
+    /// The cached result of each request, or `None` while it is executing.
     kept: BTreeMap<CallId, Option<R>>,
     ended_below: CallId,
-    /// The highest one that was forgotten before it had ended: up to there, what is not kept may have been done.
+    /// The highest id evicted from `kept`. An uncached request up to this id may have been executed.
     forgotten: CallId,
 }
 
 impl<R: Clone> Served<R> {
-    /// Which start of the side that answers it is.
+    /// An empty cache for callee instance `life`.
     #[must_use]
     pub const fn new(life: Life) -> Self {
         Self { life, kept: BTreeMap::new(), ended_below: 1, forgotten: 0 }
     }
 
-    /// A request came.
+    /// Decides what to do with a received request.
     pub fn take<T>(&mut self, request: &Request<T>) -> Verdict<R> {
         if request.ended_below > self.ended_below {
             self.ended_below = request.ended_below;
@@ -192,7 +198,7 @@ impl<R: Clone> Served<R> {
             Some(Some(result)) => Verdict::Say(Response { id, result: Some(result.clone()) }),
             Some(None) => Verdict::Wait,
             None if id < self.ended_below => Verdict::Void,
-            // Another life of this side had it: it may have done it.
+            // It was first sent to another instance of this side, which may have executed it.
             None if request.sent_to != self.life => Verdict::Say(Response { id, result: None }),
             None if id <= self.forgotten => Verdict::Say(Response { id, result: None }),
             None => {
@@ -203,7 +209,8 @@ impl<R: Clone> Served<R> {
         }
     }
 
-    /// Forgets the oldest answer, which has most likely arrived, or else the oldest request that may have ended.
+    /// If the cache is full, evicts the oldest reply, which has most likely arrived, or else the oldest
+    /// executing request that the caller may have given up on.
     fn make_room(&mut self) {
         if self.kept.len() < KEPT_MAX {
             return;
@@ -220,7 +227,7 @@ impl<R: Clone> Served<R> {
         self.forgotten = self.forgotten.max(id);
     }
 
-    /// A request was done. Returns the answer, unless nobody waits for it any more.
+    /// Records a result. Returns the reply, unless the caller has already ended the request.
     pub fn done(&mut self, id: CallId, result: R) -> Option<Response<R>> {
         if let Some(kept) = self.kept.get_mut(&id) {
             *kept = Some(result.clone());
@@ -228,7 +235,7 @@ impl<R: Clone> Served<R> {
         (id >= self.ended_below).then_some(Response { id, result: Some(result) })
     }
 
-    /// Nobody will ever know what came of a request. Returns the answer, now and whenever it is asked again.
+    /// Records that the outcome will never be known. Returns the reply, which resends also get.
     pub fn lost(&mut self, id: CallId) -> Response<R> {
         self.forget(id);
         Response { id, result: None }
@@ -242,7 +249,7 @@ mod tests {
     use super::*;
     use crate::edge::random::Random;
 
-    /// Two sides and a link in order that breaks; the side that answers starts again now and then.
+    /// Two sides and an ordered connection that can break. The callee sometimes restarts.
     struct World {
         random: Random,
         calls: Calls<u64>,
@@ -251,9 +258,9 @@ mod tests {
         up: bool,
         there: VecDeque<Request<u64>>,
         back: VecDeque<Response<u64>>,
-        /// Being done.
+        /// Requests that are executing.
         working: Vec<(CallId, u64)>,
-        /// How often what was wanted was done.
+        /// How many times each request body was executed.
         done: BTreeMap<u64, u64>,
         ends: BTreeMap<CallId, End<u64>>,
     }
@@ -318,7 +325,7 @@ mod tests {
                 }
                 12 => self.cut(),
                 13 if self.random.below(8) == 0 => {
-                    // What it was doing is lost, or was done just before.
+                    // Each executing request either finished just before the restart or is lost.
                     self.cut();
                     self.life += 1;
                     self.served = Served::new(self.life);
@@ -335,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn each_of_a_thousand_requests_ends_once_and_truly_and_none_is_done_twice() {
+    fn requests_run_at_most_once_and_report_a_correct_outcome() {
         let mut seen = [0; 3];
         for seed in 0..8 {
             let mut world = World::new(seed);
@@ -370,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn so_many_are_open_and_no_more() {
+    fn open_requests_are_limited() {
         let mut calls = Calls::default();
         let ids: Vec<_> = (0..CALLS_MAX as u64).map(|n| calls.ask(n, Nanos(n + 5))).collect();
         assert!(ids.iter().all(Option::is_some) && calls.ask(0, Nanos(9)).is_none());
@@ -405,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cancelled_is_never_sent_again() {
+    fn cancelled_request_is_not_resent() {
         let mut calls = Calls::default();
         calls.connected(1);
         calls.ask("lost on its way", Nanos(9));

@@ -1,4 +1,4 @@
-//! What clients of a location and either side of it say to each other.
+//! Messages between a location's clients and the edge or the cluster.
 
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -9,36 +9,36 @@ use super::task::text_of;
 use super::wire::{EdgeFrameError, WordFrame};
 use crate::frame::locations::{RecordId, is_id};
 
-/// A client wants to be let in.
+/// The client hello, which authenticates a client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Hail {
-    /// The location whose modules it asks.
+    /// The location whose modules the client calls.
     pub location: RecordId,
-    /// What it is called.
+    /// The client's name.
     pub name: RecordId,
-    /// Until when it may ask, s since 1970.
+    /// When its credential expires, in seconds since the Unix epoch.
     pub until_s: u64,
-    /// It may change modules too.
+    /// Whether it may also change module configuration.
     pub changes: bool,
     /// Its public key.
     pub key: [u8; 32],
-    /// Signature of all that by the location's secret.
+    /// The signature of the fields above, made with the location's secret key.
     pub voucher: [u8; 64],
-    /// Its own signature of this connection.
+    /// The client's signature over this connection.
     pub proof: [u8; 64],
 }
 
-/// The first that a client sends.
+/// The client hello on the wire: the first frame that a client sends.
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct HailFrame {
-    /// As in each; `number`: until when it may ask, s since 1970.
+    /// The common header. `number` is the credential's expiry, in seconds since the Unix epoch.
     pub head: WordFrame,
     /// Id of the location.
     pub location: RecordId,
-    /// What the client is called.
+    /// The client's name.
     pub name: RecordId,
     /// Its Ed25519 public key.
     pub key: [u8; 32],
@@ -48,103 +48,105 @@ pub struct HailFrame {
     pub proof: [u8; 64],
 }
 
-/// A module is to do something for a client.
+/// A client's request to run a method of a module.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Ask {
-    /// The client's number for it.
+    /// The request id, chosen by the client.
     pub id: CallId,
-    /// Which module.
+    /// The id of the module.
     pub target: RecordId,
-    /// What it is to do.
+    /// The method to run.
     pub method: RecordId,
-    /// With what: one line.
+    /// The argument: one line of text.
     pub text: String,
-    /// How long it may take, ms.
+    /// The timeout of the request.
     pub within_ms: u32,
-    /// If the other side is in charge, that one is to be asked.
+    /// Forward the request if the other side owns the location.
     pub pass_on: bool,
 }
 
-/// A module is to be otherwise, as a client wants it.
+/// A client's request to change a module's configuration.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Change {
-    /// Drawn for it: ordered again, it is the same.
+    /// A random, non-zero id that makes a resent change idempotent.
     pub order: u64,
-    /// Which module.
+    /// The id of the module.
     pub target: RecordId,
-    /// Who wants it.
+    /// The client that requested the change.
     pub by: RecordId,
-    /// The order by which that module was as it is where this was decided; 0: it is to be changed however it is.
+    /// The id of the change that produced the configuration on which this one is based. 0 makes the
+    /// change unconditional.
     pub base: u64,
-    /// Its fields that are to be otherwise, as JSON.
+    /// The fields to change, as JSON.
     pub fields: String,
 }
 
-/// What it begins with, behind which the fields stand.
+/// The fixed part of a change frame. The JSON fields follow it.
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct ChangeFrame {
-    /// As in each; `number` is that of the order.
+    /// The common header. `number` is the id of the change.
     pub head: WordFrame,
     /// Id of the module.
     pub target: RecordId,
-    /// The client that wants it.
+    /// The client that requested the change.
     pub by: RecordId,
-    /// The order on which it was decided; 0: on none.
+    /// The id of the change on which this one is based, or 0 for none.
     pub base: U64,
 }
 
-/// What such a request begins with, behind which its text stands.
+/// The fixed part of a client's request frame. The argument text follows it.
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct AskFrame {
-    /// As in each; `number` is the client's.
+    /// The common header. `number` is the client's request id.
     pub head: WordFrame,
     /// Id of the module.
     pub target: RecordId,
-    /// What it is to do.
+    /// The method to run.
     pub method: RecordId,
-    /// How long it may take, ms.
+    /// The timeout, in milliseconds.
     pub within: U32,
     /// Reserved, 0.
     pub reserved: [u8; 4],
 }
 
-/// Why somebody is told of a place.
+/// Why an address is sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Pointed {
-    /// The edge that says so serves clients there.
+    /// The sending edge serves clients at this address.
     Served,
-    /// The other side is in charge, and there. Nothing was done.
+    /// The other side owns the location and is at this address. The request was not executed.
     There,
-    /// The other side was there, and has not been heard for so long, ms. Nothing was done.
+    /// The other side was at this address and has been silent for this many milliseconds. The request
+    /// was not executed.
     Offline(u64),
 }
 
-/// Where somebody is to be asked.
+/// A redirect, or an edge's announcement of its client address.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Pointer {
-    /// Of the client's request; else 0.
+    /// The id of the client's request, or 0 if there is none.
     pub id: CallId,
-    /// Why.
+    /// Why the address is sent.
     pub why: Pointed,
-    /// `IP:PORT` of an edge; of a group those of its nodes, `NODE=IP:PORT` with commas between them; empty: nobody knows.
+    /// `IP:PORT` for an edge, or comma-separated `NODE=IP:PORT` for the cluster. Empty if unknown.
     pub place: String,
 }
 
-/// What it begins with, behind which the place stands.
+/// The fixed part of a redirect frame. The address text follows it.
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct PointerFrame {
-    /// As in each; `number` is that of the request.
+    /// The common header. `number` is the request id.
     pub head: WordFrame,
-    /// How long the other side has not been heard, ms; else 0.
+    /// For `Offline`, the milliseconds since the other side was last heard. Otherwise 0.
     pub silent: U64,
 }
 
@@ -162,7 +164,7 @@ fn id_of(id: RecordId, field: &'static str) -> Result<RecordId, EdgeFrameError> 
 }
 
 impl Hail {
-    /// What the location's secret signs.
+    /// The bytes that `voucher` signs.
     #[must_use]
     pub fn vouched(&self) -> Vec<u8> {
         let Self { location, name, until_s, changes, key, .. } = self;

@@ -1,19 +1,19 @@
-//! When an edge asks for the next piece of its group's log, and for how much: one piece at a time, and never so much that words
-//! of the link have to wait for long.
+//! Paces an edge's copy of the cluster's log. It requests one piece at a time, and keeps pieces small
+//! enough that control messages on the same connection are not delayed for long.
 
 use crate::types::Nanos;
 
-/// Bytes of a piece, at least and at most.
+/// The minimum and maximum size of a piece.
 pub(super) const COPY_PIECE_BYTES: (usize, usize) = (4 * 1024, 60 * 1024);
-/// A piece that takes less than the first is followed by a larger one, and one that takes longer than the second by a smaller
-/// one, ns.
+/// The piece size doubles if a piece takes less than the first time, and halves if it takes longer
+/// than the second.
 const PIECE_NS: (u64, u64) = (50 * Nanos::MILLISECOND, 200 * Nanos::MILLISECOND);
-/// An edge that has all asks again after so long, ns.
+/// The polling interval of an edge that has caught up.
 const IDLE_NS: u64 = Nanos::SECOND;
-/// What was not answered is asked again after so long, ns: the leader had no room for it.
+/// The resend timeout. The leader drops a request if it has no room for the reply.
 const AGAIN_NS: u64 = 5 * Nanos::SECOND;
 
-/// The pace of a copy.
+/// Decides when to request the next piece of the log, and its size.
 #[derive(Clone, Debug)]
 pub struct Copier {
     bytes_per_second: u64,
@@ -23,7 +23,7 @@ pub struct Copier {
 }
 
 impl Copier {
-    /// One that takes no more than so many bytes in a second.
+    /// A copier that is limited to `bytes_per_second`.
     #[must_use]
     pub fn new(bytes_per_second: u64) -> Self {
         let (least, _) = COPY_PIECE_BYTES;
@@ -31,12 +31,12 @@ impl Copier {
         Self { bytes_per_second, piece_bytes: least, asked: None, next_at: Nanos(0) }
     }
 
-    /// There is a new link: what was asked on another one is not answered.
+    /// Handles a new connection. A request sent on the old one will not be answered.
     pub fn connected(&mut self, now: Nanos) {
         (self.asked, self.next_at) = (None, now.max(self.next_at));
     }
 
-    /// How many bytes to ask for now, if it is time for that.
+    /// The number of bytes to request now, if a request is due.
     pub fn ask(&mut self, now: Nanos) -> Option<usize> {
         if self.deadline() > now {
             return None;
@@ -45,7 +45,7 @@ impl Copier {
         Some(self.piece_bytes)
     }
 
-    /// A piece has come. `is_last`: the leader has no more for now.
+    /// Handles a received piece. `is_last` means that the leader has no more for now.
     pub fn came(&mut self, now: Nanos, bytes: usize, is_last: bool) {
         let Some(asked) = self.asked.take() else { return };
         let (least, most) = COPY_PIECE_BYTES;
@@ -60,7 +60,7 @@ impl Copier {
         self.next_at = asked.plus(paid.max(if is_last { IDLE_NS } else { 0 }));
     }
 
-    /// When it asks next.
+    /// When the next request is due.
     #[must_use]
     pub fn deadline(&self) -> Nanos {
         self.asked.map_or(self.next_at, |asked| asked.plus(AGAIN_NS))
@@ -73,8 +73,8 @@ mod tests {
 
     const MS: u64 = Nanos::MILLISECOND;
 
-    /// Takes pieces for ten seconds over a link of so many bytes a second and so long a way; returns how many bytes came, and how
-    /// long the last piece took.
+    /// Copies for ten seconds over a connection of `link` bytes per second with a delay of `way_ns`.
+    /// Returns the bytes received and the duration of the last piece.
     fn copied(link: u64, way_ns: u64, limit: u64) -> (u64, u64) {
         let mut copier = Copier::new(limit);
         let (mut now, mut bytes, mut took) = (Nanos(0), 0, 0);
@@ -99,13 +99,13 @@ mod tests {
     }
 
     #[test]
-    fn it_keeps_to_its_limit() {
+    fn copy_respects_the_rate_limit() {
         let (bytes, _) = copied(100_000_000, MS, 1_000_000);
         assert!((9_000_000..=10_100_000).contains(&bytes), "{bytes}");
     }
 
     #[test]
-    fn what_is_not_answered_is_asked_again_and_who_has_all_asks_each_second() {
+    fn unanswered_request_is_resent_and_an_idle_edge_polls_each_second() {
         let mut copier = Copier::new(u64::MAX);
         assert!(copier.ask(Nanos(0)).is_some() && copier.ask(Nanos(MS)).is_none());
         assert!(copier.ask(Nanos(AGAIN_NS)).is_some());

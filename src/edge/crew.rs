@@ -1,7 +1,12 @@
-//! The modules of one location, on the side that is in charge of it: when each is started, stopped and started again.
+//! The module supervisor: decides when to start, stop and restart the modules of one location.
 //!
-//! Devices come first, then the logic behind them, then the triggers, a few at a time; they stop the other way round. That all
-//! have stopped is said when nothing of them runs any more, and not before: the other side starts on that word.
+//! Modules start in stages, a few at a time: devices, then logic, then triggers. They stop in reverse order.
+//!
+//! # Invariants
+//!
+//! * A module starts only while there is a token that no guard has rejected.
+//! * A module is not started again until its previous process has ended.
+//! * `Stopped` is reported only when no module runs, because the other side then starts its own.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,104 +14,104 @@ use super::token::Token;
 use crate::frame::locations::{RecordId, STAGES};
 use crate::types::Nanos;
 
-/// Modules that come up at the same time, at most.
+/// The most modules that can be starting at the same time.
 const COMING_UP_MAX: usize = 8;
-/// A module that says nothing of itself is up after so long, ns.
+/// A module that does not report readiness counts as up after this time.
 const UP_NS: u64 = Nanos::SECOND;
-/// How long a module that ended is left alone: at first, and at most, ns. It doubles each time.
+/// The initial and maximum restart delay. The delay doubles with each failure.
 const RESTART_NS: (u64, u64) = (Nanos::SECOND, 60 * Nanos::SECOND);
-/// One that ran for so long begins anew with that, ns.
+/// A module that has run this long resets its restart delay.
 const STEADY_NS: u64 = 60 * Nanos::SECOND;
-/// More are not counted: the pause is the longest by then.
+/// The cap on the failure count. The restart delay has reached its maximum by then.
 const FAILURES_MAX: u32 = 16;
 const _: () = assert!(RESTART_NS.0 << FAILURES_MAX > RESTART_NS.1);
-/// So many checks in a row find a module unwell before it is started again.
+/// A module is restarted after this many consecutive failed health checks.
 const UNWELL_MAX: u8 = 3;
-/// What is to make room for another node has so long to end, ns.
+/// The time that modules get to exit when another node may take over.
 const HURRY_NS: u64 = Nanos::SECOND;
-/// What was killed and is still there is killed again after so long, ns.
+/// The interval at which a kill is repeated while the process remains.
 const KILL_AGAIN_NS: u64 = Nanos::SECOND;
 
-/// A module that is to run.
+/// A module that should be running.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Job {
-    /// Which.
+    /// The module's id.
     pub id: RecordId,
-    /// When it is started, as in its record.
+    /// The start stage from the module's record.
     pub stage: u8,
-    /// Another number: it was changed, and is started again.
+    /// The configuration revision. The module is restarted when it changes.
     pub revision: u64,
 }
 
-/// How long things may take with a module.
+/// A module's time limits. These are unrelated to Raft terms.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Terms {
-    /// To end when it is asked to, ns; then it is killed.
+    /// The time that it gets to exit before it is killed.
     pub stop_ns: u64,
-    /// Between two checks whether it is well, ns; 0: nobody checks.
+    /// The interval between health checks. 0 disables them.
     pub check_ns: u64,
 }
 
-/// What is to be done.
+/// An action that the supervisor asks its host to perform.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CrewOutput {
-    /// The modules have this token from now on. Show it to the guards, and answer [`Crew::admitted`] when none refuses it.
+    /// The modules now use this token. Present it to the guards, and call [`Crew::admitted`] if none rejects it.
     Token(Token),
-    /// Start this one; answer [`Crew::began`], or [`Crew::ended`].
+    /// Start this module, then call [`Crew::began`], or [`Crew::ended`] if that fails.
     Start(RecordId),
-    /// Ask it to end; answer [`Crew::ended`] when nothing of it runs any more.
+    /// Ask this module to exit. Call [`Crew::ended`] once all of its processes are gone.
     Stop(RecordId),
-    /// End it without asking.
+    /// Kill this module.
     Kill(RecordId),
-    /// See whether it is well; answer [`Crew::checked`].
+    /// Run a health check, then call [`Crew::checked`].
     Check(RecordId),
-    /// Nothing runs any more.
+    /// All modules have stopped.
     Stopped,
 }
 
-/// How a module is.
+/// The state of a module, for status reports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ModuleState {
-    /// It runs, and is up.
+    /// Running and ready.
     Up,
-    /// It runs, and is not up yet.
+    /// Running, but not yet ready.
     Starts,
-    /// It is to end.
+    /// Stopping.
     Ends,
-    /// Nothing of it runs. It is started when others are up, or after it was left alone for so many ns.
+    /// Not running. It waits for other modules, or for this many nanoseconds of restart delay.
     Waits(u64),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum State {
-    /// Nothing of it runs.
+    /// Not running.
     Rests,
-    /// It was started then.
+    /// Running since `since`. `unwell` counts consecutive failed health checks.
     Runs { since: Nanos, revision: u64, terms: Terms, up: bool, check_at: Nanos, unwell: u8 },
-    /// It is to end, and is killed then.
+    /// Stopping. It is killed at this time.
     Ends(Nanos),
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Module {
-    /// None: it is to be gone.
+    /// `None` if the module is to be stopped and removed.
     job: Option<Job>,
     stage: u8,
     state: State,
-    /// It is not started before.
+    /// The earliest time at which it may start.
     from: Nanos,
-    /// How often it failed lately.
+    /// The number of recent failures, which sets the restart delay.
     failures: u32,
 }
 
-/// The modules of a location.
+/// The supervisor of one location's modules.
 #[derive(Clone, Debug, Default)]
 pub struct Crew {
     token: Option<Token>,
-    /// No guard refuses it.
+    /// No guard has rejected `token`.
     admitted: bool,
     modules: BTreeMap<RecordId, Module>,
-    /// That nothing runs was said.
+    /// `Stopped` has been reported.
     stopped: bool,
     out: VecDeque<CrewOutput>,
 }
@@ -121,12 +126,12 @@ impl Module {
         matches!(self.state, State::Rests)
     }
 
-    /// It does not hold up those of later stages: it is up, or fails, which must not keep others from running.
+    /// Whether later stages may start: the module is up, or it is failing and must not block the others.
     const fn is_settled(&self) -> bool {
         self.failures > 0 || matches!(self.state, State::Runs { up: true, .. })
     }
 
-    /// When something is due with it.
+    /// When the module's next timer expires.
     fn deadline(&self) -> Nanos {
         match self.state {
             State::Rests => self.from,
@@ -136,7 +141,7 @@ impl Module {
         }
     }
 
-    /// It is left alone for a while, each time for longer.
+    /// Records a failure and delays the restart, with exponential backoff.
     fn fail(&mut self, now: Nanos) {
         let (first, most) = RESTART_NS;
         self.from = now.plus((first << self.failures).min(most));
@@ -145,7 +150,7 @@ impl Module {
 }
 
 impl Crew {
-    /// These modules are to run with this token; None: none of them is to run any more.
+    /// Sets the modules that should run and their token. A token of `None` stops all modules.
     pub fn want(&mut self, now: Nanos, token: Option<Token>, jobs: &[Job]) {
         for module in self.modules.values_mut() {
             module.job = None;
@@ -158,7 +163,7 @@ impl Crew {
             module.job = Some(*job);
         }
         if self.token != token {
-            // Who has no token yet starts afresh: what failed with the last one is over.
+            // Failures from an earlier period of ownership no longer count.
             if self.token.is_none() {
                 for module in self.modules.values_mut() {
                     (module.failures, module.from) = (0, now);
@@ -171,7 +176,8 @@ impl Crew {
         self.tick(now);
     }
 
-    /// Another one may start its modules soon, and asks nobody: these end at once, whatever they do.
+    /// Stops all modules at once, regardless of stage, and kills them after `HURRY_NS`. Use it when
+    /// another node may soon start its own without a handoff.
     pub fn hurry(&mut self, now: Nanos) {
         self.want(now, None, &[]);
         self.stop(now, |_| true);
@@ -182,13 +188,13 @@ impl Crew {
         }
     }
 
-    /// No guard refuses this token.
+    /// Reports that no guard rejected this token.
     pub fn admitted(&mut self, now: Nanos, token: Token) {
         self.admitted |= self.token == Some(token);
         self.tick(now);
     }
 
-    /// A module was started.
+    /// Reports that a module was started, with its time limits.
     pub fn began(&mut self, now: Nanos, id: &RecordId, new: Terms) {
         if let Some(Module { state: State::Runs { terms, check_at, .. }, .. }) =
             self.modules.get_mut(id)
@@ -198,7 +204,7 @@ impl Crew {
         }
     }
 
-    /// A module says that it is up.
+    /// Reports that a module declared itself ready.
     pub fn ready(&mut self, now: Nanos, id: &RecordId) {
         if let Some(Module { state: State::Runs { up, .. }, .. }) = self.modules.get_mut(id) {
             *up = true;
@@ -206,7 +212,7 @@ impl Crew {
         self.tick(now);
     }
 
-    /// Somebody looked whether a module is well.
+    /// Reports the result of a health check.
     pub fn checked(&mut self, now: Nanos, id: &RecordId, well: bool) {
         let Some(module) = self.modules.get_mut(id) else { return };
         let State::Runs { terms, unwell, .. } = &mut module.state else { return };
@@ -219,7 +225,7 @@ impl Crew {
         }
     }
 
-    /// Nothing of a module runs any more, or it could not be started.
+    /// Reports that all processes of a module are gone, or that it could not be started.
     pub fn ended(&mut self, now: Nanos, id: &RecordId) {
         let Some(module) = self.modules.get_mut(id) else { return };
         if let State::Runs { since, .. } = module.state {
@@ -235,14 +241,14 @@ impl Crew {
         self.tick(now);
     }
 
-    /// What kept a module from running is changed: it is left alone no longer.
+    /// Clears a module's restart delay, after the cause of its failure has changed.
     pub fn anew(&mut self, now: Nanos, id: &RecordId) {
         if let Some(module) = self.modules.get_mut(id) {
             (module.failures, module.from) = (0, now);
         }
     }
 
-    /// How a module is. None: it is none of these.
+    /// The state of a module, or `None` if it is unknown.
     #[must_use]
     pub fn state(&self, now: Nanos, id: &RecordId) -> Option<ModuleState> {
         let module = self.modules.get(id)?;
@@ -262,7 +268,7 @@ impl Crew {
         due.min().unwrap_or(Nanos(u64::MAX))
     }
 
-    /// Time passes.
+    /// Handles expired timers, and starts or stops the modules that are due.
     pub fn tick(&mut self, now: Nanos) {
         self.modules.retain(|_, module| module.job.is_some() || !module.rests());
         for (id, module) in &mut self.modules {
@@ -298,12 +304,12 @@ impl Crew {
         }
     }
 
-    /// What is to be done now; None: nothing, until something happens.
+    /// The next action for the host, if any.
     pub fn poll(&mut self) -> Option<CrewOutput> {
         self.out.pop_front()
     }
 
-    /// Asks those that run to end of which this is true.
+    /// Stops the running modules that match `is_due`.
     fn stop(&mut self, now: Nanos, is_due: impl Fn(&Module) -> bool) {
         for (id, module) in &mut self.modules {
             if let State::Runs { terms, .. } = module.state
@@ -375,7 +381,7 @@ mod tests {
         std::iter::from_fn(|| crew.poll()).collect()
     }
 
-    /// A crew in charge whose modules were all started, and are up.
+    /// A supervisor with an accepted token whose modules are all up.
     fn running(jobs: &[Job]) -> Crew {
         let mut crew = Crew::default();
         crew.want(Nanos(0), Some(token(1)), jobs);
@@ -425,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn who_makes_room_for_another_node_waits_for_no_stage_and_not_for_long() {
+    fn hurry_stops_all_stages_at_once_and_kills_after_a_second() {
         let mut crew = running(&[job("logic", 2), job("lamp", 1)]);
         let at = Nanos(20 * SECOND);
         crew.hurry(at);
@@ -438,7 +444,7 @@ mod tests {
     }
 
     #[test]
-    fn another_token_disturbs_nobody_and_another_module_only_itself() {
+    fn new_token_restarts_nothing_and_a_changed_module_restarts_alone() {
         let (lamp, screen) = (job("lamp", 1), job("screen", 1));
         let mut crew = running(&[lamp, screen]);
         let at = Nanos(20 * SECOND);
@@ -458,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn what_ends_is_started_again_later_and_later_and_holds_up_nobody() {
+    fn failing_module_backs_off_and_does_not_block_later_stages() {
         let mut crew = Crew::default();
         crew.want(Nanos(0), Some(token(1)), &[job("bad", 1), job("logic", 2)]);
         crew.admitted(Nanos(0), token(1));
@@ -488,7 +494,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_found_unwell_three_times_is_started_again() {
+    fn three_failed_health_checks_stop_a_module() {
         let mut crew = Crew::default();
         let lamp = id("lamp");
         crew.want(Nanos(0), Some(token(1)), &[job("lamp", 1)]);
@@ -506,8 +512,8 @@ mod tests {
         assert_eq!(all(&mut crew), [CrewOutput::Stop(lamp)]);
     }
 
-    /// Whatever modules and owners do: nothing is started twice, or while the location is another's; what was said to have
-    /// stopped has; and once the owner leaves it alone, all of them run.
+    /// Under random events, no module starts twice or without a token, and `Stopped` is reported only
+    /// when none runs. Once the events end, all modules run.
     #[test]
     fn nothing_runs_twice_and_nothing_runs_when_it_is_said_to_have_stopped() {
         let jobs: Vec<_> = (0..20).map(|n| job(&format!("m{n}"), 1 + n % 3)).collect::<Vec<_>>();

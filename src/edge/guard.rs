@@ -1,4 +1,9 @@
-//! What stands before a device that cannot judge for itself: it lets acts pass by their tokens.
+//! The fencing guard, which checks tokens for a device that cannot do so itself.
+//!
+//! # Invariants
+//!
+//! * The highest token never decreases, and every lower token is rejected.
+//! * The caller must persist a new highest token before it replies.
 
 use super::token::{Claim, Epoch, Token};
 use crate::types::Nanos;
@@ -12,16 +17,16 @@ pub struct Refusal {
     pub silent_ns: u64,
 }
 
-/// What an act comes to.
+/// How an accepted action may proceed.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Admission {
-    /// It may pass.
+    /// It may proceed at once.
     Known,
-    /// It may pass once [`Guard::highest`] is on the disk.
+    /// It may proceed once [`Guard::highest`] is on disk.
     New,
 }
 
-/// One guard.
+/// The state of one fencing guard.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Guard {
     highest: Option<Token>,
@@ -29,22 +34,22 @@ pub struct Guard {
 }
 
 impl Guard {
-    /// A guard that starts; `highest`: what it had written down.
+    /// Starts a guard with the `highest` token that it had persisted.
     #[must_use]
     pub const fn new(now: Nanos, highest: Option<Token>) -> Self {
         Self { highest, heard: now }
     }
 
-    /// Nothing below it passes.
+    /// The highest token seen or reserved. Every lower one is rejected.
     #[must_use]
     pub const fn highest(&self) -> Option<Token> {
         self.highest
     }
 
-    /// An act comes with this token.
+    /// Checks the token of an action.
     ///
     /// # Errors
-    /// A higher one came before.
+    /// The guard has seen a higher token.
     pub fn admit(&mut self, now: Nanos, token: Token) -> Result<Admission, Refusal> {
         match self.highest {
             Some(seen) if token < seen => Err(self.refusal(now, seen)),
@@ -55,11 +60,11 @@ impl Guard {
         }
     }
 
-    /// The master asks this guard to speak for an edge that is in charge by itself and silent: nothing below `epoch` passes from
-    /// then on. It is to be on the disk before it is said.
+    /// Fences a silent, autonomous edge for the cluster: tokens below `epoch` are rejected from now on.
+    /// The caller must persist the new highest token before it replies.
     ///
     /// # Errors
-    /// That edge was heard within `silence_ns`, or somebody acts in a newer assignment already.
+    /// A token was accepted within `silence_ns`, or a token above the start of `epoch` has been seen.
     pub fn speak(&mut self, now: Nanos, epoch: Epoch, silence_ns: u64) -> Result<(), Refusal> {
         let promised = Token { epoch, claim: Claim::Granted, incarnation: 0 };
         match self.highest {
@@ -87,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn acts_pass_by_epoch_then_claim_then_life() {
+    fn tokens_are_ordered_by_epoch_then_claim_then_incarnation() {
         let mut guard = Guard::new(Nanos(0), None);
         let rising = [
             token(1, Claim::Granted, 9),
@@ -110,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn it_speaks_for_an_edge_that_it_has_not_heard_for_long_enough_and_refuses_it_later() {
+    fn guard_fences_a_silent_edge_and_rejects_it_afterwards() {
         let (edge, second) = (token(4, Claim::Autonomous, 2), Nanos::SECOND);
         let mut guard = Guard::new(Nanos(0), None);
         assert_eq!(guard.admit(Nanos(second), edge), Ok(Admission::New));

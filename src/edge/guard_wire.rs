@@ -1,5 +1,5 @@
-//! What is asked of a guard and what it answers, byte by byte. Both are tagged with the key of the location, over what the other
-//! side drew for this connection: nobody else asks or answers, and nothing that was said before counts again.
+//! The wire format of guard requests and replies. Each carries a MAC under the location's key that
+//! covers the peer's nonce, which prevents forgery and replay.
 
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -7,7 +7,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use super::guard::Refusal;
 use super::token::{Claim, Epoch, Token};
 
-/// The version of this conversation.
+/// The protocol version.
 const VERSION: u8 = 1;
 const ACT: u8 = 1;
 const SPEAK: u8 = 2;
@@ -33,49 +33,49 @@ pub enum GuardAnswer {
     Refused(Refusal),
 }
 
-/// A question.
+/// A guard request on the wire.
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct QuestionFrame {
-    /// 1.
+    /// The protocol version: 1.
     pub version: u8,
-    /// 1 may this token act, 2 speak for the edge.
+    /// 1 checks a token, 2 fences the edge.
     pub kind: u8,
     /// Claim of the token: 0 granted, 1 failover, 2 autonomous.
     pub claim: u8,
     /// Reserved, 0.
     pub reserved: [u8; 5],
-    /// Epoch.
+    /// The token's epoch, or the epoch to fence at.
     pub epoch: U64,
-    /// Incarnation of the token; or for how long nobody has been heard, ns.
+    /// The token's incarnation, or the required silence in nanoseconds.
     pub number: U64,
-    /// Drawn for this question.
+    /// Random bytes chosen for this request.
     pub nonce: [u8; 16],
     /// HMAC-SHA256.
     pub tag: [u8; 32],
 }
 
-/// An answer.
+/// A guard reply on the wire.
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct AnswerFrame {
-    /// 1.
+    /// The protocol version: 1.
     pub version: u8,
-    /// 1 yes, 2 no.
+    /// 1 accepted, 2 rejected.
     pub kind: u8,
-    /// If not: of the highest token that was seen.
+    /// If rejected, the claim of the highest token seen. Otherwise 0.
     pub claim: u8,
     /// Reserved, 0.
     pub reserved: [u8; 5],
-    /// Likewise.
+    /// If rejected, the epoch of that token.
     pub epoch: U64,
-    /// Likewise.
+    /// If rejected, the incarnation of that token.
     pub incarnation: U64,
-    /// For how long nothing has come with it, ns.
+    /// If rejected, the nanoseconds since that token was last presented.
     pub silent: U64,
     /// HMAC-SHA256.
     pub tag: [u8; 32],
@@ -92,7 +92,7 @@ fn number_of(claim: Claim) -> u8 {
 }
 
 impl QuestionFrame {
-    /// Without its tag.
+    /// Encodes a request, with a zero MAC.
     #[must_use]
     pub fn new(question: GuardQuestion, nonce: [u8; 16]) -> Self {
         let (kind, claim, epoch, number) = match question {
@@ -105,7 +105,7 @@ impl QuestionFrame {
         Self { version: VERSION, kind, claim, reserved: [0; 5], epoch, number, nonce, tag }
     }
 
-    /// What is asked. None: no version of this program asks so.
+    /// Decodes the request. `None` if the frame is not a canonical encoding.
     #[must_use]
     pub fn question(&self) -> Option<GuardQuestion> {
         let (epoch, number) = (Epoch(self.epoch.get()), self.number.get());
@@ -123,7 +123,7 @@ impl QuestionFrame {
 }
 
 impl AnswerFrame {
-    /// Without its tag.
+    /// Encodes a reply, with a zero MAC.
     #[must_use]
     pub fn new(answer: GuardAnswer) -> Self {
         let mut frame = Self {
@@ -144,7 +144,7 @@ impl AnswerFrame {
         frame
     }
 
-    /// What is answered. None: no version of this program answers so.
+    /// Decodes the reply. `None` if the frame is not a canonical encoding.
     #[must_use]
     pub fn answer(&self) -> Option<GuardAnswer> {
         let answer = match self.kind {
@@ -161,14 +161,14 @@ impl AnswerFrame {
     }
 }
 
-/// What the tag of a question is over; `drawn`: by the guard, for this connection.
+/// The bytes that a request's MAC covers. `drawn` is the guard's nonce for this connection.
 #[must_use]
 pub fn question_text(drawn: &[u8; 32], frame: &QuestionFrame) -> Vec<u8> {
     let untagged = QuestionFrame { tag: [0; 32], ..*frame };
     [b"quorate guard 1 question", &drawn[..], untagged.as_bytes()].concat()
 }
 
-/// What the tag of an answer is over.
+/// The bytes that a reply's MAC covers. They include the request.
 #[must_use]
 pub fn answer_text(drawn: &[u8; 32], question: &QuestionFrame, frame: &AnswerFrame) -> Vec<u8> {
     let untagged = AnswerFrame { tag: [0; 32], ..*frame };
@@ -179,9 +179,9 @@ pub fn answer_text(drawn: &[u8; 32], question: &QuestionFrame, frame: &AnswerFra
 mod tests {
     use super::*;
 
-    /// Each single byte, changed: what is still read says something else, and is written as it was read.
+    /// Changing any single byte makes a frame invalid or changes its meaning.
     #[test]
-    fn frames_have_one_form_only() {
+    fn frames_have_one_canonical_encoding() {
         let tokens = Claim::ALL.map(|claim| Token { epoch: Epoch(7), claim, incarnation: 5 << 32 });
         let acts = tokens.map(GuardQuestion::Act);
         for question in acts.into_iter().chain([GuardQuestion::Speak(Epoch(9), 10)]) {

@@ -1,15 +1,15 @@
-//! What happens at an edge and its group must hear of: kept in order until the group has judged it, one after the other.
+//! The edge's outbox: items for the cluster, sent one at a time and kept until it has decided on each.
 
 use std::collections::VecDeque;
 
-/// What an edge keeps at most. When it is full nothing more is taken: what is older is never given up for it.
+/// The capacity of the outbox. A full outbox rejects new items and never drops old ones.
 pub const JOURNAL_MAX: usize = 256;
 
-/// A journal. What is in it is on the edge's disk.
+/// An ordered outbox. The caller persists its contents on the edge's disk.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Journal<T> {
     kept: VecDeque<T>,
-    /// The oldest was sent on this link.
+    /// The oldest item has been sent on the current connection.
     sent: bool,
 }
 
@@ -20,17 +20,17 @@ impl<T> Default for Journal<T> {
 }
 
 impl<T> Journal<T> {
-    /// Goes on with what an earlier start has kept.
+    /// Resumes with the items that an earlier run persisted.
     pub fn new(kept: impl IntoIterator<Item = T>) -> Self {
         Self { kept: kept.into_iter().collect(), sent: false }
     }
 
-    /// All that is kept, the oldest first.
+    /// All items, oldest first.
     pub fn all(&self) -> impl Iterator<Item = &T> + '_ {
         self.kept.iter()
     }
 
-    /// Takes one more. False: there is no room.
+    /// Appends an item. Returns false if the outbox is full.
     pub fn add(&mut self, one: T) -> bool {
         let fits = self.kept.len() < JOURNAL_MAX;
         if fits {
@@ -39,17 +39,17 @@ impl<T> Journal<T> {
         fits
     }
 
-    /// Gives the newest up: it could not be written down.
+    /// Removes the newest item, after it could not be persisted.
     pub fn forget_last(&mut self) {
         self.kept.pop_back();
     }
 
-    /// There is a new link: what was not judged is sent again.
+    /// Handles a new connection: the oldest item will be sent again.
     pub const fn connected(&mut self) {
         self.sent = false;
     }
 
-    /// What is to be sent now: the oldest, once on each link.
+    /// The item to send now: the oldest, once per connection.
     pub fn send(&mut self) -> Option<&T> {
         if core::mem::replace(&mut self.sent, true) {
             return None;
@@ -58,7 +58,7 @@ impl<T> Journal<T> {
         self.kept.front()
     }
 
-    /// The group has judged the one that `is_it`: it is kept no longer. None: it was judged before.
+    /// Removes the oldest item after the cluster's decision, if it matches `is_it`. `None` for a duplicate reply.
     pub fn judged(&mut self, is_it: impl FnOnce(&T) -> bool) -> Option<T> {
         if !self.kept.front().is_some_and(is_it) {
             return None;
@@ -84,9 +84,9 @@ mod tests {
         assert!(journal.add(7) && !journal.add(8), "there is room for one");
     }
 
-    /// A group that knows what it has done, as a log does; links that break between any two steps, and edges that start again.
+    /// The cluster deduplicates, as its log does. The connection can break and the edge restart at any step.
     #[test]
-    fn it_drains_in_order_and_each_is_done_once() {
+    fn items_are_delivered_in_order_and_applied_once() {
         for seed in 0..2000 {
             let mut random = Random(seed * 2 + 1);
             let (mut journal, mut log) = (Journal::default(), Vec::new());

@@ -1,5 +1,5 @@
-//! When each side was in charge of a location by itself, and how much it had done meanwhile: what somebody needs to know who
-//! looks into an incident. Each side keeps its own half; the edge tells its half, and the group's log has both.
+//! Records when each side acted alone on a location and how many tasks it ran, for investigating
+//! incidents. Each side keeps its own half. The edge reports its half, so the cluster's log has both.
 
 use zerocopy::FromZeros;
 
@@ -8,7 +8,7 @@ use crate::frame::locations::{LedgerRecord, SpanRecord};
 use crate::limits::LOCATION_SPANS_MAX;
 use crate::types::{Nanos, Timestamp};
 
-/// So often it is noted that a side still acts by itself, ns: of one that dies, the end is known no better.
+/// How often an open span is extended. If the side dies, its end is known only to this precision.
 const RENEW_NS: u64 = 30 * Nanos::SECOND;
 
 type Spans = [SpanRecord; LOCATION_SPANS_MAX];
@@ -18,11 +18,11 @@ type Spans = [SpanRecord; LOCATION_SPANS_MAX];
 pub struct Ledger {
     side: Side,
     record: LedgerRecord,
-    /// Tasks that the record does not count yet.
+    /// Tasks that are not yet counted in `record`.
     tasks: u32,
 }
 
-/// The times of one side, oldest first, each with its token.
+/// The spans in which `side` acted alone, oldest first, each with its token.
 pub fn spans(record: &LedgerRecord, side: Side) -> impl Iterator<Item = (Token, &SpanRecord)> {
     let (all, claim) = match side {
         Side::Edge => (&record.edge, Claim::Autonomous),
@@ -35,7 +35,8 @@ pub fn spans(record: &LedgerRecord, side: Side) -> impl Iterator<Item = (Token, 
 }
 
 impl Ledger {
-    /// An edge starts, or a node begins to lead, with what is written down: what its predecessor left open is over.
+    /// Loads the persisted record when an edge starts or a node becomes leader. A span that the
+    /// predecessor left open is marked as interrupted.
     #[must_use]
     pub fn new(side: Side, record: Option<LedgerRecord>) -> Self {
         let record = record.unwrap_or_else(LedgerRecord::new_zeroed);
@@ -44,20 +45,20 @@ impl Ledger {
         ledger
     }
 
-    /// What is to be written down.
+    /// The record to persist.
     #[must_use]
     pub const fn record(&self) -> &LedgerRecord {
         &self.record
     }
 
-    /// With what this side acts by itself, if it does.
+    /// The token with which this side is acting alone, if it is.
     #[must_use]
     pub fn alone(&self) -> Option<Token> {
         let last = spans(&self.record, self.side).last();
         last.filter(|(_, span)| span.state == SpanRecord::GOES_ON).map(|(token, _)| token)
     }
 
-    /// At this time the side acts with that token, or not at all. Returns whether the record has changed.
+    /// Records that the side acts with `token` at `time`, or not at all. Returns whether the record changed.
     pub fn acts(&mut self, time: Timestamp, token: Option<Token>) -> bool {
         let token = token.filter(|token| token.claim != Claim::Granted);
         let (changes, tasks) = (token != self.alone(), self.tasks);
@@ -85,12 +86,12 @@ impl Ledger {
         true
     }
 
-    /// A module was given a task that changes something.
+    /// Counts a task that may have changed a module's state.
     pub const fn count(&mut self) {
         self.tasks = self.tasks.saturating_add(1);
     }
 
-    /// The edge tells its half. What it has lost of it stays.
+    /// Merges the half that the edge reported. Spans that the edge has lost are kept.
     pub fn hear(&mut self, told: &LedgerRecord) {
         interrupt(&mut self.record.edge);
         let key = |span: &SpanRecord| (span.epoch, span.incarnation, span.began);
@@ -116,7 +117,7 @@ fn interrupt(spans: &mut Spans) {
     }
 }
 
-/// Behind the others; the oldest makes room.
+/// Appends a span, and drops the oldest if the array is full.
 fn push(spans: &mut Spans, span: SpanRecord) {
     let free = spans.iter().position(|span| span.state == 0).unwrap_or_else(|| {
         spans.rotate_left(1);
@@ -134,7 +135,7 @@ mod tests {
         ledger.acts(Timestamp(second * Nanos::SECOND), Some(token))
     }
 
-    /// Of the edge: from which second until which, tasks, state.
+    /// The edge's spans: start and end in seconds, tasks and state.
     fn told(ledger: &Ledger) -> Vec<(u64, u64, u32, u8)> {
         let one = |(_, span): (_, &SpanRecord)| {
             let [began, until] = [span.began, span.until].map(|ns| ns.get() / Nanos::SECOND);
@@ -144,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_a_side_does_by_itself_is_noted_and_one_that_dies_has_no_sure_end() {
+    fn only_acting_alone_is_recorded_and_a_restart_interrupts_the_span() {
         let mut edge = Ledger::new(Side::Edge, None);
         assert!(!acts(&mut edge, 1, 4, Claim::Granted));
         edge.count();
@@ -162,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn the_group_keeps_the_newest_that_it_was_told_each_once() {
+    fn cluster_keeps_the_newest_reported_spans_without_duplicates() {
         let (mut edge, mut group) =
             (Ledger::new(Side::Edge, None), Ledger::new(Side::Master, None));
         for epoch in 1..=25 {

@@ -1,4 +1,5 @@
-//! How an edge gets a copy of its group's log: it asks for a piece, and the leader answers with what is committed there.
+//! The frames with which an edge copies the cluster's log. It requests a piece, and the leader replies
+//! with committed bytes.
 
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -11,29 +12,29 @@ use crate::types::{Chain, Position};
 /// Bytes at the start of a segment's header page that say where a log begins.
 pub const LOG_START_BYTES: usize = 128;
 
-/// What an edge sends that wants a piece.
+/// The edge's request for a piece, on the wire.
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct WantFrame {
-    /// As in each; `number`: from which position on.
+    /// The common header. `number` is the first position wanted.
     pub head: WordFrame,
-    /// First on a link: the chain of the entry that ends there.
+    /// In the first request of a connection, the checksum of the entry that ends there. Otherwise 0.
     pub chain: U32,
-    /// Bytes of the piece, at most.
+    /// The maximum size of the piece, in bytes.
     pub at_most: U32,
 }
 
-/// What a piece follows.
+/// The fixed part of the leader's reply. The piece follows it.
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct LogFrame {
-    /// As in each; `number`: where it begins.
+    /// The common header. `number` is the position of the piece.
     pub head: WordFrame,
-    /// Where the log ended then, as far as it was committed and on the leader's disk.
+    /// The end of the log that is both committed and on the leader's disk.
     pub end: U64,
 }
 
@@ -42,47 +43,47 @@ const _: () = assert!(size_of::<WantFrame>() == 24 && size_of::<LogFrame>() == 2
 pub(super) const LOG_FRAME_BYTES_MAX: usize = size_of::<LogFrame>() + COPY_PIECE_BYTES.1;
 const _: () = assert!(LOG_FRAME_BYTES_MAX <= u16::MAX as usize);
 
-/// What an edge has of the log.
+/// Where the edge's copy of the log ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Here {
-    /// Nothing.
+    /// The copy is empty.
     Nothing,
-    /// An entry ends there, with this chain: whether the group's log has it is to be seen.
+    /// At an entry with this checksum. The leader must check that its log has the same entry.
     Entry(Position, Chain),
-    /// What the same leader has sent up to there.
+    /// At the end of a piece from the same leader, so no check is needed.
     Piece(Position),
 }
 
-/// An edge wants a piece.
+/// An edge's request for a piece of the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LogWant {
-    /// Behind this.
+    /// The end of the edge's copy, where the piece should start.
     pub here: Here,
-    /// Bytes of it, at most.
+    /// The maximum size of the piece, in bytes.
     pub at_most: usize,
 }
 
-/// What it gets.
+/// The leader's reply to a request for a piece.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LogPiece {
-    /// Where it begins.
+    /// The position of the piece.
     pub from: Position,
-    /// Where the log ended then.
+    /// The end of the log that the leader could serve when it replied.
     pub end: Position,
-    /// The copy is to begin anew there, with this start of a segment's header page: what the edge has is not in the log any more,
-    /// or what follows it.
+    /// The copy must restart at `from`, because the log no longer has the edge's last entry or what
+    /// follows it.
     pub begins: bool,
-    /// The log's bytes, or that.
+    /// The log bytes. If `begins` is set, the start of a segment's header page instead.
     pub bytes: Vec<u8>,
 }
 
-/// Positions of a log are so.
+/// Checks that a number is a valid log position.
 fn position(number: u64) -> Result<Position, EdgeFrameError> {
     (number < LOG_MAX).then_some(Position(number)).ok_or(EdgeFrameError("position"))
 }
 
 impl LogWant {
-    /// For the head: what it has, and where.
+    /// The `facts` and `number` fields of the header.
     pub(super) const fn facts(&self) -> (u8, u64) {
         match self.here {
             Here::Piece(at) => (0, at.0),

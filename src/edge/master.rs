@@ -1,123 +1,129 @@
-//! The group's side: a state machine without clock, log or network. Whoever leads the group has one for each location, made from
-//! what the log says of it.
+//! The cluster's side of location ownership, as a state machine without I/O or clock. The leader
+//! builds one for each location from the replicated log.
 //!
-//! It stops before it gives a location away, and takes it only with the edge's word, or when the edge is silent for too long.
-//! What it may do later is in the log before it does it.
+//! The cluster takes a location with the edge's agreement, after the edge has been silent for the
+//! timeout, or when an operator forces it. This protocol runs on top of Raft; the edge does not vote.
+//!
+//! # Invariants
+//!
+//! * An epoch is in the log before it is offered, and ownership is in the log before modules run.
+//! * The cluster's modules, including a former leader's, stop before the location is given to the edge.
+//! * An offered assignment takes effect in the log only after the edge has persisted it.
+//! * At most one record is waiting for the log at a time.
 
 use super::negotiation::{Facts, Hello, Situation, Verdict};
 use super::profile::{Assignment, Profile};
 use super::token::{Claim, Epoch, Side, Token};
 
-/// What the group's log says of a location.
+/// The replicated ownership state of a location.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct MasterRecord {
-    /// The assignment in force: both sides have it.
+    /// The epoch of the assignment in force.
     pub epoch: Epoch,
-    /// Whose it is. None: nobody's yet, or the master has let go of it.
+    /// The owner. `None` before the first assignment, and after the cluster has released the location.
     pub owner: Option<Side>,
-    /// The master is in charge by itself: the edge was silent.
+    /// The cluster took the location without the edge's agreement.
     pub alone: bool,
-    /// Newest assignment ever offered: none is offered twice.
+    /// The highest epoch ever offered, so that none is used for two assignments.
     pub offered: Epoch,
-    /// How often both sides were in charge at once since a person has last looked into it.
+    /// How often both sides owned the location at once, since an operator last acknowledged it.
     pub incidents: u32,
-    /// What the edge may do while it cannot hear the group. While an offer is open it goes by the old one or the new one: this is
-    /// the one for which the group waits longer.
+    /// What the edge may do while disconnected. During an open offer the edge may follow the old or the
+    /// new profile, so this is the one for which the cluster waits longer.
     pub profile: Profile,
 }
 
 impl MasterRecord {
-    /// The master was given it, or has taken it.
+    /// Whether the cluster owns the location, by agreement or by failover.
     const fn gives_master(&self) -> bool {
         self.alone || matches!(self.owner, Some(Side::Master))
     }
 }
 
-/// What is wanted of a location besides.
+/// The ownership settings of a location.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct MasterRules {
-    /// The master takes over when the edge is silent for too long.
+    /// Whether the cluster takes over when the edge has been silent for the timeout.
     pub failover: bool,
-    /// Who gets what nobody has.
+    /// The side that gets a location without an owner.
     pub neither: Side,
-    /// What the edge is to be allowed while it cannot hear the group.
+    /// The configured profile: what the edge may do while disconnected.
     pub profile: Profile,
 }
 
-/// What happens to it.
+/// An event for the cluster's state machine.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum MasterInput {
-    /// The group has started, and waited long enough for the edge.
+    /// After a cold start, the wait for the edge has ended.
     Loaded,
-    /// Leaders before this one have stopped what they drove.
+    /// Former leaders have had time to stop their modules.
     Cleared,
     /// The location was edited.
     Ruled(MasterRules),
-    /// The edge connected, and says this.
+    /// The edge connected and sent this hello.
     Greeted(Hello),
-    /// The edge has written that assignment down.
+    /// The edge has persisted the assignment with this epoch.
     Agreed(Epoch),
-    /// The link broke.
+    /// The connection was lost.
     Broken,
-    /// The edge has been silent for as long as the location's time-out.
+    /// The edge has been silent for the location's timeout.
     Silent,
-    /// An entry of the log says this now.
+    /// This record is now in the log.
     Logged(MasterRecord),
-    /// The time in which edges get their locations back begins or ends.
+    /// The restore window, in which the edge gets its location back, opened or closed.
     Window(bool),
-    /// An operator pins the location where it is, or lets it go.
+    /// An operator pinned the location to its owner, or unpinned it.
     Pinned(bool),
     /// An operator gives the location to that side.
     Wanted(Side),
-    /// A guard refuses this token of the master's: it has seen the edge, which is in charge by itself, in that assignment.
+    /// A guard rejected this token of the cluster. It has seen a higher one, of the given epoch.
     Refused(Token, Epoch),
-    /// Every guard speaks for an edge that none of them has heard for the time-out: they take nothing below this assignment from
-    /// now on.
+    /// Every guard has fenced the silent edge, and now rejects tokens below this epoch.
     Spoken(Epoch),
-    /// An operator answers for an edge that is silent: whatever it does is void from now on, where there are guards.
+    /// An operator forces a failover in a new epoch. Guards that see it reject the disconnected edge.
     Forced,
-    /// An operator has looked into what happened while both sides were in charge.
+    /// An operator acknowledged the incidents.
     Seen,
     /// The modules run with this token, or have all stopped.
     Drives(Option<Token>),
 }
 
-/// What it wants done.
+/// An action that the cluster's state machine asks for.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum MasterOutput {
-    /// Put this into the log; answer [`MasterInput::Logged`].
+    /// Append this record to the log, then send [`MasterInput::Logged`].
     Log(MasterRecord),
-    /// An edge has greeted, and this was decided by these facts: the edge is to hear them, and people the result.
+    /// The owner was decided after a hello. Send the facts to the edge, and report the verdict.
     Decided(Facts, Verdict),
     /// Offer the edge this assignment.
     Offer(Assignment),
-    /// Ask the guards to speak for the edge ([`MasterInput::Spoken`]), until they do or it is back.
+    /// Ask the guards to fence the edge ([`MasterInput::Spoken`]), until they do or the edge reconnects.
     AskGuards(Epoch),
-    /// Let the modules run with this token, or stop them; answer [`MasterInput::Drives`].
+    /// Run the modules with this token, or stop them. Then send [`MasterInput::Drives`].
     Drive(Option<Token>),
 }
 
-/// How far it is with the edge that is connected.
+/// The progress of the handoff with the connected edge.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Stage {
-    /// It said hello.
+    /// The edge's hello has arrived.
     Greeted,
-    /// It is known who is to have the location.
+    /// The next owner has been chosen.
     Decided(Side),
-    /// That this assignment is offered is on its way into the log.
+    /// The offered epoch is being written to the log.
     Reserving(Assignment),
-    /// The edge was asked to write it down.
+    /// The edge was asked to persist the assignment.
     Offered(Assignment),
-    /// The edge has.
+    /// The edge has persisted it.
     Agreed(Assignment),
-    /// That it is in force is on its way into the log.
+    /// The assignment is being confirmed in the log.
     Granting(Side),
-    /// Both have it.
+    /// Both sides have persisted the assignment.
     Settled(Side),
 }
 
 impl Stage {
-    /// Who is to have the location, once that is decided.
+    /// The next owner, once it is decided.
     const fn owner(self) -> Option<Side> {
         match self {
             Self::Greeted => None,
@@ -127,32 +133,32 @@ impl Stage {
     }
 }
 
-/// The master of one location.
+/// The cluster's ownership state machine for one location.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-#[allow(clippy::struct_excessive_bools)] // each is a fact of its own
+#[allow(clippy::struct_excessive_bools)] // the flags are independent
 pub struct Master {
     rules: MasterRules,
-    /// The term in which this node leads.
+    /// The current leadership, as the incarnation of this side's tokens.
     incarnation: u64,
     record: MasterRecord,
     logging: Option<MasterRecord>,
     edge: Option<(Hello, Stage)>,
     loading: bool,
-    /// A leader before this one may still drive the modules.
+    /// A former leader may still be running the modules.
     former: bool,
     window_open: bool,
     pinned: bool,
     wanted: Option<Side>,
     silent: bool,
-    /// Guards have seen the edge.
+    /// A guard has rejected the cluster's token, so it has seen the edge.
     refused: bool,
-    /// The newest assignment that they have seen: the log may be older, if it was restored.
+    /// The highest epoch that a guard has reported. It can exceed the log's after a restore from backup.
     seen_epoch: Epoch,
-    /// They are to speak for it, for this assignment; whether they were asked.
+    /// The epoch at which the guards should fence the edge, and whether they have been asked.
     asking: Option<(Epoch, bool)>,
-    /// Somebody speaks for it, for this one.
+    /// The guards or an operator allow a failover in this epoch.
     spoken: Option<Epoch>,
-    /// Both sides were in charge when the edge connected, and the log does not say so yet.
+    /// Both sides owned the location when the edge connected, and the incident is not yet in the log.
     double: bool,
     seen: bool,
     told: Option<Token>,
@@ -160,7 +166,7 @@ pub struct Master {
 }
 
 impl Master {
-    /// A leader that begins. `loading`: the whole group has just started.
+    /// The state machine of a new leader. `loading` means that the whole cluster has just started.
     #[must_use]
     pub fn new(rules: MasterRules, incarnation: u64, record: MasterRecord, loading: bool) -> Self {
         Self {
@@ -170,7 +176,7 @@ impl Master {
             logging: None,
             edge: None,
             loading,
-            // Nobody drives it on the group's side where the log says that the edge has it.
+            // No former leader runs the modules if the log says that the edge owns the location.
             former: record.alone || record.owner != Some(Side::Edge),
             window_open: false,
             pinned: false,
@@ -187,31 +193,31 @@ impl Master {
         }
     }
 
-    /// With what the modules run.
+    /// The token with which the modules are running.
     #[must_use]
     pub const fn drives(&self) -> Option<Token> {
         self.drives
     }
 
-    /// The group has just started.
+    /// Whether the cluster has just started and is still waiting for the edge.
     #[must_use]
     pub const fn loads(&self) -> bool {
         self.loading
     }
 
-    /// A leader before this one may still drive the modules ([`MasterInput::Cleared`]).
+    /// Whether a former leader may still be running the modules ([`MasterInput::Cleared`]).
     #[must_use]
     pub const fn waits_for_former(&self) -> bool {
         self.former
     }
 
-    /// What the log says.
+    /// The record that is in the log.
     #[must_use]
     pub const fn record(&self) -> MasterRecord {
         self.record
     }
 
-    /// Both sides agree whose it is.
+    /// The owner, if the connected edge and the cluster agree on it.
     #[must_use]
     pub fn settled(&self) -> Option<Side> {
         match self.edge {
@@ -220,7 +226,7 @@ impl Master {
         }
     }
 
-    /// Takes note.
+    /// Applies an event. Call `poll` afterwards.
     pub fn handle(&mut self, input: MasterInput) {
         match input {
             MasterInput::Loaded => self.loading = false,
@@ -266,7 +272,7 @@ impl Master {
         }
     }
 
-    /// What it wants done now; None: nothing, until something happens.
+    /// The next action, or `None` until another event arrives.
     pub fn poll(&mut self) -> Option<MasterOutput> {
         let token = self.wanted_token();
         if token != self.told {
@@ -285,7 +291,7 @@ impl Master {
             Stage::Greeted => {
                 let situation = self.situation(hello);
                 self.double = situation.is_double(record.offered);
-                self.loading = false; // whom it has waited for is there
+                self.loading = false; // the awaited edge has connected
                 let verdict = situation.decide();
                 let told = MasterOutput::Decided(situation.group, verdict);
                 (Stage::Decided(verdict.owner), Some(told))
@@ -294,7 +300,7 @@ impl Master {
                 let same = Assignment { epoch: record.epoch, owner, profile: record.profile };
                 (Stage::Settled(owner), Some(MasterOutput::Offer(same)))
             }
-            // It stops before it lets go, and so has whoever led before it.
+            // This leader and any former one must stop their modules before the release.
             Stage::Decided(Side::Edge) if self.drives.is_some() || self.former => return None,
             Stage::Decided(owner) => {
                 let (next, log) = self.reserve(hello, owner);
@@ -308,7 +314,7 @@ impl Master {
                 (Stage::Granting(owner), Some(self.log(granted)))
             }
             Stage::Granting(owner) => (Stage::Settled(owner), None),
-            // The location was edited: what holds on both sides is what both have agreed to.
+            // The profile was edited. It takes effect only through a new, agreed assignment.
             Stage::Settled(owner) if record.profile != self.rules.profile => {
                 (Stage::Decided(owner), None)
             }
@@ -322,7 +328,7 @@ impl Master {
         output.or_else(|| self.poll())
     }
 
-    /// The next assignment, and that it is offered.
+    /// Creates the next assignment, and the log record that reserves its epoch.
     fn reserve(&mut self, hello: Hello, owner: Side) -> (Assignment, MasterOutput) {
         let record = self.record;
         let epoch = record.offered.max(hello.epoch).next();
@@ -341,17 +347,17 @@ impl Master {
         MasterOutput::Log(record)
     }
 
-    /// An assignment that nobody has seen yet.
+    /// An epoch above all that were offered or reported by a guard.
     fn next_epoch(&self) -> Epoch {
         self.record.offered.max(self.seen_epoch).next()
     }
 
-    /// The master has let go.
+    /// The record after the cluster releases the location.
     const fn released(&self) -> MasterRecord {
         MasterRecord { owner: None, alone: false, ..self.record }
     }
 
-    /// What is to be done while no edge is connected.
+    /// The next action while no edge is connected.
     fn without_edge(&mut self) -> Option<MasterOutput> {
         let record = self.record;
         if let Some(epoch) = self.spoken.take() {
@@ -360,7 +366,7 @@ impl Master {
             return Some(self.log(MasterRecord { epoch, owner, alone: true, offered, ..record }));
         }
         if self.refused && self.holds() {
-            // The edge is there, and in charge, like the group until now.
+            // A guard has seen the edge acting while the cluster was too. Release, and count an incident.
             let incidents = record.incidents.saturating_add(1);
             return Some(self.log(MasterRecord { incidents, ..self.released() }));
         }
@@ -384,7 +390,7 @@ impl Master {
         }
     }
 
-    /// What is known of this location, for the decision.
+    /// The inputs of the ownership decision.
     const fn situation(&self, edge: Hello) -> Situation {
         let group = Facts {
             epoch: self.record.epoch,
@@ -397,21 +403,23 @@ impl Master {
         Situation { edge, group }
     }
 
-    /// The edge was in charge all the time, as the location wants it, and nobody has acted by itself: nothing new is needed.
+    /// Whether the current assignment can stay: the edge has owned the location throughout, with the
+    /// configured profile, and neither side has acted alone.
     fn keeps(&self, hello: Hello) -> bool {
         let MasterRecord { epoch, owner, alone, offered, profile, .. } = self.record;
         let same = (epoch, owner) == (hello.epoch, hello.owner) && owner == Some(Side::Edge);
-        // What was offered since may have changed what the log says of the profile.
+        // A later offer may have changed the profile in the log.
         let as_wanted = offered == epoch && profile == self.rules.profile;
         same && as_wanted && !alone && !hello.alone && !hello.forgot
     }
 
-    /// The master was given it, or has taken it.
+    /// Whether the cluster owns the location, by agreement or by failover.
     const fn holds(&self) -> bool {
         self.record.gives_master()
     }
 
-    /// That side has the location, and is not about to lose it: a wish for that is fulfilled, and must not come back later.
+    /// Whether `side` owns the location and is not about to lose it. An operator's request for that side
+    /// is then complete, and must not take effect again later.
     fn has(&self, side: Side) -> bool {
         let next = self.edge.and_then(|(_, stage)| stage.owner());
         let has = match side {
@@ -421,10 +429,10 @@ impl Master {
         has && next.is_none_or(|owner| owner == side)
     }
 
-    /// The token with which the modules are to run.
+    /// The token with which the modules should run.
     fn wanted_token(&self) -> Option<Token> {
         let owner = self.edge.and_then(|(_, stage)| stage.owner());
-        // What is on its way into the log may let go of it, and the edge may have broken off since.
+        // A pending record may release the location, even if the edge has disconnected since.
         let lets_go = self.logging.is_some_and(|next| !next.gives_master());
         if self.loading || !self.holds() || lets_go || owner == Some(Side::Edge) {
             return None;
@@ -439,7 +447,7 @@ impl Master {
 mod tests {
     use super::*;
 
-    /// What an operator wanted is done once: it does not come back when the location has been given away since.
+    /// An operator's completed takeover is not repeated after the location has returned to the edge.
     #[test]
     fn a_take_over_that_has_happened_is_not_done_again_later() {
         let rules =

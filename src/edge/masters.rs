@@ -1,5 +1,11 @@
-//! All locations of a group, as the node that leads it has them: a [`Master`] for each, the watch over the link to its edge, and
-//! the guards that are asked. What is to be done comes out of [`Masters::poll`].
+//! The leader's view of all locations: a [`Master`] for each, with its edge connection, timers and
+//! guard requests. [`Masters::poll`] returns the actions to perform.
+//!
+//! # Invariants
+//!
+//! * One assignment record is in flight at a time. It names its leadership and the record it replaces.
+//! * The node resigns when it sees an assignment from a newer leadership, and then stops all modules.
+//! * A location has at most one connection, and an older edge instance cannot displace a newer one.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,68 +21,69 @@ use crate::frame::locations::{
 };
 use crate::types::{Leadership, Nanos, Sequence};
 
-/// What the log has not taken after so long is said again, ns.
+/// The interval at which a record is resubmitted until it appears in the log.
 const LOG_AGAIN_NS: u64 = 50 * Nanos::MILLISECOND;
 
-/// How long a leader that was replaced may still drive modules, ns: by then it knows, and has given them a second to end.
+/// How long a replaced leader may still run modules: the time to notice, plus a second to stop them.
 pub const FORMER_NS: u64 = 3 * Nanos::SECOND;
 
-/// How long a group that has just started waits for its edges before it drives anything of theirs, ns: each tries twice.
+/// How long the cluster waits for its edges after a cold start: enough for two connection attempts.
 const BOOT_NS: u64 = 2 * RETRY_NS;
 
-/// What is to be done.
+/// An action for the host. A *place* is a location's index in the replicated table.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum MastersOutput {
-    /// Put this into the log. What came of it is seen by [`Masters::see`]; until then it is said again.
+    /// Append this record to the log. It is repeated until [`Masters::see`] reports the result.
     Log(Box<Record>),
-    /// Say this to the edge on that link.
+    /// Send this message to the edge on that connection.
     Say(LinkId, Word),
-    /// Close that link.
+    /// Close that connection.
     Close(LinkId),
-    /// Let the modules of that place run with this token, or stop them; answer [`Masters::drives`].
+    /// Run the modules of that place with this token, or stop them. Then call [`Masters::drives`].
     Drive(usize, Option<Token>),
-    /// Ask every guard of that place to speak for an edge that it has not heard for so many ns; answer [`Masters::spoke`].
+    /// Ask every guard of that place to fence an edge that has been silent for this many nanoseconds.
+    /// Call [`Masters::spoke`] for each guard that agrees.
     AskGuards(usize, Epoch, u64),
-    /// Who gets that place now that its edge is connected, and why: people are to know.
+    /// Report which side gets that place now that its edge has connected, and why.
     Decided(usize, Verdict),
 }
 
-/// What an operator wants.
+/// An operator's request for a location.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Wish {
-    /// That side is to have the location.
+    /// Give the location to that side.
     Give(Side),
-    /// The group is to have it at once, though nobody can ask its edge: what that does is void.
+    /// Give it to the cluster at once although its edge is disconnected, and void the edge's token.
     Void,
-    /// What happened while both sides were in charge has been looked into.
+    /// Acknowledge the incidents, in which both sides owned the location.
     Seen,
 }
 
-/// What a leader knows of a location besides what the log says.
+/// The live status of a location on the leader, which is not in the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Sight {
-    /// With what the group drives it.
+    /// The token with which the cluster runs the modules.
     pub token: Option<Token>,
     /// Its edge is connected.
     pub linked: bool,
-    /// The group has just started, and waits for that.
+    /// The cluster has just started and is waiting for the edge.
     pub loads: bool,
-    /// Both sides agree whose it is.
+    /// The owner, if both sides agree on it.
     pub settled: Option<Side>,
-    /// For how long nothing has come from its edge, as far as this leader knows, ns.
+    /// The time since this leader last heard from the edge.
     pub silent_ns: u64,
 }
 
-/// The masters of a group.
+/// The ownership state machines of all locations.
 #[derive(Debug, Default)]
 pub struct Masters {
-    /// Which leadership this is. None: this node does not lead, or does not know yet what the log says.
+    /// The current leadership. `None` if this node is not the leader or has not yet loaded the table.
     incarnation: Option<u64>,
     places: BTreeMap<usize, Place>,
     links: BTreeMap<LinkId, usize>,
-    /// With what the modules of places run, whoever told them to.
+    /// The token of each place whose modules are running. It outlives a leadership.
     running: BTreeMap<usize, Token>,
-    /// Places with something for the log, which takes one change at a time.
+    /// Places with a record for the log, which takes one at a time.
     waiting: VecDeque<usize>,
     logging: Option<Logging>,
     out: VecDeque<MastersOutput>,
@@ -92,35 +99,35 @@ struct Logging {
 #[derive(Debug)]
 struct Place {
     id: RecordId,
-    /// The entry that says who has it.
+    /// The log entry of the current assignment record.
     assigned: Sequence,
     master: Master,
     timeout_ns: u64,
     guards: usize,
-    /// What is to be in the log, and who wants it.
+    /// The record that is waiting for the log.
     wanted: Option<MasterRecord>,
     by: Who,
     link: Option<LinkId>,
-    /// The newest life of its edge.
+    /// The instance of the edge that was accepted last.
     life: u64,
-    /// When something came from it last; before the first time, when this leadership began.
+    /// When the edge was last heard. Initially, when this leader loaded the location.
     heard: Nanos,
-    /// The last time that it said on this link, by its own clock.
+    /// The timestamp of the edge's last heartbeat on this connection, by the edge's clock.
     said: u64,
     silent: bool,
     beat_at: Nanos,
-    /// Leaders before this one have stopped what they drove by then.
+    /// The time by which former leaders have stopped their modules.
     clear_at: Nanos,
-    /// A group that has just started waits for the edge until then.
+    /// The end of the wait for the edge after a cold start.
     loaded_at: Nanos,
     asks: Option<Asks>,
 }
 
-/// The guards are asked.
+/// A pending request for the guards to fence the edge.
 #[derive(Clone, Copy, Debug)]
 struct Asks {
     epoch: Epoch,
-    /// Those that have consented, bit by bit.
+    /// A bit for each guard that has agreed.
     spoke: u64,
     at: Nanos,
 }
@@ -155,7 +162,7 @@ impl From<MasterRecord> for AssignmentRecord {
 impl Place {
     fn new(now: Nanos, location: &LocationRecord, kept: &Kept, term: u64, boots: bool) -> Self {
         let record = MasterRecord::from(&kept.assigned.record);
-        // No edge is waited for of a location that no leader has ever given to anybody.
+        // Do not wait for the edge of a location that has never been assigned.
         let loads = boots && kept.assigned.order != 0;
         let mut place = Self {
             id: kept.record.head().id,
@@ -176,7 +183,7 @@ impl Place {
             asks: None,
         };
         if kept.assigned.sequence == kept.sequence {
-            place.master.handle(MasterInput::Cleared); // it is new: nobody has ever had it
+            place.master.handle(MasterInput::Cleared); // a new location has no former owner
         }
         place.edited(location);
         place
@@ -189,12 +196,12 @@ impl Place {
         self.master.handle(MasterInput::Pinned(location.held == 1));
     }
 
-    /// How long the edge must be silent before the group takes over, ns.
+    /// How long the edge must be silent before the cluster takes over.
     fn silence_ns(&self) -> u64 {
         self.timeout_ns.max(self.master.record().profile.silence_ns())
     }
 
-    /// When the modules are driven by nobody who led before, if that is still to come.
+    /// When former leaders will have stopped their modules, if this leader still waits for that.
     fn clear_at(&self) -> Nanos {
         if self.master.waits_for_former() { self.clear_at } else { Nanos(u64::MAX) }
     }
@@ -203,7 +210,7 @@ impl Place {
         if self.master.loads() { self.loaded_at } else { Nanos(u64::MAX) }
     }
 
-    /// What comes next by itself.
+    /// When the next timer expires.
     fn deadline(&self) -> Nanos {
         let asks = self.asks.map_or(Nanos(u64::MAX), |asks| asks.at);
         let edge = match self.link {
@@ -222,14 +229,14 @@ fn rules(location: &LocationRecord) -> MasterRules {
 }
 
 impl Masters {
-    /// This node leads, and everything that the log said before is known here: [`Masters::see_all`] is told all of it next.
+    /// Starts a leadership, once the earlier log has been applied. Call [`Masters::see_all`] next.
     pub fn lead(&mut self, leadership: Leadership) {
         self.resign();
         let Leadership { generation, term } = leadership;
         self.incarnation = Some(u64::from(generation.counter) << 32 | u64::from(term.0));
     }
 
-    /// This node leads no more: it stops what it drives, and closes every link.
+    /// Ends the leadership: stops all modules and closes every connection.
     pub fn resign(&mut self) {
         self.incarnation = None;
         (self.logging, self.waiting) = (None, VecDeque::new());
@@ -239,14 +246,14 @@ impl Masters {
         }
     }
 
-    /// Whether it decides anything.
+    /// Whether this node is the leader and has loaded the locations.
     #[must_use]
     pub const fn leads(&self) -> bool {
         self.incarnation.is_some()
     }
 
-    /// The whole table, when this node begins to lead. `boots`: the group has just started, so an edge that connects soon gets
-    /// its location, whoever had it.
+    /// Loads the whole table at the start of a leadership. `boots` means that the cluster has just
+    /// started, so it waits for each edge and prefers it as the owner.
     pub fn see_all<'a>(
         &mut self,
         now: Nanos,
@@ -256,7 +263,7 @@ impl Masters {
         table.for_each(|(number, kept)| self.take(now, number, kept, boots));
     }
 
-    /// What is at a place of the group's table now.
+    /// Handles a change at place `number` of the replicated table.
     pub fn see(&mut self, now: Nanos, number: usize, kept: &Kept) {
         self.take(now, number, kept, false);
     }
@@ -270,7 +277,7 @@ impl Masters {
         };
         let assigned = &kept.assigned;
         if assigned.order > term {
-            // Another node leads.
+            // A newer leader wrote this assignment.
             self.resign();
             return;
         }
@@ -285,12 +292,12 @@ impl Masters {
                 let record = MasterRecord::from(&assigned.record);
                 let before = place.master.record();
                 if (before.owner, before.alone) != (record.owner, record.alone) {
-                    place.by = Who::default(); // that is done
+                    place.by = Who::default(); // the operator's request is complete
                 }
                 place.master.handle(MasterInput::Logged(record));
                 self.logging = None;
             }
-            // It is new, or another one.
+            // The location is new, or this leader did not request its assignment.
             _ => {
                 self.leave(number);
                 let mut place = Place::new(now, location, kept, term, boots);
@@ -304,8 +311,8 @@ impl Masters {
         self.go_on(now, number);
     }
 
-    /// An edge has proven to be the one of that location, in this life: a later one is higher. False: this node has no such
-    /// location, or does not lead.
+    /// Handles an authenticated connection from edge instance `life`; later instances are higher.
+    /// Returns false if the location is unknown or this node is not the leader.
     pub fn connected(&mut self, now: Nanos, id: &RecordId, link: LinkId, life: u64) -> bool {
         let found = self.places.iter_mut().find(|(_, place)| place.id == *id);
         let Some((number, place)) = found else { return false };
@@ -329,13 +336,13 @@ impl Masters {
         true
     }
 
-    /// That edge is another one's predecessor, or its copy.
+    /// Tells an edge that a newer instance has replaced it, and closes its connection.
     fn replace(&mut self, link: LinkId) {
         self.out.push_back(MastersOutput::Say(link, Word::Replaced));
         self.out.push_back(MastersOutput::Close(link));
     }
 
-    /// An edge says something.
+    /// Handles a message from an edge.
     pub fn hear(&mut self, now: Nanos, link: LinkId, word: Word) {
         let Some(number) = self.links.get(&link).copied() else { return };
         if let Some(place) = self.places.get_mut(&number) {
@@ -361,7 +368,7 @@ impl Masters {
         }
     }
 
-    /// That link is no more.
+    /// Handles the loss of a connection.
     pub fn broken(&mut self, now: Nanos, link: LinkId) {
         if let Some(number) = self.links.remove(&link) {
             if let Some(place) = self.places.get_mut(&number) {
@@ -380,12 +387,12 @@ impl Masters {
         self.tell(now, number, MasterInput::Drives(token));
     }
 
-    /// A guard refuses this token of the group's: it has seen a higher one.
+    /// Reports that a guard rejected the cluster's `token` because it has seen a higher one.
     pub fn refused(&mut self, now: Nanos, number: usize, token: Token, seen: Token) {
         self.tell(now, number, MasterInput::Refused(token, seen.epoch));
     }
 
-    /// The guard with this number consents: it takes nothing below that assignment from now on.
+    /// Reports that the guard with index `guard` now rejects tokens below `epoch`.
     pub fn spoke(&mut self, now: Nanos, number: usize, guard: usize, epoch: Epoch) {
         let Some(place) = self.places.get_mut(&number) else { return };
         let all = place.guards;
@@ -399,15 +406,15 @@ impl Masters {
         }
     }
 
-    /// The time in which the edge gets its location back begins or ends.
+    /// Reports that the restore window of a place opened or closed.
     pub fn window(&mut self, now: Nanos, number: usize, open: bool) {
         self.tell(now, number, MasterInput::Window(open));
     }
 
-    /// An operator wants something of a location.
+    /// Handles an operator's request for a location.
     ///
     /// # Errors
-    /// Why that cannot be.
+    /// The reason why the request cannot be carried out.
     pub fn want(
         &mut self,
         now: Nanos,
@@ -435,7 +442,7 @@ impl Masters {
         Ok(())
     }
 
-    /// What this leader knows of a location.
+    /// The live status of a location.
     #[must_use]
     pub fn sight(&self, now: Nanos, id: &RecordId) -> Option<Sight> {
         let place = self.places.values().find(|place| place.id == *id)?;
@@ -448,7 +455,7 @@ impl Masters {
         })
     }
 
-    /// Which leadership this is, while it decides anything.
+    /// The current leadership, while this node leads.
     #[must_use]
     pub const fn incarnation(&self) -> Option<u64> {
         self.incarnation
@@ -471,7 +478,7 @@ impl Masters {
         self.places.values().map(Place::deadline).fold(logging, Nanos::min)
     }
 
-    /// Time passes.
+    /// Handles expired timers.
     pub fn tick(&mut self, now: Nanos) {
         if self.deadline() > now {
             return;
@@ -518,7 +525,7 @@ impl Masters {
         }
     }
 
-    /// What is to be done now; None: nothing, until something happens.
+    /// The next action for the host, if any.
     pub fn poll(&mut self) -> Option<MastersOutput> {
         self.out.pop_front()
     }
@@ -530,7 +537,7 @@ impl Masters {
         }
     }
 
-    /// Takes what the master of a place wants.
+    /// Drains the outputs of a place's state machine.
     fn go_on(&mut self, now: Nanos, number: usize) {
         let Some(place) = self.places.get_mut(&number) else { return };
         while let Some(output) = place.master.poll() {
@@ -576,14 +583,14 @@ impl Masters {
         }
     }
 
-    /// That place is not this node's to decide about any more.
+    /// Drops a place: closes its connection and stops its modules.
     fn leave(&mut self, number: usize) {
         let Some(place) = self.places.remove(&number) else { return };
         if let Some(link) = place.link {
             self.links.remove(&link);
             self.out.push_back(MastersOutput::Close(link));
         }
-        // Nor does anybody begin to drive it now that was to.
+        // Also cancel any queued order to start its modules.
         self.out.retain(|output| !matches!(output, MastersOutput::Drive(of, _) if *of == number));
         self.out.push_back(MastersOutput::Drive(number, None));
         self.logging.take_if(|logging| logging.place == number);

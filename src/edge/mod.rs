@@ -5,7 +5,17 @@
 //! whenever the edge connects. Every action carries a fencing [`Token`], and a [`Guard`] in front
 //! of a device rejects all but the highest. [`Masters`] and [`Outpost`] add connections and timers.
 //!
+//! This protocol is not part of Raft: the edge does not vote, and ownership is an ordinary log entry.
 //! `docs/concepts/edge-handoff.md` gives the rules and the behaviour under each fault.
+//!
+//! # Invariants
+//!
+//! * Each side persists an assignment, or its decision to act alone, before it acts on it.
+//! * In an agreed handoff, the old owner's modules stop before the new owner's start.
+//! * Within an epoch, the token of an edge that acts alone outranks the cluster's.
+//! * A guard never accepts a token below the highest that it has seen.
+//!
+//! During a partition both sides may run modules, unless the profile is `strict`.
 
 mod call;
 mod calls;

@@ -1,46 +1,48 @@
-//! Who gets a location when its edge connects: one pure function, which both ends evaluate over the same facts.
+//! Chooses the owner of a location when its edge connects. Both sides evaluate the same pure function
+//! on the same facts. `docs/concepts/edge-handoff.md` lists its rules in order.
 
 use core::fmt;
 
 use super::token::{Epoch, Side};
 
-/// What an edge says of itself when it connects.
+/// The state that an edge reports when it connects.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-#[allow(clippy::struct_excessive_bools)] // each is a fact of its own
+#[allow(clippy::struct_excessive_bools)] // the flags are independent
 pub struct Hello {
-    /// Newest assignment that it has written down.
+    /// The epoch of the newest assignment that the edge has persisted.
     pub epoch: Epoch,
-    /// Whose that is; None: nobody's yet.
+    /// The owner in that assignment. `None` before the first one.
     pub owner: Option<Side>,
-    /// It was in charge by itself since.
+    /// The edge has acted alone since that assignment.
     pub alone: bool,
-    /// Its modules are loaded, its devices connected, and they are to go on.
+    /// Its modules are running with their devices, and it intends to keep them running.
     pub runs: bool,
-    /// It has lost what it had written down: it decides nothing.
+    /// It has no persisted assignment, so `runs` is not trusted.
     pub forgot: bool,
-    /// That assignment has a lease: it stops before the group takes over, and says `alone` if it was late.
+    /// That assignment has a lease. The edge stops before the cluster takes over, and sets `alone` if it
+    /// stopped too late.
     pub leased: bool,
 }
 
-/// What the group's leader says of itself when an edge connects.
+/// The state that the leader reports when an edge connects.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-#[allow(clippy::struct_excessive_bools)] // each is a fact of its own
+#[allow(clippy::struct_excessive_bools)] // the flags are independent
 pub struct Facts {
-    /// The assignment that the group's log has.
+    /// The epoch of the assignment in the cluster's log.
     pub epoch: Epoch,
-    /// The master has been given it, or has taken it.
+    /// The cluster owns the location, by agreement or by failover.
     pub master_holds: bool,
-    /// The group has just started, and has loaded no modules of edges yet.
+    /// The cluster has just started, and has not yet run the location's modules.
     pub master_loads: bool,
-    /// It is the time in which an edge gets its location back.
+    /// The restore window, in which the edge gets its location back, is open.
     pub window_open: bool,
-    /// An operator wants it to stay where it is.
+    /// An operator has pinned the location to its owner.
     pub pinned: bool,
-    /// Who gets what nobody has.
+    /// The side that gets a location without an owner.
     pub neither: Side,
 }
 
-/// What both ends know when they decide.
+/// The inputs of the decision, known to both sides.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Situation {
     /// What the edge said.
@@ -49,31 +51,31 @@ pub struct Situation {
     pub group: Facts,
 }
 
-/// What decided it.
+/// The rule that chose the owner.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Rule {
-    /// An operator's word.
+    /// An operator has pinned the location.
     Pinned,
-    /// The edge has written down a newer assignment to itself than the log has: the log is older than that.
+    /// The edge has persisted an assignment to itself that is newer than the log's.
     Newer,
-    /// The edge's devices are connected: it was the link, or the master, that failed.
+    /// The edge is still driving its devices, so the connection or the leader failed, not the edge.
     Devices,
-    /// It is the time for giving it back.
+    /// The restore window is open.
     Window,
-    /// The master is still loading.
+    /// The cluster has just started.
     Loading,
-    /// The master has it.
+    /// The cluster already owns the location.
     Holds,
-    /// Nobody has it.
+    /// The location has no owner.
     Neither,
 }
 
 /// The decision.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Verdict {
-    /// Who gets it, or keeps it.
+    /// The side that gets or keeps the location.
     pub owner: Side,
-    /// Why.
+    /// The rule that applied.
     pub rule: Rule,
 }
 
@@ -94,29 +96,29 @@ impl fmt::Display for Verdict {
 }
 
 impl Situation {
-    /// The group has gone on without the edge, on somebody's word: what the edge does is void.
+    /// Whether the cluster owns the location in a newer epoch than the edge's, which voids the edge's token.
     #[must_use]
     pub fn edge_is_fenced(&self) -> bool {
         self.group.master_holds && self.edge.epoch < self.group.epoch
     }
 
-    /// Both sides have been in charge at once, or may have been. `offered`: the newest assignment that the log knows of.
+    /// Whether both sides may have owned the location at once. `offered` is the highest epoch in the log.
     #[must_use]
     pub fn is_double(&self, offered: Epoch) -> bool {
         let Hello { owner, alone, runs, .. } = self.edge;
-        // What it did is void, and it did not know that.
+        // The edge was fenced while it still believed that it was the owner.
         let acted_on = self.edge_is_fenced() && owner == Some(Side::Edge);
-        // The group has waited for the end of a lease that it offered, whether or not it heard the answer.
+        // The cluster waits out any lease that it offered, even if it never received the agreement.
         let waited = self.edge.leased && self.edge.epoch <= offered;
         self.group.master_holds && (runs || alone || acted_on || self.edge_is_newer() && !waited)
     }
 
-    /// The edge has agreed to have it, in an assignment that is not in force in the log.
+    /// Whether the edge has persisted an assignment to itself that the log has not confirmed.
     fn edge_is_newer(&self) -> bool {
         self.edge.epoch > self.group.epoch && self.edge.owner == Some(Side::Edge)
     }
 
-    /// Who gets the location.
+    /// Chooses the owner. The first matching rule wins.
     #[must_use]
     pub fn decide(&self) -> Verdict {
         let Self { edge, group } = self;
@@ -146,8 +148,8 @@ impl Situation {
 mod tests {
     use super::*;
 
-    /// An edge that agreed to assignment 3 like the master, and these facts: its devices are connected, the master holds the
-    /// location, it is loading, the window is open.
+    /// Both sides are at epoch 3. The flags: the edge's modules run, the cluster owns the location, the
+    /// cluster has just started, and the restore window is open.
     #[allow(clippy::fn_params_excessive_bools)] // the columns of a truth table
     fn situation(runs: bool, holds: bool, loads: bool, open: bool) -> Situation {
         let edge = Hello {
@@ -170,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table() {
+    fn owner_follows_the_decision_table() {
         let decide = |runs, holds, loads, open| situation(runs, holds, loads, open).decide();
         let verdict = |owner, rule| Verdict { owner, rule };
         for (loads, open) in [(false, false), (false, true), (true, false), (true, true)] {
@@ -189,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_edge_says_counts_by_what_it_has_written_down() {
+    fn edge_claim_depends_on_its_persisted_assignment() {
         let known = situation(true, true, false, false);
         let forgot = Hello { forgot: true, epoch: Epoch(0), ..known.edge };
         let fenced = Hello { epoch: Epoch(2), owner: Some(Side::Edge), ..known.edge };

@@ -1,5 +1,10 @@
-//! The edge of one location as a whole: a [`Site`] and the watch over its link. What is to be done comes out of
-//! [`Outpost::poll`].
+//! The edge agent of one location: a [`Site`] with its connection monitor and lease timer.
+//! [`Outpost::poll`] returns the actions to perform.
+//!
+//! # Invariants
+//!
+//! * A lease runs from the last message that the cluster is known to have received.
+//! * An edge that was replaced by a newer instance never starts its modules again.
 
 use std::collections::VecDeque;
 
@@ -11,43 +16,43 @@ use super::watch::{SiteWatch, WatchOutput};
 use super::word::Word;
 use crate::types::Nanos;
 
-/// What is to be done.
+/// An action that the edge agent asks its host to perform.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum OutpostOutput {
-    /// Try to reach whoever leads the group, for [`SILENCE_NS`](super::SILENCE_NS) at most; answer [`Outpost::connected`] or
-    /// [`Outpost::closed`].
+    /// Try to connect to the leader for at most [`SILENCE_NS`](super::SILENCE_NS). Then call
+    /// [`Outpost::connected`] or [`Outpost::closed`].
     Dial,
-    /// Say this on the link.
+    /// Send this message.
     Say(Word),
-    /// Close the link: nothing is to be answered.
+    /// Close the connection. No call back is needed.
     Close,
-    /// Write this down; answer [`Outpost::written`].
+    /// Persist this record, then call [`Outpost::written`].
     Write(SiteRecord),
-    /// Let the modules run with this token, or stop them; answer [`Outpost::drives`].
+    /// Run the modules with this token, or stop them. Then call [`Outpost::drives`].
     Drive(Option<Token>),
-    /// Who gets the location, by what both sides have said: people are to know. The group decides the same.
+    /// Report the owner that the edge computed from both sides' facts. The cluster computes the same.
     Decided(Verdict),
-    /// The group has decided otherwise, which holds: its nodes have another version of the rules.
+    /// The cluster chose another owner, because it runs another version of the rules. Its choice applies.
     Differs,
-    /// End, once the modules have stopped: another edge of this location started later.
+    /// Exit once the modules have stopped: a newer edge instance has taken over this location.
     End,
 }
 
-/// An edge.
+/// The edge agent.
 #[derive(Clone, Debug)]
 pub struct Outpost {
     site: Site,
     watch: SiteWatch,
     linked: bool,
     replaced: bool,
-    /// What it said of itself last, and what it decided by that.
+    /// The last hello sent on a connection.
     greeted: Option<Hello>,
     decided: Option<Verdict>,
     out: VecDeque<OutpostOutput>,
 }
 
-/// The life that an edge begins, by its last one and the wall clock of its host. Later starts have higher numbers, also where
-/// what was written down is lost: the clock has gone on. A clock that went back is not followed.
+/// The instance number for a new start of an edge. It rises with each start. It follows the wall
+/// clock, so it also rises if `last` was lost, but it never follows a clock that went backwards.
 #[must_use]
 pub fn next_life(last: Life, clock_s: u64, random: u64) -> Life {
     let start = (last >> 32).saturating_add(1).max(clock_s).min(u64::from(u32::MAX));
@@ -55,7 +60,7 @@ pub fn next_life(last: Life, clock_s: u64, random: u64) -> Life {
 }
 
 impl Outpost {
-    /// One that starts; `incarnation` is higher than at every start before. `record`: what it has written down; None: nothing.
+    /// Starts an edge with its persisted `record`, if any. `incarnation` must exceed that of every earlier start.
     #[must_use]
     pub fn new(now: Nanos, incarnation: u64, record: Option<SiteRecord>) -> Self {
         Self {
@@ -69,32 +74,32 @@ impl Outpost {
         }
     }
 
-    /// What decides.
+    /// The ownership state machine.
     #[must_use]
     pub const fn site(&self) -> &Site {
         &self.site
     }
 
-    /// The link to the group is up.
+    /// Whether the edge is connected to the cluster.
     #[must_use]
     pub const fn is_linked(&self) -> bool {
         self.linked
     }
 
-    /// For how long nothing has come from the group, ns.
+    /// The time since the cluster was last heard.
     #[must_use]
     pub fn silent_ns(&self, now: Nanos) -> u64 {
         self.watch.silent_ns(now)
     }
 
-    /// The group's leader has let it in.
+    /// Reports that the leader accepted the connection.
     pub fn connected(&mut self, now: Nanos) {
         self.linked = true;
         self.watch.connected(now);
         self.take(SiteInput::Linked);
     }
 
-    /// The link was closed, or an attempt has failed; `random` spreads the next one.
+    /// Reports that the connection closed or an attempt failed. `random` jitters the next attempt.
     pub fn closed(&mut self, now: Nanos, random: u64) {
         if core::mem::take(&mut self.linked) {
             self.take(SiteInput::Broken);
@@ -104,7 +109,7 @@ impl Outpost {
         }
     }
 
-    /// The leader says something.
+    /// Handles a message from the leader.
     pub fn hear(&mut self, now: Nanos, word: Word) {
         if !self.linked {
             return;
@@ -127,28 +132,28 @@ impl Outpost {
                 self.replaced = true;
                 self.out.extend([OutpostOutput::Drive(None), OutpostOutput::End]);
             }
-            // An edge's words.
+            // Only an edge sends these.
             Word::Greet(_) | Word::Agree(_) => {}
         }
     }
 
-    /// What was to be written down is on the disk.
+    /// Reports that the requested record is on disk.
     pub fn written(&mut self, now: Nanos) {
         self.site.handle(SiteInput::Written);
-        // A disk may be slow.
+        // The lease may have expired during a slow write.
         if self.lease_end().is_some_and(|end| now >= end) {
             self.site.handle(SiteInput::Expired { late: false });
         }
         self.follow();
     }
 
-    /// Until when the modules may run, unless the group hears it later than it is known to have.
+    /// When the lease ends unless the cluster confirms a later message. `None` if the profile has no lease.
     fn lease_end(&self) -> Option<Nanos> {
         let lease = self.site.record().profile.lease_ns()?;
         Some(self.watch.confirmed().plus(lease))
     }
 
-    /// When they are to stop for that.
+    /// When running modules must stop because the lease ends.
     fn expires(&self) -> Nanos {
         let end = self.lease_end().filter(|_| self.site.token().is_some() && !self.replaced);
         end.unwrap_or(Nanos(u64::MAX))
@@ -159,17 +164,17 @@ impl Outpost {
         self.take(SiteInput::Drives(token));
     }
 
-    /// A guard refuses this token.
+    /// Reports that a guard rejected this token.
     pub fn refused(&mut self, token: Token) {
         self.take(SiteInput::Refused(token));
     }
 
-    /// Time passes.
+    /// Handles expired timers.
     pub fn tick(&mut self, now: Nanos) {
         if now >= self.expires() {
             let taken = self.watch.confirmed().plus(self.site.record().profile.silence_ns());
             self.take(SiteInput::Expired { late: now >= taken });
-            // It hears the group, which does not hear it: what is to follow is decided on a new link.
+            // The connection works in one direction only. Reconnect to decide the owner again.
             if self.linked && self.watch.closed(now, 0).is_none() {
                 self.close();
             }
@@ -193,12 +198,12 @@ impl Outpost {
         watch.min(self.expires())
     }
 
-    /// What is to be done now; None: nothing, until something happens.
+    /// The next action for the host, if any.
     pub fn poll(&mut self) -> Option<OutpostOutput> {
         self.out.pop_front()
     }
 
-    /// Nothing comes on the link, or nothing arrives.
+    /// Closes a connection that has failed in either direction.
     fn close(&mut self) {
         self.linked = false;
         self.out.push_back(OutpostOutput::Close);
@@ -210,7 +215,7 @@ impl Outpost {
         self.follow();
     }
 
-    /// Takes what the site wants.
+    /// Drains the outputs of `site`.
     fn follow(&mut self) {
         while !self.replaced
             && let Some(output) = self.site.poll()

@@ -1,23 +1,27 @@
-//! What an edge may do while it cannot hear its group, as both sides have agreed to it with an assignment.
+//! Profiles: what a disconnected edge may do. Both sides agree on the profile as part of an assignment.
+//!
+//! # Invariants
+//!
+//! * With a lease, the cluster waits for the lease, the clock drift and a margin before it takes over.
 
 use super::token::{Epoch, Side};
 use crate::types::Nanos;
 
-/// Behind the end of an edge's lease, before the group takes over, ns: a leader that was replaced may have prolonged it for
-/// [`FORMER_NS`](super::FORMER_NS) after its successor began to count, and modules have a second to end.
+/// The margin between the end of a lease and a failover. A replaced leader may extend the lease for
+/// [`FORMER_NS`](super::FORMER_NS) after its successor starts counting, and modules get a second to exit.
 const LEASE_SPARE_NS: u64 = 15 * Nanos::SECOND;
-/// Two clocks may differ by a thousandth of a lease besides.
+/// The two clocks may also differ by one part in this many of the lease.
 const LEASE_DRIFT: u64 = 1_000;
 const _: () = assert!(LEASE_SPARE_NS > 3 * super::FORMER_NS);
 
-/// What an edge may do by itself. The later ones allow more.
+/// What a disconnected edge may do, ordered from the least to the most permissive.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub enum Profile {
-    /// It goes on for so many seconds after the group has last heard it, and stops. The group takes over later than that.
+    /// A lease: the edge stops this many seconds after the cluster last heard it. The cluster takes over later.
     Strict(u16),
-    /// It is in charge by itself if it had the location.
+    /// The edge acts alone if it was the owner.
     Sticky,
-    /// It is in charge by itself.
+    /// The edge acts alone, whoever was the owner.
     #[default]
     Seed,
 }
@@ -27,7 +31,7 @@ impl Profile {
     pub const NAMES: [&str; 3] = ["seed", "sticky", "strict"];
     const STICKY: u16 = 1;
 
-    /// As a location's record has it: the number of its name, and the time-out, ms.
+    /// The profile of a location record, from its index in `NAMES` and its timeout.
     #[must_use]
     pub fn of(number: u8, timeout_ms: u32) -> Self {
         match number {
@@ -37,13 +41,13 @@ impl Profile {
         }
     }
 
-    /// A lease is never so short that it would be taken for another number.
+    /// A lease lasts at least two seconds, because 0 and 1 encode the other profiles.
     fn of_lease(seconds: u32) -> Self {
         let seconds = u16::try_from(seconds).unwrap_or(u16::MAX);
         Self::Strict(seconds.max(Self::STICKY + 1))
     }
 
-    /// Its name, without how long a lease is.
+    /// The profile's name, without the lease length.
     #[must_use]
     pub const fn name(self) -> &'static str {
         let [seed, sticky, strict] = Self::NAMES;
@@ -54,7 +58,7 @@ impl Profile {
         }
     }
 
-    /// As an assignment has it, in the log, on the link and on the edge's disk.
+    /// The encoding in an assignment: in the log, on the wire and on the edge's disk.
     #[must_use]
     pub const fn number(self) -> u16 {
         match self {
@@ -64,7 +68,7 @@ impl Profile {
         }
     }
 
-    /// The one with this number.
+    /// The inverse of `number`.
     #[must_use]
     pub const fn numbered(number: u16) -> Self {
         match number {
@@ -74,7 +78,7 @@ impl Profile {
         }
     }
 
-    /// Whether an edge that does not hear the group is in charge by itself. `had`: the last assignment was its own.
+    /// Whether a disconnected edge acts alone. `had` means that it was the last assigned owner.
     #[must_use]
     pub const fn acts_alone(self, had: bool) -> bool {
         match self {
@@ -84,7 +88,7 @@ impl Profile {
         }
     }
 
-    /// How long the edge goes on with what it was given after the group has last heard it, ns. None: that does not end.
+    /// How long the edge may continue after the cluster last heard it. `None` if there is no limit.
     #[must_use]
     pub const fn lease_ns(self) -> Option<u64> {
         match self {
@@ -93,7 +97,7 @@ impl Profile {
         }
     }
 
-    /// How long the edge must be silent at least before the group takes over, ns: by then it has stopped, if it is to.
+    /// The minimum silence before a failover, by which time the lease has ended. 0 without a lease.
     #[must_use]
     pub const fn silence_ns(self) -> u64 {
         match self.lease_ns() {
@@ -102,21 +106,21 @@ impl Profile {
         }
     }
 
-    /// What the group goes by while the edge may go by this one or by that: the one for which it waits longer.
+    /// The profile for which the cluster waits longer. It applies while the edge may follow either one.
     #[must_use]
     pub fn or(self, other: Self) -> Self {
         if other.silence_ns() > self.silence_ns() { other } else { self }
     }
 }
 
-/// What both sides write down.
+/// An assignment of a location, which both sides persist.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Assignment {
-    /// Its number.
+    /// The assignment's number.
     pub epoch: Epoch,
-    /// Who has the location.
+    /// The side that owns the location.
     pub owner: Side,
-    /// What the edge may do while it cannot hear the group.
+    /// What the edge may do while disconnected.
     pub profile: Profile,
 }
 
@@ -125,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_profile_is_its_number_and_the_one_that_allows_more_is_higher() {
+    fn profiles_round_trip_and_sort_by_permissiveness() {
         for number in 0..=u16::MAX {
             assert_eq!(Profile::numbered(number).number(), number);
         }

@@ -1,4 +1,4 @@
-//! Numbers that look drawn, for tests.
+//! Pseudo-random numbers for tests.
 
 /// xorshift64*.
 pub(super) struct Random(pub(super) u64);

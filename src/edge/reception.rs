@@ -1,22 +1,23 @@
-//! Clients of a location: each asks the side that it believes in charge, and is told where to go if that is the other one.
+//! Routes client requests. A client asks the side that it believes owns the location, and is
+//! redirected if the other side does.
 
 use super::token::Side;
 
-/// What a side does for a client that wants something of a module.
+/// How a side handles a client's request for a module.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Reception {
-    /// It has the module do it: it is in charge.
+    /// Execute it here, because this side owns the location.
     Here,
-    /// It asks the other side for the client.
+    /// Forward it to the other side.
     PassOn,
-    /// It says where the other side is.
+    /// Redirect the client to the other side.
     Point,
-    /// It says that it cannot ask the other side, and where that was.
+    /// Reply that the other side is unreachable, with its last address.
     Offline,
 }
 
 impl Reception {
-    /// By whether this side is in charge, whether it can ask the other one, and whether the client wants it to.
+    /// Chooses from whether this side is the owner, is connected to the other, and was asked to forward.
     #[must_use]
     pub const fn of(in_charge: bool, linked: bool, pass_on: bool) -> Self {
         match (in_charge, linked, pass_on) {
@@ -28,53 +29,53 @@ impl Reception {
     }
 }
 
-/// Why a side did not do what a client wanted. Nothing was done.
+/// Why a side did not execute a client's request.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Refused {
     /// The client cannot reach it.
     Unreachable,
-    /// It pointed to the other side.
+    /// It redirected the client to the other side.
     Pointed,
-    /// It is not in charge, and cannot ask the other side.
+    /// It is not the owner and cannot reach the other side.
     Offline,
 }
 
 /// What a client does next.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Step {
-    /// Ask whom [`Route::whom`] names.
+    /// Send the request to the side that [`Route::whom`] names.
     Ask,
-    /// The same after a pause: the sides are just handing over.
+    /// The same after a pause, because a handoff is in progress.
     AskAgain,
-    /// Nobody who is in charge can be asked.
+    /// No owner is reachable.
     GiveUp,
 }
 
-/// The way of one request: from the side that was right last, to where it is pointed.
+/// The routing state of one request. It starts at the last known owner and follows redirects.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Route {
     whom: Side,
     pass_on: bool,
-    /// The client wants it passed on wherever it is asked.
+    /// The client always asks for forwarding.
     always: bool,
-    /// What the edge and the group have said since the last pause.
+    /// The replies of the edge and the cluster since the last pause.
     heard: [Option<Refused>; 2],
 }
 
 impl Route {
-    /// One that begins there. `pass_on`: whoever is asked is to ask the other side, if that is in charge.
+    /// A route that starts at `first`. With `pass_on`, a side that is not the owner forwards the request.
     #[must_use]
     pub const fn new(first: Side, pass_on: bool) -> Self {
         Self { whom: first, pass_on, always: pass_on, heard: [None; 2] }
     }
 
-    /// Who is asked now, and whether it is to pass on what it cannot do.
+    /// The side to ask next, and whether it should forward the request.
     #[must_use]
     pub const fn whom(&self) -> (Side, bool) {
         (self.whom, self.pass_on)
     }
 
-    /// That side did nothing.
+    /// Records that the side did not execute the request, and returns the next step.
     pub fn refused(&mut self, why: Refused) -> Step {
         let other = self.whom.other();
         self.heard[self.whom as usize] = Some(why);
@@ -83,7 +84,7 @@ impl Route {
             return Step::Ask;
         };
         match (why, said) {
-            // One says that the other is in charge, whom the client cannot reach: that one can.
+            // The client cannot reach the owner, so ask the side that redirected it to forward.
             (Refused::Unreachable, Refused::Pointed) if !self.pass_on => {
                 (self.whom, self.pass_on) = (other, true);
                 Step::Ask
@@ -105,7 +106,7 @@ impl Route {
 mod tests {
     use super::*;
 
-    /// What a client meets: who is in charge, whether the sides reach each other, and whether it reaches each of them.
+    /// The owner, whether the sides are connected, and whether the client reaches each of them.
     #[derive(Clone, Copy, Debug)]
     struct World {
         in_charge: Option<Side>,
@@ -113,7 +114,7 @@ mod tests {
         reaches: [bool; 2],
     }
 
-    /// Whom a client asked, and who did it in the end; None: nobody, and it knows.
+    /// Returns the sides that the client asked, and the side that executed the request, if any.
     fn go(world: World, first: Side, pass_on: bool) -> (Vec<(Side, bool)>, Option<Side>) {
         let mut route = Route::new(first, pass_on);
         let mut asked = Vec::new();
@@ -127,7 +128,7 @@ mod tests {
                     Reception::PassOn if world.in_charge.is_some() => {
                         return (asked, Some(whom.other()));
                     }
-                    // Nobody has it for a moment.
+                    // During a handoff there is no owner.
                     Reception::PassOn | Reception::Point => Refused::Pointed,
                     Reception::Offline => Refused::Offline,
                 }
@@ -142,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_is_in_charge_does_it_if_there_is_any_way_to_him() {
+    fn request_reaches_the_owner_whenever_a_path_exists() {
         let sides = [Side::Edge, Side::Master];
         for bits in 0..32 {
             let bit = |at: u32| bits >> at & 1 == 1;
@@ -161,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_at_the_wrong_side_goes_where_it_is_pointed_or_is_passed_on() {
+    fn request_at_the_wrong_side_is_redirected_or_forwarded() {
         let world = World { in_charge: Some(Side::Master), linked: true, reaches: [true, true] };
         let (asked, _) = go(world, Side::Edge, false);
         assert_eq!(asked, [(Side::Edge, false), (Side::Master, false)]);
@@ -174,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn while_the_sides_hand_over_it_is_asked_again_and_else_given_up() {
+    fn client_retries_during_a_handoff_and_otherwise_gives_up() {
         let mut route = Route::new(Side::Edge, false);
         assert_eq!(route.refused(Refused::Pointed), Step::Ask);
         assert_eq!(route.refused(Refused::Pointed), Step::AskAgain);

@@ -1,22 +1,29 @@
-//! The edge's side: a state machine without clock, disk or network.
+//! The edge's side of location ownership, as a state machine without I/O or clock.
 //!
-//! It drives its modules when it was given the location, or when the group is silent. What it may do later is written down
-//! before it does it.
+//! The edge runs its modules when it is the assigned owner, or when the cluster is silent and the
+//! profile allows it to act alone.
+//!
+//! # Invariants
+//!
+//! * An assignment, or the decision to act alone, is on disk before the edge acts on it or agrees to it.
+//! * The modules stop before the edge agrees to an assignment to the cluster.
+//! * The persisted epoch never decreases.
+//! * An edge without persisted state never acts alone.
 
 use super::negotiation::Hello;
 use super::profile::{Assignment, Profile};
 use super::token::{Claim, Epoch, Side, Token};
 
-/// What the edge has written down.
+/// The ownership state that the edge persists.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct SiteRecord {
-    /// Newest assignment that it agreed to.
+    /// The epoch of the newest assignment that the edge agreed to.
     pub epoch: Epoch,
-    /// Whose that is.
+    /// The owner in that assignment.
     pub owner: Option<Side>,
-    /// It has been in charge by itself since.
+    /// The edge has acted alone since that assignment.
     pub alone: bool,
-    /// What it may do while it cannot hear the group.
+    /// What the edge may do while disconnected.
     pub profile: Profile,
 }
 
@@ -27,76 +34,77 @@ impl From<Assignment> for SiteRecord {
     }
 }
 
-/// What happens to it.
+/// An event for the edge's state machine.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum SiteInput {
-    /// The group's leader let it in.
+    /// The leader accepted the connection.
     Linked,
-    /// That leader wants this assignment.
+    /// The leader offers this assignment.
     Offered(Assignment),
-    /// The link broke. For a moment that says nothing.
+    /// The connection was lost. The cluster does not yet count as silent.
     Broken,
     /// Nothing was heard for three seconds, and the attempt after that failed.
     Silent,
-    /// The group has not heard it for as long as it may go on so ([`Profile::lease_ns`]). `late`: it may have taken over since.
+    /// The lease ([`Profile::lease_ns`]) has expired.
     Expired {
-        /// See above.
+        /// So much time has passed that the cluster may already have taken over.
         late: bool,
     },
-    /// What was to be written down is on the disk.
+    /// The requested record is on disk.
     Written,
     /// The modules run with this token, or have all stopped.
     Drives(Option<Token>),
-    /// A guard refuses this token of the edge's: the group has gone on without it.
+    /// A guard rejected this token of the edge: the cluster has fenced it.
     Refused(Token),
 }
 
-/// What it wants done.
+/// An action that the edge's state machine asks for.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum SiteOutput {
-    /// Say this first on the new link.
+    /// Send this hello as the first message on a new connection.
     Greet(Hello),
-    /// Write this down; answer [`SiteInput::Written`].
+    /// Persist this record, then send [`SiteInput::Written`].
     Write(SiteRecord),
-    /// Say that this assignment is written down.
+    /// Tell the leader that the assignment with this epoch is persisted.
     Agree(Epoch),
-    /// Let the modules run with this token, or stop them; answer [`SiteInput::Drives`].
+    /// Run the modules with this token, or stop them. Then send [`SiteInput::Drives`].
     Drive(Option<Token>),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Link {
-    /// Not up; whether the group is silent is not known yet.
+    /// Disconnected, but the cluster does not yet count as silent.
     Unknown,
-    /// Up; whether it was greeted.
+    /// Connected. `greeted` is set once the hello has been sent.
     Up { greeted: bool },
-    /// The group is silent.
+    /// The cluster is silent.
     Silent,
 }
 
-/// The edge of one location.
+/// The edge's ownership state machine.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Site {
-    /// Which start of this edge it is.
+    /// Identifies this start of the edge.
     incarnation: u64,
     record: SiteRecord,
-    /// There was nothing written down, though this is not the first start.
+    /// The edge started without a persisted record, and has not been given an assignment since.
     forgot: bool,
     writing: Option<SiteRecord>,
     link: Link,
     offer: Option<Assignment>,
     agreed: Option<Epoch>,
-    /// Since this start somebody has decided that it is in charge: the leader, or silence.
+    /// The leader or the cluster's silence has confirmed `record` in this run. Modules run only while
+    /// this is set. An expired lease or a guard's rejection clears it.
     decided: bool,
-    /// Since it last agreed it has gone on for longer than it may, for it stood still.
+    /// Since the last agreement, the modules have run well past the lease because the edge was paused.
     overran: bool,
-    /// What the modules were told, and what they do.
+    /// The token that the modules were last told to use. `drives` is the one they are using.
     told: Option<Token>,
     drives: Option<Token>,
 }
 
 impl Site {
-    /// An edge that starts. `record`: what it has written down; None: nothing is there.
+    /// Starts an edge with its persisted `record`, if any.
     #[must_use]
     pub fn new(incarnation: u64, record: Option<SiteRecord>) -> Self {
         Self {
@@ -114,25 +122,25 @@ impl Site {
         }
     }
 
-    /// With what the modules run.
+    /// The token with which the modules are running.
     #[must_use]
     pub const fn drives(&self) -> Option<Token> {
         self.drives
     }
 
-    /// With what they are to run.
+    /// The token with which the modules should run.
     #[must_use]
     pub const fn token(&self) -> Option<Token> {
         self.told
     }
 
-    /// What is written down.
+    /// The persisted record.
     #[must_use]
     pub const fn record(&self) -> SiteRecord {
         self.record
     }
 
-    /// Takes note.
+    /// Applies an event. Call `poll` afterwards.
     pub fn handle(&mut self, input: SiteInput) {
         match input {
             SiteInput::Linked => {
@@ -140,7 +148,8 @@ impl Site {
                 (self.offer, self.agreed) = (None, None);
             }
             SiteInput::Offered(next) => {
-                // Again what holds, or a newer one. What it did by itself was more than the one before allows.
+                // Accept a newer epoch, or the current assignment again. After acting alone the
+                // edge needs a newer epoch, because its autonomous token outranks a granted one.
                 let again = SiteRecord::from(next) == self.record;
                 let fits = next.epoch > self.record.epoch || again;
                 if fits && self.link == (Link::Up { greeted: true }) {
@@ -156,7 +165,7 @@ impl Site {
             SiteInput::Silent => {
                 self.link = Link::Silent;
                 (self.offer, self.agreed) = (None, None);
-                // It was in charge by itself before it started.
+                // An edge that was acting alone before it restarted resumes doing so.
                 self.decided |= self.record.alone && self.may_act_alone();
             }
             SiteInput::Expired { late } => {
@@ -179,7 +188,7 @@ impl Site {
         }
     }
 
-    /// What it wants done now; None: nothing, until something happens.
+    /// The next action, or `None` until another event arrives.
     pub fn poll(&mut self) -> Option<SiteOutput> {
         let token = self.wanted();
         if token != self.told {
@@ -203,7 +212,7 @@ impl Site {
         None
     }
 
-    /// What it says of itself on a new link.
+    /// The hello for a new connection.
     fn hello(&self) -> Hello {
         let SiteRecord { epoch, owner, alone, .. } = self.record;
         let (alone, runs) = (alone || self.overran, self.drives.is_some() && self.told.is_some());
@@ -211,7 +220,7 @@ impl Site {
         Hello { epoch, owner, alone, runs, forgot: self.forgot, leased }
     }
 
-    /// The token with which the modules are to run.
+    /// The token with which the modules should run.
     fn wanted(&self) -> Option<Token> {
         let yields = self.yields();
         let SiteRecord { epoch, owner, alone, .. } = self.record;
@@ -222,15 +231,15 @@ impl Site {
         Some(Token { epoch, claim, incarnation: self.incarnation })
     }
 
-    /// The group is to have the location.
+    /// Whether the pending offer gives the location to the cluster.
     fn yields(&self) -> bool {
         self.offer.is_some_and(|next| next.owner == Side::Master)
     }
 
-    /// What is to be written down next.
+    /// The next record to persist.
     fn due(&self) -> Option<SiteRecord> {
         match (self.offer, self.link) {
-            // It stops before it agrees.
+            // The modules must stop before the edge agrees to give up the location.
             (Some(_), _) if self.yields() && (self.drives.is_some() || self.told.is_some()) => None,
             (Some(next), _) => Some(next.into()),
             (None, Link::Silent) if !self.record.alone && self.may_act_alone() => {

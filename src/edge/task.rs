@@ -1,4 +1,4 @@
-//! What the other side wants of modules, and of the repository that their programs are from; and what comes of it.
+//! Tasks: operations on modules and on a location's Git repository, with their results and wire format.
 
 use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -102,27 +102,27 @@ impl Act {
     }
 }
 
-/// Something that is wanted.
+/// A request to perform an operation.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Task {
-    /// What.
+    /// The operation.
     pub act: Act,
-    /// Of which module, or of which location's repository.
+    /// The id of the module, or of the location for a repository operation.
     pub target: RecordId,
-    /// What a module is to do: a word of its own. Else empty.
+    /// The name of a module-defined method. Empty if the operation takes none.
     pub method: RecordId,
-    /// With what: one line.
+    /// The argument: one line of text.
     pub text: String,
 }
 
-/// What came of it.
+/// The outcome of a task.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum TaskEnd {
-    /// It is done; the module says this.
+    /// The task succeeded, with this reply.
     Done(String),
-    /// The module says why it could not.
+    /// The task failed, with this error message.
     Failed(String),
-    /// No module took it, for this reason: nothing was done.
+    /// No module accepted the task, for this reason. Nothing was executed.
     Untaken(String),
 }
 
@@ -135,45 +135,45 @@ pub struct Charge {
     pub age_ms: u64,
 }
 
-/// What came of it, and by what right.
+/// The outcome of a task, and the authority under which it ran.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Told {
-    /// What came of it.
+    /// The outcome.
     pub end: TaskEnd,
-    /// Of the side that was asked, when it took the task. None: it was not in charge, or nobody was asked.
+    /// The authority of the side that took the task. `None` if it was not the owner, or no side was asked.
     pub charge: Option<Charge>,
 }
 
 impl Told {
-    /// Nothing was done, for this reason.
+    /// The reply for a task that was not executed.
     pub fn untaken(why: impl Into<String>) -> Self {
         Self { end: TaskEnd::Untaken(why.into()), charge: None }
     }
 }
 
-/// What a task begins with, behind which its text stands.
+/// The fixed part of a task frame. The argument text follows it.
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct TaskFrame {
-    /// As in each; `number` is the task's.
+    /// The common header. `number` is the task's id.
     pub head: WordFrame,
-    /// The leadership in which it is asked: numbers begin anew in each.
+    /// The leadership that sends the task. Ids restart with each leadership.
     pub asker: U64,
     /// All tasks with lower numbers have ended.
     pub ended_below: U64,
-    /// The life of the edge to which it was sent first: another one does not know whether that one has done it.
+    /// The edge instance to which the task was first sent. Another instance cannot know whether it ran.
     pub sent_to: U64,
     /// The module, or the location.
     pub target: RecordId,
-    /// What a module is to do.
+    /// The method to run.
     pub method: RecordId,
 }
 
 const _: () = assert!(size_of::<TaskFrame>() == 104);
 
-/// Whether a text is one line that fits.
+/// Whether `text` is within the length limit and has no control characters.
 #[must_use]
 pub fn is_task_text(text: &str) -> bool {
     text.len() <= TASK_TEXT_BYTES_MAX && !text.chars().any(char::is_control)
@@ -184,7 +184,7 @@ pub(super) fn text_of(bytes: &[u8]) -> Result<String, EdgeFrameError> {
     text.map(ToOwned::to_owned).ok_or(EdgeFrameError("text"))
 }
 
-/// What follows the head of a task.
+/// Appends a task frame that starts with `head`.
 pub(super) fn append_task(head: WordFrame, asker: u64, of: &Request<Task>, to: &mut Vec<u8>) {
     let Request { ended_below, sent_to, body: Task { target, method, text, .. }, .. } = of;
     let [asker, ended_below, sent_to] = [asker, *ended_below, *sent_to].map(U64::new);
@@ -194,7 +194,7 @@ pub(super) fn append_task(head: WordFrame, asker: u64, of: &Request<Task>, to: &
     to.extend_from_slice(text.as_bytes());
 }
 
-/// A whole frame that is one; returns who asks too.
+/// Parses a complete task frame. Also returns the sender's leadership.
 pub(super) fn read_task(bytes: &[u8]) -> Result<(u64, Request<Task>), EdgeFrameError> {
     let (frame, text) = TaskFrame::read_from_prefix(bytes).map_err(|_| EdgeFrameError("length"))?;
     let TaskFrame { head, asker, ended_below, sent_to, target, method } = frame;
@@ -212,19 +212,19 @@ pub(super) fn read_task(bytes: &[u8]) -> Result<(u64, Request<Task>), EdgeFrameE
     Ok((asker.get(), Request { id: head.number.get(), ended_below, sent_to, body }))
 }
 
-/// What an answer begins with, behind which its text stands.
+/// The fixed part of a reply frame. The reply text follows it.
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct EndFrame {
-    /// As in each; `number` is the task's.
+    /// The common header. `number` is the task's id.
     pub head: WordFrame,
-    /// Of the token with which the side that was asked was in charge; else 0.
+    /// The epoch of the replying side's token, or 0 if it was not the owner.
     pub epoch: U64,
-    /// Likewise.
+    /// The incarnation of that token, or 0.
     pub incarnation: U64,
-    /// For how long that side had not heard the other one, ms; else 0.
+    /// The milliseconds since that side last heard the other one, or 0.
     pub age: U64,
 }
 
@@ -233,10 +233,10 @@ const _: () = assert!(size_of::<EndFrame>() == 40);
 const DONE: u8 = 1;
 const FAILED: u8 = 2;
 const UNTAKEN: u8 = 3;
-/// Facts below say what came of it; those from here on by which claim, from 1.
+/// In a reply, `facts % CLAIM` is the outcome, and `facts / CLAIM` is the claim plus 1, or 0 for none.
 const CLAIM: u8 = 4;
 
-/// The facts of an answer.
+/// The `facts` field of a reply's header.
 pub(super) fn answer_facts(answer: &Response<Told>) -> u8 {
     let Some(Told { end, charge }) = &answer.result else { return 0 };
     let end = match end {
@@ -247,7 +247,7 @@ pub(super) fn answer_facts(answer: &Response<Told>) -> u8 {
     end + CLAIM * charge.map_or(0, |charge| charge.token.claim as u8 + 1)
 }
 
-/// What follows the head of an answer.
+/// Appends a reply frame that starts with `head`.
 pub(super) fn append_answer(head: WordFrame, answer: &Response<Told>, to: &mut Vec<u8>) {
     let charge = answer.result.as_ref().and_then(|told| told.charge);
     let words = |Charge { token, age_ms }| [token.epoch.0, token.incarnation, age_ms];
@@ -259,7 +259,7 @@ pub(super) fn append_answer(head: WordFrame, answer: &Response<Told>, to: &mut V
     }
 }
 
-/// A whole frame that is one.
+/// Parses a complete reply frame.
 pub(super) fn read_answer(bytes: &[u8]) -> Result<Response<Told>, EdgeFrameError> {
     let (frame, text) = EndFrame::read_from_prefix(bytes).map_err(|_| EdgeFrameError("length"))?;
     let (head, text) = (frame.head, text_of(text)?);

@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_read_as_it_is_written_and_in_no_other_way() {
+    fn token_parses_only_its_canonical_form() {
         for claim in Claim::ALL {
             let token = Token { epoch: Epoch(17), claim, incarnation: u64::MAX };
             assert_eq!(token.to_string().parse(), Ok(token));

@@ -1,100 +1,102 @@
-//! Whether the other side is silent: a link that is quiet, broken or half open looks the same after three seconds.
+//! The edge's connection monitor: heartbeats, reconnects and failure detection. An idle, broken or
+//! half-open connection looks the same after three seconds.
 
 use crate::types::Nanos;
 
-/// Each side says at least something this often, ns.
+/// The heartbeat interval of both sides.
 pub const BEAT_NS: u64 = Nanos::SECOND;
-/// A link on which nothing comes for so long is given up, ns.
+/// A connection is closed after this long without a message.
 pub const SILENCE_NS: u64 = 3 * Nanos::SECOND;
-/// Between two attempts to reach the group, ns; each is up to [`RETRY_SPREAD_NS`] sooner or later.
+/// The interval between connection attempts, plus or minus up to [`RETRY_SPREAD_NS`].
 pub const RETRY_NS: u64 = 3 * Nanos::SECOND;
-/// See [`RETRY_NS`].
+/// The jitter of [`RETRY_NS`].
 pub const RETRY_SPREAD_NS: u64 = Nanos::SECOND;
-/// Shortest time-out of a location, ns: an edge that lives knows by then that it is alone, and has written it down.
+/// The shortest timeout of a location. By then a live edge has detected its isolation and persisted it.
 pub const TIMEOUT_MIN_NS: u64 = 10 * Nanos::SECOND;
 
-// Three seconds of silence; an attempt that began just before may hang, and only the one after it counts.
+// Detection takes up to three periods: the silence, a hanging attempt that began just before its
+// end, and the next attempt, which is the first that counts.
 const _: () = assert!(TIMEOUT_MIN_NS > 3 * SILENCE_NS);
 
-/// What the edge is to do about its link.
+/// An action concerning the edge's connection.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum WatchOutput {
-    /// Say that it lives.
+    /// Send a heartbeat.
     Beat,
-    /// Close the link: nothing comes. [`SiteInput::Broken`](super::SiteInput::Broken).
+    /// Close the silent connection, and send [`SiteInput::Broken`](super::SiteInput::Broken).
     Close,
-    /// Try to reach the group.
+    /// Try to connect to the cluster.
     Dial,
-    /// The group is silent. [`SiteInput::Silent`](super::SiteInput::Silent).
+    /// The cluster is silent. Send [`SiteInput::Silent`](super::SiteInput::Silent).
     Silent,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum State {
-    /// Since the last word: the next beat.
+    /// Connected. The next heartbeat is due at `beat_at`.
     Up { beat_at: Nanos },
-    /// An attempt is under way since.
+    /// A connection attempt began at this time.
     Dialling(Nanos),
-    /// The next attempt.
+    /// The next attempt is due at this time.
     Waiting(Nanos),
 }
 
-/// The edge's view of its link to the group.
+/// The edge's view of its connection to the cluster.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct SiteWatch {
     state: State,
-    /// When something came last; before the first time, when it started.
+    /// When the cluster was last heard. Initially, when the edge started.
     heard: Nanos,
-    /// The group has heard it at this time or later.
+    /// The cluster has heard the edge at this time or later.
     confirmed: Nanos,
     silent: bool,
 }
 
 impl SiteWatch {
-    /// An edge that starts, and dials at once.
+    /// A monitor that dials at once.
     #[must_use]
     pub const fn new(now: Nanos) -> Self {
         Self { state: State::Waiting(now), heard: now, confirmed: Nanos(0), silent: false }
     }
 
-    /// The link is up.
+    /// Reports that the connection is up.
     pub const fn connected(&mut self, now: Nanos) {
         if let State::Dialling(since) = self.state {
-            self.confirmed = since; // it answers what was said then
+            self.confirmed = since; // the cluster has answered the hello of this attempt
         }
         (self.state, self.heard, self.silent) = (State::Up { beat_at: now }, now, false);
     }
 
-    /// Something came.
+    /// Reports that a message arrived.
     pub const fn heard(&mut self, now: Nanos) {
         self.heard = now;
     }
 
-    /// The group has heard what was said at this time.
+    /// Reports that the cluster has echoed the heartbeat that was sent at `said`.
     pub fn confirm(&mut self, now: Nanos, said: Nanos) {
         if said <= now {
             self.confirmed = self.confirmed.max(said);
         }
     }
 
-    /// The last time of which it is known that the group heard this edge then, or later.
+    /// The latest time at or after which the cluster is known to have heard this edge.
     #[must_use]
     pub const fn confirmed(&self) -> Nanos {
         self.confirmed
     }
 
-    /// For how long nothing has come, ns.
+    /// The time since the cluster was last heard.
     #[must_use]
     pub fn silent_ns(&self, now: Nanos) -> u64 {
         now.since(self.heard)
     }
 
-    /// The link was closed, or an attempt failed. Returns whether the group is silent from now on: nothing has come for three
-    /// seconds, and an attempt that began after that has failed.
+    /// Reports that the connection closed or an attempt failed. Returns `Silent` once per outage: when
+    /// nothing has arrived for three seconds and an attempt that began after that has failed.
     pub fn closed(&mut self, now: Nanos, random: u64) -> Option<WatchOutput> {
         let since = match self.state {
             State::Up { .. } => {
-                // It worked until now. The first attempt is made at once: most links that break are back.
+                // It worked until now. Redial at once, since most breaks are brief.
                 (self.state, self.heard) = (State::Waiting(now), now);
                 return None;
             }
@@ -104,7 +106,7 @@ impl SiteWatch {
         let spread = random % (2 * RETRY_SPREAD_NS);
         let overdue = now.since(since) >= RETRY_NS;
         let first = !self.silent && now.since(self.heard) < SILENCE_NS;
-        // One attempt falls right behind the three seconds.
+        // Schedule one attempt for the moment when the three seconds have passed.
         let next = if first {
             self.heard.plus(SILENCE_NS)
         } else if overdue {
@@ -118,7 +120,7 @@ impl SiteWatch {
         silent.then_some(WatchOutput::Silent)
     }
 
-    /// What is due.
+    /// The next action that is due, if any.
     pub fn poll(&mut self, now: Nanos) -> Option<WatchOutput> {
         match self.state {
             State::Up { .. } if now.since(self.heard) >= SILENCE_NS => {
@@ -137,7 +139,7 @@ impl SiteWatch {
         }
     }
 
-    /// When [`SiteWatch::poll`] has something to say. An attempt has a deadline of its own: [`SILENCE_NS`].
+    /// When [`SiteWatch::poll`] next has an action. The caller limits each attempt to [`SILENCE_NS`].
     #[must_use]
     pub fn deadline(&self) -> Nanos {
         match self.state {
@@ -154,7 +156,8 @@ mod tests {
 
     const SECOND: u64 = Nanos::SECOND;
 
-    /// Plays a link that is lost at 10 s, where attempts fail after `fails_ns`; returns when it dialled, and when it was silent.
+    /// Simulates a connection that is lost at 10 s, after which each attempt fails after `fails_ns`.
+    /// Returns the dial times and the time at which silence was reported, in milliseconds.
     fn lost(closed: bool, fails_ns: u64, random: u64) -> (Vec<u64>, u64) {
         let mut watch = SiteWatch::new(Nanos(0));
         assert_eq!(watch.poll(Nanos(0)), Some(WatchOutput::Dial));

@@ -1,7 +1,7 @@
-//! The time in which an edge gets its location back: a start by a cron pattern in the time of a place, and a length.
+//! The restore window, in which an edge gets its location back: a cron pattern, a time zone and a length.
 //!
-//! A fixed time that a change of the clock leaves out comes right behind the change, and one that comes twice counts once, so
-//! that no window is missed and none opens again. Windows of one pattern are equally long: the latest start decides.
+//! A fixed start time that a clock change skips occurs just after the change, and a repeated one counts
+//! once, so no window is missed or reopened. All windows are equally long, so the latest start decides.
 
 use core::str::FromStr;
 
@@ -11,25 +11,25 @@ use jiff::{SignedDuration, Timestamp, Zoned};
 
 /// Longest window, in hours.
 const LENGTH_HOURS_MAX: i64 = 31 * 24;
-/// How many of its windows are looked at for one that begins before the last has ended.
+/// How many upcoming windows are examined to decide whether the window ever closes.
 const LOOKED_AT: usize = 100;
-/// What a hand-over may take: modules have so long to stop, unless their drivers say otherwise.
+/// The time allowed for a handoff. Modules get this long to stop, unless their driver sets another limit.
 const HAND_OVER: SignedDuration = SignedDuration::from_secs(10);
 
-/// What is wrong with a window.
+/// Why a restore window is invalid.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum WindowError {
-    /// The pattern: what the parser says.
+    /// The cron pattern is invalid. Holds the parser's message.
     #[error("invalid cron pattern (expected five to seven fields): {0}")]
     Pattern(String),
-    /// It never comes.
+    /// The pattern has no future occurrence.
     #[error("the pattern never matches a date")]
     Never,
     /// The host knows no such time zone.
     #[error("unknown time zone {0:?}")]
     Zone(String),
-    /// No time, or too long.
+    /// The length is below one second or above the maximum.
     #[error("the length must be between one second and {LENGTH_HOURS_MAX} hours")]
     Length,
 }
@@ -43,11 +43,11 @@ pub struct Window {
 }
 
 impl Window {
-    /// Reads one. `start`: minute, hour, day, month, weekday, with seconds before or a year behind them if wanted; `zone`: an
-    /// IANA name, `Europe/London`, say. `now`: from then on it must come at least once.
+    /// Parses a window. `start` has the fields minute, hour, day, month and weekday, optionally with seconds
+    /// before and a year after. It must occur after `now`. `zone` is an IANA name such as `Europe/London`.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// The pattern, zone or length is invalid.
     pub fn new(
         start: &str,
         zone: &str,
@@ -66,7 +66,7 @@ impl Window {
         Ok(window)
     }
 
-    /// When the window that is open now ends; None: it is closed.
+    /// The end of the current window, or `None` if it is closed.
     #[must_use]
     pub fn open_until(&self, now: Timestamp) -> Option<Timestamp> {
         let began = self.start.find_previous_occurrence(&self.local(now), true).ok()?;
@@ -74,20 +74,21 @@ impl Window {
         (now < end).then_some(end)
     }
 
-    /// Whether a hand-over may begin now: it is open, and stays so for ten seconds, or half of its length if that is less.
+    /// Whether a handoff may begin: the window is open now, and also in ten seconds or half its length,
+    /// whichever is less.
     #[must_use]
     pub fn has_time(&self, now: Timestamp) -> bool {
         let done = now.checked_add(HAND_OVER.min(self.length / 2));
         self.open_until(now).is_some() && done.is_ok_and(|done| self.open_until(done).is_some())
     }
 
-    /// When the next one begins, after `now`.
+    /// The start of the next window after `now`.
     #[must_use]
     pub fn next(&self, now: Timestamp) -> Option<Timestamp> {
         self.start.find_next_occurrence(&self.local(now), false).ok().map(|at| at.timestamp())
     }
 
-    /// It never closes: the next one begins before the last has ended.
+    /// Whether the window never closes, because each one starts before the previous one ends.
     #[must_use]
     pub fn is_always_open(&self, now: Timestamp) -> bool {
         let starts = core::iter::successors(self.next(now), |at| self.next(*at));
@@ -113,7 +114,7 @@ mod tests {
         Window::new(start, zone, SignedDuration::from_mins(minutes), at("2026-01-01T00:00:00Z"))
     }
 
-    /// Open at the first and the last of these, closed a second before and after.
+    /// Asserts that the window opens at `from` and closes at `to`, to the second.
     fn is_open(start: &str, zone: &str, minutes: i64, from: &str, to: &str) {
         let window = window(start, zone, minutes).expect(start);
         let second = SignedDuration::from_secs(1);
@@ -146,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_window_is_refused_by_name() {
+    fn invalid_windows_get_specific_errors() {
         for start in ["", "* * * *", "0 24 * * *", "0 2 * * 8", "TZ=UTC 0 2 * * *", "x"] {
             assert!(matches!(window(start, "UTC", 60), Err(WindowError::Pattern(_))), "{start:?}");
         }

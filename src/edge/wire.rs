@@ -1,4 +1,4 @@
-//! What an edge and a node of the group send each other, byte by byte: frames with their length in front, none of them long.
+//! The wire format between edges, cluster nodes and location clients: short, length-prefixed frames.
 
 use zerocopy::little_endian::{U16, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -18,16 +18,16 @@ use super::word::Word;
 use crate::frame::locations::{Record, RecordId, is_id};
 use crate::limits::LOCATION_RECORDS_MAX;
 
-/// The version of this conversation.
+/// The protocol version.
 const VERSION: u8 = 2;
-/// Longest frame, bytes.
+/// The maximum frame length, except for frames that carry a piece of the log.
 pub const EDGE_FRAME_BYTES_MAX: usize = size_of::<CallFrame>() + TASK_TEXT_BYTES_MAX;
 const _: () = assert!(size_of::<TaskFrame>() <= size_of::<CallFrame>());
 const _: () = assert!(size_of::<HailFrame>() <= EDGE_FRAME_BYTES_MAX);
 const _: () = assert!(size_of::<AskFrame>() <= size_of::<CallFrame>());
 const _: () = assert!(size_of::<ChangeFrame>() <= size_of::<CallFrame>());
 const _: () = assert!(size_of::<WordFrame>() + size_of::<Record>() <= EDGE_FRAME_BYTES_MAX);
-/// Epochs above this are nobody's: one is drawn for each assignment.
+/// Larger epochs are invalid. An assignment uses only one, so real epochs never get near this.
 const EPOCH_MAX: u64 = 1 << 62;
 
 const KNOCK: u8 = 1;
@@ -51,7 +51,7 @@ const FACTS: u8 = 18;
 const WANT: u8 = 19;
 const LOG: u8 = 20;
 
-/// What every frame begins with, and most of them are. Behind it a record stands as in its entry of the log.
+/// The header of every frame, and the whole of most. A record follows it as encoded in its log entry.
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -59,27 +59,27 @@ const LOG: u8 = 20;
 pub struct WordFrame {
     /// Bytes of the whole frame.
     pub length: U16,
-    /// 2.
+    /// The protocol version: 2.
     pub version: u8,
-    /// What it is.
+    /// The frame type.
     pub kind: u8,
-    /// Facts, a bit each.
+    /// Flags or a small value, depending on `kind`.
     pub facts: u8,
     /// Reserved, 0.
     pub reserved: u8,
-    /// Of an assignment that is offered: the number of its profile.
+    /// In an offer, the encoded profile. Otherwise 0.
     pub profile: U16,
-    /// An assignment; the life of an edge that knocks; how many records follow; a time.
+    /// Depending on `kind`: an epoch, an instance, a request id, a count, a position or a time.
     pub number: U64,
 }
 
-/// The first that an edge sends.
+/// The edge hello on the wire: the first frame that an edge sends.
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct KnockFrame {
-    /// As in each.
+    /// The common header. `number` is the edge's instance.
     pub head: WordFrame,
     /// Id of the location.
     pub location: RecordId,
@@ -89,14 +89,14 @@ pub struct KnockFrame {
 
 const _: () = assert!(size_of::<WordFrame>() == 16 && size_of::<KnockFrame>() == 112);
 
-/// An edge wants to be let in.
+/// The edge hello, which authenticates an edge.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Knock {
     /// Its location.
     pub location: RecordId,
-    /// Which start of it: a later one is higher.
+    /// Identifies this start of the edge. Later starts are higher.
     pub life: u64,
-    /// Its signature of this connection.
+    /// The edge's signature over this connection.
     pub proof: [u8; 64],
 }
 
@@ -112,56 +112,56 @@ impl Knock {
     }
 }
 
-/// Why an edge is not let in.
+/// Why a node rejects a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Turned {
-    /// That node does not lead: another one is to be asked.
+    /// The node is not the leader. Try another one.
     Elsewhere,
     /// There is no such location, or the proof is wrong.
     Refused,
 }
 
-/// One frame.
+/// A decoded frame.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum EdgeFrame {
-    /// The edge, first.
+    /// From the edge, as its first frame.
     Knock(Knock),
-    /// The node: it is let in, in this leadership.
+    /// From the node: the connection is accepted by this leadership.
     Welcome(Life),
-    /// The node: it is not.
+    /// From the node: the connection is rejected.
     Turned(Turned),
-    /// Either, from then on.
+    /// From either side: a heartbeat or handoff message.
     Word(Word),
-    /// The node: so many records follow, and are all that the group knows of the location.
+    /// From the node: this many records follow, and they are the location's complete set.
     List(usize),
-    /// The node: one of them. The edge: its ledger.
+    /// From the node: one of those records. From the edge: its ledger.
     Record(Box<Record>),
-    /// The node, in this leadership: this is wanted.
+    /// From the node: a task, with the sender's leadership.
     Task(u64, Box<Request<Task>>),
-    /// The edge: what came of it. The node: what came of a call.
+    /// From the edge: the result of a task. From the node: the result of a call.
     Answer(Response<Told>),
-    /// The edge: a module or a client there calls one that runs elsewhere.
+    /// From the edge: a local module or client calls a module that runs elsewhere.
     Call(Box<Request<ModuleCall>>),
-    /// A client of the location, first.
+    /// From a location client, as its first frame.
     Hail(Box<Hail>),
-    /// The client: a module is to do this.
+    /// From a client: run a method of a module.
     Ask(Box<Ask>),
-    /// To a client: it is to ask elsewhere. The edge, to the node: where clients are to.
+    /// To a client: a redirect. From the edge to the node: the edge's address for clients.
     Pointer(Pointer),
-    /// A client, or the edge for one: a module is to be otherwise.
+    /// From a client, or from the edge on its behalf: change a module's configuration.
     Change(Box<Change>),
-    /// The edge: it wants a piece of the group's log.
+    /// From the edge: a request for a piece of the cluster's log.
     Want(LogWant),
-    /// The node: this one.
+    /// From the node: the requested piece.
     Log(Box<LogPiece>),
 }
 
-/// Bytes that are no frame: what is wrong with them.
+/// An invalid frame. Holds the name of the bad field.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("invalid edge frame: bad value for {0}")]
 pub struct EdgeFrameError(pub &'static str);
 
-/// Facts of [`Hello`], and whose an assignment is.
+/// The bits of the `facts` field, first for [`Hello`] and an assignment's owner.
 mod fact {
     pub(super) const EDGE: u8 = 1;
     pub(super) const GROUP: u8 = 2;
@@ -169,7 +169,7 @@ mod fact {
     pub(super) const RUNS: u8 = 8;
     pub(super) const FORGOT: u8 = 16;
     pub(super) const LEASED: u8 = 32;
-    // Of the group.
+    // The bits of the leader's `Facts`.
     pub(super) const NEITHER: u8 = 1;
     pub(super) const HOLDS: u8 = 2;
     pub(super) const LOADS: u8 = 4;
@@ -177,7 +177,7 @@ mod fact {
     pub(super) const PINNED: u8 = 16;
 }
 
-/// The bits of those that are so.
+/// Combines the bits whose condition is true.
 fn bits<const N: usize>(facts: [(bool, u8); N]) -> u8 {
     facts.iter().filter(|(is, _)| *is).map(|(_, fact)| fact).sum()
 }
@@ -200,7 +200,7 @@ fn owner_of(facts: u8) -> Result<Option<Side>, EdgeFrameError> {
 }
 
 impl EdgeFrame {
-    /// Appends it to what is to be sent.
+    /// Appends the encoded frame to `to`.
     pub fn append(&self, to: &mut Vec<u8>) {
         let (kind, facts, number) = match self {
             Self::Knock(knock) => (KNOCK, 0, knock.life),
@@ -277,10 +277,10 @@ impl EdgeFrame {
         to[begin..begin + 2].copy_from_slice(&length.to_le_bytes());
     }
 
-    /// The first frame among these bytes, and how many it takes. None: it has not all come yet.
+    /// Decodes the first frame in `bytes`, and returns it with its length. `None` if it is incomplete.
     ///
     /// # Errors
-    /// What is wrong with it: nothing behind it can be read.
+    /// The frame is invalid. Nothing after it can be decoded.
     pub fn read(bytes: &[u8]) -> Result<Option<(Self, usize)>, EdgeFrameError> {
         let Ok((head, behind)) = WordFrame::read_from_prefix(bytes) else { return Ok(None) };
         let whole = usize::from(head.length.get());
@@ -377,7 +377,7 @@ impl EdgeFrame {
             LIST if number <= LOCATION_RECORDS_MAX as u64 => Self::List(number as usize),
             _ => return Err(EdgeFrameError("kind")),
         };
-        // Whatever says more than it means is refused.
+        // Accept only the canonical encoding, in which unused bits and fields are zero.
         let mut again = Vec::with_capacity(size_of::<WordFrame>());
         frame.append(&mut again);
         if again == head.as_bytes() { Ok(frame) } else { Err(EdgeFrameError("facts")) }
@@ -520,7 +520,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_are_read_as_they_were_written_one_behind_the_other() {
+    fn concatenated_frames_round_trip() {
         let mut bytes = Vec::new();
         for frame in all() {
             frame.append(&mut bytes);
@@ -537,9 +537,9 @@ mod tests {
         assert!(rest.is_empty());
     }
 
-    /// Each single byte, changed: what is still read says something else, and is written as it was read.
+    /// After any single-byte change, a frame that still decodes encodes to the changed bytes.
     #[test]
-    fn a_frame_has_one_form_only() {
+    fn frames_have_one_canonical_encoding() {
         for frame in all() {
             let mut bytes = Vec::new();
             frame.append(&mut bytes);

@@ -1,26 +1,26 @@
-//! What an edge and the group's leader say to each other once a link is up.
+//! The heartbeat and handoff messages between a connected edge and the leader.
 
 use super::negotiation::{Facts, Hello};
 use super::profile::Assignment;
 use super::token::Epoch;
 
-/// One connection of an edge that has proven to be the one of its location.
+/// Identifies one authenticated connection from an edge.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct LinkId(pub u64);
 
-/// One word.
+/// A heartbeat or handoff message.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Word {
-    /// Either side: it lives. The edge says what its clock shows, ns, and the leader the last such time that it heard; 0: none.
+    /// A heartbeat. The edge sends its clock in nanoseconds. The leader echoes the last such value, or 0.
     Beat(u64),
-    /// The edge: what it is and has.
+    /// From the edge: its state.
     Greet(Hello),
-    /// The leader: what it decides by, behind a greeting.
+    /// From the leader, in reply to `Greet`: its inputs to the ownership decision.
     Facts(Facts),
-    /// The leader: it wants this assignment.
+    /// From the leader: the proposed assignment.
     Offer(Assignment),
-    /// The edge: that one is written down.
+    /// From the edge: the assignment with this epoch is persisted.
     Agree(Epoch),
-    /// The leader: another edge of this location started later. This one is to stop for good.
+    /// From the leader: a newer edge instance serves this location, so this one must exit.
     Replaced,
 }

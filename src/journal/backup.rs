@@ -1,18 +1,21 @@
-//! A backup of a log: the newest snapshots and the segments from the older of them on, up to what was committed and on the
-//! disk, with a manifest that vouches for every byte of it.
+//! Backups of a log: the two newest valid snapshots, the committed and synced log from the older of
+//! them onwards, and a manifest with a checksum of every file.
 //!
 //! ```text
-//! backup.manifest              what it is; written last
-//! <base>.qlog                  segments, without the seals of the node; the last one is sealed where the backup ends
-//! snapshots/<position>.qsnap   as they were
+//! backup.manifest              describes the backup; written last
+//! <base>.qlog                  segments without the node's seals; the last is sealed at the backup's end
+//! snapshots/<position>.qsnap   unchanged copies
 //! ```
 //!
-//! It is taken beside a running node, which does not notice. Nobody writes to what is below the durable position, and
-//! snapshots never change; but they may leave. So what would leave first is held open while it waits for its turn, and
-//! when something left all the same, the work begins anew with what is there then.
+//! A backup needs no cooperation from a running node, because the durable log and the snapshots do not
+//! change. Retention can delete them, however. The backup therefore holds the oldest files open until it
+//! has copied them, and starts again if a file disappears anyway.
 //!
-//! The node state is not part of it, nor can it be: whoever goes on with an old vote may give it twice. A node that is
-//! restored is one that has a log and no state, the strictest there is.
+//! # Invariants
+//!
+//! * The manifest is written after all other files are durable, so an interrupted backup has none.
+//! * A backup never contains the node state. A node restored with an old term and vote could vote twice
+//!   in a term (Raft §5.2). A restored node has a log but starts as stateless.
 
 mod check;
 mod manifest;
@@ -39,45 +42,45 @@ use crate::frame::Predecessor;
 use crate::frame::crc::crc32c;
 use crate::types::{Commit, CutEpoch, Generation, GroupId, Position};
 
-/// Is told of each piece before it is written: it may wait, and its error ends the work.
+/// A throttle, called with the size of each piece of I/O. It may sleep, and an error aborts the work.
 pub type Pace<'a> = dyn FnMut(usize) -> io::Result<()> + 'a;
 
-/// Who holds it says that a directory is in use; part of no backup.
+/// The lock file that marks a directory as in use. It is not part of a backup.
 const LOCK_NAME: &str = "lock";
 /// Bytes copied at once.
 const PIECE_BYTES: usize = 256 * 1024;
 
-/// Why there is no backup, or nothing was restored.
+/// Why a backup or restore failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum BackupError {
-    /// Nothing is committed and on the disk.
+    /// No committed entry is on disk yet.
     #[error("nothing to back up: no committed entry is on disk yet")]
     Nothing,
-    /// Files left faster than they were copied, again and again.
+    /// In every attempt, retention deleted files before they were copied.
     #[error(
         "retention deleted segments faster than they were copied ({attempts} attempts); raise the \
          copy rate, or retain more of the log"
     )]
     Left {
-        /// How often it was tried.
+        /// The number of attempts.
         attempts: u32,
     },
-    /// The log begins here, and no good snapshot covers what is before.
+    /// The start of the log was purged, and no valid snapshot covers it.
     #[error(
         "the log begins at position {first}, and no valid snapshot covers the entries before it"
     )]
     NoStart {
-        /// Where.
+        /// The first position of the log.
         first: Position,
     },
-    /// What is to be copied is damaged.
+    /// The source files are damaged.
     #[error("damaged:{}", super::indented(.0))]
     Damaged(Vec<Flaw>),
-    /// It is no whole backup.
+    /// The manifest is missing or invalid.
     #[error("{0}")]
     Manifest(#[source] ManifestError),
-    /// It is of another group than the configuration's.
+    /// The backup belongs to a different group than the configured one.
     #[error(
         "the backup is from group {:016x}, but the configuration is for group {:016x}; pass \
          --as-new-group to restore into a different group",
@@ -85,59 +88,60 @@ pub enum BackupError {
         expected.0
     )]
     Group {
-        /// The backup's.
+        /// The backup's group.
         found: GroupId,
-        /// The configuration's.
+        /// The configured group.
         expected: GroupId,
     },
-    /// A new group with the identity of the old one.
+    /// A new group was requested, but with the backup's own group id.
     #[error(
         "the backup is already from group {:016x}; a new group needs a different group.id",
         group.0
     )]
     SameGroup {
-        /// The identity.
+        /// The group id.
         group: GroupId,
     },
-    /// Its segments have another size than the configuration's.
+    /// The backup's segment size differs from the configured one.
     #[error("the backup has segments of {found} bytes, but group.segment_bytes is {expected}")]
     SegmentBytes {
-        /// The backup's.
+        /// The backup's segment size.
         found: u64,
-        /// The configuration's.
+        /// The configured segment size.
         expected: u64,
     },
-    /// There is something where the log is to be put.
+    /// The target directory is not empty.
     #[error("the data directory contains {name}; restore into an empty directory")]
     NotEmpty {
-        /// A file of it.
+        /// One of the files in it.
         name: String,
     },
-    /// The host failed.
+    /// An I/O operation failed.
     #[error("{action}: {error}")]
     Io {
-        /// What was being done, and to what.
+        /// The operation and its target.
         action: String,
-        /// What the host said.
+        /// The underlying error.
         #[source]
         error: io::Error,
     },
 }
 
-/// Names an I/O error after what was being done.
+/// Returns a function that adds the operation and its target to an I/O error.
 fn failed(action: &str, name: impl fmt::Display) -> impl FnOnce(io::Error) -> BackupError {
     let action = format!("{action} {name}");
     move |error| BackupError::Io { action, error }
 }
 
-/// A place in the log, between two frames.
+/// A frame boundary in the log, with its generation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Place {
     before: Predecessor,
     generation: Generation,
 }
 
-/// Follows the chain through one segment, up to `limit` or its end; `each` sees every frame, and what stands behind it.
+/// Follows the checksum chain through one segment, up to `limit` or its end. `each` gets every frame
+/// and the boundary after it.
 fn follow<F: DurableFile>(
     file: &F,
     header: &SegmentHeader,
@@ -162,14 +166,14 @@ fn follow<F: DurableFile>(
     Ok(place)
 }
 
-/// Why [`follow`] went no further.
+/// Why [`follow`] failed.
 #[derive(Debug)]
 enum FollowError {
     Log(Trouble),
     Each(io::Error),
 }
 
-/// The seal of a log that is restored: all of it is on the disk, and committed.
+/// The seal (sync marker) of a backup or restored log: all of it is durable and committed.
 fn seal_at(end: Predecessor, epoch: CutEpoch) -> Seal {
     Seal { number: 1, epoch, certain: end, claimed: end, known_commit: Commit(end.position) }
 }
@@ -189,7 +193,7 @@ fn sum<F: DurableFile>(file: &F, pace: &mut Pace<'_>) -> io::Result<(u64, u32)> 
     }
 }
 
-/// Copies `from..to` of one file to the same place of another.
+/// Copies the bytes `from..to` of one file to the same offsets in another.
 fn copy<S: DurableFile, T: DurableFile>(
     source: &S,
     target: &mut T,

@@ -1,4 +1,4 @@
-//! Reading a backup to its end, and naming everything that is not as it was written.
+//! Verifies a whole backup and lists every flaw.
 
 use core::fmt;
 use std::collections::BTreeMap;
@@ -12,12 +12,12 @@ use crate::journal::snapshot::{SnapshotError, snapshot_name, verify};
 use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::types::{GroupId, Position};
 
-/// Something that is not as it was written.
+/// Damage in one file of a backup or of its source.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Flaw {
-    /// In which file.
+    /// The file name.
     pub file: String,
-    /// What.
+    /// What is wrong with the file.
     pub what: String,
 }
 
@@ -33,22 +33,22 @@ impl fmt::Display for Flaw {
     }
 }
 
-/// A backup that was read to its end.
+/// The result of verifying a backup.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Checked {
-    /// What it says of itself.
+    /// The backup's manifest.
     pub manifest: Manifest,
-    /// Damage: it is not to be used.
+    /// The damage found. A backup with any flaw must not be used.
     pub flaws: Vec<Flaw>,
-    /// Files that are not part of it.
+    /// Files in the directory that are not part of the backup.
     pub strays: Vec<String>,
 }
 
-/// Reads all of a backup: the manifest, the checksum of every file, every frame and how it chains, every block of the
-/// snapshots, and that they are of this log.
+/// Verifies the manifest, the checksum of every file, the checksum chain of the log, every block of
+/// the snapshots, and that the snapshots belong to this log.
 ///
 /// # Errors
-/// [`ManifestError`]: nothing can be said of the rest then.
+/// [`ManifestError`]. Without a valid manifest nothing else can be checked.
 pub fn check<D: Disk>(disk: &D, pace: &mut Pace<'_>) -> Result<Checked, ManifestError> {
     let manifest = read_manifest(disk)?;
     let names = disk.list().map_err(ManifestError::Host)?;
@@ -70,7 +70,7 @@ pub fn check<D: Disk>(disk: &D, pace: &mut Pace<'_>) -> Result<Checked, Manifest
     Ok(Checked { manifest, flaws, strays })
 }
 
-/// Length and checksum of one file.
+/// Compares a file's length and checksum with the manifest.
 fn compare<D: Disk>(disk: &D, file: &FileSum, pace: &mut Pace<'_>) -> Option<Flaw> {
     let FileSum { name, bytes, crc } = file;
     let found = disk.open(name).and_then(|file| sum(&file, pace));
@@ -87,14 +87,14 @@ fn compare<D: Disk>(disk: &D, file: &FileSum, pace: &mut Pace<'_>) -> Option<Fla
     Some(Flaw::new(name, what))
 }
 
-/// Follows the chain. `ends` gets what stands before the positions that it names.
+/// Verifies the checksum chain, and fills in the predecessor at each position that `ends` lists.
 fn log<D: Disk>(
     disk: &D,
     manifest: &Manifest,
     ends: &mut BTreeMap<Position, Option<Predecessor>>,
 ) -> Vec<Flaw> {
     let mut flaws = Vec::new();
-    // Where the segment before led to, if that is known.
+    // The end of the previous segment, if it is known.
     let mut led_to = (manifest.first == Position(0)).then(|| Predecessor::genesis(manifest.group));
     for base in manifest.segments() {
         let name = segment_name(base);
@@ -118,7 +118,7 @@ fn log<D: Disk>(
     flaws
 }
 
-/// Every frame of a segment below `limit`.
+/// Verifies every frame of a segment below `limit`.
 fn segment<D: Disk>(
     disk: &D,
     manifest: &Manifest,
@@ -150,7 +150,7 @@ fn segment<D: Disk>(
     }
 }
 
-/// Every block of a snapshot, and that it is of the log.
+/// Verifies every block of a snapshot, and that its last entry is `end`.
 pub(super) fn snapshot<D: Disk>(
     disk: &D,
     group: GroupId,

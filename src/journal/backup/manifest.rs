@@ -1,4 +1,4 @@
-//! The manifest of a backup: text, one thing to a line, the last of which covers all before it.
+//! The manifest of a backup: a text file with one field per line. The last line is a checksum of the rest.
 
 use core::fmt;
 use core::fmt::Write as _;
@@ -19,30 +19,30 @@ pub const MANIFEST_VERSION: u32 = 1;
 const FIRST_WORDS: &str = "quorate backup ";
 /// What the last line begins with.
 const LAST_WORD: &str = "crc ";
-/// A longer one is none: a line for each of half a million segments.
+/// The largest valid manifest: enough for half a million segments.
 const MANIFEST_BYTES_MAX: u64 = 32 * 1024 * 1024;
 
 /// A file of a backup.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FileSum {
-    /// Its name.
+    /// The name, relative to the backup directory.
     pub name: String,
-    /// Its length.
+    /// The file's length.
     pub bytes: u64,
-    /// CRC-32C of all of it.
+    /// The CRC-32C of the whole file.
     pub crc: u32,
 }
 
-/// What a backup is.
+/// The description of a backup.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Manifest {
-    /// Whose log.
+    /// The group that the log belongs to.
     pub group: GroupId,
     /// Payload bytes of a segment.
     pub segment_bytes: u64,
-    /// From which node.
+    /// The node from which the backup was taken.
     pub node: NodeId,
-    /// When it was begun.
+    /// When the backup started.
     pub taken: Timestamp,
     /// Where its log begins.
     pub first: Position,
@@ -54,11 +54,11 @@ pub struct Manifest {
     pub files: Vec<FileSum>,
 }
 
-/// Why a directory holds no whole backup.
+/// Why a backup's manifest cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ManifestError {
-    /// No manifest: a backup that was cut short has none either.
+    /// There is no manifest. An interrupted backup has none either.
     #[error("{MANIFEST_NAME} is missing: this is not a backup, or the backup was interrupted")]
     Absent,
     /// Not written by Quorate.
@@ -70,16 +70,16 @@ pub enum ManifestError {
         found.escape_debug()
     )]
     Version {
-        /// As found.
+        /// The version in the file.
         found: String,
     },
-    /// A line is missing or cannot be, or the checksum is another one.
+    /// A line is missing or invalid, or the checksum does not match.
     #[error("{MANIFEST_NAME} is damaged: {what}")]
     Damaged {
         /// What is wrong.
         what: String,
     },
-    /// The host could not read it.
+    /// Reading the file failed.
     #[error("{MANIFEST_NAME}: {0}")]
     Host(#[source] io::Error),
 }
@@ -95,13 +95,13 @@ impl Manifest {
         self.files.iter().filter_map(|file| parse_segment_name(&file.name))
     }
 
-    /// Bytes of its files; what nobody can hold counts as all there can be.
+    /// The total size of the files, saturating at `u64::MAX`.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.files.iter().fold(0, |sum, file| sum.saturating_add(file.bytes))
     }
 
-    /// As it stands in the file.
+    /// The text of the manifest file.
     #[must_use]
     pub fn encode(&self) -> String {
         let mut text = format!("{FIRST_WORDS}{MANIFEST_VERSION}\n");
@@ -127,13 +127,13 @@ impl Manifest {
         text
     }
 
-    /// Reads one.
+    /// Parses the text of a manifest file.
     ///
     /// # Errors
-    /// [`ManifestError`], but for those of the host.
+    /// [`ManifestError`]: the text is foreign, of another version, or damaged.
     pub fn decode(text: &[u8]) -> Result<Self, ManifestError> {
         let words = text.strip_prefix(FIRST_WORDS.as_bytes()).ok_or(ManifestError::Foreign)?;
-        // Another version may end otherwise, so the version is looked at before the checksum.
+        // Check the version first, because another version may have a different checksum line.
         let version = words.split(|&byte| byte == b'\n').next().unwrap_or_default();
         if version != MANIFEST_VERSION.to_string().as_bytes() {
             let found = String::from_utf8_lossy(&version[..version.len().min(16)]).into_owned();
@@ -231,7 +231,7 @@ fn cannot_be(name: &str, value: &str) -> ManifestError {
 }
 
 impl Manifest {
-    /// What the checksum covers may still be nothing that this program wrote.
+    /// Validates the values. A correct checksum does not prove that this program wrote them.
     fn possible(self) -> Result<Self, ManifestError> {
         use crate::limits::{LOG_MAX, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
         let sizes = SEGMENT_BYTES_MIN..=SEGMENT_BYTES_MAX;

@@ -1,10 +1,13 @@
-//! Putting a backup into an empty data directory: as it is, or as the beginning of another group.
+//! Restores a backup into an empty data directory, either unchanged or as the start of a new group.
 //!
-//! The group's identity stands in every header page, seal and stamp, and the chain of a log starts from it. A new group
-//! gets all of it anew: every frame is chained again, from another beginning, and every snapshot is stamped again. So nothing
-//! of the one log fits the other, not even where a header page is lost and written from the frames around it.
+//! The group id is part of every header page, seal and snapshot stamp, and it seeds the checksum chain.
+//! For a new group all of them are recomputed. No frame of one log is then valid in the other, even if
+//! a lost header page is rebuilt from the frames around it.
 //!
-//! While it is under way a file says so, which a start of the node refuses by name.
+//! # Invariants
+//!
+//! * The whole backup is verified before anything is written.
+//! * A marker file exists until the restore is durable, and a node refuses to start while it does.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -27,34 +30,34 @@ use crate::journal::snapshot::{SnapshotReader, SnapshotWriter, Stamp, snapshot_n
 use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::types::{Chain, CutEpoch, GroupId, Position};
 
-/// The file that is there while a log is being restored: a node does not start beside it.
+/// The marker file of an unfinished restore. A node refuses to start while it exists.
 pub const RESTORE_MARK: &str = "restore.unfinished";
 
-/// What is to become of a backup.
+/// The parameters of a restore.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Restoring {
     /// Identity of the group for which it is restored.
     pub group: GroupId,
     /// Payload bytes of that group's segments.
     pub segment_bytes: u64,
-    /// It is another group than the backup's, and that is what is wanted.
+    /// Restore into a different group than the backup's.
     pub as_new_group: bool,
 }
 
-/// What was restored.
+/// The result of a restore.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Restored {
-    /// The backup.
+    /// The backup's manifest.
     pub manifest: Manifest,
-    /// End of the log that is there now: of a new group, with another chain.
+    /// The end of the restored log. For a new group, its checksum differs from the manifest's.
     pub end: Predecessor,
 }
 
-/// Restores the backup in `from` into `to`, which must be empty, or hold what an earlier restore left that was cut short.
-/// The backup is read to its end before anything is written.
+/// Restores the backup in `from` into `to`, which must be empty or hold only an interrupted restore.
+/// The whole backup is verified before anything is written.
 ///
 /// # Errors
-/// [`BackupError`]: the directory is as it was, or a node refuses to start in it.
+/// [`BackupError`]. The directory is then either unchanged, or marked so that no node starts in it.
 pub fn restore<S: Disk, T: Disk>(
     from: &S,
     to: &T,
@@ -83,13 +86,13 @@ pub fn restore<S: Disk, T: Disk>(
     Ok(Restored { manifest, end })
 }
 
-/// Makes sure that the directory is empty, and says what is being done to it.
+/// Checks that the directory is empty and creates the marker, or clears an interrupted restore.
 fn begin<T: Disk>(to: &T) -> Result<(), BackupError> {
     let names = to.list().map_err(failed("listing", "the data directory"))?;
     let has = |wanted: &str| names.iter().any(|name| name == wanted);
     let mut there = names.iter().filter(|name| *name != LOCK_NAME && *name != RESTORE_MARK);
     if has(RESTORE_MARK) && !has(NODE_STATE_NAME) {
-        // The directory was empty when that was written: all of it is what was being restored.
+        // The directory was empty when the marker was written, so every file is from that restore.
         for name in there {
             to.remove(name).map_err(failed("removing", name))?;
         }
@@ -102,7 +105,7 @@ fn begin<T: Disk>(to: &T) -> Result<(), BackupError> {
     mark.sync().and_then(|()| to.sync_directory()).map_err(failed("writing", RESTORE_MARK))
 }
 
-/// All of it is there: from here on a node may start with it.
+/// Makes the file names durable and then removes the marker, after which a node may start.
 fn finish<T: Disk>(to: &T) -> Result<(), BackupError> {
     to.sync_directory()
         .and_then(|()| to.remove(RESTORE_MARK))
@@ -120,7 +123,7 @@ struct Work<'a, 'p, S, T> {
 }
 
 impl<S: Disk, T: Disk> Work<'_, '_, S, T> {
-    /// As it is.
+    /// Copies every file unchanged, and verifies the copies.
     fn copy_all(&mut self) -> Result<Predecessor, BackupError> {
         for FileSum { name, bytes, crc } in &self.manifest.files {
             let source = self.from.open(name).map_err(failed("opening", name))?;
@@ -136,7 +139,7 @@ impl<S: Disk, T: Disk> Work<'_, '_, S, T> {
         Ok(self.manifest.end)
     }
 
-    /// As the beginning of another group.
+    /// Rewrites the log and the snapshots for a new group.
     fn chain_anew(&mut self) -> Result<Predecessor, BackupError> {
         let mut ends: BTreeMap<_, _> = self.manifest.snapshots().map(|at| (at, None)).collect();
         let mut end = None;
@@ -165,7 +168,7 @@ impl<S: Disk, T: Disk> Work<'_, '_, S, T> {
         Ok(end)
     }
 
-    /// Writes a segment whose frames follow from `before`; what stands behind the last of them.
+    /// Rewrites a segment so that its frames chain from `before`. Returns the end of its last frame.
     fn segment(
         &mut self,
         source: &S::File,
@@ -190,7 +193,7 @@ impl<S: Disk, T: Disk> Work<'_, '_, S, T> {
         let pace = &mut *self.pace;
         let followed = follow(source, old, limit, |found, _| {
             let mut header = found.header;
-            // Who was in the old group, and where, says nothing of the new one: zeros name nobody.
+            // The old member lists do not apply to the new group. Zeros encode an empty list.
             let nobody =
                 (header.kind() == Some(Kind::Membership)).then(|| vec![0; found.payload.len()]);
             let payload = nobody.as_deref().unwrap_or(found.payload);
@@ -220,7 +223,7 @@ impl<S: Disk, T: Disk> Work<'_, '_, S, T> {
         Ok(at)
     }
 
-    /// Writes the snapshot at `position` with another stamp: its state is behind `before` of the new log.
+    /// Rewrites the snapshot at `position` with a new stamp, whose last entry is `before` in the new log.
     fn snapshot(
         &mut self,
         position: Position,
@@ -248,7 +251,7 @@ impl<S: Disk, T: Disk> Work<'_, '_, S, T> {
     }
 }
 
-/// Copies the image of a state, but for its member list: the configuration of the new group says who is in it.
+/// Copies a state image with an empty member list. The new group's configuration supplies the members.
 fn copy_state(from: &mut impl Read, to: &mut impl Write) -> io::Result<()> {
     let mut start = Vec::new();
     from.take(LIST_IMAGE.end as u64).read_to_end(&mut start)?;
@@ -259,8 +262,8 @@ fn copy_state(from: &mut impl Read, to: &mut impl Write) -> io::Result<()> {
     io::copy(from, to).map(drop)
 }
 
-/// What stands before the first entry of a new group's log. A log that has lost its beginning starts from what the old group's
-/// chain was there and from the new identity: nodes that are restored of the same backup agree.
+/// The predecessor of the first entry in a new group's log. If the start was purged, the checksum is
+/// derived from the old one and the new group id, so all nodes restored from one backup agree.
 fn beginning(group: GroupId, old: Predecessor) -> Predecessor {
     let genesis = Predecessor::genesis(group);
     if old.position == Position(0) {
@@ -269,18 +272,18 @@ fn beginning(group: GroupId, old: Predecessor) -> Predecessor {
     Predecessor { chain: Chain(crc32c(genesis.chain.0, &old.chain.0.to_le_bytes())), ..old }
 }
 
-/// Frames on their way into a segment's file.
+/// Buffers frames for a segment file.
 struct Out<'a, F> {
     file: &'a mut F,
     base: Position,
     bytes: Vec<u8>,
-    /// Where `bytes` stand.
+    /// The log position at which `bytes` starts.
     from: Position,
 }
 
 impl<F: DurableFile> Out<'_, F> {
     fn frame(&mut self, position: Position, header: &[u8], payload: &[u8]) {
-        // Between the end of a payload and the next frame there are zeros.
+        // Fill the alignment gap after the previous payload with zeros.
         self.bytes.resize(position.since(self.from) as usize, 0);
         self.bytes.extend_from_slice(header);
         self.bytes.extend_from_slice(payload);

@@ -1,4 +1,4 @@
-//! Taking a backup beside a node that may be running.
+//! Takes a backup of a node that may be running.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::ErrorKind;
@@ -14,43 +14,43 @@ use crate::journal::snapshot::{parse_snapshot_name, snapshot_name, snapshots, ve
 use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::types::{GroupId, NodeId, Position, Timestamp};
 
-/// Snapshots in a backup: should the newest be damaged one day, the one before it is as good.
+/// The number of snapshots in a backup. The older one is a fallback if the newest gets corrupted.
 const SNAPSHOTS: usize = 2;
-/// Segment files held open at once, lest they leave before their turn: those that leave first.
+/// The most segment files held open, oldest first, so that they stay readable if retention deletes them.
 const HELD_MAX: usize = 256;
-/// How often it is tried before it is said that files leave too fast.
+/// The number of attempts before giving up because retention deletes files too fast.
 const ATTEMPTS_MAX: u32 = 8;
 
-/// What is to be taken.
+/// The parameters of a backup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Taking {
-    /// Whose log.
+    /// The group that the log belongs to.
     pub group: GroupId,
     /// Payload bytes of a segment.
     pub segment_bytes: u64,
-    /// Of which node.
+    /// The node whose log is copied.
     pub node: NodeId,
-    /// What is below it is committed, and on the disk.
+    /// The log below this position is committed and on disk.
     pub limit: Position,
-    /// When.
+    /// The time to record in the manifest.
     pub taken: Timestamp,
 }
 
-/// What was taken.
+/// The result of a backup.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Taken {
-    /// The backup.
+    /// The backup's manifest.
     pub manifest: Manifest,
     /// Snapshots that are not in it, because they are damaged.
     pub left_out: Vec<Flaw>,
 }
 
-/// Takes a backup of the log in `from` into `to`, which holds nothing yet. All of it is durable when this returns, but for
-/// the name of the directory. When the work begins anew, `limit` says up to where everything is committed and on the disk by
-/// then; nothing: as before.
+/// Backs up the log in `from` into the empty directory `to`. On return everything is durable, except
+/// the directory's own name. Before a retry, `limit` supplies the current committed and synced position,
+/// or `None` to keep the previous one.
 ///
 /// # Errors
-/// [`BackupError`]: there is no manifest then, so what is there is no backup.
+/// [`BackupError`]. The files in `to` must then not be used as a backup.
 pub fn take<S: Disk, T: Disk>(
     from: &S,
     to: &T,
@@ -87,7 +87,7 @@ struct Attempt<'a, 'p, S, T> {
 }
 
 impl<S: Disk, T: Disk> Attempt<'_, '_, S, T> {
-    /// None: something left before it was copied.
+    /// One attempt. `None` if a file was deleted before it was copied.
     fn run(&mut self) -> Result<Option<Manifest>, BackupError> {
         let Taking { group, segment_bytes, node, limit, taken } = *self.taking;
         let names = self.from.list().map_err(failed("listing", "the data directory"))?;
@@ -97,7 +97,7 @@ impl<S: Disk, T: Disk> Attempt<'_, '_, S, T> {
         let Some(&lowest) = bases.first() else { return Err(BackupError::Nothing) };
         let Some(opened) = self.open_snapshots(lowest)? else { return Ok(None) };
         let base_of = |at| seal_base(at, lowest, segment_bytes).max(lowest);
-        // What will be needed if they are good is held before they are copied, which takes its time.
+        // Copying the snapshots takes time, so first open the segments that are needed if they are valid.
         let needed = opened.get(SNAPSHOTS - 1).map_or(lowest, |&(at, _)| base_of(at));
         let mut held = self.hold(bases.iter().copied().filter(|&base| base >= needed))?;
         let stamps = self.snapshots(opened)?;
@@ -123,7 +123,7 @@ impl<S: Disk, T: Disk> Attempt<'_, '_, S, T> {
             files,
         };
         for (&position, &end) in &ends {
-            // It was read to its end before: what can be wrong now is the log.
+            // The copy was verified earlier, so a flaw now means that it does not match the log.
             if let Some(flaw) = snapshot(self.to, group, position, end, self.pace) {
                 return Err(BackupError::Damaged(vec![flaw]));
             }
@@ -134,7 +134,8 @@ impl<S: Disk, T: Disk> Attempt<'_, '_, S, T> {
         Ok(Some(manifest))
     }
 
-    /// Opens the snapshots, newest first. None: one left before it was opened, or all of them for such that lie above the limit.
+    /// Opens the snapshots, newest first. `None` if one was deleted before it was opened, or if the log
+    /// needs one and all remaining ones are above the limit.
     fn open_snapshots(&self, lowest: Position) -> Result<Option<Vec<Opened<S>>>, BackupError> {
         let mut positions = snapshots(self.from).map_err(failed("listing", "the snapshots"))?;
         positions.retain(|&at| at >= lowest);
@@ -148,7 +149,7 @@ impl<S: Disk, T: Disk> Attempt<'_, '_, S, T> {
             let name = snapshot_name(position);
             match self.from.open(&name) {
                 Ok(file) => opened.push((position, file)),
-                // A newer one has taken its place.
+                // A newer snapshot has replaced it.
                 Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
                 Err(error) => return Err(failed("opening", &name)(error)),
             }
@@ -156,7 +157,7 @@ impl<S: Disk, T: Disk> Attempt<'_, '_, S, T> {
         Ok(Some(opened))
     }
 
-    /// Opens segments, as many as are held at once. One that has left is not among them.
+    /// Opens up to `HELD_MAX` segments, and skips those that have been deleted.
     fn hold(
         &self,
         bases: impl Iterator<Item = Position>,
@@ -173,7 +174,7 @@ impl<S: Disk, T: Disk> Attempt<'_, '_, S, T> {
         Ok(held)
     }
 
-    /// Copies the newest good snapshots; their positions, oldest first.
+    /// Copies the newest valid snapshots. Returns their positions, oldest first.
     fn snapshots(&mut self, opened: Vec<Opened<S>>) -> Result<Vec<Position>, BackupError> {
         let mut kept = Vec::new();
         for (position, file) in opened {
@@ -185,7 +186,7 @@ impl<S: Disk, T: Disk> Attempt<'_, '_, S, T> {
         Ok(kept)
     }
 
-    /// Copies one, and reads the copy to its end. False: it is damaged, and not kept.
+    /// Copies a snapshot and verifies the copy. Returns false, and removes the copy, if it is damaged.
     fn snapshot(&mut self, position: Position, file: &S::File) -> Result<bool, BackupError> {
         let name = snapshot_name(position);
         let mut target = self.to.create(&name).map_err(failed("creating", &name))?;
@@ -205,7 +206,7 @@ impl<S: Disk, T: Disk> Attempt<'_, '_, S, T> {
         Ok(false)
     }
 
-    /// Copies the segments. None: one left before its turn.
+    /// Copies the segments. `None` if one was deleted before it was opened.
     fn segments(
         &mut self,
         bases: &[Position],
@@ -238,7 +239,7 @@ impl<S: Disk, T: Disk> Attempt<'_, '_, S, T> {
         Ok(end.map(|end| (files, end)))
     }
 
-    /// Copies one segment, and follows the chain through the copy; the last one gets the seal.
+    /// Copies one segment and verifies the copy's checksum chain. The last segment is sealed.
     fn segment(
         &mut self,
         base: Position,
@@ -262,7 +263,7 @@ impl<S: Disk, T: Disk> Attempt<'_, '_, S, T> {
             return Err(flaw("it does not continue the previous segment".to_owned()));
         }
         let mut target = self.to.create(&name).map_err(failed("creating", &name))?;
-        // The node's seals speak of the node's disk.
+        // Leave out the node's seals, which describe the node's own disk.
         let plain = SegmentHeader { content: Content::Segment, ..header };
         let payload_end = file_offset(base, limit.min(base.plus(segment_bytes)));
         target
@@ -289,7 +290,7 @@ impl<S: Disk, T: Disk> Attempt<'_, '_, S, T> {
             Err(FollowError::Each(error)) => return Err(flaw(error.to_string())),
         };
         if place.before.position < limit.min(base.plus(segment_bytes)) {
-            // The beginning of an entry that ends above the limit: it is not part of this.
+            // Zero the start of an entry that ends above the limit.
             let end = file_offset(base, place.before.position);
             let cut = target.set_length(end);
             cut.and_then(|()| target.set_length(file_bytes(segment_bytes)))
@@ -305,7 +306,7 @@ impl<S: Disk, T: Disk> Attempt<'_, '_, S, T> {
 
     fn summed(&mut self, name: &str) -> Result<FileSum, BackupError> {
         let file = self.to.open(name).map_err(failed("opening", name))?;
-        // What was just written is read from memory: it waits for nobody.
+        // The file was just written and is in the page cache, so this read is not throttled.
         let (bytes, crc) = sum(&file, &mut |_| Ok(())).map_err(failed("reading", name))?;
         Ok(FileSum { name: name.to_owned(), bytes, crc })
     }

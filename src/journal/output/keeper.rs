@@ -1,4 +1,4 @@
-//! Syncs output segments, writes their index files, and deletes the oldest.
+//! The maintenance worker: syncs output segments, writes their index files, and deletes the oldest.
 
 use core::sync::atomic::Ordering;
 use std::io;

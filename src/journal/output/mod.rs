@@ -7,7 +7,15 @@
 //! ```
 //!
 //! The files are derived from the log. A start truncates them to the entries that the log confirms
-//! and replays the rest, so nothing waits for their sync except retention of the log.
+//! and replays the rest, so nothing waits for their sync except retention of the log. Raft has no
+//! counterpart: this is output of the state machine.
+//!
+//! # Invariants
+//!
+//! * An entry's messages become visible together, and a block holds only whole entries.
+//! * A message stays in the catalog until it is written, or dropped because the disk is failing.
+//! * A segment gets its index file only after it and its successor are synced.
+//! * Retention deletes only indexed segments, so the stream counters in the newest one survive.
 
 mod catalog;
 #[doc(hidden)]

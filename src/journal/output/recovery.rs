@@ -45,7 +45,7 @@ pub struct OutputStore<D: Disk> {
 pub struct Reopened {
     /// Bytes that were torn or corrupt, or followed such bytes.
     pub damaged_bytes: u64,
-    /// Bytes of entries that the log does not have: their history was cut or replaced.
+    /// Bytes of entries that the log does not have, because they were truncated or replaced.
     pub foreign_bytes: u64,
 }
 
@@ -54,7 +54,7 @@ struct Confirmation<'a, D: Disk> {
     log: LogFiles<'a, D>,
     group: GroupId,
     limit: Position,
-    /// Whether a mark was refused for another reason than the limit.
+    /// Whether a mark was rejected for a reason other than the limit.
     contradicted: bool,
 }
 
@@ -91,7 +91,7 @@ impl<D: Disk> Confirmation<'_, D> {
     }
 
     /// Whether outputs that end before the log's first segment may belong to a history that was
-    /// cut. A store records each change of generation, so only a snapshot install skips one.
+    /// truncated. A store records each change of generation, so only a snapshot install skips one.
     fn skips_generation(&self, mark: &Mark) -> io::Result<bool> {
         let Some(base) = first_segment(self.log.disk)? else { return Ok(false) };
         let header = self.log.header(self.group, base)?;
@@ -279,7 +279,7 @@ impl<D: Disk> OutputStore<D> {
     /// must follow.
     ///
     /// # Errors
-    /// The disk's.
+    /// The files cannot be listed or removed.
     pub fn clear(&mut self) -> io::Result<()> {
         *self.store.lock() = Catalog::default();
         self.store.queue.synced.store(0, Ordering::Release);

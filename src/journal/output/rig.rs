@@ -1,4 +1,4 @@
-//! A store on a disk in memory, with the core's part played by the test.
+//! A test fixture: a store on an in-memory disk, with the test acting as the core thread.
 
 use std::sync::Arc;
 

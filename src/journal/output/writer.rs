@@ -177,7 +177,7 @@ impl<D: Disk> OutputWriter<D> {
             && since.is_some_and(|since| time.0.saturating_sub(since.0) > age_ns / SEGMENTS_PER_AGE)
     }
 
-    /// Gives up the messages that the disk refuses, so that the core can continue.
+    /// Drops the messages that cannot be written, so that the core can continue.
     fn drop_backlog(&mut self, catalog: &mut Catalog) {
         let messages = catalog.drop_unwritten();
         if !core::mem::replace(&mut self.dropping, true) {
