@@ -1,14 +1,19 @@
-//! Doing without a damaged segment that no node has any more: a good snapshot of this log above it covers it, one of this
-//! node's own, or one that another node gives while this one runs.
+//! Snapshot-based repair ("cover"): drops a corrupt segment that no peer retains, because a valid
+//! snapshot above it supersedes it. The snapshot is local, or is fetched while the node runs.
 //!
-//! A snapshot that is given goes straight into the folder of the snapshots, under a name that means nothing. Its stamp must be
-//! what this node's own log says at that place, which must be committed and on this disk; each block is checked as it comes;
-//! all of it is synced, renamed and the directory synced. So whatever a crash leaves is the whole of it, or a file that the
-//! next start removes, and nothing of the log is cut for it.
+//! A fetched snapshot is written to the snapshot folder under a temporary name, and each block is
+//! verified on arrival. It is then synced and renamed, and the directory is synced. A crash leaves
+//! either the complete snapshot or a file that the next start removes.
 //!
-//! Then the damaged segment leaves, with all that lies below it: to `quarantine/`, the lowest first, each move durable before
-//! the next. So the log is one run after a crash, too. A snapshot from which the rest of the log cannot be reached goes the
-//! same way.
+//! The corrupt segment and all below it then move to `quarantine/`, as do the snapshots from which
+//! the remaining log cannot be replayed.
+//!
+//! # Invariants
+//!
+//! * A snapshot is used only if its stamp matches this node's log at a committed, durable position.
+//!   Unlike with Raft's `InstallSnapshot` (§7), no suffix of the log is ever discarded.
+//! * Segments move lowest first, each move durable before the next, so the log stays contiguous
+//!   after a crash.
 
 #[cfg(test)]
 mod tests;
@@ -29,12 +34,11 @@ use crate::types::{GroupId, Position};
 /// Bytes written between two syncs.
 const SYNC_BYTES: u64 = 1024 * 1024;
 
-/// The log that is to be covered.
+/// The local log that is being repaired.
 #[derive(Debug)]
 pub struct OwnLog<'a, D> {
     /// The node's data directory.
     pub disk: &'a D,
-    /// Whose log.
     pub group: GroupId,
     /// Payload bytes of a segment.
     pub segment_bytes: u64,
@@ -42,19 +46,19 @@ pub struct OwnLog<'a, D> {
     pub limit: Position,
 }
 
-/// What was done.
+/// The result of a snapshot-based repair.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Covered {
-    /// The last segment that has left.
+    /// The base of the last segment that was moved to `quarantine/`.
     pub through: Position,
-    /// The snapshot that covers them.
+    /// The position of the snapshot that supersedes the moved segments.
     pub by: Position,
-    /// Segments that are in `quarantine/` now.
+    /// The number of segments moved.
     pub segments: u64,
 }
 
 impl<D: Disk> OwnLog<'_, D> {
-    /// Whether a snapshot is one of this log, and of what is committed and on this disk.
+    /// Whether the snapshot matches this log at a committed, durable position.
     fn has(&self, stamp: &Stamp) -> io::Result<bool> {
         let place = stamp.before;
         if stamp.group != self.group || place.position > self.limit {
@@ -64,10 +68,11 @@ impl<D: Disk> OwnLog<'_, D> {
         Ok(files.predecessor_at(self.group, place.position)? == Some(place))
     }
 
-    /// Lets the damaged segment at `base` leave, and all below it, if a good snapshot covers them. None: none does.
+    /// Moves the corrupt segment at `base`, and all below it, to `quarantine/`. Returns `None` and
+    /// changes nothing if no valid snapshot supersedes them.
     ///
     /// # Errors
-    /// The host's: what has left until then has left.
+    /// Any I/O error. Segments that were already moved stay in `quarantine/`.
     pub fn cover(&self, base: Position) -> io::Result<Option<Covered>> {
         let Some(through) = self.through(base)? else { return Ok(None) };
         let Some(by) = self.covering(through)? else { return Ok(None) };
@@ -89,7 +94,8 @@ impl<D: Disk> OwnLog<'_, D> {
         Ok(Some(Covered { through, by, segments }))
     }
 
-    /// The last segment that must leave with the one at `base`: the next one can be the log's first, for its page is good.
+    /// The last segment that must go with the one at `base`. The segment after it has a valid header,
+    /// so it can become the start of the log.
     fn through(&self, base: Position) -> io::Result<Option<Position>> {
         let files = LogFiles::new(self.disk, self.segment_bytes);
         let mut through = base;
@@ -102,7 +108,7 @@ impl<D: Disk> OwnLog<'_, D> {
         Ok(None)
     }
 
-    /// The newest good snapshot of this log that needs nothing below the segment behind `through`.
+    /// The newest valid snapshot of this log that needs no segment at or below `through`.
     fn covering(&self, through: Position) -> io::Result<Option<Position>> {
         let first = through.plus(self.segment_bytes);
         let above = snapshots(self.disk)?.into_iter().rev().filter(|position| *position > first);
@@ -125,11 +131,11 @@ impl<D: Disk> OwnLog<'_, D> {
     }
 }
 
-/// A snapshot that another node gives.
+/// A snapshot being received from a peer.
 #[derive(Debug)]
 pub struct Given<F> {
     position: Position,
-    /// Bytes taken, and of those the last ones, which are no whole block yet.
+    /// The number of bytes received. `rest` holds the last of them, which do not fill a block yet.
     end: u64,
     rest: Vec<u8>,
     stamp: Option<Stamp>,
@@ -139,10 +145,10 @@ pub struct Given<F> {
 }
 
 impl<F: DurableFile> Given<F> {
-    /// Nothing of the snapshot at `position` is here yet.
+    /// Starts receiving the snapshot at `position`, replacing any earlier partial file.
     ///
     /// # Errors
-    /// The host's.
+    /// Any I/O error.
     pub fn begin<D: Disk<File = F>>(disk: &D, position: Position) -> io::Result<Self> {
         let name = new_name(position);
         if disk.list()?.contains(&name) {
@@ -159,21 +165,21 @@ impl<F: DurableFile> Given<F> {
         })
     }
 
-    /// Its position.
     #[must_use]
     pub const fn position(&self) -> Position {
         self.position
     }
 
-    /// Nothing of it is wanted any more. A file that cannot be removed now the next start removes.
+    /// Abandons the transfer. If the file cannot be removed now, the next start removes it.
     pub fn discard<D: Disk<File = F>>(self, disk: &D) {
         let _ = disk.remove(&new_name(self.position));
     }
 
-    /// Takes the bytes that come next. `Whole`: it is one of this node's own snapshots now. After `Damaged` it is worth nothing.
+    /// Accepts the next piece. After `Whole` the file is one of this node's snapshots. After `Damaged`
+    /// the transfer must be discarded.
     ///
     /// # Errors
-    /// The host's; it is worth nothing then.
+    /// Any I/O error. The transfer must then be discarded.
     pub fn take<D: Disk<File = F>>(
         &mut self,
         log: &OwnLog<'_, D>,
@@ -206,7 +212,8 @@ impl<F: DurableFile> Given<F> {
         Ok(SnapshotTaken::Whole(position))
     }
 
-    /// Bytes at the start of `rest` that can be judged on their own. What comes behind the snapshot is not wanted.
+    /// The length of the header page or block at the start of `rest`, once all of it has arrived.
+    /// Bytes after the end of the snapshot are ignored.
     fn next_unit(&self) -> Option<usize> {
         let at = self.end - self.rest.len() as u64;
         let unit = match &self.stamp {
@@ -216,7 +223,7 @@ impl<F: DurableFile> Given<F> {
         Some(unit as usize).filter(|&unit| unit > 0 && unit <= self.rest.len())
     }
 
-    /// Judges a unit and writes it. False: it is not good.
+    /// Verifies and writes the header page or one block. Returns false if it is invalid.
     fn keep<D: Disk<File = F>>(
         &mut self,
         log: &OwnLog<'_, D>,

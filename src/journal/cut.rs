@@ -1,10 +1,21 @@
-//! Cutting the durable log: nothing is taken away before it is kept elsewhere, and nothing that was cut can come back.
+//! Truncates ("cuts") the log on disk, as a follower must when its suffix conflicts with the
+//! leader's log (Raft §5.3).
 //!
-//! Order: the cut bytes are saved to `quarantine/` and synced, with their directory; snapshots above the cut would be moved
-//! there next (this version takes none); the truncation record, which voids what older seals claim above the cut, is synced
-//! into the node state; the suffix is zeroed in its file; both seals of that are written anew, in the new epoch; the files
-//! above are blanked, so that they are as the keeper prepared them. A crash in between leaves the log as it was, or a record
-//! from which recovery finishes the cut.
+//! Each step is synced before the next:
+//!
+//! 1. Save the suffix to `quarantine/`, and sync the directory.
+//! 2. Record the truncation in the node state. This voids what older seals claim above it.
+//! 3. Zero the suffix in the file that contains the truncation point.
+//! 4. Rewrite both seals with the new epoch.
+//! 5. Zero the later files, which returns them to the state in which they were allocated.
+//!
+//! Snapshots are not touched.
+//!
+//! # Invariants
+//!
+//! * No byte is removed before a durable copy of it exists.
+//! * Truncated entries never reappear. A crash leaves either the unchanged log, or a record from
+//!   which recovery finishes the truncation.
 
 use std::collections::VecDeque;
 use std::io;
@@ -21,41 +32,42 @@ use crate::types::{Commit, CutEpoch, Generation, GroupId, Position};
 
 /// Bytes copied at a time.
 const COPY_BYTES: usize = 256 * 1024;
-/// Both places of a header page: if one of them rots before the next batch, the other one still says that the cut is done. By
-/// the record alone it would be done again, and take what stands there by then.
+/// A truncation writes both seal slots, so that if one is corrupted before the next batch, the other
+/// still shows that the truncation is complete. With only the record, recovery would repeat it and
+/// remove any entries written since.
 pub(super) const CUT_SEALS: u64 = 2;
 
-/// A cut of the log.
+/// The parameters of a truncation.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Cut {
-    /// The log's end after it.
+    /// The end of the log after the truncation.
     pub(super) at: Predecessor,
-    /// The log's end before it.
+    /// The end of the log before the truncation.
     pub(super) end: Position,
     pub(super) epoch: CutEpoch,
-    /// End of what is durable before it, not below `at`.
+    /// The durable position before the truncation. It is not below `at`.
     pub(super) durable: Position,
     pub(super) log_start: Position,
-    /// Number of the first of the [`CUT_SEALS`] that end it.
+    /// The number of the first of the [`CUT_SEALS`] seals that complete the truncation.
     pub(super) seal_number: u64,
     pub(super) group: GroupId,
     pub(super) segment_bytes: u64,
     pub(super) generation: Generation,
     pub(super) commit: Commit,
-    /// Always, but with a rule taken out.
+    /// Whether to save the suffix. False only with a planted bug.
     pub(super) saves: bool,
 }
 
-/// Why a cut was not done.
+/// Why a truncation did not complete.
 #[derive(Debug)]
 pub(super) enum CutFailure {
-    /// No space to save the bytes, or their last segment is not known yet: nothing has changed.
+    /// There is no space to save the suffix, or one of its segments has no view yet. Nothing changed.
     Wait,
     /// A write or sync failed.
     Final(SyncFailure),
 }
 
-/// Does all of it, in order.
+/// Performs the steps listed in the module documentation.
 pub(super) fn execute<D: Disk, V: SegmentView>(
     disk: &D,
     node_state: &NodeStateStore<D::File>,
@@ -118,7 +130,7 @@ fn save<D: Disk, V: SegmentView>(
     }
 }
 
-/// Where the bytes of the suffix come from.
+/// Reads the suffix from the segment files and the hot tier.
 struct Pieces<'a, D: Disk, V> {
     disk: &'a D,
     views: &'a VecDeque<(Position, V)>,
@@ -127,7 +139,7 @@ struct Pieces<'a, D: Disk, V> {
 }
 
 impl<D: Disk, V: SegmentView> Pieces<'_, D, V> {
-    /// Reads as many bytes from `from` on as one segment and one source give; returns how many.
+    /// Reads from `from`, within one segment and one source. Returns the number of bytes read.
     fn read(&mut self, from: Position, bytes: &mut [u8]) -> io::Result<usize> {
         let base = from.segment_base(self.cut.segment_bytes);
         let durable = self.cut.durable;
@@ -150,8 +162,8 @@ impl<D: Disk, V: SegmentView> Pieces<'_, D, V> {
     }
 }
 
-/// Saves `header.before.position..end`, as `read` gives the bytes, to a new file in `quarantine/`, durably; returns its name.
-/// An empty range leaves no file and no name.
+/// Durably saves `header.before.position..end`, as supplied by `read`, to a new file in
+/// `quarantine/` and returns its name. An empty range creates no file and returns `None`.
 pub(super) fn quarantine<D: Disk>(
     disk: &D,
     header: &SegmentHeader,
@@ -166,7 +178,7 @@ pub(super) fn quarantine<D: Disk>(
     let file = disk.create(&name)?;
     let saved = save_to(file, header, end, read);
     if saved.is_err() {
-        // Half a file is worth nothing, and its space may be what is missing.
+        // A partial file is useless, and its space may be needed.
         let _ = disk.remove(&name);
     }
     saved?;
@@ -196,7 +208,7 @@ fn save_to<F: DurableFile>(
     file.sync()
 }
 
-/// A name that is free: `quarantine/<epoch>-<from>-<to>.qlog`, and a number behind it when an earlier attempt left one.
+/// Returns `quarantine/<epoch>-<from>-<to>.qlog`, with a numeric suffix if that name is taken.
 fn quarantine_name<D: Disk>(
     disk: &D,
     epoch: CutEpoch,
@@ -214,7 +226,7 @@ fn quarantine_name<D: Disk>(
     Ok(name)
 }
 
-/// Takes the suffix out of the durable files.
+/// Zeroes the suffix in the segment files and writes the new seals.
 fn cut_files<D: Disk>(disk: &D, cut: &Cut) -> Result<(), SyncFailure> {
     let (at, durable, segment_bytes) = (cut.at.position, cut.durable, cut.segment_bytes);
     let sealed = seal_base(at, cut.log_start, segment_bytes);
@@ -230,7 +242,7 @@ fn cut_files<D: Disk>(disk: &D, cut: &Cut) -> Result<(), SyncFailure> {
     let mut base = if at > first { first.plus(segment_bytes) } else { first };
     while base < durable {
         let mut file = open(disk, base)?;
-        // The seal of a log that is cut to nothing stands in the first file's page.
+        // If the whole log is truncated, the first file's header page holds the new seal and must stay.
         let from = if base == sealed { SEGMENT_HEADER_BYTES as u64 } else { 0 };
         let until = durable.min(base.plus(segment_bytes));
         write_zeroes(&mut file, from, file_offset(base, until)).map_err(failed("cutting", base))?;
@@ -250,7 +262,7 @@ fn seal_cut<D: Disk>(disk: &D, cut: &Cut, sealed: Position) -> Result<(), SyncFa
     };
     let mut file = open(disk, sealed)?;
     if cut.at.position == cut.log_start {
-        // Nothing has been written to this file yet, or nothing is left of it: its page says whose it is.
+        // The first file is empty and may have no header yet. The header identifies the log.
         let header = SegmentHeader {
             content: Content::Segment,
             group: cut.group,

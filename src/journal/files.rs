@@ -1,4 +1,4 @@
-//! The durable files of a log as one run of bytes: what is replayed at a start, and what other nodes are served from.
+//! Reads the segment files as one contiguous byte range, for replay at start and for serving peers.
 
 use std::cell::RefCell;
 use std::io::{self, ErrorKind};
@@ -11,14 +11,14 @@ use crate::frame::Predecessor;
 use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::types::{Chain, GroupId, Position};
 
-/// What the files say of a place in the log.
+/// What the segment files hold at a position. Unrelated to a node's voter status.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Standing {
     /// An entry ends there.
     Entry(Predecessor),
-    /// The place is within an entry.
+    /// The position is inside an entry.
     Nothing,
-    /// They do not say: what stands below it in its segment has left, is damaged, or is not there.
+    /// The segment is deleted or missing, or is corrupt below the position.
     Unknown,
 }
 
@@ -33,15 +33,15 @@ pub struct LogFiles<'a, D: Disk> {
 /// Where the log in a data directory begins: the base of its first segment file.
 ///
 /// # Errors
-/// The host's.
+/// Any I/O error.
 pub fn first_segment<D: Disk>(disk: &D) -> io::Result<Option<Position>> {
     Ok(disk.list()?.iter().filter_map(|name| parse_segment_name(name)).min())
 }
 
-/// Where the log begins, if that is above `position`: what stands there has left.
+/// The start of the log, if retention has deleted `position`.
 ///
 /// # Errors
-/// The host's.
+/// Any I/O error.
 pub fn gone_below<D: Disk>(disk: &D, position: Position) -> io::Result<Option<Position>> {
     Ok(first_segment(disk)?.filter(|&first| first > position))
 }
@@ -53,12 +53,12 @@ impl<'a, D: Disk> LogFiles<'a, D> {
         Self { disk, segment_bytes, open: RefCell::new(None) }
     }
 
-    /// The log's bytes from `from` up to `to`, or up to where the files end. None are there: empty.
+    /// Reads `from..to`. The result is shorter, or empty, if the files end earlier.
     ///
-    /// The caller knows what is durable: above that the files hold anything.
+    /// The caller must stay below the durable position: the content above it is arbitrary.
     ///
     /// # Errors
-    /// The host's.
+    /// Any I/O error.
     pub fn piece(&self, from: Position, to: Position) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; to.0.saturating_sub(from.0) as usize];
         let filled = self.fill(from, &mut bytes)?;
@@ -66,10 +66,10 @@ impl<'a, D: Disk> LogFiles<'a, D> {
         Ok(bytes)
     }
 
-    /// As [`LogFiles::piece`], into `bytes`; returns how many there were.
+    /// Like [`LogFiles::piece`], but reads into `bytes` and returns the number of bytes read.
     ///
     /// # Errors
-    /// The host's.
+    /// Any I/O error.
     pub fn fill(&self, from: Position, bytes: &mut [u8]) -> io::Result<usize> {
         let mut filled = 0;
         while filled < bytes.len() {
@@ -84,11 +84,11 @@ impl<'a, D: Disk> LogFiles<'a, D> {
         Ok(filled)
     }
 
-    /// What stands before the entry at `position`: one segment is walked for it. None: no entry starts or ends there, or what
-    /// stands there has left, or is damaged.
+    /// The predecessor of the entry at `position`, found by scanning one segment. Returns `None` if
+    /// `position` is not an entry boundary, or if the segment is deleted or corrupt.
     ///
     /// # Errors
-    /// The host's.
+    /// Any I/O error.
     pub fn predecessor_at(
         &self,
         group: GroupId,
@@ -100,17 +100,17 @@ impl<'a, D: Disk> LogFiles<'a, D> {
         })
     }
 
-    /// What stands before the entry at `position`, and whether the files can tell.
+    /// Like `predecessor_at`, but distinguishes a position inside an entry from missing data.
     ///
     /// # Errors
-    /// The host's.
+    /// Any I/O error.
     pub fn look_at(&self, group: GroupId, position: Position) -> io::Result<Standing> {
         let base = seal_base(position, Position(0), self.segment_bytes);
         let before = if base == Position(0) {
             Predecessor::genesis(group)
         } else {
             let before = match self.before_segment(group, base)? {
-                // The log may begin just here: then the first segment says what stood before it.
+                // If the log starts exactly here, the first segment's header has the predecessor.
                 None if position == position.segment_base(self.segment_bytes) => {
                     self.before_segment(group, position)?
                 }
@@ -138,7 +138,7 @@ impl<'a, D: Disk> LogFiles<'a, D> {
     /// The chain at the entry that ends at `position`. None: no entry does.
     ///
     /// # Errors
-    /// Where the log begins, if what stands there has left.
+    /// The start of the log, if retention has deleted `position`.
     pub(super) fn chain_at(
         &self,
         group: GroupId,
@@ -146,16 +146,16 @@ impl<'a, D: Disk> LogFiles<'a, D> {
     ) -> Result<Option<Chain>, Position> {
         match gone_below(self.disk, position) {
             Ok(Some(first)) => Err(first),
-            // What the host cannot read is not known.
+            // An I/O error counts as unknown.
             _ => Ok(self.predecessor_at(group, position).ok().flatten().map(|at| at.chain)),
         }
     }
 
-    /// What its header page says stands before the segment at `base`. None: there is none, or its page is damaged, which is
-    /// recovery's to tell.
+    /// The predecessor recorded in the header of the segment at `base`. Returns `None` if the file is
+    /// missing or its header is corrupt, which is left to recovery to report.
     ///
     /// # Errors
-    /// The host's.
+    /// Any I/O error.
     pub fn before_segment(
         &self,
         group: GroupId,
@@ -178,7 +178,7 @@ impl<'a, D: Disk> LogFiles<'a, D> {
         Ok(header.ok())
     }
 
-    /// Does something with the file of a segment. None: there is none.
+    /// Calls `act` with the segment's file. Returns `None` if the file does not exist.
     fn with_file<T>(
         &self,
         base: Position,

@@ -1,12 +1,13 @@
-//! A sparse index over one segment: where a walk over frame headers may start, so that no look-up walks far.
+//! A sparse index of the frames in one segment. It bounds how many frame headers a look-up scans.
 
 use crate::frame::Predecessor;
 use crate::limits::{HOT_INDEX_BYTES_MIN, HOT_INDEX_ENTRIES_MAX};
 use crate::types::{Position, Sequence};
 
-/// One entry per step: what stands before the first frame at least one step above the entry before.
+/// Holds the predecessor of one frame per `step_bytes`: the first frame that starts at least that
+/// far after the previously indexed one.
 ///
-/// All memory is taken at construction; recording never allocates.
+/// All memory is allocated at construction, so recording never allocates.
 #[derive(Hash, Debug)]
 pub(crate) struct SparseIndex {
     step_bytes: u64,
@@ -16,7 +17,7 @@ pub(crate) struct SparseIndex {
 }
 
 impl Clone for SparseIndex {
-    /// With as much room: recording never allocates in a copy either.
+    /// Keeps the capacity, so that recording does not allocate in the clone either.
     fn clone(&self) -> Self {
         let mut entries = Vec::with_capacity(self.entries.capacity());
         entries.extend_from_slice(&self.entries);
@@ -32,7 +33,7 @@ impl SparseIndex {
         Self { step_bytes, entries: Vec::with_capacity(entries), next: Position(0) }
     }
 
-    /// Takes note of a frame that starts at `before.position`; frames come in order.
+    /// Indexes the frame at `before.position` if it is due. Frames must be passed in log order.
     pub(crate) fn record(&mut self, before: Predecessor) {
         if before.position >= self.next {
             assert!(self.entries.len() < self.entries.capacity());
@@ -52,13 +53,13 @@ impl SparseIndex {
         above.checked_sub(1).map(|index| self.entries[index])
     }
 
-    /// The last recorded frame that starts below the entry `sequence`: what stands before it is older.
+    /// The last recorded frame whose predecessor's sequence is below `sequence`.
     pub(crate) fn before_sequence(&self, sequence: Sequence) -> Option<Predecessor> {
         let above = self.entries.partition_point(|entry| entry.sequence < sequence);
         above.checked_sub(1).map(|index| self.entries[index])
     }
 
-    /// Forgets every frame that starts at or above `position`.
+    /// Removes every frame that starts at or above `position`.
     pub(crate) fn cut(&mut self, position: Position) {
         let keep = self.entries.partition_point(|entry| entry.position < position);
         self.entries.truncate(keep);
@@ -104,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_forgets_what_is_above_and_recording_goes_on() {
+    fn truncation_removes_later_entries_and_recording_continues() {
         let mut index = SparseIndex::new(1 << 20);
         for n in 0..16 {
             index.record(before(n * 65_536, n));

@@ -1,10 +1,15 @@
-//! The keeper's machine: the next segments are made before anybody needs them, and the old ones are cleared away.
+//! The segment allocator ("keeper"): creates segments ahead of the log and removes the hot segments
+//! that the core has retired.
 //!
-//! A segment is two files: the durable one, zero-filled or reserved, and synced with its directory, and the hot one, created,
-//! populated and mapped. Both are made in pieces, one per step, so that the disk stays free for the sync thread. A full disk
-//! or memory is an error here and nowhere else; the keeper reports it, clears away what it has begun, and tries again.
+//! A segment is two files. The one on disk is zero-filled or reserved, and synced with its directory.
+//! The hot one is created, populated and mapped. Both are prepared one piece per step, so that the
+//! sync thread is not starved of disk time. Because space is allocated here, appends never meet a
+//! full disk or memory. On failure the allocator reports it, removes the partial file and retries.
 //!
-//! The sync thread learns of a segment before the core does.
+//! # Invariants
+//!
+//! * A segment's file and its name are durable before the segment is announced.
+//! * The sync thread is notified of a segment before the core is.
 
 #[cfg(test)]
 mod tests;
@@ -19,14 +24,14 @@ use crate::limits::HOT_SEGMENTS_MAX;
 use crate::link::{Durability, KeeperLink, Rung, SegmentOpened, SegmentReady, Shared, mail};
 use crate::types::{Nanos, Position};
 
-/// How the keeper works.
+/// Settings of the segment allocator.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct KeeperSettings {
     /// Payload bytes of a segment.
     pub segment_bytes: u64,
     /// Segments that are ready beyond the one that is being written.
     pub segments_ahead: u64,
-    /// Hot segments that exist at once, at most: what a slow disk may pile up in memory.
+    /// The maximum number of hot segments. It bounds the memory used while the disk is slow.
     pub hot_segments_max: u64,
     /// Bytes prepared in one step.
     pub piece_bytes: u64,
@@ -34,15 +39,14 @@ pub struct KeeperSettings {
     pub retry_ns: u64,
     /// Longest wait after a failure.
     pub retry_max_ns: u64,
-    /// No segment is made that would leave less of the disk free than this: room for what is not the log, such as the
-    /// bytes of a cut.
+    /// Disk space that must remain free after a segment is created, for other files such as a
+    /// truncated suffix.
     pub reserve_bytes: u64,
-    /// How often it is looked how much is free, ns.
+    /// How often free space is checked.
     pub space_interval_ns: u64,
 }
 
 impl KeeperSettings {
-    /// Defaults.
     #[must_use]
     pub const fn new(segment_bytes: u64) -> Self {
         Self {
@@ -58,11 +62,11 @@ impl KeeperSettings {
     }
 }
 
-/// What an operator may want to know.
+/// An event of the segment allocator, for the operator.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum KeeperEvent {
-    /// A segment cannot be made; it is tried again. Said once until it succeeds.
+    /// A segment cannot be created and will be retried. Reported once until an attempt succeeds.
     Blocked {
         /// Which step failed.
         step: KeeperStep,
@@ -76,11 +80,10 @@ pub enum KeeperEvent {
         /// Base of the first one.
         base: Position,
     },
-    /// A hot segment that nobody needs could not be removed: its memory stays taken.
+    /// A retired hot segment could not be removed, so its memory stays allocated.
     NotRemoved {
         /// Base of the segment.
         base: Position,
-        /// Why.
         kind: io::ErrorKind,
     },
     /// Another program removed the hot tier's storage, and the tier has recreated it.
@@ -96,7 +99,7 @@ pub enum KeeperStep {
     HotSegment,
 }
 
-/// The keeper's machine.
+/// The segment allocator's state machine.
 pub struct Keeper<D: Disk, H: HotTier> {
     disk: D,
     hot: H,
@@ -109,27 +112,27 @@ pub struct Keeper<D: Disk, H: HotTier> {
     lowest: Position,
     stage: Stage<D::File, H::Memory, H::View>,
     blocked: Option<Blocked>,
-    /// When it is looked again how much is free.
+    /// When free space is next checked.
     space_at: Nanos,
-    /// The last failure was for want of room on the disk.
+    /// The last failure was a full disk.
     lacked_room: bool,
-    /// Base of the first segment that it makes.
+    /// The base of the first segment that this allocator creates.
     first: Position,
-    /// Up to here the log comes from another node.
+    /// The log is being copied from a peer up to this position.
     catch_up_to: Position,
     events: VecDeque<KeeperEvent>,
 }
 
-/// How far the next segment is.
+/// The progress of the segment being created.
 enum Stage<F, M, V> {
     Idle,
     /// The durable file is zero up to here.
     Durable(F, u64),
     /// The hot segment is populated up to here.
     Hot(u64),
-    /// Made, and the sync thread has not been told.
+    /// Complete, but the sync thread has not been notified yet.
     Made(M, V),
-    /// Made, and the core has not been told.
+    /// Complete, but the core has not been notified yet.
     Opened(M),
 }
 
@@ -140,7 +143,7 @@ struct Blocked {
 }
 
 impl<D: Disk, H: HotTier> Keeper<D, H> {
-    /// Takes over from recovery, which made the hot segments `lowest..next`.
+    /// Continues after recovery, which created the hot segments `lowest..next`.
     #[must_use]
     pub fn new(
         disk: D,
@@ -178,13 +181,13 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
         }
     }
 
-    /// One turn: clears away what the core gave back, and does at most one piece of the next segment. Returns how much it
-    /// did; 0 means: nothing until [`Keeper::deadline`], or until the log grows or the core gives a segment back.
+    /// Removes retired segments and prepares at most one piece of the next. Returns the amount of work
+    /// done. 0 means idle until [`Keeper::deadline`], or until the log grows or a segment is retired.
     pub fn step(&mut self, now: Nanos) -> usize {
         let mut work = 0;
         while let Some(retired) = mail(&self.link.from_core) {
             self.remove_hot(retired.base);
-            drop(retired.memory); // after its name, so that it can go in pieces
+            drop(retired.memory); // after the unlink, so it can be freed in pieces
             self.lowest = self.lowest.max(retired.base.plus(self.settings.segment_bytes));
             work += 1;
         }
@@ -201,26 +204,26 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
         self.blocked.map(|blocked| blocked.until)
     }
 
-    /// Whether there is something to do that was not there in the last [`Keeper::step`]: looked at before a sleep.
+    /// Whether new work has arrived since the last [`Keeper::step`]. Check this before sleeping.
     #[must_use]
     pub fn has_mail(&self) -> bool {
         let begins = matches!(self.stage, Stage::Idle) && self.blocked.is_none() && self.wanted();
         begins || !self.link.from_core.is_empty()
     }
 
-    /// Takes the oldest event that was not taken yet.
+    /// Removes and returns the oldest pending event.
     pub fn poll_event(&mut self) -> Option<KeeperEvent> {
         self.events.pop_front()
     }
 
-    /// The log grows as fast as segments are made: it has reached the last one, and will wait for the next.
+    /// Whether the log has reached the last allocated segment, so allocation is limiting its growth.
     #[must_use]
     pub fn is_behind(&self) -> bool {
         let verified = Position(self.shared.words().verified.load(Ordering::Acquire));
         verified > self.first && verified.plus(self.settings.segment_bytes) > self.next
     }
 
-    /// The log is being taken over from a node that has it up to `end`: no client will wait for a sync below that.
+    /// Notes that the node is catching up to `end`. No client waits for a sync below that position.
     pub fn catches_up_to(&mut self, end: Position) {
         self.catch_up_to = end;
     }
@@ -231,14 +234,14 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
         self.blocked.is_some()
     }
 
-    /// The disk or memory is worth another try at once.
+    /// Cancels the current retry delay.
     pub fn retry_now(&mut self) {
         if let Some(blocked) = &mut self.blocked {
             blocked.until = Nanos(0);
         }
     }
 
-    /// Tells the other threads how much is free.
+    /// Periodically publishes the free disk space, and recreates the hot tier if it was removed.
     fn look_at_space(&mut self, now: Nanos) {
         if now < self.space_at {
             return;
@@ -251,14 +254,14 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
         let left = self.disk.space_left().ok().flatten();
         let word = left.map_or(0, |bytes| bytes.saturating_add(1));
         self.shared.words().free_bytes.store(word, Ordering::Relaxed);
-        // Somebody has made room: nobody should wait for a pause that has grown meanwhile.
+        // Space has been freed: retry now instead of waiting out the backoff.
         if self.lacked_room && left.is_some_and(|left| left >= self.needed_bytes()) {
             self.lacked_room = false;
             self.retry_now();
         }
     }
 
-    /// What must be free for one more segment.
+    /// The free space required to create one more segment.
     fn needed_bytes(&self) -> u64 {
         file_bytes(self.settings.segment_bytes) + self.settings.reserve_bytes
     }
@@ -286,7 +289,7 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
         1
     }
 
-    /// The log has come close enough to the end of what is there, and memory for one more is granted.
+    /// Whether the log is near the end of the allocated segments and another hot segment is allowed.
     fn wanted(&self) -> bool {
         let segment_bytes = self.settings.segment_bytes;
         let verified = Position(self.shared.words().verified.load(Ordering::Acquire));
@@ -305,7 +308,7 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
         Ok(Stage::Durable(self.disk.create(&segment_name(self.next))?, 0))
     }
 
-    /// One more piece of the durable file; the last one makes its name durable too.
+    /// Prepares one more piece of the segment file. After the last piece it syncs the directory.
     fn fill(
         &mut self,
         mut file: D::File,
@@ -313,7 +316,7 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
     ) -> io::Result<Stage<D::File, H::Memory, H::View>> {
         let bytes = file_bytes(self.settings.segment_bytes);
         let mut end = bytes.min(offset + self.settings.piece_bytes);
-        // Zeroes that were written make later syncs quicker, but take half of what the disk can write.
+        // Writing zeros makes later syncs faster, but costs half of the disk's write bandwidth.
         let is_bulk = self.next.plus(self.settings.segment_bytes) <= self.catch_up_to;
         if (is_bulk || self.is_behind() || !self.commits_wait_for_disk()) && file.reserve(bytes) {
             end = bytes;
@@ -354,7 +357,7 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
         Ok(Stage::Made(memory, view))
     }
 
-    /// A file in the hot tier that nobody remembers is made anew, never filled again in place.
+    /// Creates the hot segment. A leftover file of that name is replaced, never reused.
     fn create_hot(&mut self) -> io::Result<()> {
         match self.hot.create(self.next) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
@@ -381,7 +384,7 @@ impl<D: Disk, H: HotTier> Keeper<D, H> {
         }
     }
 
-    /// Clears away what the failed step has begun, and waits.
+    /// Removes the failed step's partial file and schedules a retry with exponential backoff.
     fn block(&mut self, now: Nanos, step: KeeperStep, error: &io::Error) {
         let base = self.next;
         self.lacked_room =

@@ -1,5 +1,5 @@
-//! Counts what was taken from a log: by a cut, from the file in `quarantine/` that keeps it, after the cut, by who has time; or
-//! by a snapshot that takes the place of the log, from the segment files.
+//! Counts the entries that were removed from a log. Truncated entries are counted afterwards, from
+//! their file in `quarantine/`. Entries that a snapshot replaces are counted from the segment files.
 
 use std::io::{self, ErrorKind};
 
@@ -10,31 +10,31 @@ use crate::frame::loss::Loss;
 use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::types::Position;
 
-/// The file that keeps `from..to`, when all of it is there.
+/// Returns the name of the file in `quarantine/` that holds `from..to`, if that file is complete.
 ///
 /// # Errors
-/// The host's.
+/// Any I/O error.
 pub fn kept_file<D: Disk>(disk: &D, from: Position, to: Position) -> io::Result<Option<String>> {
     let range = format!("-{:016x}-{:016x}", from.0, to.0);
     let is_it = |name: &String| name.starts_with("quarantine/") && name.contains(&range);
-    // The newest cut has the highest epoch, which the name begins with.
+    // The name starts with the epoch, so the latest truncation sorts last.
     let Some(name) = disk.list()?.into_iter().filter(is_it).max() else { return Ok(None) };
-    // It is written from its beginning to its end.
+    // The file is written sequentially, so its length shows whether it is complete.
     let whole = disk.open(&name)?.length()? >= SEGMENT_HEADER_BYTES as u64 + to.since(from);
     Ok(whole.then_some(name))
 }
 
-/// Counts the whole entries of such a file; everything below `promised` had been promised.
+/// Counts the complete entries of a quarantine file. Entries below `promised` were acknowledged.
 ///
 /// # Errors
-/// The host's, or `InvalidData` for a file that is none.
+/// Any I/O error, or `InvalidData` if the file has no valid header.
 pub fn count<D: Disk>(disk: &D, name: &str, to: Position, promised: Position) -> io::Result<Loss> {
     let mut loss = Loss::default();
     add(disk, name, (Position(0), to), promised, &mut loss)?;
     Ok(loss)
 }
 
-/// Counts the whole entries of a log from `from` on, below `to`, from its segment files. All of them had been promised.
+/// Counts the complete entries in `from..to` in the segment files, all as acknowledged.
 ///
 /// # Errors
 /// As [`count`].
@@ -54,7 +54,7 @@ pub fn count_log<D: Disk>(
     Ok(loss)
 }
 
-/// Adds the whole entries of a file that stand in a range.
+/// Adds a file's complete entries in `from..to` to `loss`.
 fn add<D: Disk>(
     disk: &D,
     name: &str,
@@ -77,7 +77,7 @@ fn add<D: Disk>(
             Ok(None) => return Ok(()),
             Err(trouble) => match trouble.cause {
                 Cause::Host(error) => return Err(error),
-                // What was torn is no entry.
+                // A torn frame is not an entry.
                 _ => return Ok(()),
             },
         }

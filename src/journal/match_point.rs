@@ -1,8 +1,8 @@
-//! Where two logs part, as far as only the durable files tell: chains that left memory, and leaderships that are forgotten.
+//! Continues the search for the point where two logs diverge (Raft §5.3) in the segment files.
 //!
-//! A core remembers the newest starts of terms, and none that its disk alone knows. Whoever reads the files for it finds the
-//! segment in which the frames of a leadership end by the header pages, which say of which leadership the frame before them
-//! is, and walks that one.
+//! The core knows only the checksums in the hot tier and the most recent term starts. For anything
+//! older, each segment header gives the leadership of the frame before it. A binary search over the
+//! headers finds the segment in which a leadership ends, and that segment is then scanned.
 
 use super::files::{LogFiles, gone_below};
 use super::memory::{Disk, parse_segment_name};
@@ -11,11 +11,12 @@ use crate::frame::Predecessor;
 use crate::link::MatchReply;
 use crate::types::{GroupId, Leadership, Position};
 
-/// Frames of a leadership end here: the newest at or below the one that was asked of, or none at all.
+/// The newest leadership at or below the requested one, and the position where its frames end.
 type End = (Leadership, Position);
 
 impl<D: Disk> LogFiles<'_, D> {
-    /// A core's reply about where two logs part, with what only the files hold. What the host cannot read is not known.
+    /// Completes this node's reply to a divergence query with data from the segment files. Data that
+    /// cannot be read counts as unknown.
     #[must_use]
     pub fn filed(&self, group: GroupId, reply: MatchReply) -> MatchReply {
         match reply {
@@ -40,8 +41,8 @@ impl<D: Disk> LogFiles<'_, D> {
         }
     }
 
-    /// Another core's reply to this node's, with what only this node's own files hold, which end at `durable`: its memory begins
-    /// at `hot_base`, and may have forgotten leaderships.
+    /// Completes a peer's reply with data from this node's segment files, which end at `durable`. The
+    /// core needs it for positions below `hot_base` and for leaderships evicted from its term table.
     #[must_use]
     pub fn own(
         &self,
@@ -75,11 +76,11 @@ impl<D: Disk> LogFiles<'_, D> {
         }
     }
 
-    /// The newest leadership at or below `leadership` that has frames below `below`, and where they end. A newer one begins at
-    /// `below`. None: the files do not tell.
+    /// The newest leadership at or below `leadership` that has frames below `below`, and where they
+    /// end. A newer leadership starts at `below`. Returns `None` if the files cannot answer.
     ///
     /// # Errors
-    /// Where the log begins, if frames of that leadership have left it.
+    /// The start of the log, if retention has deleted that leadership's frames.
     fn latest_at_or_below(
         &self,
         group: GroupId,
@@ -91,10 +92,10 @@ impl<D: Disk> LogFiles<'_, D> {
         bases.sort_unstable();
         let Some(&first) = bases.first() else { return Ok(None) };
         if first >= below && first > Position(0) {
-            return Err(first); // all that is so old has left
+            return Err(first); // retention has deleted everything that old
         }
         bases.truncate(bases.partition_point(|&base| base < below));
-        // Leaderships rise along the log: the last segment that begins behind one that is old enough.
+        // Leaderships increase along the log. Find the last segment whose predecessor is old enough.
         let (mut old, mut new) = (None, bases.len());
         let mut next = 0;
         while next < new {
@@ -111,7 +112,7 @@ impl<D: Disk> LogFiles<'_, D> {
         Ok(self.end_of(leadership, below, before, at))
     }
 
-    /// Of which leadership the frame before a segment is, and that frame.
+    /// The leadership and identity of the frame before the segment at `base`.
     fn before(&self, group: GroupId, base: Position) -> Option<(Leadership, Predecessor)> {
         if base == Position(0) {
             return Some((Leadership::default(), Predecessor::genesis(group)));
@@ -121,8 +122,8 @@ impl<D: Disk> LogFiles<'_, D> {
         Some((Leadership { generation: header.generation, term }, header.before))
     }
 
-    /// As [`LogFiles::latest_at_or_below`]: they end in the segment that begins behind `at`, a frame of `before`, or in the
-    /// padding at its end.
+    /// Finishes [`LogFiles::latest_at_or_below`] by scanning from `at`, a frame of leadership `before`.
+    /// The leadership ends in the segment that follows `at`, or in the padding at its end.
     fn end_of(
         &self,
         leadership: Leadership,

@@ -191,7 +191,7 @@ pub fn parse_segment_name(name: &str) -> Option<Position> {
     parse_position(name.strip_suffix(".qlog")?)
 }
 
-/// A position as it stands in names of files: 16 hex digits, and none that a log never comes to.
+/// Parses a position in a file name: 16 lower-case hex digits, with a value below `LOG_MAX`.
 pub(super) fn parse_position(digits: &str) -> Option<Position> {
     let hex = |b: u8| b.is_ascii_digit() || (b'a'..=b'f').contains(&b);
     let ours = digits.len() == 16 && digits.bytes().all(hex);

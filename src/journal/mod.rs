@@ -1,4 +1,21 @@
-//! The log of one node: hot segments in memory, durable files beside them, and the way back after a crash.
+//! One node's log storage: the hot tier in shared memory, the segment files on disk, snapshots,
+//! the persistent node state, and recovery after a crash or corruption.
+//!
+//! The core thread appends to the hot tier (`hot`). The sync thread copies the same bytes to the
+//! segment files (`syncer`), and the segment allocator (`keeper`) prepares both ahead of the log.
+//! `node_state` holds the term and vote that Raft persists (Figure 2). Unlike in Raft, an entry can
+//! be acknowledged before it is on disk, so `recovery` must also decide whether acknowledged
+//! entries may have been lost.
+//!
+//! Some identifiers use non-standard words: a *cut* is a truncation, a *seal* is a sync marker, and
+//! a *promise* is an acknowledgement or a stored term and vote. A segment's *base* is the log
+//! position at which it starts.
+//!
+//! # Invariants
+//!
+//! * The hot tier and the segment files hold the same bytes at the same positions.
+//! * A position is reported as durable only after the sync that covers it has returned.
+//! * A truncation saves the suffix to `quarantine/` before it changes a segment file.
 
 pub mod backup;
 pub mod cover;
@@ -49,7 +66,7 @@ fn indented(items: &[impl core::fmt::Display]) -> String {
     items.iter().map(|item| format!("\n  {item}")).collect::<Vec<_>>().concat()
 }
 
-/// A name in `quarantine/` for a file of the data directory, whose files have `names`: one that nothing has yet.
+/// Returns a name in `quarantine/` for the file `bare` that is not among the existing `names`.
 fn quarantine_name(names: &[String], bare: &str) -> String {
     let mut kept = format!("quarantine/{bare}");
     let mut number = 1;

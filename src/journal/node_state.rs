@@ -1,15 +1,26 @@
-//! What a node must never forget: its term, its vote, its life as a voter, and what it was allowed to promise.
+//! A node's persistent state: its term and vote (Raft Figure 2, §5.2), its incarnation and voter
+//! status, and whether it may acknowledge entries that are only in memory.
 //!
-//! The state changes only through the functions here, each of which refuses what its write-order rule forbids. The rules
-//! (model-checked in `tests/model/main.rs`):
+//! Raft assumes that a node never loses an entry that it has acknowledged. Here it can, so the state
+//! also lets a restart detect a possible loss and mark the node as `provisional`.
 //!
-//! 1. A new boot id or incarnation, `provisional`, and the removal of the clean mark are **one** write, durable before the
-//!    first acknowledgement or vote after a start.
-//! 2. `may_ack_memory` is durable before the first status that relies on it, and cleared only after a sync that covers
-//!    everything acknowledged.
-//! 3. Only re-admission clears `provisional`, durably, before the first vote or promise from memory. A clean mark never does.
-//! 4. The clean mark is written only after acknowledging has stopped and the last sync has returned.
-//! 5. Votes and terms are durable before they are acted on. That is [`NodeStateStore::update`]: it returns after the sync.
+//! # Invariants
+//!
+//! Each method refuses a change that would break these write-order rules, which `tests/model`
+//! model-checks:
+//!
+//! 1. A new boot id or incarnation, `provisional`, and the removal of the clean mark are **one**
+//!    write, which is durable before the first acknowledgement or vote after a start.
+//! 2. `may_ack_memory` is durable before the first status message that relies on it. It is cleared
+//!    only after a sync that covers every acknowledged entry.
+//! 3. Only admission (`NodeState::readmit`, `NodeState::found`) clears `provisional`, durably,
+//!    before the first ordinary vote or acknowledgement from memory. A clean mark never clears it.
+//! 4. The clean mark is written only after the node has stopped acknowledging and the last sync has
+//!    returned.
+//! 5. Terms and votes are durable before the node acts on them: [`NodeStateStore::update`] returns
+//!    after the sync.
+//!
+//! The leadership never decreases, and the node votes for at most one candidate in each.
 
 mod extent;
 mod store;
@@ -32,91 +43,88 @@ use crate::types::{
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 pub struct BootId(pub [u8; 16]);
 
-/// Left by an orderly stop: everything this node ever acknowledged is on its disk.
+/// Written by a clean shutdown: every entry that this node has acknowledged is on its disk.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct CleanMark {
     /// End of the log, all of it durable.
     pub tail: Predecessor,
-    /// Commit position known then.
+    /// The commit position known at shutdown.
     pub commit: Commit,
 }
 
-/// The log was cut: whatever older seals claim above `at` is void.
+/// A recorded truncation. It voids whatever older seals claim above `at`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Truncation {
-    /// What stands before the cut: the log's end after it.
+    /// The end of the log after the truncation.
     pub at: Predecessor,
-    /// Number of the cut.
+    /// The number of this truncation. It increases with each one.
     pub epoch: CutEpoch,
 }
 
 /// The durable state of a node.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-#[allow(clippy::struct_excessive_bools)] // each is a fact of its own
+#[allow(clippy::struct_excessive_bools)] // the flags are independent
 pub struct NodeState {
-    /// Which group.
     pub group: GroupId,
-    /// Which node of it.
     pub node: NodeId,
-    /// Newest leadership it has promised not to go below.
+    /// The current generation and term (Raft's `currentTerm`). Older leaderships are rejected.
     pub leadership: Leadership,
-    /// For whom it voted in that leadership.
+    /// The candidate that it voted for in `leadership` (Raft's `votedFor`).
     pub vote: Option<NodeId>,
-    /// Boot of the machine in which it was last started.
+    /// The machine's boot id at the node's last start.
     pub boot_id: BootId,
-    /// Its life as a voter.
+    /// Increases whenever the node may have lost acknowledged state.
     pub incarnation: Incarnation,
-    /// Identity of the hot tier it was last started with.
+    /// The hot tier's id at the node's last start.
     pub hot_tier_id: u64,
-    /// It may have promised what was only in memory.
+    /// The node may have acknowledged entries that were only in memory.
     pub may_ack_memory: bool,
-    /// It may have forgotten what it promised: it neither votes nor counts as a voter.
+    /// The node may have lost acknowledged entries, so it does not count as an ordinary voter.
     pub provisional: bool,
-    /// It has been part of a founded group, or was admitted to one. Until then it has no state worth the name.
+    /// The node has taken part in a bootstrap or has been admitted. Until then it is stateless.
     pub founded: bool,
-    /// It has won the founding election in `leadership`. That is recorded: a founder whose log is empty still, and who has voted
-    /// for itself since, looks the same, and whoever voted for it may have been wiped.
+    /// The node won the bootstrap election in `leadership`. This must be stored: a node with an empty
+    /// log that has only voted for itself since the bootstrap looks the same, and the nodes that
+    /// voted for it may have been wiped.
     pub won_founding: bool,
-    /// Who votes it does not know, so it stands for nobody before it is admitted: it has promised a generation of which it has
-    /// nothing yet, or has given its log up.
+    /// The node does not know the current voters, so it must not campaign until it is admitted. It
+    /// has entered a generation of which it has no entries yet, or has discarded its log.
     pub left: bool,
-    /// The last stop was an orderly one, and nothing has been acknowledged since.
+    /// Set if the last shutdown was clean and nothing has been acknowledged since.
     pub clean_mark: Option<CleanMark>,
-    /// The newest cut of its log.
+    /// The latest truncation of the log.
     pub truncation: Option<Truncation>,
-    /// Where the log ended at the last start that no orderly stop went before: what is known as committed may lag behind what it
-    /// told clients of that, so none of it is given up to another generation.
+    /// The end of the log at the last start after an unclean shutdown. The known commit position may
+    /// lag behind what clients were told, so no entry below this is discarded for another generation.
     pub unsure_to: Position,
-    /// Rules taken out, to prove that this is noticed; never on the disk.
+    /// Planted bugs that tests must detect. Never stored on disk.
     pub mutants: Mutants,
 }
 
-/// What a start finds.
+/// What the node finds when it starts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StartInput {
-    /// The machine's boot.
     pub boot_id: BootId,
-    /// The hot tier's identity.
     pub hot_tier_id: u64,
-    /// The hot tier holds the log up to where it was being written ([`super::recovery`] finds that out).
+    /// The hot tier holds the log up to its last write, as determined by [`super::recovery`].
     pub hot_whole: bool,
-    /// Recovery must cut, or misses, bytes that this node may have promised.
+    /// Recovery must truncate, or cannot find, entries that this node may have acknowledged.
     pub promise_lost: bool,
     /// End of the log.
     pub tail: Position,
-    /// First incarnation of a node without state. It must exceed every earlier one of the same node, so it is drawn from
-    /// the calendar by the caller.
+    /// The first incarnation of a node without state. It must exceed every earlier incarnation of
+    /// the same node, so the caller derives it from the wall clock.
     pub first_incarnation: Incarnation,
 }
 
-/// What a start decides. `state` must be durable before anything is acknowledged or voted.
+/// The outcome of a start. `state` must be durable before the node acknowledges or votes.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct StartDecision {
-    /// To be written.
+    /// The state to store.
     pub state: NodeState,
-    /// The hot tier is the one of last time, and whole: what was in it was not lost.
+    /// The hot tier is the same as in the previous run and is complete, so no entry in it was lost.
     pub hot_intact: bool,
-    /// The node has no state of an earlier life: it is no witness of anything.
+    /// The node was never bootstrapped or admitted, or has lost the state that says so.
     pub stateless: bool,
 }
 
@@ -124,53 +132,37 @@ pub struct StartDecision {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Refused {
-    /// The state of this start is not written yet: the clean mark of the last stop still stands.
+    /// This start is not recorded yet: the clean mark of the last shutdown is still set.
     #[error("this start is not recorded yet")]
     NotStarted,
-    /// The node may have forgotten what it promised.
+    /// The node may have lost acknowledged entries.
     #[error("this node is provisional: it may have lost acknowledged entries")]
     Provisional,
-    /// The node is not provisional: there is nothing to re-admit it to.
+    /// The node is not provisional, so it cannot be readmitted.
     #[error("this node is not provisional")]
     NotProvisional,
-    /// Not everything needed is on the disk.
+    /// The log is not yet durable up to the required position.
     #[error("the log is durable up to position {durable}, but must be up to {needed}")]
-    NotDurable {
-        /// What is.
-        durable: Durable,
-        /// What is needed.
-        needed: Position,
-    },
-    /// The log's end is below where it must be.
+    NotDurable { durable: Durable, needed: Position },
+    /// The log ends before the required position.
     #[error("the log ends at position {tail}, but must reach {needed}")]
-    Behind {
-        /// Own end.
-        tail: Tail,
-        /// Where it must be.
-        needed: Position,
-    },
-    /// It has promised a newer leadership.
+    Behind { tail: Tail, needed: Position },
+    /// The node has already entered a newer leadership.
     #[error("this node has already entered leadership {promised}")]
     OlderLeadership {
-        /// What it promised.
+        /// The node's current leadership.
         promised: Leadership,
     },
-    /// It has voted for another in this leadership.
+    /// The node has voted for another candidate in this leadership.
     #[error("this node has already voted for node {node} in this term")]
-    VotedFor {
-        /// For whom.
-        node: NodeId,
-    },
-    /// Cuts are numbered upwards.
+    VotedFor { node: NodeId },
+    /// A truncation's epoch must exceed the recorded one.
     #[error("truncation {newest} is already recorded")]
-    CutEpoch {
-        /// The number of the newest.
-        newest: CutEpoch,
-    },
+    CutEpoch { newest: CutEpoch },
 }
 
 impl NodeState {
-    /// State of a node that has none: as good as nothing until it is founded or admitted.
+    /// The initial state of a node. It is provisional until it is bootstrapped or admitted.
     #[must_use]
     pub fn blank(group: GroupId, node: NodeId) -> Self {
         Self {
@@ -193,7 +185,8 @@ impl NodeState {
         }
     }
 
-    /// Starts the node: decides what it may have lost, and what it is from now on.
+    /// Computes the state for a new run. A node that may have lost acknowledged entries becomes
+    /// provisional and gets a new incarnation.
     #[must_use]
     pub fn start(
         previous: Option<&Self>,
@@ -206,7 +199,7 @@ impl NodeState {
                 boot_id: input.boot_id,
                 hot_tier_id: input.hot_tier_id,
                 incarnation: input.first_incarnation,
-                unsure_to: input.tail, // its log may be older than its state
+                unsure_to: input.tail, // the log may predate this state
                 ..Self::blank(group, node)
             };
             return StartDecision { state, hot_intact: false, stateless: true };
@@ -240,16 +233,17 @@ impl NodeState {
         self.is_started() && !self.provisional
     }
 
-    /// Whether a status may promise what is only in memory.
+    /// Whether a status message may acknowledge entries that are only in memory.
     #[must_use]
     pub const fn may_promise_memory(&self) -> bool {
         self.may_vote() && (self.may_ack_memory || self.mutants.has(Mutant::PromiseBeforeAllowed))
     }
 
-    /// Takes over what control is about to act on; `durable` is what of the log is on the disk.
+    /// Applies the hard state that the control thread is about to act on. `durable` is the log's
+    /// durable position.
     ///
     /// # Errors
-    /// What of it this state refuses.
+    /// If any part of the change is refused.
     pub fn keep(&mut self, promise: &Promise, durable: Durable) -> Result<(), Refused> {
         if promise.admitted {
             self.found(promise.leadership)?;
@@ -261,7 +255,7 @@ impl NodeState {
             self.readmit(needed, durable)?;
         }
         if let Some(vote) = promise.vote {
-            // Control says with each vote what it is worth.
+            // The control thread sends the voter status with each vote, so provisional nodes may vote here.
             self.vote_as_witness(promise.leadership, vote)?;
         }
         if promise.may_ack_memory {
@@ -270,34 +264,36 @@ impl NodeState {
         Ok(())
     }
 
-    /// Cuts that its log has seen.
+    /// The epoch of the latest truncation, or 0 if there was none.
     #[must_use]
     pub fn cut_epoch(&self) -> CutEpoch {
         self.truncation.map_or(CutEpoch(0), |truncation| truncation.epoch)
     }
 
-    /// Whether a generation was to be opened on this node, and that was cut short: it has promised one of which neither its log,
-    /// whose last frame is of `last`, nor anybody else has anything. Who is elected, or called to found a group, has voted there.
+    /// Whether opening a new generation on this node was interrupted: the node has entered a
+    /// generation that has no entries, here or on any other node. `last` is the leadership of its
+    /// last frame. A node that was elected, or asked to bootstrap, has a vote and does not qualify.
     #[must_use]
     pub fn is_astray(&self, last: Leadership) -> bool {
         let opens = self.founded && !self.left && self.vote.is_none();
         opens && last != Leadership::default() && self.leadership.generation != last.generation
     }
 
-    /// Allows promises from memory, once this is durable.
+    /// Allows acknowledgements from memory, once this change is durable.
     ///
     /// # Errors
-    /// Before the state of this start is written.
+    /// If this start is not recorded yet.
     pub fn allow_memory(&mut self) -> Result<(), Refused> {
         self.started()?;
         self.may_ack_memory = true;
         Ok(())
     }
 
-    /// No more promises from memory: the caller has stopped them, and `acknowledged` is the end of all it ever gave.
+    /// Forbids acknowledgements from memory. The caller has already stopped sending them, and
+    /// `acknowledged` is the highest position that it ever acknowledged.
     ///
     /// # Errors
-    /// While anything acknowledged is not on the disk, or the node is provisional.
+    /// If an acknowledged entry is not durable yet, or the node is provisional.
     pub fn forbid_memory(
         &mut self,
         acknowledged: Position,
@@ -312,11 +308,12 @@ impl NodeState {
         Ok(())
     }
 
-    /// Ends the time as provisional: it holds on its disk everything up to the leader's tail at its rejoin (`needed`), and
-    /// the leader has committed an entry of its own term appended after that.
+    /// Clears `provisional`. The log must be durable up to `needed`, the leader's tail when this node
+    /// rejoined. The caller ensures that the leader has since appended and committed an entry of its
+    /// own term.
     ///
     /// # Errors
-    /// When `needed` is not on the disk.
+    /// If the node is not provisional, or the log is not durable up to `needed`.
     pub fn readmit(&mut self, needed: Position, durable: Durable) -> Result<(), Refused> {
         self.started()?;
         if !self.provisional {
@@ -331,21 +328,22 @@ impl NodeState {
         Ok(())
     }
 
-    /// Takes part as an observer from now on, for which no promise is kept: should it become a voter (again), it is one that
-    /// may have forgotten.
+    /// Makes the node an observer. An observer's acknowledgements carry no guarantee, so it is
+    /// provisional if it later becomes a voter.
     ///
     /// # Errors
-    /// Before the state of this start is written.
+    /// If this start is not recorded yet.
     pub fn observe(&mut self) -> Result<(), Refused> {
         self.started()?;
         self.forget();
         Ok(())
     }
 
-    /// A person has it give up what it has: with the log its member list may go, and by an older one it could lead alone.
+    /// Records that an operator discards the node's log. The newest member list may go with it, and
+    /// under an older list the node could lead alone, so it must not campaign until it is admitted.
     ///
     /// # Errors
-    /// Before the state of this start is written.
+    /// If this start is not recorded yet.
     pub fn renounce(&mut self) -> Result<(), Refused> {
         self.started()?;
         self.forget();
@@ -353,7 +351,7 @@ impl NodeState {
         Ok(())
     }
 
-    /// Its word is worth nothing until it is admitted again.
+    /// Makes the node provisional, with a new incarnation, unless it is provisional already.
     fn forget(&mut self) {
         if !self.provisional {
             self.provisional = true;
@@ -361,11 +359,11 @@ impl NodeState {
         }
     }
 
-    /// Every voter has granted its vote in one leadership, each after its fence: the group is founded, or its provisional
-    /// winner is no longer so.
+    /// Makes the node an ordinary voter in `leadership`. Used once every voter has fenced and granted
+    /// its vote (a bootstrap, or a provisional winner), and when this node opens a new generation.
     ///
     /// # Errors
-    /// Before the state of this start is written, or below what was promised.
+    /// If this start is not recorded yet, or `leadership` is older than the current one.
     pub fn found(&mut self, leadership: Leadership) -> Result<(), Refused> {
         self.started()?;
         self.raise(leadership)?;
@@ -374,11 +372,12 @@ impl NodeState {
         Ok(())
     }
 
-    /// Promises never to go below `leadership`. In another generation it is no voter before it is admitted there: who votes in
-    /// that one stands in its log, and what this node knows of it is the list of the one before.
+    /// Enters `leadership`, and clears the vote if it is newer. In a new generation the node is not a
+    /// voter until it is admitted: that generation's voters are in its log, and this node knows only
+    /// the previous generation's member list.
     ///
     /// # Errors
-    /// When a newer one is promised already.
+    /// If the node has already entered a newer leadership.
     pub fn raise(&mut self, leadership: Leadership) -> Result<(), Refused> {
         self.started()?;
         if leadership < self.leadership {
@@ -396,19 +395,19 @@ impl NodeState {
         Ok(())
     }
 
-    /// Votes for `candidate` in `leadership`. The caller has the core's answer to its fence.
+    /// Votes for `candidate` in `leadership`. The core must already have confirmed the fence.
     ///
     /// # Errors
-    /// When it promised a newer leadership, voted for another in this one, or is provisional.
+    /// If the node has entered a newer leadership, voted for another candidate, or is provisional.
     pub fn vote(&mut self, leadership: Leadership, candidate: NodeId) -> Result<(), Refused> {
         self.ordinary()?;
         self.vote_as_witness(leadership, candidate)
     }
 
-    /// As [`NodeState::vote`], in an election by all votes, in which provisional voters count too.
+    /// Like [`NodeState::vote`], for a unanimous election, in which provisional voters also count.
     ///
     /// # Errors
-    /// When it promised a newer leadership, or voted for another in this one.
+    /// If the node has entered a newer leadership, or voted for another candidate in this one.
     pub fn vote_as_witness(
         &mut self,
         leadership: Leadership,
@@ -424,13 +423,14 @@ impl NodeState {
         }
     }
 
-    /// Records a cut, which lowers what older seals claim. Written after the cut bytes are saved, before the files are cut.
+    /// Records a truncation, which voids what older seals claim above it. It is written after the
+    /// suffix is saved and before the segment files are changed.
     ///
     /// # Errors
-    /// When a cut of that number, or a higher one, is recorded already.
+    /// If a truncation with the same or a higher epoch is already recorded.
     pub fn truncate(&mut self, truncation: Truncation) -> Result<(), Refused> {
         self.started()?;
-        // Not always by one: a log whose node state was lost knows from its seals how often it was cut.
+        // The epoch can jump: a node that lost its state takes the epoch from the seals.
         let newest = self.cut_epoch();
         if truncation.epoch <= newest {
             return Err(Refused::CutEpoch { newest });
@@ -440,11 +440,11 @@ impl NodeState {
         Ok(())
     }
 
-    /// Leaves the clean mark: acknowledging has stopped with the log ending at `mark.tail`, and the last sync has returned
-    /// `durable`.
+    /// Sets the clean mark. The node has stopped acknowledging, its log ends at `mark.tail`, and the
+    /// last sync returned `durable`.
     ///
     /// # Errors
-    /// While the log's end is not on the disk.
+    /// If the end of the log is not durable, or the commit position lies beyond it.
     pub fn stop(&mut self, mark: CleanMark, durable: Durable) -> Result<(), Refused> {
         self.started()?;
         if !self.mutants.has(Mutant::CleanMarkBeforeSync) {
@@ -517,7 +517,7 @@ mod tests {
         NodeState::start(previous, GroupId(1), NodeId(0), input)
     }
 
-    /// A member in good standing that has just been started.
+    /// An ordinary voter that has just started.
     fn member() -> NodeState {
         let mut state = start(None, input()).state;
         state.found(term(1)).unwrap();
@@ -525,11 +525,11 @@ mod tests {
     }
 
     #[test]
-    fn without_state_it_is_provisional_and_no_witness_until_founded() {
+    fn node_without_state_is_provisional_and_stateless_until_bootstrapped() {
         let first = start(None, input());
         assert!(first.stateless && first.state.provisional && !first.hot_intact);
         assert_eq!(first.state.incarnation, Incarnation(1000));
-        // Nothing happened, and it is started again: there is still no state worth the name.
+        // A restart before the bootstrap leaves the node stateless.
         let again = start(Some(&first.state), input());
         assert!(again.stateless && again.state.provisional);
         let mut state = again.state;
@@ -541,7 +541,7 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_that_observed_for_a_while_may_have_forgotten_and_does_not_vote() {
+    fn former_observer_is_provisional_until_readmitted() {
         let mut state = member();
         let before = state.incarnation;
         state.observe().unwrap();
@@ -558,7 +558,7 @@ mod tests {
     }
 
     #[test]
-    fn another_boot_or_tier_makes_provisional_only_who_may_have_acked_from_memory() {
+    fn lost_hot_tier_makes_provisional_only_if_memory_acks_were_allowed() {
         let mut state = member();
         let rebooted = StartInput { boot_id: BootId([2; 16]), ..input() };
         let other_tier = StartInput { hot_tier_id: 8, ..input() };
@@ -580,13 +580,13 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_promise_makes_provisional_even_when_the_memory_is_intact() {
+    fn lost_acked_entries_make_provisional_even_with_an_intact_hot_tier() {
         let lost = start(Some(&member()), StartInput { promise_lost: true, ..input() });
         assert!(lost.state.provisional && lost.state.incarnation > member().incarnation);
     }
 
     #[test]
-    fn the_clean_mark_spares_a_reboot_and_is_gone_with_the_first_write_of_a_start() {
+    fn clean_mark_keeps_voter_status_across_a_reboot_and_is_cleared_at_start() {
         let mut state = member();
         state.allow_memory().unwrap();
         let mark = CleanMark { tail: at(64), commit: Commit(Position(32)) };
@@ -620,7 +620,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_acks_are_forbidden_only_once_covered() {
+    fn memory_acks_are_forbidden_only_once_acked_entries_are_durable() {
         let mut state = member();
         state.allow_memory().unwrap();
         let early = state.forbid_memory(Position(96), Durable(Position(64)));
@@ -662,7 +662,7 @@ mod tests {
     }
 
     #[test]
-    fn a_founding_is_won_by_its_winner_alone_until_it_promises_more() {
+    fn won_founding_is_set_only_on_the_winner_and_cleared_by_a_newer_term() {
         let won = Promise {
             leadership: term(1),
             vote: Some(NodeId(0)),
@@ -695,7 +695,7 @@ mod tests {
     }
 
     #[test]
-    fn in_another_generation_it_is_no_voter_before_it_is_admitted() {
+    fn node_in_a_new_generation_cannot_vote_until_admitted() {
         let mut state = member();
         let life = state.incarnation;
         let generation = Generation { counter: 2, random: 1 };
@@ -703,7 +703,7 @@ mod tests {
         state.raise(newer).unwrap();
         assert!(state.provisional && state.left && state.incarnation > life);
         assert_eq!(state.vote(newer, NodeId(1)), Err(Refused::Provisional));
-        // Whoever opens it is asked nobody's leave.
+        // The node that opens the generation needs no admission.
         let mut state = member();
         state.found(newer).unwrap();
         assert!(state.may_vote() && !state.left);
@@ -714,7 +714,7 @@ mod tests {
     }
 
     #[test]
-    fn who_gives_its_log_up_stands_for_nobody_until_it_is_admitted_and_keeps_its_vote() {
+    fn node_that_discards_its_log_keeps_its_vote_and_needs_readmission() {
         let mut state = member();
         state.vote(term(2), NodeId(1)).unwrap();
         state.renounce().unwrap();
@@ -727,7 +727,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_crash_it_is_unsure_of_all_that_it_had_until_that_is_cut() {
+    fn unsure_to_covers_the_log_after_a_crash_until_it_is_truncated() {
         let stopped = |state: &NodeState| {
             let mark = CleanMark { tail: at(256), commit: Commit(Position(64)) };
             let mut state = state.clone();
@@ -747,7 +747,7 @@ mod tests {
     }
 
     #[test]
-    fn cuts_are_numbered() {
+    fn truncation_epochs_must_increase() {
         let mut state = member();
         let cut = |epoch| Truncation { at: at(64), epoch: CutEpoch(epoch) };
         assert_eq!(state.truncate(cut(0)), Err(Refused::CutEpoch { newest: CutEpoch(0) }));

@@ -1,8 +1,12 @@
-//! A generation is opened at the end of a log whose node does not run: by a person, or because two have agreed on it.
+//! Opens a new generation at the end of a stopped node's log, for a forced recovery by an operator
+//! or for a designated primary that continues alone. Raft has no equivalent.
 //!
-//! Two entries: the beginning of a term in the new generation, and the member list that holds from there on. The generation is
-//! promised before they are in the log: whatever a crash leaves is a node that nobody elects, on which the same can be done
-//! again.
+//! Two entries are appended: a term start in the new generation, and its member list.
+//!
+//! # Invariants
+//!
+//! * The new generation is stored in the node state before the entries are appended. A crash in
+//!   between leaves a node that cannot be elected, on which the operation can be repeated.
 
 use std::io;
 
@@ -18,26 +22,27 @@ use crate::frame::members::MemberList;
 use crate::frame::payload::TermStart;
 use crate::types::{Leadership, NodeId, Position, Timestamp};
 
-/// What is opened.
+/// The parameters of the new generation.
 #[derive(Clone, Copy, Debug)]
 pub struct Opening<'a> {
     /// The new generation, and its first term.
     pub leadership: Leadership,
-    /// Who opens it.
+    /// The node that opens the generation.
     pub leader: NodeId,
     /// Version of its service.
     pub service_version: u32,
-    /// Who votes in it.
+    /// The new generation's members.
     pub list: &'a MemberList,
-    /// Not before the last entry's.
+    /// The timestamp of the two entries. It must not be earlier than the last entry's.
     pub time: Timestamp,
 }
 
 impl Opening<'_> {
-    /// Promises it, writes it into hot memory behind `log`, from where recovery takes it, and stops the node in order.
+    /// Stores the generation in the node state, appends the two entries to `log` in the hot tier,
+    /// runs recovery to make them durable, and records a clean shutdown.
     ///
     /// # Errors
-    /// As a start is refused. The generation may be promised then.
+    /// The errors of a normal start. The node state may already hold the new generation.
     pub fn append<D: Disk, H: HotTier>(
         &self,
         mut log: HotLog<H::Memory>,

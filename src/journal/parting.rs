@@ -1,7 +1,8 @@
-//! Where the log of a node and its group's part, when the node gives nothing up: noted for the person who decides.
+//! The `parting` file: records where this node's log diverges from the cluster's, when the node
+//! will not discard its suffix without an operator.
 //!
-//! A line of text, for it is read once, by `quorate recover --discard`. Each start of the node removes it: what holds then it
-//! finds out anew.
+//! It is one line of text, read once by `quorate recover --discard`. Every start of the node removes
+//! the file, and the divergence point is then determined again.
 
 use std::io;
 
@@ -13,22 +14,22 @@ pub const PARTING_NAME: &str = "parting";
 /// Longest line: three numbers.
 const LINE_BYTES: usize = 64;
 
-/// The place.
+/// The divergence point.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Parting {
-    /// The last entry that both have.
+    /// The last entry that both logs share.
     pub sequence: Sequence,
-    /// Its end.
+    /// The end of that entry.
     pub position: Position,
     /// Up to here the node may have told clients that entries are committed.
     pub bound: Position,
 }
 
 impl Parting {
-    /// Notes it.
+    /// Writes and syncs the file, replacing any earlier one.
     ///
     /// # Errors
-    /// The host's.
+    /// Any I/O error.
     pub fn note<D: Disk>(&self, disk: &D) -> io::Result<()> {
         Self::forget(disk)?;
         let Self { sequence, position, bound } = self;
@@ -37,10 +38,10 @@ impl Parting {
         file.sync()
     }
 
-    /// What was noted, if anything was. Half a line is nothing.
+    /// Reads the file. Returns `None` if it is absent or its line is incomplete.
     ///
     /// # Errors
-    /// The host's.
+    /// Any I/O error.
     pub fn noted<D: Disk>(disk: &D) -> io::Result<Option<Self>> {
         if !disk.list()?.iter().any(|name| name == PARTING_NAME) {
             return Ok(None);
@@ -59,10 +60,10 @@ impl Parting {
         }))
     }
 
-    /// Removes the note.
+    /// Removes the file if it exists.
     ///
     /// # Errors
-    /// The host's.
+    /// Any I/O error.
     pub fn forget<D: Disk>(disk: &D) -> io::Result<()> {
         if disk.list()?.iter().any(|name| name == PARTING_NAME) {
             disk.remove(PARTING_NAME)?;
@@ -77,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_noted_is_read_and_half_a_line_is_nothing() {
+    fn divergence_point_round_trips_and_a_partial_line_is_ignored() {
         let disk = MemoryDisk::new();
         assert_eq!(Parting::noted(&disk).unwrap(), None);
         let (sequence, position, bound) = (Sequence(7), Position(448), Position(u64::MAX));

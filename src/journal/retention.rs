@@ -1,57 +1,59 @@
-//! Which segments of the durable log may leave: decided from what is there, what stands on it, and the limits.
+//! The retention policy: decides which segments may be deleted (log compaction, Raft §7).
 //!
-//! Segments leave from the oldest on, one after the other, so that what stays is one run. One leaves when the log is larger or
-//! older than it need be, and
+//! Segments are deleted oldest first, so the remaining log is contiguous.
 //!
-//! * every snapshot that is kept lies above it, and there are two at least: one that is damaged falls back to the one before;
-//! * no member of the group lacks any of it, unless that would make the log larger than even that is worth. Such a member gets
-//!   a snapshot, and the log from there on.
+//! # Invariants
+//!
+//! A segment is deleted only if all of these hold:
+//!
+//! * The log exceeds its size limit, or the segment exceeds the age limit.
+//! * At least two snapshots are kept, so that a corrupt one has a fallback, and all lie above it.
+//! * Every member has the whole segment, or the log is larger than `member_bytes`. A member that
+//!   is further behind gets a snapshot and the log after it.
 
 use super::segment_file::seal_base;
 use crate::types::{NodeId, Position, Timestamp};
 
-/// Good snapshots without which nothing leaves.
+/// The number of valid snapshots required before any segment is deleted.
 pub const RETENTION_SNAPSHOTS_MIN: usize = 2;
 
-/// How much of a log stays.
+/// Limits on the size and age of the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[allow(clippy::struct_field_names)] // units stand last
+#[allow(clippy::struct_field_names)] // the names end in their units
 pub struct RetentionLimits {
-    /// Bytes of the log that may stay; what is older leaves. 0: its size is no reason to leave.
+    /// The log size above which the oldest segments are deleted. 0 disables this limit.
     pub size_bytes: u64,
-    /// Age that segments may have; older ones leave, ns. 0: age is no reason to leave.
+    /// The age above which segments are deleted. 0 disables this limit.
     pub age_ns: u64,
-    /// Bytes of the log that stay, at most, for a member that lacks them.
+    /// The largest log that is kept for a lagging member.
     pub member_bytes: u64,
 }
 
-/// A segment that is there.
+/// A segment on this node's disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SegmentHeld {
-    /// Where it begins.
     pub base: Position,
-    /// Time of the first entry behind it.
+    /// The timestamp of the first entry after the segment.
     pub closed: Timestamp,
 }
 
-/// What is there, and who wants it.
+/// The inputs to a retention decision.
 #[derive(Clone, Copy, Debug)]
 pub struct Retention<'a> {
-    /// How much may stay.
     pub limits: RetentionLimits,
     /// Bytes of a segment.
     pub segment_bytes: u64,
-    /// Now, by the clock that entries are stamped with.
+    /// The current time, by the clock that timestamps entries.
     pub now: Timestamp,
     /// End of the log on this disk.
     pub end: Position,
     /// The snapshots that are kept.
     pub snapshots: &'a [Position],
-    /// The other members, and where the log on their disk ends, if they said so.
+    /// The other members and their durable positions, if they have reported one.
     pub members: &'a [(NodeId, Option<Position>)],
 }
 
-/// Why a segment stays.
+/// Why a segment cannot be deleted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Pin {
     /// The log is neither too large nor too old.
@@ -63,7 +65,7 @@ pub enum Pin {
 }
 
 impl Retention<'_> {
-    /// Why this segment, the oldest, stays. None: it leaves.
+    /// Why `segment`, the oldest, must stay. Returns `None` if it may be deleted.
     #[must_use]
     pub fn pin(&self, segment: &SegmentHeld) -> Option<Pin> {
         let end = segment.base.plus(self.segment_bytes);
@@ -86,8 +88,9 @@ impl Retention<'_> {
         (size_bytes > 0 && size > size_bytes) || (age_ns > 0 && age_ns_now > age_ns)
     }
 
-    /// Nothing from here on may leave: the last byte before the oldest snapshot proves that it is of this log. One that lies
-    /// above all of the log is of another, which was given up.
+    /// The position from which the log must be kept. The frame before the oldest snapshot stays,
+    /// because it proves that the snapshot belongs to this log. Snapshots beyond the end of the log
+    /// belong to a discarded history and are ignored.
     fn floor(&self) -> Option<Position> {
         let own = || self.snapshots.iter().filter(|&&snapshot| snapshot <= self.end);
         let oldest = *own().min().filter(|_| own().count() >= RETENTION_SNAPSHOTS_MIN)?;
@@ -124,13 +127,13 @@ mod tests {
         }
     }
 
-    /// How many of the oldest leave.
+    /// The number of oldest segments that may be deleted.
     fn leaving(retention: &Retention<'_>) -> u64 {
         (0..10).take_while(|&number| retention.pin(&segment(number)).is_none()).count() as u64
     }
 
     #[test]
-    fn what_is_beyond_the_size_leaves_and_no_more() {
+    fn only_segments_beyond_the_size_or_age_limit_are_deleted() {
         let snapshots = [Position(9 * SEGMENT), Position(10 * SEGMENT)];
         let mut all = retention(&snapshots, &[]);
         assert_eq!(leaving(&all), 7, "what is left is no larger than four segments");
@@ -142,19 +145,19 @@ mod tests {
     }
 
     #[test]
-    fn nothing_leaves_that_the_oldest_snapshot_stands_on_or_without_two() {
+    fn deletion_needs_two_snapshots_above_the_segment() {
         let one = [Position(9 * SEGMENT)];
         assert_eq!(retention(&one, &[]).pin(&segment(0)), Some(Pin::Snapshots));
         assert_eq!(retention(&[], &[]).pin(&segment(0)), Some(Pin::Snapshots));
         let two = [Position(3 * SEGMENT + 5), Position(9 * SEGMENT)];
         assert_eq!(leaving(&retention(&two, &[])), 3);
-        // The end of the segment before is the place: that segment's last frame says whether it is of this log.
+        // A snapshot at a segment boundary keeps the previous segment, whose last frame validates it.
         let at_a_base = [Position(3 * SEGMENT), Position(9 * SEGMENT)];
         assert_eq!(leaving(&retention(&at_a_base, &[])), 2);
     }
 
     #[test]
-    fn a_member_keeps_what_it_lacks_up_to_a_limit() {
+    fn lagging_member_pins_segments_up_to_a_limit() {
         let snapshots = [Position(9 * SEGMENT), Position(10 * SEGMENT)];
         let late = [
             (NodeId(1), Some(Position(10 * SEGMENT))),
@@ -179,7 +182,7 @@ mod tests {
         let snapshots = [5, 6].map(|number| Position(number * SEGMENT + 10));
         let leave = |end| leaving(&Retention { end: Position(end), ..retention(&snapshots, &[]) });
         assert_eq!(leave(8 * SEGMENT), 4);
-        // The log was given up from below both, or from between them.
+        // The log was discarded from below both snapshots, or from between them.
         assert_eq!((leave(5 * SEGMENT), leave(snapshots[1].0 - 1)), (0, 0));
     }
 

@@ -1,9 +1,14 @@
-//! The seal: what a batch that was made durable promises, written with the batch itself.
+//! The seal: a sync marker that is written with each batch and records how far the log is durable.
 //!
-//! The seal of batch *n* names the end of batch *n*−1, whose sync has returned (**certain**), and the end of batch *n*, whose
-//! sync is about to be asked for (**claimed**). Recovery judges a bad frame by where it stands against the two. Seals
-//! alternate between two places by their number, so tearing one leaves the one before it; which is newest is decided by
-//! (cut epoch, number) over all files of the log.
+//! The seal of batch *n* records the end of batch *n*−1, whose sync has returned (**certain**), and
+//! the end of batch *n*, whose sync is about to start (**claimed**). Recovery compares a bad frame's
+//! position with both to tell a torn write from corruption.
+//!
+//! # Invariants
+//!
+//! * Neither `certain` nor `known_commit` is above `claimed`.
+//! * Seals alternate between two sectors by number, so a torn write leaves the previous seal.
+//! * The newest seal is the one with the highest (cut epoch, number) in any file of the log.
 
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -17,14 +22,14 @@ use crate::types::{Chain, Commit, CutEpoch, GroupId, Position, Sequence, Term};
 /// First bytes of a seal.
 pub const SEAL_MAGIC: [u8; 8] = *b"QUORSEAL";
 
-/// What is known to be durable, and what is meant to be.
+/// A sync marker: how far the log is known to be durable, and how far the current sync reaches.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Seal {
-    /// +1 for each seal of a log, whichever file it stands in.
+    /// Increases by one with each seal of the log, across all files.
     pub number: u64,
-    /// Cuts that the log has seen. A cut begins a new epoch, whose seals replace all older ones.
+    /// The truncation epoch. Seals of a newer epoch supersede all older ones.
     pub epoch: CutEpoch,
-    /// End of the batch before: its sync returned before this seal was written.
+    /// The end of the previous batch, whose sync returned before this seal was written.
     pub certain: Predecessor,
     /// End of the batch that this seal was written with.
     pub claimed: Predecessor,
@@ -33,19 +38,19 @@ pub struct Seal {
 }
 
 impl Seal {
-    /// Order of seals: later cuts first, then later batches.
+    /// The sort key: the newest seal has the greatest.
     #[must_use]
     pub const fn order(&self) -> (u32, u64) {
         (self.epoch.0, self.number)
     }
 
-    /// Where it stands in the header page.
+    /// The offset of this seal's slot in the header page.
     #[must_use]
     pub const fn offset(&self) -> usize {
         SEAL_OFFSETS[(self.number & 1) as usize]
     }
 
-    /// The sector.
+    /// Encodes the seal as one sector.
     #[must_use]
     pub fn encode(&self, group: GroupId) -> [u8; SEAL_BYTES] {
         assert!(
@@ -92,10 +97,11 @@ impl Seal {
             .then_some(seal)
     }
 
-    /// Both places of a header page hold something, and neither a seal.
+    /// Whether both slots of a header page are non-zero and neither holds a valid seal.
     ///
-    /// They are written by turns, with a sync between: power that fails tears one of them at most. The one exception is a file
-    /// above a cut, which is blanked with its seals.
+    /// That means corruption: the slots are written alternately with a sync in between, so a power
+    /// loss tears at most one. The exception is a file above a truncation, whose slots are zeroed
+    /// together.
     #[must_use]
     pub fn both_lost(page: &[u8], group: GroupId) -> bool {
         SEAL_OFFSETS.iter().all(|&offset| {
@@ -106,7 +112,7 @@ impl Seal {
         })
     }
 
-    /// The newest whole seal in a header page.
+    /// The newest valid seal in a header page.
     #[must_use]
     pub fn newest(page: &[u8], group: GroupId) -> Option<Self> {
         SEAL_OFFSETS
@@ -119,7 +125,7 @@ impl Seal {
     }
 }
 
-/// A predecessor as it lies in a file.
+/// The on-disk layout of a `Predecessor`.
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 pub(super) struct Mark {
@@ -149,7 +155,7 @@ impl Mark {
     }
 }
 
-/// A seal as it lies in a file.
+/// The on-disk layout of a seal.
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 struct Sector {

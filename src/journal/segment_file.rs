@@ -1,4 +1,4 @@
-//! What the sync thread, the keeper, the cut and recovery all do with the files of a log.
+//! Segment file helpers shared by the sync thread, the segment allocator, truncation and recovery.
 
 use std::io;
 
@@ -8,7 +8,7 @@ use super::segment_header::SegmentHeader;
 use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::types::{GroupId, Position};
 
-/// Zeroes are written in pieces of this many bytes: large pieces make later syncs dearer.
+/// Zeros are written in pieces of this size, because larger writes make later syncs slower.
 pub const ZERO_PIECE_BYTES: usize = 64 * 1024;
 /// Bytes of the sector that holds the header page's fields.
 const FIELDS_SECTOR_BYTES: usize = 512;
@@ -19,7 +19,8 @@ pub const fn file_bytes(segment_bytes: u64) -> u64 {
     SEGMENT_HEADER_BYTES as u64 + segment_bytes
 }
 
-/// Base of the segment in whose header page the seal of a log that ends at `end` stands: that of the last byte.
+/// The base of the segment that holds the seal of a log ending at `end`: the segment of its last
+/// byte, or the first segment if the log is empty.
 #[must_use]
 pub const fn seal_base(end: Position, log_start: Position, segment_bytes: u64) -> Position {
     let last = if end.0 > log_start.0 { Position(end.0 - 1) } else { end };
@@ -35,7 +36,7 @@ pub const fn file_offset(base: Position, position: Position) -> u64 {
 /// Writes the fields of the header page, and leaves its seals alone.
 ///
 /// # Errors
-/// The host's.
+/// Any I/O error.
 pub fn write_header<F: DurableFile>(file: &mut F, header: &SegmentHeader) -> io::Result<()> {
     file.write_at(&header.encode()[..FIELDS_SECTOR_BYTES], 0)
 }
@@ -43,7 +44,7 @@ pub fn write_header<F: DurableFile>(file: &mut F, header: &SegmentHeader) -> io:
 /// Writes a seal to its place in the header page.
 ///
 /// # Errors
-/// The host's.
+/// Any I/O error.
 pub fn write_seal<F: DurableFile>(file: &mut F, seal: &Seal, group: GroupId) -> io::Result<()> {
     file.write_at(&seal.encode(group), seal.offset() as u64)
 }
@@ -51,7 +52,7 @@ pub fn write_seal<F: DurableFile>(file: &mut F, seal: &Seal, group: GroupId) -> 
 /// Writes zeroes to `from..to` of the file.
 ///
 /// # Errors
-/// The host's.
+/// Any I/O error.
 pub fn write_zeroes<F: DurableFile>(file: &mut F, from: u64, to: u64) -> io::Result<()> {
     static ZEROES: [u8; ZERO_PIECE_BYTES] = [0; ZERO_PIECE_BYTES];
     let mut at = from;

@@ -1,4 +1,4 @@
-//! The header page in front of every segment: whose log this is, where in it the payload starts, and what stands before.
+//! The header page of a segment. It identifies the log, the segment's base and the preceding frame.
 //!
 //! ```text
 //!    0 +-----------------------------------------------------------+
@@ -17,8 +17,9 @@
 //!      | payload: frames                                           |
 //! ```
 //!
-//! Little-endian. Fields and seals lie in sectors of their own, so that tearing one leaves the others. The same page starts a
-//! durable segment, a hot segment and a file of saved bytes in `quarantine/`, so every tool reads all three.
+//! All fields are little-endian. The fields and each seal have their own sector, so a torn write
+//! affects only one of them. Segment files, hot segments and files in `quarantine/` all start with
+//! this page, so every tool can read all three.
 
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -36,7 +37,7 @@ use crate::types::{Chain, CutEpoch, Generation, GroupId, Position, Sequence, Ter
 pub const SEGMENT_MAGIC: [u8; 8] = *b"QUORLOG\n";
 /// Version of the segment format that this program writes.
 pub const SEGMENT_VERSION: u16 = 1;
-/// Where the two seals stand in the header page.
+/// The offsets of the two seal slots in the header page.
 pub const SEAL_OFFSETS: [usize; 2] = [1024, 1024 + SEAL_BYTES];
 
 /// The page as the hot log writes and reads it.
@@ -46,9 +47,9 @@ pub const HEADER_PAGE: HeaderPage = HeaderPage::standard();
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[repr(u16)]
 pub enum Content {
-    /// A segment of the log: base a multiple of the segment's bytes, payload of exactly that many.
+    /// A log segment. Its base is a multiple of `segment_bytes`, which is also its payload size.
     Segment = 1,
-    /// Bytes that were cut from the log: any aligned base, as many bytes as the file has, possibly damaged.
+    /// A truncated suffix, with any frame-aligned base and any length. It may be corrupt.
     Quarantine = 2,
 }
 
@@ -57,81 +58,54 @@ pub enum Content {
 pub struct SegmentHeader {
     /// What follows the page.
     pub content: Content,
-    /// Whose log.
     pub group: GroupId,
-    /// Generation of the last frame before the base, when the file was begun.
+    /// The generation of the last frame before the base, when the header was written.
     pub generation: Generation,
     /// Payload bytes of a segment in this log: a constant of the group.
     pub segment_bytes: u64,
-    /// What stands before the first frame of the payload; its position is the file's base.
+    /// The predecessor of the first frame. Its position is the file's base.
     pub before: Predecessor,
-    /// Cuts that the log had seen when the file was begun; 0 in a hot segment.
+    /// The truncation epoch when the header was written; 0 in a hot segment.
     pub cut_epoch: CutEpoch,
 }
 
-/// Why a header page is not one that this log can have.
+/// Why a header page is invalid, or does not belong to this log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum HeaderError {
-    /// All zero: prepared, and never used.
+    /// The page is all zeros: the segment was allocated but never used.
     #[error("the header page was never written")]
     Blank,
     /// Fewer bytes than a header page.
     #[error("the file has only {found} bytes, less than a header page")]
-    Short {
-        /// Bytes found.
-        found: usize,
-    },
-    /// Not a file of ours.
+    Short { found: usize },
+    /// The file is not a Quorate log.
     #[error("not a Quorate log: it starts with \"{}\"", magic.escape_ascii())]
     Foreign {
         /// Its first eight bytes.
         magic: [u8; 8],
     },
-    /// Ours, but another version of the format.
+    /// The file has another format version.
     #[error("segment format {found}, this program reads {SEGMENT_VERSION}")]
-    Version {
-        /// As found.
-        found: u16,
-    },
+    Version { found: u16 },
     /// The checksum does not match: torn, or damaged.
     #[error("header checksum {found:#010x}, computed {computed:#010x}")]
-    Checksum {
-        /// As found.
-        found: u32,
-        /// As computed.
-        computed: u32,
-    },
+    Checksum { found: u32, computed: u32 },
     /// The checksum matches and a field is impossible.
     #[error("header field {field} cannot be {value}")]
-    Field {
-        /// Name of the field.
-        field: &'static str,
-        /// Its value.
-        value: u64,
-    },
-    /// Of another group.
+    Field { field: &'static str, value: u64 },
+    /// The file belongs to another group.
     #[error("belongs to group {:016x}, expected group {:016x}", found.0, expected.0)]
-    Group {
-        /// As found.
-        found: GroupId,
-        /// Ours.
-        expected: GroupId,
-    },
-    /// Of a log with segments of another size.
+    Group { found: GroupId, expected: GroupId },
+    /// The file belongs to a log with another segment size.
     #[error("has a segment size of {found} bytes, but group.segment_bytes is {expected}")]
-    SegmentBytes {
-        /// As found.
-        found: u64,
-        /// Ours.
-        expected: u64,
-    },
+    SegmentBytes { found: u64, expected: u64 },
     /// The file has been renamed, or written over another: its base is not the one in its name.
     #[error("the header says base {:016x}, but the file name says {:016x}", found.0, expected.0)]
     Base {
-        /// As found.
+        /// The base in the header.
         found: Position,
-        /// As the name says.
+        /// The base in the file name.
         expected: Position,
     },
 }
@@ -179,10 +153,10 @@ impl SegmentHeader {
         page[..FIELDS_BYTES].copy_from_slice(fields.as_bytes());
     }
 
-    /// Reads a page, whoever's it is.
+    /// Decodes a page without checking which log it belongs to.
     ///
     /// # Errors
-    /// The first rule of [`HeaderError`] that is broken, but for the last three.
+    /// The first [`HeaderError`] that applies, other than `Group`, `SegmentBytes` and `Base`.
     pub fn decode(page: &[u8]) -> Result<Self, HeaderError> {
         let Ok((fields, _)) = Fields::ref_from_prefix(page) else {
             return Err(HeaderError::Short { found: page.len() });
@@ -203,10 +177,10 @@ impl SegmentHeader {
         })
     }
 
-    /// Reads the page of the segment that should stand at `base` of this group's log.
+    /// Decodes a page and checks that it belongs to the segment at `base` of this group's log.
     ///
     /// # Errors
-    /// The first rule of [`HeaderError`] that is broken.
+    /// The first [`HeaderError`] that applies.
     pub fn decode_segment(
         page: &[u8],
         group: GroupId,
@@ -240,10 +214,10 @@ pub(super) fn restore_magic_and_version(page: &mut [u8]) -> bool {
     fields.restored().map(|restored| *fields = restored).is_some()
 }
 
-/// Bytes of the fields in front of the page.
+/// The size of the fields at the start of the page.
 const FIELDS_BYTES: usize = 128;
 
-/// The fields as they lie in the file.
+/// The on-disk layout of the fields.
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 struct Fields {
@@ -306,11 +280,11 @@ impl Fields {
         if self.restored().is_some() {
             return Err(HeaderError::Checksum { found: self.crc.get(), computed });
         }
-        // A torn first write leaves each byte of the magic as it was (zero) or as it should be: not foreign, but torn.
+        // After a torn first write each byte of the magic is zero or correct. Anything else is foreign.
         if self.magic.iter().zip(SEGMENT_MAGIC).any(|(&found, ours)| found != 0 && found != ours) {
             return Err(HeaderError::Foreign { magic: self.magic });
         }
-        // Another version may checksum otherwise, so a whole magic with another version says so first.
+        // Another version may use another checksum, so check the version first if the magic is intact.
         let version = self.version.get();
         if self.magic == SEGMENT_MAGIC && version != SEGMENT_VERSION && version != 0 {
             return Err(HeaderError::Version { found: version });
@@ -385,7 +359,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn names_what_is_wrong() {
+    fn each_invalid_header_gives_its_specific_error() {
         let header = example();
         let page = header.encode();
         let segment = |group, bytes, base| {

@@ -1,18 +1,26 @@
-//! The sync thread's machine: writes what is verified into the durable files, seals it, syncs it, and says so.
+//! The sync thread's state machine: it copies verified frames from the hot tier to the segment
+//! files, syncs them, and reports the durable position.
 //!
-//! One batch is: header pages of segments entered for the first time, the frames' bytes, and the seal (`super::seal`) in the
-//! file where the batch ends; then one sync per file touched, older file first; then the durable position. A report carries
-//! the cut epoch, so that one that crosses a cut on its way makes nothing durable.
+//! A batch writes the headers of newly entered segments, the frames, and a seal (the sync marker,
+//! `super::seal`) in the file where the batch ends. It then syncs each file, oldest first.
 //!
-//! The first batch that ends in a segment, and the first after a start or a cut, is also recorded in the node state before it is
-//! reported: recovery then notices if that segment disappears with its seals.
+//! # Invariants
 //!
-//! What the core must do for this to be right: before it sends [`CoreToSync::Cut`] it stores the new `cut_epoch` and then the
-//! lowered `verified`, both with release ordering, and it leaves every byte above the cut alone until
-//! [`SyncToCore::CutDone`]. The keeper sends [`SegmentOpened`](crate::link::SegmentOpened) before the core's `SegmentReady`.
+//! * A position is reported as durable only after every file of its batch is synced.
+//! * A report carries the cut (truncation) epoch, so one that races with a truncation is ignored.
+//! * The first batch that ends in a segment, and the first after a start or truncation, is also
+//!   recorded in the node state before it is reported. Recovery then notices if that segment
+//!   disappears with its seals.
+//! * A failed write or sync is final: nothing more is written, and the core is notified. Recovery
+//!   then rewrites everything above the last certain position into a new file.
 //!
-//! A failed write or sync is final: nothing is written any more, the core is told, and recovery writes everything above the
-//! last certain position into a new file.
+//! # Requirements on other threads
+//!
+//! * Before the core sends [`CoreToSync::Cut`], it stores the new `cut_epoch` and then the lowered
+//!   `verified`, both with release ordering. It changes no byte above the truncation point until
+//!   [`SyncToCore::CutDone`].
+//! * The segment allocator sends [`SegmentOpened`](crate::link::SegmentOpened) to this thread before
+//!   it sends `SegmentReady` to the core.
 
 #[cfg(test)]
 mod tests;
@@ -38,23 +46,22 @@ use crate::link::{CoreToSync, Shared, SyncLink, SyncToCore, mail};
 use crate::mutants::{Mutant, Mutants};
 use crate::types::{Commit, CutEpoch, Durable, Generation, GroupId, Leadership, Nanos, Position};
 
-/// How the sync thread works.
+/// Settings of the sync thread.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SyncerSettings {
-    /// Whose log.
     pub group: GroupId,
     /// Payload bytes of a segment.
     pub segment_bytes: u64,
-    /// How long bytes are gathered before they are synced. 0 where somebody waits for the disk: the sync that is under way
-    /// does the gathering then.
+    /// How long to collect bytes before a sync (group commit). 0 if acknowledgements wait for the
+    /// disk: bytes then accumulate during the sync in progress.
     pub group_delay_ns: u64,
     /// A batch ends at the frame with which it reaches this many bytes.
     pub batch_bytes_max: u64,
-    /// Silence after which an extra sync makes the last batch certain.
+    /// The idle time after which an extra seal and sync make the last batch certain.
     pub settle_delay_ns: u64,
-    /// How long to wait when the disk is too full to save the bytes of a cut.
+    /// The retry delay when the disk is too full to save a truncated suffix.
     pub full_retry_ns: u64,
-    /// Rules taken out, to prove that this is noticed.
+    /// Planted bugs that tests must detect.
     pub mutants: Mutants,
 }
 
@@ -74,7 +81,7 @@ impl SyncerSettings {
     }
 }
 
-/// Where the sync thread takes over: what recovery left behind, all of it durable and certain.
+/// The state of the log after recovery. All of it is durable and certain.
 #[derive(Clone, Debug)]
 pub struct SyncerStart {
     /// End of the durable log.
@@ -83,11 +90,11 @@ pub struct SyncerStart {
     pub log_start: Position,
     /// Number of the newest seal.
     pub seal_number: u64,
-    /// Cuts so far.
+    /// The current truncation epoch.
     pub epoch: CutEpoch,
-    /// Generation of the first frame, where `terms` does not say.
+    /// The generation of the first frame, used while `terms` is empty.
     pub generation: Generation,
-    /// Starts of terms.
+    /// The term starts in the log, oldest first.
     pub terms: Vec<TermStartAt>,
 }
 
@@ -96,11 +103,10 @@ pub struct SyncerStart {
 pub struct SyncFailure {
     /// What was being done, and to which file.
     pub action: String,
-    /// What the host said.
     pub error: io::Error,
 }
 
-/// The sync thread's machine. It owns the descriptors of the durable files.
+/// The sync thread's state machine. It owns the descriptors of the segment files.
 pub struct Syncer<D: Disk, V> {
     disk: D,
     node_state: Arc<NodeStateStore<D::File>>,
@@ -110,9 +116,9 @@ pub struct Syncer<D: Disk, V> {
     views: VecDeque<(Position, V)>,
     files: VecDeque<(Position, D::File)>,
     log_start: Position,
-    /// End of what the last returned sync covers.
+    /// The end of the last completed sync.
     durable: Predecessor,
-    /// What the newest seal on the disk calls certain.
+    /// The certain position of the newest seal on disk.
     certain: Position,
     seal_number: u64,
     epoch: CutEpoch,
@@ -135,7 +141,7 @@ struct PendingCut {
     retry_at: Nanos,
 }
 
-/// Reports that the core's mailbox had no room for. Latest value each; the order below is the order of sending.
+/// Reports not yet sent because the core's channel was full. Each field keeps the latest value.
 #[derive(Default)]
 struct Outbox {
     durable: Option<SyncToCore>,
@@ -145,15 +151,16 @@ struct Outbox {
 
 /// Frames that are about to be made durable.
 struct Batch {
-    /// Per segment: its base, and the bytes to write. A padding frame's zero body is in the file already.
+    /// `(base, from, to)` of the bytes to write in each segment. The zero body of a padding frame is
+    /// already in the file.
     pieces: Vec<(Position, Position, Position)>,
-    /// Header pages of segments entered.
+    /// The headers of the segments that this batch starts.
     entered: Vec<SegmentHeader>,
     end: Predecessor,
 }
 
 impl<D: Disk, V: SegmentView> Syncer<D, V> {
-    /// Takes over from recovery, with its views of the hot segments in ascending order.
+    /// Continues from recovery's result. `views` are the hot segments in ascending order.
     #[must_use]
     pub fn new(
         disk: D,
@@ -193,14 +200,15 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
         syncer
     }
 
-    /// One turn: at most one batch, one cut, or one settling sync. Returns how much it did; 0 means: nothing until
-    /// [`Syncer::deadline`] or until the core or the keeper does something.
+    /// Performs at most one batch, truncation or settling sync, and returns the amount of work done.
+    /// 0 means idle until [`Syncer::deadline`], or until the core or the segment allocator acts.
     pub fn step(&mut self, now: Nanos) -> usize {
         let mut work = self.outbox.send(&self.link);
         if self.failure.is_some() {
             return work;
         }
-        // Before the keeper's mailbox: a segment that these bytes lie in was announced before they were written.
+        // Read this before the allocator's channel: the segment of every verified byte was announced
+        // before the byte was written.
         let verified = self.verified();
         while let Some(opened) = mail(&self.link.from_keeper) {
             self.add_view(opened.base, opened.view);
@@ -225,7 +233,7 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
         work + self.outbox.send(&self.link)
     }
 
-    /// When [`Syncer::step`] has something to do even if nobody calls.
+    /// When [`Syncer::step`] next has work to do without new input.
     #[must_use]
     pub fn deadline(&self) -> Option<Nanos> {
         if self.failure.is_some() {
@@ -237,7 +245,8 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
         retry.or(gathered).or(self.settle_at)
     }
 
-    /// End of the log if all of it is durable and certain: what a clean mark may say after the core has stopped.
+    /// The end of the log, if all of it is durable and certain. Once the core has stopped, a clean
+    /// mark may record it.
     #[must_use]
     pub fn settled(&self) -> Option<Predecessor> {
         let verified = self.verified()?;
@@ -248,12 +257,12 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
             .then_some(self.durable)
     }
 
-    /// Gathers for this long from now on (see [`SyncerSettings::group_delay_ns`]).
+    /// Changes [`SyncerSettings::group_delay_ns`].
     pub fn set_group_delay_ns(&mut self, group_delay_ns: u64) {
         self.settings.group_delay_ns = group_delay_ns;
     }
 
-    /// Settles after this much silence from now on; 0 to stop in order.
+    /// Changes the settle delay, and makes a pending settle due at once. A clean shutdown passes 0.
     pub fn set_settle_delay_ns(&mut self, settle_delay_ns: u64) {
         self.settings.settle_delay_ns = settle_delay_ns;
         if let Some(settle_at) = &mut self.settle_at {
@@ -261,31 +270,30 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
         }
     }
 
-    /// Whether the core or the keeper has left something to do.
+    /// Whether a message from the core or the segment allocator is waiting.
     #[must_use]
     pub fn has_mail(&self) -> bool {
         !self.link.from_core.is_empty() || !self.link.from_keeper.is_empty()
     }
 
-    /// End of what is durable.
     #[must_use]
     pub fn durable(&self) -> Durable {
         Durable(self.durable.position)
     }
 
-    /// Why it stopped, if it did.
+    /// The failure that stopped the thread, if any.
     #[must_use]
     pub fn failure(&self) -> Option<&SyncFailure> {
         self.failure.as_ref()
     }
 
-    /// A cut waits because the disk is too full to save what it takes away.
+    /// Whether a truncation is postponed, normally because the disk is too full to save the suffix.
     #[must_use]
     pub fn cut_waits_for_space(&self) -> bool {
         self.cut.is_some()
     }
 
-    /// End of the verified log, if the core's words speak of the same epoch as this machine.
+    /// The end of the verified log, or `None` if the core is in another truncation epoch.
     fn verified(&self) -> Option<Position> {
         let words = self.shared.words();
         let before = words.cut_epoch.load(Ordering::Acquire);
@@ -323,7 +331,7 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
         Ok(1)
     }
 
-    /// One batch, at most up to `end`.
+    /// Writes, syncs and reports one batch that ends at or before `end`.
     fn make_durable(&mut self, end: Position) -> Result<(), SyncFailure> {
         let batch = self.gather(end);
         let bytes = batch.end.position.since(self.durable.position);
@@ -346,7 +354,7 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
         Ok(())
     }
 
-    /// Walks the frames up to `end`, or until there are enough bytes.
+    /// Collects the frames up to `end`, or until the batch reaches `batch_bytes_max`.
     fn gather(&mut self, end: Position) -> Batch {
         let segment_bytes = self.settings.segment_bytes;
         let mut batch = Batch { pieces: Vec::new(), entered: Vec::new(), end: self.durable };
@@ -428,7 +436,7 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
         Ok(())
     }
 
-    /// With nothing to write: makes the last batch certain once it has been quiet long enough.
+    /// Makes the last batch certain with one more seal, once the log has been idle long enough.
     fn settle(&mut self, now: Nanos) -> Result<usize, SyncFailure> {
         if self.settle_at.is_none_or(|at| now < at) {
             return Ok(0);
@@ -471,8 +479,8 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
         self.outbox.durable = Some(SyncToCore::Durable { epoch: self.epoch, durable });
     }
 
-    /// Lets go of files that lie wholly below what is durable, but for the one that takes the next seal, and of views that
-    /// lie below what the core holds, too: it may cut the log back and write there again.
+    /// Closes the files below the one that takes the next seal. Drops the views that are durable and
+    /// also below the core's hot base: above it, the core may truncate and write again.
     fn release(&mut self) {
         let segment_bytes = self.settings.segment_bytes;
         let durable = self.durable.position;
@@ -490,7 +498,7 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
     fn cut(&mut self, now: Nanos) -> Result<usize, SyncFailure> {
         let Some(pending) = self.cut.take_if(|cut| now >= cut.retry_at) else { return Ok(0) };
         let (at, end, epoch) = (pending.at, pending.end, pending.epoch);
-        // What stays is made durable first, so that the record of the cut speaks of bytes that are on the disk.
+        // Sync the entries that stay first, so that the truncation record refers to durable bytes.
         while self.durable.position < at.position {
             if !self.holds(at.position) {
                 return Ok(self.postpone(&pending, now));
@@ -511,7 +519,7 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
             commit: Commit(Position(self.shared.words().commit.load(Ordering::Acquire))),
             saves: !self.settings.mutants.has(Mutant::CutUnsaved),
         };
-        // The cut opens and closes descriptors of its own; there must never be two.
+        // The truncation opens the files itself, and a file must never have two descriptors.
         self.files.clear();
         match cut::execute(&self.disk, &self.node_state, &self.views, &request) {
             Ok(()) => {}
@@ -525,7 +533,7 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
         self.gathering_since = None;
         self.settle_at = None;
         self.shared.words().durable.store(self.durable.position.0, Ordering::Release);
-        // This replaces a report of the epoch before that may still be waiting: it is worthless now.
+        // This replaces any unsent report of the previous epoch, which is now obsolete.
         let durable = Durable(at.position);
         self.outbox.durable = Some(SyncToCore::Durable { epoch, durable });
         self.outbox.cut_done = Some(SyncToCore::CutDone { epoch });
@@ -538,12 +546,12 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
         0
     }
 
-    /// Views of everything from what is durable up to `end`.
+    /// Whether there are views of all bytes from the durable position to `end`.
     fn holds(&self, end: Position) -> bool {
         end <= self.room()
     }
 
-    /// End of what this machine has views of.
+    /// The end of the last segment that has a view.
     fn room(&self) -> Position {
         let last = self.views.back();
         last.map_or(self.durable.position, |(base, _)| base.plus(self.settings.segment_bytes))
@@ -555,7 +563,7 @@ impl Outbox {
         let mut sent = 0;
         for report in [&mut self.cut_done, &mut self.durable, &mut self.failed] {
             let Some(message) = *report else { continue };
-            // Full: next time. Nobody there any more: nobody needs to know.
+            // If the channel is full, retry in the next step. If the core has gone, drop the report.
             if link.to_core.is_full() {
                 break;
             }
@@ -597,7 +605,7 @@ fn view_of<V>(views: &VecDeque<(Position, V)>, base: Position) -> Option<&V> {
     views.iter().find(|(known, _)| *known == base).map(|(_, view)| view)
 }
 
-/// The one descriptor of a segment's durable file.
+/// Returns the single descriptor of a segment file, and opens it if necessary.
 fn open<'a, D: Disk>(
     disk: &D,
     files: &'a mut VecDeque<(Position, D::File)>,
@@ -611,7 +619,7 @@ fn open<'a, D: Disk>(
     Ok(&mut files[at].1)
 }
 
-/// What a failure to do `action` to a segment file is called.
+/// Returns a closure that describes an I/O error of `action` on the segment file at `base`.
 pub(super) fn failed(
     action: &'static str,
     base: Position,
@@ -619,7 +627,7 @@ pub(super) fn failed(
     move |error| SyncFailure { action: format!("{action} {}", segment_name(base)), error }
 }
 
-/// Keeps a table of terms up with the frame that follows `before`.
+/// Updates `terms` for the frame that follows `before`.
 pub(super) fn note_term<'a>(
     terms: &mut TermTable,
     generation: Generation,

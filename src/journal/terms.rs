@@ -1,4 +1,10 @@
-//! Where each leadership's frames begin: what two nodes compare to find out where their logs part.
+//! The position at which each leadership starts in the log. Two nodes compare these to find where
+//! their logs diverge, term by term (the optimisation in Raft §5.3).
+//!
+//! # Invariants
+//!
+//! * Both leaderships and positions increase strictly along the table.
+//! * The table holds at most `TERM_STARTS_MAX` entries, and evicts the oldest when it is full.
 
 use std::collections::VecDeque;
 
@@ -10,7 +16,7 @@ use crate::types::{Leadership, Position};
 pub struct TermStartAt {
     /// Generation and term.
     pub leadership: Leadership,
-    /// Where its first frame stands.
+    /// The position of its first frame.
     pub base: Position,
 }
 
@@ -19,21 +25,21 @@ pub struct TermStartAt {
 pub struct TermSpan {
     /// Generation and term.
     pub leadership: Leadership,
-    /// Where they begin.
     pub base: Position,
-    /// Where they end: the next leadership's base, or the end of the log.
+    /// The next leadership's base, or the end of the log.
     pub end: Position,
 }
 
-/// The newest starts of terms in a log, oldest first. Bounded: when it is full the oldest goes.
+/// The most recent term starts in a log, oldest first.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct TermTable {
     starts: VecDeque<TermStartAt>,
-    /// How many, at most.
+    /// The maximum number of entries.
     most: usize,
-    /// There were older ones: they are in the durable files alone, or have left the log.
+    /// Older term starts exist, but are only in the segment files or have been deleted by retention.
     forgot: bool,
-    /// A leader of a newer term has written padding, but its term start, which names the generation, is not here yet.
+    /// The position of a newer term's padding whose term start, which names the generation, has not
+    /// arrived yet.
     unnamed: Option<Position>,
 }
 
@@ -53,25 +59,25 @@ impl TermTable {
         table
     }
 
-    /// Takes note of padding at `position` of a term without a start so far.
+    /// Records padding at `position` that belongs to a term whose start has not arrived yet.
     pub fn pad(&mut self, position: Position) {
         self.unnamed.get_or_insert(position);
     }
 
-    /// Padding whose term is not known by its start yet.
+    /// The position of padding whose term start has not arrived yet.
     #[must_use]
     pub fn unnamed(&self) -> Option<Position> {
         self.unnamed
     }
 
-    /// Takes note of a term start at `position`. One that is not above the last is already known.
+    /// Records a term start at `position`. One that is not above the last entry is ignored as known.
     pub fn push(&mut self, leadership: Leadership, position: Position) {
         let base = self.unnamed.take().unwrap_or(position);
         if self.starts.back().is_some_and(|last| last.base >= base || last.leadership >= leadership)
         {
             return;
         }
-        // The first frame of a log opens its first term.
+        // A complete log has a term start at position 0, so a later first entry implies older ones.
         self.forgot |= self.starts.is_empty() && base > Position(0);
         if self.starts.len() == self.most {
             self.starts.pop_front();
@@ -80,7 +86,7 @@ impl TermTable {
         self.starts.push_back(TermStartAt { leadership, base });
     }
 
-    /// Remembers no more than so many, from now on.
+    /// Limits the table to `most` entries.
     #[cfg(any(test, feature = "sim"))]
     pub fn set_most(&mut self, most: usize) {
         self.most = most.clamp(1, TERM_STARTS_MAX);
@@ -90,22 +96,23 @@ impl TermTable {
         }
     }
 
-    /// From where on it knows all starts of a log that ends at `end`. None: it knows all that there are.
+    /// The position from which the table is complete, in a log that ends at `end`. Returns `None` if
+    /// no term start is missing.
     #[must_use]
     pub fn forgot_below(&self, end: Position) -> Option<Position> {
         let first = self.starts.front().map(|start| start.base);
         self.forgot.then(|| first.or(self.unnamed).unwrap_or(end))
     }
 
-    /// Forgets every start at or above `position`.
+    /// Removes every term start at or above `position`.
     pub fn cut(&mut self, position: Position) {
         let keep = self.starts.partition_point(|start| start.base < position);
         self.starts.truncate(keep);
         self.unnamed = self.unnamed.filter(|&unnamed| unnamed < position);
     }
 
-    /// The newest leadership at or below `leadership` in a log that ends at `end`. None: it has none so old, or has
-    /// forgotten it.
+    /// The newest leadership at or below `leadership` in a log that ends at `end`. Returns `None` if
+    /// there is none, or if it has been evicted.
     #[must_use]
     pub fn latest_at_or_below(&self, leadership: Leadership, end: Position) -> Option<TermSpan> {
         let above = self.starts.partition_point(|start| start.leadership <= leadership);
@@ -121,7 +128,7 @@ impl TermTable {
         self.starts.back().copied()
     }
 
-    /// All of them, oldest first.
+    /// Iterates over the term starts, oldest first.
     pub fn iter(&self) -> impl Iterator<Item = TermStartAt> + '_ {
         self.starts.iter().copied()
     }
@@ -181,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_forgotten_stays_so_when_all_that_is_known_is_cut() {
+    fn eviction_is_remembered_after_every_entry_is_truncated() {
         let mut table = TermTable::new([]);
         table.set_most(2);
         table.push(leadership(1, 1), Position(0));
@@ -191,13 +198,13 @@ mod tests {
         assert_eq!(table.forgot_below(Position(512)), Some(Position(128)));
         table.cut(Position(64));
         assert_eq!(table.forgot_below(Position(64)), Some(Position(64)));
-        // A log that begins above the first frame of all begins with a term that others began.
+        // If the first known term starts above position 0, older terms are missing from the table.
         let start = TermStartAt { leadership: leadership(1, 4), base: Position(4064) };
         assert_eq!(TermTable::new([start]).forgot_below(Position(8192)), Some(Position(4064)));
     }
 
     #[test]
-    fn forgets_the_oldest_when_full_and_never_grows() {
+    fn evicts_the_oldest_when_full_and_never_reallocates() {
         let mut table = TermTable::new([]);
         let capacity = table.starts.capacity();
         for term in 1..=TERM_STARTS_MAX as u32 + 3 {

@@ -1,13 +1,17 @@
-//! The file `node.state`: two copies, each in a block of its own with a checksum.
-//!
-//! An update writes the first copy, syncs, writes the second, syncs, and only then returns. A crash in between leaves the new
-//! state or the one before, neither of which has been acted on beyond what it says; after it returned, either copy may rot
-//! and the other still holds the newest state. Opening completes an update that was cut short. The file is born under
-//! another name with both copies whole, so that a file without a valid copy is always damage.
+//! The file `node.state`: two copies of the node state, each in its own checksummed block.
 //!
 //! A third block holds the log extent ([`Extent`]), which is updated independently of the state.
+//! The control and sync threads share one store and may block on it. The core thread never uses it.
 //!
-//! Control and the sync thread share one store. Both may block; the core never comes here.
+//! # Invariants
+//!
+//! * An update writes and syncs the first copy, then the second, and only then returns. A crash in
+//!   between leaves the old or the new state, and the node has not yet acted on the new one (Raft
+//!   Figure 2). Opening the file completes an interrupted update.
+//! * After an update returns, either copy can be corrupted without losing the newest state.
+//! * The file is created under a temporary name and renamed once both copies are synced, so a file
+//!   without a valid copy always means corruption.
+//! * After a failed write or sync, the store refuses every further write.
 
 use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -27,17 +31,17 @@ use crate::types::{
 
 /// Name of the file in the data directory.
 pub const NODE_STATE_NAME: &str = "node.state";
-/// Its name while it is being born.
+/// The file's temporary name while it is being created.
 const BIRTH_NAME: &str = "node.state.new";
 /// Bytes of each of its two copies.
 pub const NODE_STATE_COPY_BYTES: usize = 4096;
-/// Where the copies stand, and how far apart.
+/// The distance between the two copies in the file.
 const BLOCK_BYTES: usize = NODE_STATE_COPY_BYTES;
 /// First bytes of a copy.
 const MAGIC: [u8; 8] = *b"QUORNODE";
 /// Version of the format that this program writes.
 const VERSION: u16 = 2;
-/// Read too. It did not say where the node is unsure to.
+/// The previous format, which is still read. It has no `unsure_to`.
 const VERSION_BEFORE: u16 = 1;
 
 const PROVISIONAL: u32 = 1;
@@ -52,24 +56,21 @@ const LEFT: u32 = 64;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum NodeStateError {
-    /// The host failed. After a failed write or sync the store refuses everything.
+    /// An I/O error. After a failed write or sync, the store refuses every further write.
     #[error("{NODE_STATE_NAME}: {0}")]
     Io(#[source] io::Error),
-    /// The file is there and neither copy is valid: it was damaged, and what the node promised is unknown.
+    /// The file exists but neither copy is valid, so the node's term and vote are unknown.
     #[error(
         "{NODE_STATE_NAME}: both copies are damaged, so this node's term and vote are unknown; \
          move the data directory aside and let the node rejoin as new"
     )]
     Damaged,
-    /// The file starts like nothing of ours.
+    /// The file does not start with the expected magic.
     #[error("{NODE_STATE_NAME}: not written by Quorate")]
     Foreign,
     /// Another version of the format.
     #[error("{NODE_STATE_NAME}: format {found}, this program reads {VERSION_BEFORE} and {VERSION}")]
-    Version {
-        /// As found.
-        found: u16,
-    },
+    Version { found: u16 },
     /// The state of another group.
     #[error(
         "{NODE_STATE_NAME}: belongs to group {:016x}, but group.id is {:016x}; check \
@@ -77,22 +78,12 @@ pub enum NodeStateError {
         found.0,
         expected.0
     )]
-    Group {
-        /// As found.
-        found: GroupId,
-        /// Ours.
-        expected: GroupId,
-    },
+    Group { found: GroupId, expected: GroupId },
     /// The state of another node.
     #[error(
         "{NODE_STATE_NAME}: belongs to node {found}, but node.id is {expected}; check node.data_dir"
     )]
-    Node {
-        /// As found.
-        found: NodeId,
-        /// Ours.
-        expected: NodeId,
-    },
+    Node { found: NodeId, expected: NodeId },
     /// An earlier write or sync failed.
     #[error("{NODE_STATE_NAME}: an earlier write or sync failed")]
     Poisoned,
@@ -104,7 +95,7 @@ pub enum NodeStateError {
     Refused(#[source] Refused),
 }
 
-/// The one way to read and change the node state.
+/// The only access to the stored node state.
 #[derive(Debug)]
 pub struct NodeStateStore<F> {
     group: GroupId,
@@ -125,7 +116,7 @@ impl<F: DurableFile> NodeStateStore<F> {
     /// Opens the state of this node, if it has one.
     ///
     /// # Errors
-    /// [`NodeStateError`]: the host's, or a file that is damaged or not this node's.
+    /// [`NodeStateError`]: an I/O error, or a file that is corrupt or belongs to another node.
     pub fn open<D: Disk<File = F>>(
         disk: &D,
         group: GroupId,
@@ -154,22 +145,22 @@ impl<F: DurableFile> NodeStateStore<F> {
         Ok(Self { group, node, inner: Mutex::new(inner) })
     }
 
-    /// Whose state it is.
+    /// The group and node that the state belongs to.
     #[must_use]
     pub fn owner(&self) -> (GroupId, NodeId) {
         (self.group, self.node)
     }
 
-    /// The state as it stands on the disk.
+    /// The stored state, or `None` before the first start.
     #[must_use]
     pub fn state(&self) -> Option<NodeState> {
         self.lock().current.as_ref().map(|(_, state)| state.clone())
     }
 
-    /// Writes the state that a start has decided, durably. The only way to write one where there was none.
+    /// Durably writes the state computed at start. Only this method can create the file.
     ///
     /// # Errors
-    /// The host's; the store then refuses everything.
+    /// Any I/O error. The store then refuses every further write.
     pub fn record_start<D: Disk<File = F>>(
         &self,
         disk: &D,
@@ -190,7 +181,7 @@ impl<F: DurableFile> NodeStateStore<F> {
         Ok(())
     }
 
-    /// As [`NodeStateStore::record_start`], with the rule that it is on the disk taken out: only what is planted does this.
+    /// Like [`NodeStateStore::record_start`], but skips the write. Used only by a planted bug.
     pub(in crate::journal) fn assume_start(&self, state: &NodeState) {
         if let Some((_, current)) = &mut self.lock().current {
             current.clone_from(state);
@@ -200,7 +191,7 @@ impl<F: DurableFile> NodeStateStore<F> {
     /// Changes the state; it is on the disk when this returns. A refused change changes nothing.
     ///
     /// # Errors
-    /// The refusal of `change`; the host's, after which the store refuses everything.
+    /// If `change` refuses, or on an I/O error, after which the store refuses every further write.
     pub fn update(
         &self,
         change: impl FnOnce(&mut NodeState) -> Result<(), Refused>,
@@ -234,7 +225,7 @@ impl<F: DurableFile> NodeStateStore<F> {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner<F>> {
-        // A panic while the lock is held leaves the last durable state in place: nothing is half changed in memory.
+        // After a panic under the lock, memory still holds the last durable state, never a partial update.
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -274,7 +265,7 @@ fn write_copies<F: DurableFile>(file: &mut F, state: &NodeState, number: u64) ->
     Ok(())
 }
 
-/// The newest valid copy, its number, and whether the other one is the same.
+/// Returns the newest valid copy, its write number, and whether the other copy matches it.
 fn read<F: DurableFile>(file: &F) -> Result<(NodeState, u64, bool), NodeStateError> {
     let mut blocks = [[0; BLOCK_BYTES]; 2];
     let mut failure = None;
@@ -305,7 +296,7 @@ fn read<F: DurableFile>(file: &F) -> Result<(NodeState, u64, bool), NodeStateErr
     Ok((state, number, both))
 }
 
-/// Reads one copy: the state and the number of the write that made it.
+/// Decodes one copy. Returns the state and the number of the write that stored it.
 ///
 /// # Errors
 /// [`NodeStateError::Foreign`], [`NodeStateError::Version`] or [`NodeStateError::Damaged`].
@@ -328,7 +319,7 @@ pub fn decode_node_state(block: &[u8]) -> Result<(NodeState, u64), NodeStateErro
     Ok((block.state(), block.number.get()))
 }
 
-/// A copy as it lies in the file.
+/// The on-disk layout of one copy.
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 struct Block {
@@ -431,7 +422,7 @@ impl Block {
                 epoch: CutEpoch(self.truncation_epoch.get()),
             }),
             unsure_to: match self.version.get() {
-                VERSION_BEFORE => Position(u64::MAX), // its next start knows where the log ends
+                VERSION_BEFORE => Position(u64::MAX), // the next start lowers it to the tail
                 _ => Position(self.unsure_to.get()),
             },
             mutants: Mutants::NONE,
