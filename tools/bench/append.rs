@@ -1,9 +1,9 @@
-//! What appending a frame costs, beside the least that it could cost.
+//! Measures the cost of appending a frame to the log, against a baseline (*floor*).
 //!
-//! The floor is [`Bare`], in memory of the same kind.
+//! The baseline is [`Bare`], in the same kind of memory.
 //!
-//! Frames are timed in batches, because reading the clock costs more than appending; a sample is the time of one frame in
-//! its batch. Log and floor take turns, each in segments made anew, filled from beginning to end.
+//! Frames are timed in batches, because reading the clock costs more than an append. A sample is the
+//! mean time per frame of one batch. Log and baseline alternate, and each fills fresh segments.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Instant, SystemTime};
@@ -21,31 +21,29 @@ use crate::output::When;
 
 /// Frames that are timed together.
 pub(crate) const BATCH: u32 = 32;
-/// Largest payload that is measured: a batch of them must fit in a segment.
+/// Largest payload to measure. One batch must fit in a segment.
 pub(crate) const PAYLOAD_MAX: usize = 64 * 1024;
-/// Segments that are filled in one turn.
+/// Segments that each measurement fills.
 pub(crate) const SEGMENTS: usize = 2;
-/// Small payloads are cut from this many bytes: in the first cache, as what has just been received is.
+/// Payloads start within this many bytes, so that small ones are in the L1 cache, like data just received.
 const SOURCE_STARTS: usize = 8 * 1024;
-/// Bytes that payloads are cut from.
+/// Size of the buffer that payloads are taken from.
 const SOURCE_BYTES: usize = SOURCE_STARTS + PAYLOAD_MAX;
 /// Bytes populated at once while preparing.
 const POPULATE_BYTES: u64 = 1024 * 1024;
 
-/// What is known about one payload size.
+/// The results for one payload size.
 pub(crate) struct Measured {
-    /// The size.
     pub(crate) payload_bytes: usize,
-    /// Batches of appends, by round.
+    /// Batch times of the log, per round.
     pub(crate) append: Vec<Distribution>,
-    /// Batches of the floor, by round.
+    /// Batch times of the baseline, per round.
     pub(crate) floor: Vec<Distribution>,
-    /// When each round was measured, both together.
+    /// The time span of each round, covering both.
     pub(crate) times: Vec<When>,
 }
 
-/// Measures every size of `payloads` in each of `rounds`, the log and the floor taking turns. When it is stopped, what there is
-/// by then.
+/// Measures log and baseline at every payload size in each round. If stopped, returns the results so far.
 pub(crate) fn measure<T: HotTier>(
     tier: &mut T,
     payloads: &[usize],
@@ -66,7 +64,7 @@ pub(crate) fn measure<T: HotTier>(
                 return if round == 0 { Err(Failure::Interrupted) } else { Ok(all) };
             }
             let (begin, clock) = (SystemTime::now(), Instant::now());
-            // Who goes first changes, so that nobody always finds the caches as the other left them.
+            // Alternate the order, so that neither always inherits the other's cache state.
             for turn in 0..2 {
                 let segments = prepare(tier)?;
                 if (round + turn) % 2 == 0 {
@@ -81,7 +79,7 @@ pub(crate) fn measure<T: HotTier>(
     Ok(all)
 }
 
-/// Fresh segments, populated, mapped, and already without a name: nothing is left behind, however this ends.
+/// Creates, populates and maps fresh segments. They are unlinked at once, so that a crash leaves no files.
 fn prepare<T: HotTier>(tier: &mut T) -> Result<Vec<(Position, T::Memory)>, Failure> {
     let file_bytes = SEGMENT_HEADER_BYTES as u64 + SEGMENT_BYTES_DEFAULT;
     let mut segments = Vec::with_capacity(SEGMENTS);
@@ -99,7 +97,7 @@ fn prepare<T: HotTier>(tier: &mut T) -> Result<Vec<(Position, T::Memory)>, Failu
     Ok(segments)
 }
 
-/// Appends until there is no room.
+/// Appends until the segments are full.
 fn fill_log<M: SegmentMemory>(
     segments: Vec<(Position, M)>,
     source: &Source,
@@ -128,7 +126,7 @@ fn fill_log<M: SegmentMemory>(
     })
 }
 
-/// As a leader does it: claim, write in place, commit.
+/// Appends as a leader does: claim, write in place, commit.
 fn append<M: SegmentMemory>(log: &mut HotLog<M>, payload: &[u8]) -> Result<(), ClaimError> {
     log.claim(payload.len())?.copy_from_slice(payload);
     log.commit(Kind::Command, Term(1), Timestamp(1));
@@ -142,7 +140,7 @@ fn fill_bare<M: SegmentMemory>(
     payload_bytes: usize,
 ) -> Distribution {
     let batch_bytes = u64::from(BATCH) * span((FRAME_HEADER_BYTES + payload_bytes) as u32);
-    // A segment that is full is kept until the end: unmapping it is not part of what is timed, for the log neither.
+    // Keep full segments mapped until the end. Unmapping is not timed for the log either.
     let mut segments = segments.iter_mut();
     let mut current = segments.next();
     let (mut bare, mut offset, mut number) = (Bare::new(), 0, 0);
@@ -177,12 +175,12 @@ impl Distribution {
     }
 }
 
-/// Bytes to append, the same for log and floor.
+/// The payload bytes, the same for log and baseline.
 struct Source(Vec<u8>);
 
 impl Source {
     fn new() -> Self {
-        // Any bytes that differ from place to place: a multiplicative sequence.
+        // Any varying bytes will do; this is a multiplicative hash of the offset.
         let bytes = (0..SOURCE_BYTES as u32).map(|n| (n.wrapping_mul(2_654_435_761) >> 24) as u8);
         Self(bytes.collect())
     }

@@ -1,8 +1,8 @@
-//! The least that appending a frame of this format could cost: header, copy and chained checksum of the same bytes, stored
-//! one frame after the other. `quorate-bench journal` and the bench of the log measure against this one definition.
+//! The baseline for a log append: write the header, copy the payload and compute the chained checksum,
+//! frame after frame. Every benchmark of the log measures against this one definition.
 //!
-//! It is what no log of this format can avoid. What the hot log does above it is finding and clearing the frame's place,
-//! and the order of its stores.
+//! No log of this format can do less. The hot log also finds and clears the frame's space, and orders
+//! its stores.
 
 use quorate::frame::{FrameHeader, Kind, crc, span};
 use quorate::journal::SegmentMemory;
@@ -10,7 +10,7 @@ use quorate::limits::FRAME_HEADER_BYTES;
 use quorate::types::{Chain, Position, Sequence, Term, Timestamp};
 use zerocopy::IntoBytes;
 
-/// Frames that are stored and nothing else. It goes on from segment to segment: position and chain never start again.
+/// A writer that only stores frames. Its position and chain continue across segments.
 pub(crate) struct Bare {
     position: Position,
     sequence: Sequence,
@@ -18,7 +18,6 @@ pub(crate) struct Bare {
 }
 
 impl Bare {
-    /// Nothing stored yet.
     pub(crate) fn new() -> Self {
         Self { position: Position(0), sequence: Sequence(0), chain: Chain(0) }
     }
@@ -47,7 +46,7 @@ impl Bare {
         offset + step
     }
 
-    /// Depends on every byte that was stored, so that no compiler leaves any of it out.
+    /// The running checksum. It depends on every payload, so reading it keeps the work from being optimised out.
     pub(crate) fn chain(&self) -> Chain {
         self.chain
     }

@@ -1,31 +1,31 @@
-//! How far a mean that was seen in a few rounds can be trusted: the bootstrap, studentised, since plain percentiles of ten
-//! rounds promise too much. Pure: the same seed gives the same interval.
+//! Confidence intervals for the mean of a few rounds, by the studentised bootstrap. The plain percentile
+//! bootstrap is too narrow with ten rounds. The same seed gives the same interval.
 
 use quorate::stream::prng::Prng;
 
-/// Times the rounds are drawn anew.
+/// Number of resamples.
 const DRAWS: usize = 4_000;
 
-/// Where a mean lies.
+/// A mean with its confidence interval.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(crate) struct Interval {
-    /// The mean that was seen.
+    /// The sample mean.
     pub(crate) mean: f64,
-    /// It is hardly below this.
+    /// The lower bound.
     pub(crate) low: f64,
-    /// And hardly above this.
+    /// The upper bound.
     pub(crate) high: f64,
 }
 
 impl Interval {
-    /// Of the mean behind these samples; it lies outside in one of `one_of` cases, half of them on either side.
+    /// A two-sided interval that misses the true mean once in `one_of` cases.
     pub(crate) fn of(samples: &[f64], one_of: usize, random: &mut Prng) -> Self {
         let (mean, error) = mean_and_error(samples);
         let mut sample = vec![0.0; samples.len()];
         let draws = (0..DRAWS).filter_map(|_| {
             sample.fill_with(|| samples[random.below(samples.len() as u64) as usize]);
             let (drawn_mean, drawn_error) = mean_and_error(&sample);
-            // All drawn from one round, or all rounds alike: nothing to learn.
+            // Skip a resample without variance: its t statistic is undefined.
             (drawn_error > 0.0).then(|| (drawn_mean - mean) / drawn_error)
         });
         let mut deviations: Vec<_> = draws.collect();
@@ -50,13 +50,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rounds_that_are_all_alike_leave_no_doubt() {
+    fn identical_samples_give_an_interval_of_zero_width() {
         let interval = Interval::of(&[0.25; 10], 20, &mut Prng::new(1));
         assert_eq!(interval, Interval { mean: 0.25, low: 0.25, high: 0.25 });
     }
 
     #[test]
-    fn less_doubt_and_more_noise_make_it_wider() {
+    fn higher_confidence_and_more_noise_widen_the_interval() {
         let width = |samples: &[f64], one_of| {
             let interval = Interval::of(samples, one_of, &mut Prng::new(1));
             assert!(interval.low < interval.mean && interval.mean < interval.high);
@@ -69,10 +69,10 @@ mod tests {
     }
 
     #[test]
-    fn the_mean_lies_outside_as_often_as_it_may() {
+    fn interval_misses_the_mean_at_the_nominal_rate() {
         let outside = (0..400).filter(|seed| {
             let mut random = Prng::new(*seed);
-            // Twelve even draws make nearly a normal one around 6.
+            // The sum of twelve uniform draws is nearly normal, with mean 6.
             let normal = |random: &mut Prng| {
                 (0..12).map(|_| random.below(1 << 20) as f64 / f64::from(1 << 20)).sum::<f64>()
             };

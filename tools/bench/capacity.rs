@@ -31,7 +31,7 @@ use crate::scratch::Scratch;
 use crate::settings::{GroupArgs, TurnArgs, distinct, within};
 use crate::troubles::settings_of;
 
-/// What is told of a case: the key for programs, the heading for people, and digits behind the point.
+/// The reported figures of a case: JSON key, column heading and decimal places.
 const COLUMNS: [(&str, &str, usize); 13] = [
     ("per_second", "commands/s", 0),
     ("megabytes_per_second", "MB/s", 1),
@@ -47,7 +47,7 @@ const COLUMNS: [(&str, &str, usize); 13] = [
     ("floor_per_second", "floor/s", 0),
     ("floor_ratio", "of floor", 2),
 ];
-/// Zeros are written ahead of the bare loop so many at a time, as a node's are.
+/// The disk baseline zero-fills its file in writes of this size, as a node does.
 const PAGE_BYTES: usize = 4096;
 
 type Figures = [Option<f64>; COLUMNS.len()];
@@ -85,7 +85,7 @@ pub(crate) struct CapacityArgs {
     group: GroupArgs,
 }
 
-/// One load, and what came of it in each round.
+/// One load configuration and its results per round.
 struct Case {
     payload: usize,
     sessions: usize,
@@ -198,7 +198,7 @@ impl Case {
         self.active * self.in_flight
     }
 
-    /// One more round, with a group of its own.
+    /// Runs one round on a fresh cluster.
     fn turn(
         &mut self,
         settings: &GroupSettings,
@@ -212,7 +212,7 @@ impl Case {
         let early = if encrypts_first { self.encrypted_rate(settings, plan, stop)? } else { None };
         let mut group = Group::start(settings)?;
         let measured = self.measure(&settings_of(&group, settings.nodes)?, plan, stop);
-        group.check()?; // a node that has ended says more than a client that waits for it
+        group.check()?; // a node's exit explains more than the client's timeout
         let (when, times, [leader, follower]) = measured?;
         let memory = group.uses().into_iter().flatten().map(|uses| uses.memory_bytes).max();
         drop(group);
@@ -274,7 +274,7 @@ impl Case {
         [0, 1].map(|at| median(self.encrypted.iter().flatten().map(|round| round[at]).collect()))
     }
 
-    /// Returns what the leader and a follower spent, too.
+    /// Returns the time span, the latencies, and the costs of the leader and of one follower.
     fn measure(
         &self,
         nodes: &[Settings],
@@ -305,7 +305,7 @@ impl Case {
         rate.map_err(|failure| self.floor_skipped = Some(failure.to_string())).ok()
     }
 
-    /// Commands a second of a loop that only writes the frames of all that are under way, and syncs them.
+    /// Commands per second of a loop that only writes and syncs the frames of all commands in flight.
     fn bare_disk(&self, dir: &Path, plan: &Plan, stop: &AtomicBool) -> Result<f64, Failure> {
         let frame = span((FRAME_HEADER_BYTES + COMMAND_PREFIX_BYTES + self.payload) as u32);
         let frames = (self.under_way() as u64).min(SEGMENT_BYTES_DEFAULT / frame);
@@ -361,11 +361,11 @@ impl Case {
     }
 }
 
-/// What a node has spent.
+/// A node's cumulative CPU time and datagrams sent.
 #[derive(Clone, Copy)]
 struct Spent {
     leads: bool,
-    /// Its core thread on a CPU, in the kernel and looking for work too; None: the host does not say.
+    /// CPU time of the core thread, including kernel time and idle polling; `None` if unavailable.
     core_ns: Option<u64>,
     datagrams: u64,
 }
@@ -383,7 +383,7 @@ impl Spent {
         Some(Self { leads: status["role"] == "leader", core_ns, datagrams })
     }
 
-    /// None: it has another role now.
+    /// The difference from `before`; `None` if the node's role has changed.
     fn since(self, before: Self) -> Option<Self> {
         let core_ns =
             self.core_ns.zip(before.core_ns).and_then(|(now, then)| now.checked_sub(then));
@@ -392,7 +392,7 @@ impl Spent {
     }
 }
 
-/// The CPU's clock as the host names it: virtual machines seldom let cycles be counted.
+/// The CPU frequency from `/proc/cpuinfo`. Virtual machines rarely expose cycle counters.
 fn gigahertz() -> Option<f64> {
     let all = fs::read_to_string("/proc/cpuinfo").ok()?;
     let (_, megahertz) = all.lines().find(|line| line.starts_with("cpu MHz"))?.split_once(':')?;

@@ -1,8 +1,8 @@
-//! Processes that are this program again: started with a hidden subcommand, told what to do in two lines, ended by their id.
+//! Helper processes: this program, started again with a hidden subcommand.
 //!
-//! A child binds its socket and prints the address; the parent answers with one line of addresses. After that its standard
-//! input stays open and silent: its end means that the parent is gone. A child ends with its parent (by the kernel's signal
-//! and by that end of input, whichever works first) and after its lifetime in any case.
+//! A child binds its socket and prints the address. The parent answers with one line of peer addresses,
+//! and then keeps the child's standard input open. A child exits when the parent does, detected by the
+//! parent-death signal or by end of input, and at the latest when its lifetime expires.
 
 use std::ffi::OsString;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -17,7 +17,7 @@ use quorate::io::process::die_with_parent;
 use crate::failure::Failure;
 use crate::waiting::Waiting;
 
-/// How long a child may take to say its address.
+/// How long a child may take to print its address.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What every hidden subcommand is told on its command line.
@@ -37,11 +37,11 @@ pub(crate) struct ChildArgs {
     pub(crate) cpu: Option<usize>,
 }
 
-/// A child that runs. Dropping it ends it.
+/// A running child process, killed on drop.
 pub(crate) struct Running {
     process: Child,
     input: ChildStdin,
-    /// The socket it is bound to.
+    /// The address of its socket.
     pub(crate) address: SocketAddr,
 }
 
@@ -78,7 +78,7 @@ impl Running {
         std::thread::spawn(move || {
             let mut line = String::new();
             let result = BufReader::new(output).read_line(&mut line).map(|_| line);
-            let _ = sender.send(result); // nobody waits any more: too late
+            let _ = sender.send(result); // the parent may have timed out
         });
         let line = receiver
             .recv_timeout(START_TIMEOUT)
@@ -91,7 +91,7 @@ impl Running {
         Ok(running)
     }
 
-    /// Tells it whom it deals with, which starts its work.
+    /// Sends the child its peers' addresses, which starts its work.
     pub(crate) fn tell(&mut self, addresses: &[SocketAddr]) -> Result<(), Failure> {
         let words: Vec<String> = addresses.iter().map(ToString::to_string).collect();
         writeln!(self.input, "{}", words.join(" "))
@@ -101,13 +101,13 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // Both fail only when it has ended already, which is what is wanted.
+        // Both calls fail only if the process has already exited.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
 }
 
-/// The child's side of the two lines: binds nothing itself, says `address`, returns the addresses it is told.
+/// The child's side of the handshake: prints `address`, and returns the peer addresses from the parent.
 pub(crate) fn introduce(args: &ChildArgs, address: SocketAddr) -> Result<Vec<SocketAddr>, Failure> {
     let failed = |what: String| Failure::Child { verb: "child", what };
     die_with_parent(args.parent).map_err(|error| failed(error.to_string()))?;
@@ -130,7 +130,7 @@ pub(crate) fn introduce(args: &ChildArgs, address: SocketAddr) -> Result<Vec<Soc
         })
         .collect::<Result<_, _>>()?;
     std::thread::spawn(|| {
-        // Whatever this returns, and whatever arrives on it, the parent is gone or confused.
+        // End of input, an error or any byte means that the parent is gone or broken.
         let _ = std::io::stdin().read(&mut [0_u8; 1]);
         std::process::exit(0);
     });

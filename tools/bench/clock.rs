@@ -15,7 +15,7 @@ use crate::report::{Validity, heading, row};
 use crate::settings::{cpu_list, seconds};
 use crate::shared_memory::exchange;
 
-/// Readings that are timed together, and how many such batches there are.
+/// Clock reads per timed batch, and the number of batches.
 const BATCH: u32 = 100;
 const BATCHES: usize = 20_000;
 const UNIT: Unit = Unit::NanosecondsOfBatch(BATCH);
@@ -37,7 +37,7 @@ pub(crate) struct ClockArgs {
     json: bool,
 }
 
-/// Runs the subcommand. Returns whether time goes forward from CPU to CPU.
+/// Runs the subcommand. Returns whether the run is valid, which requires a clock that is monotonic across CPUs.
 pub(crate) fn run(args: &ClockArgs, stop: &AtomicBool) -> Result<bool, Failure> {
     let (cpus, time) = (cpu_list(args.cpus.as_deref())?, seconds(args.seconds)?);
     let environment = Environment::read();
@@ -102,7 +102,7 @@ fn cost(read: impl Fn()) -> Distribution {
     distribution
 }
 
-/// The smallest difference above 0 between two readings; as long as a reading takes, where the clock is finer than that.
+/// The smallest non-zero difference between two reads. For a fine clock, this is the cost of one read.
 fn smallest_step_ns(now_ns: impl Fn() -> u64) -> u64 {
     let mut last_ns = now_ns();
     let steps = (0..BATCHES).filter_map(|_| {
@@ -122,22 +122,22 @@ fn let_pass(time: Duration, stop: &AtomicBool) {
     }
 }
 
-/// What the time of another CPU is beside that of this one, as far as a word's way there and back can tell. Pure.
+/// The clock offset of another CPU from this one, estimated from shared-memory round trips.
 #[derive(Clone, Copy, Debug)]
-#[allow(clippy::struct_field_names)] // units stand last
+#[allow(clippy::struct_field_names)] // the suffix is the unit
 struct Agreement {
-    /// The quickest way there and back: the other's time was read within it.
+    /// The shortest round trip. The other CPU read its clock within it.
     quickest_ns: u64,
-    /// How far the other one is ahead if that was in its middle.
+    /// How far the other clock is ahead, assuming that it was read in the middle of that round trip.
     ahead_ns: i64,
-    /// By how much a word came back, or arrived, before it had left.
+    /// The largest backward step seen from one CPU's clock to the other's.
     back_ns: u64,
 }
 
 impl Agreement {
     const NONE: Self = Self { quickest_ns: u64::MAX, ahead_ns: 0, back_ns: 0 };
 
-    /// With a CPU of this machine.
+    /// Measures the offset of `cpu`.
     fn with(cpu: usize) -> Self {
         let mut agreement = Self::NONE;
         exchange(
@@ -161,7 +161,7 @@ impl Agreement {
     }
 }
 
-/// The agreement with one CPU at the beginning and at the end.
+/// The offset of one CPU at the start and at the end of the run.
 struct Drift([Agreement; 2]);
 
 impl From<(Agreement, Agreement)> for Drift {
@@ -175,8 +175,8 @@ impl Drift {
         self.0.iter().map(|agreement| agreement.back_ns).max().unwrap_or(0)
     }
 
-    /// How far ahead it is, give or take how much, and by how much more than before. Nothing if the two threads hardly ever
-    /// ran at the same time.
+    /// The offset, its error bound and its drift, in nanoseconds. `None` if a measurement got no
+    /// sample, because the two threads rarely ran at the same time.
     fn known(&self) -> Option<(i64, u64, i64)> {
         let [before, after] = &self.0;
         let known = before.quickest_ns.max(after.quickest_ns) < u64::MAX;
@@ -212,7 +212,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_quickest_way_says_how_far_the_other_is_ahead() {
+    fn offset_comes_from_the_shortest_round_trip() {
         let mut agreement = Agreement::NONE;
         agreement.saw(1_000, 1_900, 2_000);
         agreement.saw(3_000, 3_070, 3_100);

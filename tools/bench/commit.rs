@@ -1,4 +1,4 @@
-//! A group of nodes as a subject: from a client's command to its reply, which comes after the commit.
+//! A cluster as a benchmark subject: the time from a client's command to its reply, after the commit.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
@@ -18,18 +18,18 @@ use crate::stages::{Calls, Stages};
 use crate::strangers::Strangers;
 use crate::subject::{Sent, Subject};
 
-/// How long a group may take to let a client in.
+/// How long a cluster may take to open a session.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
-/// Commands that are due at once, at most: the client puts them into as few datagrams as they fit in.
+/// Most due commands to send together. The client packs them into as few datagrams as possible.
 const TOGETHER: u32 = 64;
-/// How often it is looked whether its nodes still run, while waiting for that.
+/// How often to check that the nodes still run, while waiting for the session.
 const CHECK_EVERY: Duration = Duration::from_millis(50);
 
-/// The group, founded anew for each round.
+/// A cluster that is created afresh for each round.
 pub(crate) struct Commit {
     settings: GroupSettings,
     payload: Vec<u8>,
-    /// Strangers send it so many datagrams a second; 0: nobody does.
+    /// Foreign datagrams per second to send to the cluster; 0 for none.
     strangers: u64,
     /// The client uses shared memory instead of UDP.
     shared_memory: bool,
@@ -37,37 +37,37 @@ pub(crate) struct Commit {
 }
 
 struct Round {
-    /// For their `Drop`, before the group's.
+    /// Held for its `Drop`, which runs before the cluster's.
     #[allow(dead_code)]
     strangers: Option<Strangers>,
     client: Client<UdpNetwork>,
-    /// What to add to a number to have the client's; known with the first command.
+    /// The client sequence minus the send number. Set by the first command.
     offset: Option<u64>,
     calls: Calls,
-    /// For its `Drop`, after the client's.
+    /// Declared last, so that the client is dropped first.
     group: Group,
 }
 
 impl Commit {
-    /// What it is called in reports.
+    /// The series name in reports.
     pub(crate) const NAME: &str = "commit";
-    /// And while strangers send to it.
+    /// The series name under foreign traffic.
     pub(crate) const BESET: &str = "beset";
-    /// And with a shared-memory client.
+    /// The series name with a shared-memory client.
     pub(crate) const LOCAL: &str = "shm_commit";
 
-    /// Commands of `payload_bytes` to the echo service.
+    /// A subject that sends commands of `payload_bytes` to the echo service.
     pub(crate) fn new(settings: GroupSettings, payload_bytes: usize) -> Self {
         let payload = (0..payload_bytes).map(|n| (n % 251) as u8).collect();
         Self { settings, payload, strangers: 0, shared_memory: false, round: None }
     }
 
-    /// The same while strangers send the group so many datagrams a second.
+    /// Adds foreign traffic of `strangers` datagrams per second.
     pub(crate) fn beset(self, strangers: u64) -> Self {
         Self { strangers, ..self }
     }
 
-    /// The same with a client that uses shared memory.
+    /// Makes the client use shared memory.
     pub(crate) fn local(self) -> Self {
         Self { shared_memory: true, ..self }
     }
@@ -196,7 +196,7 @@ impl Round {
     }
 }
 
-/// The client's number of a command that was applied.
+/// The client sequence, if the answer is for an applied command.
 fn number(answer: &Answer<'_>) -> Option<u64> {
     match (answer.request, answer.outcome) {
         (Request::Command(sequence), Outcome::Applied) => Some(sequence.0),
@@ -204,7 +204,7 @@ fn number(answer: &Answer<'_>) -> Option<u64> {
     }
 }
 
-/// A UDP client that looks for the group when it is polled.
+/// Creates a UDP client, which connects as it is polled.
 pub(crate) fn connect(settings: &Settings) -> Result<Client<UdpNetwork>, Failure> {
     let members: Vec<_> = settings.members.iter().map(|member| (member.id, member.data)).collect();
     let bind = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
@@ -213,7 +213,7 @@ pub(crate) fn connect(settings: &Settings) -> Result<Client<UdpNetwork>, Failure
         .map_err(|error| failed(error.to_string()))?;
     let guard = ConnectOptions::of(settings, "quorate-bench").guard();
     network.set_guard(guard.map_err(|error| failed(error.to_string()))?);
-    // All clients of the group are made on this thread: the time tells them apart.
+    // All clients are created on this thread, so the current time gives each a different seed.
     let mut client = ClientSettings::new(settings.group.id, addresses, HostClock.now().0);
     client.in_flight_max = UNANSWERED_MAX;
     "quorate-bench".clone_into(&mut client.name);

@@ -17,15 +17,15 @@ use crate::failure::Failure;
 use crate::report::Validity;
 use crate::run_file::{LONGEST, RUN_FILE, Rounds, Run};
 
-/// Fewer pairs of rounds say nothing.
+/// Fewest pairs of rounds for a verdict.
 const PAIRS_MIN: usize = 10;
-/// Of so many comparisons of the same thing, one may report a difference.
+/// The false-positive rate: one in this many comparisons of identical runs may report a difference.
 const ONE_OF: usize = 20;
-/// Differences that matter to nobody, as a logarithm: about 1 %.
+/// The smallest difference to report, as the logarithm of a ratio: about 1 %.
 const MATTERS: f64 = 0.01;
-/// What of the environment is the machine.
+/// The environment keys that identify the machine.
 const MACHINE: [&str; 6] = ["build", "clock_source", "cores", "cpu", "governor", "kernel"];
-/// Any one would do; this one makes the same files give the same answer.
+/// An arbitrary fixed seed, so that the same files give the same result.
 const SEED: u64 = 1;
 
 #[derive(Clone, Debug, clap::Args)]
@@ -43,7 +43,7 @@ pub(crate) struct CompareArgs {
     json: bool,
 }
 
-/// Runs the subcommand. Returns whether nothing has become slower, as far as that may be believed.
+/// Runs the subcommand. Returns whether all runs are valid and nothing is significantly slower.
 pub(crate) fn run(args: &CompareArgs) -> Result<bool, Failure> {
     let mut validity = Validity::default();
     let [before, after] = [&args.before, &args.after].map(|dir| Side::read(dir, &mut validity));
@@ -94,9 +94,9 @@ pub(crate) fn run(args: &CompareArgs) -> Result<bool, Failure> {
 /// One side of the comparison.
 #[derive(Default)]
 struct Side {
-    /// All its rounds, by name, in the order they ran.
+    /// All rounds, by series name, in the order in which they ran.
     rounds: BTreeMap<String, Rounds>,
-    /// How and where they were measured: the values that its runs have of each setting.
+    /// For each setting and machine property, the values that occur in this side's runs.
     settings: BTreeMap<String, BTreeSet<String>>,
 }
 
@@ -130,13 +130,13 @@ impl Side {
         let count = rounds.begin_s.len();
         all.begin_s.append(&mut rounds.begin_s);
         for (key, values) in &mut all.ns {
-            // What a run does not know, it does not know of any of its rounds.
+            // If this run lacks a percentile, pad it with `None` for each of its rounds.
             let more = rounds.ns.remove(key).unwrap_or_else(|| vec![None; count]);
             values.extend(more);
         }
     }
 
-    /// What was not the same for all runs of both sides, with the values of one side and the other.
+    /// The settings that are not the same in all runs of both sides, with each side's values.
     fn differing<'a>(&'a self, other: &'a Self) -> BTreeMap<&'a str, String> {
         let keys = self.settings.keys().chain(other.settings.keys());
         let differing = keys.filter_map(|key| {
@@ -151,7 +151,7 @@ impl Side {
         differing.collect()
     }
 
-    /// First and last beginning of a round.
+    /// Start times of the first and the last round.
     fn span(&self) -> (f64, f64) {
         let begins = self.rounds.values().flat_map(|rounds| &rounds.begin_s);
         begins.fold((f64::MAX, f64::MIN), |(first, last), begin| {
@@ -165,7 +165,7 @@ impl Side {
     }
 }
 
-/// The run in `dir`, or those in its folders.
+/// The run file in `dir`, or else those in its subdirectories.
 fn run_files(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
     let own = dir.join(RUN_FILE);
     if own.exists() {
@@ -186,29 +186,30 @@ const SAME: &str = "no difference";
 const SLOWER: &str = "slower";
 const FASTER: &str = "faster";
 
-/// One percentile of one thing that both sides measured.
+/// One percentile of one series that both sides measured.
 struct Pairs {
     name: String,
-    /// A floor beside what the runs are about.
+    /// A baseline, which shows whether the machine changed.
     is_control: bool,
-    /// How many nanoseconds make one of the unit that its name tells.
+    /// Nanoseconds per display unit.
     unit_ns: f64,
     /// Before and after, in nanoseconds.
     ns: Vec<(f64, f64)>,
 }
 
-/// The same, judged.
+/// The comparison result for one `Pairs`.
 struct Row {
     name: String,
     is_control: bool,
-    /// Medians of the rounds, in the unit of the name.
+    /// Medians over the rounds, in the display unit.
     before: f64,
     after: f64,
-    /// Of the logarithms of the ratios.
+    /// Confidence interval of the mean log ratio.
     difference: Interval,
 }
 
-/// Pure: the same sides give the same rows. What is measured and what is a floor share the doubt, each among themselves.
+/// Compares the sides deterministically. The Bonferroni correction is applied separately to the
+/// measured series and to the baselines.
 fn compare(before: &Side, after: &Side) -> Vec<Row> {
     let all = in_common(before, after);
     let mut random = Prng::new(SEED);
@@ -229,7 +230,7 @@ fn compare(before: &Side, after: &Side) -> Vec<Row> {
     all.iter().map(judge).collect()
 }
 
-/// All percentiles that both have in enough rounds.
+/// All percentiles that both sides have in enough rounds.
 fn in_common(before: &Side, after: &Side) -> Vec<Pairs> {
     let only_floors = before.rounds.values().all(|rounds| rounds.is_floor);
     let mut all = Vec::new();
@@ -241,7 +242,7 @@ fn in_common(before: &Side, after: &Side) -> Vec<Pairs> {
             (ns.len() >= PAIRS_MIN).then_some((key, ns))
         });
         let mut known: Vec<_> = known.collect();
-        // The longest duration is an accident of the round, unless it is all there is, as of an outage.
+        // The maximum is too noisy to compare, unless it is the only figure, as for outages.
         if known.len() > 1 {
             known.retain(|(key, _)| *key != LONGEST);
         }
@@ -309,8 +310,8 @@ mod tests {
 
     use super::*;
 
-    /// Ten rounds of each side in turn, as a shared machine gives them: it is slow at times, for both, and each round is off by
-    /// some per cent, its tail by more. `slower` is what the second side takes for the same.
+    /// Simulates ten interleaved rounds on a shared machine. Some rounds are slow for both sides, and
+    /// each has a few percent of noise, more in the tail. The second side takes `slower` times as long.
     fn sides(seed: u64, slower: f64) -> [Side; 2] {
         let random = &mut Prng::new(seed);
         let mut sides = [Side::default(), Side::default()];
@@ -347,7 +348,7 @@ mod tests {
         (0..12).map(|_| random.below(1 << 20) as f64 / f64::from(1 << 20)).sum::<f64>() - 6.0
     }
 
-    /// Of so many comparisons, how many find something slower, and how many something faster.
+    /// How many of the comparisons report something slower, and how many something faster.
     fn found(slower: f64, comparisons: u64) -> [usize; 2] {
         let mut found = [0; 2];
         for seed in 0..comparisons {
@@ -361,13 +362,13 @@ mod tests {
     }
 
     #[test]
-    fn runs_of_the_same_thing_are_silent_nineteen_times_of_twenty() {
+    fn false_positive_rate_is_at_most_one_in_twenty() {
         let [slower, faster] = found(1.0, 200);
         assert!(slower + faster <= 10, "{slower} and {faster} of 200");
     }
 
     #[test]
-    fn a_quarter_more_is_found_and_a_quarter_less_is_no_harm() {
+    fn clear_slowdowns_and_speedups_are_detected() {
         let [slower, faster] = found(1.25, 60);
         assert!(slower >= 57 && faster == 0, "{slower} and {faster} of 60");
         let [slower, faster] = found(0.8, 60);
@@ -400,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn of_outages_there_is_only_the_longest() {
+    fn outages_are_compared_by_their_maximum() {
         let ns = || {
             BTreeMap::from([
                 ("p50".to_owned(), vec![None; 10]),
@@ -423,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_that_differ_between_or_within_the_sides_are_told() {
+    fn differing_settings_are_reported() {
         let side = |all: &[(&str, &str)]| {
             let mut side = Side::default();
             for (key, value) in all {
@@ -444,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn rounds_that_ran_one_side_after_the_other_are_told() {
+    fn runs_that_were_not_interleaved_are_detected() {
         let [before, mut after] = sides(1, 1.0);
         assert!(before.overlaps(&after) && after.overlaps(&before));
         for rounds in after.rounds.values_mut() {

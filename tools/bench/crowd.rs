@@ -1,4 +1,4 @@
-//! Many clients of one group on one thread, which take turns at keeping so many commands under way.
+//! A closed-loop load generator: many clients on one thread, which take turns at being active.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,11 +16,12 @@ use crate::failure::Failure;
 
 /// Sessions that saturate a cluster when each has the most commands in flight.
 pub(crate) const SATURATING: usize = 4;
-/// So many look for the group at once.
+/// Most clients that connect at the same time.
 const OPENING_MAX: usize = 64;
-/// How long the group may take to let them in, ns.
+/// How long the cluster may take to open their sessions, in nanoseconds.
 const OPEN_NS: u64 = 30 * Nanos::SECOND;
-/// A client whose turn is over is polled once more so much later, ns: then it says that it has its answers.
+/// Delay before a client that has become inactive is polled once more, so that it acknowledges its
+/// replies. In nanoseconds.
 const SETTLE_NS: u64 = 100 * Nanos::MICROSECOND;
 
 struct Member {
@@ -35,16 +36,16 @@ pub(crate) struct Crowd {
     all: Vec<Member>,
     /// What every client sends, and expects back.
     pub(crate) command: Vec<u8>,
-    /// Whose turn it is, and how many commands each of them keeps under way.
+    /// The active clients, and how many commands each keeps in flight.
     active: Vec<usize>,
     each: usize,
-    /// The others, in the order of their turns; and since when some of them owe a word.
+    /// The inactive clients in rotation order, and those awaiting their last poll, with its due time.
     waiting: VecDeque<usize>,
     settling: VecDeque<(usize, Nanos)>,
 }
 
 impl Crowd {
-    /// `sessions` clients that are let in, `active` of which at a time send `each` commands of `payload` bytes.
+    /// Opens `sessions` clients. At any time, `active` of them keep `each` commands of `payload` bytes in flight.
     pub(crate) fn open(
         settings: &Settings,
         (sessions, active, each): (usize, usize, usize),
@@ -65,7 +66,7 @@ impl Crowd {
                 if now >= until {
                     return Err(failed(format!("only {first} of {sessions} sessions were opened")));
                 }
-                // Those who are in say that they live.
+                // Also poll the connected clients when due, so that they send keep-alives.
                 let is_due = |client: &Client<_>| {
                     client.state() != ClientState::Open || now >= client.deadline()
                 };
@@ -80,7 +81,7 @@ impl Crowd {
         Ok(Self { all, command, active, each, waiting, settling: VecDeque::new() })
     }
 
-    /// Sends for so long. Returns how long each command took that was answered meanwhile.
+    /// Sends for `ns` nanoseconds. Returns the latencies of the commands answered in that time.
     pub(crate) fn send_for(&mut self, ns: u64, stop: &AtomicBool) -> Result<Distribution, Failure> {
         let (mut times, until) = (Distribution::new(), HostClock.now().plus(ns));
         while HostClock.now() < until && !stop.load(Ordering::Relaxed) {

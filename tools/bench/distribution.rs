@@ -1,13 +1,13 @@
-//! How long things took: a histogram of three significant digits, and only as many percentiles as it can answer for.
+//! Latency histograms with three significant digits. A percentile is reported only with enough samples.
 
 use hdrhistogram::Histogram;
 use serde_json::{Map, Value, json};
 
-/// Longest duration told apart, in nanoseconds; longer ones count as this long.
+/// Longest duration that is tracked, in nanoseconds. Longer ones are clamped to it.
 const LONGEST_NS: u64 = 60_000_000_000;
 
-/// The percentiles of every report, with the fewest samples that support each: ten beyond it, because fewer say how
-/// unlucky one run was and not how the system behaves.
+/// The reported percentiles. Each needs ten samples beyond it: with fewer, it would show the luck of
+/// one run and not the behaviour of the system.
 pub(crate) const PERCENTILES: [Percentile; 4] = [
     Percentile { key: "p50", quantile: 0.5, samples_min: 20 },
     Percentile { key: "p90", quantile: 0.9, samples_min: 100 },
@@ -15,10 +15,10 @@ pub(crate) const PERCENTILES: [Percentile; 4] = [
     Percentile { key: "p99_9", quantile: 0.999, samples_min: 10_000 },
 ];
 
-/// Steps in which a decade of durations is told apart where only a picture is wanted; step 0 begins at 1 ns.
+/// Logarithmic buckets (*steps*) per decade, for charts. Step 0 starts at 1 ns.
 pub(crate) const STEPS: u32 = 8;
 
-/// Where a step begins, ns.
+/// The lower bound of a step, in nanoseconds.
 pub(crate) fn step_ns(step: u32) -> f64 {
     10_f64.powf(f64::from(step) / f64::from(STEPS))
 }
@@ -33,8 +33,8 @@ pub(crate) struct Percentile {
     pub(crate) samples_min: u64,
 }
 
-/// Median over the rounds of `subject`'s percentile divided by `base`'s in the same round. Where the samples of single
-/// rounds do not support it, of all rounds together; nothing where those do not either.
+/// The median over rounds of `subject`'s percentile divided by `base`'s. If no single round has enough
+/// samples, uses the merged rounds; `None` if those are too few as well.
 pub(crate) fn ratio(
     subject: &[&Distribution],
     base: &[&Distribution],
@@ -49,7 +49,7 @@ pub(crate) fn ratio(
         .or_else(|| of(&Distribution::merged(subject), &Distribution::merged(base)))
 }
 
-/// The middle one, or the mean of the two in the middle.
+/// The median; `None` if there are no values.
 pub(crate) fn median(mut values: Vec<f64>) -> Option<f64> {
     values.sort_by(f64::total_cmp);
     let upper = *values.get(values.len() / 2)?;
@@ -57,34 +57,32 @@ pub(crate) fn median(mut values: Vec<f64>) -> Option<f64> {
     Some(f64::midpoint(lower, upper))
 }
 
-/// The unit of a report; recorded is always in nanoseconds.
+/// The display unit. Durations are always recorded in nanoseconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Unit {
     /// Whole nanoseconds.
     Nanoseconds,
-    /// Nanoseconds of one out of this many that were timed together, with two digits behind the point.
+    /// Nanoseconds per item, where each sample timed a batch of this many. Two decimal places in JSON.
     NanosecondsOfBatch(u32),
-    /// Microseconds with three digits behind the point.
+    /// Three decimal places in JSON.
     Microseconds,
-    /// Milliseconds with one digit behind the point.
+    /// One decimal place.
     Milliseconds,
 }
 
-/// Durations of one kind.
+/// A histogram of durations.
 #[derive(Clone)]
 pub(crate) struct Distribution {
     histogram: Histogram<u64>,
 }
 
 impl Distribution {
-    /// None yet.
     pub(crate) fn new() -> Self {
         let histogram = Histogram::new_with_bounds(1, LONGEST_NS, 3)
             .expect("constant bounds that the histogram accepts");
         Self { histogram }
     }
 
-    /// One more.
     pub(crate) fn record_ns(&mut self, duration_ns: u64) {
         self.histogram.saturating_record(duration_ns);
     }
@@ -94,12 +92,11 @@ impl Distribution {
         self.histogram.saturating_record_n(duration_ns, count);
     }
 
-    /// All of the other's too.
+    /// Adds all samples of `other`.
     pub(crate) fn merge(&mut self, other: &Self) {
         self.histogram.add(&other.histogram).expect("all distributions have the same bounds");
     }
 
-    /// All of them together.
     pub(crate) fn merged(all: &[&Self]) -> Self {
         let mut merged = Self::new();
         for one in all {
@@ -108,17 +105,16 @@ impl Distribution {
         merged
     }
 
-    /// For the formats that others read, in recorded units.
+    /// The underlying histogram, in nanoseconds, for export.
     pub(crate) const fn histogram(&self) -> &Histogram<u64> {
         &self.histogram
     }
 
-    /// How many.
     pub(crate) fn count(&self) -> u64 {
         self.histogram.len()
     }
 
-    /// For a picture: how many there are in which step of [`STEPS`], those without any left out.
+    /// The sample count of each non-empty step (see [`STEPS`]), for charts.
     pub(crate) fn spread(&self) -> Vec<(u32, u64)> {
         let (mut steps, mut step): (Vec<(u32, u64)>, _) = (Vec::new(), 0);
         for bucket in self.histogram.iter_recorded() {
@@ -133,18 +129,18 @@ impl Distribution {
         steps
     }
 
-    /// How many lasted at least this long, to three digits.
+    /// Number of samples of at least this duration, at the histogram's precision.
     pub(crate) fn count_from(&self, duration_ns: u64) -> u64 {
         self.histogram.count_between(duration_ns, LONGEST_NS)
     }
 
-    /// The duration that this share of the samples does not exceed; nothing while there are too few samples to say.
+    /// The duration at a percentile; `None` if there are too few samples.
     pub(crate) fn at_ns(&self, percentile: &Percentile) -> Option<u64> {
         (self.count() >= percentile.samples_min)
             .then(|| self.histogram.value_at_quantile(percentile.quantile))
     }
 
-    /// The longest, if there is any.
+    /// The maximum; `None` if there are no samples.
     pub(crate) fn max_ns(&self) -> Option<u64> {
         (self.count() > 0).then(|| self.histogram.max())
     }
@@ -171,7 +167,7 @@ impl Unit {
         }
     }
 
-    /// How many recorded nanoseconds make one of it.
+    /// Recorded nanoseconds per unit.
     pub(crate) fn recorded(self) -> f64 {
         match self {
             Self::Nanoseconds => 1.0,
@@ -287,7 +283,7 @@ mod tests {
             };
             medians.iter().map(one).collect()
         };
-        // The machine is three times slower in the last round: the ratio does not notice.
+        // The machine is three times slower in the last round, which does not affect the ratio.
         let (base, subject) = (rounds(&[1_000, 1_000, 3_000]), rounds(&[2_000, 1_500, 6_000]));
         let (base, subject): (Vec<_>, Vec<_>) = (base.iter().collect(), subject.iter().collect());
         let p50 = ratio(&subject, &base, &PERCENTILES[0]).expect("enough samples");

@@ -33,7 +33,7 @@ pub(crate) fn run(args: &DoctorArgs) -> bool {
     findings == 0
 }
 
-/// One line; below it what is wanted and, if it is known to be otherwise, why and how to get there.
+/// One line per check. Unless it is good, the wanted value follows, and for a finding the effect and fix.
 fn to_text(check: &HostCheck) -> String {
     let rows = [("wanted", &*check.wanted), ("effect", check.effect), ("fix", &check.fix)];
     let shown = match check.verdict {

@@ -1,11 +1,11 @@
-//! Where a figure was measured: what a reader needs to judge it, as far as the host tells.
+//! Describes the host of a run, so that a reader can judge its figures.
 
 use std::fs;
 
 use quorate::runtime::doctor::host::{CpuWatch, Disturbance, cpu_model, is_virtual};
 use serde_json::{Value, json};
 
-/// What the host is, read once at the start.
+/// Facts about the host, read once at the start.
 pub(crate) struct Environment {
     kernel: String,
     cpu_model: Option<String>,
@@ -17,13 +17,12 @@ pub(crate) struct Environment {
     cpus: CpuWatch,
 }
 
-/// Code that was not optimised measures itself.
+/// Whether this build is unoptimised, which makes its figures meaningless.
 pub(crate) fn is_debug_build() -> bool {
     env!("QUORATE_OPT_LEVEL") == "0"
 }
 
 impl Environment {
-    /// Reads it.
     pub(crate) fn read() -> Self {
         let cpuinfo = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
         let first_cpu = "/sys/devices/system/cpu/cpu0/cpufreq/scaling_governor";
@@ -41,12 +40,12 @@ impl Environment {
         }
     }
 
-    /// Who else had the CPUs since [`Environment::read`]. What this process started must have ended by now.
+    /// CPU time lost to the hypervisor and to other processes since [`Environment::read`]. All child
+    /// processes must have exited.
     pub(crate) fn disturbance(&self) -> Option<Disturbance> {
         self.cpus.disturbance()
     }
 
-    /// For a report.
     pub(crate) fn to_json(&self) -> Value {
         json!({
             "version": env!("CARGO_PKG_VERSION"),
@@ -66,7 +65,7 @@ impl Environment {
         })
     }
 
-    /// One line for people.
+    /// A one-line summary.
     pub(crate) fn to_text(&self) -> String {
         let cpu = self.cpu_model.as_deref().unwrap_or("unknown CPU");
         let kind = if self.is_virtual { "virtual" } else { "physical" };

@@ -30,11 +30,11 @@ use crate::troubles::{Kind, Trouble, Troublemaker, settings_of};
 use crate::watched::{Commands, Counts, Watch, send};
 
 const UNIT: Unit = Unit::Milliseconds;
-/// How often it is looked whether the other process has ended.
+/// How often to check whether the child process has exited.
 const LOOK_EVERY: Duration = Duration::from_millis(10);
-/// How bytes travel where ways are cut.
+/// The transport that network faults require.
 const UNICAST: &str = "unicast";
-/// Syncs of the disk that are timed before.
+/// Number of disk syncs that are timed before the run.
 const SYNCS: u8 = 100;
 
 #[derive(Clone, Debug, clap::Args)]
@@ -126,9 +126,9 @@ pub(crate) fn run(args: &FailoverArgs, stop: &AtomicBool) -> Result<bool, Failur
     Ok(validity.is_valid())
 }
 
-/// Where ways between nodes are to be cut, the run is another process's, in a network namespace beside those of the nodes:
-/// this machine's own network is left alone. Returns whether it is valid; nothing, where the run is this one's: of that, what
-/// is not possible is left out by name.
+/// For network faults, reruns this command in a child process inside a network namespace, so that the
+/// host's own network is untouched. Returns whether that run was valid, or `None` if this process
+/// must do the run. If namespaces cannot be created, network faults are skipped with a message.
 fn among_hosts(args: &mut FailoverArgs, stop: &AtomicBool) -> Result<Option<bool>, Failure> {
     if args.hosts.is_some() {
         UNICAST.clone_into(&mut args.transport);
@@ -214,7 +214,7 @@ impl FailoverArgs {
     }
 }
 
-/// How long the disk takes to make a small write durable: votes and terms wait for it, several times in a row.
+/// Times small synced writes. An election waits for several in a row, to persist terms and votes.
 fn measure_sync(settings: &GroupSettings) -> Result<Distribution, Failure> {
     let scratch = Scratch::new(&settings.dir)?;
     let file =
@@ -229,13 +229,13 @@ fn measure_sync(settings: &GroupSettings) -> Result<Distribution, Failure> {
     Ok(distribution)
 }
 
-/// What became of a run.
+/// The results of a run.
 struct Measured {
     troubles: Vec<Trouble>,
     counts: Counts,
 }
 
-/// Troubles the group in every way, in every round. When it is stopped, what there is by then.
+/// Injects each kind of fault in each round. If stopped, returns the results so far.
 fn measure(
     args: &FailoverArgs,
     settings: &GroupSettings,
@@ -248,7 +248,7 @@ fn measure(
     let commands = Commands { rate: args.rate, bytes: args.payload };
     let watch = &Watch::default();
     thread::scope(|scope| {
-        // Nodes end with the thread that started them: so the client has the other one.
+        // Nodes die with the thread that started them, so the client gets the spawned thread.
         let client = scope.spawn(move || send(options, commands, watch, stop, &mut |_, _| {}));
         let client_ended = || client.is_finished();
         let mut maker = Troublemaker::new(group, &nodes, watch, stop, &client_ended);
@@ -257,13 +257,13 @@ fn measure(
         watch.end();
         let sent = client.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         match (sent, made) {
-            // Ctrl-C reaches the nodes, too: whatever anybody says then, that is why.
+            // Ctrl-C also reaches the nodes, so any error after it is only a consequence.
             _ if stop.load(Ordering::Relaxed) && troubles.is_empty() => Err(Failure::Interrupted),
             (sent, _) if stop.load(Ordering::Relaxed) => {
                 Ok(Measured { troubles, counts: sent.unwrap_or_default() })
             }
             (Ok(counts), Ok(())) => Ok(Measured { troubles, counts }),
-            // It ended because the service did not do what was sent: that is the result.
+            // The client stopped because commands were lost or duplicated: that is the result.
             (Ok(counts), Err(_)) if counts.wrong.is_some() => Ok(Measured { troubles, counts }),
             (Err(failure), _) | (_, Err(failure)) => Err(failure),
         }
@@ -296,7 +296,7 @@ fn by_kind(args: &FailoverArgs, troubles: &[Trouble]) -> Outages {
     args.kinds.iter().copied().map(of).collect()
 }
 
-/// For the files of the run: each outage is a round.
+/// The series for the run's files. Each outage is one round.
 fn recorded<'a>(
     args: &FailoverArgs,
     each: &'a [Distribution],
@@ -323,7 +323,7 @@ fn of_kind(outages: &Outages, kind: Kind) -> Option<Distribution> {
     outages.iter().find(|(of, _)| *of == kind).map(|(_, each)| distribution(each))
 }
 
-/// How many times shorter a hand-over is than a failover, at the median.
+/// The median outage after a kill, divided by the median outage of a leadership transfer.
 fn kill_to_transfer(outages: &Outages) -> Option<f64> {
     let [p50, ..] = &PERCENTILES;
     let [kill, transfer] =

@@ -22,9 +22,9 @@ use crate::settings::{TurnArgs, distinct, within};
 use crate::stream_end::{BUFFER_BYTES, End};
 use crate::waiting::Waiting;
 
-/// Frames are made and judged so many bytes at a time: what the host takes in one call.
+/// Frames are built and verified in batches of this size, which fits one send call.
 const BATCH_BYTES: usize = 60 * 1024;
-/// Bytes that the other end has not said to have, at most.
+/// Most unacknowledged bytes.
 const UNDER_WAY_BYTES: usize = BUFFER_BYTES / 4;
 
 #[derive(Clone, Debug, clap::Args)]
@@ -88,13 +88,13 @@ pub(crate) fn run(args: &FloodArgs, stop: &AtomicBool) -> Result<bool, Failure> 
     Ok(validity.is_valid())
 }
 
-/// What the two ends of a turn share.
+/// State that sender and receiver share during one round.
 struct Flood {
-    /// Of a frame, and from one to the next.
+    /// Length of a frame, and its span including padding.
     length: u32,
     span: usize,
     wait: Waiting,
-    /// Frames that have come, in order, and chain.
+    /// Frames that the receiver has verified.
     judged: AtomicU64,
     over: AtomicBool,
 }
@@ -105,7 +105,7 @@ impl Flood {
         Self { length, span: span(length) as usize, wait, judged: 0.into(), over: false.into() }
     }
 
-    /// Messages a second at the far end. None: it was stopped before anything counted.
+    /// Runs one round. Returns the messages verified per second; `None` if stopped during the warm-up.
     fn turn(
         &self,
         [near, far]: [End; 2],

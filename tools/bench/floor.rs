@@ -1,11 +1,11 @@
-//! The floors of a round trip, with nothing of Quorate in them: bare processes that forward datagrams.
+//! The round-trip baselines (*floors*): processes that only forward datagrams, with no Quorate code.
 //!
-//! * **raw UDP**: two processes, connected sockets, one datagram there and back.
-//! * **bare quorum skeleton**: client -> leader -> every follower -> leader -> client, the leader answering as soon as it
-//!   and the answering followers are a majority. For three nodes that is the first follower's answer. No log, no checksum,
-//!   no repair: whatever a commit costs above this is ours.
+//! * **Raw UDP**: two processes with connected sockets echo one datagram.
+//! * **Skeleton**, the forwarding-only quorum: client -> leader -> every follower -> leader -> client.
+//!   The leader replies once it and the responding followers are a majority. There is no log,
+//!   checksum or retransmission, so any commit latency above this is Quorate's overhead.
 //!
-//! Plain `recvfrom` and `sendto` in all of them.
+//! Both use plain `recvfrom` and `sendto`.
 
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
@@ -15,33 +15,33 @@ use crate::failure::Failure;
 use crate::subject::{Sent, Subject};
 use crate::waiting::{Waiter, Waiting};
 
-/// Hidden subcommand: sends every datagram back where it came from, on a connected socket if told one address.
+/// Hidden subcommand: echoes every datagram. It connects its socket if it is given exactly one address.
 pub(crate) const ECHO: &str = "bench-echo";
 /// Hidden subcommand: the skeleton's leader.
 pub(crate) const FORWARD: &str = "bench-forward";
 
-/// Bytes of a datagram that carry the number.
+/// Bytes at the start of a datagram that hold the send number.
 pub(crate) const NUMBER_BYTES: usize = 8;
-/// Receive buffer asked for; the host may give less.
+/// The receive buffer size to request. The kernel may grant less.
 const RECEIVE_BUFFER_BYTES: usize = 4 * 1024 * 1024;
 /// Largest datagram of UDP over IPv4.
 const DATAGRAM_BYTES: usize = 65_507;
-/// Numbers whose answers are counted at once: far more than are ever unanswered.
+/// Size of the table of acknowledgement counts; far more than the sends in flight.
 const NUMBERS: usize = 8192;
 
-/// Where the processes of a subject run: round robin over these CPUs, or anywhere when there are none.
+/// The CPUs for a subject's processes, assigned round robin. Empty means no pinning.
 pub(crate) type Cpus = Vec<usize>;
 
-/// What both floors are made with.
+/// Settings of both baselines.
 #[derive(Clone, Debug)]
 pub(crate) struct FloorSettings {
     /// Bytes of a datagram.
     pub(crate) datagram_bytes: usize,
-    /// How all processes wait, the one that measures included.
+    /// The wait strategy of all processes, including the client.
     pub(crate) wait: Waiting,
     /// CPUs of the processes: the client's first.
     pub(crate) cpus: Cpus,
-    /// Processes end by themselves after this.
+    /// Seconds after which the child processes exit by themselves.
     pub(crate) lifetime_s: u64,
 }
 
@@ -52,21 +52,21 @@ impl FloorSettings {
     }
 }
 
-/// Either floor, as the client sees it.
+/// The client side of either baseline.
 pub(crate) struct Floor {
     name: &'static str,
     settings: FloorSettings,
-    /// Nodes of the skeleton; none: raw UDP.
+    /// Nodes of the skeleton; `None` for raw UDP.
     nodes: Option<usize>,
     round: Option<Round>,
 }
 
 struct Round {
     socket: UdpSocket,
-    /// Whom to send to; none: the socket is connected.
+    /// The destination; `None` if the socket is connected.
     to: Option<SocketAddr>,
     bytes: Vec<u8>,
-    /// For their `Drop`, which ends them.
+    /// Held for their `Drop`, which kills them.
     _children: Vec<Running>,
 }
 
@@ -145,7 +145,7 @@ impl Subject for Floor {
     }
 
     fn idle(&mut self) {
-        // The one that measures never parks: the time of the next send would be missed by the host's timer slack.
+        // The client never blocks: timer slack would make it miss the next send time.
         match self.settings.wait {
             Waiting::Spin => std::hint::spin_loop(),
             Waiting::Yield | Waiting::YieldPoll => std::thread::yield_now(),
@@ -164,7 +164,7 @@ pub(crate) fn run_echo(args: &ChildArgs) -> Result<(), Failure> {
     if let [peer] = told[..] {
         socket.connect(peer).map_err(Failure::host("connecting a socket"))?;
         return serve(args, &socket, |bytes, _| {
-            let _ = socket.send(bytes); // what the host drops is a lost reply, which the client counts
+            let _ = socket.send(bytes); // the client counts a failed send as a lost reply
         });
     }
     serve(args, &socket, |bytes, from| {
@@ -172,7 +172,7 @@ pub(crate) fn run_echo(args: &ChildArgs) -> Result<(), Failure> {
     })
 }
 
-/// The process of [`FORWARD`]: told the client's address, then the followers'.
+/// The process of [`FORWARD`]. It is given the client's address, then the followers'.
 pub(crate) fn run_forward(args: &ChildArgs) -> Result<(), Failure> {
     let socket = bind()?;
     let told = introduce(args, local_address(&socket)?)?;
@@ -183,7 +183,7 @@ pub(crate) fn run_forward(args: &ChildArgs) -> Result<(), Failure> {
     let mut answers = Answers::new(followers.len());
     serve(args, &socket, |bytes, from| {
         let Some(number) = number_of(bytes) else { return };
-        // Drops of the host are lost replies, which the client counts.
+        // The client counts a failed send as a lost reply.
         if from == client {
             for follower in followers {
                 let _ = socket.send_to(bytes, follower);
@@ -207,12 +207,12 @@ impl Answers {
     fn new(followers: usize) -> Self {
         Self { needed: followers.div_ceil(2), counts: vec![(u64::MAX, 0); NUMBERS] }
     }
-    /// A send went out; whether it is answered already.
+    /// Starts counting for a send. Returns whether the leader alone is a majority.
     fn asked(&mut self, number: u64) -> bool {
         self.counts[number as usize % NUMBERS] = (number, 0);
         self.needed == 0
     }
-    /// A follower answered; whether that made the majority.
+    /// Counts a follower's answer. Returns whether it completes the majority.
     fn answered(&mut self, number: u64) -> bool {
         let (of, count) = &mut self.counts[number as usize % NUMBERS];
         if *of != number {
@@ -223,7 +223,7 @@ impl Answers {
     }
 }
 
-/// Receives for ever, or until the process is ended.
+/// Receives until an error occurs or the process is killed.
 fn serve(
     args: &ChildArgs,
     socket: &UdpSocket,
@@ -245,7 +245,7 @@ fn serve(
     }
 }
 
-/// A non-blocking socket on loopback and a port that is free.
+/// Binds a non-blocking socket to a free loopback port.
 fn bind() -> Result<UdpSocket, Failure> {
     let socket =
         UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).map_err(Failure::host("binding a socket"))?;
@@ -260,7 +260,7 @@ fn local_address(socket: &UdpSocket) -> Result<SocketAddr, Failure> {
     socket.local_addr().map_err(Failure::host("reading a socket's address"))
 }
 
-/// Nothing there, no room, a signal, or the echo of a peer that is not up yet or has just gone.
+/// Whether an error is transient: would-block, a signal, or a peer that has not started or has just exited.
 fn is_passing(error: &std::io::Error) -> bool {
     matches!(
         error.kind(),
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_to_what_was_not_asked_or_is_long_past_are_dropped() {
+    fn unknown_and_stale_answers_are_dropped() {
         let mut answers = Answers::new(2);
         assert!(!answers.answered(5));
         answers.asked(5);

@@ -1,4 +1,4 @@
-//! A group of nodes as processes: founded with `quorate init`, one `quorate node` each, in folders that are gone afterwards.
+//! A cluster of real processes in temporary directories: `quorate init`, then one `quorate node` each.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -19,12 +19,12 @@ use crate::load::UNANSWERED_MAX;
 use crate::scratch::Scratch;
 use crate::uses::Uses;
 
-/// Hidden subcommand: becomes another program, which then ends with its parent.
+/// Hidden subcommand: sets the parent-death signal and CPU affinity, then executes another program.
 pub(crate) const BECOME: &str = "bench-become";
 
-/// Variables that would change the configuration of the nodes behind our back.
+/// Environment variables with this prefix would change the nodes' configuration, so they are removed.
 const VARIABLE_PREFIX: &str = "QUORATE_";
-/// Last bytes of a node's talk that are shown when it has ended.
+/// Bytes from the end of a node's output to show when it exits.
 const TALK_BYTES: usize = 2_000;
 
 /// What [`BECOME`] is told.
@@ -41,56 +41,55 @@ pub(crate) struct BecomeArgs {
     command: Vec<OsString>,
 }
 
-/// What a group is founded with.
+/// Settings of a benchmark cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct GroupSettings {
     /// The `quorate` program.
     pub(crate) program: PathBuf,
-    /// The program that runs the nodes, if it is another.
+    /// The program that runs the nodes, if it is not `program`.
     pub(crate) node_program: Option<PathBuf>,
-    /// Folder in which data folders are made.
+    /// Parent directory of the temporary data directories.
     pub(crate) dir: PathBuf,
-    /// Nodes.
     pub(crate) nodes: usize,
-    /// Network namespaces for the nodes; none: all on loopback.
+    /// Network namespaces for the nodes; with `None`, all use loopback.
     pub(crate) hosts: Option<Hosts>,
     /// `unicast`, `multicast` or `auto`.
     pub(crate) transport: String,
     /// Datagrams are encrypted.
     pub(crate) encrypt: bool,
-    /// Rung of the leader and of the followers.
+    /// Durability levels of the leader and of the followers.
     pub(crate) durability: [String; 2],
-    /// What a core does when there is nothing to do.
+    /// The idle strategy of the core threads.
     pub(crate) idle: String,
     /// CPUs that nodes may use.
     pub(crate) allowed: Cpus,
-    /// CPUs of the cores, round robin, the first one being the client's; empty: anywhere.
+    /// CPUs for the core threads, assigned round robin after the client's. Empty means no pinning.
     pub(crate) cpus: Cpus,
-    /// More settings, by their keys.
+    /// Extra configuration keys and their values.
     pub(crate) also: Vec<(&'static str, String)>,
     /// Settings with a value for each node.
     pub(crate) each: Vec<(&'static str, Vec<String>)>,
 }
 
-/// A group that runs. Dropping it ends its nodes and removes its folders.
+/// A running cluster. Dropping it kills its nodes and removes its directories.
 pub(crate) struct Group {
     settings: GroupSettings,
     nodes: Vec<Node>,
     data: Scratch,
-    /// For its `Drop`, after that of the nodes.
+    /// Held for its `Drop`, which runs after the nodes are killed.
     _hot: Option<Scratch>,
 }
 
 struct Node {
     process: Child,
-    /// It was killed: that it has ended is no failure.
+    /// Killed on purpose, so its exit is not a failure.
     killed: bool,
     arguments: Vec<OsString>,
     talk: PathBuf,
 }
 
 impl Group {
-    /// Founds a group and starts its nodes.
+    /// Initialises a cluster and starts its nodes.
     pub(crate) fn start(settings: &GroupSettings) -> Result<Self, Failure> {
         let data = Scratch::new(&settings.dir)?;
         let memory = Path::new(MEMORY_DIRECTORY);
@@ -143,7 +142,7 @@ impl Group {
             .fold(file, |layers, (key, values)| layers.set(key, &values[number]))
     }
 
-    /// What each node that shares it shows of single entries.
+    /// The sampled per-entry stage timestamps of each node whose shared page can be read.
     pub(crate) fn stages(&self) -> Vec<Vec<EntryStages>> {
         let page = |number| {
             let tier = told_tier(&self.data.path().join(format!("node-{number}"))).ok()?;
@@ -153,7 +152,7 @@ impl Group {
         (0..self.nodes.len()).filter_map(page).collect()
     }
 
-    /// What a power switch does to a process.
+    /// Kills a node with SIGKILL and waits for it.
     pub(crate) fn kill(&mut self, number: usize) -> Result<(), Failure> {
         let node = &mut self.nodes[number];
         node.killed = true;
@@ -170,7 +169,7 @@ impl Group {
         Ok(())
     }
 
-    /// What each node that runs has of the host.
+    /// Each node's resource usage; `None` for a node that is not running.
     pub(crate) fn uses(&self) -> Vec<Option<Uses>> {
         let of = |(number, node): (usize, &Node)| {
             Uses::read(node.process.id(), &self.data.path().join(format!("node-{number}")))
@@ -189,7 +188,7 @@ impl Group {
         Err(Failure::Child { verb: "kill", what: format!("signal {signal}: {status}") })
     }
 
-    /// Says which node has ended, and what it said last, if one has.
+    /// Fails if a node has exited unexpectedly. The error includes the end of its output.
     pub(crate) fn check(&mut self) -> Result<(), Failure> {
         for (number, node) in self.nodes.iter_mut().enumerate().filter(|(_, node)| !node.killed) {
             let status = node.process.try_wait().map_err(Failure::host("waiting for a node"))?;
@@ -215,7 +214,7 @@ impl Node {
         let again = file.try_clone().map_err(Failure::host("creating a file"))?;
         let this = std::env::current_exe().map_err(Failure::host("finding this program"))?;
         let mut command = match &settings.hosts {
-            // It becomes the program, too: the process stays the same.
+            // `ip netns exec` also executes the program in place, so the process id stays the same.
             Some(hosts) => {
                 let mut command = Command::new("ip");
                 command.args(["netns", "exec", &hosts.name(number)]).arg(this);
@@ -241,13 +240,13 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // Both fail only when it has ended already, which is what is wanted.
+        // Both calls fail only if the process has already exited.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
 }
 
-/// The `quorate` program that lies beside this one.
+/// The `quorate` program in the same directory as this one.
 pub(crate) fn program_beside() -> Result<PathBuf, Failure> {
     let this = std::env::current_exe().map_err(Failure::host("finding this program"))?;
     let program = this.with_file_name("quorate");
@@ -258,7 +257,7 @@ pub(crate) fn program_beside() -> Result<PathBuf, Failure> {
     Err(Failure::Usage(text))
 }
 
-/// The process of [`BECOME`]. Returns only when it could not.
+/// The process of [`BECOME`]. Returns only on failure.
 pub(crate) fn run_become(args: &BecomeArgs) -> Failure {
     let [program, arguments @ ..] = &args.command[..] else {
         return Failure::Usage("no program to execute".to_owned());
@@ -271,7 +270,7 @@ pub(crate) fn run_become(args: &BecomeArgs) -> Failure {
     {
         return Failure::Host { what: "setting the CPU affinity", error };
     }
-    // The kernel's promise to end this process with its parent outlives the change of program.
+    // The parent-death signal survives `exec`.
     let error = Command::new(program).args(arguments).exec();
     Failure::Host { what: "executing the program", error }
 }

@@ -1,7 +1,8 @@
-//! The machine's hiccups while something is measured: on each of its CPUs a thread sleeps a little, again and again, and
-//! notes how late it wakes. What held it up (the hypervisor, another process, the kernel) held up what is measured as well.
+//! Measures host stalls (*hiccups*) during a run. On each CPU a thread sleeps repeatedly and records how
+//! late it wakes. Whatever delayed it (the hypervisor, another process, the kernel) also delayed the
+//! benchmark.
 //!
-//! It sleeps, and seldom looks, because a thread that spins would be such a hiccup itself.
+//! The threads sleep because a spinning thread would itself cause stalls.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,17 +13,16 @@ use quorate::io::cpu::pin_thread;
 
 use crate::distribution::Distribution;
 
-/// One sleep.
 const SLEEP: Duration = Duration::from_millis(5);
 
-/// Threads that watch. They end when this is dropped.
+/// The monitoring threads. They stop when this is dropped.
 pub(crate) struct Hiccups {
     stop: Arc<AtomicBool>,
     threads: Vec<JoinHandle<Distribution>>,
 }
 
 impl Hiccups {
-    /// Watches these CPUs; if there are none, wherever the scheduler puts it.
+    /// Starts one thread per CPU, or one unpinned thread if `cpus` is empty.
     pub(crate) fn watch(cpus: &[usize]) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let place = |cpu: Option<usize>| {
@@ -36,7 +36,7 @@ impl Hiccups {
         Self { stop, threads }
     }
 
-    /// Ends the watch: how late the threads woke, all of them together.
+    /// Stops the threads, and returns their merged wake-up delays.
     pub(crate) fn end(mut self) -> Distribution {
         self.stop.store(true, Ordering::Relaxed);
         let threads = std::mem::take(&mut self.threads).into_iter();
@@ -53,10 +53,10 @@ impl Drop for Hiccups {
 }
 
 fn watch(cpu: Option<usize>, stop: &AtomicBool) -> Distribution {
-    // Not granted: then anywhere, which tells of the machine all the same.
+    // If pinning fails, an unpinned thread still shows the host's stalls.
     let _ = cpu.map(pin_thread);
     let mut lateness = Lateness { shortest_ns: u64::MAX, late: Distribution::new() };
-    // Once at least: on a busy machine a short round may be over before this thread has begun.
+    // Sample at least once: on a busy machine a short round may end before this thread starts.
     loop {
         let begin = Instant::now();
         std::thread::sleep(SLEEP);
@@ -67,7 +67,7 @@ fn watch(cpu: Option<usize>, stop: &AtomicBool) -> Distribution {
     }
 }
 
-/// How late a sleeper wakes: later than in its shortest sleep so far, since the host rounds every sleep up. Pure.
+/// Wake-up delays, relative to the shortest sleep so far, because the host rounds every sleep up.
 struct Lateness {
     shortest_ns: u64,
     late: Distribution,

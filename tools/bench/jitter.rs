@@ -14,9 +14,9 @@ use crate::report::{Validity, heading, row};
 use crate::settings::{cpu_list, seconds};
 
 const UNIT: Unit = Unit::Microseconds;
-/// Shorter ones are the reading of the clock itself, or a cache line that was not there.
+/// Shortest gap that counts as a stall. Shorter ones are the clock read itself or a cache miss.
 const SHORTEST_NS: u64 = 1_000;
-/// The classes of the histogram: gaps of at least this long, with their names.
+/// The reported thresholds, with their labels.
 const CLASSES: [(&str, u64); 5] = [
     ("1 us", 1_000),
     ("10 us", 10_000),
@@ -24,9 +24,9 @@ const CLASSES: [(&str, u64); 5] = [
     ("1 ms", 1_000_000),
     ("10 ms", 10_000_000),
 ];
-/// Gaps that are told one by one, the longest ones.
+/// How many of the longest stalls are listed individually.
 const TOLD: usize = 5;
-/// Readings of the clock between two looks at whether it is over.
+/// Clock reads between checks for the end of the run.
 const READINGS: u32 = 10_000;
 
 #[derive(Clone, Debug, clap::Args)]
@@ -46,7 +46,7 @@ pub(crate) struct JitterArgs {
     json: bool,
 }
 
-/// Runs the subcommand. Returns whether it watched to the end.
+/// Runs the subcommand. Returns whether it ran to the end.
 pub(crate) fn run(args: &JitterArgs, stop: &AtomicBool) -> Result<bool, Failure> {
     let (cpus, time) = (cpu_list(args.cpus.as_deref())?, seconds(args.seconds)?);
     let environment = Environment::read();
@@ -85,7 +85,7 @@ pub(crate) fn run(args: &JitterArgs, stop: &AtomicBool) -> Result<bool, Failure>
     Ok(validity.is_valid())
 }
 
-/// Looks at the clock, and at nothing else, until the time is over.
+/// Reads the clock in a loop on `cpu` for `time`.
 fn watch(cpu: usize, time: Duration, stop: &AtomicBool) -> Result<Gaps, Failure> {
     pin_thread(cpu).map_err(Failure::Refused)?;
     let mut gaps = Gaps::new(HostClock.now().0);
@@ -95,14 +95,14 @@ fn watch(cpu: usize, time: Duration, stop: &AtomicBool) -> Result<Gaps, Failure>
     Ok(gaps)
 }
 
-/// What a thread that always looks at the clock did not see. Pure.
+/// The gaps between consecutive clock reads of one thread.
 struct Gaps {
     start_ns: u64,
     last_ns: u64,
     lengths: Distribution,
-    /// All of them together.
+    /// Total time stalled.
     sum_ns: u64,
-    /// How long, and when after the start: the longest first.
+    /// The longest gaps in descending order: length, and start time relative to `start_ns`.
     longest: Vec<(u64, u64)>,
 }
 
@@ -112,7 +112,7 @@ impl Gaps {
         Self { start_ns: now_ns, last_ns: now_ns, lengths, sum_ns: 0, longest: Vec::new() }
     }
 
-    /// One more reading of the clock.
+    /// Records a clock read.
     fn saw(&mut self, now_ns: u64) {
         let gap_ns = now_ns.saturating_sub(self.last_ns);
         if gap_ns >= SHORTEST_NS {

@@ -18,7 +18,7 @@ use crate::scratch::Scratch;
 use crate::settings::{distinct, within};
 
 const UNIT: Unit = Unit::NanosecondsOfBatch(BATCH);
-/// The payload size whose distributions stand at the top of the report, if it was measured.
+/// The payload size whose results also appear at the top level of the JSON report, if it was measured.
 const PAYLOAD_OF_REPORT: usize = 64;
 
 #[derive(Clone, Debug, clap::Args)]
@@ -90,7 +90,7 @@ fn check(args: &JournalArgs) -> Result<(), Failure> {
         .try_for_each(|bytes| within("--payloads", *bytes as u64, 0, PAYLOAD_MAX as u64))
 }
 
-/// One CPU, so that the thread does not move in between.
+/// Pins the thread to one CPU, so that it does not migrate during the run.
 fn place(wanted: Option<usize>) -> Result<usize, Failure> {
     let allowed = allowed_cpus();
     let cpu = match wanted {
@@ -146,13 +146,13 @@ impl Measured {
         let floor: Vec<_> = self.floor.iter().collect();
         PERCENTILES.iter().map(|of| (of.key, ratio(&append, &floor, of))).collect()
     }
-    /// The lowest median of any round, of appends and of the floor: what the code costs while it has its core to itself.
+    /// The lowest median of any round, for the log and the baseline: their cost on an undisturbed CPU.
     fn quickest_ns(&self) -> [Option<u64>; 2] {
         let [median, ..] = &PERCENTILES;
         [&self.append, &self.floor]
             .map(|rounds| rounds.iter().filter_map(|round| round.at_ns(median)).min())
     }
-    /// For the files of the run.
+    /// The series for the run's files.
     fn recorded(&self) -> [Recorded<'_>; 2] {
         let both = [("append", &self.append, false), ("floor", &self.floor, true)];
         both.map(|(name, rounds, is_floor)| {

@@ -1,38 +1,37 @@
-//! The accounts of one round: what was sent when, what came back, how long it took. Pure: the time is given.
+//! Bookkeeping for one round: sends, replies and latencies. The caller passes in the time.
 
 use std::collections::VecDeque;
 
 use crate::distribution::Distribution;
 use crate::schedule::Schedule;
 
-/// An unanswered send is lost after this.
+/// A send without a reply counts as lost after this time.
 pub(crate) const REPLY_TIMEOUT_NS: u64 = 1_000_000_000;
-/// Sends without an answer at once, at most: as many as a session may have, and few enough that the receive buffers of
-/// the floors hold them all.
+/// Most sends in flight. A session allows this many, and the baselines' receive buffers hold them all.
 pub(crate) const UNANSWERED_MAX: usize = 256;
 
-/// What a round came to.
+/// The results of a round.
 #[derive(Clone)]
 pub(crate) struct Outcome {
-    /// From the intended time to the answer: what a caller would see.
+    /// Response time: from the intended send time to the reply, as a caller would see it.
     pub(crate) response: Distribution,
-    /// From the actual send to the answer: what the system itself took.
+    /// Service time: from the actual send to the reply.
     pub(crate) service: Distribution,
     /// Sends after the warm-up.
     pub(crate) sent: u64,
-    /// Answers to those.
+    /// Replies to those sends.
     pub(crate) answered: u64,
-    /// Sends, warm-up included, that were not taken or not answered in time.
+    /// Sends, including the warm-up, that were not accepted or not answered in time.
     pub(crate) lost: u64,
-    /// Answers to nothing that was waiting: second ones, or late ones.
+    /// Duplicate, late or unknown replies.
     pub(crate) unexpected: u64,
-    /// Times the system said "not now" to a send, which was then tried again.
+    /// Send attempts that were refused by back pressure and retried.
     pub(crate) refused: u64,
     /// From the end of the warm-up to the last send, in nanoseconds.
     pub(crate) sending_ns: u64,
 }
 
-/// One round under way. Sends are numbered from 0.
+/// A round in progress. Sends are numbered from 0.
 pub(crate) struct Load {
     schedule: Schedule,
     /// Samples intended before this are not counted.
@@ -53,7 +52,7 @@ struct Flight {
 }
 
 impl Load {
-    /// A round that sends as `schedule` says and counts what is intended at `warm_until_ns` or later.
+    /// A round that follows `schedule`, and measures the sends intended at or after `warm_until_ns`.
     pub(crate) fn new(schedule: Schedule, warm_until_ns: u64) -> Self {
         let outcome = Outcome {
             response: Distribution::new(),
@@ -87,7 +86,7 @@ impl Load {
         self.waiting.map(|_| self.first + self.flights.len() as u64)
     }
 
-    /// The number from [`Load::next`] is on its way since `sent_ns`.
+    /// Records that the number from [`Load::next`] was sent at `sent_ns`.
     pub(crate) fn sent(&mut self, sent_ns: u64) {
         let intended_ns = self.waiting.take().expect("`next` gave a number");
         self.unanswered += 1;
@@ -98,12 +97,12 @@ impl Load {
         }
     }
 
-    /// The system did not take it: it stays due, with its intended time.
+    /// Records a refused send. It stays due, and keeps its intended time.
     pub(crate) fn refused(&mut self) {
         self.outcome.refused += 1;
     }
 
-    /// An answer.
+    /// Records the reply to send `number`.
     pub(crate) fn answered(&mut self, number: u64, now_ns: u64) {
         let flight = number
             .checked_sub(self.first)
@@ -123,7 +122,7 @@ impl Load {
         self.forget_answered();
     }
 
-    /// Gives up what has waited too long, for an answer or for being taken. Cheap; call it when idle.
+    /// Counts sends as lost that have waited too long for a reply or for acceptance. It is cheap.
     pub(crate) fn expire(&mut self, now_ns: u64) {
         if self.waiting.is_some() && self.schedule.is_past(now_ns) {
             self.waiting = None;
@@ -140,12 +139,11 @@ impl Load {
         }
     }
 
-    /// Whether everything has been sent and is answered or given up.
+    /// Whether the schedule has ended and every send is answered or lost.
     pub(crate) fn is_over(&self, now_ns: u64) -> bool {
         self.unanswered == 0 && self.waiting.is_none() && self.schedule.is_over(now_ns)
     }
 
-    /// The result.
     pub(crate) fn finish(self) -> Outcome {
         self.outcome
     }
@@ -190,7 +188,7 @@ mod tests {
 
     #[test]
     fn a_system_that_stalls_is_charged_for_every_send_it_held_up() {
-        // 100 sends, 1 ms apart; the system takes the first and then nothing for 100 ms, then answers at once.
+        // 100 sends, 1 ms apart. The system accepts nothing for 100 ms, then answers all at once.
         let mut load = open(1_000, 100 * MS, 0);
         assert_eq!(load.next(0), Some(0));
         load.refused();
@@ -223,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn lost_second_and_unknown_answers_are_told_apart() {
+    fn lost_replies_are_counted_apart_from_unexpected_ones() {
         let mut load = open(1_000, 3 * MS, 0);
         for now in (0..3).map(|n| n * MS) {
             load.next(now).expect("due");
@@ -242,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_system_that_takes_nothing_any_more_does_not_hold_the_round_up() {
+    fn round_ends_even_if_every_send_is_refused() {
         let mut load = open(1_000, 10 * MS, 0);
         let end_ns = 10 * MS + REPLY_TIMEOUT_NS;
         for now_ns in [0, 5 * MS, end_ns - 1] {
@@ -273,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_far_behind_a_lost_one_is_found() {
+    fn replies_long_after_a_lost_one_are_matched() {
         let mut load = open(1_000, 600 * MS, 0);
         for n in 0..600 {
             let number = load.next(n * MS).expect("due");

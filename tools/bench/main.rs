@@ -10,8 +10,8 @@ use quorate::runtime::terminal::help::{self, Completions, Groups, Manual};
 use quorate::text::escape;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
-/// These stand for the standard ones, which panic when the reader has gone (`| head`): a run has processes to end, and files to
-/// write.
+/// This and `println!` shadow the standard macros, which panic on a closed pipe (`| head`). A run must
+/// still stop its processes and write its files.
 macro_rules! print {
     ($($text:tt)*) => {{
         // Reports repeat names from run files, which may come from anywhere.
@@ -221,7 +221,7 @@ fn run(verb: &Verb) -> Result<u8, Failure> {
     Ok(if is_valid { EXIT_DONE } else { EXIT_FINDINGS })
 }
 
-/// Set by Ctrl-C and by a request to end: the run stops, and what it started is ended on the way out.
+/// Returns a flag that SIGINT and SIGTERM set. The run then stops, and cleans up its processes.
 fn stop_on_signal() -> Result<Arc<AtomicBool>, Failure> {
     let stop = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {

@@ -1,4 +1,4 @@
-//! Where the result of a run goes: onto the last line, and into the files of `--out`.
+//! Outputs a run's results: as JSON on the last line, and as files in the `--out` directory.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -16,9 +16,9 @@ use crate::failure::Failure;
 use crate::percentiles;
 use crate::run_file::{LONGEST, RUN_FILE, Rounds};
 
-/// All rounds, one histogram each, for the Java `HistogramLogProcessor` and its like.
+/// An interval log with one histogram per round, for Java's `HistogramLogProcessor` and similar tools.
 const ROUNDS_FILE: &str = "rounds.hlog";
-/// Begins each of its rounds.
+/// The prefix of each round's line in that file.
 const TAG: &[u8] = b"Tag=";
 const WRITING: &str = "writing to the --out directory";
 
@@ -33,44 +33,45 @@ pub(crate) struct Output {
     out: Option<PathBuf>,
 }
 
-/// All rounds of one thing that was measured.
+/// All rounds of one measured series.
 pub(crate) struct Recorded<'a> {
-    /// Without spaces and commas.
+    /// Must not contain spaces or commas.
     pub(crate) name: String,
-    /// It is measured for comparison, and says what the machine can do.
+    /// Whether this is a baseline, which shows what the machine can do.
     pub(crate) is_floor: bool,
     /// The unit of its percentiles in the report.
     pub(crate) unit: Unit,
     pub(crate) rounds: Vec<Round<'a>>,
 }
 
-/// What was measured in a stretch of time.
+/// One round's time span and latencies.
 #[derive(Clone, Copy)]
 pub(crate) struct Round<'a> {
     pub(crate) when: When,
     pub(crate) distribution: &'a Distribution,
 }
 
-/// A stretch of time.
+/// A span of wall-clock time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct When {
     pub(crate) begin: SystemTime,
     pub(crate) lasted: Duration,
 }
 
-/// What the files say of one thing that was measured: little, however long the run is.
+/// The summary of a series for the run's files. It keeps no histogram per round, so it stays small.
 pub(crate) struct Kept {
     name: String,
     unit: Unit,
     rounds: Rounds,
     /// All rounds together.
     pub(crate) all: Distribution,
-    /// When the first one began.
+    /// Start of the first round.
     start: Option<SystemTime>,
 }
 
 impl Output {
-    /// Makes the folder, so that a run does not fail at its end. Refuses one that has a run already.
+    /// Creates the output directory up front, so that a run does not fail at its end. Fails if the
+    /// directory already contains a run.
     pub(crate) fn prepare(&self) -> Result<(), Failure> {
         let Some(dir) = &self.out else { return Ok(()) };
         fs::create_dir_all(dir).map_err(Failure::host("creating the --out directory"))?;
@@ -84,7 +85,7 @@ impl Output {
         Ok(())
     }
 
-    /// Prints and writes what was asked for.
+    /// Outputs a complete run, as `--json` and `--out` request.
     pub(crate) fn give(
         &self,
         report: Map<String, Value>,
@@ -102,14 +103,14 @@ impl Output {
         self.finish(report, &all.iter().map(Recorded::keep).collect::<Vec<_>>())
     }
 
-    /// Adds a round of a long run, and writes it at once.
+    /// Adds a round of a long run, and appends it to the interval log at once.
     pub(crate) fn add(&self, kept: &mut Kept, round: Round<'_>) -> Result<(), Failure> {
         let is_first = kept.start.is_none();
         kept.add(round);
         let Some(dir) = &self.out else { return Ok(()) };
         let write = || {
             let text = rounds_text(kept.start.unwrap_or(UNIX_EPOCH), &[(&kept.name, round)])?;
-            // What stands before the rounds is there since the first one.
+            // The log's header is written only with the first round.
             let begin = text.windows(TAG.len()).position(|bytes| bytes == TAG).unwrap_or(0);
             let text = if is_first { &text[..] } else { &text[begin..] };
             let mut options = File::options();
@@ -118,7 +119,7 @@ impl Output {
         write().map_err(Failure::host(WRITING))
     }
 
-    /// Writes what is known by now of a run whose rounds are written already.
+    /// Writes the report and percentile files so far. The interval log must already be written.
     pub(crate) fn keep(&self, mut report: Map<String, Value>, all: &[Kept]) -> Result<(), Failure> {
         let Some(dir) = &self.out else { return Ok(()) };
         report.insert("command".to_owned(), std::env::args().skip(1).collect());
@@ -127,7 +128,7 @@ impl Output {
         write(dir, &Value::Object(report), all).map_err(Failure::host(WRITING))
     }
 
-    /// The same at its end: also prints what was asked for.
+    /// Like `keep`, at the end of the run. Also prints the JSON line if requested.
     pub(crate) fn finish(&self, report: Map<String, Value>, all: &[Kept]) -> Result<(), Failure> {
         if self.json {
             println!("{}", Value::Object(report.clone()));
@@ -152,7 +153,7 @@ impl Recorded<'_> {
 }
 
 impl Kept {
-    /// No round yet. See [`Recorded`].
+    /// Creates an empty summary. The arguments are as in [`Recorded`].
     pub(crate) fn new(name: &str, is_floor: bool, unit: Unit) -> Self {
         let keys = PERCENTILES.iter().map(|percentile| percentile.key).chain([LONGEST]);
         let rounds = Rounds {
@@ -181,12 +182,12 @@ impl Kept {
     }
 }
 
-/// Seconds since 1970, and more exactly.
+/// Time since the Unix epoch.
 pub(crate) fn since_epoch(time: SystemTime) -> Duration {
     time.duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
-/// The report comes last, and at once: where it is, all of the run is.
+/// Writes the report last and atomically, so that its presence implies that the other files exist.
 fn write(dir: &Path, report: &Value, all: &[Kept]) -> io::Result<()> {
     for one in all {
         let text = percentiles::text(one.all.histogram(), one.unit.recorded());

@@ -16,7 +16,7 @@ use crate::svg::{Axis, Chart, Line, escape};
 const STYLE: &str = include_str!("page.css");
 /// Characters of the longest bar.
 const BAR: u32 = 48;
-/// What the terminal shows of a distribution: percentiles, and the fewest samples beyond each.
+/// The percentiles that are shown. Each but the maximum needs `BEYOND_MIN` samples beyond it.
 const SHOWN: [(&str, f64); 7] = [
     ("50 %", 0.5),
     ("75 %", 0.75),
@@ -27,7 +27,7 @@ const SHOWN: [(&str, f64); 7] = [
     ("max", 1.0),
 ];
 const BEYOND_MIN: f64 = 10.0;
-/// What the report of a run has of each distribution, and how that is headed.
+/// The JSON keys of a distribution in a report, with their column headings.
 const FIGURES: [(&str, &str); 6] = [
     ("count", "count"),
     ("p50", "50 %"),
@@ -50,14 +50,14 @@ pub(crate) struct ReportArgs {
     html: Option<PathBuf>,
 }
 
-/// One thing that was measured.
+/// One measured series.
 struct Curve {
     name: String,
     points: Vec<Point>,
     rounds: Rounds,
 }
 
-/// Runs the subcommand. Returns whether the run may be believed.
+/// Runs the subcommand. Returns whether the saved run is valid.
 pub(crate) fn run(args: &ReportArgs) -> Result<bool, Failure> {
     let mut run = Run::read(&args.dir.join(RUN_FILE))?;
     let rounds = std::mem::take(&mut run.rounds).into_iter();
@@ -93,27 +93,27 @@ impl Curve {
         format!("{}, {}", self.name, self.rounds.unit.0)
     }
 
-    /// The smallest value that this share does not exceed, as far as the samples support it.
+    /// The value at a quantile; `None` if there are too few samples.
     fn at(&self, quantile: f64) -> Option<f64> {
         let point = self.points.iter().find(|point| point.quantile >= quantile);
         point.filter(|_| quantile >= 1.0 || self.supports(quantile)).map(|point| point.value)
     }
 
-    /// Whether enough samples lie beyond it.
+    /// Whether enough samples lie beyond the quantile.
     fn supports(&self, quantile: f64) -> bool {
         let count = self.points.last().map_or(0, |point| point.count) as f64;
         count * (1.0 - quantile) >= BEYOND_MIN - 1e-6
     }
 }
 
-/// Percentiles with bars that grow by the logarithm.
+/// Percentiles as bars on a logarithmic scale.
 fn bars(curves: &[Curve]) -> String {
     let values =
         || curves.iter().flat_map(|curve| &curve.points).map(|point| point.value.max(1e-3));
     let (first, last) = (values().fold(f64::MAX, f64::min), values().fold(f64::MIN, f64::max));
     let mut text = String::new();
     for curve in curves {
-        let _ = writeln!(text, "{}", curve.title()); // a String takes everything
+        let _ = writeln!(text, "{}", curve.title()); // writing to a `String` cannot fail
         for (name, quantile) in SHOWN {
             let Some(value) = curve.at(quantile) else { continue };
             let share = (value.max(1e-3) / first).ln() / (last / first).ln().max(1e-9);
@@ -125,7 +125,7 @@ fn bars(curves: &[Curve]) -> String {
     text
 }
 
-/// Of each part of a command's life: who was measured, the part, and its figures in the order of [`FIGURES`].
+/// For each stage of a command: the subject, the stage, and its figures in the order of [`FIGURES`].
 fn parts(run: &Run) -> impl Iterator<Item = (&str, &str, [String; FIGURES.len()])> {
     run.stages_us.iter().flat_map(|(subject, parts)| {
         let parts = parts.as_object().into_iter().flatten();
@@ -139,7 +139,7 @@ fn parts(run: &Run) -> impl Iterator<Item = (&str, &str, [String; FIGURES.len()]
     })
 }
 
-/// Where the time of a command went.
+/// The per-stage latency table, as text.
 fn stages(run: &Run) -> String {
     let line = |name: &str, figures: [&str; FIGURES.len()]| {
         let figures = figures.map(|figure| format!("{figure:>12}")).concat();
@@ -165,7 +165,7 @@ fn stages_table(run: &Run) -> String {
     format!("<table><tr><th>stages of a command, us</th>{head}</tr>\n{rows}</table>\n")
 }
 
-/// The page.
+/// The HTML page.
 fn page(run: &Run, curves: &[Curve]) -> String {
     let title = format!("quorate-bench {}", run.command.join(" "));
     let why =
@@ -236,7 +236,7 @@ fn charts(run: &Run, curves: &[Curve]) -> Vec<Chart> {
     payloads.into_iter().flat_map(of_payload).collect()
 }
 
-/// Median and p99 of each subject of a sweep by the rate.
+/// Median and p99 against rate, for each subject of a sweep.
 fn by_rate(rungs: &[&Rung]) -> Vec<Line> {
     let subjects: BTreeSet<_> = rungs.iter().map(|rung| &rung.subject).collect();
     let line = |subject: &String, key: &str| {
@@ -252,7 +252,8 @@ fn by_rate(rungs: &[&Rung]) -> Vec<Line> {
     subjects.iter().flat_map(|subject| ["p50", "p99"].map(|key| line(subject, key))).collect()
 }
 
-/// The value by what lies beyond it, as far as the samples support it; the longest one stands alone, at their number.
+/// Latency against 1 / (1 - quantile), as far as the samples support. The maximum is a dot at the
+/// sample count.
 fn distances(curve: &Curve) -> Line {
     let supported = curve.points.iter().filter(|point| curve.supports(point.quantile));
     let points = supported.map(|point| (1.0 / (1.0 - point.quantile), point.value));
@@ -260,7 +261,7 @@ fn distances(curve: &Curve) -> Line {
     Line { name: curve.name.clone(), points: points.collect(), dots: dot.into_iter().collect() }
 }
 
-/// Median and p99 of each, round by round; of outages, which have neither, the longest.
+/// Median and p99 per round. Outages have neither, so their maximum is used.
 fn by_round(curves: &[Curve], start_s: f64) -> Vec<Line> {
     let line = |curve: &Curve, key: &str| {
         let Curve { name, rounds, .. } = curve;

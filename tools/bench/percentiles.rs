@@ -1,10 +1,10 @@
-//! A distribution in the columns of the Java `HdrHistogram` (`outputPercentileDistribution`): what its plotters read.
+//! The `.hgrm` format of Java's `HdrHistogram` (`outputPercentileDistribution`), which its plotters read.
 
 use std::fmt::Write as _;
 
 use hdrhistogram::Histogram;
 
-/// Rows for each halving of the distance to 100 %: what the Java one has by default.
+/// Rows for each halving of the distance to 100 %. This is Java's default.
 const TICKS: f64 = 5.0;
 
 /// The text of an `.hgrm` file. Values are divided by `scale`.
@@ -13,7 +13,7 @@ pub(crate) fn text(histogram: &Histogram<u64>, scale: f64) -> String {
     let mut text = format!("{value:>12} {percentile:>14} TotalCount 1/(1-Percentile)\n\n");
     let digits = usize::from(histogram.sigfig());
     for Point { value, quantile, count } in points(histogram, scale) {
-        let _ = write!(text, "{value:12.digits$} {quantile:.12} {count:10}"); // a String takes everything
+        let _ = write!(text, "{value:12.digits$} {quantile:.12} {count:10}"); // cannot fail
         if quantile < 1.0 {
             let _ = write!(text, " {:14.2}", 1.0 / (1.0 - quantile));
         }
@@ -21,7 +21,7 @@ pub(crate) fn text(histogram: &Histogram<u64>, scale: f64) -> String {
     }
     let (mean, deviation) = (histogram.mean() / scale, histogram.stdev() / scale);
     let (max, count) = (histogram.max() as f64 / scale, histogram.len());
-    // Enough for all numbers of two more than the digits that are kept.
+    // As in Java: the smallest power of two that is at least 2 * 10^digits.
     let sub_buckets = (2 * 10_u64.pow(u32::from(histogram.sigfig()))).next_power_of_two();
     let _ = writeln!(
         text,
@@ -33,7 +33,7 @@ pub(crate) fn text(histogram: &Histogram<u64>, scale: f64) -> String {
     text
 }
 
-/// The rows. The library has an iterator for them, which rounds otherwise than the Java one: by a sample, now and then.
+/// The rows. The crate's own iterator rounds differently from Java's, and is sometimes off by one sample.
 fn points(histogram: &Histogram<u64>, scale: f64) -> Vec<Point> {
     let (all, mut count, mut percent) = (histogram.len(), 0, 0.0);
     let mut points = Vec::new();
@@ -53,18 +53,18 @@ fn points(histogram: &Histogram<u64>, scale: f64) -> Vec<Point> {
     points
 }
 
-/// A row of such a text.
+/// A row of an `.hgrm` file.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub(crate) struct Point {
-    /// In the unit of the text.
+    /// In the file's unit.
     pub(crate) value: f64,
     /// The share of samples at or below it.
     pub(crate) quantile: f64,
-    /// Those samples.
+    /// The number of those samples.
     pub(crate) count: u64,
 }
 
-/// The rows of such a text; nothing if it is none.
+/// Parses an `.hgrm` file; `None` if it is malformed.
 pub(crate) fn parse(text: &str) -> Option<Vec<Point>> {
     let mut lines = text.lines();
     lines.next().filter(|line| line.split_whitespace().next() == Some("Value"))?;
@@ -82,11 +82,11 @@ pub(crate) fn parse(text: &str) -> Option<Vec<Point>> {
 mod tests {
     use super::*;
 
-    /// Written by the Java one (2.1.11, `HistogramLogProcessor -outputValueUnitRatio 1000`) of the same values.
+    /// Java's output for the same values (version 2.1.11, `HistogramLogProcessor -outputValueUnitRatio 1000`).
     const OF_JAVA: &str = include_str!("../../tests/golden/percentiles.hgrm");
 
     #[test]
-    fn the_text_is_that_of_the_java_one() {
+    fn output_matches_the_java_implementation() {
         let mut histogram = Histogram::new_with_bounds(1, 60_000_000_000, 3).expect("bounds");
         for number in 1..=10_000_u64 {
             histogram.saturating_record(number * number);

@@ -1,4 +1,4 @@
-//! What a run did over time, as charts and as text: how long everything took, and what happened in a failover. Pure.
+//! Latency heat maps and fault timelines, as charts and as text.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -7,28 +7,28 @@ use crate::distribution::step_ns;
 use crate::run_file::{Rounds, Told};
 use crate::svg::{Area, Axis, Chart, Line};
 
-/// Columns of a heat map on the page and on a terminal, at most: more rounds share one.
+/// Most columns of a heat map, in HTML and in a terminal. Beyond that, rounds share a column.
 const COLUMNS: usize = 200;
 const CHARACTERS: usize = 72;
-/// Shares of the samples of a column, from almost none to all.
+/// Characters for a cell's share of its column's samples, from almost none to all.
 const SHADES: &str = ".:-=+*#%@";
-/// Where the weakest shade begins: one of so many samples, as a power of ten.
+/// The faintest shade stands for a share of 10 to the power of minus this.
 const FAINTEST: f64 = 5.0;
-/// Fewer samples than this to a round are told one by one, and make no map.
+/// Fewest samples per round, on average, for a heat map.
 const SAMPLES_MIN: u64 = 20;
-/// Rows of a chart of timelines, at least: one alone would fill it.
+/// Fewest rows of a timeline chart, so that a single fault does not fill it.
 const ROWS_MIN: f64 = 6.0;
-/// Characters of a timeline.
+/// Width of a text timeline, in characters.
 const LINE: u32 = 60;
 
-/// A stretch of time, with the samples in each step of durations.
+/// A time span, with the sample count in each duration step.
 struct Column {
     begin_s: f64,
     end_s: f64,
     steps: BTreeMap<u32, u64>,
 }
 
-/// The rounds of one subject in columns; none, where they have too few samples.
+/// Groups a series' rounds into columns. Empty if there are too few rounds or samples.
 fn columns(rounds: &Rounds, start_s: f64, columns_max: usize) -> Vec<Column> {
     let count = |spread: &[(u32, u64)]| spread.iter().map(|(_, count)| count).sum::<u64>();
     let all: u64 = rounds.spread.iter().map(|spread| count(spread)).sum();
@@ -48,12 +48,12 @@ fn columns(rounds: &Rounds, start_s: f64, columns_max: usize) -> Vec<Column> {
     (0..rounds.spread.len()).step_by(together).map(column).collect()
 }
 
-/// How strongly a step is shown that has so many of all samples of its column: from 0 to 1 by the logarithm.
+/// A cell's intensity from 0 to 1, logarithmic in its share of the column's samples.
 fn strength(count: u64, all: u64) -> f64 {
     (1.0 + (count as f64 / all as f64).log10() / FAINTEST).clamp(0.0, 1.0)
 }
 
-/// How long everything took, over time.
+/// A heat map of latency over time.
 pub(crate) fn heat_map(
     name: &str,
     rounds: &Rounds,
@@ -80,16 +80,16 @@ pub(crate) fn heat_map(
     })
 }
 
-/// What the horizontal axis of times says.
+/// The label of a time axis.
 pub(crate) const SINCE_FIRST: &str = "seconds since the first round";
 
-/// When the group was in trouble.
+/// The time and kind of each injected fault.
 pub(crate) fn marks(troubles: &[Told], start_s: f64) -> Vec<(f64, String)> {
     let mark = |told: &Told| ((told.begin_s - start_s).max(0.0), told.kind.clone());
     troubles.iter().map(mark).collect()
 }
 
-/// The same on a terminal.
+/// A heat map of latency over time, as text.
 pub(crate) fn heat_text(name: &str, rounds: &Rounds) -> String {
     let start_s = rounds.begin_s.first().copied().unwrap_or_default();
     let columns = columns(rounds, start_s, CHARACTERS);
@@ -106,14 +106,14 @@ pub(crate) fn heat_text(name: &str, rounds: &Rounds) -> String {
         };
         let line: String =
             columns.iter().map(|column| shade(column).map_or(' ', |(_, shade)| shade)).collect();
-        let _ = writeln!(text, "{:>12.1} |{}", step_ns(step) / rounds.unit.1, line.trim_end()); // a String takes everything
+        let _ = writeln!(text, "{:>12.1} |{}", step_ns(step) / rounds.unit.1, line.trim_end()); // cannot fail
     }
     let seconds = columns.last().map_or(0.0, |column| column.end_s);
     let _ = writeln!(text, "{:>12} +{} {seconds:.0} s", "", "-".repeat(columns.len()));
     text
 }
 
-/// By kind, in the order of their first ones.
+/// Groups faults by kind, in order of first occurrence.
 fn by_kind(troubles: &[Told]) -> Vec<(&str, Vec<&Told>)> {
     let mut kinds: Vec<(&str, Vec<&Told>)> = Vec::new();
     for told in troubles {
@@ -125,7 +125,7 @@ fn by_kind(troubles: &[Told]) -> Vec<(&str, Vec<&Told>)> {
     kinds
 }
 
-/// What happened in each trouble of a kind, one above the other.
+/// One chart per kind of fault, with a timeline row for each fault.
 pub(crate) fn timelines(troubles: &[Told]) -> Vec<Chart> {
     let chart = |(kind, all): (&str, Vec<&Told>)| {
         let numbered = || all.iter().zip(1_u32..).map(|(told, number)| (*told, f64::from(number)));
@@ -158,7 +158,7 @@ pub(crate) fn timelines(troubles: &[Told]) -> Vec<Chart> {
     by_kind(troubles).into_iter().map(chart).collect()
 }
 
-/// The middle one of each kind on a terminal.
+/// For each kind of fault, the timeline with the median outage, as text.
 pub(crate) fn timelines_text(troubles: &[Told]) -> String {
     let mut text = String::new();
     for (kind, mut all) in by_kind(troubles) {
@@ -176,7 +176,7 @@ pub(crate) fn timelines_text(troubles: &[Told]) -> String {
         for (name, ms) in &told.marks_ms {
             let letter = name.chars().next().unwrap_or('?').to_ascii_uppercase();
             line[place(*ms)] = letter;
-            let _ = write!(seen, ", {letter}: {name} {ms:.1}"); // a String takes everything
+            let _ = write!(seen, ", {letter}: {name} {ms:.1}"); // cannot fail
         }
         let line: String = line.into_iter().collect();
         let _ = writeln!(text, "{kind}, median of {}\n  {line}\n  {seen}", all.len());
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_map_has_every_round_and_shows_the_odd_one() {
+    fn heat_map_has_every_round_and_shows_an_outlier() {
         let chart = heat_map("commit", &rounds(10, 1000), 100.0, &[told("kill", 160.0)]);
         let chart = chart.expect("samples enough");
         assert_eq!(chart.areas.len(), 20);
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_timeline_has_what_was_seen_and_text_shows_the_middle_one() {
+    fn timeline_has_all_events_and_text_shows_the_median() {
         let troubles = [170.0, 150.0, 160.0].map(|outage| told("kill", outage));
         let [chart] = &timelines(&troubles)[..] else { panic!("one kind") };
         assert_eq!(chart.areas.len(), 3);

@@ -21,11 +21,11 @@ use crate::stream_end::{BUFFER_BYTES, End, Tally, pair};
 use crate::subject::{Sent, Subject};
 use crate::waiting::Waiting;
 
-/// Longest message: as many as may be unanswered fit into half of a buffer.
+/// Largest message size. The most messages that can be in flight then fit in half a buffer.
 pub(crate) const PAYLOAD_MAX: u64 = 8192;
-/// Most of what comes that is lost on purpose.
+/// Highest injected loss rate.
 const LOSS_MAX: f64 = 0.5;
-/// Bytes sent back at once, at most.
+/// Most bytes echoed at once.
 const BACK_BYTES: usize = 64 * 1024;
 const UNIT: Unit = Unit::Microseconds;
 
@@ -65,7 +65,7 @@ impl WayArgs {
         Err(Failure::Usage(format!("--loss {} is not between 0 and {LOSS_MAX}", self.loss)))
     }
 
-    /// Two ends; `seed` draws what is lost.
+    /// Opens two connected ends. `seed` determines which datagrams are dropped.
     pub(crate) fn pair(&self, medium: Medium, seed: u64) -> Result<[End; 2], Failure> {
         pair(medium == Medium::Multicast, self.loss, seed)
     }
@@ -165,12 +165,12 @@ impl StreamArgs {
     }
 }
 
-/// Messages of one size at one rate.
+/// The results for one message size and rate.
 struct Case {
     payload: usize,
     rate: u64,
     all: Vec<Series>,
-    /// Of those that are streams, in the same order.
+    /// Loss statistics of the stream series, which come first in `all`, in the same order.
     tallies: Vec<Tally>,
 }
 
@@ -265,20 +265,20 @@ impl Case {
 }
 
 fn lock(tally: &Mutex<Tally>) -> std::sync::MutexGuard<'_, Tally> {
-    // It is whole whatever a thread did that had it.
+    // The tally stays usable even if a thread panicked while holding the lock.
     tally.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Two ends: one here, and one on a thread of its own that sends everything back.
+/// Two stream ends: one on this thread, and one on its own thread that echoes everything.
 struct Stream {
     medium: Medium,
     loss: f64,
-    /// Of the losses; another one in each round.
+    /// Seed of the injected loss. It changes each round.
     seed: u64,
     wait: Waiting,
     /// CPU of the other end.
     far: Option<usize>,
-    /// A message.
+    /// Buffer for one message.
     bytes: Vec<u8>,
     tally: Arc<Mutex<Tally>>,
     round: Option<Round>,
@@ -347,10 +347,10 @@ impl Subject for Stream {
     }
 }
 
-/// The other end.
+/// Runs the echoing end until `over` is set.
 fn send_back(mut end: End, over: &AtomicBool, wait: Waiting, cpu: Option<usize>) -> Tally {
     if let Some(cpu) = cpu {
-        // Where it may not be pinned it runs where the host wants: the environment tells of the CPUs.
+        // If pinning fails, run unpinned.
         let _ = pin_thread(cpu);
     }
     let mut scratch = vec![0; BACK_BYTES];
@@ -364,7 +364,7 @@ fn send_back(mut end: End, over: &AtomicBool, wait: Waiting, cpu: Option<usize>)
     end.tally()
 }
 
-/// Nobody parks here: a repair is due at its time.
+/// Waits briefly. It never blocks, because a retransmission timer may be due.
 pub(crate) fn pause(wait: Waiting) {
     match wait {
         Waiting::Spin => std::hint::spin_loop(),

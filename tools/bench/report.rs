@@ -1,4 +1,4 @@
-//! What a run says: a table for people, one object for programs, and whether it may be believed.
+//! Formats results as text tables and JSON, and decides whether a run is valid.
 
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,25 +10,25 @@ use crate::environment::{Environment, is_debug_build};
 use crate::load::Outcome;
 use crate::rounds::{Plan, Series};
 
-/// Stolen CPU time above which a run says more about the neighbours than about what was measured, in percent.
+/// CPU time stolen by the hypervisor, in percent, above which a run is invalid.
 const STOLEN_PERCENT_MAX: f64 = 5.0;
-/// CPU time of processes that have nothing to do with the run above which it says more about them, in percent.
+/// CPU time of unrelated processes, in percent, above which a run is invalid.
 const OTHERS_PERCENT_MAX: f64 = 10.0;
-/// Share of the asked rate that must be reached.
+/// Fraction of the requested rate that must be reached.
 const RATE_REACHED_MIN: f64 = 0.99;
 
-/// Why a run must not be believed; empty: it may.
+/// The reasons why a run is invalid. Empty if it is valid.
 #[derive(Default)]
 pub(crate) struct Validity(Vec<String>);
 
 impl Validity {
-    /// Judges only whether it went on to its end.
+    /// Checks only that the run was not interrupted.
     pub(crate) fn of_time(stop: &AtomicBool) -> Self {
         let text = || "interrupted: the results are partial".to_owned();
         Self(stop.load(Ordering::Relaxed).then(text).into_iter().collect())
     }
 
-    /// Judges what all runs have in common.
+    /// The checks common to all runs: interruption, a debug build, and CPU contention.
     pub(crate) fn of_host(environment: &Environment, stop: &AtomicBool) -> Self {
         let Self(mut why) = Self::of_time(stop);
         if is_debug_build() {
@@ -46,7 +46,7 @@ impl Validity {
         Self(why)
     }
 
-    /// Adds what is wrong with the load of one series.
+    /// Checks a series for lost replies, no replies and a missed rate.
     pub(crate) fn judge(&mut self, series: &Series, plan: &Plan) {
         let lost = series.sum(|outcome| outcome.lost);
         if lost > 0 {
@@ -68,23 +68,22 @@ impl Validity {
         }
     }
 
-    /// One more reason.
+    /// Marks the run as invalid for this reason.
     pub(crate) fn add(&mut self, why: String) {
         self.0.push(why);
     }
 
-    /// Whether the run may be believed.
     pub(crate) fn is_valid(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Loud if it may not.
+    /// `valid`, or one prominent line per reason.
     pub(crate) fn to_text(&self) -> String {
         if self.is_valid() {
             return "valid\n".to_owned();
         }
         self.0.iter().fold(String::new(), |mut text, why| {
-            let _ = writeln!(text, "*** INVALID: {why}"); // a String takes everything
+            let _ = writeln!(text, "*** INVALID: {why}"); // cannot fail
             text
         })
     }
@@ -96,11 +95,11 @@ impl Validity {
     }
 }
 
-/// What was sent a second, and what was asked for, if that was missed.
+/// The achieved and the requested rate per second, if the requested rate was missed.
 pub(crate) fn missed_rate(outcome: &Outcome, plan: &Plan) -> Option<(f64, u64)> {
     let rate = plan.rate?.get();
     let seconds = outcome.sending_ns.max(plan.measure_ns) as f64 / 1e9;
-    // The last send is intended one interval before the end, so one send of grace.
+    // The last send is intended one interval before the end, so allow for one more.
     let missed = (outcome.sent + 1) as f64 / seconds < rate as f64 * RATE_REACHED_MIN;
     missed.then(|| (outcome.sent as f64 / seconds, rate))
 }
@@ -151,12 +150,12 @@ pub(crate) fn ratios_json(ratios: &[(&'static str, Option<f64>)]) -> Value {
     )
 }
 
-/// Three digits behind the point: more would only look exact.
+/// Rounds to three decimal places. More would suggest a precision that the figures lack.
 fn thousandths(ratio: f64) -> f64 {
     (ratio * 1_000.0).round() / 1_000.0
 }
 
-/// What a series counted, all rounds together, and its median per round.
+/// A series' counters, summed over all rounds, and its median in each round.
 pub(crate) fn series_json(series: &Series) -> Value {
     let median = &PERCENTILES[0];
     let medians: Vec<Value> = series

@@ -18,20 +18,20 @@ use crate::shared_memory;
 use crate::stages;
 use crate::subject::Subject;
 
-/// Runs the floors alone. Returns whether the run is valid.
+/// Runs `floor`: the baselines alone. Returns whether the run is valid.
 pub(crate) fn floor(args: &LoadArgs, stop: &AtomicBool) -> Result<bool, Failure> {
     within("--payload", args.payload as u64, 0, FLOOR_PAYLOAD_MAX as u64)?;
     measure("floor", args, None, stop)
 }
 
-/// Runs the floors and a group. Returns whether the run is valid.
+/// Runs `rtt`: the baselines and a cluster. Returns whether the run is valid.
 pub(crate) fn rtt(args: &RttArgs, stop: &AtomicBool) -> Result<bool, Failure> {
     within("--payload", args.load.payload as u64, 0, COMMAND_BYTES_MAX as u64)?;
     within("--strangers", args.strangers, 0, RATE_MAX)?;
     measure("rtt", &args.load, Some(args), stop)
 }
 
-/// Runs the floors and the cluster of `rtt`, in turn.
+/// Measures the baselines, interleaved with the cluster if `rtt` is given.
 fn measure(
     verb: &'static str,
     args: &LoadArgs,
@@ -116,7 +116,7 @@ fn measure(
     Ok(validity.is_valid())
 }
 
-/// Every series against the one below it: what it costs above its floor.
+/// Pairs each series with its baseline.
 fn pairs(all: &[Series]) -> Vec<(&Series, &Series)> {
     let named = |name| all.iter().find(|series| series.name == name);
     let pairs = [

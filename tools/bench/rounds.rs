@@ -1,5 +1,5 @@
-//! Several subjects in turn within one run (A B C A B C ...), so that the machine's mood is the same for all of them, and
-//! their comparison round by round.
+//! Runs several subjects interleaved (A B C A B C ...), so that changes in the machine's speed affect
+//! all alike, and compares them round by round.
 
 use std::num::NonZeroU64;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,11 +21,11 @@ use crate::subject::{Clock, Subject, drive};
 pub(crate) struct Plan {
     /// Rounds of each subject.
     pub(crate) rounds: usize,
-    /// Sends a second; none: closed loop.
+    /// Sends per second; `None` for a closed loop.
     pub(crate) rate: Option<NonZeroU64>,
-    /// Load before anything counts, in nanoseconds.
+    /// Unmeasured load at the start of a round, in nanoseconds.
     pub(crate) warm_up_ns: u64,
-    /// What counts of a round, in nanoseconds.
+    /// The measured part of a round, in nanoseconds.
     pub(crate) measure_ns: u64,
 }
 
@@ -35,21 +35,21 @@ pub(crate) struct Series {
     pub(crate) name: &'static str,
     /// In the order they ran.
     pub(crate) rounds: Vec<Outcome>,
-    /// What was beside each of them.
+    /// Additional data for each round.
     pub(crate) beside: Vec<Beside>,
 }
 
-/// What a round does not tell of its subject.
+/// Data about a round beyond its `Outcome`.
 pub(crate) struct Beside {
     /// When it was measured.
     when: When,
-    /// How late threads woke that do nothing else, on the same CPUs.
+    /// Host stalls on the same CPUs during the round.
     hiccups: Distribution,
-    /// Where the time went, if the subject can tell.
+    /// Per-stage latencies, if the subject provides them.
     stages: Option<Stages>,
 }
 
-/// Runs all rounds of all subjects, and watches `cpus` meanwhile. Of a run that is stopped, what there is by then.
+/// Runs all rounds of all subjects, and monitors `cpus` for stalls. If stopped, returns the results so far.
 pub(crate) fn run(
     subjects: &mut [Box<dyn Subject + '_>],
     plan: &Plan,
@@ -62,12 +62,12 @@ pub(crate) fn run(
     'rounds: for round in 0..plan.rounds {
         for (subject, series) in subjects.iter_mut().zip(&mut all) {
             let result = turn(&mut **subject, plan, cpus, stop);
-            // A node that has ended says more than a client that waits for it.
+            // A node's exit explains more than the client's timeout.
             let result = result.map_err(|failure| subject.explain().err().unwrap_or(failure));
             subject.end();
             let stopped = stop.load(Ordering::Relaxed);
             match result {
-                // Ctrl-C reaches the processes of a subject, too: that is why.
+                // Ctrl-C also reaches the subject's processes, so this error is only a consequence.
                 Err(_) if stopped => {}
                 Err(failure) => return Err(failure),
                 Ok((outcome, beside)) => {
@@ -132,11 +132,11 @@ impl Series {
     pub(crate) fn hiccups(&self) -> Distribution {
         Distribution::merged(&self.beside.iter().map(|beside| &beside.hiccups).collect::<Vec<_>>())
     }
-    /// Where the time went, in those rounds that can tell.
+    /// Per-stage latencies of the rounds that have them.
     pub(crate) fn stages(&self) -> impl Iterator<Item = &Stages> {
         self.beside.iter().filter_map(|beside| beside.stages.as_ref())
     }
-    /// For the files of the run.
+    /// The series for the run's files.
     pub(crate) fn recorded(&self, is_floor: bool) -> Recorded<'_> {
         let rounds = self.rounds.iter().zip(&self.beside);
         let rounds = rounds
@@ -144,11 +144,11 @@ impl Series {
         let (name, unit) = (self.name.to_owned(), Unit::Microseconds);
         Recorded { name, is_floor, unit, rounds: rounds.collect() }
     }
-    /// Adds up one count of all rounds.
+    /// Sums a counter over all rounds.
     pub(crate) fn sum(&self, count: impl Fn(&Outcome) -> u64) -> u64 {
         self.rounds.iter().map(count).sum()
     }
-    /// Answers a second while it was sent to, over all rounds.
+    /// Replies per second of sending time, over all rounds.
     pub(crate) fn per_second(&self) -> f64 {
         let seconds = self.sum(|outcome| outcome.sending_ns) as f64 / 1e9;
         if seconds > 0.0 { self.sum(|outcome| outcome.answered) as f64 / seconds } else { 0.0 }
@@ -169,7 +169,7 @@ mod tests {
     use super::*;
     use crate::subject::Sent;
 
-    /// Answers everything at once, and notes who ran when.
+    /// Answers everything at once, and logs when each subject begins and ends.
     struct Immediate<'a> {
         name: &'static str,
         waiting: Vec<u64>,
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_run_that_is_stopped_there_is_what_was_measured_by_then() {
+    fn stopped_run_returns_partial_results() {
         let log = std::cell::RefCell::default();
         let new = |name| Immediate { name, waiting: Vec::new(), log: &log };
         let mut both: [Box<dyn Subject + '_>; 2] = [Box::new(new("a")), Box::new(new("b"))];

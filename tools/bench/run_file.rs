@@ -1,4 +1,4 @@
-//! `run.json`: the report of a run with all that later comparisons and pictures need.
+//! `run.json`: the saved report of a run, with everything that `compare` and `report` need.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -9,31 +9,31 @@ use serde_json::{Map, Value};
 
 use crate::failure::Failure;
 
-/// Its name in the folder of the run.
+/// The file's name in the run's directory.
 pub(crate) const RUN_FILE: &str = "run.json";
-/// What stands for the longest duration among the percentiles.
+/// The key of the maximum among the percentiles.
 pub(crate) const LONGEST: &str = "max";
 
-/// What is read of it.
+/// The fields that are read back.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Run {
-    /// Why it must not be believed; empty: it may.
+    /// The reasons why the run is invalid. Empty if it is valid.
     pub(crate) why: Vec<String>,
-    /// By name of what was measured.
+    /// By series name.
     pub(crate) rounds: BTreeMap<String, Rounds>,
-    /// Of a sweep: what was measured at each rate.
+    /// For a sweep: the results at each rate.
     #[serde(default)]
     pub(crate) ladder: Vec<Rung>,
-    /// Of a group that was troubled.
+    /// The injected faults.
     #[serde(default)]
     pub(crate) troubles: Vec<Told>,
-    /// Of a run that measures how much goes through: so many a second, by what was measured.
+    /// For a throughput run: the rate per second, by series name.
     #[serde(default)]
     pub(crate) throughput: Map<String, Value>,
     /// The command line.
     #[serde(default)]
     pub(crate) command: Vec<String>,
-    /// Of a group: how long each part of a command's life took, by who was measured.
+    /// For a cluster: per-stage latencies, by subject.
     #[serde(default)]
     pub(crate) stages_us: Map<String, Value>,
     #[serde(default)]
@@ -42,53 +42,53 @@ pub(crate) struct Run {
     pub(crate) environment: Map<String, Value>,
 }
 
-/// One subject at one rate.
+/// The result of one subject at one rate of a sweep.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Rung {
-    /// Among the rounds.
+    /// The key in `Run::rounds`.
     pub(crate) name: String,
     pub(crate) subject: String,
     pub(crate) payload_bytes: u64,
     pub(crate) rate_per_second: f64,
-    /// Otherwise its latencies mean nothing.
+    /// Whether the subject sustained the rate. If not, its latencies are meaningless.
     pub(crate) keeps_up: bool,
-    /// By percentile, where there were samples enough.
+    /// Latency by percentile; `None` where there were too few samples.
     pub(crate) us: BTreeMap<String, Option<f64>>,
 }
 
-/// All rounds of one thing that was measured.
+/// All rounds of one measured series.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Rounds {
-    /// It is measured for comparison, and says what the machine can do.
+    /// Whether this is a baseline, which shows what the machine can do.
     pub(crate) is_floor: bool,
-    /// The unit to show its durations in, and how many of the nanoseconds below make one of it.
+    /// The display unit's name, and the recorded nanoseconds per unit.
     pub(crate) unit: (String, f64),
-    /// When each began, in seconds since 1970.
+    /// Start of each round, in Unix seconds.
     pub(crate) begin_s: Vec<f64>,
-    /// By percentile: one value for each round, or nothing where it had too few samples.
+    /// By percentile: one value per round, or `None` where it had too few samples.
     pub(crate) ns: BTreeMap<String, Vec<Option<u64>>>,
-    /// How long each lasted, in seconds.
+    /// Duration of each round, in seconds.
     #[serde(default)]
     pub(crate) lasted_s: Vec<f64>,
-    /// How many samples each had in which step of [`crate::distribution::STEPS`], those without any left out.
+    /// Per round, the sample count of each non-empty step (see [`crate::distribution::STEPS`]).
     #[serde(default)]
     pub(crate) spread: Vec<Vec<(u32, u64)>>,
 }
 
-/// A trouble that a group was put in.
+/// The record of one injected fault.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Told {
     pub(crate) kind: String,
-    /// In seconds since 1970.
+    /// Injection time, in Unix seconds.
     pub(crate) begin_s: f64,
-    /// From when to when a client had no answer, after that.
+    /// Start and end of the client's outage, relative to the injection.
     pub(crate) silence_ms: [f64; 2],
-    /// What happened when, after that.
+    /// Observed events and their times, relative to the injection.
     pub(crate) marks_ms: Vec<(String, f64)>,
 }
 
 impl Run {
-    /// Reads the file, and says what is wrong with it.
+    /// Reads and validates the file.
     pub(crate) fn read(file: &Path) -> Result<Self, Failure> {
         let wrong = |why: String| Failure::Usage(format!("{}: {why}", file.display()));
         let text = fs::read_to_string(file).map_err(|error| wrong(error.to_string()))?;

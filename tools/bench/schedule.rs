@@ -1,24 +1,24 @@
-//! When to send. Pure: the time is given.
+//! Send schedules for open and closed loops. The caller passes in the time.
 //!
-//! At a constant rate every send has an *intended* time, fixed before the run starts: `start + n / rate`. Latency is counted
-//! from there. A generator that was held up sends what is overdue at once and charges the delay to the system it measures;
-//! one that stamped the moment it got around to sending would hide exactly the delays that matter.
+//! In an open loop, each send has an *intended* time, `start + n / rate`, and latency is measured from
+//! it. A generator that was delayed sends the overdue commands at once, and the delay counts against the
+//! system. Measuring from the actual send would hide those delays (coordinated omission).
 
 use std::num::NonZeroU64;
 
 const SECOND_NS: u128 = 1_000_000_000;
-/// What is still overdue so long after the end is not sent any more.
+/// Overdue sends are abandoned this long after the end.
 const GRACE_NS: u64 = 1_000_000_000;
 
 /// The sends of one round, in order.
 #[derive(Clone, Debug)]
 pub(crate) enum Schedule {
-    /// One after the other: the next as soon as the one before is answered, until `end_ns`.
+    /// Closed loop: each send follows the previous reply, until `end_ns`.
     Closed {
         /// No send at or after this.
         end_ns: u64,
     },
-    /// `total` sends, evenly spaced from `start_ns` on.
+    /// Open loop: `total` sends, evenly spaced from `start_ns` on.
     Open {
         /// Intended time of the first.
         start_ns: u64,
@@ -34,12 +34,12 @@ pub(crate) enum Schedule {
 }
 
 impl Schedule {
-    /// As fast as answers come, for `duration_ns`.
+    /// A closed loop that lasts `duration_ns`.
     pub(crate) fn closed(start_ns: u64, duration_ns: u64) -> Self {
         Self::Closed { end_ns: start_ns.saturating_add(duration_ns) }
     }
 
-    /// `rate` a second, for `duration_ns`.
+    /// An open loop of `rate` sends per second that lasts `duration_ns`.
     pub(crate) fn open(start_ns: u64, rate: NonZeroU64, duration_ns: u64) -> Self {
         let total = u128::from(rate.get()) * u128::from(duration_ns) / SECOND_NS;
         let total = u64::try_from(total).unwrap_or(u64::MAX);
@@ -47,8 +47,8 @@ impl Schedule {
         Self::Open { start_ns, rate, taken: 0, total, end_ns }
     }
 
-    /// The intended time of the send that is due at `now_ns`, with `unanswered` before it without an answer; nothing
-    /// if none is due.
+    /// Takes the next send if it is due at `now_ns`, and returns its intended time. `unanswered` is
+    /// the number of sends in flight.
     pub(crate) fn due(&mut self, now_ns: u64, unanswered: usize) -> Option<u64> {
         let intended_ns = self.next_ns(now_ns)?;
         match self {
@@ -60,12 +60,12 @@ impl Schedule {
         Some(intended_ns)
     }
 
-    /// Whether nothing will be due any more.
+    /// Whether no sends remain.
     pub(crate) fn is_over(&self, now_ns: u64) -> bool {
         self.next_ns(now_ns).is_none()
     }
 
-    /// Whether it is too late for what has been due.
+    /// Whether the grace period for overdue sends has ended.
     pub(crate) fn is_past(&self, now_ns: u64) -> bool {
         match *self {
             Self::Closed { end_ns } => now_ns >= end_ns.saturating_add(GRACE_NS),
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stall_makes_the_overdue_due_with_their_own_times() {
+    fn overdue_sends_keep_their_intended_times() {
         let mut schedule = Schedule::open(0, rate(1_000), 10_000_000);
         assert_eq!(schedule.due(0, 0), Some(0));
         let burst: Vec<u64> = std::iter::from_fn(|| schedule.due(4_500_000, 9)).collect();
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_second_was_too_short_for_is_given_up() {
+    fn overdue_sends_are_abandoned_after_the_grace_period() {
         let mut schedule = Schedule::open(0, rate(1_000), 10_000_000);
         assert_eq!(schedule.due(1_009_999_999, 0), Some(0));
         assert!(!schedule.is_past(1_009_999_999) && schedule.is_past(1_010_000_000));

@@ -1,4 +1,4 @@
-//! Folders that are gone afterwards: with the run, or, when that was killed, with the next one.
+//! Temporary directories. A run removes its own, and those that a killed run left behind.
 
 use std::fs::{self, File};
 use std::io;
@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::failure::Failure;
 
-/// What their names begin with.
+/// The prefix of their names.
 const PREFIX: &str = "quorate-bench-";
-/// A file in each, locked by the run that made it.
+/// A file in each directory, locked by the run that created it.
 const LOCK: &str = "in-use";
 
-/// A folder of our own, removed with all that is in it.
+/// A temporary directory, removed with its contents on drop.
 pub(crate) struct Scratch {
     path: PathBuf,
     /// Holds the lock.
@@ -20,7 +20,7 @@ pub(crate) struct Scratch {
 }
 
 impl Scratch {
-    /// A new one in `parent`, from which those of runs that were killed are removed.
+    /// Creates a directory in `parent`, after removing abandoned ones there.
     pub(crate) fn new(parent: &Path) -> Result<Self, Failure> {
         static NUMBER: AtomicU64 = AtomicU64::new(0);
         remove_abandoned(parent);
@@ -40,7 +40,6 @@ impl Scratch {
             }
         }
     }
-    /// Where it is.
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }
@@ -54,7 +53,7 @@ impl Drop for Scratch {
     }
 }
 
-/// The lock has its name only once it is held, so that nobody takes a folder that is being made for an abandoned one.
+/// Locks the file before giving it its final name, so that a new directory never looks abandoned.
 fn lock(folder: &Path) -> io::Result<File> {
     let unheld = folder.join("new");
     let file = File::create(&unheld)?;
@@ -63,7 +62,7 @@ fn lock(folder: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-/// Removes what nobody holds the lock of. What cannot be removed is somebody else's, and stays.
+/// Removes the directories whose lock is free. Errors are ignored: the directory may be another user's.
 fn remove_abandoned(parent: &Path) {
     let Ok(entries) = fs::read_dir(parent) else { return };
     let names = entries.filter_map(|entry| Some(entry.ok()?.path()));

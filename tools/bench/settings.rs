@@ -18,9 +18,9 @@ use crate::output::Output;
 use crate::rounds::Plan;
 use crate::waiting::Waiting;
 
-/// Most sends a second that may be asked for.
+/// Highest rate that may be requested, per second.
 pub(crate) const RATE_MAX: u64 = 10_000_000;
-/// Largest payload that one datagram of the skeleton carries behind as many bytes as our header has.
+/// Largest payload of a baseline datagram, after as many bytes as Quorate's header takes.
 pub(crate) const FLOOR_PAYLOAD_MAX: usize = DATAGRAM_BYTES_MAX - DATAGRAM_HEADER_BYTES;
 
 /// How turns are taken, whatever the load.
@@ -105,7 +105,7 @@ pub(crate) struct RttArgs {
 }
 
 impl GroupArgs {
-    /// The group to be measured.
+    /// The settings of the cluster to measure.
     pub(crate) fn settings(&self, nodes: usize, cpus: &Cpus) -> Result<GroupSettings, Failure> {
         Ok(GroupSettings {
             hosts: None,
@@ -123,12 +123,12 @@ impl GroupArgs {
             each: Vec::new(),
         })
     }
-    /// One line for people.
+    /// A one-line summary.
     pub(crate) fn to_text(&self) -> String {
         let Self { transport, durability, idle, .. } = self;
         format!("cluster: transport {transport}, leader durability {durability}, idle {idle}")
     }
-    /// Adds what is said here to the settings of a report.
+    /// Adds these flags to the settings of a report.
     pub(crate) fn insert(&self, settings: &mut Map<String, Value>) {
         for (key, value) in
             [("transport", &self.transport), ("durability", &self.durability), ("idle", &self.idle)]
@@ -139,7 +139,7 @@ impl GroupArgs {
 }
 
 impl TurnArgs {
-    /// Turns with this load.
+    /// Validates the flags and returns the plan for `rate`; 0 means a closed loop.
     pub(crate) fn plan(&self, rate: u64) -> Result<Plan, Failure> {
         within("--nodes", self.nodes as u64, 1, NODES_MAX as u64)?;
         within("--rounds", self.rounds as u64, 1, 1_000)?;
@@ -152,7 +152,7 @@ impl TurnArgs {
         })
     }
 
-    /// CPUs for the processes, all of them allowed.
+    /// The CPUs to pin to, checked against the allowed set. Empty for `any`.
     pub(crate) fn cpus(&self) -> Result<Cpus, Failure> {
         match self.cpus.as_deref() {
             Some("any") => Ok(Cpus::new()),
@@ -160,21 +160,21 @@ impl TurnArgs {
         }
     }
 
-    /// A floor's part, for datagrams of `datagram_bytes`.
+    /// The settings of a baseline with datagrams of `datagram_bytes`.
     pub(crate) fn floor(&self, datagram_bytes: usize, cpus: &Cpus) -> FloorSettings {
-        // A turn, its last replies, and time to spare on a busy machine.
+        // One round, plus a margin for the last replies on a busy machine.
         let turn = Duration::from_secs_f64(self.seconds) + Duration::from_millis(self.warm_up_ms);
         let lifetime_s = turn.as_secs() + 60;
         FloorSettings { datagram_bytes, wait: self.wait, cpus: cpus.clone(), lifetime_s }
     }
 
-    /// The bare quorum skeleton for commands of `payload` bytes, or as many of them as a datagram carries.
+    /// The forwarding-only baseline for commands of `payload` bytes, capped at one datagram.
     pub(crate) fn skeleton(&self, payload: usize, cpus: &Cpus) -> Floor {
         let bytes = DATAGRAM_HEADER_BYTES + payload.min(FLOOR_PAYLOAD_MAX);
         Floor::skeleton(self.floor(bytes, cpus), self.nodes)
     }
 
-    /// One line for people, about turns with this load.
+    /// A one-line summary that includes the description `load`.
     pub(crate) fn to_text(&self, load: &str, cpus: &Cpus) -> String {
         let cpus: Vec<String> = cpus.iter().map(ToString::to_string).collect();
         format!(
@@ -187,7 +187,6 @@ impl TurnArgs {
         )
     }
 
-    /// For a report.
     pub(crate) fn to_json(&self, cpus: &Cpus) -> Map<String, Value> {
         let entries = [
             ("nodes", json!(self.nodes)),
@@ -208,7 +207,7 @@ impl LoadArgs {
         self.turns.plan(self.rate)
     }
 
-    /// One line for people.
+    /// A one-line summary.
     pub(crate) fn to_text(&self, cpus: &Cpus) -> String {
         let load = match self.rate {
             0 => "closed loop".to_owned(),
@@ -217,7 +216,6 @@ impl LoadArgs {
         self.turns.to_text(&format!("{}-byte commands, {load}", self.payload), cpus)
     }
 
-    /// For a report.
     pub(crate) fn to_json(&self, cpus: &Cpus) -> Map<String, Value> {
         let mut settings = self.turns.to_json(cpus);
         settings.insert("payload_bytes".to_owned(), json!(self.payload));
@@ -226,7 +224,7 @@ impl LoadArgs {
     }
 }
 
-/// Refuses a number outside `min..=max` by the flag's name.
+/// Returns a usage error that names `flag` if the value is outside `min..=max`.
 pub(crate) fn within(flag: &str, value: u64, min: u64, max: u64) -> Result<(), Failure> {
     if (min..=max).contains(&value) {
         return Ok(());
@@ -234,13 +232,13 @@ pub(crate) fn within(flag: &str, value: u64, min: u64, max: u64) -> Result<(), F
     Err(Failure::Usage(format!("{flag} {value} is not between {min} and {max}")))
 }
 
-/// Refuses a list that names something twice: its figures would go by the same name.
+/// Rejects a list with duplicates, whose series would have the same name.
 pub(crate) fn distinct<T: PartialEq + Debug>(flag: &str, values: &[T]) -> Result<(), Failure> {
     let twice = values.iter().enumerate().find(|(place, value)| values[..*place].contains(value));
     twice.map_or(Ok(()), |(_, value)| Err(Failure::Usage(format!("{flag} lists {value:?} twice"))))
 }
 
-/// A time that something is measured for, as `--seconds` says it.
+/// Validates `--seconds` and converts it.
 pub(crate) fn seconds(seconds: f64) -> Result<Duration, Failure> {
     if (0.05..=600.0).contains(&seconds) {
         return Ok(Duration::from_secs_f64(seconds));

@@ -1,5 +1,5 @@
-//! The mood of the machine: how long a word takes from one CPU to another and back. Printed beside every latency run,
-//! because on virtual machines it differs by factors from one run to the next, and with it everything else.
+//! The round-trip time of a shared-memory word between two CPUs. Latency runs print it, because on
+//! virtual machines it varies severalfold from run to run, and all other latencies vary with it.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -9,11 +9,11 @@ use quorate::io::cpu::pin_thread;
 
 use crate::distribution::Distribution;
 
-/// Round trips at most.
+/// Most round trips.
 const ROUND_TRIPS: u64 = 200_000;
-/// Those that are not told: the first ones wait for the thread to start.
+/// Initial round trips that are discarded, because they wait for the thread to start.
 const WARM_UP: u64 = 1_000;
-/// Time at most: two threads on one CPU take a scheduler's slice per message.
+/// Time limit. Two threads on one CPU need a scheduler time slice per message.
 const TIME_MAX: Duration = Duration::from_millis(200);
 
 /// A cache line of its own.
@@ -21,19 +21,19 @@ const TIME_MAX: Duration = Duration::from_millis(200);
 #[derive(Default)]
 struct Line {
     word: AtomicU64,
-    /// What is told along with the word.
+    /// A value that is published together with `word`.
     told: AtomicU64,
 }
 
-/// Round trips between this thread and one on `other_cpu` (anywhere, if none).
+/// Times round trips between this thread and one on `other_cpu`, or an unpinned one for `None`.
 pub(crate) fn round_trips(other_cpu: Option<usize>) -> Distribution {
     let mut distribution = Distribution::new();
     exchange(other_cpu, || 0, |sent_ns, _, back_ns| distribution.record_ns(back_ns - sent_ns));
     distribution
 }
 
-/// Sends words to a thread on `other_cpu` and back. `each` learns when the word left, what `tell` said over there, and when it
-/// was back.
+/// Bounces a word off a thread on `other_cpu`. For each round trip, `each` gets the send time, the
+/// value of `tell` on the other thread, and the return time.
 pub(crate) fn exchange(
     other_cpu: Option<usize>,
     tell: fn() -> u64,
@@ -43,7 +43,7 @@ pub(crate) fn exchange(
     let stop = AtomicBool::new(false);
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            // Not granted: then anywhere, which is slower and shows.
+            // If pinning fails, run unpinned. That is slower, and shows in the result.
             let _ = other_cpu.map(pin_thread);
             let mut seen = 0;
             while !stop.load(Ordering::Relaxed) {

@@ -25,15 +25,15 @@ use crate::uses::{Uses, judge};
 use crate::watched::{Commands, Counts, Watch, send};
 
 const UNIT: Unit = Unit::Microseconds;
-/// What is measured, by its name in the files.
+/// The series name in the run's files.
 const NAME: &str = "commit";
-/// How often it is looked whether something is due.
+/// How often to check for a due fault or a finished interval.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// Share of the rate that must have been sent.
+/// Fraction of the due commands that must have been sent.
 const RATE_REACHED_MIN: f64 = 0.99;
-/// Segments on the disk beside the log that is to be kept: the one that is written, those that are prepared, and one that leaves.
+/// Segments on disk beyond the retained log: the active one, the preallocated ones, and one being deleted.
 const SEGMENTS_BESIDE: u64 = 4;
-/// A snapshot is taken so often while the log grows to its size.
+/// Snapshots that are taken while the log grows to the retained size.
 const SNAPSHOTS: u64 = 4;
 
 #[derive(Clone, Debug, clap::Args)]
@@ -73,13 +73,13 @@ pub(crate) struct SoakArgs {
     output: Output,
 }
 
-/// What the client has seen in one interval.
+/// The client's response times in one interval.
 struct Interval {
     when: When,
     response: Distribution,
 }
 
-/// Runs the subcommand. Returns whether the run is valid, and nothing went wrong in it.
+/// Runs the subcommand. Returns whether the run is valid and found no problem.
 pub(crate) fn run(args: &SoakArgs, stop: &AtomicBool) -> Result<bool, Failure> {
     let settings = args.check()?;
     args.output.prepare()?;
@@ -112,7 +112,7 @@ impl SoakArgs {
             }
             Err(Failure::Usage(format!("{flag} {value} is not between 0.1 and {max}")))
         };
-        // A month.
+        // At most 30 days.
         if !(0.01..=43_200.0).contains(&self.minutes) {
             let text = format!("--minutes {} is not between 0.01 and 43200", self.minutes);
             return Err(Failure::Usage(text));
@@ -141,7 +141,7 @@ impl SoakArgs {
         self.retain * 1024 * 1024
     }
 
-    /// What a node may have on its disk: the log leaves by segments, once a snapshot covers them.
+    /// A node's disk budget. Retention deletes whole segments, and only once a snapshot covers them.
     const fn disk_bytes_max(&self) -> u64 {
         self.retain_bytes()
             + 2 * self.retain_bytes() / SNAPSHOTS
@@ -179,14 +179,14 @@ impl SoakArgs {
     }
 }
 
-/// The run, as far as it is known.
+/// The state of a run in progress.
 struct Soak<'a> {
     args: &'a SoakArgs,
     environment: &'a Environment,
-    /// One: the commands.
+    /// The only series: command latency.
     kept: Vec<Kept>,
     troubles: Vec<Trouble>,
-    /// By node, at the end of each interval in which it ran.
+    /// Each node's resource usage, sampled at the end of each interval in which it was running.
     uses: Vec<Vec<Uses>>,
     begin: Instant,
 }
@@ -203,7 +203,7 @@ impl<'a> Soak<'a> {
         }
     }
 
-    /// Runs to the end, or until something goes wrong, or it is stopped.
+    /// Runs until the end, a failure or a stop signal.
     fn endure(&mut self, settings: &GroupSettings, stop: &AtomicBool) -> Result<Counts, Failure> {
         let args = self.args;
         let group = Group::start(settings)?;
@@ -213,7 +213,7 @@ impl<'a> Soak<'a> {
         let commands = Commands { rate: args.rate, bytes: args.payload };
         let (watch, (sender, ended)) = (&Watch::default(), channel());
         thread::scope(|scope| {
-            // Nodes end with the thread that started them: so the client has the other one.
+            // Nodes die with the thread that started them, so the client gets the spawned thread.
             let client = scope.spawn(move || {
                 let mut cutter = Cutter::new(args.interval, sender);
                 let counts = send(options, commands, watch, stop, &mut |intended, now| {
@@ -231,10 +231,10 @@ impl<'a> Soak<'a> {
             let counts = client.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
             let last = self.take(&ended, &|| uses.clone());
             match (counts, endured.and(last)) {
-                // Ctrl-C reaches the nodes, too: whatever anybody says then, that is why.
+                // Ctrl-C also reaches the nodes, so any error after it is only a consequence.
                 (counts, _) if stop.load(Ordering::Relaxed) => Ok(counts.unwrap_or_default()),
                 (Ok(counts), Ok(())) => Ok(counts),
-                // It ended because the service did not do what was sent: that is the result.
+                // The client stopped because commands were lost or duplicated: that is the result.
                 (Ok(counts), Err(_)) if counts.wrong.is_some() => Ok(counts),
                 (Err(failure), _) | (_, Err(failure)) => Err(failure),
             }
@@ -250,7 +250,7 @@ impl<'a> Soak<'a> {
         let every = Duration::from_secs_f64(self.args.every);
         let mut next = self.begin + every;
         let mut kinds = self.args.kinds.iter().cycle();
-        // Each of them once, however short the run is.
+        // Inject each kind of fault at least once, however short the run is.
         while Instant::now() < end || self.troubles.len() < self.args.kinds.len() {
             self.take(ended, &|| maker.group.uses())?;
             if Instant::now() >= next.min(end)
@@ -267,7 +267,7 @@ impl<'a> Soak<'a> {
         Ok(())
     }
 
-    /// Tells and keeps the intervals that are over.
+    /// Prints and saves the finished intervals.
     fn take(
         &mut self,
         ended: &Receiver<Interval>,
@@ -295,7 +295,7 @@ impl<'a> Soak<'a> {
         Ok(())
     }
 
-    /// Why it is not to be believed, or not good.
+    /// The reasons why the run is invalid or has failed.
     fn reasons(&self, counts: &Counts) -> impl Iterator<Item = String> {
         let (sent, due) = (counts.sent, counts.due);
         let missed = ((sent as f64) < due as f64 * RATE_REACHED_MIN).then(|| {
@@ -322,13 +322,13 @@ impl<'a> Soak<'a> {
     }
 }
 
-/// Cuts the client's time into intervals.
+/// Splits the client's response times into intervals.
 struct Cutter {
     interval_ns: u64,
     ended: Sender<Interval>,
     response: Distribution,
     begin: SystemTime,
-    /// When the first answer of the interval came.
+    /// When the interval's first reply arrived.
     since: Option<Nanos>,
     last: Nanos,
 }
@@ -356,13 +356,13 @@ impl Cutter {
         self.last = now;
     }
 
-    /// Ends an interval in which something was answered.
+    /// Ends the current interval, unless it has no reply.
     fn cut(&mut self) {
         let Some(since) = self.since.take() else { return };
         let lasted = Duration::from_nanos(self.last.since(since));
         let response = std::mem::replace(&mut self.response, Distribution::new());
         let when = When { begin: self.begin, lasted };
-        // Nobody takes it any more when the run has failed.
+        // The receiver may be gone if the run has failed.
         let _ = self.ended.send(Interval { when, response });
     }
 }

@@ -1,5 +1,5 @@
-//! Where the time of a command goes: what the nodes of a group show of some entries, joined with what their client knows of
-//! them. All of it by one clock, this machine's.
+//! Per-stage latency of commands: joins the nodes' sampled timestamps with the client's send and reply
+//! times. All of them come from this machine's clock.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write as _;
@@ -13,22 +13,22 @@ use crate::distribution::{Distribution, Unit};
 use crate::report::{heading, row};
 use crate::rounds::Series;
 
-/// The parts of a command's life, one behind the other from the client's send to the client's answer; the last one is a part of
-/// `quorum`, and counts for each follower.
+/// The consecutive stages from the client's send to its reply. The last, `follower`, is a part of
+/// `quorum`, and has one sample per follower.
 const PARTS: [&str; 8] =
     ["ingress", "appended", "sent", "quorum", "applied", "replied", "returned", "follower"];
-/// Of a leader, from one to the next.
+/// The leader's trace points, in order.
 const LED: [Stage; 6] =
     [Stage::Received, Stage::Appended, Stage::Sent, Stage::Quorum, Stage::Applied, Stage::Replied];
 
-/// What a client knows of its commands: when it sent each, and when it had the answer to those of which nodes show the stages.
+/// The client's send and reply times for the commands that the nodes sample.
 #[derive(Default)]
 pub(crate) struct Calls {
-    /// The nodes show every so many-th entry; 0: none.
+    /// The nodes sample one entry in this many; 0 for none.
     every: u64,
     /// The last command that was given to the client.
     last: u64,
-    /// The last command of each sending, and when that was.
+    /// For each flush: its last command and its time.
     sendings: VecDeque<(u64, Nanos)>,
     answered: Vec<Call>,
 }
@@ -41,25 +41,25 @@ struct Call {
 }
 
 impl Calls {
-    /// Of a group whose nodes have this for `node.stages_every`.
+    /// `every` is the nodes' `node.stages_every`.
     pub(crate) fn new(every: u64) -> Self {
         let every = if every == 0 { 0 } else { every.next_power_of_two() };
         Self { every, ..Self::default() }
     }
 
-    /// The client was given a command.
+    /// Records that a command was passed to the client.
     pub(crate) fn given(&mut self, command: u64) {
         self.last = command;
     }
 
-    /// The client sends what it was given.
+    /// Records that the client flushes its pending commands.
     pub(crate) fn sent(&mut self, now: Nanos) {
         if self.sendings.back().is_none_or(|(last, _)| *last < self.last) {
             self.sendings.push_back((self.last, now));
         }
     }
 
-    /// Entry `sequence` was its command, and here is the answer.
+    /// Records the reply to `command`, which became log entry `sequence`.
     pub(crate) fn answered(&mut self, command: u64, sequence: Sequence) {
         while self.sendings.front().is_some_and(|(last, _)| *last < command) {
             self.sendings.pop_front();
@@ -73,11 +73,11 @@ impl Calls {
     }
 }
 
-/// How long the parts took.
+/// One latency distribution per stage.
 pub(crate) struct Stages([Distribution; PARTS.len()]);
 
 impl Stages {
-    /// Of the commands that were sent at `since` or later, and of which the nodes still show something.
+    /// Covers the commands sent at or after `since` whose samples the nodes still hold.
     pub(crate) fn of(calls: &Calls, nodes: &[Vec<EntryStages>], since: Nanos) -> Self {
         let mut parts: [_; PARTS.len()] = std::array::from_fn(|_| Distribution::new());
         let led = nodes.iter().flatten().filter(|entry| entry.at(Stage::Replied).is_some());
@@ -90,7 +90,7 @@ impl Stages {
             let times: Option<Vec<_>> = times.collect();
             let Some(times) = times else { continue };
             for (part, pair) in parts.iter_mut().zip(times.windows(2)) {
-                // A duty cycle may have begun just before it found what was sent.
+                // A duty cycle's timestamp may be slightly earlier than the send of a command that it handles.
                 part.record_ns(pair[1].0.saturating_sub(pair[0].0));
             }
             known.insert(call.sequence, entry.chain);
@@ -105,7 +105,7 @@ impl Stages {
         Self(parts)
     }
 
-    /// Those of all rounds.
+    /// Merges the stages of several rounds.
     fn merged(rounds: &[&Self]) -> Self {
         let part = |at: usize| {
             let all: Vec<_> = rounds.iter().map(|stages| &stages.0[at]).collect();
@@ -119,7 +119,7 @@ impl Stages {
     }
 }
 
-/// What was measured of whose commands.
+/// The merged stages of each series that has any.
 fn measured(all: &[Series]) -> Vec<(&'static str, Stages)> {
     let of = |series: &Series| {
         let rounds: Vec<_> = series.stages().collect();
@@ -128,11 +128,11 @@ fn measured(all: &[Series]) -> Vec<(&'static str, Stages)> {
     all.iter().filter_map(of).collect()
 }
 
-/// A table for each group that was measured; puts the same into a report.
+/// Returns a text table for each series that has stages, and adds the same figures to `report`.
 pub(crate) fn tell(all: &[Series], report: &mut Map<String, Value>) -> String {
     let (mut text, mut told) = (String::new(), Map::new());
     for (name, stages) in measured(all) {
-        // A String takes everything.
+        // Writing to a `String` cannot fail.
         let _ = writeln!(text, "{}", heading(&format!("stages of {name}, us")));
         let mut parts = Map::new();
         for (part, distribution) in stages.parts() {
@@ -155,7 +155,7 @@ mod tests {
 
     use super::*;
 
-    /// What a node shows that reached each stage at this time.
+    /// The samples of a node whose entry `sequence` reached each stage at the given time.
     fn shown(sequence: u64, times: &[(Stage, u64)]) -> Vec<EntryStages> {
         let words = SharedWords::default();
         let (position, sequence) = (Position(96), Sequence(sequence));
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn the_parts_of_a_life_add_up_to_the_round_trip() {
+    fn stages_add_up_to_the_round_trip() {
         let mut calls = Calls::new(3);
         calls.given(7);
         calls.sent(Nanos(1_000));

@@ -1,4 +1,5 @@
-//! Who sends a group what is not for it: a node with a wrong key, and one of another group, at its data and its control ports.
+//! Generates foreign traffic (*strangers*) for the benchmark's own cluster: datagrams with a wrong key
+//! or another cluster id, sent to its data and control ports.
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
@@ -17,19 +18,19 @@ use zerocopy::IntoBytes;
 
 use crate::failure::Failure;
 
-/// Bytes of the log that a datagram pretends to carry.
+/// Body size of a fake data datagram.
 const BODY_BYTES: usize = 192;
-/// What is due is sent this often.
+/// Pause between bursts.
 const PAUSE: Duration = Duration::from_millis(1);
 
-/// They send until this is dropped.
+/// The sending thread. It stops when this is dropped.
 pub(crate) struct Strangers {
     over: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Strangers {
-    /// Has them send so many datagrams a second, to all nodes together.
+    /// Starts sending `per_second` datagrams per second, spread over all nodes.
     pub(crate) fn start(settings: &Settings, per_second: u64) -> Result<Self, Failure> {
         let what =
             |error: std::io::Error| Failure::Child { verb: "strangers", what: error.to_string() };
@@ -47,7 +48,7 @@ impl Drop for Strangers {
     fn drop(&mut self) {
         self.over.store(true, Ordering::Release);
         if let Some(thread) = self.thread.take() {
-            let _ = thread.join(); // it has nothing to say
+            let _ = thread.join(); // the thread has no result
         }
     }
 }
@@ -58,14 +59,14 @@ fn send(socket: &UdpSocket, what: &[(SocketAddr, Vec<u8>)], per_second: u64, ove
     while !over.load(Ordering::Acquire) {
         let due = begin.elapsed().as_millis() as u64 * per_second / 1000;
         for (to, bytes) in datagrams.by_ref().take(due.saturating_sub(sent) as usize) {
-            let _ = socket.send_to(bytes, to); // a node that is gone takes nothing
+            let _ = socket.send_to(bytes, to); // the node may have exited
         }
         sent = due;
         std::thread::sleep(PAUSE);
     }
 }
 
-/// One of each kind for each port.
+/// For each port, one datagram with a wrong key and one of another cluster.
 fn datagrams(settings: &Settings) -> Vec<(SocketAddr, Vec<u8>)> {
     let mut all = Vec::new();
     let own = settings.group.id;
@@ -78,7 +79,7 @@ fn datagrams(settings: &Settings) -> Vec<(SocketAddr, Vec<u8>)> {
     all
 }
 
-/// Of a node whose key has the right number and another secret.
+/// An authenticator whose key has the right id but a wrong secret.
 fn guard(group: GroupId) -> Guard {
     let mut keys = Keyring::default();
     let added = keys.add(Key::new(KeyKind::Group, 1, [7; SECRET_BYTES]));

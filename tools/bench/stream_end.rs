@@ -1,4 +1,4 @@
-//! One end of a pair that streams to each other over UDP, with the machines by which a leader sends its log to a follower.
+//! One end of a two-way stream over UDP, built on the `Sender` and `Receiver` that replicate the log.
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 
@@ -19,32 +19,30 @@ use zerocopy::{FromBytes, IntoBytes};
 use crate::distribution::Distribution;
 use crate::failure::Failure;
 
-/// Bytes of each direction that an end holds: more than are ever on their way.
+/// Buffer size for each direction. It exceeds the bytes that can be in flight.
 pub(crate) const BUFFER_BYTES: usize = 4 * 1024 * 1024;
-/// What both ends call themselves together.
+/// The cluster id that both ends use.
 const GROUP: GroupId = GroupId(0x7374_7265_616d);
-/// Group of the multicast ones; its port is free when they begin.
+/// The multicast address. A free port is chosen for each pair.
 const MULTICAST_GROUP: Ipv4Addr = Ipv4Addr::new(239, 255, 79, 2);
 
-/// What became of the datagrams of an end, or of both.
+/// Loss and retransmission statistics of one end, or of both.
 pub(crate) struct Tally {
-    /// Datagrams that were dropped on purpose on their way to it.
+    /// Incoming datagrams that were dropped by loss injection.
     pub(crate) lost: u64,
-    /// Times it asked for something.
+    /// NAKs sent.
     pub(crate) asked: u64,
-    /// Ranges that it sent again.
+    /// Ranges retransmitted.
     pub(crate) repaired: u64,
-    /// From when it saw that something is missing until it was there.
+    /// Time from detecting a gap until it was filled.
     pub(crate) repairs: Distribution,
 }
 
 impl Tally {
-    /// Nothing yet.
     pub(crate) fn new() -> Self {
         Self { lost: 0, asked: 0, repaired: 0, repairs: Distribution::new() }
     }
 
-    /// All of the other's, too.
     pub(crate) fn add(&mut self, other: &Self) {
         self.lost += other.lost;
         self.asked += other.asked;
@@ -53,26 +51,26 @@ impl Tally {
     }
 }
 
-/// The end of a pair.
+/// One end of a pair.
 pub(crate) struct End {
     network: UdpNetwork,
     header: DatagramHeader,
-    /// Where questions and statuses go.
+    /// The destination of NAKs, heartbeats and statuses.
     other: Destination,
     sender: Sender,
     receiver: Receiver,
     sent: Bytes,
     came: Bytes,
-    /// End of what was taken of that.
+    /// End of the bytes consumed from `came`.
     taken: Position,
-    /// What the other one was last told to be here.
+    /// The received position in the last status sent.
     told: Position,
-    /// The other one's newest stamp, and when it came.
+    /// The peer's newest send stamp, and when it arrived.
     echo: (Nanos, Nanos),
     holes: Holes,
 }
 
-/// Two ends that reach each other, by multicast or not. Of what comes to either, `loss` is dropped.
+/// Opens two connected ends. Each drops the fraction `loss` of its incoming datagrams.
 pub(crate) fn pair(multicast: bool, loss: f64, seed: u64) -> Result<[End; 2], Failure> {
     let free = || {
         let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
@@ -126,24 +124,24 @@ impl End {
         }
     }
 
-    /// Bytes that were written here and have not come back from the other end, which sends back what it gets.
+    /// Bytes written here whose echo has not been consumed yet.
     pub(crate) fn under_way(&self) -> usize {
         self.sender.tail().since(self.taken) as usize
     }
 
-    /// Bytes that were written here, and that the other end has not said to have.
+    /// Bytes written here that the peer has not acknowledged.
     pub(crate) fn unacknowledged(&self) -> usize {
         self.sender.tail().since(self.sender.acknowledged()) as usize
     }
 
-    /// More to send.
+    /// Appends bytes to the outgoing stream.
     pub(crate) fn write(&mut self, bytes: &[u8]) {
         let tail = self.sender.tail();
         self.sent.put(tail, bytes);
         self.sender.set_tail(tail.plus(bytes.len() as u64));
     }
 
-    /// The next `length` bytes, if they are all there.
+    /// Copies the next `length` bytes to `to`. Returns false if they have not all arrived.
     pub(crate) fn take(&mut self, length: usize, to: &mut [u8]) -> bool {
         let end = self.taken.plus(length as u64);
         let whole = end <= self.receiver.received().position();
@@ -154,7 +152,7 @@ impl End {
         whole
     }
 
-    /// Sends back what came. Returns how many bytes.
+    /// Echoes the received bytes, and returns their number.
     pub(crate) fn send_back(&mut self, scratch: &mut [u8]) -> usize {
         let ready = self.receiver.received().position().since(self.taken) as usize;
         let length = ready.min(scratch.len());
@@ -164,7 +162,7 @@ impl End {
         length
     }
 
-    /// Takes what came. Returns how many datagrams.
+    /// Processes one batch of incoming datagrams, and returns their number.
     pub(crate) fn receive(&mut self, now: Nanos) -> usize {
         let count = self.network.poll();
         for index in 0..count {
@@ -194,7 +192,7 @@ impl End {
                     let tail = header.position().min(receiver.window_end());
                     receiver.on_tail(now, header.position());
                     holes.reached(now, tail, tail);
-                    self.told = Position(0); // it may not have heard what it was told
+                    self.told = Position(0); // the last status may have been lost
                 }
                 DatagramKind::Nak => {
                     if let Ok(ranges) = <[NakRange]>::ref_from_bytes(body) {
@@ -263,7 +261,7 @@ impl End {
         self.network.send(self.other, &header, &[], body);
     }
 
-    /// What became of its datagrams.
+    /// This end's final statistics.
     pub(crate) fn tally(self) -> Tally {
         Tally {
             lost: self.network.counters().faults.lost,
@@ -274,7 +272,7 @@ impl End {
     }
 }
 
-/// The newest bytes of a stream.
+/// A ring buffer with the newest bytes of a stream.
 struct Bytes(Box<[u8]>);
 
 impl Bytes {
@@ -298,7 +296,7 @@ impl Bytes {
         }
     }
 
-    /// What lies together of a range, from its start on.
+    /// The longest contiguous prefix of `from..to`.
     fn piece(&self, from: Position, to: Position) -> &[u8] {
         let start = from.0 as usize % BUFFER_BYTES;
         let end = (start + to.since(from) as usize).min(BUFFER_BYTES);
@@ -306,11 +304,11 @@ impl Bytes {
     }
 }
 
-/// What is missing, and since when that is known.
+/// Tracks gaps in the incoming stream, to time their repair.
 struct Holes {
     /// End of the highest byte that is known to exist.
     highest: Position,
-    /// Ranges, the bytes of each that are missing, and when it was seen.
+    /// For each gap: start, end, bytes still missing, and detection time.
     open: Vec<(Position, Position, u64, Nanos)>,
     repairs: Distribution,
 }
@@ -320,7 +318,7 @@ impl Holes {
         Self { highest: Position(0), open: Vec::new(), repairs: Distribution::new() }
     }
 
-    /// Something from `from` to `to` came: what lies between it and what came before is missing.
+    /// Records the arrival of `from..to`. Opens a gap if it starts after `highest`.
     fn reached(&mut self, now: Nanos, from: Position, to: Position) {
         if from > self.highest {
             self.open.push((self.highest, from, from.since(self.highest), now));

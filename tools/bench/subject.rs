@@ -1,4 +1,4 @@
-//! What can be measured: something that takes a numbered send and gives the number back.
+//! The interface of a latency benchmark's subject: it accepts numbered sends and returns the numbers.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
@@ -9,51 +9,51 @@ use crate::failure::Failure;
 use crate::load::{Load, Outcome};
 use crate::stages::Stages;
 
-/// What became of a send.
+/// The result of a send attempt.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Sent {
-    /// It is on its way.
+    /// Accepted.
     Yes,
-    /// Not now: try again.
+    /// Refused by back pressure. The caller retries.
     Refused,
 }
 
-/// One thing under load. A subject is idle, and takes no CPU to speak of, outside `begin`..`end`.
+/// A system under test. Outside `begin`..`end`, it is idle and uses almost no CPU.
 pub(crate) trait Subject {
     /// Its name in reports.
     fn name(&self) -> &'static str;
-    /// Brings it up for one round.
+    /// Starts it for one round.
     fn begin(&mut self) -> Result<(), Failure>;
-    /// How many sends that are due may go out together. One, unless it has a use for more.
+    /// Most due sends to issue before the next poll.
     fn together(&self) -> u32 {
         1
     }
-    /// Sends what carries `number`, at the latest with the next [`Subject::poll`].
+    /// Sends a message that carries `number`, at the latest during the next [`Subject::poll`].
     fn try_send(&mut self, number: u64) -> Result<Sent, Failure>;
-    /// Hands over the numbers that came back; how many those were.
+    /// Calls `answered` with each number that has come back. Returns 0 if there was no work.
     fn poll(&mut self, answered: &mut dyn FnMut(u64)) -> Result<usize, Failure>;
-    /// Waits a little, the way this subject's processes wait: nothing came back and nothing is due.
+    /// Waits briefly, with this subject's wait strategy. Called when there is no reply and no due send.
     fn idle(&mut self);
     /// After a round: fails if the subject did not run the way its name says.
     fn verify(&self) -> Result<(), Failure> {
         Ok(())
     }
-    /// Where the time went of what was sent at `since` or later, if it can tell. Between the round and its end.
+    /// Per-stage latencies of the sends at or after `since`, if available. Call it before `end`.
     fn stages(&self, _since: Nanos) -> Option<Stages> {
         None
     }
-    /// After a failure: says what is behind it, if that can be known.
+    /// After a failure, looks for its root cause.
     ///
     /// # Errors
-    /// What is behind it.
+    /// The root cause, if one was found.
     fn explain(&mut self) -> Result<(), Failure> {
         Ok(())
     }
-    /// Puts it to rest until the next round.
+    /// Stops it until the next round.
     fn end(&mut self);
 }
 
-/// Runs one round: `load` decides when, `clock` tells the time, `stop` ends it early, with what there is.
+/// Runs one round on the schedule of `load`. If `stop` is set, returns the results so far.
 pub(crate) fn drive(
     subject: &mut dyn Subject,
     mut load: Load,
@@ -92,16 +92,14 @@ pub(crate) fn drive(
     }
 }
 
-/// Monotonic nanoseconds since it was made.
+/// Monotonic nanoseconds since `start`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock(Instant);
 
 impl Clock {
-    /// Starts at 0.
     pub(crate) fn start() -> Self {
         Self(Instant::now())
     }
-    /// Now.
     pub(crate) fn now_ns(self) -> u64 {
         u64::try_from(self.0.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }

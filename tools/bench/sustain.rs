@@ -56,7 +56,7 @@ pub(crate) struct SustainArgs {
     group: GroupArgs,
 }
 
-/// A stretch of time at full rate.
+/// A time span at full rate, with its latencies.
 struct Stretch {
     when: When,
     times: Distribution,

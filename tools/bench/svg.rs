@@ -1,26 +1,25 @@
-//! Line charts as SVG, with as little in them as a chart needs. Pure.
+//! Minimal line charts as SVG.
 
 use std::fmt::Write as _;
 
 const WIDTH: f64 = 900.0;
 const HEIGHT: f64 = 340.0;
-/// The frame of the lines: left, right, top, bottom.
+/// The plot area: left, right, top, bottom.
 const FRAME: [f64; 4] = [70.0, 700.0, 30.0, 290.0];
-/// More marks than these would cover each other's names: they are told when pointed at.
+/// Most marks that get a visible label. More would overlap, so they only get tooltips.
 const MARKS_NAMED: usize = 12;
-/// Steps of a linear axis, about.
+/// Approximate number of tick intervals on a linear axis.
 const STEPS: f64 = 6.0;
 
-/// One chart.
 #[derive(Default)]
 pub(crate) struct Chart {
     pub(crate) title: String,
     pub(crate) x: Axis,
     pub(crate) y: Axis,
     pub(crate) lines: Vec<Line>,
-    /// Behind the lines.
+    /// Drawn behind the lines.
     pub(crate) areas: Vec<Area>,
-    /// Places on the horizontal axis, and what happened there.
+    /// Events: a value on the horizontal axis, and a label.
     pub(crate) marks: Vec<(f64, String)>,
 }
 
@@ -28,17 +27,15 @@ pub(crate) struct Chart {
 pub(crate) struct Area {
     pub(crate) x: [f64; 2],
     pub(crate) y: [f64; 2],
-    /// How much of its colour it has: up to 1.
+    /// Opacity, from 0 to 1.
     pub(crate) strength: f64,
 }
 
-/// What an axis shows.
 #[derive(Default)]
 pub(crate) struct Axis {
     pub(crate) label: String,
-    /// Powers of ten are equally far from each other.
     pub(crate) is_logarithmic: bool,
-    /// Values that it has in any case.
+    /// Values that the axis must include.
     pub(crate) holds: Vec<f64>,
 }
 
@@ -55,18 +52,18 @@ impl Axis {
 pub(crate) struct Line {
     pub(crate) name: String,
     pub(crate) points: Vec<(f64, f64)>,
-    /// Points that belong to it and stand alone.
+    /// Points that are drawn as separate dots.
     pub(crate) dots: Vec<(f64, f64)>,
 }
 
-/// What stands for a character with a meaning in markup.
+/// Escapes text for HTML or SVG.
 pub(crate) fn escape(text: &str) -> String {
     let text = text.replace('&', "&amp;").replace('<', "&lt;");
     text.replace('>', "&gt;").replace('"', "&quot;")
 }
 
 impl Chart {
-    /// The element. Lines have the classes `line0`, `line1` and so on.
+    /// The `svg` element. Lines have the classes `line0`, `line1` and so on.
     pub(crate) fn to_svg(&self) -> String {
         let [left, right, top, bottom] = FRAME;
         let points = || self.lines.iter().flat_map(|line| line.points.iter().chain(&line.dots));
@@ -81,7 +78,7 @@ impl Chart {
              <text class=\"title\" x=\"{left}\" y=\"18\">{title}</text>\n",
             title = escape(&self.title),
         );
-        // A String takes everything.
+        // Writing to a `String` cannot fail.
         for tick in x.ticks() {
             let (at, text) = (x.place(tick), number(tick));
             let _ = writeln!(
@@ -167,7 +164,7 @@ impl Chart {
     }
 }
 
-/// The values of an axis, and where they lie.
+/// Maps an axis's value range to coordinates.
 struct Range {
     first: f64,
     last: f64,
@@ -181,7 +178,7 @@ impl Range {
             .fold((f64::MAX, f64::MIN), |(first, last), value| (first.min(value), last.max(value)));
         let (first, last) = if first > last { (1.0, 10.0) } else { (first, last) };
         if is_logarithmic {
-            // What is 0 has no place here: it lies with the smallest.
+            // A logarithmic axis cannot show 0, so clamp to a small value.
             let power = |value: f64| value.max(1e-3).log10();
             let (first, last) = (power(first).floor(), power(last).ceil());
             let last = last.max(first + 1.0);
@@ -215,14 +212,14 @@ impl Range {
         let step = [1.0, 2.0, 5.0, 10.0].map(|factor| factor * power);
         let step = step.into_iter().find(|one| *one * STEPS >= self.last - self.first);
         let step = step.unwrap_or(10.0 * power);
-        // A tick on the edge is one, whatever the division makes of it.
+        // The epsilon keeps a tick on the edge despite rounding errors.
         let begin = (self.first / step - 1e-9).ceil() as i64;
         let end = (self.last / step + 1e-9).floor() as i64;
         (begin..=end).map(|count| count as f64 * step).collect()
     }
 }
 
-/// As short as it can be read.
+/// Formats a tick label compactly, with `k` or `M` for large values.
 fn number(value: f64) -> String {
     let rounded = (value * 1_000.0).round() / 1_000.0;
     match rounded {

@@ -109,7 +109,8 @@ impl SweepArgs {
     }
 }
 
-/// All rates that the group keeps up with, and the first that it does not. When it is stopped, those that were measured whole.
+/// Measures increasing rates, up to the first that the cluster cannot sustain. If stopped, returns the
+/// rates that were completed.
 fn climb(
     args: &SweepArgs,
     payload: usize,
@@ -154,7 +155,7 @@ fn heading(what: &str, subjects: &[Box<dyn Subject>]) -> String {
     format!("{what:<24}{}", columns.collect::<String>())
 }
 
-/// One rate, with commands of one size.
+/// One step of the sweep: the results for one rate and command size.
 struct Rung {
     payload: usize,
     rate: u64,
@@ -165,7 +166,8 @@ struct Rung {
 struct Load {
     series: Series,
     response: Distribution,
-    /// In most rounds everything was sent in time and answered. Otherwise its latencies say how long the round was.
+    /// In most rounds, the rate was reached and no reply lost. Otherwise latencies only reflect the
+    /// round's length.
     keeps_up: bool,
 }
 
@@ -212,7 +214,7 @@ impl Rung {
         format!("{}_{}_{}", load.series.name, self.payload, self.rate)
     }
 
-    /// For the files of the run: only what was kept up with can be compared.
+    /// The series for the run's files. Only sustained rates are comparable, so the others are omitted.
     fn recorded(&self) -> Vec<Recorded<'_>> {
         let loads = self.all.iter().filter(|load| load.keeps_up);
         let recorded = loads.map(|load| {
@@ -223,15 +225,15 @@ impl Rung {
     }
 }
 
-/// How far a subject came with commands of one size.
+/// The summary of a sweep for one subject and command size.
 #[derive(Clone, PartialEq, Debug)]
 struct Reach {
     subject: &'static str,
     payload: usize,
     knee: Option<u64>,
-    /// The highest rate that it kept up with.
+    /// The highest rate that it sustained.
     highest: Option<u64>,
-    /// What it answered a second when that was less than it was asked for.
+    /// Its highest reply rate under overload; `None` if it never saturated.
     most: Option<f64>,
 }
 
@@ -241,7 +243,8 @@ impl Reach {
         (0..subjects).map(|place| Self::of(ladder, place)).collect()
     }
 
-    /// Of the subject at this place. Beyond a rate that it did not keep up with, nothing counts.
+    /// Summarises the subject at index `place`. Knee and highest rate consider only the rates below
+    /// the first that it failed to sustain.
     fn of(ladder: &[Rung], place: usize) -> Self {
         let loads = || ladder.iter().map(|rung| (rung.rate, &rung.all[place]));
         let kept: Vec<_> = loads().take_while(|(_, load)| load.keeps_up).collect();
@@ -252,7 +255,7 @@ impl Reach {
         Self {
             subject: ladder[0].all[place].series.name,
             payload: ladder[0].payload,
-            // At the end of a ladder that was too short it may lie anywhere beyond.
+            // If the best rate is the last one and nothing saturated, the knee may lie beyond the sweep.
             knee: knee(p99).filter(|rate| most.is_some() || Some(*rate) != highest),
             highest,
             most,
@@ -283,8 +286,8 @@ impl Reach {
     }
 }
 
-/// The rate with the most commands a second for each microsecond of its p99: up to there latency grows by less than the rate
-/// does, and from there on by more.
+/// The rate that maximises rate divided by p99. Below it latency grows more slowly than the rate, and
+/// above it faster.
 fn knee(p99_ns: impl Iterator<Item = (u64, u64)>) -> Option<u64> {
     let power = |(rate, ns): (u64, u64)| (rate, rate as f64 / ns.max(1) as f64);
     let best = p99_ns.map(power).max_by(|one, other| one.1.total_cmp(&other.1));
@@ -301,14 +304,14 @@ mod tests {
 
     #[test]
     fn the_knee_of_a_queue_is_where_it_is_busy_half_of_the_time() {
-        // Commands that take 1 us, one after the other, at random times: 1 / (1 - load) us.
+        // An M/M/1 queue with a service time of 1 us: latency is 1 / (1 - load) us.
         let queue = (1..10).map(|tenth| (tenth * 100_000, 10_000 / (10 - tenth)));
         assert_eq!(knee(queue), Some(500_000));
         assert_eq!(knee([(1_000, 80_000), (2_000, 90_000)].into_iter()), Some(2_000));
         assert_eq!(knee(std::iter::empty()), None);
     }
 
-    /// A subject that was asked for `rate` commands in each of three seconds, answered so many, and took so long.
+    /// Three one-second rounds at `rate`, with the given reply counts and a latency of `ns`.
     fn loaded(rate: u64, answered: [u64; 3], ns: u64) -> Rung {
         let plan = Plan {
             rounds: 3,

@@ -20,7 +20,7 @@ use crate::output::{Output, Recorded, Round, When};
 use crate::report::{Validity, heading, row};
 use crate::settings::{distinct, within};
 
-/// Datagrams that are timed together: reading the clock costs as much as one of them.
+/// Datagrams per timed batch. Reading the clock costs as much as processing one.
 const BATCH: usize = 32;
 const UNIT: Unit = Unit::NanosecondsOfBatch(BATCH as u32);
 const GROUP: GroupId = GroupId(1);
@@ -41,7 +41,7 @@ pub(crate) struct TagArgs {
     output: Output,
 }
 
-/// Of one size: making and judging a datagram, with a tag and without.
+/// The results for one size: signing and verifying, with and without keys.
 struct Measured {
     bytes: usize,
     when: When,
@@ -77,7 +77,7 @@ pub(crate) fn run(args: &TagArgs, stop: &AtomicBool) -> Result<bool, Failure> {
 }
 
 impl Measured {
-    /// For the files of the run. What a group without keys pays is the floor.
+    /// The series for the run's files. Those without keys are the baseline.
     fn recorded(&self) -> impl Iterator<Item = Recorded<'_>> {
         self.series.iter().map(|(name, distribution)| Recorded {
             name: format!("{}_{}", key(name), self.bytes),
@@ -88,7 +88,7 @@ impl Measured {
     }
 }
 
-/// The name of a series where no spaces may be.
+/// A series name without spaces or commas, for file names and JSON keys.
 fn key(name: &str) -> String {
     name.replace(", ", "_").replace(' ', "_")
 }

@@ -16,17 +16,19 @@ use crate::hosts::Hosts;
 use crate::output::{When, since_epoch};
 use crate::watched::Watch;
 
-/// How long the group may take for anything.
+/// Timeout of each wait for the cluster.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// How often its nodes are asked.
+/// Pause between rounds of status requests.
 const ASK_EVERY: Duration = Duration::from_millis(10);
-/// Between two of them: one after the other they keep a shared CPU from the cores for longer than a hand-over does.
+/// Pause between two nodes' status requests. Back to back, they would keep the core threads off a
+/// shared CPU for longer than a leadership transfer takes.
 const ASK_APART: Duration = Duration::from_millis(2);
-/// A hand-over is left alone so long: a status takes the threads that do it longer than all of their steps.
+/// No status is requested this long after a transfer starts. A status costs the threads involved more
+/// than the transfer itself.
 const UNASKED: Duration = Duration::from_millis(10);
-/// Between two troubles, so that the one leaves no trace in the other.
+/// Pause before each fault, so that the previous one does not affect it.
 const REST: Duration = Duration::from_millis(200);
-/// A calm time is as long as this; a leader sleeps for this many leader timeouts.
+/// Duration of `calm`. The next constant is the duration of a pause or partition, in leader timeouts.
 const CALM: Duration = Duration::from_millis(300);
 const SLEEP_TIMEOUTS: u32 = 3;
 
@@ -65,7 +67,7 @@ impl Kind {
         }
     }
 
-    /// It cuts ways between nodes: they need network namespaces of their own.
+    /// Whether this is a network fault, which needs a network namespace for each node.
     pub(crate) const fn cuts(self) -> bool {
         matches!(self, Self::Partition | Self::Deaf | Self::Mute)
     }
@@ -79,20 +81,20 @@ pub(crate) fn settings_of(group: &Group, nodes: usize) -> Result<Vec<Settings>, 
     (0..nodes).map(|number| settings(number).map_err(|errors| failed(&errors))).collect()
 }
 
-/// A trouble that is over.
+/// The result of one injected fault.
 pub(crate) struct Trouble {
     pub(crate) kind: Kind,
     pub(crate) when: When,
-    /// The longest time that the client went without an answer, ns.
+    /// The client's longest time without a reply, in nanoseconds.
     pub(crate) outage_ns: u64,
-    /// When that began and ended, after the trouble did, ns.
+    /// Start and end of that outage, in nanoseconds after the injection.
     silence_ns: [u64; 2],
-    /// What was seen to happen, and when.
+    /// Observed events, with their times after the injection.
     marks: Vec<(&'static str, u64)>,
 }
 
 impl Trouble {
-    /// For the files of the run: [`crate::run_file::Told`].
+    /// The JSON form that [`crate::run_file::Told`] reads.
     pub(crate) fn to_json(&self) -> Value {
         let ms = |ns: u64| (ns as f64 / 1e4).round() / 1e2;
         let marks: Vec<_> = self.marks.iter().map(|(what, ns)| json!([what, ms(*ns)])).collect();
@@ -105,19 +107,19 @@ impl Trouble {
     }
 }
 
-/// Who makes it.
+/// The fault injector.
 pub(crate) struct Troublemaker<'a> {
     pub(crate) group: Group,
     nodes: &'a [Settings],
     watch: &'a Watch,
     stop: &'a AtomicBool,
     client_ended: &'a dyn Fn() -> bool,
-    /// Of the one that is made.
+    /// Events observed during the current fault.
     marks: Vec<(&'static str, Nanos)>,
 }
 
 impl<'a> Troublemaker<'a> {
-    /// For a group with these settings and its client, who shares `watch` and says whether it has ended.
+    /// `watch` is shared with the client's thread, and `client_ended` reports whether that has exited.
     pub(crate) fn new(
         group: Group,
         nodes: &'a [Settings],
@@ -128,10 +130,10 @@ impl<'a> Troublemaker<'a> {
         Self { group, nodes, watch, stop, client_ended, marks: Vec::new() }
     }
 
-    /// Makes a trouble once the group is whole, and waits until it is so again.
+    /// Waits until the cluster is healthy, injects a fault, and waits for recovery.
     pub(crate) fn make(&mut self, kind: Kind) -> Result<Trouble, Failure> {
         let leader = self.wait_for("all nodes to follow one leader", &[], is_whole)?;
-        self.wait_for_client()?; // the first time it may still look for the group
+        self.wait_for_client()?; // the client may still be connecting
         self.let_pass(REST)?;
         self.marks.clear();
         let (begin, clock) = (SystemTime::now(), HostClock.now());
@@ -188,8 +190,8 @@ impl<'a> Troublemaker<'a> {
         }
     }
 
-    /// A leader gives a hand-over up when a node stands still for a leader timeout. Then it is asked again, as a person would;
-    /// what the client has gone through meanwhile counts.
+    /// Transfers leadership, and retries as an operator would. A leader abandons a transfer if a node
+    /// stalls for a leader timeout. Outages during failed attempts count too.
     fn hand_over(&mut self, mut leader: usize) -> Result<(), Failure> {
         let deadline = Instant::now() + PATIENCE;
         loop {
@@ -234,7 +236,7 @@ impl<'a> Troublemaker<'a> {
         failure.map_or(Ok(()), |why| Err(refused(why)))
     }
 
-    /// Something is seen to have happened now.
+    /// Records an event at the current time.
     fn mark(&mut self, what: &'static str) {
         self.marks.push((what, HostClock.now()));
     }
@@ -245,7 +247,7 @@ impl<'a> Troublemaker<'a> {
             .ok_or_else(|| network("the nodes are not in network namespaces".to_owned()))
     }
 
-    /// Cuts the ways between the leader and the others, all or those in one direction.
+    /// Cuts the paths between the leader and the other nodes, in one or both directions.
     fn cut_off(&self, kind: Kind, leader: usize) -> Result<(), Failure> {
         let hosts = self.hosts()?;
         for other in (0..self.nodes.len()).filter(|other| *other != leader) {
@@ -259,7 +261,7 @@ impl<'a> Troublemaker<'a> {
         Ok(())
     }
 
-    /// Waits until a command is answered that was to be sent after this.
+    /// Waits for the reply to a command whose intended send time is now or later.
     fn wait_for_client(&self) -> Result<(), Failure> {
         let (now_ns, deadline) = (HostClock.now().0, Instant::now() + PATIENCE);
         while self.watch.answered_ns() < now_ns {
@@ -272,7 +274,7 @@ impl<'a> Troublemaker<'a> {
         Ok(())
     }
 
-    /// Waits, unless the run ends.
+    /// Sleeps for `time`. Fails early if the run is stopped or the client has exited.
     pub(crate) fn let_pass(&self, time: Duration) -> Result<(), Failure> {
         let until = Instant::now() + time;
         loop {
@@ -296,7 +298,7 @@ impl<'a> Troublemaker<'a> {
         serde_json::from_str(&answer).ok()
     }
 
-    /// Asks all nodes but those that cannot answer, until `wanted` finds something in their answers.
+    /// Polls the status of all nodes except `without`, until `wanted` returns a value.
     fn wait_for<T>(
         &mut self,
         what: &str,
@@ -335,7 +337,7 @@ fn network(what: String) -> Failure {
     Failure::Child { verb: "ip", what }
 }
 
-/// Who leads with a quorum behind it.
+/// The leader of the highest term among those that have a quorum.
 fn leader(statuses: &[Value]) -> Option<usize> {
     let leads = statuses.iter().filter(|status| status["role"] == "leader");
     let leads = leads.filter(|status| status["quorum"] == true);
@@ -343,7 +345,7 @@ fn leader(statuses: &[Value]) -> Option<usize> {
     newest.and_then(|status| usize::try_from(status["node"].as_u64()?).ok())
 }
 
-/// How a hand-over that was begun has ended, once it has: well, or why not.
+/// The result of a leadership transfer; `None` while it is in progress.
 fn handed_over(statuses: &[Value], from: usize, to: usize) -> Option<Result<(), String>> {
     let old = statuses.iter().find(|status| status["node"] == from)?;
     if leader(statuses)? == to {
@@ -353,7 +355,7 @@ fn handed_over(statuses: &[Value], from: usize, to: usize) -> Option<Result<(), 
     (old["handing_to"].is_null() && old["leader"] != to).then(|| Err(why.to_owned()))
 }
 
-/// One leads, and the others follow it with votes of their own; returns who.
+/// The leader, if the cluster is healthy: every node is a full voter and agrees on that leader.
 fn is_whole(statuses: &[Value]) -> Option<usize> {
     let leader = leader(statuses)?;
     let follows = |status: &Value| status["leader"] == leader && status["standing"] == "voter";
@@ -365,7 +367,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hand_over_that_was_given_up_is_not_waited_for() {
+    fn abandoned_transfer_is_reported_as_failed() {
         let node = |node: u64, leader: u64, handing_to: Option<u64>| {
             json!({
                 "node": node, "role": if node == leader { "leader" } else { "follower" }, "quorum": true, "term": 1 + leader,

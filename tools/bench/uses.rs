@@ -1,4 +1,4 @@
-//! What a node has of its host, and whether it takes ever more.
+//! Samples a node's resource usage, and detects leaks.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -7,42 +7,41 @@ use std::path::Path;
 use quorate::io::process::resident_bytes;
 use serde_json::{Value, json};
 
-/// Memory may come to so much more than before, percent, and by so many bytes.
+/// Tolerated memory growth: a percentage or a number of bytes, whichever is larger.
 const MEMORY_SLACK: (u64, u64) = (10, 16 * 1024 * 1024);
-/// And open files.
+/// The same for open files.
 const FILES_SLACK: (u64, u64) = (10, 8);
-/// Fewer looks than this say nothing.
+/// Fewest samples needed to detect growth.
 const LOOKS_MIN: usize = 9;
 /// Bytes of a block, as `stat` counts them.
 const BLOCK_BYTES: u64 = 512;
 
-/// What one has at one time.
+/// One sample of a node's resource usage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Uses {
-    /// In memory, mapped segments included, bytes.
+    /// Resident memory, including mapped segments.
     pub(crate) memory_bytes: u64,
-    /// Open files, sockets and the like.
+    /// Open file descriptors.
     pub(crate) files: u64,
-    /// In its folder, bytes.
+    /// Space allocated in its data directory.
     pub(crate) disk_bytes: u64,
 }
 
 impl Uses {
-    /// Of a process, and the folder of its data. None: it does not run.
+    /// Samples a process and its data directory; `None` if the process is not running.
     pub(crate) fn read(process: u32, folder: &Path) -> Option<Self> {
         let memory_bytes = resident_bytes(process)?;
         let files = fs::read_dir(format!("/proc/{process}/fd")).ok()?.count() as u64;
         Some(Self { memory_bytes, files, disk_bytes: disk_bytes(folder) })
     }
 
-    /// For a report.
     pub(crate) fn to_json(self) -> Value {
         let Self { memory_bytes, files, disk_bytes } = self;
         json!({"memory_bytes": memory_bytes, "files": files, "disk_bytes": disk_bytes})
     }
 }
 
-/// What the files of a folder take, those that come and go meanwhile or not.
+/// Disk space allocated under a directory. Files that vanish during the scan are ignored.
 fn disk_bytes(folder: &Path) -> u64 {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let of = |entry: fs::DirEntry| match entry.metadata() {
@@ -53,7 +52,8 @@ fn disk_bytes(folder: &Path) -> u64 {
     entries.map(of).sum()
 }
 
-/// What is wrong with how a node's uses went on: the last third of them against all before, and the disk against its limit.
+/// Returns a node's problems: a peak in the last third of the samples that clearly exceeds the earlier
+/// peak, or disk usage above the limit.
 pub(crate) fn judge(node: usize, all: &[Uses], disk_bytes_max: u64) -> Vec<String> {
     let mut why = Vec::new();
     let most = |of: &dyn Fn(&Uses) -> u64, part: &[Uses]| part.iter().map(of).max().unwrap_or(0);
@@ -88,13 +88,13 @@ mod tests {
     }
 
     #[test]
-    fn what_stays_the_same_is_good_however_it_goes_up_and_down() {
+    fn fluctuating_usage_is_not_a_leak() {
         let all: Vec<_> = (0..60).map(|n| uses(200 + n * 7 % 30, 50 + n % 5, 100)).collect();
         assert_eq!(judge(1, &all, 100 * MIB), [""; 0]);
     }
 
     #[test]
-    fn what_grows_and_grows_is_named() {
+    fn steady_growth_is_reported() {
         let all: Vec<_> = (0..60).map(|n| uses(200 + n * 3, 50 + n, 2 * n)).collect();
         let why = judge(1, &all, 100 * MIB);
         assert_eq!(why.len(), 3, "{why:?}");
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_is_looked_at() {
+    fn usage_of_a_running_process_is_read() {
         let folder = crate::scratch::Scratch::new(&std::env::temp_dir()).expect("a folder");
         fs::create_dir(folder.path().join("inside")).expect("our own folder");
         fs::write(folder.path().join("inside/file"), vec![1; 100_000]).expect("our own folder");

@@ -1,4 +1,4 @@
-//! What a process does while nothing arrives. On shared cores this decides the result more than the code does.
+//! Wait strategies of the baselines. On shared CPUs, the strategy affects latency more than the code does.
 
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};
@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
 
-/// Silence after which [`Waiting::YieldPoll`] parks.
+/// Idle time after which [`Waiting::YieldPoll`] blocks.
 const PARK_AFTER: Duration = Duration::from_millis(2);
-/// Longest time parked at once.
+/// Timeout of one blocking wait.
 const PARK_MAX: Duration = Duration::from_millis(100);
 
 /// The ways to wait.
@@ -34,7 +34,7 @@ impl Waiting {
     }
 }
 
-/// A [`Waiting`] at work on one socket.
+/// Applies a [`Waiting`] strategy to one socket.
 pub(crate) struct Waiter {
     waiting: Waiting,
     silent_since: Option<Instant>,
@@ -42,7 +42,7 @@ pub(crate) struct Waiter {
 }
 
 impl Waiter {
-    /// Waits for `socket`, which is non-blocking and read until it is empty before each [`Waiter::idle`].
+    /// `socket` must be non-blocking, and drained before each [`Waiter::idle`].
     pub(crate) fn new(waiting: Waiting, socket: &impl AsRawFd) -> io::Result<Self> {
         let park = match waiting {
             Waiting::YieldPoll => Some(register(socket.as_raw_fd())?),
@@ -51,12 +51,12 @@ impl Waiter {
         Ok(Self { waiting, silent_since: None, park })
     }
 
-    /// Something arrived.
+    /// Resets the idle timer, because a datagram arrived.
     pub(crate) fn busy(&mut self) {
         self.silent_since = None;
     }
 
-    /// Nothing arrived: waits a little.
+    /// Waits briefly, because no datagram arrived.
     pub(crate) fn idle(&mut self) -> io::Result<()> {
         match (self.waiting, &mut self.park) {
             (Waiting::Spin, _) => std::hint::spin_loop(),

@@ -1,5 +1,5 @@
-//! A client at a constant rate, on a thread of its own, that tells how long it went without an answer, and whether the group
-//! did each command once.
+//! A constant-rate client on its own thread. It measures outages, and verifies that the cluster applied
+//! each command exactly once.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,26 +14,26 @@ use serde_json::{Value, json};
 
 use crate::failure::Failure;
 
-/// How long a group may take to let a client in, or to answer the last commands.
+/// How long the cluster may take to open the session, or to answer a query or the last commands.
 const PATIENCE_NS: u64 = 30 * Nanos::SECOND;
-/// How often the client lets everything be answered, and asks what the group has done, ns.
+/// How often the client drains its commands and verifies the service's state, in nanoseconds.
 const CHECK_NS: u64 = 10 * Nanos::SECOND;
 
-/// What the client's thread and the one that troubles the group tell each other.
+/// State shared between the client's thread and the fault injector.
 #[derive(Debug, Default)]
 pub(crate) struct Watch {
-    /// The group is in trouble.
+    /// A fault is in progress.
     trouble: AtomicBool,
-    /// When the last answered command was to be sent, ns.
+    /// Intended send time of the last answered command, in nanoseconds.
     answered_ns: AtomicU64,
     /// The run is over.
     over: AtomicBool,
-    /// The longest time of this trouble without an answer, although a command should have been sent.
+    /// Start and end of this fault's longest period with a command due and no reply.
     silence: Mutex<[Nanos; 2]>,
 }
 
 impl Watch {
-    /// A trouble begins, or ends. The last one's silence is forgotten when the next one begins.
+    /// Marks the start or end of a fault. A start clears the previous fault's outage.
     pub(crate) fn set_trouble(&self, begins: bool) {
         let mut silence = self.lock();
         if begins {
@@ -41,15 +41,15 @@ impl Watch {
         }
         self.trouble.store(begins, Ordering::Release);
     }
-    /// When the last command that was answered had been intended, ns.
+    /// Intended send time of the last answered command, in nanoseconds.
     pub(crate) fn answered_ns(&self) -> u64 {
         self.answered_ns.load(Ordering::Acquire)
     }
-    /// Ends the client.
+    /// Tells the client to finish.
     pub(crate) fn end(&self) {
         self.over.store(true, Ordering::Release);
     }
-    /// Beginning and end of the longest time without an answer in this trouble, or the last one.
+    /// Start and end of the longest outage of the current or most recent fault.
     pub(crate) fn silence(&self) -> [Nanos; 2] {
         *self.lock()
     }
@@ -68,37 +68,35 @@ impl Watch {
     }
 }
 
-/// What is sent.
+/// The load to send.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Commands {
-    /// A second.
+    /// Commands per second.
     pub(crate) rate: u64,
-    /// Each.
+    /// Size of each command.
     pub(crate) bytes: usize,
 }
 
-/// What became of the commands.
+/// Command counts of a run.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Counts {
-    /// That were to be sent by the end.
+    /// Commands that the schedule called for.
     pub(crate) due: u64,
-    /// Sent.
     pub(crate) sent: u64,
-    /// Answered by the service.
+    /// Applied, with the correct reply.
     pub(crate) answered: u64,
-    /// Ended in another way, or not in time.
+    /// Any other outcome, or no reply in time.
     pub(crate) failed: u64,
-    /// The service has not done what was sent, once each, in its order: what it says instead.
+    /// Describes the mismatch, if the service did not apply each command exactly once and in order.
     pub(crate) wrong: Option<String>,
 }
 
 impl Counts {
-    /// For a report.
     pub(crate) fn to_json(&self) -> Value {
         let Self { due, sent, answered, failed, wrong } = self;
         json!({"due": due, "sent": sent, "answered": answered, "failed": failed, "wrong": wrong})
     }
-    /// Why the run must not be believed, as far as the commands go.
+    /// The reasons why these counts make the run invalid.
     pub(crate) fn reasons(&self) -> impl Iterator<Item = String> {
         let failed = (self.failed > 0)
             .then(|| format!("{} commands got no reply from the service", self.failed));
@@ -106,22 +104,22 @@ impl Counts {
     }
 }
 
-/// The client under way.
+/// The running client.
 struct Steady {
     client: HostClient,
     commands: Commands,
     start: Nanos,
-    /// Numbers and intended times of what is not answered yet.
+    /// Client sequence and intended send time of each unanswered command.
     waiting: VecDeque<(ClientSequence, Nanos)>,
-    /// What the service has seen once all that was sent is done.
+    /// The state that the service must have once it has applied everything sent.
     sent: Seen,
     counts: Counts,
-    /// When the last answer came.
+    /// When the last reply arrived.
     last: Nanos,
 }
 
-/// Sends commands until it is told to end, then waits for the last answers; not when it is stopped. `each` is given the intended
-/// time of every command that was answered, and when that was.
+/// Sends commands until `watch` ends the run, then waits for the last replies, unless `stop` is set.
+/// For each reply, `each` gets the command's intended send time and the reply time.
 pub(crate) fn send(
     options: ConnectOptions,
     commands: Commands,
@@ -173,12 +171,12 @@ pub(crate) fn send(
 }
 
 impl Steady {
-    /// When the next command is to be sent, whatever became of those before.
+    /// Intended send time of the next command, independent of earlier replies.
     fn due(&self) -> Nanos {
         self.start.plus(share(self.counts.sent, Nanos::SECOND, self.commands.rate))
     }
 
-    /// Sends what is due, as far as it is taken.
+    /// Sends the due commands, until the client refuses one.
     fn send(&mut self, now: Nanos) -> Result<(), Failure> {
         while self.due() <= now {
             let due = self.due();
@@ -199,7 +197,7 @@ impl Steady {
         Ok(())
     }
 
-    /// Takes answers, and idles until the next command is due.
+    /// Processes replies, and waits briefly if the next command is not yet due.
     fn wait(&mut self, watch: &Watch, each: &mut dyn FnMut(Nanos, Nanos)) -> Result<(), Failure> {
         let wait_ns = self.due().since(self.client.now()).clamp(1, 100 * Nanos::MICROSECOND);
         let Self { client, waiting, counts, last, commands, .. } = self;
@@ -207,7 +205,7 @@ impl Steady {
         client.turn_within(wait_ns, |answer| {
             let Request::Command(number) = answer.request else { return };
             let Some(&(_, intended)) = waiting.front().filter(|(first, _)| *first == number) else {
-                return; // answers come in the order of the numbers: this one is counted as failed in the end
+                return; // replies come in order, so this one ends up counted as failed
             };
             let place = counts.sent - waiting.len() as u64;
             waiting.pop_front();
@@ -226,7 +224,7 @@ impl Steady {
         Ok(())
     }
 
-    /// Asks the service what it has seen, which must be what was sent: all of that is answered.
+    /// Queries the service's state and compares it with what was sent. No command may be in flight.
     fn check(&mut self, stop: &AtomicBool) -> Result<(), Failure> {
         let (mut asked, mut said) = (None, None);
         let until = self.client.now().plus(PATIENCE_NS);
@@ -258,12 +256,12 @@ impl Steady {
     }
 }
 
-/// `count * many / of`, however large that gets in between.
+/// `count * many / of`, without intermediate overflow.
 fn share(count: u64, many: u64, of: u64) -> u64 {
     (u128::from(count) * u128::from(many) / u128::from(of)) as u64
 }
 
-/// The command with this number, counted from 0: as much of that as there is room for, and then always the same.
+/// Command `number`, counted from 0: the number, truncated to fit, then a fixed pattern.
 fn command(number: u64, bytes: usize) -> Vec<u8> {
     let mut command: Vec<u8> = (0..bytes).map(|place| (place % 251) as u8).collect();
     let length = bytes.min(size_of_val(&number));
