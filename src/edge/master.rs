@@ -7,7 +7,8 @@
 //! # Invariants
 //!
 //! * An epoch is in the log before it is offered, and ownership is in the log before modules run.
-//! * The cluster's modules, including a former leader's, stop before the location is given to the edge.
+//! * The cluster's modules stop before the location is given to the edge. A former leader's modules
+//!   are assumed to have stopped after `FORMER_NS`.
 //! * An offered assignment takes effect in the log only after the edge has persisted it.
 //! * At most one record is waiting for the log at a time.
 

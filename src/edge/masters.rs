@@ -3,7 +3,7 @@
 //!
 //! # Invariants
 //!
-//! * One assignment record is in flight at a time. It names its leadership and the record it replaces.
+//! * Assignment records are submitted one at a time. Each names its leadership and the record it replaces.
 //! * The node resigns when it sees an assignment from a newer leadership, and then stops all modules.
 //! * A location has at most one connection, and an older edge instance cannot displace a newer one.
 

@@ -15,8 +15,8 @@
 //!
 //! # Invariants
 //!
-//! * Entries below the certain position are never truncated. If they are corrupt, recovery fails
-//!   before it writes anything.
+//! * Entries below the certain position are never truncated. If neither tier has them intact,
+//!   recovery fails before it writes anything.
 //! * A possible loss is durable in the node state before anything is truncated.
 //! * Bytes above the certain position are rewritten, not synced again in place. After a failed
 //!   sync, the old pages may be readable without being on disk.

@@ -1,4 +1,4 @@
-//! Backups of a node that really wrote, with its segments leaving meanwhile, cut short anywhere, damaged anywhere, restored.
+//! Backup and restore of real logs, with concurrent retention, interruptions and damage.
 
 use std::cell::Cell;
 
@@ -53,7 +53,7 @@ fn restored(from: &MemoryDisk, group: GroupId) -> (MemoryDisk, Restored) {
     (to, restored)
 }
 
-/// A start of a node of `group` in a directory, with a hot tier that holds nothing.
+/// Recovers a node of `group` from a directory, with an empty hot tier.
 fn start(
     disk: &MemoryDisk,
     group: GroupId,
@@ -85,7 +85,7 @@ fn entries(disk: &MemoryDisk, manifest: &Manifest, group: GroupId) -> Vec<(u64, 
 }
 
 #[test]
-fn a_backup_begins_with_the_older_of_two_snapshots_and_a_node_starts_with_it_as_one_without_state()
+fn backup_starts_at_the_older_of_two_snapshots_and_restores_to_a_stateless_node_with_its_whole_log()
 {
     let snapshots = [SEGMENT / 2, 2 * SEGMENT + 100, 3 * SEGMENT + 100];
     let mut rig = source(5, &snapshots);
@@ -108,13 +108,13 @@ fn a_backup_begins_with_the_older_of_two_snapshots_and_a_node_starts_with_it_as_
     assert!(disk.changes() > changes, "it has a node state of its own now");
 }
 
-/// Also checks: so no cut ever makes a backup wrong.
+/// A backup holds nothing above the committed limit, so no later truncation can invalidate it.
 #[test]
-fn without_two_snapshots_it_is_the_whole_log_and_nothing_above_the_limit_is_in_it() {
+fn backup_without_two_snapshots_has_the_whole_log_up_to_the_limit() {
     for snapshots in [&[][..], &[SEGMENT + 700]] {
         let mut rig = source(3, snapshots);
         let (_, &end) = rig.ends.range(Position(2 * SEGMENT + 3000)..).next().unwrap();
-        // In the middle of the entry behind it: that one is not part of it.
+        // A limit in the middle of the next entry excludes that entry.
         for limit in [end.position, end.position.plus(16)] {
             let to = MemoryDisk::new();
             let taken =
@@ -152,7 +152,7 @@ fn a_log_that_ends_with_a_full_segment_is_backed_up_and_goes_on() {
 }
 
 #[test]
-fn what_leaves_while_it_is_copied_is_held() {
+fn files_purged_during_a_backup_are_still_copied() {
     let snapshots = [SEGMENT + 100, 2 * SEGMENT + 100];
     let mut begun_anew = 0;
     for call in 1..60 {
@@ -162,7 +162,7 @@ fn what_leaves_while_it_is_copied_is_held() {
         let newer = newer.map(|at| *rig.ends.range(Position(at)..).next().unwrap().1);
         let disk = rig.disk.clone();
         let calls = Cell::new(0);
-        // With one of the pieces retention does its work: newer snapshots, older ones gone, and the segments before them.
+        // During one piece, retention adds newer snapshots and deletes the older ones with their segments.
         let mut pace = |_| {
             calls.set(calls.get() + 1);
             if calls.get() == call {
@@ -195,12 +195,12 @@ fn what_leaves_while_it_is_copied_is_held() {
 }
 
 #[test]
-fn a_log_that_leaves_faster_than_it_is_copied_is_said_to_do_so() {
+fn backup_fails_if_retention_outruns_it() {
     let mut rig = source(60, &[]);
     write_snapshot(&rig.disk, *rig.ends.range(Position(59 * SEGMENT)..).next().unwrap().1);
     let limit = rig.tail().position;
     let disk = rig.disk.clone();
-    // A disk whose lowest segment leaves whenever somebody has looked.
+    // This disk deletes its lowest segment in every attempt, after the listing.
     let from = Leaving { disk, lists: Cell::new(0) };
     let taken = take(&from, &MemoryDisk::new(), &taking(limit), &mut || None, &mut |_| Ok(()));
     assert!(matches!(taken, Err(BackupError::Left { .. })), "{taken:?}");
@@ -256,7 +256,7 @@ impl Disk for Leaving {
 }
 
 #[test]
-fn a_damaged_snapshot_is_left_out_and_damaged_log_is_refused_by_name() {
+fn damaged_snapshot_is_left_out_and_damaged_segment_is_reported() {
     let snapshots = [SEGMENT / 2, 2 * SEGMENT + 100, 3 * SEGMENT + 100];
     let mut rig = source(5, &snapshots);
     let newest = crate::journal::snapshot::snapshots(&rig.disk).unwrap()[2];
@@ -294,7 +294,7 @@ fn every_damage_is_named_with_its_file_and_nothing_damaged_is_restored() {
             backup.rot(&file.name, at, |bytes| bytes[0] ^= 0x10);
         }
     }
-    // Two damages in two files are two names.
+    // Damage in two files is reported for both.
     let mut twice: Vec<_> = manifest.segments().take(2).map(segment_name).collect();
     let turn = || {
         for base in manifest.segments().take(2) {
@@ -323,7 +323,7 @@ fn every_damage_is_named_with_its_file_and_nothing_damaged_is_restored() {
 }
 
 #[test]
-fn a_manifest_that_is_changed_or_cut_anywhere_is_none() {
+fn changed_or_truncated_manifest_is_rejected() {
     let mut rig = source(2, &[]);
     let (backup, manifest) = take_all(&mut rig);
     let text = backup.bytes(MANIFEST_NAME).unwrap();
@@ -345,14 +345,14 @@ fn a_manifest_that_is_changed_or_cut_anywhere_is_none() {
     }
     let said = Manifest::decode(b"something else\n").unwrap_err();
     assert!(matches!(said, ManifestError::Foreign));
-    // What the checksum covers may still be impossible.
+    // A manifest with a correct checksum can still have impossible values.
     let mut other = manifest.clone();
     other.end.position = Position(9 * SEGMENT);
     assert!(Manifest::decode(other.encode().as_bytes()).is_err());
     let mut other = manifest.clone();
     other.files.remove(0);
     assert!(Manifest::decode(other.encode().as_bytes()).is_err());
-    // Numbers at their end: sizes that nobody can hold, and a segment behind which there is no position.
+    // Extreme values: file sizes whose sum overflows, and a segment whose end overflows.
     let mut other = manifest.clone();
     other.files.iter_mut().for_each(|file| file.bytes = u64::MAX);
     assert_eq!(Manifest::decode(other.encode().as_bytes()).unwrap().bytes(), u64::MAX);
@@ -364,9 +364,9 @@ fn a_manifest_that_is_changed_or_cut_anywhere_is_none() {
     assert!(Manifest::decode(other.encode().as_bytes()).is_err());
 }
 
-/// Whoever makes a backup makes its checksums, too.
+/// A forged backup has correct checksums, so the values must be validated too.
 #[test]
-fn numbers_that_no_log_comes_to_are_refused_wherever_they_stand() {
+fn impossible_numbers_are_rejected_in_the_manifest_and_in_headers() {
     let mut rig = source(2, &[SEGMENT + 100]);
     let (backup, manifest) = take_all(&mut rig);
     let put = |mut manifest: Manifest| {
@@ -398,7 +398,7 @@ fn numbers_that_no_log_comes_to_are_refused_wherever_they_stand() {
             put(other);
             refused(&format!("field {field} and a name: {number}"));
         }
-        // The page of the first segment, and the log from there on as the manifest says.
+        // Put the number into the first segment's header page, and keep the manifest's values.
         let name = segment_name(manifest.first);
         let was = backup.bytes(&name).unwrap();
         let page = SegmentHeader::decode(&was).unwrap();
@@ -441,7 +441,7 @@ fn a_new_group_has_the_same_entries_and_nothing_that_fits_the_old_one() {
         let node = start(&disk, NEW_GROUP).unwrap();
         assert_eq!((node.tail, node.stateless), (new, true));
         assert!(node.report.rewritten.is_empty(), "{}", node.report);
-        // Its header page lost, a segment of the old group does not pass for one of the new: the frames chain otherwise.
+        // Even without its header page, a segment of the old group fails the new group's checksum chain.
         let name = segment_name(manifest.segments().nth(1).unwrap());
         let mut foreign = backup.bytes(&name).unwrap();
         foreign[..4096].fill(0);
@@ -518,7 +518,7 @@ fn a_power_loss_anywhere_leaves_no_half_backup_and_no_half_log() {
 }
 
 #[test]
-fn a_new_group_knows_nothing_of_who_was_in_the_old_one() {
+fn restore_as_a_new_group_clears_the_member_lists() {
     let mut rig = source(1, &[]);
     let term = rig.tail().term.0;
     rig.append_kind(Kind::Membership, term, &[7; 144]);

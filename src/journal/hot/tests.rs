@@ -1,4 +1,4 @@
-//! The hot log against a plain model: appended, sent, received in any order, cut, retired, found again.
+//! Tests of the hot log: append, send, receive in any order, truncate, retire and restart.
 mod receiving;
 mod runs;
 
@@ -63,7 +63,7 @@ fn image(log: &HotLog<HeapMemory>) -> Vec<u8> {
     image
 }
 
-/// Checks everything that must hold between a log's bytes and what it says about them.
+/// Checks that the log's bytes agree with its tail, index and publish words.
 fn check(log: &HotLog<HeapMemory>) {
     let mut before = log.predecessor_at(log.hot_base()).unwrap();
     for (position, header, payload) in log.frames(log.hot_base(), log.tail().position) {
@@ -109,8 +109,8 @@ fn golden_bytes_of_one_frame() {
     ];
     golden.extend_from_slice(b"buy 100");
     golden.resize(64, 0);
-    // Computed bit by bit elsewhere: CRC-32C of the group's eight bytes is 0x90216052; started from there, over the length,
-    // bytes 8..32, the position's eight bytes and the payload, it is this.
+    // Computed independently, bit by bit. The CRC-32C of the group id's eight bytes is 0x90216052. It is
+    // continued over the length, bytes 8..32, the position's eight bytes and the payload.
     golden[4..8].copy_from_slice(&0x8854_C8DF_u32.to_le_bytes());
     assert_eq!(image(&log), golden);
 }
@@ -157,7 +157,7 @@ fn a_claim_without_commit_leaves_nothing() {
 }
 
 #[test]
-fn refusals_are_named_and_change_nothing() {
+fn rejected_claims_get_specific_errors_and_change_nothing() {
     let mut log = log(1);
     let limit = log.payload_bytes_max();
     assert_eq!(limit as u64, SEGMENT - 32);
@@ -244,7 +244,7 @@ fn content_that_does_not_lead_to_the_tail_is_refused() {
 }
 
 #[test]
-fn a_cut_restores_the_log_of_that_moment() {
+fn truncation_restores_the_earlier_log() {
     let mut log = log(4);
     start_term(&mut log, 1);
     for _ in 0..60 {
@@ -276,7 +276,7 @@ fn a_cut_restores_the_log_of_that_moment() {
 }
 
 #[test]
-fn cuts_elsewhere_are_refused() {
+fn truncation_needs_a_matching_frame_boundary() {
     let mut log = log(2);
     start_term(&mut log, 1);
     command(&mut log, &[1; 100]);

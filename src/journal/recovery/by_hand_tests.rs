@@ -1,4 +1,4 @@
-//! Cuts and repairs by hand: what is there after each moment at which they can be stopped.
+//! Manual truncation, recovery and discard, interrupted at every disk change.
 
 use super::tests::{name, written};
 use super::*;
@@ -17,7 +17,7 @@ fn cut(rig: &mut Rig, at: Predecessor) -> Result<(Taken, InOrder), CutError> {
     cut_by_hand(&rig.disk, &mut rig.tier, &rig.settings, &store?, boot, at)
 }
 
-/// A node that died with some of its log on the disk, more of it in its memory alone, and its bytes.
+/// A crashed node whose newest entries are only in the hot tier, with its tail and its log bytes.
 fn died() -> (Rig, Predecessor, Vec<u8>) {
     let mut rig = written(SEGMENT + 9000);
     rig.node().state.update(NodeState::allow_memory).unwrap();
@@ -32,12 +32,12 @@ fn died() -> (Rig, Predecessor, Vec<u8>) {
     (rig, tail, bytes)
 }
 
-/// An entry's end about here.
+/// The first entry boundary at or after `position`.
 fn end_at(rig: &Rig, position: u64) -> Predecessor {
     *rig.ends.range(Position(position)..).next().unwrap().1
 }
 
-/// The file that keeps what stood from `at` on, if it is there: all of it, as it was.
+/// Whether a quarantine file holds the original bytes from `at` to `tail`.
 fn is_kept(rig: &Rig, at: Predecessor, tail: Predecessor, bytes: &[u8]) -> bool {
     let names = rig.disk.list().unwrap();
     names.iter().filter(|name| name.starts_with("quarantine/")).any(|name| {
@@ -50,7 +50,7 @@ fn is_kept(rig: &Rig, at: Predecessor, tail: Predecessor, bytes: &[u8]) -> bool 
 }
 
 #[test]
-fn what_is_cut_by_hand_is_kept_from_both_tiers_and_the_node_may_have_forgotten() {
+fn manual_truncation_quarantines_both_tiers_and_makes_the_node_provisional() {
     let (mut rig, mut tail, bytes) = died();
     for position in [2 * SEGMENT + 500, SEGMENT + 100, SEGMENT, 3000, 0] {
         let at = end_at(&rig, position);
@@ -79,7 +79,7 @@ fn what_is_cut_by_hand_is_kept_from_both_tiers_and_the_node_may_have_forgotten()
 }
 
 #[test]
-fn a_cut_by_hand_that_is_stopped_anywhere_leaves_the_log_as_it_was_or_cut_and_kept() {
+fn interrupted_manual_truncation_is_all_or_nothing() {
     for power in [false, true] {
         let (mut as_it_was, mut cuts) = (0, 0);
         for changes in 0.. {
@@ -93,7 +93,7 @@ fn a_cut_by_hand_that_is_stopped_anywhere_leaves_the_log_as_it_was_or_cut_and_ke
             } else {
                 rig.crash_process();
             }
-            // The rig believes a start that ends below only where it was told so.
+            // The rig accepts a shorter log at start only if `reported` is lowered.
             rig.reported = at.position;
             rig.start().unwrap();
             let state = rig.node().state.state().unwrap();
@@ -115,14 +115,14 @@ fn a_cut_by_hand_that_is_stopped_anywhere_leaves_the_log_as_it_was_or_cut_and_ke
 }
 
 #[test]
-fn a_log_that_was_brought_in_order_by_hand_promises_as_before() {
+fn manual_recovery_keeps_the_node_a_voter() {
     let (mut rig, tail, _) = died();
     let store = NodeStateStore::open(&rig.disk, GROUP, NodeId(0)).unwrap();
     let before = store.state().unwrap();
     let boot = boot(&rig);
     let done = bring_in_order(&rig.disk, &mut rig.tier, &rig.settings, &store, boot).unwrap();
     assert!(done.report.tail == tail.position && done.state.clean_mark.is_some());
-    // All of it is on the disk now: no memory is needed any more, and nothing is forgotten without it.
+    // The whole log is on disk now, so losing the hot tier loses nothing.
     rig.power_loss(3);
     rig.start().unwrap();
     let state = rig.node().state.state().unwrap();
@@ -131,7 +131,7 @@ fn a_log_that_was_brought_in_order_by_hand_promises_as_before() {
 }
 
 #[test]
-fn nothing_is_cut_where_no_entry_ends_or_no_snapshot_would_be_left() {
+fn manual_truncation_needs_an_entry_boundary_and_a_remaining_snapshot() {
     let (mut rig, tail, _) = died();
     let at = end_at(&rig, SEGMENT + 2000);
     rig.settings.known_names.push(SNAPSHOT_FOLDER.to_owned());
@@ -155,7 +155,7 @@ fn nothing_is_cut_where_no_entry_ends_or_no_snapshot_would_be_left() {
     assert!(cut(&mut rig, above).is_ok());
 }
 
-/// A node that gives up its log, the beginning of which may have left.
+/// A node that is about to discard its log. If `trimmed`, the first segment has been purged.
 fn gives_up(trimmed: bool) -> (Rig, Predecessor) {
     let (mut rig, tail, _) = died();
     rig.settings.known_names.push(SNAPSHOT_FOLDER.to_owned());
@@ -174,7 +174,7 @@ fn give_up(rig: &mut Rig) -> Result<InOrder, RecoveryError> {
 }
 
 #[test]
-fn a_node_that_gives_up_everything_keeps_its_promises_and_nothing_else() {
+fn discard_empties_the_log_and_keeps_the_hard_state() {
     for trimmed in [false, true] {
         let (mut rig, tail) = gives_up(trimmed);
         let leadership = Leadership { term: crate::types::Term(7), ..Leadership::default() };
@@ -202,7 +202,7 @@ fn a_node_that_gives_up_everything_keeps_its_promises_and_nothing_else() {
 }
 
 #[test]
-fn giving_up_that_is_stopped_anywhere_can_be_done_again_and_never_leaves_a_voter_with_less() {
+fn interrupted_discard_is_repeatable_and_never_leaves_a_voter_with_a_shorter_log() {
     for trimmed in [false, true] {
         let mut stopped = 0;
         for changes in 0.. {

@@ -1,5 +1,5 @@
-//! One bit changes in one file, of every kind that a data directory has: the node starts with all of its log, or it refuses and
-//! names the file. What is lost in one place only is had back from others; who says so is named in `docs/internals/recovery.md`.
+//! Flips one bit in each kind of file in a data directory. The node either starts with its whole log, or
+//! refuses and names the file. `docs/internals/recovery.md` describes the repair from peers.
 
 use core::sync::atomic::Ordering;
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use crate::journal::incoming::INCOMING_FOLDER;
 use crate::journal::rig::{GROUP, Rig, SEGMENT, write_snapshot};
 use crate::journal::snapshot::{SNAPSHOT_FOLDER, parse_snapshot_name, snapshot_name, verify};
 
-/// A machine without power, whose directory has everything that there can be.
+/// A powered-off node whose data directory has every kind of file.
 fn full() -> Rig {
     let mut rig = Rig::started();
     rig.settings.known_names.extend([SNAPSHOT_FOLDER.to_owned(), INCOMING_FOLDER.to_owned()]);
@@ -32,7 +32,7 @@ fn full() -> Rig {
     rig
 }
 
-/// What a file is, and where in it.
+/// Classifies the byte at `offset` of a file.
 fn kind(name: &str, offset: u64) -> &'static str {
     if name == "node.state" {
         return "node state";
@@ -48,7 +48,7 @@ fn kind(name: &str, offset: u64) -> &'static str {
     }
 }
 
-/// What came of it, and how often.
+/// How often the node started and how often it refused.
 #[derive(Default, Debug)]
 struct Came {
     started: u32,
@@ -56,7 +56,7 @@ struct Came {
 }
 
 #[test]
-fn rot_in_every_kind_of_file_is_harmless_or_refused_by_name() {
+fn bit_flip_in_any_file_is_harmless_or_reported_with_the_file_name() {
     let mut came: BTreeMap<&str, Came> = BTreeMap::new();
     let names = full().disk.list().unwrap();
     for name in names {
@@ -72,7 +72,7 @@ fn rot_in_every_kind_of_file_is_harmless_or_refused_by_name() {
             match rig.start() {
                 Ok(()) => {
                     of.started += 1;
-                    // A bit where nothing was written yet is torn, and kept aside.
+                    // A flipped bit above the tail counts as a torn write, and is quarantined.
                     assert!(rig.tail().position >= all, "{context}");
                     assert!(!rig.node().report.provisional, "{context}");
                 }
@@ -94,7 +94,7 @@ fn rot_in_every_kind_of_file_is_harmless_or_refused_by_name() {
     assert_eq!(kinds, all);
     for (kind, of) in &came {
         assert!(of.started > 0, "{kind}: {of:?}");
-        // Of the log there is one copy here: that the others have it, too, is theirs to say.
+        // Only the log has no local redundancy. Its repair needs a peer.
         assert_eq!(of.refused > 0, *kind == "log", "{kind}: {of:?}");
     }
 }
@@ -115,7 +115,7 @@ fn flipped_bit_in_magic_or_version_is_repaired_at_start() {
     }
 }
 
-/// Ten segments, committed, with a term that begins in the one numbered 3 and snapshots in 6 and 8. No power.
+/// A powered-off node with ten committed segments, a term start in segment 3 and snapshots in 6 and 8.
 fn long() -> Rig {
     let mut rig = Rig::started();
     rig.settings.known_names.push(SNAPSHOT_FOLDER.to_owned());
@@ -139,7 +139,7 @@ fn long() -> Rig {
 }
 
 #[test]
-fn a_start_reads_no_segment_below_the_snapshots_in_which_no_term_begins() {
+fn start_skips_old_segments_without_a_term_start() {
     let is_read = |number: &u64| {
         let mut rig = long();
         flip(&rig, number * SEGMENT, 8);
@@ -156,7 +156,7 @@ fn a_start_reads_no_segment_below_the_snapshots_in_which_no_term_begins() {
 }
 
 #[test]
-fn an_old_segment_that_is_gone_or_cut_short_is_not_passed_over() {
+fn missing_or_short_old_segment_is_not_skipped() {
     let (mut gone, mut short, file) = (long(), long(), name(2 * SEGMENT));
     gone.disk.remove(&file).unwrap();
     short.disk.put(&file, &short.disk.bytes(&file).unwrap()[..9000]);

@@ -1,17 +1,17 @@
-//! Both seals of a file rot at once: what they said cannot be had back, and nothing that may have been durable is cut for it.
+//! When both seals of a file are corrupt, recovery truncates nothing that may have been durable.
 
 use super::tests::{damage, flip, name, newest_seal, written};
 use super::*;
 use crate::journal::rig::{Rig, SEGMENT};
 use crate::journal::segment_header::SEAL_OFFSETS;
 
-/// A burst over both seals, as long as it must be for that.
+/// Corrupts both seals with one short burst across their boundary.
 fn rot_seals(rig: &Rig, base: u64) {
     let end_of_first = (SEAL_OFFSETS[1] - 8) as u64;
     rig.disk.rot(&name(base), end_of_first, |bytes| bytes[..16].iter_mut().for_each(|b| *b ^= 4));
 }
 
-/// A node whose log was cut, and has grown since: all of it is durable and certain.
+/// A node whose log was truncated and has grown since. All of it is durable and certain.
 fn cut_and_grown() -> Rig {
     let mut rig = written(5000);
     let at = *rig.ends.range(..Position(3000)).next_back().unwrap().1;
@@ -25,7 +25,7 @@ fn cut_and_grown() -> Rig {
 
 /// Without its seals, a finished truncation must not be mistaken for an unfinished one.
 #[test]
-fn what_was_durable_after_a_cut_is_not_cut_when_both_seals_rot() {
+fn entries_after_a_truncation_are_kept_when_both_seals_are_corrupt() {
     let mut rig = cut_and_grown();
     rig.power_loss(1);
     rot_seals(&rig, 0);
@@ -34,7 +34,7 @@ fn what_was_durable_after_a_cut_is_not_cut_when_both_seals_rot() {
     assert_eq!((ranges.len(), ranges[0].finding), (1, Finding::SealsLost), "{ranges:?}");
     assert_eq!((&*ranges[0].file, ranges[0].offset), (&*name(0), SEAL_OFFSETS[0] as u64));
     assert_eq!(rig.disk.list().unwrap(), before, "nothing was touched");
-    // One seal of the two is enough.
+    // One intact seal is enough.
     let mut rig = cut_and_grown();
     let tail = rig.tail();
     let newest = newest_seal(&rig);
@@ -46,7 +46,7 @@ fn what_was_durable_after_a_cut_is_not_cut_when_both_seals_rot() {
 
 /// Repeating the truncation would remove entries that were acknowledged from memory since.
 #[test]
-fn one_seal_that_rots_behind_a_cut_does_not_have_it_done_again() {
+fn one_corrupt_seal_does_not_repeat_a_truncation() {
     let mut rig = written(5000);
     let at = *rig.ends.range(..Position(3000)).next_back().unwrap().1;
     rig.ask_cut(at);
@@ -61,7 +61,7 @@ fn one_seal_that_rots_behind_a_cut_does_not_have_it_done_again() {
 }
 
 #[test]
-fn a_burst_over_both_seals_and_the_frames_behind_them_is_damage_and_not_a_torn_end() {
+fn corrupt_seals_and_frames_are_damage_and_not_a_torn_tail() {
     let mut rig = written(SEGMENT + 2000);
     rig.power_loss(1);
     rot_seals(&rig, SEGMENT);
@@ -72,7 +72,7 @@ fn a_burst_over_both_seals_and_the_frames_behind_them_is_damage_and_not_a_torn_e
 }
 
 #[test]
-fn both_seals_of_a_file_whose_frames_are_good_are_written_anew() {
+fn corrupt_seals_are_rewritten_if_the_frames_are_valid() {
     for base in [0, SEGMENT] {
         let mut rig = written(SEGMENT + 2000);
         let tail = rig.tail();
@@ -88,9 +88,9 @@ fn both_seals_of_a_file_whose_frames_are_good_are_written_anew() {
     }
 }
 
-/// Files above a cut are blanked, seals and all: power that fails in the middle of that leaves two torn ones, and no damage.
+/// A truncation blanks later files with both their seals. A power loss can tear both, which is not damage.
 #[test]
-fn two_seals_torn_by_the_blanking_of_a_cut_are_no_damage() {
+fn seals_torn_by_a_truncation_are_not_damage() {
     for changes in 1..60 {
         for seed in 0..3 {
             let mut rig = written(SEGMENT + 5000);
@@ -107,9 +107,10 @@ fn two_seals_torn_by_the_blanking_of_a_cut_are_no_damage() {
     }
 }
 
-/// At the base of a segment the cut's seal is in the file before, and the one that is blanked may keep good frames.
+/// At a segment's base, the truncation's seal is in the previous file, and the file that is being
+/// blanked may still have valid frames.
 #[test]
-fn nor_are_they_where_the_cut_is_at_the_base_of_their_file() {
+fn seals_torn_by_a_truncation_at_a_segment_base_are_not_damage() {
     for changes in 1..60 {
         for seed in 0..3 {
             let mut rig = written(SEGMENT + 5000);

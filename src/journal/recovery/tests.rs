@@ -1,4 +1,4 @@
-//! Recovery against a node that really wrote, crashed and damaged in every way.
+//! Recovery of logs that the real writers produced, after crashes and file damage.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ pub(super) fn name(base: u64) -> String {
     segment_name(Position(base))
 }
 
-/// A node whose log is durable and certain up to `position`, stopped.
+/// A node whose log is durable and certain up to `position`.
 pub(super) fn written(position: u64) -> Rig {
     let mut rig = Rig::started();
     rig.fill_to(position);
@@ -45,7 +45,7 @@ pub(super) fn damage(rig: &mut Rig) -> Vec<DamagedRange> {
 }
 
 #[test]
-fn a_blank_directory_is_the_genesis() {
+fn empty_directory_recovers_to_an_empty_log() {
     let mut rig = Rig::new();
     rig.start().unwrap();
     assert_eq!(rig.tail(), Predecessor::genesis(GROUP));
@@ -120,7 +120,7 @@ fn a_hot_tier_that_lost_a_segment_is_not_intact() {
 }
 
 #[test]
-fn a_hot_frame_that_was_overwritten_ends_the_log_and_the_promise() {
+fn corrupt_hot_frame_ends_the_log_and_makes_the_node_provisional() {
     let mut rig = written(5000);
     rig.node().state.update(NodeState::allow_memory).unwrap();
     let good = rig.tail();
@@ -140,11 +140,10 @@ fn a_hot_frame_that_was_overwritten_ends_the_log_and_the_promise() {
     assert_eq!(SegmentHeader::decode(&kept).unwrap().before, good);
 }
 
-/// An unclean stop never hangs the replay: the tail is cut with a report. Also when the torn frame
-/// crosses a page.
+/// A torn tail never blocks a start: it is truncated and reported, also if the frame crosses a page.
 #[test]
 fn a_torn_last_frame_across_a_page_is_cut_kept_and_reported() {
-    // Only what of the frame's second page reached the disk varies.
+    // Vary how much of the frame's second page reached the disk.
     for torn in [0_usize, 1, 500, 512, 900, 1000] {
         let mut rig = Rig::started();
         while rig.tail().position.0 + 600 < 4096 {
@@ -152,7 +151,7 @@ fn a_torn_last_frame_across_a_page_is_cut_kept_and_reported() {
         }
         rig.sync_all();
         let certain = rig.tail();
-        // It reaches the disk without a seal: never promised.
+        // The frame reaches the disk without a seal, so it was never reported as durable.
         let before = rig.disk.bytes(&name(0)).unwrap();
         rig.append(&[2; 1500]);
         let end = rig.tail().position.0;
@@ -178,7 +177,7 @@ fn a_torn_last_frame_across_a_page_is_cut_kept_and_reported() {
         assert_eq!((header.content, header.before), (Content::Quarantine, certain));
         assert!(frame.starts_with(&kept[PAGE as usize..]), "the very bytes are kept");
         assert!(report.to_string().contains("kept_at=quarantine/"), "{report}");
-        // It is gone from the log for good, and the log goes on.
+        // The frame stays truncated, and the log accepts new entries.
         rig.append(b"next");
         rig.sync_all();
         let tail = rig.tail();
@@ -194,7 +193,7 @@ fn a_bad_frame_between_certain_and_claimed_is_cut_and_makes_provisional() {
     let certain = rig.tail();
     rig.append(&[1; 600]);
     rig.append(&[2; 600]);
-    // One batch, synced, whose seal claims it and nothing later makes certain.
+    // Sync one batch. Its seal claims it, and no later seal makes it certain.
     rig.node().syncer.set_settle_delay_ns(Nanos::SECOND);
     rig.step_sync();
     assert!(rig.reported > certain.position);
@@ -208,7 +207,7 @@ fn a_bad_frame_between_certain_and_claimed_is_cut_and_makes_provisional() {
     assert!(report.provisional);
     let cut = report.cut.unwrap();
     assert!(cut.promised && cut.entries == 2, "{cut}");
-    // It stays provisional, and the claim is gone with the cut.
+    // The node stays provisional, and the truncation has withdrawn the claim.
     rig.power_loss(2);
     rig.start().unwrap();
     let report = &rig.node().report;
@@ -237,7 +236,7 @@ fn damage_is_never_cut_nor_skipped() {
             (&*name(base), PAGE + from.since(Position(base)))
         );
         assert_eq!(rig.disk.list().unwrap(), before, "nothing was touched");
-        // Repaired (as a peer's bytes would), it starts.
+        // The node starts once the byte is repaired, as it would be from a peer.
         flip(&rig, base, offset);
         rig.start().unwrap();
         assert_eq!(rig.tail(), tail);
@@ -252,7 +251,7 @@ fn every_damaged_range_is_named() {
     for position in [1000, 20_000, SEGMENT + 5000, 2 * SEGMENT + 500] {
         flip(&rig, position / SEGMENT * SEGMENT, position % SEGMENT);
     }
-    // A whole header of a frame, so that where it ends is not known either.
+    // Overwrite a whole frame header, so that the frame's length is lost too.
     let (&start, _) = rig.ends.range(Position(40_000)..).next().unwrap();
     rig.disk.rot(&name(0), PAGE + start.0, |bytes| bytes[..32].fill(0xEE));
     let ranges = damage(&mut rig);
@@ -281,14 +280,14 @@ fn a_missing_or_short_or_unreadable_file_below_certain_is_damage() {
                 Finding::Unreadable
             }
             _ => {
-                // A piece lost in the middle reads as zeroes.
+                // A lost range in the middle of the file reads as zeros.
                 rig.disk.rot(&name(SEGMENT), PAGE, |bytes| bytes[8192..16384].fill(0));
                 Finding::Hole
             }
         };
         let ranges = damage(&mut rig);
         assert_eq!(ranges[0].file, name(SEGMENT), "{ranges:?}");
-        // The last good frame may reach into the hole; the one that stands in it is what is found.
+        // A frame may reach into the hole, and is then reported as invalid instead.
         assert!(ranges[0].finding == finding || case == 3, "{ranges:?}");
     }
 }
@@ -346,7 +345,7 @@ fn the_log_of_another_node_with_the_same_beginning_is_not_taken_for_this_one() {
     other.append_term_start(2);
     other.fill_to(4000);
     other.sync_all();
-    // Their frames, our seal.
+    // Combine the other node's frames with this node's seals.
     let mut bytes = other.disk.bytes(&name(0)).unwrap();
     bytes[1024..2048].copy_from_slice(&ours[1024..2048]);
     rig.disk.put(&name(0), &bytes);
@@ -375,7 +374,7 @@ fn a_file_that_does_not_adjoin_the_log_is_moved_away_as_it_is() {
 }
 
 #[test]
-fn a_file_that_lost_its_prepared_end_gets_it_back() {
+fn short_preallocated_file_is_extended_again() {
     let mut rig = written(3000);
     rig.power_loss(1);
     let bytes = rig.disk.bytes(&name(0)).unwrap();
@@ -407,7 +406,7 @@ fn garbage_in_the_body_of_padding_cuts_nothing() {
     assert!(rig.node().report.cut.is_none() && !rig.node().report.provisional);
 }
 
-/// The same file but for its seals.
+/// `bytes` with the seals of the rig's current first segment.
 fn bytes_with_newer_seal(rig: &Rig, bytes: &[u8]) -> Vec<u8> {
     let mut expected = bytes.to_vec();
     expected[1024..2048].copy_from_slice(&rig.disk.bytes(&name(0)).unwrap()[1024..2048]);
@@ -415,7 +414,7 @@ fn bytes_with_newer_seal(rig: &Rig, bytes: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn foreign_files_are_refused_by_name() {
+fn foreign_files_get_specific_errors() {
     let mut rig = written(3000);
     rig.power_loss(1);
     let good = rig.disk.bytes(&name(0)).unwrap();
@@ -452,12 +451,12 @@ fn foreign_files_are_refused_by_name() {
 }
 
 #[test]
-fn a_lost_node_state_is_no_state_and_a_damaged_one_is_refused() {
+fn missing_node_state_starts_stateless_and_a_corrupt_one_is_refused() {
     let mut rig = written(3000);
     let tail = rig.tail();
     rig.power_loss(1);
     let state = rig.disk.bytes("node.state").unwrap();
-    // One copy rots: the other has everything, and it is mended.
+    // A corrupt copy is restored from the other one.
     rig.disk.rot("node.state", 100, |bytes| bytes[0] ^= 1);
     rig.start().unwrap();
     assert!(!rig.node().report.provisional);
@@ -480,7 +479,7 @@ fn a_lost_node_state_is_no_state_and_a_damaged_one_is_refused() {
 }
 
 #[test]
-fn the_clean_mark_vouches_for_the_log() {
+fn clean_shutdown_keeps_the_node_a_voter_for_one_start() {
     let mut rig = written(3000);
     let tail = rig.tail();
     rig.node().state.update(NodeState::allow_memory).unwrap();
@@ -496,7 +495,8 @@ fn the_clean_mark_vouches_for_the_log() {
     assert!(rig.node().report.provisional, "the mark covered one stop only");
 }
 
-/// The process dies with a batch over two files written and not synced; while recovery writes them anew the power fails, too.
+/// The process crashes with an unsynced batch that spans two files. Then the power fails while
+/// recovery rewrites them.
 #[test]
 fn power_may_fail_at_any_change_that_recovery_makes() {
     let mut done = false;
@@ -524,7 +524,7 @@ fn power_may_fail_at_any_change_that_recovery_makes() {
             }
             Err(other) => panic!("after {changes} changes: {other}"),
         }
-        // What it says it has, it has.
+        // The recovered log must survive another power loss.
         let tail = rig.tail();
         rig.power_loss(changes + 1);
         rig.start().unwrap();
@@ -540,7 +540,7 @@ fn an_unfinished_cut_is_finished() {
     let mut rig = written(SEGMENT + 9000);
     let (_, &at) = rig.ends.range(..Position(5000)).next_back().unwrap();
     for machine in [false, true] {
-        // The crash comes right after the record: the files still hold everything.
+        // Crash right after the truncation is recorded, while the files still hold the suffix.
         let epoch = CutEpoch(rig.node().epoch.0 + 1);
         rig.node().state.update(|state| state.truncate(Truncation { at, epoch })).unwrap();
         rig.reported = at.position;
@@ -565,7 +565,7 @@ fn an_unfinished_cut_is_finished() {
 }
 
 #[test]
-fn the_terms_of_the_log_come_back() {
+fn term_starts_are_recovered() {
     let mut rig = Rig::started();
     for term in 2..6 {
         rig.fill_to(u64::from(term) * 20_000);
@@ -580,7 +580,7 @@ fn the_terms_of_the_log_come_back() {
     assert_eq!(rig.node().log.last_leadership().term.0, 5);
 }
 
-/// What a test does to the end of a log.
+/// A kind of damage to the segment files.
 #[derive(Clone, Debug)]
 enum Injury {
     Truncate(u64),
@@ -603,7 +603,7 @@ fn injury() -> impl Strategy<Value = Injury> {
 }
 
 impl Injury {
-    /// Does it to the log of `rig`; the first position that is not as it was.
+    /// Applies the damage to the log of `rig`.
     fn inflict(&self, rig: &Rig) {
         let change = |at: u64, change: &dyn Fn(&mut [u8])| {
             let base = at / SEGMENT * SEGMENT;
@@ -642,8 +642,8 @@ impl Injury {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 96, ..ProptestConfig::default() })]
 
-    /// Whatever happens to the files: either a prefix comes back that holds everything certain, or the damage is named, in
-    /// the right place, and nothing is changed.
+    /// After any damage, recovery either returns a prefix that includes everything certain, or reports
+    /// where the damage is and changes nothing.
     #[test]
     fn any_injury_gives_a_prefix_or_names_the_damage(
         certain in 0_u64..2 * SEGMENT,

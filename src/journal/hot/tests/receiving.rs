@@ -1,4 +1,4 @@
-//! Bytes that come in pieces, in any order, twice, wrong or not at all: the follower ends with the leader's log.
+//! The follower ends with the leader's log although bytes are split, reordered, duplicated, corrupted or lost.
 
 use proptest::prelude::*;
 
@@ -6,7 +6,7 @@ use super::*;
 use crate::frame::FrameError;
 use crate::types::Received;
 
-/// The part of a receiver that a hot log relies on: what is missing, byte by byte.
+/// A hot log with a minimal receiver, which tracks missing data byte by byte.
 struct Follower {
     log: HotLog<HeapMemory>,
     here: Vec<bool>,
@@ -74,7 +74,7 @@ impl Follower {
         }
     }
 
-    /// Looks at the end of the log each time, and at all of it now and then.
+    /// Compares the last 4 KiB of the log on each call, and the whole log on every 16th.
     fn holds_a_prefix_of(&mut self, sender: &[u8]) {
         self.looked += 1;
         let tail = self.log.tail().position;
@@ -89,7 +89,7 @@ impl Follower {
         assert_eq!(at, tail);
     }
 
-    /// Asks for all that is missing until nothing is.
+    /// Retransmits missing ranges until none is left.
     fn repair(&mut self, sender: &HotLog<HeapMemory>) {
         // Each round closes a hole, and there may be as many as there were datagrams.
         for _ in 0..sender.tail().position.0 {
@@ -106,7 +106,7 @@ impl Follower {
     }
 }
 
-/// What became of one datagram.
+/// What the network does to one datagram.
 #[derive(Clone, Copy, Debug)]
 enum Fate {
     Lost,
@@ -131,7 +131,7 @@ fn sender_of(lengths: &[usize]) -> HotLog<HeapMemory> {
     let mut sender = log(3);
     start_term(&mut sender, 1);
     for (n, &length) in lengths.iter().enumerate() {
-        // Frames of any length leave any room, also less than a term start takes.
+        // The remaining room can be any size, including less than a term start needs.
         if !sender.room_for(length.max(size_of::<TermStart>())) {
             break;
         }
@@ -148,7 +148,7 @@ fn sender_of(lengths: &[usize]) -> HotLog<HeapMemory> {
     sender
 }
 
-/// A log of another group: its bytes stand at the same positions and never belong.
+/// A log of another group. Its frames are at the same positions but never verify.
 fn foreign() -> HotLog<HeapMemory> {
     let group = GroupId(1);
     let mut log = HotLog::new(HotSettings { group, ..settings() }, Predecessor::genesis(group));
@@ -263,7 +263,7 @@ fn frames_of_a_newer_term_than_the_leadership_are_refused() {
 fn a_bad_length_says_where_it_would_end_and_is_reopened() {
     let sender = sender_of(&[10]);
     let mut whole = image(&sender);
-    whole[64] = 0xFF; // the command's length: 66 becomes 255
+    whole[64] = 0xFF; // the command's length: 42 becomes 255
     let mut log = log(1);
     log.place(Position(0), &whole);
     let received = Received(sender.tail().position);
