@@ -25,19 +25,13 @@ pub(super) enum Told {
         place: u64,
     },
     /// The command was refused by the service.
-    Refused {
-        number: u64,
-    },
+    Refused { number: u64 },
     /// A query's reply: the number of applied commands.
-    Counted {
-        count: u64,
-    },
+    Counted { count: u64 },
     /// The result is unknown because the session was lost, or the reply is no longer kept.
     Unknown,
     /// A command was answered before one that was sent earlier.
-    OutOfOrder {
-        number: u64,
-    },
+    OutOfOrder { number: u64 },
     /// An outcome that this workload should never get.
     Wrong(Outcome),
 }

@@ -1,20 +1,20 @@
-//! A: holes that another system is known to have.
+//! Weaknesses known from another system: stale acknowledgements, slow failover and duplicate commands.
 
 use super::super::check::Violation;
 use super::rules::busy;
 use super::{Fault, MS, Played, Script};
 use crate::mutants::Mutant;
 
-/// A crash of the leader is over in under 2.5 leader timeouts.
+/// The outage after a leader crash must be shorter than this: 2.5 leader timeouts.
 const OUTAGE_MS: u64 = 375;
 
-/// Node 0 leads and only node 1 hears it; another leads; node 0 leads again and only node 2 hears it. What node 1 had said
-/// of its log then comes once more.
+/// Node 0 leads and only node 1 hears it. Another node leads. Then node 0 leads again, only node 2
+/// hears it, and node 1's acknowledgements from the first term are replayed.
 fn said_in_an_older_term(rule: Option<Mutant>) -> Result<Played, Violation> {
     let mut script = busy(Script::of(5));
     (script.plan.mutant, script.plan.command_bytes_max) = (rule, 1000);
     let script = script.part_off(1000, 0b00011, true, 240);
-    // From then on clients reach nobody, until it leads again.
+    // From then on the clients reach no node, until node 0 leads again.
     let script = script.part_off(1010, 0, true, 310).on(1300, Fault::HandOver, (0, 0), 0);
     let mut stage = script.part_off(1320, 0b00101, true, 300).stage();
     stage.until(1100)?;
@@ -41,7 +41,7 @@ fn positions_of_members_in_an_older_term_do_not_count_towards_commit() {
 }
 
 #[test]
-fn without_its_rule_positions_of_an_older_term_commit_what_no_quorum_has() {
+fn planted_count_old_acks_is_detected() {
     let broken = said_in_an_older_term(Some(Mutant::CountOldAcks)).map(drop).unwrap_err();
     assert_eq!(broken.checker, "committed_on_a_quorum");
 }
@@ -49,7 +49,7 @@ fn without_its_rule_positions_of_an_older_term_commit_what_no_quorum_has() {
 #[test]
 fn the_winner_of_an_election_does_not_wait_for_the_dead_member() {
     for nodes in [3, 5] {
-        // As many die as may.
+        // The largest minority crashes.
         let dead = nodes / 2;
         let script = |dead| {
             (0..dead)
@@ -59,13 +59,13 @@ fn the_winner_of_an_election_does_not_wait_for_the_dead_member() {
         let led_after = |played: &Played| played.leads()[1].0 - 1000;
         let (one, most) = (led_after(&one), led_after(&played));
         assert!(most < OUTAGE_MS, "{nodes} nodes, {dead} dead: {most} ms");
-        // Every further one costs no time of its own.
+        // Further dead nodes add almost no delay.
         assert!(most <= one + 40, "{nodes} nodes: {one} ms with one dead, {most} ms with {dead}");
         assert!(played.answered(1000 + OUTAGE_MS, 2500) > 100, "{nodes} nodes");
     }
 }
 
-/// Leaders die with much under way, and all clients have the sessions that they had.
+/// Four leaders crash in turn, with many commands in flight.
 fn leaders_gone() -> Script {
     let mut script = busy(Script::of(3));
     (script.plan.think_ns, script.plan.commands) = (MS / 4, 20_000);
@@ -89,12 +89,12 @@ fn a_client_whose_leader_is_gone_reconnects_and_its_unanswered_commands_are_appl
 }
 
 #[test]
-fn without_its_rule_what_comes_again_and_takes_effect_again_is_noticed() {
+fn planted_apply_twice_and_log_twice_are_detected() {
     assert_eq!(leaders_gone().without(Mutant::ApplyTwice).noticed(), Some("applied_twice"));
     assert_eq!(leaders_gone().without(Mutant::LogTwice).noticed(), Some("logged_twice"));
 }
 
-/// The longest time between two answers that overlaps with `from..to`, ms; in thousandths of them.
+/// The longest gap between two replies that overlaps `from..to` (ms), in microseconds.
 fn longest_pause(played: &Played, from: u64, to: u64) -> u64 {
     let micros = |line: &String| -> Option<u64> {
         let (seconds, micros) = line.split_whitespace().next()?.split_once('.')?;
@@ -106,7 +106,7 @@ fn longest_pause(played: &Played, from: u64, to: u64) -> u64 {
     pauses.map(|pair| pair[1] - pair[0]).max().expect("there are answers")
 }
 
-/// Clients that hardly think, on disks of today.
+/// Busy clients and fast disks.
 fn eager() -> Script {
     let mut script = busy(Script::of(3));
     (script.plan.think_ns, script.plan.sync_ns) = (MS / 4, MS / 10);

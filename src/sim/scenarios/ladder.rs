@@ -1,9 +1,9 @@
-//! The durability ladder, changed while commands are under way.
+//! Changes of the durability policy while commands are in flight.
 
 use super::{Fault, Script};
 use crate::link::{Durability, Rung};
 
-/// Tells the leader: bit 0 is the leader's rung, bit 1 the followers'; 1 is the disk.
+/// Requests a policy at `ms`. Bit 0 is the leader's level and bit 1 the followers'; a set bit means `disk`.
 fn change(script: Script, ms: u64, bits: u64) -> Script {
     let mut script = script.at(ms, Fault::Ladder, 0, 0);
     script.strikes.last_mut().expect("pushed above").1.sides = bits;
@@ -11,13 +11,13 @@ fn change(script: Script, ms: u64, bits: u64) -> Script {
 }
 
 #[test]
-fn every_rung_of_the_ladder_can_be_reached_from_every_other_while_it_is_used() {
+fn durability_changes_between_all_policies_under_load() {
     for from in 0..4 {
         let rung = |bit: u64| if from >> bit & 1 == 0 { Rung::Memory } else { Rung::Disk };
         let mut script = Script::of(3);
         script.plan.durability = Durability { leader: rung(0), follower: rung(1) };
         let others = (0..4).filter(|to| *to != from);
-        // There and back, each way.
+        // Change to each other policy and back.
         for (turn, to) in others.enumerate() {
             script = change(script, 800 + 600 * turn as u64, to);
             script = change(script, 1100 + 600 * turn as u64, from);
@@ -30,8 +30,8 @@ fn every_rung_of_the_ladder_can_be_reached_from_every_other_while_it_is_used() {
 }
 
 #[test]
-fn a_looser_ladder_holds_when_the_stricter_one_has_committed_it() {
-    // The leader's disk stands still for less than would cost it the lead, and is asked for no more: that must wait for it.
+fn weaker_durability_applies_only_after_commit_under_the_old_policy() {
+    // The leader's disk stalls, too briefly to depose it. The change to `memory` must still wait for it.
     let script = Script::of(3).at(1000, Fault::DiskStall, 0, 300 / 4);
     let played = change(script, 1020, 0b00).play();
     assert_eq!((played.leads().len(), played.answered(1030, 1290)), (1, 0));
@@ -40,7 +40,7 @@ fn a_looser_ladder_holds_when_the_stricter_one_has_committed_it() {
 }
 
 #[test]
-fn a_stricter_ladder_holds_from_when_it_is_asked_for() {
+fn stricter_durability_applies_as_soon_as_it_is_requested() {
     let mut script = Script::of(3);
     script.plan.durability = Durability { leader: Rung::Memory, follower: Rung::Memory };
     for node in 1..3 {

@@ -1,5 +1,5 @@
-//! Scenarios by number: a fixed world without faults of its own, given strikes at given times, then the ordinary phases, in
-//! which every client must be answered and all nodes must agree. All checkers look on.
+//! Scripted scenarios: a fixed plan without random faults, plus given faults at given times. The usual
+//! phases follow, in which every client must be answered and all nodes must converge. All checkers run.
 
 mod catch_up;
 mod checkers;
@@ -38,19 +38,19 @@ use crate::mutants::Mutant;
 use crate::types::Nanos;
 
 const MS: u64 = Nanos::MILLISECOND;
-/// How long a scripted world goes on, unless it says something else.
+/// The default length of a script's fault phase.
 const SCRIPT_NS: u64 = 4 * Nanos::SECOND;
-/// What of that is enough behind the last strike.
+/// How long the fault phase continues after the last fault has ended.
 const BEHIND_NS: u64 = 800 * MS;
 
-/// A scripted world.
+/// A plan, and its faults with their times in nanoseconds.
 struct Script {
     plan: Plan,
     strikes: Vec<(u64, Strike)>,
 }
 
 impl Script {
-    /// A group at default durability with three clients, in a world in which nothing goes wrong by itself.
+    /// A cluster at default durability with three clients and no random faults.
     fn of(nodes: usize) -> Self {
         let mut plan = Plan::draw(1, Some(nodes));
         plan.priorities = vec![1; nodes];
@@ -71,7 +71,7 @@ impl Script {
         self
     }
 
-    /// `fault` strikes the node that stands at `node` behind the one that leads then, after so many ms, for so many.
+    /// Injects `fault` at `ms` for `for_ms`. `node` is relative to the leader at that time, which is 0.
     fn at(self, ms: u64, fault: Fault, node: usize, for_ms: u64) -> Self {
         self.way(ms, fault, (node, node), for_ms)
     }
@@ -83,14 +83,14 @@ impl Script {
         self
     }
 
-    /// As [`Script::way`], of the nodes with these numbers, whoever leads.
+    /// Like [`Script::way`], with absolute node numbers.
     fn on(mut self, ms: u64, fault: Fault, nodes: (usize, usize), for_ms: u64) -> Self {
         self = self.way(ms, fault, nodes, for_ms);
         self.strikes.last_mut().expect("just pushed").1.aimed = false;
         self
     }
 
-    /// Nodes with these numbers (a bit each), and all clients if `clients`, are parted from all others.
+    /// Partitions the bit set `nodes`, and all clients if `clients`, from the rest.
     fn part_off(mut self, ms: u64, nodes: u64, clients: bool, for_ms: u64) -> Self {
         self = self.on(ms, Fault::Partition, (0, 0), for_ms);
         self.strikes.last_mut().expect("just pushed").1.sides =
@@ -98,13 +98,13 @@ impl Script {
         self
     }
 
-    /// A rule is taken out.
+    /// Plants a bug.
     fn without(mut self, rule: Mutant) -> Self {
         self.plan.mutant = Some(rule);
         self
     }
 
-    /// The plan, with an end soon after the last strike.
+    /// The plan, with its fault phase shortened to end soon after the last fault.
     fn ending(&self) -> Plan {
         let mut plan = self.plan.clone();
         let over = self.strikes.iter().map(|(at, strike)| at + strike.lasts_ns + BEHIND_NS).max();
@@ -114,17 +114,17 @@ impl Script {
         plan
     }
 
-    /// Plays it, whatever becomes of it.
+    /// Runs the script without asserting anything.
     fn played(self) -> Played {
         Played { outcome: run_script(&self.ending(), &self.strikes) }
     }
 
-    /// Plays it, and says which checker notices something.
+    /// Runs the script, and returns the checker that reports a violation.
     fn noticed(self) -> Option<&'static str> {
         self.played().outcome.violation.map(|(_, broken)| broken.checker)
     }
 
-    /// The nodes of `side`, counted from the leader, and all clients are parted from the others.
+    /// Partitions the bit set `side` (relative to the leader) and all clients from the rest.
     fn part(mut self, ms: u64, side: u64, for_ms: u64) -> Self {
         let (sides, lasts_ns) = (side | 0xFF << 32, for_ms * MS);
         let fault = Fault::Partition;
@@ -133,7 +133,7 @@ impl Script {
         self
     }
 
-    /// Plays it; every promise is kept.
+    /// Runs the script, and asserts that each kind of fault occurred and that there was no violation.
     fn play(self) -> Played {
         let outcome = run_script(&self.ending(), &self.strikes);
         let struck =
@@ -144,13 +144,13 @@ impl Script {
     }
 }
 
-/// What became of it.
+/// The result of a script.
 struct Played {
     outcome: Outcome,
 }
 
 impl Played {
-    /// Lines of the trace with `what` in them: the time of each, ms, and the text.
+    /// The trace lines that contain `what`, each with its time in ms.
     fn lines(&self, what: &str) -> Vec<(u64, &str)> {
         let line = |line: &'_ String| -> Option<u64> {
             let (seconds, micros) = line.split_whitespace().next()?.split_once('.')?;
@@ -160,7 +160,7 @@ impl Played {
         lines.filter_map(|text| Some((line(text)?, text.as_str()))).collect()
     }
 
-    /// Who took the lead, and when, ms.
+    /// The time (ms) and node of each new leader.
     fn leads(&self) -> Vec<(u64, usize)> {
         let node = |text: &str| text.split("node ").nth(1)?.split(':').next()?.parse().ok();
         let lines = self.lines("leads: true");
@@ -168,7 +168,7 @@ impl Played {
         lines.filter_map(|(at, text)| Some((at, node(text)?))).collect()
     }
 
-    /// Commands that were answered between these times, ms.
+    /// The number of commands that were acknowledged between these times, ms.
     fn answered(&self, from: u64, to: u64) -> usize {
         self.lines("told: Placed").iter().filter(|(at, _)| (from..to).contains(at)).count()
     }

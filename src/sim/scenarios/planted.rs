@@ -1,19 +1,20 @@
-//! Rules that decide in one order of events only: a story makes it, and without the rule its checker notices.
+//! Rules that matter in only one order of events. A story produces that order, and a checker must
+//! detect the planted bug.
 
 use crate::mutants::Mutant;
 use crate::sim::plan::Plan;
 use crate::sim::run;
 use crate::sim::stories::Story;
 
-/// Worlds that are tried.
+/// The number of seeds to try.
 const WORLDS: u64 = 60;
 
-/// With `mutant` planted, `checker` notices that one of these worlds goes wrong; with the rule in place it goes well.
+/// Asserts that `checker` detects `mutant` in some seed, and that this seed passes without the bug.
 fn decides(story: Story, mutant: Mutant, checker: &str) {
     decides_from(0, story, mutant, checker);
 }
 
-/// The same, from a world on that is known to come shortly before the first that does.
+/// Like `decides`, but starts at the seed `first`, shortly before the first known to fail.
 fn decides_from(first: u64, story: Story, mutant: Mutant, checker: &str) {
     for seed in first..first + WORLDS {
         let mut plan = Plan::telling(seed, story);
@@ -29,26 +30,26 @@ fn decides_from(first: u64, story: Story, mutant: Mutant, checker: &str) {
 }
 
 #[test]
-fn what_was_said_to_a_leader_of_an_older_term_commits_nothing_in_its_new_one() {
+fn acknowledgements_of_an_older_term_commit_nothing() {
     decides_from(50, Story::Returning, Mutant::CountOldAcks, "committed_on_a_quorum");
 }
 
 #[test]
-fn who_comes_from_another_founding_has_no_part_in_this_one() {
+fn node_from_another_bootstrap_is_excluded() {
     decides(Story::Foundling, Mutant::MixGenerations, "one_generation");
 }
 
 #[test]
-fn bytes_that_wait_for_a_core_behind_its_fence_are_dropped() {
+fn log_sync_data_queued_after_a_fence_is_dropped() {
     decides(Story::Heir, Mutant::LateChunk, "fence");
 }
 
 #[test]
-fn bytes_that_one_leader_sent_out_of_order_are_not_those_of_the_next() {
+fn out_of_order_data_of_the_previous_leader_is_discarded() {
     decides_from(1, Story::Riddled, Mutant::KeepOldRanges, "committed_on_a_quorum");
 }
 
 #[test]
-fn a_leader_that_was_replaced_answers_no_question_from_what_it_has() {
+fn deposed_leader_answers_no_stale_query() {
     decides_from(3, Story::Usurped, Mutant::AnswerWithoutQuorum, "linearizable");
 }

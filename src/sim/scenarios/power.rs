@@ -1,5 +1,6 @@
-//! The power fails after each single change of a disk, of one machine and of all, in a short history, on every rung of the
-//! ladder. The history is the same up to there, so every boundary between two writes, syncs and names is met.
+//! Cuts the power of one or all machines after individual disk operations of a short history, under every
+//! durability policy. The run is identical up to that point, so it can reach every boundary between
+//! writes, syncs and directory changes.
 
 use super::super::check::Violation;
 use super::super::nemesis::Phase;
@@ -9,9 +10,9 @@ use crate::link::{Durability, Rung};
 use crate::sim::Plan;
 
 const NODES: usize = 3;
-/// Machines that lost their power have it again after this, ms.
+/// Power returns after this time, ms.
 const DARK_MS: u64 = 40;
-/// Worlds of one kind that are played by default, at most: evenly spread boundaries. `QUORATE_POWER_ALL` plays each.
+/// The most runs per case, evenly spread. Set `QUORATE_POWER_ALL` at build time to test every boundary.
 const WORLDS_MAX: u64 = 12;
 
 /// A few commands that fill a segment and enter the next one.
@@ -26,7 +27,7 @@ fn plan(durability: Durability) -> Plan {
     plan
 }
 
-/// Changes of each disk until the group is founded everywhere, and until the history ends.
+/// Each disk's operation count when all nodes have bootstrapped, and at the end of the history.
 fn boundaries(plan: &Plan) -> [(u64, u64); NODES] {
     let mut world = World::new(plan, false);
     world.begin();
@@ -44,7 +45,8 @@ fn boundaries(plan: &Plan) -> [(u64, u64); NODES] {
     core::array::from_fn(|node| (founded[node], end[node]))
 }
 
-/// Plays the same history until the disk of `node` has been changed so often; then the power fails there, or everywhere.
+/// Replays the history up to operation `changes` on the disk of `node`, then cuts the power there or
+/// everywhere.
 fn fail(plan: &Plan, node: usize, changes: u64, everywhere: bool) -> Result<(), Violation> {
     let mut world = World::new(plan, false);
     world.begin();
@@ -65,7 +67,7 @@ fn fail(plan: &Plan, node: usize, changes: u64, everywhere: bool) -> Result<(), 
     Ok(())
 }
 
-/// Every boundary of every node, or as many as there is time for.
+/// Tests every boundary of every node, or an evenly spread sample.
 fn fail_at_each(durability: Durability, everywhere: bool) {
     let plan = plan(durability);
     let ends = boundaries(&plan);
@@ -96,7 +98,7 @@ fn one_machine_loses_its_power_after_each_change_of_its_disk() {
     }
 }
 
-/// On the lowest rung of both what no disk had reached may be gone then: there is no promise to hold.
+/// Omits `memory/memory`, which may lose committed entries when all machines lose power.
 #[test]
 fn all_machines_lose_their_power_after_each_change_of_a_disk() {
     for durability in &LADDER[..3] {
@@ -105,8 +107,8 @@ fn all_machines_lose_their_power_after_each_change_of_a_disk() {
 }
 
 #[test]
-fn what_was_only_in_memory_is_missed_when_all_machines_lose_their_power() {
-    // The checkers would notice: on the lowest rung of both they do.
+fn loss_of_memory_only_entries_in_a_blackout_is_detected() {
+    // Shows that the checkers can detect a loss: under `memory/memory` there is one.
     let plan = plan(LADDER[3]);
     let [(founded, end), ..] = boundaries(&plan);
     let lost = (founded + 1..=end).any(|changes| fail(&plan, 0, changes, true).is_err());

@@ -1,5 +1,5 @@
-//! The power fails after each change of a disk that a snapshot, a segment that leaves, a snapshot of another node,
-//! a cut or a repair makes. A history is played once to find those changes, and then again and again up to each of them.
+//! Cuts the power after disk operations of a snapshot, retention, snapshot transfer, truncation or repair.
+//! A history runs once to find those operations, and is then replayed up to each of them.
 
 use super::super::check::Violation;
 use super::super::nemesis::Phase;
@@ -10,14 +10,14 @@ use crate::journal::{Disk, parse_segment_name};
 use crate::link::{Durability, Rung};
 use crate::types::Nanos;
 
-/// Machines that lost their power have it again after this, ms.
+/// Power returns after this time, ms.
 const DARK_MS: u64 = 40;
-/// Worlds of one kind that are played by default, at most: evenly spread boundaries. `QUORATE_POWER_ALL` plays each.
+/// The most boundaries per case, evenly spread. Set `QUORATE_POWER_ALL` at build time to test them all.
 const WORLDS_MAX: usize = 2;
-/// Changes behind one of these that are taken for a part of it.
+/// How many further disk operations count as part of a detected one.
 const BEHIND: u64 = 6;
 
-/// What a history is about: something at the names in a directory that begins or ends like this.
+/// The activity under test, which is recognised by the file names that it affects.
 #[derive(Clone, Copy, Debug)]
 enum About {
     Snapshots,
@@ -28,7 +28,7 @@ enum About {
 }
 
 impl About {
-    /// Of the names in a directory those that tell of it.
+    /// The file names that belong to this activity.
     fn of<'a>(self, names: &'a [String]) -> Vec<&'a String> {
         let tells = |name: &&'a String| match self {
             Self::Snapshots => name.starts_with("snapshots/"),
@@ -40,11 +40,11 @@ impl About {
         names.iter().filter(tells).collect()
     }
 
-    /// Whether the step between these two was a part of it.
+    /// Whether a step between these two directory listings was part of the activity.
     fn shows(self, before: &[String], after: &[String]) -> bool {
         let (old, new) = (self.of(before), self.of(after));
         match self {
-            // Many steps, each of which writes something of what is on its way.
+            // A transfer takes many steps that write to the same file.
             Self::Incoming => !old.is_empty() || !new.is_empty(),
             Self::Leaving => old.first() < new.first(),
             Self::Snapshots | Self::Cut | Self::Repair => old != new,
@@ -62,14 +62,14 @@ impl About {
             Self::Cut | Self::Repair => {
                 script.plan.retention_bytes = 0;
                 let cut = matches!(self, Self::Cut);
-                // It goes on with what it was sent, and nobody takes it.
+                // The partitioned leader appends commands that no follower receives.
                 if cut { script.part(250, 0b001, 500) } else { script }
             }
         }
     }
 }
 
-/// Bytes of a file that node 1 has left rot, once.
+/// Corrupts the first segment of node 1 once, after its log has moved on.
 fn rot(world: &mut World, rotten: &mut bool) {
     let Some(process) = &mut world.machines[1].process else { return };
     let (reach, segment) = (process.mender.scrub().reach(), world.plan.segment_bytes);
@@ -81,7 +81,7 @@ fn rot(world: &mut World, rotten: &mut bool) {
     }
 }
 
-/// The same history, every time.
+/// A reproducible run.
 struct History {
     about: About,
     world: World,
@@ -106,7 +106,7 @@ impl History {
         self.world.play()
     }
 
-    /// Of each disk the changes of which it is about, in order.
+    /// The disk operations that belong to the activity, as sorted pairs of node and operation count.
     fn boundaries(mut self) -> Vec<(usize, u64)> {
         let mut found = Vec::new();
         let look = |world: &World| -> Vec<(u64, Vec<String>)> {
@@ -136,7 +136,7 @@ impl History {
         found
     }
 
-    /// The power fails when the disk of `node` has been changed so often: there, or everywhere.
+    /// Cuts the power at operation `changes` on the disk of `node`, there or everywhere.
     fn fail(mut self, node: usize, changes: u64, everywhere: bool) -> Result<(), Violation> {
         self.world.machines[node].disk.stop_after(changes);
         let mut dark = false;
@@ -184,7 +184,7 @@ fn the_power_fails_while_a_snapshot_is_taken() {
 }
 
 #[test]
-fn the_power_fails_while_segments_leave() {
+fn the_power_fails_while_retention_deletes_segments() {
     fail_at_each(About::Leaving);
 }
 

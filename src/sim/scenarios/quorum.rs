@@ -1,14 +1,14 @@
-//! With how many a group decides, and with how few it does not.
+//! Quorum sizes, and which nodes count towards a quorum.
 
 use super::{Fault, Script};
 
-/// Nodes of `of`, counted from the leader, are down from 1 s on for two.
+/// Runs `of` nodes, with `nodes` (relative to the leader) down from 1 s to 3 s.
 fn without(of: usize, nodes: core::ops::Range<usize>) -> super::Played {
     nodes.fold(Script::of(of), |script, node| script.at(1000, Fault::Crash, node, 2000)).play()
 }
 
 #[test]
-fn without_a_quorum_clients_are_told_so_and_g4_with_one_they_go_on() {
+fn commits_stop_without_a_quorum_and_resume_with_one() {
     let played = without(3, 1..3);
     assert!(played.outcome.coverage.of("quorum-lost") > 0);
     assert_eq!(played.answered(1200, 3000), 0);
@@ -50,18 +50,19 @@ fn three_of_five_are_down_without_the_leader_and_come_back() {
 }
 
 #[test]
-fn of_four_three_decide_and_two_do_not() {
+fn quorum_of_four_nodes_is_three() {
     assert!(without(4, 1..2).answered(1200, 3000) > 50);
     assert_eq!(without(4, 1..3).answered(1200, 3000), 0);
 }
 
 #[test]
-fn of_six_four_decide_and_three_do_not() {
+fn quorum_of_six_nodes_is_four() {
     assert!(without(6, 1..3).answered(1200, 3000) > 50);
     assert_eq!(without(6, 1..4).answered(1200, 3000), 0);
 }
 
-/// A leader goes on alone with all clients; the next one has less, and dies; who follows?
+/// The leader is partitioned off with all clients and keeps appending. Its successor has a shorter
+/// log, and crashes.
 fn longer_log() -> Script {
     let script = Script::of(3).priorities(&[2, 1, 1]).part_off(1000, 0b001, true, 600);
     script.on(1590, Fault::Crash, (1, 1), 1500)
@@ -78,21 +79,21 @@ fn a_shorter_log_of_a_newer_term_beats_a_longer_one_that_nobody_acknowledged() {
 
 #[test]
 fn one_acknowledged_command_survives_a_leader_that_has_more() {
-    // The old leader goes on for a moment with commands that only it has; what was acknowledged before is with the others.
+    // The old leader briefly appends commands that only it has. The others have all acknowledged ones.
     let played = Script::of(3).part(1000, 0b001, 1500).play();
     assert_eq!(played.leads().len(), 2);
     assert!(played.outcome.coverage.of("cut") > 0, "what only it had is cut");
 }
 
 #[test]
-fn a_leader_in_the_smaller_part_hands_over_to_nobody() {
+fn leadership_transfer_fails_in_a_minority_partition() {
     let script = Script::of(3).part(1000, 0b001, 1000);
     let played = script.at(1050, Fault::HandOver, 1, 0).play();
     assert!(!played.lines("TransferFailed").is_empty());
 }
 
 #[test]
-fn followers_and_leader_give_each_other_up_in_time() {
+fn isolated_leader_stops_before_its_successor_leads() {
     let played = Script::of(3).at(1000, Fault::Isolate, 0, 1500).play();
     let lost = played.lines("Quorum { present: false }")[0].0;
     assert!((1100..1250).contains(&lost), "g114: {lost}");
@@ -110,7 +111,7 @@ fn a_blank_and_a_lagging_node_elect_nobody() {
 #[test]
 fn after_a_power_loss_of_the_site_all_must_answer_and_then_it_comes_back_by_itself() {
     let mut script = Script::of(3);
-    // Aimed at nobody who leads: all at once.
+    // All three nodes lose power at once.
     for (node, down) in [(0, 100), (1, 100), (2, 1800)] {
         script = script.at(1000, Fault::PowerLoss, node, down);
     }
@@ -135,7 +136,7 @@ fn a_leader_that_diverges_stops_and_another_leads() {
 }
 
 #[test]
-fn a_clean_stop_vouches_for_nothing_that_was_acknowledged_after_it() {
+fn power_loss_after_a_clean_restart_makes_a_node_provisional() {
     let script = Script::of(3).at(1000, Fault::Restart, 1, 0).at(1800, Fault::PowerLoss, 1, 20);
     let played = script.play();
     assert!(played.outcome.coverage.of("stopped in order") > 0);
@@ -144,7 +145,7 @@ fn a_clean_stop_vouches_for_nothing_that_was_acknowledged_after_it() {
 
 #[test]
 fn memory_counts_only_where_the_node_state_says_that_it_may() {
-    // Each node loses its memory soon after it began to follow: it knows that it may have forgotten something.
+    // Each follower loses power soon after it began to follow, and must know that it may have lost entries.
     let mut script = Script::of(3).at(1000, Fault::Crash, 0, 10);
     for node in 1..3 {
         script = script.at(1300 + 400 * node as u64, Fault::PowerLoss, node, 20);
@@ -155,7 +156,7 @@ fn memory_counts_only_where_the_node_state_says_that_it_may() {
 
 /// The answer describes a shorter log of the same term. Accepting it would truncate entries that were acknowledged since.
 #[test]
-fn what_an_earlier_life_was_answered_about_its_match_point_is_not_taken() {
+fn divergence_answer_for_an_earlier_process_is_ignored() {
     let script = Script::of(3).at(400, Fault::Crash, 1, 5).way(400, Fault::Lag, (0, 1), 300);
     let script =
         (0..60).fold(script, |script, turn| script.at(410 + 5 * turn, Fault::Replay, 1, 0));

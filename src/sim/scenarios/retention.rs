@@ -1,11 +1,11 @@
-//! Segments that leave while nodes are away.
+//! Retention deletes segments while a node is unreachable.
 
 use super::super::faults::Fault;
 use super::super::world::run_script;
 use super::{MS, Script};
 use crate::mutants::Mutant;
 
-/// A busy group with small segments, of whose log little stays.
+/// A busy cluster with small segments and a small retention limit.
 pub(super) fn trimming(nodes: usize) -> Script {
     let mut script = Script::of(nodes);
     let plan = &mut script.plan;
@@ -26,7 +26,7 @@ fn a_node_that_was_away_for_longer_than_the_log_reaches_comes_back_with_a_snapsh
 }
 
 #[test]
-fn segments_that_leave_uncovered_are_noticed() {
+fn planted_trim_uncovered_is_detected() {
     let mut script = trimming(3).at(300, Fault::Isolate, 1, 3_000);
     for at in (600..3_000).step_by(200) {
         script = script.at(at, Fault::Crash, 0, 50);

@@ -1,9 +1,9 @@
-//! Groups of two, hand-overs that go wrong, and who may answer: scenarios that other tests touch, each for itself.
+//! Two-node clusters, leadership transfers, command order, and which node may answer clients.
 
 use super::{Fault, Played, Script};
 use crate::mutants::Mutant;
 
-/// Two nodes of which one alone votes: it is the quorum. This is what a leader of two that may lead alone is.
+/// Two nodes of which only one votes, so that it forms a quorum by itself.
 fn voter_and_observer() -> Script {
     let mut script = Script::of(2);
     script.plan.observers = vec![false, true];
@@ -11,7 +11,7 @@ fn voter_and_observer() -> Script {
 }
 
 impl Played {
-    /// Commands of each client with their places in the order, by their numbers.
+    /// Asserts that each client's commands were applied in the order in which it sent them.
     pub(super) fn assert_in_order(&self) {
         let told = self.lines("told: Placed");
         let word = |text: &str, name: &str| -> u64 {
@@ -32,14 +32,14 @@ impl Played {
         }
     }
 
-    /// Answers that this client had between these times, ms.
+    /// The number of replies that `client` received between these times, ms.
     pub(super) fn heard_by(&self, client: usize, from: u64, to: u64) -> usize {
         let lines = self.lines(&format!("client {client}: Ended"));
         lines.iter().filter(|(at, _)| (from..to).contains(at)).count()
     }
 }
 
-/// Clients with much under way.
+/// Gives the clients many commands in flight.
 pub(super) fn busy(mut script: Script) -> Script {
     script.plan.in_flight = 16;
     script.plan.think_ns /= 5;
@@ -56,7 +56,7 @@ fn the_order_of_each_clients_commands_is_kept_when_leaders_die() {
 }
 
 #[test]
-fn the_lead_of_two_goes_there_and_back_three_times() {
+fn two_nodes_transfer_leadership_back_and_forth() {
     let script = (0..6)
         .fold(Script::of(2), |script, turn| script.at(800 + 400 * turn, Fault::HandOver, 1, 0));
     let leads = script.play().leads();
@@ -103,7 +103,7 @@ fn the_only_voter_of_two_does_not_notice_that_the_other_is_gone() {
 }
 
 #[test]
-fn what_a_leader_of_two_takes_in_alone_is_neither_acknowledged_nor_left_hanging() {
+fn leader_of_two_acknowledges_nothing_until_its_follower_returns() {
     let played = Script::of(2).at(1000, Fault::Crash, 1, 1500).play();
     assert_eq!(played.answered(1160, 2500), 0);
     let lost = played.lines("Quorum { present: false }")[0].0;
@@ -132,9 +132,9 @@ fn the_only_node_that_may_lead_fails_and_leads_again_when_it_is_back() {
 }
 
 #[test]
-fn a_hand_over_that_another_overlaps_or_whose_target_dies_harms_nothing_and_is_done_again() {
+fn overlapping_or_failed_transfers_are_harmless_and_can_be_retried() {
     let mut script = busy(Script::of(3));
-    // Long enough for a target to die in the middle.
+    // Slow syncs leave time for the target to crash during the transfer.
     script.plan.sync_ns = 10 * super::MS;
     let script = script.at(1000, Fault::HandOver, 1, 0).at(1000, Fault::HandOver, 2, 0);
     let script = script.at(2000, Fault::HandOver, 1, 0).at(2001, Fault::Crash, 1, 600);
@@ -157,7 +157,7 @@ fn a_leader_that_nobody_hears_steps_down_in_a_leader_timeout() {
     assert!((1100..1250).contains(&lost), "{lost}");
 }
 
-/// The leader and the first client are parted from the others, who go on.
+/// Partitions the leader and the first client, which sends only queries, from the rest.
 fn parted_with_a_client() -> Script {
     let mut script = busy(Script::of(3));
     script.plan.readers = 1;
@@ -176,7 +176,7 @@ fn a_leader_cut_off_with_a_client_that_reads_answers_it_nothing_while_another_le
     assert!((1000..1400).contains(&next), "{next}");
     assert_eq!(played.heard_by(0, 1010, 2190), 0, "no quorum echoes what it would answer");
     assert!(played.heard_by(1, next + 50, 2190) > 10, "the others are answered");
-    // The rule taken out, it is answered by one whom nobody hears.
+    // With the planted bug, the partitioned leader answers it.
     let mut script = parted_with_a_client();
     script.plan.mutant = Some(Mutant::AnswerWithoutQuorum);
     let played = Played { outcome: super::run_script(&script.plan, &script.strikes) };
@@ -186,7 +186,7 @@ fn a_leader_cut_off_with_a_client_that_reads_answers_it_nothing_while_another_le
 #[test]
 fn the_highest_priority_waits_until_it_is_as_recent_as_the_others() {
     for lags in [true, false] {
-        // The third leads first, by its priority; then the first, by its own.
+        // By priority, node 2 leads first and node 0 next.
         let script = Script::of(3).priorities(&[2, 1, 3]).at(1000, Fault::Crash, 0, 300);
         let script = if lags { script.way(1700, Fault::Lag, (0, 2), 1500) } else { script };
         let leads = script.at(1900, Fault::Crash, 0, 1500).play().leads();
@@ -196,8 +196,8 @@ fn the_highest_priority_waits_until_it_is_as_recent_as_the_others() {
 }
 
 #[test]
-fn the_newest_log_is_on_a_node_that_never_leads_and_the_lead_ends_where_it_is_wanted() {
-    // Node 1 leads, node 2 never does, node 0 lags: nobody leads as a caretaker, the log is taken over instead.
+fn leadership_returns_to_the_preferred_node_after_a_log_sync() {
+    // Node 1 leads, node 2 cannot, and node 0 lags. Node 0 syncs the log of node 2; there is no interim leader.
     let script = Script::of(3).priorities(&[1, 2, 0]);
     let script = script.way(1000, Fault::Lag, (0, 2), 400).at(1100, Fault::Isolate, 0, 1200);
     let played = script.at(3000, Fault::HandOver, 1, 0).play();
@@ -207,9 +207,9 @@ fn the_newest_log_is_on_a_node_that_never_leads_and_the_lead_ends_where_it_is_wa
 }
 
 #[test]
-fn what_clients_that_died_had_under_way_is_asked_later_and_answered_as_it_was_decided() {
+fn resumed_clients_learn_the_results_of_their_unanswered_commands() {
     let mut script = busy(Script::of(3)).at(1000, Fault::Crash, 0, 500);
-    // Client after client dies, before and after the next one leads, and goes on with its session.
+    // Clients crash in turn, before and after the election, and resume their sessions.
     for turn in 0..12 {
         script = script.at(990 + 50 * turn, Fault::ClientDies, turn as usize % 3, 0);
     }

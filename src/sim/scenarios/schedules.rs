@@ -1,4 +1,4 @@
-//! D: schedules against our own design, each found on paper.
+//! Adversarial schedules aimed at this protocol's own safety rules, each with and without its planted bug.
 
 use core::cell::Cell;
 use std::rc::Rc;
@@ -16,8 +16,8 @@ use crate::control::message::{Envelope, Message};
 use crate::mutants::Mutant;
 use crate::types::{Leadership, NodeId, Term};
 
-/// Node 0 leads, and what it appends only node 1 hears; it dies, and node 2 leads the others; then node 1 hears of that, and
-/// for a while nothing of node 2's log. `few`: one of the others does not hear it either.
+/// Node 0 leads, and only node 1 receives its last entries. Node 0 crashes and node 2 is elected. Node 1
+/// learns of the new term, but gets none of its log for a while. With `few`, neither does node 3.
 fn old_bytes(few: bool, rule: Option<Mutant>) -> Stage {
     let mut script = busy(Script::of(5));
     (script.plan.mutant, script.plan.command_bytes_max) = (rule, 200);
@@ -42,7 +42,7 @@ fn old_tail_counts(rule: Option<Mutant>) -> Result<Played, Violation> {
 }
 
 #[test]
-fn old_bytes_over_the_same_positions_commit_nothing_and_are_cut() {
+fn divergent_follower_tail_commits_nothing_and_is_truncated() {
     let played = old_tail_counts(None).unwrap();
     assert_eq!(played.answered(1402, 1530), 0);
     assert!(played.answered(1800, 3000) > 50);
@@ -51,12 +51,12 @@ fn old_bytes_over_the_same_positions_commit_nothing_and_are_cut() {
 }
 
 #[test]
-fn without_its_rule_an_old_tail_that_is_reported_commits() {
+fn planted_acknowledge_unmatched_is_detected() {
     let broken = old_tail_counts(Some(Mutant::AcknowledgeUnmatched)).map(drop).unwrap_err();
     assert_eq!(broken.checker, "committed_on_a_quorum");
 }
 
-/// Node 1 hears the commit position before it knows where the logs part.
+/// Node 1 receives the commit position before it has found the divergence point.
 fn old_bytes_are_applied(rule: Option<Mutant>) -> Result<Played, Violation> {
     let mut stage = old_bytes(false, rule);
     stage.until(1780)?;
@@ -79,12 +79,12 @@ fn old_bytes_are_not_applied_when_the_commit_position_is_heard() {
 }
 
 #[test]
-fn without_its_rule_old_bytes_that_are_applied_are_noticed() {
+fn planted_commit_unmatched_is_detected() {
     let broken = old_bytes_are_applied(Some(Mutant::CommitUnmatched)).map(drop).unwrap_err();
     assert_eq!(broken.checker, "committed_changed");
 }
 
-/// A group of these three nodes with a history of its own, whose leader dies at 1 s.
+/// A three-node cluster with its own generation, whose leader crashes at 1 s.
 fn history(seed: u64, rule: Option<Mutant>) -> Stage {
     let mut script = busy(Script::of(3));
     (script.plan.seed, script.plan.mutant) = (seed, rule);
@@ -92,15 +92,15 @@ fn history(seed: u64, rule: Option<Mutant>) -> Stage {
     script.on(1000, Fault::Crash, (0, 0), 1000).stage()
 }
 
-/// All that was ever said lately in the other history comes here too, while this one elects, and later: addresses, numbers of
-/// nodes and terms are the same.
+/// Delivers another cluster's recent traffic to this one, during and after its election. Both have the
+/// same addresses, node ids and terms.
 fn another_history(seeds: (u64, u64), rule: Option<Mutant>) -> Result<Played, Violation> {
     let (mut here, mut there) = (history(seeds.0, rule), history(seeds.1, None));
     there.until(1100)?;
     here.until(1100)?;
     assert_ne!(here.seen(1).fence.generation, there.seen(1).fence.generation);
     for round in 1..=12 {
-        // The other one is a little ahead: it has voted when this one asks.
+        // The other cluster runs slightly ahead, so its votes exist when this one asks for votes.
         there.until(1130 + 30 * round)?;
         here.until(1100 + 30 * round)?;
         for node in 0..3 {
@@ -128,13 +128,14 @@ fn two_generations_never_mix_datagrams_votes_or_acknowledgements_even_at_equal_t
 }
 
 #[test]
-fn without_its_rule_two_generations_that_mix_are_noticed() {
+fn planted_mix_generations_is_detected() {
     let broken = |seeds| another_history(seeds, Some(Mutant::MixGenerations)).map(drop).err();
     let by = [(1, 2), (2, 1)].into_iter().find_map(broken).map(|broken| broken.checker);
     assert!(by.is_some());
 }
 
-/// Node 0 takes over node 2's log, and a leader of a newer term calls while the bytes are with its core, which is slow.
+/// Node 0 syncs the log of node 2. A leader of a newer term announces itself while the data is still
+/// queued for node 0's stalled core.
 fn late_chunk(rule: Option<Mutant>) -> Result<(Stage, u64), Violation> {
     let mut script = busy(Script::of(3)).priorities(&[1, 2, 0]);
     script.plan.mutant = rule;
@@ -170,22 +171,22 @@ fn a_catch_up_chunk_that_comes_after_the_fence_is_refused() {
 }
 
 #[test]
-fn without_its_rule_a_chunk_that_is_taken_after_the_fence_is_noticed() {
+fn planted_late_chunk_is_detected() {
     let broken = late_chunk(Some(Mutant::LateChunk)).map(drop).unwrap_err();
     assert_eq!(broken.checker, "fence");
 }
 
-/// The leader's process stands still from 1 s on for 600 ms; commands go on arriving in its sockets.
+/// Pauses the leader's process at 1 s for 600 ms. Commands keep arriving in its sockets.
 fn asleep(rule: Option<Mutant>) -> Result<Played, Violation> {
     let mut script = busy(Script::of(3)).on(1000, Fault::Pause, (0, 0), 600);
     if rule.is_some() {
-        // A word of the next leader would end its leadership, too: none reaches it.
+        // Isolate it as well, because a message from the next leader would also end its leadership.
         script = script.on(1050, Fault::Isolate, (0, 0), 700);
     }
     script.plan.mutant = rule;
     let mut stage = script.stage();
     stage.until(1500)?;
-    // What the others said to it before lies in its sockets, too.
+    // Old datagrams from a follower are waiting in its socket too.
     for bytes in stage.world.captured[0].data_of(1) {
         stage.arrives(1, 0, &bytes);
     }
@@ -207,37 +208,37 @@ fn asleep(rule: Option<Mutant>) -> Result<Played, Violation> {
 }
 
 #[test]
-fn a_leader_that_slept_accepts_nothing_in_its_term_and_what_it_commits_is_in_the_next_ones_log() {
+fn resumed_leader_appends_nothing_in_its_old_term() {
     let played = asleep(None).unwrap();
     assert_eq!(played.leads().len(), 2);
     assert!(played.answered(1300, 3000) > 100);
 }
 
 #[test]
-fn without_its_rule_a_leader_that_goes_on_when_it_wakes_is_noticed() {
+fn planted_no_check_quorum_is_detected_after_a_pause() {
     let broken = asleep(Some(Mutant::NoCheckQuorum)).map(drop).unwrap_err();
     assert_eq!(broken.checker, "check_quorum");
 }
 
-/// A leader is cut off with the clients, and then starts again, still cut off.
+/// A leader is partitioned off with the clients, and restarts during the partition.
 fn ex_leader_starts_again() -> Script {
     let script = busy(Script::of(3)).part_off(1000, 0b001, true, 700);
     script.on(1100, Fault::Crash, (0, 0), 300)
 }
 
 #[test]
-fn an_ex_leader_with_an_uncommitted_tail_restarts_cuts_lists_and_follows_by_itself() {
+fn restarted_ex_leader_truncates_its_uncommitted_tail_and_follows() {
     let played = ex_leader_starts_again().play();
     let cut = played.lines("node 0: Event(Cut {");
     assert_eq!(cut.len(), 1, "{cut:?}");
     assert!(cut[0].0 >= 1700 && !cut[0].1.contains("entries: 0,"), "{cut:?}");
     assert_eq!(played.leads().len(), 2);
-    // Without a hand: at the end all logs are equal, which the last phase waits for.
+    // No operator is needed: the last phase waits until all logs are equal.
     assert!(played.answered(1800, 4000) > 100);
 }
 
 #[test]
-fn without_its_rule_a_tail_that_is_cut_unsaved_or_untold_is_noticed() {
+fn planted_cut_unsaved_and_cut_untold_are_detected() {
     for rule in [Mutant::CutUnsaved, Mutant::CutUntold] {
         assert_eq!(ex_leader_starts_again().without(rule).noticed(), Some("cut_kept"), "{rule:?}");
     }

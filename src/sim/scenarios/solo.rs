@@ -1,4 +1,4 @@
-//! Groups of two that have agreed that node 0 may go on without node 1.
+//! Two-node clusters in which node 0 is the designated primary.
 
 use super::super::check::Violation;
 use super::{Fault, Script};
@@ -10,7 +10,7 @@ fn pair() -> Script {
 }
 
 #[test]
-fn the_one_that_may_starts_again_alone_and_leads() {
+fn designated_primary_restarts_alone_and_leads() {
     let script = pair().on(1000, Fault::Crash, (1, 1), 2800);
     let played = script.on(1000, Fault::Crash, (0, 0), 300).play();
     assert_eq!(played.outcome.coverage.of("went-on-alone"), 1);
@@ -19,27 +19,27 @@ fn the_one_that_may_starts_again_alone_and_leads() {
 }
 
 #[test]
-fn the_one_that_may_goes_on_when_the_other_is_gone_and_both_decide_when_it_is_back() {
+fn designated_primary_continues_alone_until_its_peer_returns() {
     let mut script = pair();
     (script.plan.chaos_ns, script.plan.commands) = (8 * super::Nanos::SECOND, 900);
     let script = script.on(1000, Fault::Crash, (1, 1), 3000).on(6500, Fault::Crash, (1, 1), 700);
     let played = script.play();
     assert_eq!(played.outcome.coverage.of("went-on-alone"), 1);
-    // Clients that were refused for so long ask again after up to half a second.
+    // Clients that have been refused for this long back off for up to half a second.
     assert!(played.answered(2600, 4000) > 10, "alone");
     assert!(played.answered(4000, 6500) > 100, "nobody notices that the other one is back");
     assert_eq!(played.answered(6700, 7200), 0, "and it is needed again");
 }
 
 #[test]
-fn the_other_one_never_goes_on_alone() {
+fn undesignated_node_never_continues_alone() {
     let played = pair().on(1000, Fault::Crash, (0, 0), 2500).play();
     assert_eq!(played.answered(1010, 3500), 0);
     assert_eq!(played.outcome.coverage.of("went-on-alone"), 0);
 }
 
 #[test]
-fn parted_with_clients_on_both_sides_one_of_two_leads_at_most() {
+fn only_the_designated_primary_leads_in_a_partition() {
     let played = pair().part_off(1000, 0b10, false, 2500).play();
     assert_eq!(played.outcome.coverage.of("went-on-alone"), 1);
     let leads = played.leads();
@@ -49,10 +49,10 @@ fn parted_with_clients_on_both_sides_one_of_two_leads_at_most() {
 }
 
 #[test]
-fn what_the_other_one_had_alone_when_it_died_is_cut_and_told_and_nobody_is_asked() {
+fn returning_peer_truncates_its_unreplicated_tail_without_an_operator() {
     let mut script = pair().priorities(&[1, 2]);
     (script.plan.think_ns, script.plan.commands) = (2 * super::MS, 2000);
-    // Node 1 leads, and what it takes last stays with it.
+    // Node 1 leads, and its last entries are not replicated.
     let script = script.part_off(960, 0b10, true, 200).on(1000, Fault::Crash, (1, 1), 2000);
     let played = script.play();
     assert_eq!(played.outcome.coverage.of("went-on-alone"), 1);

@@ -1,4 +1,4 @@
-//! A scripted world that is stopped now and then: to look at its nodes, and to let something arrive that no fault brings.
+//! A scripted run that a test can pause, to inspect nodes or to deliver messages that no fault produces.
 
 use std::rc::Rc;
 
@@ -12,13 +12,12 @@ use crate::link::ControlToCore;
 use crate::replica::{Doing, Observation};
 use crate::types::Nanos;
 
-/// See the module.
 pub(super) struct Stage {
     pub(super) world: World,
 }
 
 impl Script {
-    /// Sets it up; nothing has happened yet.
+    /// Builds the run, without processing any event.
     pub(super) fn stage(&self) -> Stage {
         let mut world = World::new(&self.plan, true);
         world.begin();
@@ -38,7 +37,7 @@ impl Script {
 }
 
 impl Stage {
-    /// Plays on until then, ms.
+    /// Runs until the time `ms`.
     pub(super) fn until(&mut self, ms: u64) -> Result<(), Violation> {
         while self.world.now.0 < ms * MS {
             self.world.play()?;
@@ -46,7 +45,7 @@ impl Stage {
         Ok(())
     }
 
-    /// Plays on until it is so; a second is enough.
+    /// Runs until the condition holds. Panics after one simulated second.
     pub(super) fn until_so(&mut self, so: impl Fn(&Self) -> bool) -> Result<(), Violation> {
         let last = self.world.now.plus(Nanos::SECOND);
         while !so(self) {
@@ -56,7 +55,7 @@ impl Stage {
         Ok(())
     }
 
-    /// Plays the rest.
+    /// Runs to the end.
     pub(super) fn end(self) -> Result<Played, Violation> {
         let outcome = play_out(self.world);
         match &outcome.violation {
@@ -65,7 +64,7 @@ impl Stage {
         }
     }
 
-    /// Now, ms.
+    /// The simulated time, ms.
     pub(super) fn now_ms(&self) -> u64 {
         self.world.now.0 / MS
     }
@@ -74,7 +73,7 @@ impl Stage {
         self.world.machines[node].process.as_ref().expect("it runs")
     }
 
-    /// Where the core of a node is.
+    /// The current state of a node's core.
     pub(super) fn seen(&self, node: usize) -> Observation {
         self.process(node).core.observe()
     }
@@ -122,7 +121,7 @@ impl Stage {
         self.world.wake_soon(node, Part::Core);
     }
 
-    /// A datagram between cores arrives now.
+    /// Delivers a datagram between cores now.
     pub(super) fn arrives(&mut self, from: usize, to: usize, bytes: &Rc<[u8]>) {
         let (from, to) = (Endpoint::Node(from), Endpoint::Node(to));
         let bytes = Rc::clone(bytes);

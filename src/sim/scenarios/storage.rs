@@ -1,5 +1,5 @@
-//! Years of running, in seconds: logs that are shortened while nodes are away, dead, slow or damaged, and what comes of a node
-//! that must have a log which nobody has any more.
+//! Long-term operation, compressed into seconds: retention while nodes are unreachable, dead, slow or
+//! damaged, and nodes that need log which every peer has deleted.
 
 use super::super::world::{Event, World};
 use super::retention::trimming;
@@ -9,7 +9,7 @@ use crate::journal::{Disk, parse_segment_name};
 use crate::sim::Plan;
 use crate::types::Nanos;
 
-/// Plays a script to its end, and looks at the world each millisecond.
+/// Runs a script to its end, and calls `look` about once per millisecond.
 fn watch(script: &Script, mut look: impl FnMut(&mut World)) -> World {
     let mut world = World::new(&script.plan, false);
     world.begin();
@@ -27,14 +27,14 @@ fn watch(script: &Script, mut look: impl FnMut(&mut World)) -> World {
     world
 }
 
-/// Bytes of the log in the files of a node.
+/// The total size of a node's segments, in bytes.
 fn log_bytes(world: &World, node: usize) -> u64 {
     let names = world.machines[node].disk.list().unwrap_or_default();
     let segments = names.iter().filter(|name| parse_segment_name(name).is_some()).count();
     segments as u64 * world.plan.segment_bytes
 }
 
-/// The most that the log of any node takes, once a node is away.
+/// The largest log size of any node during the run, in bytes.
 fn most_log_bytes(script: &Script) -> u64 {
     let mut most = 0;
     watch(script, |world| {
@@ -44,7 +44,7 @@ fn most_log_bytes(script: &Script) -> u64 {
     most
 }
 
-/// A group whose clients go on evenly, until the faults end and beyond.
+/// A cluster whose clients send steadily, through the fault phase and after it.
 fn steady(nodes: usize) -> Script {
     let mut script = trimming(nodes);
     let plan = &mut script.plan;
@@ -60,8 +60,8 @@ fn a_dead_voter_does_not_fill_the_disks() {
     let most = most_log_bytes(&script);
     script.plan.retention_bytes = 0;
     let all = most_log_bytes(&script);
-    // What a member that is away is worth; back to the older of two snapshots; half a second until it is looked again; and
-    // what is being written, and made ahead.
+    // The bound adds up: the log kept for an absent member, the log back to the older of two snapshots,
+    // half a second until the next retention check, and the active and preallocated segments.
     let half_a_second = all / (2 * chaos_ns / Nanos::SECOND);
     let bound = 2 * retention_bytes + 2 * retention_bytes + half_a_second + 4 * segment_bytes;
     assert!(most <= bound, "{most} bytes of {bound}");
@@ -92,8 +92,8 @@ fn a_node_alone_takes_snapshots_and_its_log_is_shortened() {
 }
 
 #[test]
-fn transfers_that_break_are_noticed_and_go_on_and_nobody_waits_for_ever() {
-    // The log is gone where it is needed; ways lose much, and the sources die one after the other while they send.
+fn interrupted_snapshot_transfers_complete() {
+    // The needed log is deleted, the network is lossy, and the sources crash in turn during the transfer.
     let mut script = trimming(3).at(300, Fault::Isolate, 1, 2_000);
     (script.plan.loss, script.plan.chaos_ns) = (100_000, 5 * Nanos::SECOND);
     for (turn, node) in [2, 1, 2, 2].into_iter().enumerate() {
@@ -107,7 +107,7 @@ fn transfers_that_break_are_noticed_and_go_on_and_nobody_waits_for_ever() {
     }
 }
 
-/// As the trimming one, but all of the log stays.
+/// Like `steady`, without retention.
 fn short_memory(nodes: usize) -> Script {
     let mut script = steady(nodes);
     script.plan.retention_bytes = 0;
@@ -136,7 +136,7 @@ fn a_follower_that_is_stuck_stops_nobody_and_is_back_at_once() {
 }
 
 #[test]
-fn a_snapshot_stops_nothing() {
+fn snapshots_do_not_slow_clients() {
     let play = |retention_bytes| {
         let mut script = trimming(3);
         script.plan.retention_bytes = retention_bytes;
@@ -151,9 +151,9 @@ fn a_snapshot_stops_nothing() {
 }
 
 #[test]
-fn events_of_leaders_that_die_come_out_of_the_next_ones_in_order() {
+fn service_events_stay_in_order_across_failovers() {
     let mut script = Script::of(3);
-    script.plan.seed = 2; // one with timers and events
+    script.plan.seed = 2; // a seed with timers and events
     assert!(script.plan.effects());
     for at in [1_000, 1_800, 2_600, 3_400] {
         script = script.at(at, Fault::Crash, 0, 400);
@@ -187,7 +187,7 @@ fn a_blank_node_gets_a_snapshot_of_nodes_that_have_started_since_their_logs_bega
     for (turn, node) in [1, 2, 0].into_iter().enumerate() {
         script = script.at(1_300 + 300 * turn as u64, Fault::Crash, node, 50);
     }
-    // Not one beside which another is damaged: then the next time.
+    // The fault budget skips a wipe while another node is damaged, so try three times.
     for at in [2_700, 2_900, 3_100] {
         script = script.at(at, Fault::Wipe, 1, 100);
     }
@@ -195,11 +195,11 @@ fn a_blank_node_gets_a_snapshot_of_nodes_that_have_started_since_their_logs_bega
     assert!(coverage.of("snapshot-installed") > 0, "{coverage:?}");
 }
 
-/// Node 1 leads, node 2 never does, and node 0 may, but its log ends where that of the others does not begin any more.
+/// Node 1 leads, and node 2 cannot. Node 0 can, but its log ends before the others' logs now begin.
 fn left_behind() -> Script {
     let mut script = steady(3).priorities(&[1, 2, 0]).at(300, Fault::Isolate, 2, 2_500);
     script.plan.chaos_ns = 6 * Nanos::SECOND;
-    // Those who have it all: the one dies when the others can be heard again, the other stays, and may not lead.
+    // Of the two nodes with current logs, the leader crashes as the isolation ends. The other cannot lead.
     script.at(2_790, Fault::Crash, 0, 2_500)
 }
 
@@ -208,7 +208,7 @@ fn led_by(played: &Played) -> Vec<usize> {
 }
 
 #[test]
-fn who_may_lead_takes_a_snapshot_of_one_who_may_not_where_its_log_has_left() {
+fn candidate_fetches_a_snapshot_from_a_priority_zero_node() {
     let played = left_behind().play();
     let coverage = &played.outcome.coverage;
     assert!(coverage.of("segment-left") > 0 && coverage.of("snapshot-installed") > 0);

@@ -1,5 +1,5 @@
-//! What is asked of a store under a group: followers that take nothing in by themselves, nodes that forgot, a state fetched
-//! whole; and then everything at once.
+//! Guarantees of a replicated store: followers accept no writes, nodes that lost state do not vote, and
+//! snapshot transfers complete. The last test runs random faults.
 
 use super::rules::busy;
 use super::{Fault, Played, Script};
@@ -7,8 +7,8 @@ use crate::sim::{Plan, run};
 use crate::types::Nanos;
 
 #[test]
-fn a_follower_that_clients_reach_alone_takes_nothing_in_by_itself() {
-    // One follower and all clients are parted from the others.
+fn partitioned_follower_accepts_no_commands() {
+    // One follower and all clients are partitioned from the rest.
     let played = Script::of(3).part_off(1_000, 0b010, true, 1_000).play();
     assert_eq!(played.leads().len(), 1);
     assert_eq!(played.answered(1_020, 2_000), 0);
@@ -17,8 +17,8 @@ fn a_follower_that_clients_reach_alone_takes_nothing_in_by_itself() {
 }
 
 #[test]
-fn what_a_leader_had_alone_is_gone_from_its_state_when_it_leads_again() {
-    // With a client, it goes on with commands that nobody else gets; then the lead comes back to it.
+fn re_elected_leader_has_dropped_its_uncommitted_entries() {
+    // The partitioned leader appends commands that no follower gets. Later it is elected again.
     let script = busy(Script::of(3)).part_off(1_000, 0b001, true, 600);
     let played = script.at(2_500, Fault::Crash, 0, 300).play();
     let nodes: Vec<_> = played.leads().iter().map(|(_, node)| *node).collect();
@@ -26,7 +26,7 @@ fn what_a_leader_had_alone_is_gone_from_its_state_when_it_leads_again() {
     assert!(played.outcome.coverage.of("cut") > 0, "{:?}", played.outcome.coverage);
 }
 
-/// A follower loses something, and before it is back the leader dies for a second: who leads meanwhile?
+/// Injects `fault` on a follower, and crashes the leader for a second before that follower is back.
 fn after(fault: Fault) -> Played {
     Script::of(3).at(1_000, fault, 1, 5).at(1_002, Fault::Crash, 0, 1_000).play()
 }
@@ -38,17 +38,17 @@ fn nobody_led(played: &Played) {
 }
 
 #[test]
-fn who_acknowledged_from_memory_and_lost_it_does_not_vote() {
+fn provisional_node_does_not_complete_a_majority() {
     let played = after(Fault::PowerLoss);
     assert!(!played.lines("provisional: true").is_empty());
     nobody_led(&played);
-    // Where the process alone died, nothing was forgotten.
+    // A process crash loses nothing, so the follower can vote.
     let leads = after(Fault::Crash).leads();
     assert!(leads.iter().any(|(at, _)| (1_002..2_002).contains(at)), "{leads:?}");
 }
 
 #[test]
-fn who_lost_its_disk_does_not_vote() {
+fn stateless_node_does_not_complete_a_majority() {
     nobody_led(&after(Fault::Wipe));
 }
 
@@ -74,8 +74,8 @@ fn a_node_gets_the_whole_state_whatever_happens_meanwhile() {
 }
 
 #[test]
-fn random_faults_break_no_promise() {
-    // A few of many: `quorate simulate` plays as many as there is time for.
+fn random_faults_cause_no_violation() {
+    // Only a sample: `quorate simulate` runs larger campaigns.
     for seed in 9_000..9_002 {
         let outcome = run(&Plan::draw(seed, None), false);
         assert!(outcome.violation.is_none(), "{seed}: {:?}", outcome.violation);

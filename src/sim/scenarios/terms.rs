@@ -1,11 +1,12 @@
-//! A node that was away for more leaderships than the others remember finds in their files where the logs part.
+//! A node misses more terms than its peers keep in memory, so the divergence search continues on disk.
 
 use super::{Fault, MS, Played, Script};
 
-/// Leaderships that are remembered.
+/// The number of term starts kept in memory.
 const KNOWN: usize = 3;
 
-/// Node 2 is away while the lead goes to and fro more often than is remembered. `long`: what it lacks has left memory, too.
+/// Node 2 is down during nine leadership transfers. With `long`, the entries that it lacks are no longer
+/// in memory either.
 fn away(long: bool, known: usize) -> Script {
     let mut script = Script::of(3);
     let plan = &mut script.plan;
@@ -37,15 +38,15 @@ fn a_node_that_was_away_for_more_terms_than_are_remembered_catches_up() {
 }
 
 #[test]
-fn all_that_it_lacks_is_in_memory_and_the_terms_are_not() {
+fn node_catches_up_when_the_entries_are_in_memory_but_the_term_starts_are_not() {
     assert_back(&away(false, KNOWN).play());
     let played = away(false, 100).play();
     assert!(played.lines("node 2: CaughtUp").is_empty(), "the stream has it all");
 }
 
 #[test]
-fn what_an_ex_leader_has_alone_is_cut_where_the_files_say_that_the_logs_part() {
-    // It was cut off with the clients, stops, and the others have had many leaderships when it comes back.
+fn ex_leader_truncates_at_a_divergence_point_found_on_disk() {
+    // The leader is partitioned off with the clients and crashes. Many terms pass before it returns.
     let mut script = Script::of(3);
     (script.plan.terms_max, script.plan.think_ns) = (KNOWN, 3 * MS);
     let script = script.part_off(800, 0b001, true, 300).on(1000, Fault::Crash, (0, 0), 2_000);
