@@ -1,9 +1,9 @@
-//! Hot segments on the heap, for tests and the simulator: what a mapping shares between threads is copied here, so that no
-//! `unsafe` is needed.
+//! Hot segments on the heap, for tests and the simulator. Bytes that a mapping would share between
+//! threads are copied instead, so no `unsafe` is needed.
 //!
-//! The core's bytes reach the readers when a publish word is stored, frame by frame; that is all a reader may look at. When
-//! the core's memory is dropped, as by a crash of the process, everything is written back: unpublished bytes, too, survive
-//! in the tier, and recovery has to cope with them.
+//! A frame is copied to the readers when its length is published, and readers may look only at
+//! published frames. Dropping the core's memory, which models a process crash, writes everything
+//! back. Unpublished bytes therefore survive in the tier too, and recovery must handle them.
 
 use core::cell::{Cell, OnceCell};
 use std::collections::BTreeMap;
@@ -82,7 +82,7 @@ impl HotTier for HeapHotTier {
         let file = files.get_mut(&base).ok_or(io::ErrorKind::NotFound)?;
         let end = offset.checked_add(length).filter(|&end| end <= self.file_bytes());
         let end = end.ok_or(io::ErrorKind::InvalidInput)?;
-        // Nothing has been written behind what is populated, and it was made of zeros.
+        // Only the range populated before needs zeroing: the rest has never been written.
         let old = offset..end.min(file.populated);
         if !old.is_empty() {
             lock(&file.bytes)[old.start as usize..old.end as usize].fill(0);
@@ -147,7 +147,7 @@ impl SegmentMemory for HeapMemory {
         if offset == 0 {
             self.write_back(0, SEGMENT_HEADER_BYTES);
         }
-        // With the frame goes the word behind it, which is 0 before this one is stored.
+        // Also copy the next frame's length word, which is zeroed before this frame is published.
         let bytes =
             if word == 0 { 4 } else { span(word).max(FRAME_HEADER_BYTES as u64) as usize + 4 };
         self.write_back(at, (at + bytes).min(self.own.len()));
@@ -174,11 +174,11 @@ impl SegmentView for HeapView {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Nothing here leaves a value half changed when it panics.
+    // No code here leaves a value partly updated when it panics.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Copies handed out by reference: they stay where they are until the view is dropped.
+/// An arena for the copies that a view returns by reference. They live until the view is dropped.
 #[derive(Default)]
 struct Pieces {
     count: Cell<usize>,
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_made_once_found_again_and_removed() {
+    fn segments_are_created_once_listed_and_removed() {
         let mut tier = HeapHotTier::new(SEGMENT, 1);
         assert_eq!(tier.open(Position(0)).unwrap_err().kind(), io::ErrorKind::NotFound);
         tier.create(Position(SEGMENT)).unwrap();

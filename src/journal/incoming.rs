@@ -1,19 +1,23 @@
-//! A snapshot that comes from another node, with the log that leads up to it.
+//! Transfers a peer's snapshot and installs it in place of the local log (`InstallSnapshot`, Raft §7).
 //!
-//! What is sent is one run of bytes: the snapshot's file as it is; then the file of the segment in which the snapshot's last
-//! entry lies, header page and all, up to the end of that entry. So a node that takes it has what any node has whose older
-//! segments have left: a log that begins with a segment, and a snapshot that covers what is before.
-//!
-//! Nothing of it is believed: every block is checked as it comes, against the stamp and the block before it, and the log's
-//! frames must chain from the segment's header page to the very entry of the stamp. All of it is on the disk, under other
-//! names, before the node is stopped for it ([`adopt`]) and its next start puts it in place of what it had ([`install`]).
+//! The transfer is one byte stream: the snapshot file, then the segment file that holds the
+//! snapshot's last entry, from its header page to the end of that entry. The receiver thus ends up
+//! like any node after retention: its log starts at a segment, and a snapshot covers the rest.
 //!
 //! ```text
-//! incoming/<position>.qsnap.part    blocks that were checked; taken up again by the next process
-//! incoming/<base>.qlog.part         the log, checked when it is whole
-//! incoming/<base>.qlog              decided: once the next is there too
-//! incoming/<position>.qsnap         decided: the next start installs it
+//! incoming/<position>.qsnap.part    verified blocks; the transfer resumes from them after a restart
+//! incoming/<base>.qlog.part         the segment, verified once it is complete
+//! incoming/<base>.qlog              adopted, if the next file exists too
+//! incoming/<position>.qsnap         adopted: the next start installs it
 //! ```
+//!
+//! # Invariants
+//!
+//! * Each block is verified on arrival against the stamp and the previous block. The segment's
+//!   frames must chain from its header to exactly the stamp's entry.
+//! * Both files are durable under temporary names before the node stops and calls [`adopt`], whose
+//!   second rename is the commit point.
+//! * The next start ([`install`]) verifies both files again before it removes the old log.
 
 #[cfg(test)]
 mod tests;
@@ -37,26 +41,25 @@ pub use crate::link::{SnapshotPiece as Piece, SnapshotTaken as Taken};
 use crate::mutants::{Mutant, Mutants};
 use crate::types::{Commit, CutEpoch, GroupId, Position};
 
-/// Folder of what is coming in, in the data directory.
+/// The folder in the data directory that holds incoming snapshots.
 pub const INCOMING_FOLDER: &str = "incoming/";
-/// Ending of what is not decided.
+/// The suffix of a file that has not been adopted yet.
 const PART_SUFFIX: &str = ".part";
 /// Bytes written between two syncs.
 const SYNC_BYTES: u64 = 1024 * 1024;
 
-/// Whose logs they are.
+/// Identifies the log that snapshots are transferred for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct IncomingSettings {
-    /// Group.
     pub group: GroupId,
     /// Payload bytes of a segment.
     pub segment_bytes: u64,
-    /// Rules taken out, to prove that this is noticed.
+    /// Planted bugs that tests must detect.
     pub mutants: Mutants,
 }
 
 impl IncomingSettings {
-    /// All rules stand.
+    /// Settings without planted bugs.
     #[must_use]
     pub const fn new(group: GroupId, segment_bytes: u64) -> Self {
         Self { group, segment_bytes, mutants: Mutants::NONE }
@@ -68,21 +71,21 @@ fn base_of(position: Position, segment_bytes: u64) -> Position {
     seal_base(position, Position(0), segment_bytes)
 }
 
-/// Bytes of the segment's file that go with it.
+/// The number of bytes of that segment file that are transferred.
 fn log_bytes(position: Position, segment_bytes: u64) -> u64 {
     SEGMENT_HEADER_BYTES as u64 + position.since(base_of(position, segment_bytes))
 }
 
-/// Bytes of the whole.
+/// The length of the whole transfer.
 fn total_bytes(stamp: &Stamp, position: Position, segment_bytes: u64) -> u64 {
     stamp.file_bytes().saturating_add(log_bytes(position, segment_bytes))
 }
 
-/// What a node sends of its newest snapshot at or below `at_most`, from byte `from` on: at most `bytes` bytes. Of one that it
-/// has no longer nothing is sent, but the beginning of the next older one.
+/// Reads up to `bytes` bytes, from offset `from`, of the transfer of the snapshot at `at_most`. If
+/// that snapshot is gone, returns the start of the next older one, or an empty piece.
 ///
 /// # Errors
-/// The host's.
+/// Any I/O error.
 pub fn read_piece<D: Disk>(
     disk: &D,
     settings: &IncomingSettings,
@@ -93,7 +96,7 @@ pub fn read_piece<D: Disk>(
     let IncomingSettings { group, segment_bytes, .. } = *settings;
     let below = snapshots(disk)?.into_iter().rev().filter(|&position| position <= at_most);
     for position in below {
-        // One whose stamp is damaged is nobody's.
+        // Skip a snapshot whose stamp is corrupt.
         let Ok(reader) = SnapshotReader::open(disk, group, position) else { continue };
         let snapshot = reader.stamp().file_bytes();
         let total = total_bytes(reader.stamp(), position, segment_bytes);
@@ -115,7 +118,7 @@ pub fn read_piece<D: Disk>(
     Ok(Piece { position: Position(0), total: 0, from: 0, bytes: Vec::new() })
 }
 
-/// What is coming in: one snapshot at a time.
+/// Receives one snapshot at a time.
 #[derive(Debug)]
 pub struct Incoming<F> {
     settings: IncomingSettings,
@@ -126,9 +129,9 @@ pub struct Incoming<F> {
 struct Open<F> {
     position: Position,
     total: u64,
-    /// Bytes taken.
+    /// The number of bytes received.
     end: u64,
-    /// Of those, the last ones, which are no whole block yet.
+    /// The last received bytes, which do not fill a block yet.
     rest: Vec<u8>,
     stamp: Option<Stamp>,
     blocks: BlockCheck,
@@ -137,7 +140,7 @@ struct Open<F> {
     unsynced: u64,
 }
 
-/// Why a piece is not taken.
+/// Why a piece was rejected.
 enum Wrong {
     Damaged,
     Host(io::Error),
@@ -150,16 +153,16 @@ impl From<io::Error> for Wrong {
 }
 
 impl<F: DurableFile> Incoming<F> {
-    /// Nothing is open yet.
+    /// A receiver with no transfer in progress.
     #[must_use]
     pub fn new(settings: IncomingSettings) -> Self {
         Self { settings, open: None }
     }
 
-    /// What is here, also from an earlier life of the process: blocks that are good.
+    /// Returns the progress of the transfer, including valid blocks stored before a restart.
     ///
     /// # Errors
-    /// The host's.
+    /// Any I/O error.
     pub fn resume<D: Disk<File = F>>(&mut self, disk: &D) -> io::Result<Taken> {
         if self.open.is_none() {
             let part = |name: &String| {
@@ -179,7 +182,7 @@ impl<F: DurableFile> Incoming<F> {
         })
     }
 
-    /// Goes on with what an earlier process left: as far as its blocks are good.
+    /// Resumes the transfer that an earlier process left, after its last valid block.
     fn take_up<D: Disk<File = F>>(&mut self, disk: &D, position: Position) -> io::Result<()> {
         let file = disk.open(&part_name(position))?;
         let length = file.length()?;
@@ -205,7 +208,7 @@ impl<F: DurableFile> Incoming<F> {
                 break;
             }
         }
-        // What is no whole block is asked for again.
+        // A partial block is requested again.
         if let Some(open) = &mut self.open {
             open.end -= open.rest.len() as u64;
             open.rest.clear();
@@ -218,10 +221,10 @@ impl<F: DurableFile> Incoming<F> {
         stamp.map_or(u64::MAX, Stamp::file_bytes)
     }
 
-    /// Nothing that came in is kept.
+    /// Abandons the transfer and removes its partial files.
     ///
     /// # Errors
-    /// The host's.
+    /// Any I/O error.
     pub fn discard<D: Disk<File = F>>(&mut self, disk: &D) -> io::Result<()> {
         self.open = None;
         let names = disk.list()?;
@@ -256,10 +259,10 @@ impl<F: DurableFile> Incoming<F> {
         Ok(())
     }
 
-    /// Takes a piece, if it is the one that comes next: the first piece of another snapshot begins anew.
+    /// Accepts a piece if it is the next one. The first piece of another snapshot restarts the transfer.
     ///
     /// # Errors
-    /// The host's: what could not be written is asked for again.
+    /// Any I/O error. The bytes that could not be written are requested again.
     pub fn take<D: Disk<File = F>>(&mut self, disk: &D, piece: &Piece) -> io::Result<Taken> {
         let known = self
             .open
@@ -282,7 +285,7 @@ impl<F: DurableFile> Incoming<F> {
                     return Ok(Taken::Damaged(piece.position));
                 }
                 Err(Wrong::Host(error)) => {
-                    self.open = None; // what is on the disk is looked at anew
+                    self.open = None; // the next `resume` rereads the file
                     return Err(error);
                 }
             }
@@ -318,7 +321,7 @@ impl<F: DurableFile> Open<F> {
         Ok(())
     }
 
-    /// Bytes at the start of `rest` that can be judged on their own.
+    /// The length of the next header page, block or run of frames in `rest`, once it has arrived.
     fn next_unit(&self, settings: &IncomingSettings) -> Result<Option<usize>, Wrong> {
         let at = self.end - self.rest.len() as u64;
         let unit = match &self.stamp {
@@ -338,7 +341,7 @@ impl<F: DurableFile> Open<F> {
         Ok(Some(unit as usize).filter(|&unit| unit > 0 && unit <= self.rest.len()))
     }
 
-    /// Judges a unit and writes it.
+    /// Writes one such unit. Snapshot bytes are verified first; the segment is verified in `finish`.
     fn keep<D: Disk<File = F>>(
         &mut self,
         disk: &D,
@@ -386,7 +389,7 @@ impl<F: DurableFile> Open<F> {
         Ok(())
     }
 
-    /// The log must lead up to the entry of the stamp; then all of it is made durable.
+    /// Checks that the segment chains up to the stamp's entry, then syncs both files.
     fn finish(&mut self, settings: &IncomingSettings) -> Result<(), Wrong> {
         let (Some(stamp), Some(segment)) = (&self.stamp, &mut self.segment) else {
             return Err(Wrong::Damaged);
@@ -412,7 +415,7 @@ impl<F: DurableFile> Open<F> {
         if end.tail != stamp.before && !unverified {
             return Err(Wrong::Damaged);
         }
-        // The source's seals speak of the source's disk.
+        // Drop the sender's seals, which describe the sender's disk.
         let header = SegmentHeader { content: Content::Segment, ..header };
         segment.write_at(&header.encode(), 0)?;
         let written = SEGMENT_HEADER_BYTES as u64 + self.position.since(base);
@@ -435,11 +438,11 @@ fn is_part(name: &str) -> bool {
     name.strip_suffix(PART_SUFFIX).is_some()
 }
 
-/// The snapshot at `position`, of which all is here, takes the place of the log: at the next start, come what may. The node
-/// has stopped.
+/// Commits the node to the fully received snapshot at `position`: the next start installs it in
+/// place of the log. The node must have stopped.
 ///
 /// # Errors
-/// The host's: perhaps it is decided all the same.
+/// Any I/O error. The snapshot may have been adopted nevertheless.
 pub fn adopt<D: Disk>(disk: &D, segment_bytes: u64, position: Position) -> io::Result<()> {
     let segment = format!("{INCOMING_FOLDER}{}", segment_name(base_of(position, segment_bytes)));
     disk.rename(&format!("{segment}{PART_SUFFIX}"), &segment)?;
@@ -448,14 +451,14 @@ pub fn adopt<D: Disk>(disk: &D, segment_bytes: u64, position: Position) -> io::R
     disk.sync_directory()
 }
 
-/// Puts a snapshot that was decided upon, and the log that leads up to it, in the place of the log that is here: before
-/// recovery looks at it. `epoch` counts the cuts that this node has recorded. Returns its position, if there was one.
+/// Replaces the local log with an adopted snapshot and its segment, before recovery runs. `epoch`
+/// is this node's truncation epoch. Returns the snapshot's position, if one was installed.
 ///
-/// What of the old log was not known as committed goes to `quarantine/`. A crash at any point leaves what the next start goes on
-/// with.
+/// Old segments that are not known to be committed move to `quarantine/`. After a crash at any
+/// point, the next start continues the installation.
 ///
 /// # Errors
-/// The host's, or `InvalidData` if what is there is not what was decided.
+/// Any I/O error, or `InvalidData` if the adopted snapshot's stamp is invalid.
 pub fn install<D: Disk>(
     disk: &D,
     settings: &IncomingSettings,
@@ -471,7 +474,7 @@ pub fn install<D: Disk>(
     let segment = format!("{INCOMING_FOLDER}{}", segment_name(base));
     if names.contains(&segment) {
         if !is_whole(disk, settings, position)? {
-            // It rotted since it was taken. The old log is still here, and it can be taken again.
+            // Corrupted since it arrived. The old log is intact, so the snapshot can be fetched again.
             for name in [decided_name(position), segment] {
                 let kept = quarantine_name(&disk.list()?, &name[INCOMING_FOLDER.len()..]);
                 disk.rename(&name, &kept)?;
@@ -492,7 +495,7 @@ pub fn install<D: Disk>(
     Ok(Some(position))
 }
 
-/// Whether what was decided is still what was taken: before the old log goes for it.
+/// Whether the adopted files are still valid. Checked before the old log is removed.
 fn is_whole<D: Disk>(
     disk: &D,
     settings: &IncomingSettings,
@@ -525,7 +528,7 @@ fn is_whole<D: Disk>(
         }))
 }
 
-/// The segment says that this node has all of it on its disk, and that it is committed.
+/// Writes a seal that marks the adopted segment as durable and committed up to the snapshot.
 fn seal<D: Disk>(
     disk: &D,
     settings: &IncomingSettings,
@@ -545,7 +548,7 @@ fn seal<D: Disk>(
     file.sync()
 }
 
-/// The old log goes: what was not known as committed is kept aside.
+/// Removes the old log. Segments that are not known to be committed move to `quarantine/`.
 fn clear<D: Disk>(disk: &D, settings: &IncomingSettings, names: &[String]) -> io::Result<()> {
     let bases: Vec<_> = names.iter().filter_map(|name| parse_segment_name(name)).collect();
     let mut newest: Option<Seal> = None;

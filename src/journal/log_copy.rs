@@ -1,13 +1,16 @@
-//! A copy of a group's log outside the group, as it comes in pieces: what is committed, in files like those of any node, so that
-//! the tools read it there.
-//!
-//! Nothing is believed but what chains. A frame of which a part has come waits for the rest; after a start it comes anew. A seal
-//! says up to where the copy is on the disk, and all of that is committed.
+//! A copy of the committed log outside the cluster, received in pieces. It uses a node's segment
+//! format, so the log tools can read it.
 //!
 //! ```text
-//! <base>.qlog        the copy, without a hole
-//! old/<base>.qlog    what was here before it began anew, if it ever did
+//! <base>.qlog        the copy, without gaps
+//! old/<base>.qlog    the previous copy, if the copy was ever restarted
 //! ```
+//!
+//! # Invariants
+//!
+//! * A frame is accepted only if it continues the checksum chain. A partial frame waits for the
+//!   rest, and is discarded when the copy is reopened.
+//! * A seal is written only after its frames are synced, and marks them as committed.
 
 use core::fmt;
 use std::io;
@@ -21,20 +24,20 @@ use crate::frame::{FrameError, Predecessor};
 use crate::limits::SEGMENT_HEADER_BYTES;
 use crate::types::{Commit, CutEpoch, Position};
 
-/// Folder of what was here before the copy began anew.
+/// The folder that holds the previous copy after the copy is restarted.
 pub const OLD_FOLDER: &str = "old/";
 
-/// What a copy leaves to others on its disk, bytes.
+/// The disk space that the copy leaves free for other files.
 const SPARE_BYTES: u64 = 64 * 1024 * 1024;
 
-/// Why a piece is not taken.
+/// Why a piece was rejected.
 #[derive(Debug)]
 pub enum CopyError {
-    /// It does not follow from what is here. The copy goes on behind its last frame.
+    /// The piece does not continue the chain. The copy resumes after its last valid frame.
     Trouble(Trouble),
-    /// No log begins with that page.
+    /// The page is not a valid segment header.
     Header,
-    /// The host's.
+    /// An I/O error.
     Host(io::Error),
 }
 
@@ -63,7 +66,7 @@ impl fmt::Display for CopyError {
     }
 }
 
-/// The copy.
+/// Writes the copy's segment files.
 #[derive(Debug)]
 pub struct LogCopy<D: Disk> {
     disk: D,
@@ -75,22 +78,22 @@ pub struct LogCopy<D: Disk> {
 #[derive(Debug)]
 struct Last<F> {
     file: F,
-    /// Of its page, but with the generation that holds behind the last frame.
+    /// The file's header, but with the generation of the last frame.
     header: SegmentHeader,
-    /// Behind the last whole frame.
+    /// The end of the last complete frame.
     end: Predecessor,
-    /// So far bytes have come.
+    /// The end of the received bytes.
     come: Position,
-    /// The newest seal, whichever file it stands in.
+    /// The number of the newest seal in any file.
     seal: u64,
     sealed: Position,
 }
 
 impl<D: Disk> LogCopy<D> {
-    /// What is here. Of the oldest segments those leave without which `keep_bytes` are left.
+    /// Opens the existing copy, if any. As it grows, old segments beyond `keep_bytes` are deleted.
     ///
     /// # Errors
-    /// The host's.
+    /// Any I/O error.
     pub fn open(disk: D, keep_bytes: u64) -> io::Result<Self> {
         let mut copy = Self { disk, keep_bytes, last: None };
         let mut seal = 0;
@@ -105,7 +108,7 @@ impl<D: Disk> LogCopy<D> {
                     seal = seal.max(newest.map_or(0, |seal| seal.number));
                     copy.last = Some(Last::new(file, header, seal));
                 }
-                // It was being made when the power failed, or is damaged: all behind it comes anew.
+                // A torn or corrupt header: this segment and all later ones must be fetched again.
                 _ => {
                     copy.remove_from(base)?;
                     break;
@@ -114,7 +117,7 @@ impl<D: Disk> LogCopy<D> {
         }
         if let Some(last) = &mut copy.last {
             last.come = last.segment_end();
-            // Behind the last frame that chains anything may stand.
+            // The bytes after the last valid frame are arbitrary, so a chain error is expected.
             if let Err(CopyError::Host(error)) = last.follow() {
                 return Err(error);
             }
@@ -133,22 +136,23 @@ impl<D: Disk> LogCopy<D> {
         those.into_iter().try_for_each(|other| self.disk.remove(&segment_name(other)))
     }
 
-    /// Behind the last whole frame. None: nothing is here.
+    /// The end of the last complete frame, or `None` if the copy has not begun.
     #[must_use]
     pub fn end(&self) -> Option<Predecessor> {
         self.last.as_ref().map(|last| last.end)
     }
 
-    /// Up to where bytes have come.
+    /// The end of the received bytes.
     #[must_use]
     pub fn come(&self) -> Position {
         self.last.as_ref().map_or(Position(0), |last| last.come)
     }
 
-    /// The copy begins anew, with this header page of a segment. What was here is put aside, in the place of what was there.
+    /// Restarts the copy at the segment with this header page. The existing segments move to `old/`
+    /// and replace its contents.
     ///
     /// # Errors
-    /// [`CopyError::Header`], or the host's.
+    /// [`CopyError::Header`], or any I/O error.
     pub fn begin(&mut self, page: &[u8]) -> Result<(), CopyError> {
         let header = SegmentHeader::decode(page).ok();
         let whole = |header: &SegmentHeader| {
@@ -185,13 +189,14 @@ impl<D: Disk> LogCopy<D> {
         Ok(())
     }
 
-    /// Takes the next piece, which begins behind what has come, or behind the last whole frame; any other is passed over.
+    /// Appends a piece that starts at the end of the received bytes or of the last complete frame.
+    /// Any other piece is ignored.
     ///
     /// # Errors
     /// [`CopyError`].
     pub fn take(&mut self, from: Position, bytes: &[u8]) -> Result<(), CopyError> {
         if let Some(last) = self.last.as_mut().filter(|last| from == last.end.position) {
-            last.cut()?; // of the next frame a part has come, which comes again
+            last.cut()?; // drop the partial frame, which is being resent
         }
         let mut rest = if from == self.come() { bytes } else { &[] };
         while !rest.is_empty()
@@ -221,7 +226,7 @@ impl<D: Disk> LogCopy<D> {
         self.let_go(header.segment_bytes)
     }
 
-    /// The oldest segments leave while the others have what is to be kept.
+    /// Deletes the oldest segments that are not needed to retain `keep_bytes`.
     fn let_go(&self, segment_bytes: u64) -> io::Result<()> {
         let segments = self.segments()?;
         let kept = (self.keep_bytes / segment_bytes).max(1) as usize;
@@ -229,10 +234,10 @@ impl<D: Disk> LogCopy<D> {
         segments.iter().take(leave).try_for_each(|base| self.disk.remove(&segment_name(*base)))
     }
 
-    /// All that has come is on the disk when this returns.
+    /// Syncs and seals all complete frames.
     ///
     /// # Errors
-    /// The host's.
+    /// Any I/O error.
     pub fn sync(&mut self) -> io::Result<()> {
         self.last.as_mut().map_or(Ok(()), Last::sync)
     }
@@ -257,14 +262,14 @@ impl<F: DurableFile> Last<F> {
         self.come = self.come.plus(bytes.len() as u64);
         self.follow()?;
         if self.come == self.segment_end() && self.end.position < self.come {
-            // Frames fill a segment.
+            // Frames always fill a segment exactly, so a remainder is an error.
             let cause = Cause::Frame(FrameError::Unpublished);
             return Err(Trouble { position: self.end.position, cause }.into());
         }
         Ok(())
     }
 
-    /// Judges what has come behind the last frame.
+    /// Verifies the bytes received after the last complete frame.
     fn follow(&mut self) -> Result<(), CopyError> {
         let bytes = FileBytes { base: self.header.before.position, file: &self.file };
         let mut walker = Walker::new(bytes, self.header.segment_bytes, self.end);
@@ -277,7 +282,7 @@ impl<F: DurableFile> Last<F> {
         Ok(())
     }
 
-    /// What stands behind the last frame is to come anew.
+    /// Discards the bytes after the last complete frame.
     fn cut(&mut self) -> io::Result<()> {
         if self.come == self.end.position {
             return Ok(());
@@ -328,7 +333,7 @@ mod tests {
         disk.bytes(&segment_name(base)).expect("it is there")[..128].to_vec()
     }
 
-    /// Takes pieces of up to `most` bytes until all is here, or something fails.
+    /// Copies pieces of up to `most` bytes until the copy is complete or an error occurs.
     fn fill(copy: &mut LogCopy<MemoryDisk>, rig: &mut Rig, most: u64) -> Result<(), CopyError> {
         let (disk, end) = (rig.disk.clone(), rig.tail().position);
         if copy.end().is_none() {
@@ -358,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_has_the_bytes_of_the_log_however_they_come() {
+    fn copy_matches_the_log_for_any_piece_size() {
         let mut rig = source(3);
         for most in [1000, 4096, 60_000, 3 * SEGMENT] {
             let disk = MemoryDisk::new();
@@ -369,9 +374,9 @@ mod tests {
         }
     }
 
-    /// The power fails after each number of changes of the disk, again and again, and each time it goes on from what is there.
+    /// The power fails repeatedly, after a random number of disk operations, and the copy resumes.
     #[test]
-    fn it_goes_on_after_power_losses_from_what_is_on_the_disk() {
+    fn copy_resumes_after_power_losses() {
         let (mut rig, mut all_cuts) = (source(2), 0);
         for seed in 0..40_u64 {
             let (disk, mut cuts, mut drawn) = (MemoryDisk::new(), 0_u64, seed);
@@ -394,7 +399,7 @@ mod tests {
     }
 
     #[test]
-    fn a_piece_that_does_not_chain_is_refused_and_comes_again() {
+    fn corrupt_piece_is_rejected_and_can_be_resent() {
         let mut rig = source(1);
         let disk = MemoryDisk::new();
         let mut copy = LogCopy::open(disk.clone(), KEEP).expect("a disk");
@@ -414,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_leave_and_what_was_here_is_put_aside_when_it_begins_anew() {
+    fn oldest_segments_are_deleted_and_a_restarted_copy_keeps_the_previous_one() {
         let mut rig = source(6);
         let disk = MemoryDisk::new();
         let mut copy = LogCopy::open(disk.clone(), 2 * SEGMENT).expect("a disk");

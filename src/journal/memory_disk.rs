@@ -1,9 +1,9 @@
-//! A disk in memory that can lose power: what was written and what is durable are two images, and a crash decides for each
-//! sector in between.
+//! An in-memory disk that can lose power, for recovery tests and the simulator. Each file has a
+//! written and a durable image, and a crash decides the fate of every sector in which they differ.
 //!
-//! For tests of recovery and for the simulator. It is stricter than most file systems on purpose: nothing is durable before
-//! its own sync, a new name is not durable before the directory's, and after a failed sync the pages are clean and the data
-//! is gone. A crash of the process alone loses nothing that was written.
+//! It is deliberately stricter than most file systems. Data is not durable before its file is
+//! synced, nor a name before the directory is. A failed sync marks the pages clean without making
+//! them durable. A process crash alone loses nothing that was written.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::memory::{Disk, DurableFile};
 
-/// Bytes that a disk writes as a whole, or tears.
+/// The unit in which a crash keeps, drops or tears a write.
 const SECTOR_BYTES: usize = 512;
 
 /// A data directory in memory. Clones are handles to the same one.
@@ -21,7 +21,7 @@ pub struct MemoryDisk {
     world: Arc<Mutex<World>>,
 }
 
-/// An open file of a [`MemoryDisk`]. A crash ends it.
+/// An open file of a [`MemoryDisk`]. A crash invalidates it.
 #[derive(Debug)]
 pub struct MemoryFile {
     world: Arc<Mutex<World>>,
@@ -67,8 +67,8 @@ impl MemoryDisk {
         Self::default()
     }
 
-    /// The power fails. Of everything that was not synced, `seed` decides sector by sector what is on the disk: the old
-    /// bytes, the new ones, or a part of each; names that were not synced are there or not. Open files are dead.
+    /// Simulates a power loss. For each unsynced sector, `seed` selects the old bytes, the new bytes or
+    /// a part of each. Each unsynced name change is kept or dropped. Open files become invalid.
     pub fn crash(&self, seed: u64) {
         let mut world = self.lock();
         let mut draw = Draw(seed);
@@ -89,12 +89,12 @@ impl MemoryDisk {
         world.restart();
     }
 
-    /// The process dies and the machine lives: everything written is still there. Open files are dead.
+    /// Simulates a process crash: all written data survives, and open files become invalid.
     pub fn crash_process(&self) {
         self.lock().restart();
     }
 
-    /// Bytes that may be written to new space from now on; `None` for no limit.
+    /// Sets the free space in bytes. `None` means unlimited.
     pub fn set_space(&self, bytes: Option<u64>) {
         self.lock().space = bytes;
     }
@@ -110,26 +110,26 @@ impl MemoryDisk {
         self.lock().changes_left == Some(0)
     }
 
-    /// Whether nothing more may be written to new space.
+    /// Whether the free space is zero.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.lock().space == Some(0)
     }
 
-    /// Every sync of the file that has this name now fails from now on, and what it should have made durable is lost though
-    /// it reads well.
+    /// Makes every later sync of the file now called `name` fail. The unsynced data still reads back,
+    /// but never becomes durable.
     pub fn fail_syncs(&self, name: &str) {
         let mut world = self.lock();
         let id = world.names.get(name).copied();
         world.failing_syncs.extend(id);
     }
 
-    /// No sync fails any more.
+    /// Cancels `fail_syncs` for all files.
     pub fn syncs_succeed(&self) {
         self.lock().failing_syncs.clear();
     }
 
-    /// Reading any of these bytes of the file that has this name now fails.
+    /// Makes reads that overlap `range` fail, in the file now called `name`.
     pub fn fail_reads(&self, name: &str, range: Range<u64>) {
         let mut world = self.lock();
         if let Some(&id) = world.names.get(name) {
@@ -137,7 +137,7 @@ impl MemoryDisk {
         }
     }
 
-    /// Changes bytes on the medium behind everybody's back.
+    /// Corrupts a file on the medium: `change` receives its bytes from `offset` on.
     pub fn rot(&self, name: &str, offset: u64, change: impl FnOnce(&mut [u8])) {
         let mut world = self.lock();
         let Some(inode) = world.names.get(name).copied().and_then(|id| world.files.get_mut(&id))
@@ -147,7 +147,7 @@ impl MemoryDisk {
         let offset = (offset as usize).min(inode.live.len());
         let before = inode.live.clone();
         change(&mut inode.live[offset..]);
-        // What was not synced yet stays so.
+        // Copy only the changed bytes, so that unsynced writes stay unsynced.
         for ((durable, live), before) in inode.durable.iter_mut().zip(&inode.live).zip(before) {
             if *live != before {
                 *durable = *live;
@@ -163,7 +163,7 @@ impl MemoryDisk {
         world.files.get(id).map(|inode| inode.live.clone())
     }
 
-    /// Puts a file there, durably.
+    /// Creates or replaces a file, durably.
     pub fn put(&self, name: &str, bytes: &[u8]) {
         let mut world = self.lock();
         let id = world.next_id;
@@ -383,7 +383,8 @@ impl NameChange {
     }
 }
 
-/// What is added is zero. Many bytes at a time: one by one, as `resize` does it without optimisation, takes a tenth of a test.
+/// Truncates or zero-extends `bytes`. It copies in bulk, because an unoptimised `resize` writes byte
+/// by byte and takes a tenth of a test's time.
 fn set_length(bytes: &mut Vec<u8>, length: usize) {
     const ZEROES: &[u8] = &[0; 1 << 16];
     bytes.truncate(length);
@@ -475,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_failed_sync_the_bytes_read_well_and_are_gone_with_the_power() {
+    fn after_a_failed_sync_data_reads_back_but_is_lost_on_power_loss() {
         let disk = MemoryDisk::new();
         let mut file = synced(&disk, "a", &[1; 512]);
         disk.fail_syncs("a");

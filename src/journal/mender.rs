@@ -1,4 +1,11 @@
-//! Who reads the durable files in the background: the scrub, and the repair of what it finds, as control orders it.
+//! The repair worker ("mender"): scrubs the files in the background, and repairs corrupt segments at
+//! the request of the control thread, which makes the decisions.
+//!
+//! # Invariants
+//!
+//! * At most one repair is in progress, and the scrub pauses while it is.
+//! * While the node runs, a file is replaced only if it ends below the committed, durable position.
+//! * A segment that retention has deleted is not recreated.
 
 #[cfg(test)]
 mod tests;
@@ -14,19 +21,19 @@ use crate::frame::Predecessor;
 use crate::link::{RepairOrder, RepairReport, Shared, SnapshotPiece, SnapshotTaken};
 use crate::types::{Nanos, NodeId, Position};
 
-/// The machine: at most one file is being repaired; while one is, nothing is scrubbed.
+/// The repair worker's state machine.
 pub struct Mender<D: Disk> {
     disk: D,
     settings: ScrubSettings,
     scrub: Scrubber<D>,
     repair: Option<Repair>,
-    /// A snapshot that comes, to cover what nobody has.
+    /// A snapshot being received, to supersede a segment that no peer retains.
     given: Option<Given<D::File>>,
-    /// One that came has not been told to who takes them.
+    /// A snapshot has arrived and `take_brought` has not reported it yet.
     brought: bool,
-    /// Nobody writes to the log, which is certain up to here.
+    /// The certain end of the log, if the node is stopped.
     certain: Option<Predecessor>,
-    /// There are bytes to be judged.
+    /// The repair has bytes to verify.
     goes_on: bool,
     reach: Position,
     reports: VecDeque<RepairReport>,
@@ -34,7 +41,7 @@ pub struct Mender<D: Disk> {
 }
 
 impl<D: Disk + Clone> Mender<D> {
-    /// Over the node's data directory.
+    /// A worker for the data directory `disk`.
     #[must_use]
     pub fn new(disk: D, shared: Shared, settings: ScrubSettings, now: Nanos) -> Self {
         let scrub = Scrubber::new(disk.clone(), shared, settings, now);
@@ -53,7 +60,8 @@ impl<D: Disk + Clone> Mender<D> {
         }
     }
 
-    /// The node does not run, and its log is certain up to here: the file in which that is may be repaired, too.
+    /// Declares that the node is stopped and its log is certain up to `certain`. The file that
+    /// contains that position may then be replaced too.
     pub fn not_running(&mut self, certain: Predecessor) {
         self.certain = Some(certain);
     }
@@ -64,17 +72,16 @@ impl<D: Disk + Clone> Mender<D> {
         self.repair.is_some() || self.given.is_some()
     }
 
-    /// Whether a snapshot has come since this was last asked.
+    /// Whether a fetched snapshot has arrived since the last call.
     pub fn take_brought(&mut self) -> bool {
         core::mem::take(&mut self.brought)
     }
 
-    /// The scrub.
     pub fn scrub(&mut self) -> &mut Scrubber<D> {
         &mut self.scrub
     }
 
-    /// Control wants something.
+    /// Handles a request from the control thread.
     pub fn obey(&mut self, order: RepairOrder) {
         match order {
             RepairOrder::Examine(base) => self.examine(base),
@@ -180,7 +187,7 @@ impl<D: Disk + Clone> Mender<D> {
         };
         match Repair::new(&self.disk, group, segment_bytes, base, far) {
             Ok(repair) => {
-                // While nobody writes every file may be touched.
+                // While the node is stopped, any file may be replaced.
                 let reach = self.certain.map_or_else(|| self.scrub.reach(), |_| Position(u64::MAX));
                 (self.repair, self.goes_on) = (Some(repair.reaching(reach, self.certain)), true);
             }
@@ -191,12 +198,13 @@ impl<D: Disk + Clone> Mender<D> {
         }
     }
 
-    /// What a repaired file must end with. None: it is being written, and nothing says yet what it must have.
+    /// The point with which the repaired file must end. Returns `None` if the file is still being
+    /// written and has no usable seal yet.
     fn far_side(&self, base: Position) -> io::Result<Option<FarSide>> {
         let (end, reach) = (base.plus(self.settings.segment_bytes), self.scrub.reach());
         Ok(match self.certain {
             Some(certain) if certain.position <= end => Some(FarSide::Seal(certain)),
-            // At its very end a cut would still seal it.
+            // Even if `end == reach`, a truncation at that position would write a seal to this file.
             None if end >= reach => {
                 let inside = |certain: &Predecessor| (base..=reach).contains(&certain.position);
                 let certain = certain_in(&self.disk, self.settings.group, base)?;
@@ -215,10 +223,10 @@ impl<D: Disk + Clone> Mender<D> {
         }
         match repair.swap(&self.disk) {
             Ok(mended) => {
-                // The one that was asked for last: it ends the repair.
+                // Report the requested segment last, because its report ends the repair.
                 for Mended { base, kept_at, peer_bytes: bytes } in mended.into_iter().rev() {
                     self.scrub.forget(&segment_name(base));
-                    self.scrub.suspect(base); // it is read back, from the disk
+                    self.scrub.suspect(base); // verify it by reading it back
                     self.reports.push_back(RepairReport::Swapped { base, bytes, kept_at });
                 }
             }
@@ -231,7 +239,7 @@ impl<D: Disk + Clone> Mender<D> {
         self.reports.push_back(RepairReport::Failed { base, why });
     }
 
-    /// Does a bounded amount; returns the bytes it read, at least 1 if it did anything.
+    /// Does a bounded amount of work. Returns the bytes read, and at least 1 if it did anything.
     pub fn step(&mut self, now: Nanos) -> u64 {
         let reach = self.scrub.reach();
         if reach > self.reach {
@@ -276,7 +284,7 @@ impl<D: Disk + Clone> Mender<D> {
             Ok(RepairStep::Whole) => self.reports.push_back(RepairReport::Whole(base)),
             Ok(RepairStep::Nothing) => {
                 self.leave();
-                self.scrub.suspect(base); // what was wrong lies higher, or is right again
+                self.scrub.suspect(base); // the corruption is higher up, or is gone
                 self.reports.push_back(RepairReport::Waits(base));
             }
             Err(error) => self.failed(base, error.to_string()),
@@ -284,12 +292,12 @@ impl<D: Disk + Clone> Mender<D> {
         self.settings.segment_bytes.min(super::repair::STEP_BYTES)
     }
 
-    /// Takes the oldest report that was not taken yet.
+    /// Removes and returns the oldest pending report.
     pub fn poll_report(&mut self) -> Option<RepairReport> {
         self.reports.pop_front()
     }
 
-    /// Takes the oldest event of the scrub that was not taken yet.
+    /// Removes and returns the oldest pending scrub event.
     pub fn poll_event(&mut self) -> Option<ScrubEvent> {
         self.events.pop_front()
     }

@@ -1,7 +1,12 @@
-//! Walking a log frame by frame: recovery, tools and tailing processes all judge a log with this.
+//! Reads a log frame by frame. Recovery, the tools and tailing processes all validate logs with it.
 //!
-//! Nothing is believed but what chains. A walk stops with the exact position and the exact rule that was broken; whether
-//! that is the end of the log, a torn tail or damage is for the caller to say, who knows what was promised.
+//! A scan stops with the exact position and the rule that the frame broke. The caller, which knows
+//! what was acknowledged, decides whether that is the end of the log, a torn tail or corruption.
+//!
+//! # Invariants
+//!
+//! * A frame is returned only if its checksum continues the chain from the starting predecessor.
+//! * No byte at or above the caller's limit is read.
 
 pub mod proof;
 
@@ -22,11 +27,11 @@ const READ_BYTES: usize = 256 * 1024;
 
 /// A log's bytes by position.
 pub trait LogBytes {
-    /// Fills `bytes` with what stands at `position` and behind it, as far as there is something; returns how many were
-    /// filled. Never called across the end of a segment.
+    /// Reads from `position` into `bytes` and returns the number of bytes read, which is smaller if
+    /// the data ends. A call never crosses the end of a segment.
     ///
     /// # Errors
-    /// The host's.
+    /// Any I/O error.
     fn read(&self, position: Position, bytes: &mut [u8]) -> io::Result<usize>;
 }
 
@@ -36,12 +41,11 @@ impl<S: LogBytes + ?Sized> LogBytes for &S {
     }
 }
 
-/// Bytes in memory that stand at `base` and behind it.
+/// A range of the log held in a byte slice.
 #[derive(Clone, Copy, Debug)]
 pub struct SliceBytes<'a> {
-    /// Where they start.
+    /// The log position of the first byte.
     pub base: Position,
-    /// The bytes.
     pub bytes: &'a [u8],
 }
 
@@ -71,10 +75,10 @@ impl<F: DurableFile> LogBytes for FileBytes<'_, F> {
     }
 }
 
-/// Hot segments that were found, contiguous and in order.
+/// A contiguous run of hot segments, in log order.
 #[derive(Clone, Copy, Debug)]
 pub struct HotBytes<'a, M> {
-    /// Bases and memory.
+    /// The base and memory of each segment.
     pub segments: &'a [(Position, M)],
 }
 
@@ -181,13 +185,13 @@ impl std::error::Error for Trouble {
     }
 }
 
-/// Walks a log upward from a known predecessor.
+/// Scans and verifies a log forwards from a known predecessor.
 #[derive(Debug)]
 pub struct Walker<S> {
     source: S,
     segment_bytes: u64,
     before: Predecessor,
-    /// Its first `held` bytes are those of the log from `buffered` on.
+    /// Its first `held` bytes are the log's bytes from position `buffered` on.
     buffer: Vec<u8>,
     held: usize,
     buffered: Position,
@@ -195,7 +199,7 @@ pub struct Walker<S> {
 }
 
 impl<S: LogBytes> Walker<S> {
-    /// A walk that starts behind the frame that `before` describes, over a log of segments of `segment_bytes`.
+    /// Starts a scan after the frame that `before` describes.
     #[must_use]
     pub fn new(source: S, segment_bytes: u64, before: Predecessor) -> Self {
         Self {
@@ -209,39 +213,38 @@ impl<S: LogBytes> Walker<S> {
         }
     }
 
-    /// What stands before the next frame.
+    /// The predecessor of the next frame.
     #[must_use]
     pub fn before(&self) -> Predecessor {
         self.before
     }
 
-    /// Where the bytes come from.
     #[must_use]
     pub fn source(&self) -> &S {
         &self.source
     }
 
-    /// As [`Walker::source`], to be changed: bytes already read are read again.
+    /// Mutable access to the source. Discards the buffered bytes, so they are read again.
     pub fn source_mut(&mut self) -> &mut S {
         self.held = 0;
         &mut self.source
     }
 
-    /// Goes on behind another frame.
+    /// Moves the scan to the frame after `before`.
     pub fn restart(&mut self, before: Predecessor) {
         self.before = before;
         self.held = 0;
     }
 
-    /// The next frame that ends at or below `limit`. None: there is none yet. Bytes at or above `limit` are never read, so
-    /// the limit may be a live log's commit position.
+    /// The next frame, or `None` if it does not end at or below `limit`. Bytes at or above `limit` are
+    /// never read, so the limit may be a live log's commit position.
     ///
     /// # Errors
-    /// [`Trouble`]; asking again reads again.
+    /// [`Trouble`]. Another call reads the bytes again.
     #[inline(always)]
     pub fn next_frame(&mut self, limit: Position) -> Result<Option<Found<'_>>, Trouble> {
         if self.held_frame(limit).is_none() && self.judge_anew(limit)?.is_none() {
-            // Whoever asks again has another limit.
+            // Drop the buffer: the next call will have another limit.
             self.held = 0;
             return Ok(None);
         }
@@ -252,8 +255,8 @@ impl<S: LogBytes> Walker<S> {
         Ok(Some(Found::in_bytes(position, header, frame)))
     }
 
-    /// The next frames, as many as were read already and are good. For whoever goes through a whole log: these cost
-    /// less than those of [`Walker::next_frame`], which reads on behind them, or says what is wrong.
+    /// Iterates over the valid frames that are already buffered. For a long scan this is cheaper than
+    /// [`Walker::next_frame`], which must then be called to read more or to report an error.
     #[inline(always)]
     pub fn held_frames(&mut self) -> HeldFrames<'_> {
         let skip = self.before.position.0.checked_sub(self.buffered.0);
@@ -266,7 +269,8 @@ impl<S: LogBytes> Walker<S> {
         }
     }
 
-    /// Walks up to the first frame for which `reached` holds, and stops in front of it. False: `limit` came first.
+    /// Advances to just before the first frame for which `reached` is true. Returns false if it
+    /// reaches `limit` first.
     ///
     /// # Errors
     /// [`Trouble`].
@@ -284,7 +288,8 @@ impl<S: LogBytes> Walker<S> {
         Ok(false)
     }
 
-    /// The limit when bytes were read last, if the next frame begins among them: all of them are below it.
+    /// The limit of the last read, if the next frame starts in the buffer. All buffered bytes are
+    /// below it.
     #[inline]
     #[must_use]
     pub fn held_limit(&self) -> Option<Position> {
@@ -292,7 +297,7 @@ impl<S: LogBytes> Walker<S> {
         (ahead < self.held as u64).then_some(self.read_below)
     }
 
-    /// Judges the next frame without passing it.
+    /// Verifies the next frame without advancing.
     #[inline]
     fn judge(&mut self, limit: Position) -> Result<Option<FrameHeader>, Trouble> {
         match self.held_frame(limit) {
@@ -301,8 +306,8 @@ impl<S: LogBytes> Walker<S> {
         }
     }
 
-    /// The next frame if all of it is held, and is good: so it is with nearly all. Of the others [`Walker::judge_anew`] says
-    /// what is the matter.
+    /// The fast path: the next frame's header, if the frame is fully buffered and valid.
+    /// [`Walker::judge_anew`] handles every other case.
     #[inline(always)]
     fn held_frame(&self, limit: Position) -> Option<&FrameHeader> {
         let position = self.before.position;
@@ -340,7 +345,7 @@ impl<S: LogBytes> Walker<S> {
                 Err(FrameError::Short { needed: more }) if whole && more as usize > needed => {
                     needed = more as usize;
                 }
-                // Some of a header is there, and then nothing.
+                // The data ends inside a header.
                 Err(FrameError::Unpublished) if !whole && !bytes.is_empty() => {
                     let needed = FRAME_HEADER_BYTES as u64;
                     return Err(trouble(Cause::Frame(FrameError::Short { needed })));
@@ -350,7 +355,7 @@ impl<S: LogBytes> Walker<S> {
         }
     }
 
-    /// The bytes from the next frame on: at least `needed`, if there are so many below `limit`.
+    /// The bytes from the next frame on: at least `needed`, if that many exist below `limit`.
     fn bytes(&mut self, needed: usize, limit: Position) -> io::Result<&[u8]> {
         let position = self.before.position;
         let skip = position.0.checked_sub(self.buffered.0).map(|skip| skip as usize);
@@ -369,7 +374,7 @@ impl<S: LogBytes> Walker<S> {
         let wanted = (needed.max(READ_BYTES) as u64).min(most) as usize;
         if self.held < wanted {
             if self.buffer.len() < wanted {
-                // New memory is zero for nothing; more of the old would be written byte by byte first.
+                // A new zeroed allocation is free, whereas growing the old one would write each byte.
                 let old = core::mem::replace(&mut self.buffer, vec![0; wanted]);
                 self.buffer[..self.held].copy_from_slice(&old[..self.held]);
             }
@@ -383,24 +388,25 @@ impl<S: LogBytes> Walker<S> {
     }
 }
 
-/// See [`Walker::held_frames`]. Each frame comes with what stands before it.
+/// See [`Walker::held_frames`]. Yields each frame with its predecessor.
 #[derive(Debug)]
 pub struct HeldFrames<'a> {
     bytes: &'a [u8],
     segment_bytes: u64,
-    /// A copy, which can stay in registers: the walker's own is written once, at the end.
+    /// A copy that can stay in registers. The walker's own value is updated once, on drop.
     before: Predecessor,
     walked: &'a mut Predecessor,
 }
 
 impl HeldFrames<'_> {
-    /// Where the next one stands, and the bytes in which all of them are: not judged yet.
+    /// The position of the next frame, and the remaining buffered bytes, which are not verified yet.
     #[must_use]
     pub fn ahead(&self) -> (Position, &[u8]) {
         (self.before.position, self.bytes)
     }
 
-    /// Goes to the last of them. `each` is told what stands before each one.
+    /// Advances to just before the last buffered frame. Calls `each` with every frame's predecessor,
+    /// including the last frame's.
     #[inline(always)]
     pub fn pass_all_but_last(&mut self, mut each: impl FnMut(Predecessor)) {
         let (mut last, (start, bytes)) = (self.before, (self.before.position, self.bytes));
@@ -420,9 +426,10 @@ impl<'a> Iterator for HeldFrames<'a> {
         let (before, bytes) = (self.before, self.bytes);
         let word = u32::from_le_bytes(*bytes.first_chunk()?);
         let header = check_in_place(before, self.segment_bytes, word, bytes).ok()?;
-        // Only what is below the limit was read; padding may reach beyond that.
+        // Only bytes below the limit were read, and padding may extend beyond it.
         self.bytes = bytes.get(header.span() as usize..)?;
-        // The compiler would go on with the checksum that was computed, which is equal: each frame would wait for the last.
+        // Without `black_box` the compiler would reuse the computed checksum instead of the equal
+        // stored one, and each frame's checksum would have to wait for the previous one.
         self.before = before.after(core::hint::black_box(header));
         Some((before, Found::in_bytes(before.position, header, bytes)))
     }
@@ -435,21 +442,21 @@ impl Drop for HeldFrames<'_> {
     }
 }
 
-/// How far a log can be followed.
+/// Where a log's checksum chain ends.
 #[derive(Debug)]
 pub struct ChainEnd {
     /// End of the last frame that chains.
     pub tail: Predecessor,
     /// Frames up to there, padding included.
     pub frames: u64,
-    /// Starts of terms among them.
+    /// The term starts among those frames.
     pub terms: Vec<TermStartAt>,
-    /// Why it ends there. None: `limit` came first.
+    /// Why the chain ends there. `None` if the scan reached `limit`.
     pub stopped: Option<Trouble>,
 }
 
-/// Follows a log from behind `before` as far as it chains, at most to `limit`. `generation` is the one before the first term
-/// start that is found.
+/// Follows the checksum chain from `before` until it breaks or reaches `limit`. `generation` is the
+/// generation at `before`.
 #[must_use]
 pub fn follow_chain(
     source: impl LogBytes,
@@ -471,7 +478,7 @@ pub fn follow_chain(
                 }
                 if let Some(leadership) = found.leadership(generation) {
                     generation = leadership.generation;
-                    // Padding may stand in front of the term start: the term begins with it.
+                    // If padding precedes the term start, the term begins at that padding.
                     end.terms.push(TermStartAt { leadership, base: first_of_term });
                 }
                 end.frames += 1;
@@ -487,14 +494,16 @@ pub fn follow_chain(
     end
 }
 
-/// Of segments that start behind these frames, in order, the one to look for an entry in. None: it is older than all.
+/// Given the predecessors of consecutive segments, returns the index of the segment to search for
+/// `sequence`. Returns `None` if the entry is older than all of them.
 #[must_use]
 pub fn segment_of_sequence(starts: &[Predecessor], sequence: Sequence) -> Option<usize> {
     starts.partition_point(|start| start.sequence < sequence).checked_sub(1)
 }
 
-/// Of segments whose first frames have these times, in order, the one where the first entry at or after `time` is looked
-/// for: entries of one time may begin in the segment before.
+/// Given the first timestamps of consecutive segments, returns the index of the segment to search
+/// for the first entry at or after `time`. Entries with equal timestamps can span a boundary, so
+/// a tie selects the earlier segment.
 #[must_use]
 pub fn segment_of_time(starts: &[Timestamp], time: Timestamp) -> Option<usize> {
     let later = starts.partition_point(|&start| start < time);

@@ -1,19 +1,23 @@
-//! Repairing a segment file: its own good bytes, and a peer's where they are not, into a new file that takes its place.
+//! Repairs a corrupt segment file from its own valid frames and bytes fetched from peers. Raft
+//! assumes that storage is never corrupted, and has no equivalent.
 //!
-//! Nothing is believed but the chain, on both sides: frames follow from what stands before the file (the one before it, or
-//! its header page), and what comes out at its end is what the next file says stands before it, or the seal. Bytes of a peer
-//! that do not fit are its fault, and another one is asked.
+//! If the next file is also corrupt at its start, the expected end is unknown. Both files are then
+//! repaired together, up to the next known point.
 //!
-//! What comes after a file whose next one begins damaged, too, is not known: then both are repaired as one, up to what is known
-//! behind them.
+//! The corrupt file is first copied durably to `quarantine/`. The new file is written under a
+//! temporary name, synced and renamed over the old one, and the directory is synced. A crash before
+//! the rename leaves the old file, and a temporary file that the next start removes.
 //!
-//! Order: the damaged file is copied to `quarantine/` and synced, with its name; the new one is written under another name
-//! and synced; it is renamed over the old one; the directory is synced. A crash before the rename leaves the old file, and a
-//! name that the next start removes; after it, the new one. Nobody writes to a file that may be replaced: the log, and all
-//! that may still be cut of it, lies above.
+//! The segment that is still being written is patched in place instead, up to the certain position
+//! of its newest seal. A crash during that can leave some of the corruption.
 //!
-//! The file that is being written stays in its place. Up to what its newest seal calls certain it is judged in the same way, and
-//! what it lacks is written into it: a crash meanwhile leaves some of the damage.
+//! # Invariants
+//!
+//! * Only the checksum chain is trusted, at both ends. The frames must continue from the previous
+//!   file, or from this file's header, and must end with what the next file or the seal records.
+//! * If a peer's bytes do not fit, all of them are dropped, so that another peer can be asked.
+//! * No other thread writes to a file that may be replaced. The caller ensures that the end of the
+//!   log, and everything that can still be truncated, lies above it.
 
 #[cfg(test)]
 mod tests;
@@ -33,40 +37,41 @@ use crate::limits::{
 };
 use crate::types::{CutEpoch, Generation, GroupId, NodeId, Position};
 
-/// Ending of a file that is about to take another's place; recovery removes what is left of them.
+/// The suffix of a replacement file while it is written. Recovery removes any leftovers.
 const NEW_SUFFIX: &str = ".new";
 /// Bytes written and copied at a time.
 const PIECE_BYTES: usize = 256 * 1024;
-/// Files that adjoin, and are repaired as one, at most: their bytes are held in memory until all of them are proven.
+/// The maximum number of adjacent files repaired together. The fetched bytes stay in memory until
+/// all of the files are verified.
 const ADJOINING_MAX: u64 = 4;
-/// A sector: what a medium gives or refuses as a whole, bytes.
+/// The unit in which a read of the medium succeeds or fails.
 const SECTOR_BYTES: usize = 512;
-/// Bytes of a file judged in one step, about.
+/// The approximate number of bytes verified in one step.
 pub(super) const STEP_BYTES: u64 = 4 * 1024 * 1024;
 
-/// What a repaired file must end with.
+/// The known point with which a repaired file must end.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum FarSide {
-    /// What the next file says stands before it.
+    /// The predecessor recorded in the next file.
     NextFile,
-    /// What was certain, in this file, while nobody writes to it: behind it everything stays as it is.
+    /// The certain position, in this file, while the node is stopped. Bytes after it are copied as is.
     Seal(Predecessor),
-    /// What is certain, in the file that is being written: it stays in its place, and gets what it lacks.
+    /// The certain position in the file that is still being written, which is patched in place.
     Written(Predecessor),
 }
 
-/// What the repair wants, or has come to.
+/// The result of one repair step.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum RepairStep {
-    /// Some of the file was judged: go on.
+    /// Part of the file was verified. Call `step` again.
     Going,
-    /// Bytes of a peer are needed from here to there.
+    /// This range must be fetched from a peer.
     Needs(Position, Position),
-    /// What this peer gave does not fit; all of it is dropped.
+    /// This peer's bytes do not fit the chain, and all of them were dropped.
     Refused(NodeId),
-    /// Everything fits together: the file may be replaced.
+    /// The whole chain is valid, so the file may be replaced.
     Whole,
-    /// Of a file that is being written: up to what is certain it lacks nothing.
+    /// The file that is still being written needs no repair up to its certain position.
     Nothing,
 }
 
@@ -74,28 +79,28 @@ pub enum RepairStep {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum RepairError {
-    /// What stands before the file is not known: the one before it is damaged, and is repaired first.
+    /// The file's predecessor is unknown, because the previous file is corrupt and must be repaired first.
     #[error("the previous segment is damaged too, and must be repaired first")]
     NearSide,
-    /// What must come out is not known: the one behind it is damaged at its start.
+    /// The expected end is unknown, because the next file is corrupt at its start.
     #[error(
         "the start of the next segment is damaged too, and the two cannot be repaired together"
     )]
     FarSide,
-    /// Everything in the file follows, and what comes out is not what the next one says.
+    /// The file's chain is valid, but does not end with the expected frame.
     #[error("its entries are valid, but the next segment's header does not continue them")]
     Contradiction,
-    /// The host failed.
+    /// An I/O error.
     #[error("{0}")]
     Host(#[source] io::Error),
 }
 
-/// What was done.
+/// A repaired segment file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Mended {
     /// Base of its segment.
     pub base: Position,
-    /// Where the damaged one is now; none: it was not there.
+    /// The name of the corrupt file's copy in `quarantine/`. `None` if the file was missing.
     pub kept_at: Option<String>,
     /// Bytes that came from peers.
     pub peer_bytes: u64,
@@ -108,26 +113,26 @@ pub struct Repair {
     segment_bytes: u64,
     base: Position,
     far: FarSide,
-    /// Files from `base` on that are repaired as one, and up to where any may be.
+    /// The number of files, from `base` on, that are repaired together. They end below `reach`.
     files: u64,
     reach: Position,
-    /// End of what is certain, while nobody writes.
+    /// The certain end of the log, if the node is stopped.
     certain: Option<Predecessor>,
-    /// What stands before the file.
+    /// The predecessor of the first file.
     start: Predecessor,
     generation: Generation,
-    /// Proven up to here.
+    /// The chain is verified up to here.
     at: Predecessor,
     patches: BTreeMap<Position, Patch>,
 }
 
-/// One of the files.
+/// One of the files that are repaired together.
 #[derive(Clone, Copy, Debug)]
 struct Part {
     base: Position,
-    /// End of what is proven of it.
+    /// The end of its verified bytes.
     end: Position,
-    /// What stands before it, and the generation there.
+    /// Its predecessor, and the generation at that point.
     start: Predecessor,
     generation: Generation,
 }
@@ -166,20 +171,19 @@ impl Repair {
         })
     }
 
-    /// Files that adjoin may be repaired with it, if they must: those that end below `reach`, and, while nobody writes, the one
-    /// in which what is `certain` ends.
+    /// Allows later files to be repaired together with this one if necessary: those that end below
+    /// `reach` and, while the node is stopped, the one that contains `certain`.
     #[must_use]
     pub fn reaching(self, reach: Position, certain: Option<Predecessor>) -> Self {
         Self { reach, certain, ..self }
     }
 
-    /// Which segment.
     #[must_use]
     pub const fn base(&self) -> Position {
         self.base
     }
 
-    /// Takes a peer's bytes, which stand at `position`.
+    /// Adds a peer's bytes for the range that starts at `position`.
     pub fn patch(&mut self, from: NodeId, position: Position, bytes: &[u8]) {
         let end = self.end();
         let inside = (self.base..end).contains(&position) && !bytes.is_empty();
@@ -196,7 +200,7 @@ impl Repair {
         }
     }
 
-    /// Judges some more of the file.
+    /// Verifies the next part of the file.
     ///
     /// # Errors
     /// [`RepairError`].
@@ -221,7 +225,7 @@ impl Repair {
         self.compare(disk)
     }
 
-    /// A frame at `at` does not follow: whose fault is it, or what is missing?
+    /// Handles an invalid frame at `at`: rejects the peer that supplied it, or requests more bytes.
     fn wanting<D: Disk>(&mut self, disk: &D) -> RepairStep {
         let at = self.at.position;
         let covered = self.covered(at);
@@ -245,13 +249,13 @@ impl Repair {
         RepairStep::Refused(node)
     }
 
-    /// Who gave the byte at `position`.
+    /// The peer that supplied the byte at `position`.
     fn giver(&self, position: Position) -> Option<NodeId> {
         let (start, patch) = self.patches.range(..=position).next_back()?;
         (start.plus(patch.bytes.len() as u64) > position).then_some(patch.from)
     }
 
-    /// End of the peers' bytes that begin at or below `position` and go on without a gap.
+    /// The end of the contiguous fetched bytes that include `position`, or `position` if there are none.
     fn covered(&self, position: Position) -> Position {
         let mut end = position;
         while let Some((start, patch)) = self.patches.range(..=end).next_back() {
@@ -264,7 +268,7 @@ impl Repair {
         end
     }
 
-    /// The file is proven from its start: does what comes out fit what stands behind it?
+    /// Once the whole file is verified, compares its last frame with the expected end.
     fn compare<D: Disk>(&mut self, disk: &D) -> Result<RepairStep, RepairError> {
         let fits = match self.far {
             FarSide::Seal(certain) | FarSide::Written(certain) => certain == self.at,
@@ -283,8 +287,8 @@ impl Repair {
         giver.map_or(Err(RepairError::Contradiction), |node| Ok(self.refuse(node)))
     }
 
-    /// What comes after the file is not known, for the next one is damaged where it begins: both are repaired as one. Returns
-    /// whether that one may be touched.
+    /// Adds the next file to this repair, because it is corrupt at its start and cannot supply the
+    /// expected end. Returns false if that file must not be touched.
     fn widen(&mut self) -> bool {
         let next_end = self.end().plus(self.segment_bytes);
         let may = self.files < ADJOINING_MAX && next_end < self.reach;
@@ -302,7 +306,7 @@ impl Repair {
         if let Some(header) = header(disk, self.group, self.segment_bytes, next)? {
             return Ok(header.before == self.at);
         }
-        // Its page is damaged, too: its first frame says the same.
+        // The next file's header is corrupt too, but its first frame must also continue the chain.
         let files = LogFiles::new(disk, self.segment_bytes);
         let mut bytes = vec![0; FRAME_BYTES_MAX.min(self.segment_bytes as usize)];
         let read = files.read(next, &mut bytes).map_err(RepairError::Host)?;
@@ -317,11 +321,11 @@ impl Repair {
         Patched { files: LogFiles::new(disk, self.segment_bytes), patches: &self.patches }
     }
 
-    /// Puts the repaired file into the place of the damaged one, which is kept aside; then those that were repaired with it, in
-    /// their order.
+    /// Replaces each corrupt file with its repaired version, in log order, and keeps a copy of the
+    /// corrupt one in `quarantine/`.
     ///
     /// # Errors
-    /// The host's; each damaged file is where it was, or the repaired one is.
+    /// Any I/O error. Each name then holds either the corrupt or the repaired file.
     pub fn swap<D: Disk>(&self, disk: &D) -> io::Result<Vec<Mended>> {
         if matches!(self.far, FarSide::Written(_)) {
             return Ok(vec![self.fill_gaps(disk)?]);
@@ -339,8 +343,8 @@ impl Repair {
         Ok(mended)
     }
 
-    /// Writes into the file that is being written what it lacks. All of it is certain and committed, so nobody else writes there;
-    /// the fields of the header page have a sector of their own.
+    /// Patches the file that is still being written. The patched range is certain and committed, so
+    /// no other thread writes to it, and the header fields have their own sector.
     fn fill_gaps<D: Disk>(&self, disk: &D) -> io::Result<Mended> {
         let (base, name) = (self.base, segment_name(self.base));
         let kept_at = Some(keep_aside(disk, &name, self.segment_bytes)?);
@@ -356,7 +360,8 @@ impl Repair {
             file.write_at(&patch.bytes, at)?;
         }
         if let Err(error) = file.sync() {
-            // It reads well now, and may be gone with the power: nobody would look for it again. The damage is put back.
+            // The patch now reads back but may not survive a power loss, and the scrub would not
+            // notice. Restore the corrupt bytes so that it does.
             for (at, bytes) in &before {
                 let _ = file.write_at(bytes, *at);
             }
@@ -366,7 +371,7 @@ impl Repair {
         Ok(Mended { base, kept_at, peer_bytes })
     }
 
-    /// The fields of the file's header page, if they are what they must be.
+    /// The file's header, if it is valid and names the expected predecessor.
     fn own_header<D: Disk>(&self, disk: &D) -> io::Result<Option<SegmentHeader>> {
         let page = read_page(disk, &segment_name(self.base))?.ok_or(ErrorKind::NotFound)?;
         Ok(self.good_header(&page, self.base, self.start))
@@ -395,7 +400,7 @@ impl Repair {
         let (end, generation) = match written {
             Ok(written) => written,
             Err(error) => {
-                // Half a file is worth nothing, and its space may be what is missing.
+                // A partial file is useless, and its space may be needed.
                 let _ = disk.remove(&new);
                 return Err(error);
             }
@@ -414,7 +419,7 @@ impl Repair {
         self.patches.iter().map(inside).sum()
     }
 
-    /// Writes one file; what stands before the next one, and the generation there.
+    /// Writes one repaired file. Returns the next file's predecessor and the generation at that point.
     fn fill<D: Disk>(
         &self,
         disk: &D,
@@ -428,7 +433,7 @@ impl Repair {
         let mut piece = Vec::with_capacity(2 * PIECE_BYTES);
         let mut written = base;
         while walker.before().position < end {
-            // What is written is what is judged once more.
+            // Verify the frames again as they are written.
             let broken = |_| io::Error::from(ErrorKind::InvalidData);
             let found = walker.next_frame(end).map_err(broken)?;
             let found = found.ok_or(ErrorKind::InvalidData)?;
@@ -448,7 +453,7 @@ impl Repair {
         Ok((walker.before(), generation))
     }
 
-    /// Everything behind what is proven, as it is: recovery judges it.
+    /// Copies the bytes after the verified range unchanged. Recovery checks them.
     fn fill_behind<D: Disk>(
         &self,
         disk: &D,
@@ -492,7 +497,7 @@ impl Repair {
         }
     }
 
-    /// The header page: its fields from what is proven, and those of the seals that are good.
+    /// Builds the header page from the verified predecessor, and keeps the old page's valid seals.
     fn page(&self, part: Part, old: &[u8; SEGMENT_HEADER_BYTES]) -> [u8; SEGMENT_HEADER_BYTES] {
         let known = self.good_header(old, part.base, part.start);
         let header = known.unwrap_or_else(|| self.new_header(part.start, part.generation));
@@ -507,7 +512,8 @@ impl Repair {
     }
 }
 
-/// Bytes that are needed to judge the frame with this header: all of it, or the header alone.
+/// The number of bytes needed to validate the frame with this header: the whole frame, or only the
+/// header if it is padding or its length is implausible.
 fn judged_bytes(header: &[u8; FRAME_HEADER_BYTES]) -> u64 {
     let word = u32::from_le_bytes([header[0], header[1], header[2], header[3]]);
     let plausible = (FRAME_HEADER_BYTES..=FRAME_BYTES_MAX).contains(&(word as usize));
@@ -518,8 +524,8 @@ fn judged_bytes(header: &[u8; FRAME_HEADER_BYTES]) -> u64 {
     }
 }
 
-/// What stands before the segment at `base`, and the generation there: as the file before it ends; if that is not there any
-/// more, or the first, as its own header page says.
+/// The predecessor of the segment at `base`, and the generation at that point. They come from the
+/// end of the previous file or, if that is missing or corrupt, from the segment's own header.
 fn before<D: Disk>(
     disk: &D,
     group: GroupId,
@@ -543,10 +549,10 @@ fn before<D: Disk>(
     own.map(|own| (own.before, own.generation)).ok_or(RepairError::NearSide)
 }
 
-/// What the newest seal in the file at `base` calls certain.
+/// The certain position of the newest seal in the file at `base`.
 ///
 /// # Errors
-/// The host's.
+/// Any I/O error.
 pub fn certain_in<D: Disk>(
     disk: &D,
     group: GroupId,
@@ -567,7 +573,7 @@ fn header<D: Disk>(
     Ok(page.and_then(|page| SegmentHeader::decode_segment(&page, group, segment_bytes, base).ok()))
 }
 
-/// The page as it reads: zeroes where the medium gives nothing. None: there is no file.
+/// Reads the header page, with zeros for unreadable sectors. Returns `None` if the file is missing.
 fn read_page<D: Disk>(disk: &D, name: &str) -> io::Result<Option<[u8; SEGMENT_HEADER_BYTES]>> {
     let file = match disk.open(name) {
         Ok(file) => file,
@@ -583,14 +589,14 @@ fn read_page<D: Disk>(disk: &D, name: &str) -> io::Result<Option<[u8; SEGMENT_HE
     Ok(Some(page))
 }
 
-/// What stands there; zeros where that cannot be read.
+/// Reads a range without validating it. A read error is ignored, and leaves zeros.
 fn read_as_it_is<F: DurableFile>(file: &F, at: u64, length: usize) -> Vec<u8> {
     let mut bytes = vec![0; length];
     let _ = file.read_at(&mut bytes, at);
     bytes
 }
 
-/// Copies a file as it reads to `quarantine/`, durably; what cannot be read is zero there.
+/// Durably copies a file to `quarantine/`, with zeros for unreadable sectors.
 fn keep_aside<D: Disk>(disk: &D, name: &str, segment_bytes: u64) -> io::Result<String> {
     let names = disk.list()?;
     let mut kept = format!("quarantine/damaged-{name}");
@@ -630,7 +636,7 @@ fn copy<D: Disk>(disk: &D, name: &str, kept: &str, segment_bytes: u64) -> io::Re
     copy.sync()
 }
 
-/// The file's bytes with those of peers over them.
+/// The segment files' bytes, overlaid with the bytes fetched from peers.
 struct Patched<'a, D: Disk> {
     files: LogFiles<'a, D>,
     patches: &'a BTreeMap<Position, Patch>,
@@ -663,7 +669,7 @@ impl<D: Disk> LogBytes for Patched<'_, D> {
 }
 
 impl<D: Disk> Patched<'_, D> {
-    /// What the file gives: a sector that it does not give ends that.
+    /// Reads from the file, and stops at the first unreadable sector.
     fn read_file(&self, position: Position, bytes: &mut [u8]) -> usize {
         if let Ok(read) = self.files.read(position, bytes) {
             return read;

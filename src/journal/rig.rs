@@ -1,5 +1,6 @@
-//! A node without its network, for tests: core's log, sync and keeper over a disk and a hot tier in memory, that can be
-//! crashed anywhere. It remembers what it was told is durable, and checks after every start that it is still there.
+//! A test fixture: a node without a network. It runs the hot log, the sync thread and the segment
+//! allocator on an in-memory disk and hot tier, and can be crashed at any point. After each start it
+//! checks that everything reported as durable is still there.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -33,7 +34,7 @@ pub(crate) const SEGMENT: u64 = SEGMENT_BYTES_MIN;
 pub(crate) const GROUP: GroupId = GroupId(0xFEED);
 pub(crate) const GENERATION: Generation = Generation { counter: 1, random: 0xABCD };
 
-/// Writes a snapshot of no matter what state behind this entry.
+/// Writes a snapshot with arbitrary state after the entry `before`.
 pub(crate) fn write_snapshot(disk: &MemoryDisk, before: Predecessor) -> Position {
     let mut pace = |_| Ok(());
     let mut writer = SnapshotWriter::create(disk, before, &mut pace).unwrap();
@@ -54,7 +55,7 @@ pub(crate) fn write_snapshot(disk: &MemoryDisk, before: Predecessor) -> Position
     before.position
 }
 
-/// The machine: what outlives the process, and what the tests remember.
+/// The host: the state that outlives the process, and what the tests expect of it.
 pub(crate) struct Rig {
     pub(crate) disk: MemoryDisk,
     pub(crate) tier: HeapHotTier,
@@ -63,9 +64,9 @@ pub(crate) struct Rig {
     pub(crate) settings: RecoverySettings,
     pub(crate) syncer: SyncerSettings,
     pub(crate) now: Nanos,
-    /// End of every frame that was ever appended to the log as it is, by position.
+    /// The end of every frame in the current log, by position.
     pub(crate) ends: BTreeMap<Position, Predecessor>,
-    /// The highest durable position that the core was told of, in the newest epoch.
+    /// The highest durable position reported to the core in the current truncation epoch.
     pub(crate) reported: Position,
 }
 
@@ -102,7 +103,7 @@ impl Rig {
         }
     }
 
-    /// A rig that is up, its group founded, and promises allowed from memory.
+    /// A running rig whose cluster is bootstrapped and whose log holds the start of term 1.
     pub(crate) fn started() -> Self {
         let mut rig = Self::new();
         rig.start().unwrap();
@@ -116,7 +117,7 @@ impl Rig {
         self.node.as_mut().expect("the node runs")
     }
 
-    /// Starts the process: recovery, then the machines. Checks that nothing reported durable is missing.
+    /// Runs recovery and starts the state machines. Checks that nothing reported durable is missing.
     pub(crate) fn start(&mut self) -> Result<(), RecoveryError> {
         assert!(self.node.is_none());
         let state =
@@ -196,7 +197,7 @@ impl Rig {
         self.disk.crash_process();
     }
 
-    /// The machine loses power: memory is gone, and the disk is what `seed` leaves of it.
+    /// Simulates a power loss: the hot tier is lost, and `seed` decides which unsynced writes survive.
     pub(crate) fn power_loss(&mut self, seed: u64) {
         self.node = None;
         self.disk.crash(seed);
@@ -235,7 +236,7 @@ impl Rig {
         let before = node.log.tail();
         node.log.append(kind, Term(term), Timestamp(7), &[payload]).expect("a segment is ready");
         let tail = node.log.tail();
-        // Padding may have come in front of it: its end is an end of the log, too.
+        // If padding preceded the entry, the log can also end at the end of that padding.
         let base = tail.position.segment_base(SEGMENT);
         if before.position < base && base < tail.position {
             let padded = node.log.predecessor_at(base).expect("the new segment's start");
@@ -245,7 +246,7 @@ impl Rig {
         self.node().shared.verified.store(tail.position.0, Ordering::Release);
     }
 
-    /// Lets the keeper work until it has nothing to do, and hands its segments to the log.
+    /// Steps the segment allocator until it is idle, and adds its segments to the log.
     pub(crate) fn keep(&mut self) {
         let now = self.now;
         let node = self.node();
@@ -255,7 +256,7 @@ impl Rig {
                 node.log.add_segment(ready.base, ready.memory).expect("in order");
             }
             let reported = Position(node.shared.durable.load(Ordering::Acquire));
-            // Not while a cut is under way: it may end below.
+            // Retire nothing during a truncation, which may end below the durable position.
             if node.cutting.is_none()
                 && let Some((base, memory)) = node.log.retire(reported)
             {
@@ -267,7 +268,7 @@ impl Rig {
         }
     }
 
-    /// One step of sync, and the core takes its reports.
+    /// Steps the sync thread once, and handles its reports as the core would.
     pub(crate) fn step_sync(&mut self) -> usize {
         self.now = self.now.plus(Nanos::MILLISECOND);
         let now = self.now;
@@ -299,7 +300,7 @@ impl Rig {
         }
     }
 
-    /// Asks for a cut, as the core does: words first, then the message.
+    /// Requests a truncation as the core does: the shared counters first, then the message.
     pub(crate) fn ask_cut(&mut self, at: Predecessor) {
         self.reported = self.reported.min(at.position);
         let node = self.node();
@@ -323,7 +324,7 @@ impl Rig {
         panic!("sync never comes to rest");
     }
 
-    /// Frames of all sizes until the log has passed `position`.
+    /// Appends frames of varying sizes until the log reaches `position`.
     pub(crate) fn fill_to(&mut self, position: u64) {
         let mut size = 1;
         while self.node().log.tail().position.0 < position {

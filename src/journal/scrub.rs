@@ -1,9 +1,14 @@
-//! The scrub: reads again, slowly, what is durable, so that rot is found while other nodes still have what it took.
+//! The scrub: slowly rereads the files on disk, to find corruption while peers still have the data.
 //!
-//! A round reads every segment file, frame by frame, against its chain, its header page, its seals and the file before it, up
-//! to what is committed and on this disk (never cut any more, so nothing that is found is somebody's work in progress), then
-//! every snapshot, block by block. It decides nothing and changes nothing: what it finds is told once, and looked at again in
-//! the next round, or when somebody says so.
+//! A round checks each segment file's frames, header and seals, and that it continues the previous
+//! file. It then checks every block of every snapshot. A corrupt file is reported once, and is
+//! checked again in the next round or on request.
+//!
+//! # Invariants
+//!
+//! * The scrub only reads. It neither repairs nor decides anything.
+//! * It reads frames only below the committed, durable position. Those are never truncated or
+//!   written again, so a write in progress is never mistaken for corruption.
 
 #[cfg(test)]
 mod tests;
@@ -25,93 +30,89 @@ use crate::limits::{SEAL_BYTES, SEGMENT_HEADER_BYTES, SNAPSHOT_BLOCK_BYTES};
 use crate::link::Shared;
 use crate::types::{GroupId, Nanos, Position};
 
-/// Bytes of the log that are judged in one step, about.
+/// The approximate number of log bytes verified in one step.
 const STEP_BYTES: u64 = 256 * 1024;
-/// Flaws kept in mind, at most: more are found again when these are mended.
+/// The maximum number of corrupt files tracked. Others are found again once these are repaired.
 const FLAWS_MAX: usize = 1024;
 
 /// How a node's files are scrubbed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ScrubSettings {
-    /// Whose log.
     pub group: GroupId,
     /// Payload bytes of a segment.
     pub segment_bytes: u64,
-    /// From the beginning of one round to that of the next, ns; 0: only what is asked for.
+    /// The time between the starts of two rounds. With 0, the scrub runs only on request.
     pub interval_ns: u64,
 }
 
-/// Something that is not as it was written.
+/// Corruption found in a file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Flaw {
-    /// In which file.
     pub file: String,
-    /// Where in that file.
+    /// The byte offset in that file.
     pub offset: u64,
     /// Base of its segment, or position of its snapshot.
     pub base: Position,
-    /// Position in the log of the first byte that is not proven.
+    /// The log position of the first byte that could not be verified.
     pub position: Position,
-    /// What is wrong.
     pub what: Wrong,
 }
 
-/// What is wrong with a durable file.
+/// The kind of corruption in a file.
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Wrong {
     /// The file is not there.
     Missing,
-    /// The medium gives an error.
+    /// A read failed.
     Unreadable(ErrorKind),
-    /// The header page is not what it was.
+    /// The header page is invalid.
     Header(HeaderError),
-    /// The header page names another predecessor than the file before it ends with.
+    /// The header's predecessor is not the last frame of the previous file.
     Joint,
-    /// A seal of the header page is not what it was.
+    /// A seal in the header page is invalid.
     Seal,
-    /// A frame does not follow from the one before.
+    /// A frame is invalid or does not continue the chain.
     Frame(FrameError),
     /// A snapshot cannot be used, and why.
     Snapshot(String),
 }
 
-/// What is said of a round.
+/// Statistics of one scrub round.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Round {
-    /// When it began.
     pub began: Nanos,
-    /// How long it took, ns; of one under way: 0.
+    /// The round's duration; 0 while it is in progress.
     pub took_ns: u64,
     /// Bytes read.
     pub bytes: u64,
-    /// Segment files looked at.
+    /// Segment files checked.
     pub segments: u64,
-    /// Snapshots looked at.
+    /// Snapshots checked.
     pub snapshots: u64,
-    /// Files found wrong.
+    /// Problems found.
     pub flaws: u64,
 }
 
-/// What an operator may want to know, and control acts upon.
+/// A finding of the scrub, for the operator and the control thread.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ScrubEvent {
-    /// Something is wrong: said once, until it is right again.
+    /// A file is corrupt. Reported once, until the file is valid again.
     Flaw(Flaw),
-    /// A file that was wrong is right again.
+    /// The corrupt segment with this base is valid again.
     Mended(Position),
     /// A round has ended.
     Round(Round),
 }
 
-/// The machine.
+/// The scrub's state machine.
 pub struct Scrubber<D: Disk> {
     disk: D,
     shared: Shared,
     settings: ScrubSettings,
     work: Work<D>,
     next_round: Nanos,
-    /// Segments that somebody wants looked at.
+    /// The bases of segments for which a check was requested.
     suspects: BTreeSet<Position>,
     flaws: BTreeMap<String, Flaw>,
     round: Round,
@@ -128,13 +129,13 @@ enum Work<D: Disk> {
 
 /// A segment being read.
 #[derive(Clone, Copy)]
-#[allow(clippy::struct_excessive_bools)] // each is a fact of its own
+#[allow(clippy::struct_excessive_bools)] // the flags are independent
 struct Walk {
     base: Position,
-    /// Where it stands. None: what stands before the segment is not known.
+    /// The scan position. `None` if the segment's predecessor is unknown.
     at: Option<Predecessor>,
     page_done: bool,
-    /// Something did not fit once: it is read again before anybody is told.
+    /// A check has failed once. It is repeated before the failure is reported.
     doubted: bool,
     in_round: bool,
     flawed: bool,
@@ -148,7 +149,7 @@ struct Reading<D: Disk> {
 }
 
 impl<D: Disk> Scrubber<D> {
-    /// A scrub of the node's data directory. The first round begins one interval after `now`, unless it is hurried.
+    /// A scrub of the data directory. The first round starts one interval after `now`, or on `hurry`.
     #[must_use]
     pub fn new(disk: D, shared: Shared, settings: ScrubSettings, now: Nanos) -> Self {
         Self {
@@ -165,29 +166,29 @@ impl<D: Disk> Scrubber<D> {
         }
     }
 
-    /// Somebody could not read the log at `position`: it is looked at next.
+    /// Schedules a check of the segment that contains `position`, before the next round starts.
     pub fn suspect(&mut self, position: Position) {
         self.suspects.insert(position.segment_base(self.settings.segment_bytes));
     }
 
-    /// A round is wanted now.
+    /// Makes the next round due now.
     pub fn hurry(&mut self) {
         self.next_round = Nanos(0);
     }
 
-    /// Takes the oldest event that was not taken yet.
+    /// Removes and returns the oldest pending event.
     pub fn poll_event(&mut self) -> Option<ScrubEvent> {
         self.events.pop_front()
     }
 
-    /// The round that is under way, and the last whole one.
+    /// The round in progress, and the last completed one.
     #[must_use]
     pub fn rounds(&self) -> (Option<Round>, Option<Round>) {
         let resting = matches!(self.work, Work::Resting);
         ((!resting).then_some(self.round), self.last)
     }
 
-    /// Where it reads now.
+    /// The log position being read, if the scrub is in a segment.
     #[must_use]
     pub fn position(&self) -> Option<Position> {
         match &self.work {
@@ -196,12 +197,12 @@ impl<D: Disk> Scrubber<D> {
         }
     }
 
-    /// What is wrong now, as far as is known.
+    /// The files currently known to be corrupt.
     pub fn flaws(&self) -> impl Iterator<Item = &Flaw> {
         self.flaws.values()
     }
 
-    /// What is committed and on this disk: nothing below it is cut or written any more.
+    /// The lower of the commit and durable positions. Nothing below it is truncated or written again.
     #[must_use]
     pub fn reach(&self) -> Position {
         let words = self.shared.words();
@@ -209,7 +210,7 @@ impl<D: Disk> Scrubber<D> {
         Position(commit.min(words.durable.load(Ordering::Acquire)))
     }
 
-    /// Does a bounded amount; returns the bytes it read, at least 1 if it did anything.
+    /// Does a bounded amount of work. Returns the bytes read, and at least 1 if it did anything.
     pub fn step(&mut self, now: Nanos) -> u64 {
         let work = core::mem::replace(&mut self.work, Work::Resting);
         let (work, bytes) = match work {
@@ -235,7 +236,7 @@ impl<D: Disk> Scrubber<D> {
         self.next_round = if pause_ns == 0 { Nanos(u64::MAX) } else { now.plus(pause_ns) };
         self.round = Round { began: now, ..Round::default() };
         let lowest = self.lowest();
-        // Of what has left nothing is wrong any more.
+        // Forget corruption in segments that retention has deleted.
         self.flaws.retain(|_, flaw| {
             matches!(flaw.what, Wrong::Snapshot(_))
                 || lowest.is_none_or(|lowest| flaw.base >= lowest)
@@ -257,7 +258,7 @@ impl<D: Disk> Scrubber<D> {
         self.lowest().is_none_or(|lowest| base < lowest)
     }
 
-    /// Whether it is the oldest one.
+    /// Whether the segment at `base` is the oldest one.
     pub(super) fn is_lowest(&self, base: Position) -> bool {
         self.lowest() == Some(base)
     }
@@ -290,7 +291,7 @@ impl<D: Disk> Scrubber<D> {
         if walk.at.is_some() {
             return (Work::Segment(walk), bytes);
         }
-        // Frames of a file that is not there, or of which it is not known what stands before it, say nothing.
+        // The frames cannot be checked if the file is missing or its predecessor is unknown.
         (self.leave(walk, None, reach), bytes)
     }
 
@@ -341,8 +342,9 @@ impl<D: Disk> Scrubber<D> {
         Flaw { file: segment_name(base), offset: file_offset(base, position), base, position, what }
     }
 
-    /// Judges a header page. It says what stands before the first frame, which the file before knows, too.
-    #[allow(clippy::type_complexity)] // what is wrong, where, and what is known all the same
+    /// Checks a header page, and that its predecessor matches the end of the previous file. An error
+    /// holds the problem, its offset, and the predecessor if it is known anyway.
+    #[allow(clippy::type_complexity)]
     fn judge_page(
         &self,
         walk: &Walk,
@@ -366,7 +368,8 @@ impl<D: Disk> Scrubber<D> {
         if before.is_some_and(|before| before != header.before) {
             return Err((Wrong::Joint, 0, before));
         }
-        // The sync thread seals the last file, and, after a cut, the one in which the log then ends.
+        // The sync thread may be writing a seal to the last file or, after a truncation, to the file
+        // in which the log then ends. Check seals only below those.
         let quiet = walk.base.plus(segment_bytes) < reach;
         if quiet && let Some(offset) = bad_seal(&page, group) {
             return Err((Wrong::Seal, offset as u64, Some(header.before)));
@@ -375,7 +378,7 @@ impl<D: Disk> Scrubber<D> {
     }
 
     fn found(&mut self, walk: &mut Walk, flaw: Flaw) {
-        // Removed meanwhile, and all below it: as it should be.
+        // Retention has deleted this file and all below it, which is not corruption.
         if flaw.what == Wrong::Missing && self.has_left(flaw.base) {
             self.forget(&flaw.file);
         } else {
@@ -392,7 +395,7 @@ impl<D: Disk> Scrubber<D> {
         }
     }
 
-    /// On to the next file. `end` is what stands before it, if that is proven.
+    /// Moves on to the next file. `end` is that file's predecessor, if it was verified.
     fn leave(&mut self, walk: Walk, end: Option<Predecessor>, reach: Position) -> Work<D> {
         let Walk { base, in_round, flawed, .. } = walk;
         if !flawed && self.flaws.remove(&segment_name(base)).is_some() {
@@ -449,7 +452,7 @@ impl<D: Disk> Scrubber<D> {
     }
 
     fn refuse(&mut self, position: Position, error: &SnapshotError) {
-        // Old ones are removed while the round is under way.
+        // An old snapshot may be deleted during the round.
         if matches!(error, SnapshotError::Host(error) if error.kind() == ErrorKind::NotFound) {
             return;
         }
@@ -463,7 +466,7 @@ impl<D: Disk> Scrubber<D> {
         });
     }
 
-    /// A file that was wrong is gone or has been replaced: what was said of it is void.
+    /// Forgets the corruption recorded for a file that was removed or replaced.
     pub fn forget(&mut self, file: &str) {
         self.flaws.remove(file);
     }
@@ -474,13 +477,13 @@ impl Walk {
         Self { base, at, page_done: false, doubted: false, in_round, flawed: false }
     }
 
-    /// Whether what does not fit did not fit before either.
+    /// Records a failed check, and returns whether it had already failed once.
     fn doubts(&mut self) -> bool {
         core::mem::replace(&mut self.doubted, true)
     }
 }
 
-/// Where a page holds something that is no seal, in the place of one.
+/// The offset of a seal slot that is neither empty nor valid.
 fn bad_seal(page: &[u8], group: GroupId) -> Option<usize> {
     SEAL_OFFSETS.into_iter().find(|&offset| {
         let sector = &page[offset..offset + SEAL_BYTES];

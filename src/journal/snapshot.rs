@@ -1,19 +1,23 @@
-//! A snapshot's file: the state after an entry of the log, and the stamp that says after which.
+//! The snapshot file (Raft §7): the service state after a log entry, and a header, the *stamp*,
+//! that identifies that entry.
 //!
 //! ```text
 //!      0 +-----------------------------------------------------------+
-//!        | stamp, 128 bytes, crc last; zero behind it                |   4096 bytes
+//!        | stamp, 128 bytes, crc last; zeros after it                |   4096 bytes
 //!   4096 +-----------------------------------------------------------+
 //!        | crc32c u32 | length u32 | up to 65,528 bytes of the state |   65,536 bytes, the last one shorter
 //!        +-----------------------------------------------------------+
 //!        | …                                                         |
 //! ```
 //!
-//! Little-endian. The checksum of a block covers its length and bytes and starts from the one of the block before, the
-//! first one's from the log's chain where the state was taken: blocks of two snapshots never pass for one. Blocks stand at
-//! fixed places, so a piece of the file can be judged, and sent again, on its own.
+//! All fields are little-endian. Blocks have fixed offsets, so a piece of the file can be verified
+//! and resent on its own.
 //!
-//! The file is written under another name, the stamp last, and has its own name only once all of it is durable.
+//! # Invariants
+//!
+//! * A block's checksum covers its length and bytes. It is seeded with the previous block's checksum,
+//!   and the first with the log's chain at the snapshot, so blocks of two snapshots cannot be mixed.
+//! * The file is written under a temporary name, stamp last, and is renamed only once it is durable.
 
 #[cfg(test)]
 mod tests;
@@ -37,30 +41,29 @@ pub const SNAPSHOT_VERSION: u32 = 1;
 /// Folder of the snapshots in the data directory.
 pub const SNAPSHOT_FOLDER: &str = "snapshots/";
 
-/// Bytes in front of the blocks.
+/// The size of the header page that precedes the blocks.
 pub const SNAPSHOT_PAGE_BYTES: usize = SEGMENT_HEADER_BYTES;
 const PAGE_BYTES: usize = SNAPSHOT_PAGE_BYTES;
 /// Checksum and length in front of a block's bytes.
 const BLOCK_FRONT_BYTES: usize = 8;
 /// Bytes of the state in a full block.
 const BLOCK_STATE_BYTES: usize = SNAPSHOT_BLOCK_BYTES - BLOCK_FRONT_BYTES;
-/// Bytes written between two syncs: what waits for the disk behind them waits for so much at most.
+/// Bytes written between two syncs. This bounds how long the log's syncs queue behind a snapshot.
 const SYNC_BYTES: u64 = 1024 * 1024;
-/// Longest name of a service in a stamp, in bytes; longer ones are cut there.
+/// The longest service name in a stamp, in bytes. Longer names are truncated.
 const SERVICE_BYTES: usize = 32;
-/// What a file ends with that is not whole yet.
+/// The suffix of a snapshot file that is still being written.
 pub(super) const NEW_SUFFIX: &str = ".new";
 
 const _: () = assert!(SYNC_BYTES.is_multiple_of(SNAPSHOT_BLOCK_BYTES as u64));
 
-/// Which state it is.
+/// The snapshot header. It identifies the state and the last entry applied to it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Stamp {
-    /// Whose.
     pub group: GroupId,
     /// Generation of the last entry applied.
     pub generation: Generation,
-    /// The last entry applied, and where the log goes on.
+    /// The last entry applied. Replay continues at its end position.
     pub before: Predecessor,
     /// Cluster time.
     pub time: Timestamp,
@@ -68,9 +71,9 @@ pub struct Stamp {
     pub state_hash: u64,
     /// Name of the service.
     pub service: String,
-    /// Version of its rules.
+    /// The version of the service's logic.
     pub service_version: u32,
-    /// Bytes of the state.
+    /// The size of the serialised state.
     pub state_bytes: u64,
     /// Checksum of the last block.
     pub blocks_crc: u32,
@@ -80,42 +83,24 @@ pub struct Stamp {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SnapshotError {
-    /// Not a file of ours.
+    /// The file is not a Quorate snapshot.
     #[error("not a Quorate snapshot: it starts with \"{}\"", magic.escape_ascii())]
     Foreign {
         /// Its first eight bytes.
         magic: [u8; 8],
     },
-    /// Ours, but another version of the format.
+    /// The file has another format version.
     #[error("snapshot format {found}, this program reads {SNAPSHOT_VERSION}")]
-    Version {
-        /// As found.
-        found: u32,
-    },
+    Version { found: u32 },
     /// The stamp's checksum does not match: torn, or damaged.
     #[error("snapshot header checksum {found:#010x}, computed {computed:#010x}")]
-    Checksum {
-        /// As found.
-        found: u32,
-        /// As computed.
-        computed: u32,
-    },
+    Checksum { found: u32, computed: u32 },
     /// The checksum matches and a field is impossible.
     #[error("snapshot header field {field} cannot be {value}")]
-    Field {
-        /// Which.
-        field: &'static str,
-        /// Its value.
-        value: u64,
-    },
-    /// Of another group.
+    Field { field: &'static str, value: u64 },
+    /// The snapshot belongs to another group.
     #[error("belongs to group {:016x}, expected group {:016x}", found.0, expected.0)]
-    Group {
-        /// As found.
-        found: GroupId,
-        /// Ours.
-        expected: GroupId,
-    },
+    Group { found: GroupId, expected: GroupId },
     /// Its position is not the one in its name: it has been renamed.
     #[error(
         "the header says position {:016x}, but the file name says {:016x}",
@@ -123,12 +108,12 @@ pub enum SnapshotError {
         expected.0
     )]
     Position {
-        /// As found.
+        /// The position in the stamp.
         found: Position,
-        /// As the name says.
+        /// The position in the file name.
         expected: Position,
     },
-    /// It is not a state of this log: the log's chain is another one there.
+    /// The snapshot does not belong to this log, whose chain differs at that position.
     #[error(
         "not a snapshot of this log: it ends with entry {} (chain {:08x}) at position {}, where \
          the log has {}",
@@ -138,27 +123,27 @@ pub enum SnapshotError {
         describe_entry(*log)
     )]
     OtherLog {
-        /// In the stamp.
+        /// The last entry according to the stamp.
         stamped: Predecessor,
-        /// In the log, if it goes there at all.
+        /// The log's entry that ends at that position, if there is one.
         log: Option<Predecessor>,
     },
-    /// The log does not say whether it is a state of this log: what stands below it there has left, or is damaged.
+    /// The snapshot cannot be checked against the log, which is deleted or corrupt below it.
     #[error(
         "cannot verify the snapshot: the log is unreadable up to position {}",
         stamped.position
     )]
     Unconfirmed {
-        /// In the stamp.
+        /// The last entry according to the stamp.
         stamped: Predecessor,
     },
-    /// Bytes of it are missing or damaged, or are no state of this service.
+    /// The state is incomplete or corrupt, or this service cannot decode it.
     #[error("{0}")]
     State(#[source] io::Error),
     /// This build cannot run the snapshot's service version. Nothing is wrong with the file.
     #[error("{0}")]
     ServiceVersion(#[source] crate::frame::versions::ApplyStop),
-    /// The host could not read.
+    /// An I/O error.
     #[error("{0}")]
     Host(#[source] io::Error),
 }
@@ -184,7 +169,7 @@ pub fn parse_snapshot_name(name: &str) -> Option<Position> {
 /// Positions of the snapshots in a data directory, oldest first.
 ///
 /// # Errors
-/// The host's.
+/// Any I/O error.
 pub fn snapshots<D: Disk>(disk: &D) -> io::Result<Vec<Position>> {
     let mut positions: Vec<_> =
         disk.list()?.iter().filter_map(|name| parse_snapshot_name(name)).collect();
@@ -192,8 +177,8 @@ pub fn snapshots<D: Disk>(disk: &D) -> io::Result<Vec<Position>> {
     Ok(positions)
 }
 
-/// Reads the snapshot of `group` at `position` to its end: every block of it must be good. `pace` is called with the bytes of
-/// each piece that is read: it may wait, and its error ends the reading.
+/// Reads the whole snapshot of `group` at `position` and verifies every block. `pace` receives the
+/// size of each piece read. It may sleep, and an error from it aborts the read.
 ///
 /// # Errors
 /// [`SnapshotError`]; [`SnapshotError::Host`] says nothing about the snapshot.
@@ -216,17 +201,17 @@ pub fn verify<D: Disk>(
     Ok(stamp)
 }
 
-/// A snapshot that another version of the format wrote, and which that is. What only looks so, because it is damaged, is none:
-/// the stamp's version and checksum stay where they are in every version.
+/// Finds a snapshot in another format version, and returns its name and version. A corrupt version
+/// field does not count: the version and the stamp's checksum have the same offsets in every format.
 ///
 /// # Errors
-/// The host's.
+/// Any I/O error.
 pub fn of_another_version<D: Disk>(disk: &D) -> io::Result<Option<(String, u32)>> {
     for position in snapshots(disk)? {
         let name = snapshot_name(position);
         let mut stamp = [0; STAMP_BYTES];
         let read = disk.open(&name).and_then(|file| file.read_at(&mut stamp, 0));
-        // What cannot be read is found out when it is needed.
+        // An unreadable file is reported later, when it is needed.
         if let Ok(STAMP_BYTES) = read
             && let Ok((fields, _)) = Fields::ref_from_prefix(&stamp)
             && let Err(SnapshotError::Version { found }) = Stamp::decode(&stamp)
@@ -238,10 +223,10 @@ pub fn of_another_version<D: Disk>(disk: &D) -> io::Result<Option<(String, u32)>
     Ok(None)
 }
 
-/// Removes what a crash left of snapshots that were being written.
+/// Removes the partial snapshot files that a crash left.
 ///
 /// # Errors
-/// The host's.
+/// Any I/O error.
 pub fn remove_unfinished<D: Disk>(disk: &D) -> io::Result<()> {
     let names = disk.list()?;
     let unfinished = |name: &&String| {
@@ -254,7 +239,7 @@ pub fn remove_unfinished<D: Disk>(disk: &D) -> io::Result<()> {
 /// Moves a snapshot that cannot be used to `quarantine/`; returns its name there.
 ///
 /// # Errors
-/// The host's.
+/// Any I/O error.
 pub fn set_aside<D: Disk>(disk: &D, position: Position) -> io::Result<String> {
     let name = snapshot_name(position);
     let kept = quarantine_name(&disk.list()?, &name[SNAPSHOT_FOLDER.len()..]);
@@ -264,7 +249,7 @@ pub fn set_aside<D: Disk>(disk: &D, position: Position) -> io::Result<String> {
 }
 
 impl SnapshotError {
-    /// What became of a read: [`SnapshotReader`] says of what is damaged, and only of that, that its data is invalid.
+    /// Classifies a read error. [`SnapshotReader`] returns `InvalidData` only for corruption.
     fn of_reading(error: io::Error) -> Self {
         match error.kind() {
             ErrorKind::InvalidData => Self::State(error),
@@ -272,41 +257,39 @@ impl SnapshotError {
         }
     }
 
-    /// What the host could not read now may be read later, a log that is damaged may be repaired,
-    /// and another build may run its version: then nothing is wrong
-    /// with the snapshot.
+    /// Whether the error may be temporary and the snapshot itself valid: a failed read may succeed
+    /// later, a corrupt log may be repaired, and another build may run its service version.
     #[must_use]
     pub fn may_pass(&self) -> bool {
         matches!(self, Self::Host(_) | Self::Unconfirmed { .. } | Self::ServiceVersion(_))
     }
 }
 
-/// Moves a snapshot to `quarantine/` that cannot be used because of what it is; returns its name there. One that may be used
-/// later stays.
+/// Moves the snapshot to `quarantine/` and returns its new name, unless `why` may be temporary.
 pub fn set_aside_for<D: Disk>(disk: &D, position: Position, why: &SnapshotError) -> Option<String> {
     (!why.may_pass()).then(|| set_aside(disk, position).ok()).flatten()
 }
 
-/// Writes one: give it the state, then [`SnapshotWriter::finish`].
+/// Writes a snapshot file. Write the state to it, then call [`SnapshotWriter::finish`].
 pub struct SnapshotWriter<'a, D: Disk> {
     disk: &'a D,
     name: String,
     file: D::File,
-    /// The block that is being filled, its front included.
+    /// The block being filled, including its checksum and length.
     block: Vec<u8>,
     offset: u64,
     state_bytes: u64,
     chain: u32,
-    /// Is told of each block; its error ends the writing.
+    /// Called before each block is written. An error from it aborts the snapshot.
     pace: &'a mut dyn FnMut(usize) -> io::Result<()>,
 }
 
 impl<'a, D: Disk> SnapshotWriter<'a, D> {
-    /// Begins a snapshot of the state behind `before`. `pace` is called with the bytes of each block before it is written:
-    /// it may wait, or give up.
+    /// Starts a snapshot of the state after the entry `before`. `pace` receives the size of each block
+    /// before it is written. It may sleep, or return an error to abort.
     ///
     /// # Errors
-    /// The host's.
+    /// Any I/O error.
     pub fn create(
         disk: &'a D,
         before: Predecessor,
@@ -328,10 +311,11 @@ impl<'a, D: Disk> SnapshotWriter<'a, D> {
         Ok(writer)
     }
 
-    /// The state is whole: makes the snapshot durable under its name. Its bytes and checksum in `stamp` are filled in.
+    /// Makes the snapshot durable under its final name. Returns `stamp` with `state_bytes` and
+    /// `blocks_crc` filled in.
     ///
     /// # Errors
-    /// The host's: nothing has the snapshot's name then.
+    /// Any I/O error. The file has its final name only if the directory sync was what failed.
     pub fn finish(mut self, stamp: Stamp) -> io::Result<Stamp> {
         if self.block.len() > BLOCK_FRONT_BYTES {
             self.write_block()?;
@@ -345,7 +329,7 @@ impl<'a, D: Disk> SnapshotWriter<'a, D> {
     }
 
     fn write_block(&mut self) -> io::Result<()> {
-        // `write_all` would try again for ever after one of the kind `Interrupted`.
+        // Wrap the error, because `write_all` would retry an `Interrupted` error forever.
         (self.pace)(self.block.len()).map_err(io::Error::other)?;
         let length = (self.block.len() - BLOCK_FRONT_BYTES) as u32;
         self.block[4..BLOCK_FRONT_BYTES].copy_from_slice(&length.to_le_bytes());
@@ -378,13 +362,13 @@ impl<D: Disk> Write for SnapshotWriter<'_, D> {
     }
 }
 
-/// Reads one, and believes nothing that its checksums do not cover.
+/// Reads a snapshot's state. Each block is verified before any of its bytes are returned.
 #[derive(Debug)]
 pub struct SnapshotReader<F> {
     file: F,
     stamp: Stamp,
     block: Vec<u8>,
-    /// Of `block`, bytes that were given out.
+    /// The offset in `block` of the next byte to return.
     given: usize,
     offset: u64,
     left: u64,
@@ -420,22 +404,21 @@ impl<F: DurableFile> SnapshotReader<F> {
         Ok(Self { file, stamp, block: Vec::new(), given: 0, offset, left, chain })
     }
 
-    /// Which state it is.
     #[must_use]
     pub fn stamp(&self) -> &Stamp {
         &self.stamp
     }
 
-    /// Reads all of it, and believes none of it before that.
+    /// Reads and verifies the whole snapshot, and discards the state.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// `SnapshotError::State` if a block is corrupt or unreadable.
     pub fn check(mut self) -> Result<(), SnapshotError> {
         io::copy(&mut self, &mut io::sink()).map_err(SnapshotError::State)?;
         self.finish().map_err(SnapshotError::State)
     }
 
-    /// The reader of the state has everything that it wants: that must have been all, and the checksums must agree.
+    /// Checks that the caller has consumed the whole state, and that the last checksum matches the stamp.
     ///
     /// # Errors
     /// `InvalidData`.
@@ -453,7 +436,7 @@ impl<F: DurableFile> SnapshotReader<F> {
         Ok(())
     }
 
-    /// The next block, if there is one.
+    /// Reads and verifies the next block, if there is one.
     fn read_block(&mut self) -> io::Result<()> {
         let length = self.left.min(BLOCK_STATE_BYTES as u64) as usize;
         self.block.resize(BLOCK_FRONT_BYTES + length, 0);
@@ -503,7 +486,7 @@ fn invalid(text: String) -> io::Error {
 /// Bytes of a stamp.
 const STAMP_BYTES: usize = 128;
 
-/// The stamp as it lies in the file.
+/// The on-disk layout of the stamp.
 #[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 struct Fields {
@@ -533,7 +516,7 @@ impl Fields {
     }
 }
 
-/// Judges blocks one after the other, as they come.
+/// Verifies a snapshot's blocks in order as they arrive.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct BlockCheck {
     chain: u32,
@@ -541,13 +524,13 @@ pub struct BlockCheck {
 }
 
 impl BlockCheck {
-    /// Nothing of the snapshot with this stamp was seen yet.
+    /// Starts before the first block of the snapshot with this stamp.
     #[must_use]
     pub fn of(stamp: &Stamp) -> Self {
         Self { chain: stamp.before.chain.0, state_bytes: 0 }
     }
 
-    /// Whether `block` is good, and follows from the one before.
+    /// Whether `block` is valid and continues the checksum chain.
     pub fn next(&mut self, block: &[u8]) -> bool {
         let Some((front, state)) = block.split_first_chunk::<BLOCK_FRONT_BYTES>() else {
             return false;
@@ -561,7 +544,7 @@ impl BlockCheck {
         good
     }
 
-    /// Whether the last block was the one that the stamp names as the last.
+    /// Whether the blocks seen so far match the stamp's length and final checksum.
     #[must_use]
     pub fn is_whole(&self, stamp: &Stamp) -> bool {
         (self.chain, self.state_bytes) == (stamp.blocks_crc, stamp.state_bytes)
@@ -577,7 +560,7 @@ impl Stamp {
         (PAGE_BYTES as u64).saturating_add(fronts).saturating_add(self.state_bytes)
     }
 
-    /// The page in front of the blocks.
+    /// Encodes the header page.
     #[must_use]
     pub fn encode(&self) -> [u8; PAGE_BYTES] {
         let mut service = [0; SERVICE_BYTES];
@@ -610,10 +593,10 @@ impl Stamp {
         page
     }
 
-    /// Reads a stamp, whoever's it is.
+    /// Decodes a stamp without checking which group or log it belongs to.
     ///
     /// # Errors
-    /// The first rule of [`SnapshotError`] that is broken, but for those that need the group or the log.
+    /// The first [`SnapshotError`] that applies, other than those that need the group or the log.
     pub fn decode(page: &[u8]) -> Result<Self, SnapshotError> {
         let Ok((fields, _)) = Fields::ref_from_prefix(page) else {
             return Err(SnapshotError::Field { field: "length", value: page.len() as u64 });

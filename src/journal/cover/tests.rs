@@ -36,7 +36,7 @@ fn log(disk: &MemoryDisk, limit: u64) -> OwnLog<'_, MemoryDisk> {
     OwnLog { disk, group: GROUP, segment_bytes: SEGMENT, limit: Position(limit) }
 }
 
-/// Takes the newest snapshot of `from`.
+/// Transfers the newest snapshot of `from`.
 fn transfer(from: &MemoryDisk, own: &OwnLog<'_, MemoryDisk>) -> io::Result<SnapshotTaken> {
     let (mut given, mut at_most, mut end) = (None, Position(u64::MAX), 0);
     loop {
@@ -61,7 +61,7 @@ fn names(disk: &MemoryDisk, prefix: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_snapshot_of_another_node_covers_what_nobody_has_and_the_log_goes_on_above() {
+fn peer_snapshot_supersedes_a_corrupt_segment() {
     let (theirs, at) = source();
     let mut rig = grown();
     let tail = rig.tail();
@@ -73,7 +73,7 @@ fn a_snapshot_of_another_node_covers_what_nobody_has_and_the_log_goes_on_above()
     let covered = own.cover(BASE).unwrap();
     assert_eq!(covered, Some(Covered { through: BASE, by: at, segments: 2 }));
     assert_eq!(names(&rig.disk, "quarantine/").len(), 2, "the damaged one, and the one below it");
-    // The node goes on with it, and starts with it.
+    // The node keeps running, and restarts, without the removed segments.
     rig.fill_to(5 * SEGMENT);
     rig.keep();
     rig.sync_all();
@@ -85,7 +85,7 @@ fn a_snapshot_of_another_node_covers_what_nobody_has_and_the_log_goes_on_above()
 }
 
 #[test]
-fn only_a_snapshot_of_this_very_log_and_of_what_is_certain_is_taken() {
+fn only_a_valid_snapshot_of_this_committed_log_is_accepted() {
     let (theirs, at) = source();
     let rig = grown();
     let whole = place(&rig, 4 * SEGMENT).position.0;
@@ -103,7 +103,7 @@ fn only_a_snapshot_of_this_very_log_and_of_what_is_certain_is_taken() {
         refused(&theirs.disk, whole, "a block is damaged");
         theirs.disk.rot(&snapshot_name(at), offset, |bytes| bytes[0] ^= 4);
     }
-    // The same place in another log.
+    // A snapshot at the same position in another history.
     let before = place(&rig, 3 * SEGMENT + 9000);
     theirs.disk.remove(&snapshot_name(at)).unwrap();
     let chain = crate::types::Chain(before.chain.0 ^ 1);
@@ -112,7 +112,7 @@ fn only_a_snapshot_of_this_very_log_and_of_what_is_certain_is_taken() {
 }
 
 #[test]
-fn what_cannot_be_reached_from_its_own_page_leaves_too_and_never_without_cover() {
+fn next_segment_with_a_corrupt_header_is_dropped_only_under_a_snapshot() {
     let mut rig = grown();
     let limit = rig.tail().position.0;
     let third = place(&rig, 2 * SEGMENT + 5000);
@@ -121,10 +121,10 @@ fn what_cannot_be_reached_from_its_own_page_leaves_too_and_never_without_cover()
     let next = segment_name(Position(2 * SEGMENT));
     rig.disk.rot(&next, 20, |bytes| bytes[0] ^= 1);
     let all = rig.disk.list().unwrap();
-    // The snapshot stands on the segment that would be the log's first, and could not be.
+    // The snapshot needs the next segment, whose corrupt header rules it out as the start of the log.
     assert_eq!(log(&rig.disk, limit).cover(BASE).unwrap(), None);
     assert_eq!(rig.disk.list().unwrap(), all);
-    // A damaged one covers nothing; nor does one above what is certain.
+    // Neither a snapshot above the limit nor a corrupt one supersedes the segment.
     let fourth = write_snapshot(&rig.disk, place(&rig, 3 * SEGMENT + 5000));
     assert_eq!(log(&rig.disk, fourth.0 - 1).cover(BASE).unwrap(), None);
     rig.disk.rot(&snapshot_name(fourth), 100_000, |bytes| bytes[0] ^= 4);
@@ -142,8 +142,8 @@ fn what_cannot_be_reached_from_its_own_page_leaves_too_and_never_without_cover()
     assert_eq!(rig.tail().position.0, limit);
 }
 
-/// Power fails after so many changes, and the disk is what `seed` leaves of it. Whether the node was mended before, and whether
-/// its start named the damage.
+/// Cuts the power after `changes` disk changes, with `seed` deciding what survives. Returns whether
+/// the repair had finished, and whether the next start reported the corruption.
 fn power_fails(theirs: &MemoryDisk, at: Position, changes: u64, seed: u64) -> (bool, bool) {
     let base = Position(2 * SEGMENT);
     let mut rig = grown();
@@ -161,7 +161,7 @@ fn power_fails(theirs: &MemoryDisk, at: Position, changes: u64, seed: u64) -> (b
     };
     let done = all(&rig.disk).is_ok();
     rig.power_loss(seed);
-    // Nothing is ever cut: the damage is named, as before, or it is mended.
+    // The log is never truncated: the corruption is either reported again or repaired.
     let named = rig.disk.list().unwrap().contains(&segment_name(base));
     assert!(!(done && named), "what was done is done");
     if named {
@@ -176,7 +176,7 @@ fn power_fails(theirs: &MemoryDisk, at: Position, changes: u64, seed: u64) -> (b
 }
 
 #[test]
-fn power_may_fail_at_any_change_of_taking_and_covering() {
+fn snapshot_based_repair_survives_a_power_loss_at_any_step() {
     const SEEDS: u64 = 8;
     let (theirs, at) = source();
     let (mut changes, mut refused, mut done) = (0, 0, false);

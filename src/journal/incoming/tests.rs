@@ -9,7 +9,7 @@ const PIECE: u64 = 50_000;
 const SETTINGS: IncomingSettings =
     IncomingSettings { group: GROUP, segment_bytes: SEGMENT, mutants: Mutants::NONE };
 
-/// A source whose log has four segments, and snapshots of some bytes in the second and the fourth.
+/// A sender whose log has four segments, with snapshots in the second and the fourth.
 fn source() -> (Rig, Vec<Predecessor>) {
     let mut rig = started();
     rig.fill_to(4 * SEGMENT);
@@ -29,7 +29,8 @@ fn started() -> Rig {
     rig
 }
 
-/// Takes the newest snapshot at or below `at_most`, from wherever it stands; how it ended, and the bytes that were sent.
+/// Starts or resumes a transfer of the newest snapshot at or below `at_most`. Returns the outcome
+/// and the number of bytes sent.
 fn transfer(from: &MemoryDisk, to: &MemoryDisk, at_most: u64) -> io::Result<(Taken, u64)> {
     let mut incoming = Incoming::new(SETTINGS);
     let mut sent = 0;
@@ -47,7 +48,7 @@ fn transfer(from: &MemoryDisk, to: &MemoryDisk, at_most: u64) -> io::Result<(Tak
     }
 }
 
-/// The one with this ending.
+/// The name of the file in `quarantine/` with this suffix.
 fn quarantined(disk: &MemoryDisk, ending: &str) -> String {
     let names = disk.list().unwrap();
     names
@@ -56,7 +57,7 @@ fn quarantined(disk: &MemoryDisk, ending: &str) -> String {
         .unwrap()
 }
 
-/// The node of `rig` starts again, and must have the source's log up to `place`, if that was installed.
+/// Restarts the node, and returns whether a snapshot was installed. If so, its log must end at `place`.
 fn start_at(rig: &mut Rig, place: Predecessor) -> bool {
     let installed = install(&rig.disk, &SETTINGS, CutEpoch(0)).unwrap();
     if installed.is_some() {
@@ -69,7 +70,7 @@ fn start_at(rig: &mut Rig, place: Predecessor) -> bool {
 }
 
 #[test]
-fn a_snapshot_and_its_log_take_the_place_of_what_a_node_had() {
+fn installed_snapshot_replaces_the_local_log() {
     let (theirs, places) = source();
     for (at_most, place) in [(u64::MAX, places[1]), (2 * SEGMENT, places[0])] {
         let mut rig = started();
@@ -86,7 +87,7 @@ fn a_snapshot_and_its_log_take_the_place_of_what_a_node_had() {
         verify(&rig.disk, GROUP, place.position, &mut |_| Ok(())).unwrap();
         let kept = rig.disk.list().unwrap();
         assert!(!kept.iter().any(|name| name.starts_with(INCOMING_FOLDER)), "{kept:?}");
-        // It goes on like any log.
+        // The installed log grows and recovers like any other.
         rig.fill_to(place.position.0 + 3 * SEGMENT);
         rig.sync_all();
         rig.power_loss(5);
@@ -96,7 +97,7 @@ fn a_snapshot_and_its_log_take_the_place_of_what_a_node_had() {
 }
 
 #[test]
-fn what_was_not_known_as_committed_is_kept_aside() {
+fn segments_not_known_as_committed_are_quarantined() {
     let (theirs, places) = source();
     let mut rig = started();
     rig.fill_to(2 * SEGMENT);
@@ -122,13 +123,13 @@ fn what_was_not_known_as_committed_is_kept_aside() {
 }
 
 #[test]
-fn what_broke_off_goes_on_where_it_was() {
+fn interrupted_transfer_resumes_after_a_restart() {
     let (theirs, places) = source();
     let whole = read_piece(&theirs.disk, &SETTINGS, Position(u64::MAX), 0, 1).unwrap().total;
     let mut all = 0;
     let disk = MemoryDisk::new();
     for pieces in [2, 3, 90] {
-        // Another process each time.
+        // Each iteration is a new process.
         let mut incoming = Incoming::new(SETTINGS);
         let mut taken = incoming.resume(&disk).unwrap();
         for _ in 0..pieces {
@@ -164,7 +165,7 @@ fn damage_anywhere_is_refused_and_an_older_one_is_taken() {
         theirs.disk.rot(name, offset, |bytes| bytes[0] ^= 4);
         let disk = MemoryDisk::new();
         let (taken, _) = transfer(&theirs.disk, &disk, u64::MAX).unwrap();
-        // A source that sees the damage itself sends an older one.
+        // A sender that detects the corruption itself sends an older snapshot.
         let refused = taken == Taken::Damaged(places[1].position);
         assert!(refused || taken == Taken::Whole(places[0].position), "{name} {offset}: {taken:?}");
         if refused {
@@ -179,7 +180,7 @@ fn damage_anywhere_is_refused_and_an_older_one_is_taken() {
 }
 
 #[test]
-fn what_rots_after_it_was_decided_is_kept_aside_and_taken_again() {
+fn snapshot_corrupted_after_adoption_is_quarantined_and_fetched_again() {
     let (theirs, places) = source();
     let place = places[1];
     let segment = format!("incoming/{}", segment_name(Position(3 * SEGMENT)));
@@ -223,14 +224,14 @@ fn without_the_check_a_damaged_snapshot_would_be_taken() {
     }
     assert_eq!(taken, Taken::Whole(places[1].position));
     adopt(&disk, SEGMENT, places[1].position).unwrap();
-    // Nor would it be used: it is looked at again.
+    // Installation verifies the snapshot again, so it is still not used.
     assert_eq!(install(&disk, &settings, CutEpoch(0)).unwrap(), None);
     disk.rename(&quarantined(&disk, "qsnap"), &name).unwrap();
     assert!(verify(&disk, GROUP, places[1].position, &mut |_| Ok(())).is_err());
 }
 
 #[test]
-fn power_may_fail_at_any_step_of_taking_and_installing() {
+fn transfer_and_installation_survive_a_power_loss_at_any_step() {
     let (theirs, places) = source();
     let place = places[1];
     for changes in 0.. {
@@ -249,7 +250,7 @@ fn power_may_fail_at_any_step_of_taking_and_installing() {
         };
         let done = all().is_ok();
         rig.power_loss(changes * 13 + 3);
-        // Now or before, it was decided; or it never was.
+        // The snapshot was either adopted, and perhaps installed already, or not adopted at all.
         let decided =
             rig.disk.list().unwrap().iter().any(|name| *name == decided_name(place.position));
         let installed = rig.disk.list().unwrap().contains(&snapshot_name(place.position));

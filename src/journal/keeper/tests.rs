@@ -1,4 +1,4 @@
-//! The keeper's machine over a disk and a hot tier in memory, both of which can be full.
+//! Tests of the segment allocator on an in-memory disk and hot tier, both of which can be full.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -98,7 +98,7 @@ fn bases(segments: &[(u64, HeapMemory)]) -> Vec<u64> {
 }
 
 #[test]
-fn segments_are_ready_ahead_durably_named_and_in_pieces() {
+fn segments_are_created_ahead_durably_and_in_small_steps() {
     let mut fixture = Fixture::new(|_| {});
     let steps = fixture.run();
     let ready = fixture.ready();
@@ -128,7 +128,7 @@ fn the_next_one_is_made_when_the_log_has_entered_the_one_before() {
 }
 
 #[test]
-fn the_sync_thread_is_told_before_the_core() {
+fn sync_thread_is_notified_before_the_core() {
     let mut fixture = Fixture::new(|_| {});
     let mut told = 0;
     for _ in 0..200 {
@@ -141,7 +141,7 @@ fn the_sync_thread_is_told_before_the_core() {
 }
 
 #[test]
-fn a_segment_that_was_given_back_is_unmapped_and_unlinked() {
+fn retired_segment_is_unmapped_and_unlinked() {
     let mut fixture = Fixture::new(|settings| {
         settings.segments_ahead = 1;
         settings.hot_segments_max = 2;
@@ -160,7 +160,7 @@ fn a_segment_that_was_given_back_is_unmapped_and_unlinked() {
 }
 
 #[test]
-fn a_full_disk_is_an_event_and_work_goes_on_by_itself_when_there_is_space() {
+fn full_disk_is_reported_once_and_retried_with_backoff() {
     let mut fixture = Fixture::new(|_| {});
     fixture.disk.set_space(Some(SEGMENT + 4096 + 20_000));
     fixture.run();
@@ -225,7 +225,7 @@ fn a_file_that_is_there_already_is_not_touched() {
 }
 
 #[test]
-fn a_forgotten_hot_segment_is_made_anew() {
+fn leftover_hot_segment_is_replaced() {
     let mut fixture = Fixture::new(|settings| settings.segments_ahead = 1);
     fixture.tier.create(Position(0)).unwrap();
     let (mut memory, _) = fixture.tier.open(Position(0)).unwrap();
@@ -238,7 +238,7 @@ fn a_forgotten_hot_segment_is_made_anew() {
 }
 
 #[test]
-fn it_is_behind_while_the_log_is_in_the_last_segment_that_it_has_made() {
+fn allocator_is_behind_while_the_log_is_in_its_last_segment() {
     let mut fixture = Fixture::new(|_| {});
     assert!(!fixture.keeper.is_behind(), "it has only begun");
     fixture.run();

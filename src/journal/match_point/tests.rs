@@ -3,14 +3,15 @@ use super::*;
 use crate::journal::TermStartAt;
 use crate::types::Term;
 
-/// Terms of the log: they fill many segments.
+/// The number of terms in the test log, enough to fill many segments.
 const TERMS: u32 = 60;
 
 fn of(term: u32) -> Leadership {
     Leadership { generation: GENERATION, term: Term(term) }
 }
 
-/// A durable log of many terms, each with two entries, and where the frames of each but the last end. Every fifth term has none.
+/// A durable log with two commands per term, skipping every fifth term. Also returns where each
+/// term but the last ends.
 fn many_terms() -> (Rig, Vec<(u32, Position)>) {
     let mut rig = Rig::started();
     for term in (1..=TERMS).filter(|term| !term.is_multiple_of(5)) {
@@ -28,7 +29,7 @@ fn many_terms() -> (Rig, Vec<(u32, Position)>) {
 }
 
 #[test]
-fn what_the_files_say_of_old_leaderships_is_what_the_log_says() {
+fn files_agree_with_the_full_term_table() {
     let (mut rig, _) = many_terms();
     let whole = rig.node().log.terms().clone();
     let tail = rig.node().log.tail().position;
@@ -36,7 +37,7 @@ fn what_the_files_say_of_old_leaderships_is_what_the_log_says() {
     let disk = rig.disk.clone();
     let files = LogFiles::new(&disk, SEGMENT);
     for known in [1, 2, 7, 30] {
-        // Of a log that remembers so many.
+        // The core's term table holds only the newest `known` term starts.
         let below = whole.iter().nth(whole.iter().count() - known).unwrap().base;
         for term in 0..=TERMS {
             let Some(span) = whole.latest_at_or_below(of(term), tail).filter(|s| s.base < below)
@@ -60,7 +61,7 @@ fn what_the_files_say_of_old_leaderships_is_what_the_log_says() {
 }
 
 #[test]
-fn the_shorter_of_two_ends_of_a_leadership_is_where_logs_part() {
+fn logs_diverge_at_the_earlier_end_of_a_shared_leadership() {
     let (mut rig, ends) = many_terms();
     let below = rig.node().log.terms().iter().last().unwrap().base;
     let disk = rig.disk.clone();
@@ -75,7 +76,8 @@ fn the_shorter_of_two_ends_of_a_leadership_is_where_logs_part() {
     assert_eq!(reply(whole), agreed(whole));
     assert_eq!(reply(inside), agreed(inside));
     assert_eq!(reply(whole.plus(4096)), agreed(whole));
-    // Of the next term both have frames: then they do not part here. Of the one that is asked of they end where it begins.
+    // If both logs have frames of the next term, they do not diverge here. Otherwise they agree up to
+    // the end of the requested term.
     let next = of(ends[8].0);
     assert_eq!(ask(whole, Some(next)), MatchReply::AskBelow(next));
     assert_eq!(ask(whole, Some(of(term + 100))), agreed(whole));
@@ -83,7 +85,7 @@ fn the_shorter_of_two_ends_of_a_leadership_is_where_logs_part() {
 }
 
 #[test]
-fn what_has_left_is_named_and_what_cannot_be_read_is_not_known() {
+fn deleted_range_is_gone_and_unreadable_range_is_unknown() {
     let (mut rig, ends) = many_terms();
     let below = rig.node().log.terms().iter().last().unwrap().base;
     let names = |rig: &Rig| {
@@ -104,7 +106,7 @@ fn what_has_left_is_named_and_what_cannot_be_read_is_not_known() {
         rig.disk.remove(&crate::journal::segment_name(*base)).unwrap();
     }
     assert_eq!(ask(&rig, ends[0].0), MatchReply::Gone(bases[2]));
-    // A core that has started since knows nothing of what was before the log's beginning.
+    // A core that restarted after the deletion knows no term before the start of its log.
     for leadership in [Leadership::default(), of(ends[0].0)] {
         let older = MatchReply::Older { leadership, end: Position(0), next: None, below: bases[2] };
         let reply = LogFiles::new(&rig.disk, SEGMENT).filed(GROUP, older);
@@ -116,7 +118,7 @@ fn what_has_left_is_named_and_what_cannot_be_read_is_not_known() {
 }
 
 #[test]
-fn what_left_memory_is_looked_up_for_another_cores_reply() {
+fn peer_reply_below_the_hot_tier_is_completed_from_the_files() {
     let (mut rig, ends) = many_terms();
     let hot_base = Position(3 * SEGMENT);
     let known = (hot_base, rig.node().log.tail().position);

@@ -3,11 +3,12 @@ use crate::journal::rig::{GROUP, Rig, SEGMENT};
 use crate::types::NodeId;
 
 const BASE: Position = Position(0);
-/// Steps after which nothing is left to do.
+/// Enough steps for the worker to become idle.
 const STEPS: usize = 50;
 
-/// A file is repaired with the help of a peer that has all of it, and leaves before the given turn, if before any: a turn
-/// is an order, or the work that follows it. What was reported; whether the file is there; whether the repair took all turns.
+/// Repairs a file from a peer, and deletes it, as retention would, before turn `leaves_before`. A turn
+/// is a request or the work that follows it. Returns the reports, the file's bytes if it exists, and
+/// whether the repair took all six turns.
 fn repair(leaves_before: usize) -> (Vec<RepairReport>, Option<Vec<u8>>, bool) {
     let mut rig = Rig::started();
     rig.fill_to(3 * SEGMENT + 1000);
@@ -52,7 +53,7 @@ fn repair(leaves_before: usize) -> (Vec<RepairReport>, Option<Vec<u8>>, bool) {
 }
 
 #[test]
-fn a_file_that_leaves_while_it_is_repaired_is_not_put_back() {
+fn file_deleted_during_its_repair_is_not_recreated() {
     for leaves_before in 0..5 {
         let (said, file, _) = repair(leaves_before);
         assert!(file.is_none(), "before turn {leaves_before} it left, and is back: {said:?}");
@@ -63,7 +64,7 @@ fn a_file_that_leaves_while_it_is_repaired_is_not_put_back() {
         });
         assert_eq!(troubled, None, "{leaves_before}");
     }
-    // One that stays is repaired in those turns.
+    // A file that is not deleted is repaired within those turns.
     let (said, file, all_turns) = repair(usize::MAX);
     assert!(all_turns && file.is_some(), "{said:?}");
     assert!(said.iter().any(|report| matches!(report, RepairReport::Swapped { .. })), "{said:?}");

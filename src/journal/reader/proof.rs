@@ -1,8 +1,8 @@
-//! Entering a log in the middle, where nobody says what stands before.
+//! Finds a frame boundary in the middle of a log, where the predecessor is unknown.
 //!
-//! A frame that chains to the checksum of something in front of it proves what that is: two frames that fit each other where
-//! 32-byte steps put them. That is evidence for tools, not proof: a command may carry the bytes of frames. Recovery and nodes
-//! never enter a log so; `quorate-log verify` does only behind what it has found damaged.
+//! It looks, at each 32-byte offset, for a plausible header whose checksum the next frame continues.
+//! That is a heuristic for tools, because a command's payload may itself contain frames. Nodes and
+//! recovery never use it, and `quorate-log verify` uses it only to continue after corruption.
 
 use zerocopy::FromBytes;
 
@@ -11,13 +11,14 @@ use crate::frame::{FRAME_VERSION, FrameHeader, Kind, Predecessor, check_frame};
 use crate::limits::{FRAME_ALIGNMENT, FRAME_BYTES_MAX, FRAME_HEADER_BYTES};
 use crate::types::Position;
 
-/// A walk of so many bytes costs less than looking for a later place to start it.
+/// Scanning this many bytes is cheaper than searching for a later starting point.
 pub const NARROW_BYTES: u64 = 256 * 1024;
-/// Bytes looked at for a place to enter; the second number where frames are large.
+/// The sizes of the windows searched for a frame boundary. The second is for large frames.
 const PROBES_BYTES: [usize; 2] = [16 * 1024, 2 * FRAME_BYTES_MAX + 2 * FRAME_HEADER_BYTES];
 
-/// If something like a header stands at `offset` of `bytes` (position `at`), and the frame behind it chains to its checksum:
-/// that header, and what stands before the frame behind it. `before` stands somewhere below `at`.
+/// Checks for a plausible header at `offset` of `bytes` (log position `at`) whose checksum the next
+/// frame continues. Returns that header and the next frame's predecessor. `before` is any known
+/// predecessor below `at`.
 #[must_use]
 pub fn chained_pair(
     segment_bytes: u64,
@@ -27,7 +28,7 @@ pub fn chained_pair(
     offset: usize,
 ) -> Option<(FrameHeader, Predecessor)> {
     let (header, _) = FrameHeader::read_from_prefix(bytes.get(offset..)?).ok()?;
-    // Each entry takes an aligned piece, so that so many fit at most between the two.
+    // Each entry takes at least one aligned unit, which bounds the entries between the two positions.
     let entries_max = at.since(before.position) / FRAME_ALIGNMENT as u64 + 1;
     let plausible = header.version.get() == FRAME_VERSION
         && header.flags == 0
@@ -45,11 +46,11 @@ pub fn chained_pair(
     check_frame(start, segment_bytes, word, next).is_ok().then_some((header, start))
 }
 
-/// The last place found between `start` and `end`, both of one segment, before which every entry is `below` what is looked
-/// for: a walk from there meets it. Reads a few pages, by bisection.
+/// Bisects `start..end`, within one segment, for a late starting point before which every entry is
+/// `below` the target, so that a scan from there reaches it. Reads only a few pages.
 ///
 /// # Errors
-/// The host's.
+/// Any I/O error.
 pub fn narrow(
     source: &impl LogBytes,
     segment_bytes: u64,
@@ -63,14 +64,15 @@ pub fn narrow(
         let middle = low.position.plus(half / FRAME_ALIGNMENT as u64 * FRAME_ALIGNMENT as u64);
         match enter(source, segment_bytes, low, middle, high)? {
             Some((at, header, behind)) if below(at, &header) => low = behind,
-            // It stands below, or nothing can be told from here: then the walk goes through it.
+            // The target is lower, or no boundary was found here and the scan must pass through.
             _ => high = middle,
         }
     }
     Ok(low)
 }
 
-/// The first frame at or behind `middle` that is proven by the next one, and what stands behind it.
+/// The first frame at or after `middle` that the next frame confirms: its position, its header, and
+/// the next frame's predecessor.
 fn enter(
     source: &impl LogBytes,
     segment_bytes: u64,
@@ -88,7 +90,7 @@ fn enter(
                 return Ok(Some((at, header, behind)));
             }
         }
-        // The body of padding, or of nothing at all: there is no more to be seen with more of it.
+        // This is padding or unwritten space, so a larger window would not help.
         if bytes.iter().all(|&byte| byte == 0) {
             break;
         }

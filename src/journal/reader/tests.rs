@@ -121,7 +121,7 @@ fn the_limit_is_never_read_beyond() {
 }
 
 #[test]
-fn what_was_read_before_it_was_written_is_read_again() {
+fn bytes_read_before_they_were_written_are_reread() {
     let log = sample();
     let image = image(&log);
     let mut partial = image[..20_000].to_vec();
@@ -137,7 +137,7 @@ fn what_was_read_before_it_was_written_is_read_again() {
 }
 
 #[test]
-fn seeks_by_position_sequence_and_time_stop_in_front() {
+fn seek_stops_before_the_target_frame() {
     let log = sample();
     let image = image(&log);
     let source = SliceBytes { base: Position(0), bytes: &image };
@@ -175,7 +175,7 @@ fn segments_are_chosen_so_that_the_entry_cannot_lie_below() {
 
 /// After a crash of the process the memory holds the verified log, and possibly bytes that came out of order.
 #[test]
-fn hot_memory_leads_exactly_to_what_was_verified() {
+fn hot_tier_chain_ends_at_the_verified_position() {
     let leader = sample();
     let image = image(&leader);
     for received in [0_usize, 500, 64, 30_000, SEGMENT as usize, SEGMENT as usize + 700] {
@@ -202,7 +202,7 @@ fn hot_memory_leads_exactly_to_what_was_verified() {
 }
 
 #[test]
-fn errors_of_the_host_are_told_with_their_position() {
+fn io_error_is_reported_with_its_position() {
     struct Broken;
     impl LogBytes for Broken {
         fn read(&self, _: Position, _: &mut [u8]) -> io::Result<usize> {
@@ -218,7 +218,8 @@ fn errors_of_the_host_are_told_with_their_position() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Cut anywhere, and followed by nothing, zeros or rubbish: exactly the whole frames below the cut are found.
+    /// After a log is cut off anywhere and followed by nothing, zeros or noise, the scan finds
+    /// exactly the complete frames below that point.
     #[test]
     fn any_cut_recovers_to_a_prefix(cut in 0_u64..=1000, behind in 0_u8..3, noise in any::<u8>()) {
         let log = sample();
@@ -231,7 +232,7 @@ proptest! {
             _ => torn.extend((0..5000_u32).map(|n| (n.wrapping_mul(2_654_435_761) >> 13) as u8 ^ noise)),
         }
         let end = follow(&torn);
-        // Bytes of the last frame may happen to be what was cut off: all zero, or padding's body.
+        // The last frame may stay valid by chance, if its lost bytes were zeros or a padding body.
         let last = log.frames(Position(0), log.tail().position)
             .map(|(position, header, _)| position.plus(header.span()))
             .take_while(|end| end.0 as usize <= cut)
@@ -246,7 +247,7 @@ proptest! {
         prop_assert!(end.stopped.is_some() || end.tail == log.tail());
     }
 
-    /// One changed byte anywhere: everything below its frame is found, and nothing from it on.
+    /// After one byte is changed, the scan finds every frame before that byte's frame, and no other.
     #[test]
     fn any_changed_byte_ends_the_walk_at_its_frame(at in 0_u64..1_000_000, xor in 1_u8..) {
         let log = sample();

@@ -28,7 +28,7 @@ fn good_log(rig: &Rig) -> Vec<u8> {
         .collect()
 }
 
-/// Repairs with the help of a peer that has `log`; the bytes that it was asked for.
+/// Repairs a segment from a peer that has `log`. Also returns the number of bytes requested.
 fn mend(
     disk: &MemoryDisk,
     base: u64,
@@ -61,9 +61,9 @@ fn drive(
     panic!("it ends");
 }
 
-/// Rot in every part of a file: afterwards it is the one that it was, but for what no checksum covers.
+/// Corrupts each part of a file in turn. Repair restores everything that a checksum covers.
 #[test]
-fn whatever_rots_in_a_file_is_had_back_from_a_peer() {
+fn corruption_in_any_part_of_a_file_is_repaired() {
     type Injury = fn(&MemoryDisk);
     let injuries: &[(&str, Injury)] = &[
         ("header", |disk| disk.rot(&name(SEGMENT), 20, |b| b[0] ^= 1)),
@@ -113,7 +113,7 @@ fn whatever_rots_in_a_file_is_had_back_from_a_peer() {
 }
 
 #[test]
-fn a_file_before_which_all_is_removed_is_repaired_by_its_own_header() {
+fn oldest_file_is_repaired_from_its_own_header() {
     let rig = written(2 * SEGMENT + 2000);
     let log = good_log(&rig);
     rig.disk.remove(&name(0)).unwrap();
@@ -136,7 +136,8 @@ fn a_file_that_ends_the_log_is_repaired_up_to_its_seal() {
     assert_eq!(rig.tail(), certain);
 }
 
-/// What the log of a running node has in its last file, once a repair has been there, and all that was written meanwhile.
+/// Repairs a running node's last file while the log grows, and cuts the power after `stops_after`
+/// disk changes. Returns whether the node then starts without another repair.
 fn mended_while_written(injury: impl Fn(&MemoryDisk), stops_after: u64) -> bool {
     let mut rig = Rig::started();
     rig.fill_to(SEGMENT + 20_000);
@@ -149,7 +150,7 @@ fn mended_while_written(injury: impl Fn(&MemoryDisk), stops_after: u64) -> bool 
     injury(&rig.disk);
     let far = FarSide::Written(certain);
     let mut repair = Repair::new(&rig.disk, GROUP, SEGMENT, BASE, far).unwrap();
-    // The log goes on while it is repaired.
+    // The log grows during the repair.
     rig.fill_to(SEGMENT + 25_000);
     rig.step_sync();
     while let RepairStep::Needs(from, to) = repair.step(&rig.disk).unwrap() {
@@ -165,7 +166,7 @@ fn mended_while_written(injury: impl Fn(&MemoryDisk), stops_after: u64) -> bool 
         assert!(rig.payload(SEGMENT) == hot, "what is on the disk is what is in memory");
     }
     rig.power_loss(stops_after);
-    // A start repairs what a crash has left of the damage.
+    // Repair at start fixes any corruption that the crash left.
     let whole = rig.start().is_ok();
     if !whole {
         mend(&rig.disk, SEGMENT, FarSide::Seal(certain), &log).unwrap();
@@ -176,7 +177,7 @@ fn mended_while_written(injury: impl Fn(&MemoryDisk), stops_after: u64) -> bool 
 }
 
 #[test]
-fn the_file_that_is_being_written_gets_what_it_lacks() {
+fn active_segment_is_patched_in_place() {
     let injuries: [fn(&MemoryDisk); 4] = [
         |disk| disk.rot(&name(SEGMENT), 20, |b| b[0] ^= 1),
         |disk| disk.rot(&name(SEGMENT), 4100, |b| b[0] ^= 1),
@@ -191,7 +192,7 @@ fn the_file_that_is_being_written_gets_what_it_lacks() {
 }
 
 #[test]
-fn what_a_repair_wrote_and_could_not_sync_is_found_damaged_again() {
+fn patch_whose_sync_failed_is_detected_as_corrupt_again() {
     let mut rig = Rig::started();
     rig.fill_to(SEGMENT + 20_000);
     rig.sync_all();
@@ -220,9 +221,9 @@ fn what_a_repair_wrote_and_could_not_sync_is_found_damaged_again() {
     rig.start().unwrap();
 }
 
-/// Files of which each hides what the one before it must end with.
+/// Each corrupt file hides the expected end of the one before it.
 #[test]
-fn damaged_files_that_adjoin_are_repaired_as_one() {
+fn adjacent_corrupt_files_are_repaired_together() {
     let end = 4 * SEGMENT + 2000;
     let limit = Position(end);
     for (rotten, from_scratch) in [(1..3, false), (1..4, true), (0..4, true)] {
@@ -241,7 +242,7 @@ fn damaged_files_that_adjoin_are_repaired_as_one() {
         let alone = mend(&rig.disk, first, FarSide::NextFile, &log);
         assert!(matches!(alone, Err(RepairError::FarSide)), "{alone:?}");
         let repair = || Repair::new(&rig.disk, GROUP, SEGMENT, Position(first), FarSide::NextFile);
-        // One that may not be touched, for the log has not left it.
+        // The last corrupt file does not end below `reach`, so it must not be touched.
         let short = repair().unwrap().reaching(Position(rotten.end * SEGMENT), None);
         assert!(matches!(drive(&rig.disk, short, &log), Err(RepairError::FarSide)));
         let (mended, _) = drive(&rig.disk, repair().unwrap().reaching(limit, None), &log).unwrap();
@@ -290,9 +291,9 @@ fn a_peer_whose_bytes_do_not_fit_is_refused_and_the_next_one_helps() {
     assert_eq!(refused, 1);
 }
 
-/// The log of another group's node chains in itself and does not fit on the far side.
+/// A peer with another history sends a valid chain that does not end with the expected frame.
 #[test]
-fn a_log_that_chains_and_is_another_one_is_refused_at_the_far_side() {
+fn valid_chain_of_another_history_is_rejected() {
     let rig = written(2 * SEGMENT + 2000);
     let mut other = Rig::started();
     let limit = SEGMENT / 2;
@@ -318,7 +319,7 @@ fn a_log_that_chains_and_is_another_one_is_refused_at_the_far_side() {
 }
 
 #[test]
-fn power_may_fail_at_any_change_that_a_repair_makes() {
+fn repair_survives_a_power_loss_at_any_step() {
     for changes in 0..40 {
         for seed in 0..4 {
             let mut rig = written(2 * SEGMENT + 2000);
@@ -353,9 +354,9 @@ fn power_may_fail_at_any_change_that_a_repair_makes() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
 
-    /// Any bursts in one file: repaired to the byte.
+    /// Any bursts of corruption in one file are repaired exactly.
     #[test]
-    fn any_rot_in_a_file_is_had_back(
+    fn random_corruption_in_a_file_is_repaired(
         bursts in proptest::collection::vec((0_u64..4096 + SEGMENT, 1_usize..5000, 1_u8..), 1..6),
     ) {
         let mut rig = written(2 * SEGMENT + 2000);

@@ -69,7 +69,7 @@ fn every_changed_byte_is_noticed() {
 }
 
 #[test]
-fn a_file_that_is_cut_anywhere_is_no_snapshot() {
+fn truncated_file_is_rejected() {
     let disk = MemoryDisk::new();
     write(&disk, &state(2 * BLOCK_STATE_BYTES)).unwrap();
     let name = snapshot_name(before().position);
@@ -83,7 +83,7 @@ fn a_file_that_is_cut_anywhere_is_no_snapshot() {
 }
 
 #[test]
-fn what_is_wrong_is_named() {
+fn each_invalid_stamp_gives_its_specific_error() {
     let disk = MemoryDisk::new();
     write(&disk, b"state").unwrap();
     let name = snapshot_name(before().position);
@@ -101,7 +101,7 @@ fn what_is_wrong_is_named() {
 }
 
 #[test]
-fn a_power_loss_anywhere_leaves_the_whole_of_it_or_nothing() {
+fn power_loss_leaves_a_complete_snapshot_or_none() {
     let bytes = state(SYNC_BYTES as usize + BLOCK_STATE_BYTES + 9);
     for changes in 0.. {
         let disk = MemoryDisk::new();
@@ -121,7 +121,7 @@ fn a_power_loss_anywhere_leaves_the_whole_of_it_or_nothing() {
 }
 
 #[test]
-fn the_pace_ends_it_and_is_not_asked_again() {
+fn pace_error_aborts_the_write_without_a_retry() {
     let disk = MemoryDisk::new();
     let mut left = 2;
     let mut pace = |_| {
@@ -136,7 +136,7 @@ fn the_pace_ends_it_and_is_not_asked_again() {
 }
 
 #[test]
-fn what_is_set_aside_keeps_its_bytes_and_never_covers_another() {
+fn quarantined_snapshot_never_overwrites_another() {
     let disk = MemoryDisk::new();
     for bytes in [b"one".as_slice(), b"two"] {
         write(&disk, bytes).unwrap();
@@ -150,7 +150,7 @@ fn what_is_set_aside_keeps_its_bytes_and_never_covers_another() {
 }
 
 #[test]
-fn what_the_host_could_not_read_is_not_set_aside() {
+fn io_error_does_not_quarantine_a_snapshot() {
     let disk = MemoryDisk::new();
     write(&disk, b"one").unwrap();
     let name = snapshot_name(before().position);

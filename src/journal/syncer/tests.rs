@@ -1,4 +1,4 @@
-//! The sync thread's machine over a disk in memory.
+//! Tests of the sync thread's state machine on an in-memory disk.
 
 use std::sync::atomic::Ordering;
 
@@ -15,7 +15,7 @@ fn newest_seal(rig: &Rig, base: u64) -> Option<Seal> {
     Seal::newest(&bytes[..4096], GROUP)
 }
 
-/// The only file in quarantine: its header, and its payload.
+/// The header and payload of every file in `quarantine/`.
 fn quarantined(rig: &Rig) -> Vec<(SegmentHeader, Vec<u8>)> {
     let names = rig.disk.list().unwrap();
     let saved = names.iter().filter(|name| name.starts_with("quarantine/"));
@@ -28,7 +28,7 @@ fn quarantined(rig: &Rig) -> Vec<(SegmentHeader, Vec<u8>)> {
 }
 
 #[test]
-fn the_durable_files_are_the_hot_bytes() {
+fn segment_files_match_the_hot_tier() {
     let mut rig = Rig::started();
     rig.fill_to(2 * SEGMENT + 5000);
     rig.sync_all();
@@ -41,7 +41,7 @@ fn the_durable_files_are_the_hot_bytes() {
             SegmentHeader::decode_segment(&header, GROUP, SEGMENT, Position(base)).unwrap();
         assert_eq!(header.before, rig.ends[&Position(base)]);
     }
-    // Those that are still hot.
+    // Compare the segments that are still in the hot tier.
     for base in [SEGMENT, 2 * SEGMENT] {
         let durable = rig.payload(base);
         let hot = rig.hot_payload(base);
@@ -50,7 +50,7 @@ fn the_durable_files_are_the_hot_bytes() {
 }
 
 #[test]
-fn bytes_are_gathered_as_long_as_they_may_be() {
+fn batch_waits_for_the_group_delay() {
     let mut rig = Rig::started();
     rig.sync_all();
     let syncs = rig.disk.syncs();
@@ -82,7 +82,7 @@ fn the_deadline_is_never_in_the_past_while_bytes_are_gathered() {
 }
 
 #[test]
-fn many_commands_share_one_sync_and_each_is_as_durable_as_with_one_of_its_own() {
+fn one_sync_makes_a_whole_batch_durable() {
     for commands in [1, 100] {
         for seed in 0..8 {
             let mut rig = Rig::started();
@@ -117,7 +117,7 @@ fn a_batch_is_bounded_and_ends_with_a_frame() {
 }
 
 #[test]
-fn a_seal_makes_the_batch_before_certain_and_silence_the_last_one() {
+fn batch_becomes_certain_with_the_next_batch_or_after_idle_time() {
     let mut rig = Rig::started();
     rig.append(b"first");
     rig.step_sync();
@@ -157,7 +157,7 @@ fn a_failed_sync_is_final_and_the_file_is_replaced_by_recovery() {
     rig.append(b"more");
     assert_eq!(rig.step_sync(), 0);
     assert_eq!((rig.disk.changes(), rig.reported), (changes, durable), "nothing is tried again");
-    // The bytes read well after a restart of the process, and are not on the disk. Recovery must not believe them.
+    // After a process restart the bytes read back, but are not durable. Recovery must rewrite them.
     rig.crash_process();
     rig.start().unwrap();
     assert!(rig.tail().position > tail.position);
@@ -169,13 +169,13 @@ fn a_failed_sync_is_final_and_the_file_is_replaced_by_recovery() {
 }
 
 #[test]
-fn a_cut_while_old_bytes_are_in_flight_makes_nothing_durable() {
+fn durable_report_that_races_with_a_truncation_is_ignored() {
     let mut rig = Rig::started();
     rig.append(b"stays");
     rig.sync_all();
     let at = rig.tail();
     rig.append(b"goes, and is being synced while the core decides so");
-    // Sync has done its work; the report is on its way when the core cuts.
+    // The sync has finished, and its report is still in flight when the core truncates.
     let now = rig.now.plus(1);
     assert!(rig.node().syncer.step(now) > 0);
     rig.ask_cut(at);
@@ -186,7 +186,7 @@ fn a_cut_while_old_bytes_are_in_flight_makes_nothing_durable() {
     assert!(rig.node().cutting.is_none());
     assert_eq!(rig.node().shared.durable.load(Ordering::Acquire), at.position.0);
     assert_eq!(rig.reported, at.position, "the late report counted for nothing");
-    // Other bytes take their place, and only those come back.
+    // New entries replace the truncated ones, and only they survive the power loss.
     rig.append(b"new");
     let new = rig.tail();
     rig.sync_all();
@@ -196,7 +196,7 @@ fn a_cut_while_old_bytes_are_in_flight_makes_nothing_durable() {
 }
 
 #[test]
-fn words_of_another_epoch_are_not_acted_on() {
+fn verified_position_of_another_epoch_is_ignored() {
     let mut rig = Rig::started();
     rig.sync_all();
     rig.append(b"written in an epoch of which the message has not come yet");
@@ -206,9 +206,9 @@ fn words_of_another_epoch_are_not_acted_on() {
     assert_eq!(rig.disk.changes(), changes);
 }
 
-/// Also checks: over several files.
+/// Includes truncations that span several files.
 #[test]
-fn a_cut_keeps_the_bytes_and_survives_a_power_loss() {
+fn truncation_saves_the_suffix_and_survives_a_power_loss() {
     for keep in [0, 3000, SEGMENT, SEGMENT + 7000, 2 * SEGMENT + 3000] {
         let mut rig = Rig::started();
         rig.fill_to(2 * SEGMENT + 4000);
@@ -239,7 +239,7 @@ fn a_cut_keeps_the_bytes_and_survives_a_power_loss() {
         assert_eq!(rig.tail(), at, "{}", rig.node().report);
         assert_eq!(rig.node().epoch, CutEpoch(1));
         assert!(!rig.node().report.provisional);
-        // Life goes on, through another cut.
+        // The log can grow and be truncated again.
         rig.append_term_start(2);
         rig.fill_to(at.position.0 + SEGMENT);
         rig.sync_all();
@@ -253,7 +253,7 @@ fn a_cut_keeps_the_bytes_and_survives_a_power_loss() {
 }
 
 #[test]
-fn cuts_go_on_counting_when_the_node_state_was_lost() {
+fn truncation_epoch_continues_after_the_node_state_is_lost() {
     let mut rig = Rig::started();
     for size in [100, 200] {
         let at = rig.tail();
@@ -273,7 +273,7 @@ fn cuts_go_on_counting_when_the_node_state_was_lost() {
 }
 
 #[test]
-fn a_cut_of_bytes_that_were_never_durable_keeps_them_too() {
+fn truncation_also_saves_unsynced_entries() {
     let mut rig = Rig::started();
     rig.sync_all();
     rig.append(b"stays");
@@ -287,7 +287,7 @@ fn a_cut_of_bytes_that_were_never_durable_keeps_them_too() {
 }
 
 #[test]
-fn a_disk_too_full_to_keep_the_cut_bytes_makes_the_cut_wait() {
+fn truncation_waits_for_space_to_save_the_suffix() {
     let mut rig = Rig::started();
     rig.fill_to(5000);
     rig.sync_all();
@@ -304,7 +304,7 @@ fn a_disk_too_full_to_keep_the_cut_bytes_makes_the_cut_wait() {
     assert_eq!(rig.tail(), at);
 }
 
-/// One thing that happens to a node.
+/// A step of the randomised crash test.
 #[derive(Clone, Debug)]
 enum Event {
     Append(usize),
@@ -312,11 +312,11 @@ enum Event {
     Sync,
     Keep,
     Settle,
-    /// Back by this share (of 256) of what is hot.
+    /// Truncate at this fraction (of 256) of the hot log.
     Cut(u8),
     CrashProcess,
     PowerLoss(u64),
-    /// The machine stops in the middle of what comes next.
+    /// The disk fails after this many more changes.
     StopAfter(u64),
     CleanStop,
 }
@@ -337,7 +337,7 @@ fn event() -> impl Strategy<Value = Event> {
     ]
 }
 
-/// Starts, through as many power losses as it takes: with an odd seed the power fails once more while recovery works.
+/// Starts the node, and retries after each power loss. An odd seed also cuts the power during recovery.
 fn start(rig: &mut Rig, mut seed: u64) {
     if seed % 2 == 1 {
         rig.disk.stop_after(seed / 2 % 48);
@@ -362,7 +362,7 @@ fn start(rig: &mut Rig, mut seed: u64) {
 
 fn happen(rig: &mut Rig, event: &Event, stopped: &mut bool) {
     if rig.node().failed && !matches!(event, Event::PowerLoss(_)) {
-        // Nothing but a restart helps.
+        // A failed sync requires a restart.
         let seed = rig.now.0.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 7;
         rig.power_loss(seed);
         *stopped = false;
@@ -392,7 +392,7 @@ fn happen(rig: &mut Rig, event: &Event, stopped: &mut bool) {
                 rig.ask_cut(at);
             }
         }
-        // What cannot be now, and what is nothing else.
+        // Events that are not possible in this state become a sync step.
         Event::Sync | Event::Append(_) | Event::NewTerm | Event::Cut(_) => {
             rig.step_sync();
         }
