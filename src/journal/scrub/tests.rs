@@ -11,7 +11,7 @@ fn scrubber(rig: &mut Rig) -> Scrubber<crate::journal::memory_disk::MemoryDisk> 
     Scrubber::new(rig.disk.clone(), shared, settings, Nanos(0))
 }
 
-/// A node that runs, all of its log durable, certain and committed.
+/// A running node whose whole log is durable and certain.
 fn running(position: u64) -> Rig {
     let mut rig = Rig::started();
     rig.fill_to(position);
@@ -19,7 +19,7 @@ fn running(position: u64) -> Rig {
     rig
 }
 
-/// Plays one round; what was said in it.
+/// Runs one round and returns its events.
 fn round(scrub: &mut Scrubber<crate::journal::memory_disk::MemoryDisk>) -> Vec<ScrubEvent> {
     scrub.hurry();
     let mut events = Vec::new();
@@ -49,7 +49,7 @@ fn name(base: u64) -> String {
 }
 
 #[test]
-fn a_whole_log_is_read_once_an_interval_and_nothing_is_said() {
+fn intact_log_is_read_once_per_interval_without_findings() {
     let mut rig = running(3 * SEGMENT + 1000);
     let tail = rig.tail().position;
     let mut scrub = scrubber(&mut rig);
@@ -63,7 +63,7 @@ fn a_whole_log_is_read_once_an_interval_and_nothing_is_said() {
 }
 
 #[test]
-fn bytes_that_may_still_be_cut_or_written_are_let_be() {
+fn uncommitted_bytes_are_not_checked() {
     let mut rig = running(SEGMENT + 9000);
     let mut scrub = scrubber(&mut rig);
     let committed = *rig.ends.range(..Position(SEGMENT + 4000)).next_back().unwrap().0;
@@ -74,7 +74,7 @@ fn bytes_that_may_still_be_cut_or_written_are_let_be() {
     assert_eq!(flaws(&round(&mut scrub)).len(), 1);
 }
 
-/// Every kind of injury to every part of a segment file: found, named with its file, offset and rule, and told once.
+/// Corruption in each part of a segment file is found, and reported once with its file, offset and cause.
 #[test]
 #[allow(clippy::too_many_lines)] // a table
 fn rot_is_found_wherever_it_is_and_named() {
@@ -183,7 +183,7 @@ fn rot_is_found_wherever_it_is_and_named() {
 }
 
 #[test]
-fn what_is_right_again_is_said_and_may_be_told_anew() {
+fn repaired_file_is_reported_and_new_corruption_is_reported_again() {
     let mut rig = running(2 * SEGMENT + 1000);
     let mut scrub = scrubber(&mut rig);
     let flip = |rig: &Rig| rig.disk.rot(&name(0), 9000, |b| b[0] ^= 1);
@@ -200,12 +200,12 @@ fn what_is_right_again_is_said_and_may_be_told_anew() {
 }
 
 #[test]
-fn segments_that_were_removed_from_below_are_not_missed() {
+fn segments_deleted_by_retention_are_not_reported_missing() {
     let mut rig = running(3 * SEGMENT + 1000);
     let mut scrub = scrubber(&mut rig);
     rig.disk.remove(&name(0)).unwrap();
     assert_eq!(flaws(&round(&mut scrub)), []);
-    // Also while the round is under way.
+    // A segment deleted during the round is not reported either.
     scrub.hurry();
     scrub.step(Nanos(5));
     rig.disk.remove(&name(SEGMENT)).unwrap();
