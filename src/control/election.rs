@@ -1,18 +1,40 @@
-//! Who leads: elections over two threads, as safe as Raft's, with what a log that is acknowledged from memory needs.
+//! Leader election: Raft's (§5.2, §5.4.1), extended for a log that another thread replicates and
+//! that may be acknowledged from memory.
 //!
-//! The order of steps is the same for every role: fence the core, decide on the positions that it reports after the fence,
-//! make the term and the vote durable, and only then answer, lead or follow.
+//! `rules.rs` says when a node grants a vote and when a candidate wins. `transition.rs` lists the
+//! legal phase changes. A *leadership* is the pair (generation, term) and plays the part of Raft's
+//! term. Comments say "term" where the generation does not matter.
 //!
-//! *Canvass*: a node that no longer hears its leader asks the others what they would do, and binds nobody by it. The best
-//! stands first: recency decides, then priority, then the order of the member list; the others stand later, in that order.
-//! *Stand*: a quorum of votes of nodes that have forgotten nothing wins at once. Without such a quorum every voter must
-//! grant its vote in the same term; *founding* is that election among nodes without state.
-//! *Lead*: until the core loses its quorum, which ends the leadership for good; a node that promised a newer term makes the
-//! leader stand again, above it.
-//! *Hand over*: the votes of the coming term are kept for the chosen node, on the disks, while this leader leads on; then it
-//! stops, and no disk is waited for until the next one leads. A vote that is kept is decided like any other: after the fence.
+//! Raft assumes that a node handles one message at a time. Here the core thread replicates while the
+//! control thread elects, so votes, candidacies and changes of leader take these steps:
 //!
-//! Messages are idempotent and sent again; those that come while a fence or a write is under way are ignored.
+//! 1. *Fence* the core at the new term. It then accepts nothing from older terms.
+//! 2. Decide on the log position that the core reports after the fence.
+//! 3. Make the hard state (term and vote) durable.
+//! 4. Only then answer, lead or follow.
+//!
+//! The life cycle of a leadership:
+//!
+//! * Pre-vote (`canvass.rs`). A node whose leader is silent polls the others without changing any
+//!   term. Candidates campaign in turn: by newest log, then priority, then member list order.
+//! * Campaign (`vote.rs`). A majority of clean voters wins. Otherwise every voter must grant its vote
+//!   in the same term. Bootstrap ("founding") is such a unanimous election among stateless nodes.
+//! * Lead (`lead.rs`), until the core loses its quorum, which ends the leadership for good. If a peer
+//!   reports a newer term, the leader campaigns again above that term.
+//! * Transfer (`reserve.rs`). Voters durably reserve their next vote for the target while the leader
+//!   still serves, so no disk write delays the next leader.
+//!
+//! Messages are idempotent and are resent. Those that need a fence or a write are ignored while
+//! another fence or write is in progress.
+//!
+//! # Invariants
+//!
+//! `invariants.rs` asserts these.
+//!
+//! * A node votes for at most one candidate in a term, and never in a term below its current one.
+//! * A vote, including a candidate's own, is decided after a fence and is durable before it counts.
+//! * A leader is clean and has voted for itself in its term.
+//! * A follower's core is fenced at the leader's term or a newer one.
 
 mod canvass;
 mod controls;
@@ -76,41 +98,41 @@ use crate::limits::scaled_wait_ns;
 use crate::link::{ControlToCore, CoreEvent, CoreToControl, Promise, Recency, Rung, SharedWords};
 use crate::types::{Generation, Leadership, Nanos, NodeId, Position, Tail, Term};
 
-/// Interval of the announcements of a node without a role, and of a leader's calls, at the default leader timeout.
+/// Interval between announcements of a leader or of a node without a role, at the default leader timeout.
 const CALL_NS: u64 = 50 * Nanos::MILLISECOND;
 /// Heartbeat intervals in a leader timeout, unless the interval is set.
 const HEARTBEATS_PER_TIMEOUT: u64 = 15;
 
-/// What happens to it.
+/// An input to the election state machine.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Input {
     /// Time passed.
     Tick,
-    /// The core reports.
+    /// A notification from the core thread.
     Core(CoreToControl),
-    /// What the core shares, looked at just now.
+    /// A fresh sample of the core's status.
     Glance(Glance),
-    /// Another node says something.
+    /// A message from a peer.
     Message(Envelope),
-    /// This node is not listened to: what is known of it is void.
+    /// The peer validator rejected this peer, so its recorded state is discarded.
     Refused(NodeId),
-    /// What [`Output::Persist`] asked for is durable.
+    /// The hard state of the last [`Output::Persist`] is durable.
     Persisted,
-    /// How [`Output::Pull`] ended: whether the log now ends where the source's did.
+    /// [`Output::Pull`] has ended. True if the log now ends where the source's did.
     Pulled(bool),
 }
 
-/// Facts that the core shares without being asked. They start things; nothing that must be certain is decided on them.
+/// A sample of the core's status. It may be stale, so it drives timers and pre-votes but never a vote.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Glance {
-    /// When the core last took something in from its leader.
+    /// When the core last received a message from its leader.
     pub heard: Nanos,
-    /// Its log.
+    /// The last log position.
     pub recency: Recency,
 }
 
 impl Glance {
-    /// What the core shares now: each word the latest, not all of one moment.
+    /// Samples the shared counters. Each is read separately, so the result is not an atomic snapshot.
     #[must_use]
     pub fn of(words: &SharedWords) -> Self {
         let generation = Generation::from_u64(words.last_generation.load(Relaxed));
@@ -121,115 +143,117 @@ impl Glance {
     }
 }
 
-/// What it wants done.
+/// An action that the caller must carry out.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub enum Output {
-    /// To the core.
+    /// Send a request to the core thread.
     ToCore(ControlToCore),
-    /// Make this durable, then say [`Input::Persisted`].
+    /// Make this hard state durable, then pass in [`Input::Persisted`].
     Persist(Promise),
-    /// Send to another node.
+    /// Send a message to a peer.
     Send(NodeId, Envelope),
-    /// Make this node's log equal to that of `from` (leader sync), then say [`Input::Pulled`]. The leadership of its last
-    /// frame is promised already.
+    /// Log sync: make this node's log equal to that of `from`, then pass in [`Input::Pulled`]. The
+    /// current term is already at least that of the source's last entry.
     Pull {
-        /// Who has the most recent log and will not lead.
+        /// The node that has the newest log but cannot become leader.
         from: NodeId,
-        /// Its log as it told.
+        /// The last log position that it reported.
         recency: Recency,
     },
-    /// Tell the operator.
+    /// Report an event to the operator.
     Event(Event),
-    /// End in order, and go on alone, if the log says that this is agreed.
+    /// Restart cleanly, and continue alone if the log names this node as the designated primary.
     GoAlone,
-    /// End in order and start again: this node has left its generation for a newer one, where it is another voter, if any.
+    /// Restart cleanly. This node has entered a newer generation, where its voter status does not carry over.
     Renew,
     /// The node must stop: its state cannot be trusted.
     Halt,
 }
 
-/// A leadership to enter, and who leads it.
+/// A leadership and its leader.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 struct Target {
     leadership: Leadership,
     leader: NodeId,
 }
 
+/// The state of the election. Only `Election::transition` changes it.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 enum Phase {
-    /// Leads, follows and asks nobody: it has voted, or may not stand.
+    /// No role and no pre-vote before `until`: the node has just voted, or may not campaign.
     Waiting { until: Nanos },
-    /// Asks the others what they would do.
+    /// Pre-candidate: runs a pre-vote.
     Looking(Looking),
-    /// The core was told to fence.
+    /// Waits for the core to confirm a fence.
     Fencing(Intent),
-    /// Term and vote are being made durable.
+    /// Waits for the hard state to become durable.
     Persisting { intent: Intent, promise: Promise, recency: Recency },
-    /// Asks for votes.
+    /// Candidate: requests votes.
     Standing(Candidacy),
-    /// Takes over a log before it stands.
+    /// Copies a newer log (log sync) before it campaigns.
     Pulling,
-    /// The role was handed to the core.
+    /// Follower. The core has been told to follow `target`.
     Following { target: Target, since: Nanos },
-    /// The role was handed to the core.
+    /// Leader. The core has been told to lead.
     Leading(Reign),
 }
 
-/// The control machine of a node.
+/// The election state machine of one node.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-#[allow(clippy::struct_excessive_bools)] // each is a fact of its own
+#[allow(clippy::struct_excessive_bools)] // independent flags
 pub struct Election {
     settings: ElectionSettings,
+    /// This node's index in the member list.
     own: usize,
-    /// By member.
+    /// Peer state, by member index.
     known: Vec<Known>,
     phase: Phase,
+    /// The durable current term. After a reservation it is newer than the term of the node's role.
     promised: Leadership,
-    /// In `promised`.
+    /// The durable vote in `promised`.
     vote: Option<NodeId>,
-    /// That vote was decided in this life of the process. If not, it is only kept for that node.
+    /// This process decided `vote` after a fence. Otherwise `vote` is only a reservation for that node.
     decided: bool,
-    /// The log that the last vote of this life was granted to.
+    /// The candidate's last log position in the latest vote that this process granted.
     granted_to: Recency,
-    /// That memory may be promised is being made durable: the role goes on.
+    /// A write of `may_ack_memory` is in progress. The node keeps its role meanwhile.
     allowing: bool,
-    /// A vote is being kept: the role goes on, and nothing else is made durable.
+    /// A vote reservation is being written. The node keeps its role and starts no other write.
     reserving: Option<Reservation>,
     standing: Standing,
     /// Acknowledgements from memory are allowed by the durable node state.
     may_ack_memory: bool,
-    /// The newest leadership that the core of this life was fenced to.
+    /// The newest leadership at which this process's core has confirmed a fence; at first, `promised`.
     fenced: Leadership,
-    /// Newest leadership anybody spoke of: the next term is above it.
+    /// The newest leadership seen in any message. The next term is above it.
     highest: Leadership,
     glance: Glance,
     started: Option<Nanos>,
-    /// When it last had a leader, this node itself included, or started.
+    /// When this node last had a leader (possibly itself), or else when it started.
     led_at: Nanos,
     seen_leader: bool,
-    /// A newer generation than its own was, if it has a leader.
+    /// A newer generation in which a peer has reported a leader.
     led_elsewhere: Generation,
     round: u64,
-    /// Elections that came to nothing, in a row.
+    /// Consecutive failed elections.
     attempts: u32,
     not_before: Nanos,
     pull_not_before: Nanos,
-    /// The founding election that this node won, if it did.
+    /// The bootstrap election that this node won, if any.
     founded_in: Option<Leadership>,
-    /// Votes that it gave before it was of a group, in this life: the winner of one may say so late.
+    /// Votes that this process granted before it joined a cluster. A bootstrap winner may report late.
     given: Vec<(Leadership, NodeId)>,
-    /// Whom the lead is being handed to.
+    /// The target of the leadership transfer in progress.
     handing: Option<NodeId>,
-    /// The group is being ended.
+    /// The whole cluster is being stopped.
     ending: bool,
     random: u64,
-    /// This node's disk.
     disk: DiskState,
-    /// The core's log has come to the end of its segments.
+    /// The core has no segment left to append to.
     out_of_segments: bool,
-    /// When this leader looks again whether another has a better disk.
+    /// When this leader next looks for a follower with a healthier disk.
     relieve_at: Nanos,
-    /// When this leader gives way to a better one.
+    /// Timing of priority failback.
     giving_way: GivingWay,
     solo: solo::Agreement,
     hashes: StateHashes,
@@ -250,7 +274,7 @@ pub struct Election {
 }
 
 impl Election {
-    /// A machine that has done nothing yet; call [`Election::handle`] with [`Input::Tick`] to begin.
+    /// Creates an idle state machine. Call [`Election::handle`] with [`Input::Tick`] to start it.
     #[must_use]
     pub fn new(settings: ElectionSettings) -> Self {
         let own = settings.index_of(settings.node).expect("a node is on its own member list");
@@ -276,7 +300,7 @@ impl Election {
             led_at: Nanos(0),
             seen_leader: false,
             led_elsewhere: Generation::default(),
-            // Each life begins elsewhere: what was said to an earlier one is no answer.
+            // Each process instance starts at another round, so that replies to an earlier one do not match.
             round: settings.instance >> 1,
             attempts: 0,
             not_before: Nanos(0),
@@ -306,7 +330,7 @@ impl Election {
         }
     }
 
-    /// Takes one input; drain [`Election::poll`] afterwards.
+    /// Handles one input. Drain [`Election::poll`] afterwards.
     pub fn handle(&mut self, now: Nanos, input: Input) {
         let begins = self.started.replace(self.started.unwrap_or(now)).is_none();
         if begins {
@@ -329,7 +353,7 @@ impl Election {
         self.speak(now);
     }
 
-    /// The next thing to do, if there is one.
+    /// The next output, if any.
     pub fn poll(&mut self) -> Option<Output> {
         self.outputs.pop_front()
     }
@@ -351,7 +375,7 @@ impl Election {
         phase.min(self.announce_at).min(self.hint_deadline())
     }
 
-    /// Members that answered lately, this node included.
+    /// The members that sent a message recently, and this node.
     pub fn present(&self) -> impl Iterator<Item = NodeId> + '_ {
         let own = self.settings.node;
         self.settings
@@ -362,13 +386,13 @@ impl Election {
             .map(|(member, _)| member.node)
     }
 
-    /// The newest leadership that this node promised.
+    /// The current term: the newest leadership that this node has made durable.
     #[must_use]
     pub fn promised(&self) -> Leadership {
         self.promised
     }
 
-    /// What this node's word is worth.
+    /// This node's voter status.
     #[must_use]
     pub fn standing(&self) -> Standing {
         self.standing
@@ -386,12 +410,12 @@ impl Election {
         self.backs_leader(now) || now < self.heard_until
     }
 
-    /// A wait that is `default_ns` at the default leader timeout.
+    /// Scales a wait that lasts `default_ns` at the default leader timeout.
     fn wait_ns(&self, default_ns: u64) -> u64 {
         scaled_wait_ns(default_ns, self.settings.leader_timeout_ns)
     }
 
-    /// Whether this node follows that one.
+    /// Whether this node follows `node`.
     #[must_use]
     pub fn is_led_by(&self, node: NodeId) -> bool {
         node != self.settings.node && self.leader() == Some(node)
@@ -416,19 +440,19 @@ impl Election {
         !left && self.settings.members[self.own].is_electable()
     }
 
-    /// Whether it votes and counts. If not, it is an observer.
+    /// Whether this node is a voter rather than an observer.
     #[must_use]
     pub fn is_voter(&self) -> bool {
         self.settings.members[self.own].voter
     }
 
-    /// It has been part of a founded group. An observer, which nobody admits, has since it was first called.
+    /// Whether this node belongs to a bootstrapped cluster. An observer is never admitted, so any stored term counts.
     fn is_founded(&self) -> bool {
         let followed = !self.is_voter() && self.promised != Leadership::default();
         self.standing != Standing::Stateless || followed
     }
 
-    /// A follower looks for another leader when its own has been silent for so long: each node after another time.
+    /// When a follower's leader times out. A jitter gives each node a different time.
     fn loses_leader_at(&self, since: Nanos) -> Nanos {
         let timeout = self.settings.leader_timeout_ns;
         let spread = timeout / 8;
@@ -437,7 +461,7 @@ impl Election {
         since.max(self.glance.heard).plus(timeout + jitter)
     }
 
-    /// Moves on from phases that wait for a time or a condition.
+    /// Drives the phases that wait for a time or a condition.
     fn advance(&mut self, now: Nanos) {
         self.allow_memory();
         self.go_on_alone(now);
@@ -470,8 +494,8 @@ impl Election {
                 self.on_fenced(now, leadership, recency);
             }
             CoreToControl::LeadershipSeen { leadership, node } => {
-                // A node without state waits to be called: only the call says whether it is one of the founders.
-                // Data says nothing of who sends it: it counts from nodes that control has heard.
+                // A stateless node waits for the leader's announcement, which alone says whether it is a founder.
+                // The data stream does not validate its sender, so it counts only from peers known to this thread.
                 let known = self.settings.index_of(node).is_some_and(|n| self.known[n].present);
                 let same = leadership.generation == self.promised.generation;
                 if known && self.is_founded() && same {
@@ -495,7 +519,7 @@ impl Election {
                     CoreEvent::Quorum { present: false } => self.lost_quorum(now),
                     CoreEvent::OutOfSegments { .. } => self.out_of_segments = true,
                     CoreEvent::SegmentsBack => self.out_of_segments = false,
-                    // Final for its file: a new life writes what is not certain into new ones.
+                    // The file cannot be trusted again. A restart copies the unsynced entries into new files.
                     CoreEvent::DiskFailed => self.outputs.push_back(Output::Halt),
                     _ => {}
                 }
@@ -515,11 +539,11 @@ impl Election {
             | CoreToControl::ApplyStopped(_)
             | CoreToControl::Paused { .. }
             | CoreToControl::Resolved(_)
-            | CoreToControl::Stopped { .. } => {} // of other machines
+            | CoreToControl::Stopped { .. } => {} // for other state machines
         }
     }
 
-    /// The core accepts nothing older any more, and this is its log.
+    /// The core has confirmed a fence at `leadership`. `recency` is its last log position after it.
     fn on_fenced(&mut self, now: Nanos, leadership: Leadership, recency: Recency) {
         self.fenced = self.fenced.max(leadership);
         let Phase::Fencing(intent) = self.phase else { return };
@@ -529,6 +553,7 @@ impl Election {
         self.persist(now, intent, recency);
     }
 
+    /// Starts a fence for `intent`. Does nothing during another fence or write; the trigger will recur.
     fn fence(&mut self, intent: Intent) {
         if self.is_busy() {
             return;
@@ -538,7 +563,7 @@ impl Election {
         self.outputs.push_back(Output::ToCore(ControlToCore::Fence(leadership)));
     }
 
-    /// Makes durable what `intent` promises; `recency` is the core's log after the fence.
+    /// Writes the hard state that `intent` needs. `recency` is the core's last log position after the fence.
     fn persist(&mut self, now: Nanos, mut intent: Intent, recency: Recency) {
         let leadership = intent.leadership();
         let durability = self.settings.durability;
@@ -559,7 +584,7 @@ impl Election {
                 *granted = rules::is_up_to_date(*theirs, self.own_log_for_vote(recency, *theirs));
                 if *granted {
                     promise.vote = Some(*candidate);
-                    // It will follow, most likely: one write for both.
+                    // This node will probably follow the candidate, so one write covers both steps.
                     promise.may_ack_memory = clean && memory(durability.follower);
                 }
                 self.assert_single_vote(&promise);
@@ -598,6 +623,7 @@ impl Election {
         self.outputs.push_back(Output::Persist(promise));
     }
 
+    /// The hard state is durable: adopts it and carries out the intent.
     fn on_persisted(&mut self, now: Nanos) {
         if core::mem::take(&mut self.allowing) {
             return self.allowed();
@@ -616,7 +642,7 @@ impl Election {
             self.standing = Standing::Clean;
             self.outputs.push_back(Output::ToCore(ControlToCore::Admitted));
         }
-        // What it heard of other generations while it was part of none is void from here on.
+        // Forget terms of other generations that were seen before this node joined a cluster.
         if self.is_founded() && self.highest.generation != self.promised.generation {
             self.highest = self.promised;
         }
@@ -667,13 +693,14 @@ impl Election {
         self.send(target.leader, target.leadership, Message::Following { instance });
     }
 
-    /// A leader calls: fence, persist, follow. Called again for the leadership already entered, confirm.
+    /// Handles a leader's announcement: fence, persist, follow. A repeated announcement is only confirmed.
+    /// `founder` is this node's incarnation at bootstrap, as the leader recorded it.
     fn called(&mut self, now: Nanos, target: Target, founder: Option<crate::types::Incarnation>) {
         if target.leader == self.settings.node {
             return;
         }
         if target.leadership < self.current() {
-            // It does not know yet that a newer term was promised here.
+            // The leader is stale. Report the newer term to it.
             self.announce_to(target.leader);
             return;
         }
@@ -702,7 +729,7 @@ impl Election {
         self.follows(now, target);
     }
 
-    /// Hands the role to the core.
+    /// Becomes a follower and tells the core.
     fn follows(&mut self, now: Nanos, target: Target) {
         let Target { leadership, leader } = target;
         self.may_ack(self.settings.durability.follower);
@@ -726,7 +753,7 @@ impl Election {
             return self.on_stranger(now, envelope);
         };
         if index == self.own {
-            return; // listing oneself is fine
+            return; // this node's own message
         }
         if let Some(why) = self.misfit(leadership, message) {
             if !core::mem::replace(&mut self.known[index].intruder_told, true) {
@@ -754,7 +781,7 @@ impl Election {
                 self.called(now, Target { leadership, leader: from }, founder);
             }
             Message::Following { instance } => {
-                // What another life of its process said comes late, or before the word that it lives: it is called again.
+                // Ignore a message from any instance but the last announced one. The leader announces itself again.
                 let known = &mut self.known[index];
                 if known.instance == 0 || known.instance == instance {
                     (known.following, known.instance) = (Some(leadership), instance);
@@ -766,7 +793,8 @@ impl Election {
             }
             Message::Canvass { round } => self.canvassed(now, index, round),
             Message::Opinion(opinion) => self.on_opinion(index, opinion),
-            // Without state a node cannot tell whether an earlier life of it was asked, founded the group, and was wiped.
+            // A stateless node ignores a request addressed to another process instance. That instance may
+            // have voted in the bootstrap election, before the disk was wiped.
             Message::VoteRequest { asked, .. }
                 if !self.is_founded() && asked != self.settings.instance => {}
             Message::VoteRequest { recency, instance, transfer, .. } => {
@@ -788,7 +816,7 @@ impl Election {
             Message::Reserved { term } => {
                 self.on_reserved(now, index, leadership, Leadership { term, ..leadership });
             }
-            Message::Gone { .. } => {} // its own list says so, or will
+            Message::Gone { .. } => {} // the member list in this node's log decides that
             Message::Readmit { incarnation, needed } => {
                 self.on_readmit(now, Target { leadership, leader: from }, incarnation, needed);
             }
@@ -804,7 +832,7 @@ impl Election {
         self.outputs.push_back(Output::Event(event));
     }
 
-    /// Only with a rule taken out: while a vote waits for its fence, what was known before it stands.
+    /// Planted bug: while a vote waits for its fence, keep the log position from before the fence.
     fn keeps_old_positions(&self) -> bool {
         self.has(Mutant::VoteOnOldPositions)
             && matches!(self.phase, Phase::Fencing(Intent::Vote { .. }))
@@ -814,13 +842,13 @@ impl Election {
         self.settings.mutants.has(mutant)
     }
 
-    /// A term above everything that anybody spoke of.
+    /// A leadership above every one that this node has seen.
     fn next_leadership(&self) -> Leadership {
         let base = self.highest.max(self.promised);
-        // Nodes without state may have logs (of a backup, say). What they found is above all that a log holds: of the
-        // generation that they know of, others may live who went on after it. Terms never go down in a log.
+        // Stateless nodes may have logs, for example from a backup. Other nodes may have continued the
+        // generation of those logs, so bootstrap opens a higher one. Terms never decrease within a log.
         let log = self.glance.recency.last;
-        let term = Term(base.term.0.max(log.term.0).saturating_add(1)); // no datagram brings the last one
+        let term = Term(base.term.0.max(log.term.0).saturating_add(1)); // decoding rejects `u32::MAX`
         if base.generation.counter == 0 || (!self.is_founded() && base.generation <= log.generation)
         {
             let random = self.settings.generation_random;
@@ -829,13 +857,13 @@ impl Election {
         Leadership { term, ..base }
     }
 
-    /// A number below `below`, the same until [`Election::draw`] is called. 0 when `below` is 0.
+    /// A random number below `below`, or 0 if that is 0. It stays the same until [`Election::draw`] is called.
     fn peek_random(&self, below: u64) -> u64 {
         let mut state = self.random;
         crate::types::split_mix(&mut state).checked_rem(below).unwrap_or(0)
     }
 
-    /// A new number below `below`.
+    /// A fresh random number below `below`.
     fn draw(&mut self, below: u64) -> u64 {
         crate::types::split_mix(&mut self.random);
         self.peek_random(below)

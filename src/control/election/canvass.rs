@@ -1,4 +1,7 @@
-//! The canvass: who would vote, who is the best, and when this node stands.
+//! Pre-vote ("canvass"; Raft thesis §9.6): whether an election can be won, and when this node campaigns.
+//!
+//! A pre-vote changes no term and binds no voter. Candidates campaign in ranked order, which replaces
+//! Raft's randomised timeout as the main way to avoid split votes. Safety rests on `rules.rs` alone.
 
 use super::vote::STAND_SPREAD_PARTS;
 use super::{Election, Intent, Member, Mutant, Mutants, Output, Phase, Reason};
@@ -11,53 +14,53 @@ use crate::types::Nanos;
 const ASK_AGAIN_NS: u64 = 10 * Nanos::MILLISECOND;
 /// How long a canvass waits for all answers, at the default leader timeout.
 const COLLECT_NS: u64 = 20 * Nanos::MILLISECOND;
-/// A pull of a more recent log that failed is tried again after this, ns.
+/// Delay before a failed log sync is retried, ns.
 const PULL_AGAIN_NS: u64 = 500 * Nanos::MILLISECOND;
 
-/// A canvass under way.
+/// The state of a pre-candidate.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Looking {
     round: u64,
     since: Nanos,
     ask_at: Nanos,
     ask_ns: u64,
-    /// By member; this node's own is not kept here.
+    /// Pre-vote responses by member index. `consider` fills in this node's own.
     opinions: Vec<Option<Opinion>>,
-    /// When this node stands, and its place in the order.
+    /// When this node campaigns, and its rank.
     stand: Option<(Nanos, usize)>,
-    /// Who led until now: nobody waits for its answer.
+    /// The previous leader, whose response is not awaited.
     lost: Option<crate::types::NodeId>,
     collected: bool,
 }
 
-/// What the opinions come to.
+/// The result of a pre-vote for one node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Advice {
     /// No election can be won yet.
     Wait,
-    /// This node is the `place`-th best to stand.
+    /// Campaign, after the nodes that rank higher.
     Stand {
-        /// 0 is the best.
+        /// This node's rank; 0 is first.
         place: usize,
     },
-    /// This node would be the best, but for the log of a node that will not stand.
+    /// This node ranks first, but must copy the newer log of a node that cannot become leader.
     Pull {
-        /// That node.
+        /// The member index of that node.
         from: usize,
-        /// Its log.
+        /// Its last log position.
         recency: Recency,
     },
 }
 
-/// Who says this knows of a group that was founded.
+/// Whether the responder knows of a bootstrapped cluster.
 fn is_of_group(opinion: &Opinion) -> bool {
     opinion.standing != Standing::Stateless || opinion.seen_leader
 }
 
-/// Judges the opinions of all members (`own` among them): a pure function, the same on every node that heard the same.
+/// Evaluates the pre-vote responses for member `own`. Nodes with the same responses get the same ranking.
 ///
-/// With a quorum of voters that have forgotten nothing and hear no leader, the best of those stands. Without one, or where
-/// none of those may lead, all voters must take part, and either none of them or every one is without state.
+/// If a majority of voters is clean and has no leader, and one of those is electable, the clean nodes
+/// are ranked. Otherwise all voters must respond without a leader, and none or all must be stateless.
 pub(super) fn advise(
     members: &[Member],
     own: usize,
@@ -81,7 +84,7 @@ pub(super) fn advise(
     let count = voters().count();
     let clean_leads = voters().any(|n| is(n, Standing::Clean) && members[n].is_electable());
     let by_quorum = clean > count / 2 && clean_leads;
-    // The list that nodes without state were given may be an old one: an observer of then has the group's log, and may vote.
+    // The configured member list may be out of date. A listed observer that knows the cluster prevents a bootstrap.
     let founded = (0..members.len())
         .filter(|&index| !members[index].voter)
         .any(|index| opinions[index].as_ref().is_some_and(is_of_group));
@@ -94,7 +97,7 @@ pub(super) fn advise(
     let takes_part = |index: usize| {
         willing(index).filter(|opinion| !by_quorum || opinion.standing == Standing::Clean)
     };
-    // A log as recent as theirs has the votes of so many that it wins: then a better disk goes first.
+    // Among the nodes whose logs would get enough votes, a healthier disk ranks first.
     let needed = if by_quorum { count / 2 + 1 } else { count };
     let can_win = |recency: Recency| {
         let grants = |&index: &usize| takes_part(index).is_some_and(|of| of.recency <= recency);
@@ -130,8 +133,9 @@ pub(super) fn advise(
     }
 }
 
-/// Whether a provisional node stands after all the others: it has the most recent log, and no clean voter has. Those may go by
-/// another member list, by which they need its vote, and never get it. It wins by the votes of all, or not at all.
+/// Whether a provisional node campaigns after all others, because its log is the newest and no clean
+/// voter's is as new. The clean voters may use another member list, by which they need this node's vote
+/// and can never get it. This node can win only unanimously.
 fn is_last_resort(members: &[Member], own: usize, opinions: &[Option<Opinion>]) -> bool {
     let Some(mine) = opinions[own].filter(|_| members[own].is_electable()) else { return false };
     let mut voters =
@@ -142,7 +146,7 @@ fn is_last_resort(members: &[Member], own: usize, opinions: &[Option<Opinion>]) 
     })
 }
 
-/// Whether somebody could be elected by those who gave their opinion.
+/// Whether the nodes that responded could elect a leader. `opinions` is indexed like `members`.
 #[must_use]
 pub fn can_elect(members: &[Member], opinions: &[Option<Opinion>]) -> bool {
     let advice = |own| advise(members, own, opinions, Mutants::NONE);
@@ -150,7 +154,7 @@ pub fn can_elect(members: &[Member], opinions: &[Option<Opinion>]) -> bool {
 }
 
 impl Election {
-    /// Begins a canvass.
+    /// Starts a pre-vote.
     pub(super) fn look(&mut self, now: Nanos, reason: Reason) {
         let lost = self.leader().filter(|leader| *leader != self.settings.node);
         self.round += 1;
@@ -180,10 +184,10 @@ impl Election {
         }
     }
 
-    /// Another node asks what this one would do.
+    /// Answers a peer's pre-vote request.
     pub(super) fn canvassed(&mut self, now: Nanos, from: usize, round: u64) {
         let opinion = self.own_opinion(now, round);
-        // Who asks does not follow (any more), whatever an earlier life of it may have said late: it is called again.
+        // The sender does not follow, whatever a late message claimed. A leader must announce itself again.
         self.known[from].following = None;
         let node = self.settings.members[from].node;
         self.send(node, self.promised, Message::Opinion(opinion));
@@ -209,19 +213,19 @@ impl Election {
         self.known[from].disk = opinion.disk;
     }
 
-    /// How long it waits for those who may be gone. The only voter waits longer, since no vote can tell it what it missed.
+    /// How long to wait for missing responses. A sole voter waits longer: no vote can reveal what it missed.
     fn collect_ns(&self) -> u64 {
         let alone = self.settings.voters() == 1;
         if alone { self.settings.leader_timeout_ns } else { self.wait_ns(COLLECT_NS) }
     }
 
-    /// Asks again who has not answered; stands when it is this node's turn.
+    /// Repeats the pre-vote requests, and campaigns when it is this node's turn.
     pub(super) fn consider(&mut self, now: Nanos) {
         self.ask(now);
         let (starting, outlived) = (self.is_group_start(now), self.is_outlived());
         let own = self.own_opinion(now, self.round);
-        // Who may found a group, or needs nobody else's vote, hears the others too, if they are there: one may know of a group
-        // that went on.
+        // A node that could bootstrap, or needs no other vote, also waits for observers. One of them may
+        // know that the cluster has continued.
         let (collect_ns, election_ns) = (self.collect_ns(), self.election_ns());
         let asks_all = self.standing == Standing::Stateless || self.settings.voters() == 1;
         let Phase::Looking(looking) = &mut self.phase else { return };
@@ -264,7 +268,7 @@ impl Election {
         }
     }
 
-    /// Says once why this node does not stand, where the reason is its own.
+    /// Reports, once, that this node's voter status keeps it from campaigning.
     fn tell_why_not(&mut self, others_have_state: bool) {
         let may = self.standing == Standing::Clean || !others_have_state;
         if !may && !core::mem::replace(&mut self.may_not_lead_told, true) {
@@ -282,7 +286,7 @@ impl Election {
         looking.ask_ns = (looking.ask_ns * 2).min(cap_ns);
         let round = looking.round;
         self.tell_founders();
-        // Everybody, again: an answer may have become another one.
+        // Ask every peer again, because a response may have changed.
         for (index, member) in self.settings.members.iter().enumerate() {
             if index != self.own {
                 let message = Message::Canvass { round };
@@ -293,7 +297,7 @@ impl Election {
         }
     }
 
-    /// The group starts, and not everybody is here yet: the first election waits a while.
+    /// Whether the first election after a cluster start still waits for missing voters (`start_wait_ns`).
     fn is_group_start(&self, now: Nanos) -> bool {
         let Phase::Looking(looking) = &self.phase else { return false };
         let mut others = looking.opinions.iter().flatten();
@@ -316,7 +320,7 @@ impl Election {
         next.min(at.unwrap_or(next))
     }
 
-    /// Leader sync: the log of a node that will not stand is taken over before a term is raised.
+    /// Log sync: copies the log of a node that cannot become leader, before this node campaigns.
     fn pull(&mut self, now: Nanos, from: usize, recency: Recency) {
         if now < self.pull_not_before {
             return;
@@ -342,7 +346,7 @@ impl Election {
         }
     }
 
-    /// An election came to nothing: the next one waits, longer each time.
+    /// The election failed. Backs off for a random, growing time and starts another pre-vote.
     pub(super) fn failed(&mut self, now: Nanos) {
         let step = self.settings.leader_timeout_ns / STAND_SPREAD_PARTS;
         let spread = step << self.attempts.min(4);
@@ -376,7 +380,7 @@ mod tests {
         }
     }
 
-    /// What every member makes of the same opinions.
+    /// Each member's advice for the same responses.
     fn all(members: &[Member], opinions: &[Option<Opinion>]) -> Vec<Advice> {
         (0..members.len()).map(|own| advise(members, own, opinions, Mutants::NONE)).collect()
     }
@@ -386,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn recency_decides_then_priority_then_the_order_of_the_list() {
+    fn candidates_rank_by_log_then_priority_then_list_order() {
         let group = members(&[1, 2, 1]);
         let equal = [Some(opinion(3, 64)); 3];
         assert_eq!(all(&group, &equal), [stand(1), stand(0), stand(2)]);
@@ -397,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quorum_of_nodes_that_never_lead_takes_the_vote_of_all() {
+    fn unelectable_clean_majority_needs_a_unanimous_election() {
         let group = members(&[0, 2, 0]);
         let mut opinions = [Some(opinion(1, 96)), Some(opinion(1, 64)), Some(opinion(1, 96))];
         opinions[1].as_mut().unwrap().standing = Standing::Provisional;
@@ -410,7 +414,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_logs_the_first_line_leads() {
+    fn first_member_ranks_first_among_equal_logs() {
         assert_eq!(all(&members(&[1; 3]), &[Some(opinion(1, 64)); 3])[0], stand(0));
     }
 
@@ -428,7 +432,7 @@ mod tests {
         let told = all(&group, &[Some(opinion(2, 64)), Some(opinion(2, 64)), Some(ahead)]);
         let pull = Advice::Pull { from: 2, recency: ahead.recency };
         assert_eq!(told, [stand(1), pull, Advice::Wait]);
-        // An observer's too, though it has no vote.
+        // An observer's log is copied too, although it has no vote.
         let mut group = members(&[1, 1, 1]);
         group[2].voter = false;
         let told = all(&group, &[Some(opinion(2, 64)), Some(opinion(2, 64)), Some(ahead)]);
@@ -501,7 +505,7 @@ mod tests {
     }
 
     #[test]
-    fn nor_is_it_founded_beside_an_observer_that_knows_of_a_group() {
+    fn observer_that_knows_a_cluster_prevents_bootstrap() {
         let of = |seen_leader| {
             Some(Opinion { standing: Standing::Stateless, seen_leader, ..opinion(0, 0) })
         };

@@ -1,4 +1,9 @@
-//! The group's controls as this node goes by them; above all durability: what it may promise follows what its core applied.
+//! Applies the cluster settings, and decides whether the core may acknowledge from memory.
+//!
+//! # Invariants
+//!
+//! * The core may acknowledge from memory only while the node is clean and `may_ack_memory` is durable.
+//!   A restart then knows that acknowledged entries may have been lost.
 
 use super::{Election, ElectionSettings, Mutant, Output, Phase};
 use crate::control::event::Event;
@@ -13,7 +18,7 @@ use crate::types::Nanos;
 pub struct NotLeading;
 
 impl ElectionSettings {
-    /// Takes the value of a control of the group. One that this program does not know changes nothing.
+    /// Applies the value of a cluster setting. An unknown durability value changes nothing.
     pub fn take(&mut self, control: GroupControl, value: u64) {
         match control {
             GroupControl::Durability => {
@@ -28,10 +33,10 @@ impl ElectionSettings {
 }
 
 impl Election {
-    /// Asks for another value of a control; it is in force when the core says so.
+    /// Requests a change of a cluster setting. It takes effect when the core reports it.
     ///
     /// # Errors
-    /// `NotLeading`: it is the leader's to write it into the log.
+    /// `NotLeading`: only the leader can append the change to the log.
     pub fn set(&mut self, control: GroupControl, value: u64, by: Who) -> Result<(), NotLeading> {
         if !matches!(self.phase, Phase::Leading(_)) {
             return Err(NotLeading);
@@ -40,13 +45,13 @@ impl Election {
         Ok(())
     }
 
-    /// In force, as far as this node has heard.
+    /// The durability policy that this node has applied.
     #[must_use]
     pub fn durability(&self) -> Durability {
         self.settings.durability
     }
 
-    /// Another value is in force.
+    /// The core reports a changed setting.
     pub(super) fn on_control(&mut self, control: GroupControl, before: u64, now: InForce) {
         self.settings.take(control, now.value);
         self.event(Event::Updated { control, before, now });
@@ -55,7 +60,7 @@ impl Election {
         }
     }
 
-    /// Tells the core whether it may promise what is only in memory.
+    /// Tells the core whether it may acknowledge unsynced entries.
     pub(super) fn may_ack(&mut self, rung: Rung) {
         let clean = self.standing == Standing::Clean;
         let recorded = self.may_ack_memory || self.has(Mutant::AckMemoryUnrecorded);
@@ -63,7 +68,7 @@ impl Election {
         self.outputs.push_back(Output::ToCore(ControlToCore::MayAckMemory(may)));
     }
 
-    /// Of the role that it has.
+    /// The durability level of this node's role, if it has one.
     fn rung(&self) -> Option<Rung> {
         match self.phase {
             Phase::Leading(_) => Some(self.settings.durability.leader),
@@ -72,8 +77,8 @@ impl Election {
         }
     }
 
-    /// A role that was entered while the policy said disk may promise what is in memory only when the node state says so
-    /// durably. Until then it promises what is on its disk.
+    /// Writes `may_ack_memory` if the current role needs it, as after a policy change from disk to memory.
+    /// Until that write is durable, the core acknowledges only synced entries.
     pub(super) fn allow_memory(&mut self) {
         let wanted = self.rung() == Some(Rung::Memory)
             && self.standing == Standing::Clean
@@ -94,7 +99,7 @@ impl Election {
         }));
     }
 
-    /// That is durable.
+    /// `may_ack_memory` is durable.
     pub(super) fn allowed(&mut self) {
         self.may_ack_memory = true;
         if let Some(rung) = self.rung() {
@@ -114,7 +119,7 @@ mod tests {
     const STRICT: Durability = Durability { leader: Rung::Disk, follower: Rung::Disk };
     const LOOSE: Durability = Durability { leader: Rung::Memory, follower: Rung::Memory };
 
-    /// A group in which nobody was ever allowed to promise memory, and somebody leads.
+    /// A cluster in which no node has acknowledged from memory, and the index of its leader.
     fn strict() -> (Rig, usize) {
         let settings = |node| ElectionSettings {
             may_ack_memory: false,
@@ -132,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_is_promised_only_when_the_node_state_says_so_durably() {
+    fn memory_acks_start_only_after_the_flag_is_durable() {
         let (mut rig, _) = strict();
         for node in 0..3 {
             let now = rig.now.plus(Nanos::MILLISECOND);
@@ -158,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_leader_asks_for_another_one() {
+    fn only_the_leader_changes_a_setting() {
         let (mut rig, leader) = strict();
         for node in 0..3 {
             let machine = &mut rig.nodes[node].machine;

@@ -1,4 +1,4 @@
-//! Leading on a bad disk: the lead goes to a node whose disk is better, as long as there is one.
+//! Moves leadership away from an unhealthy disk, if a follower has a healthier one.
 
 use core::cmp::Reverse;
 
@@ -9,15 +9,15 @@ use crate::control::message::Message;
 use crate::link::{ControlToCore, Rung};
 use crate::types::Nanos;
 
-/// A leader on a bad disk looks this often for a node on a better one, ns.
+/// How often a leader with an unhealthy disk looks for a better follower, ns.
 const RELIEVE_AGAIN_NS: u64 = Nanos::SECOND;
-/// What befalls its disk may befall the others' too, a moment later: so long it waits for their word, ns. Where commands wait
-/// for the disk it is the shorter one.
+/// The wait before the first attempt, ns, because the followers may be about to report the same problem.
+/// A stalled disk blocks commands, so it gets the shorter `GIVE_UP_AFTER_NS`.
 const RELIEVE_AFTER_NS: u64 = 300 * Nanos::MILLISECOND;
 const GIVE_UP_AFTER_NS: u64 = 100 * Nanos::MILLISECOND;
 
 impl Election {
-    /// Takes how this node's disk is. The others are told at once when it has changed.
+    /// Sets the state of this node's disk. A change is announced at once.
     pub fn set_disk(&mut self, now: Nanos, disk: DiskState) {
         if disk != self.disk {
             let stalled = disk == DiskState::Stalled;
@@ -27,14 +27,14 @@ impl Election {
         }
     }
 
-    /// How this node's disk is.
+    /// The state of this node's disk.
     #[must_use]
     pub fn disk(&self) -> DiskState {
         self.disk
     }
 
-    /// Its disk is a reason to look for another leader. One that stands still is, where somebody waits for it, or the log can
-    /// go on no more.
+    /// Whether the disk is a reason to change leader. A stall is one only if commits wait for the leader's
+    /// disk, or the log is out of segments.
     pub(super) fn wants_relief(&self) -> bool {
         let waits = self.settings.durability.leader == Rung::Disk || self.out_of_segments;
         match self.disk {
@@ -44,7 +44,7 @@ impl Election {
         }
     }
 
-    /// Those who follow this leader and may lead, with their places on the list.
+    /// The reachable, electable followers of this leader, with their member indices.
     pub(super) fn followers(&self) -> impl Iterator<Item = (usize, &Member)> {
         let reign = match &self.phase {
             Phase::Leading(reign) => Some(reign.leadership()),
@@ -57,7 +57,7 @@ impl Election {
         })
     }
 
-    /// The best of them, among those with such a disk.
+    /// The best follower whose disk passes the filter: by disk, then priority, then list order.
     pub(super) fn best_follower(&self, disk: impl Fn(DiskState) -> bool) -> Option<usize> {
         let could = self.followers().filter(|(index, _)| disk(self.known[*index].disk));
         let best = could.max_by_key(|(index, member)| {
@@ -66,7 +66,7 @@ impl Election {
         best.map(|(index, _)| index)
     }
 
-    /// Hands the lead to a node with a better disk. Without one this node leads on: it is as good as any.
+    /// Moves leadership to a follower with a healthier disk. If there is none, this node remains leader.
     pub(super) fn relieve(&mut self, now: Nanos) {
         self.relieve_at = now.plus(RELIEVE_AGAIN_NS);
         let own = self.disk;
@@ -75,12 +75,12 @@ impl Election {
             return self.give_up(now, to);
         }
         let node = self.settings.members[to].node;
-        // How it ends is told by an event; if it came to nothing it is tried again.
+        // An event reports the result. A failed transfer is retried.
         let _ = self.transfer(now, node);
     }
 
-    /// A planned hand-over wants a write of this node's own state: on a disk that stands still it would stand still, too. So
-    /// the leadership just ends, and the other is asked to stand at once; the clients wait for an election, and no longer.
+    /// Steps down and asks `to` to campaign at once. A normal transfer writes this node's hard state, which
+    /// would block on a stalled disk. Clients wait for one election.
     fn give_up(&mut self, now: Nanos, to: usize) {
         let Some(leadership) = self.role() else { return };
         let node = self.settings.members[to].node;

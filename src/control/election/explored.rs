@@ -1,4 +1,4 @@
-//! What those who explore every schedule need of the machine, besides what it ships with.
+//! Hooks for the model checker. They are not part of a release build.
 
 use super::members::Known;
 use super::takeover::GivingWay;
@@ -6,8 +6,8 @@ use super::{Election, Intent, Mutants, Phase, Reason};
 use crate::types::{Nanos, NodeId};
 
 impl Election {
-    /// Stands, as if its canvass had told it to: those who explore every schedule leave the canvass out, which binds nobody.
-    /// `lives` are those of all members' processes, as they would have announced them.
+    /// Campaigns without a pre-vote, which the models omit because it binds no one.
+    /// `lives` has the process instance of each member.
     pub fn stand_at_once(&mut self, lives: &[u64]) {
         for (known, life) in self.known.iter_mut().zip(lives) {
             known.instance = *life;
@@ -17,7 +17,7 @@ impl Election {
         }
     }
 
-    /// Begins to hand the lead over, as if `to` were known to follow; returns whether it did.
+    /// Starts a leadership transfer as if `to` were known to follow. Returns whether it started.
     pub fn hand_over_at_once(&mut self, now: Nanos, to: NodeId) -> bool {
         let leadership = self.role();
         let index = self.settings.index_of(to).expect("it is on the list");
@@ -28,7 +28,7 @@ impl Election {
         begun
     }
 
-    /// Asks the others, as if its leader had been silent for long enough. Only who may lead does.
+    /// Starts a pre-vote as if the leader had timed out, if this node is electable.
     pub fn look_at_once(&mut self, now: Nanos) {
         let idle = matches!(self.phase, Phase::Waiting { .. } | Phase::Following { .. });
         if idle && self.is_electable() {
@@ -36,17 +36,17 @@ impl Election {
         }
     }
 
-    /// Takes rules out of a machine that runs already.
+    /// Replaces the planted bugs of a running state machine.
     pub fn plant(&mut self, mutants: Mutants) {
         self.settings.mutants = mutants;
     }
 
-    /// A group that was founded long ago: nobody needs to know who was there.
+    /// Forgets the founders' incarnations, as if the bootstrap were long past.
     pub fn forget_founders(&mut self) {
         self.known.iter_mut().for_each(|known| known.founder = None);
     }
 
-    /// Forgets what only says when things happen, so that states which differ in nothing else are one.
+    /// Resets timers and similar fields, so that states that differ only in timing compare equal.
     pub fn fold(&mut self) {
         let never = Nanos(u64::MAX);
         match &mut self.phase {
@@ -67,7 +67,7 @@ impl Election {
         (self.predecessor_until, self.leader_message_at) = (Nanos(0), Nanos(0));
         self.giving_way = GivingWay::default();
         (self.seen_leader, self.may_not_lead_told) = (true, true);
-        // Whom it is about to ask.
+        // Only a candidate needs the peers' instances, for its vote requests.
         let stands = matches!(
             self.phase,
             Phase::Fencing(Intent::Stand { .. })

@@ -1,4 +1,4 @@
-//! Who says that it has won the founding, and who must not.
+//! Which nodes may claim to have won the bootstrap election.
 
 use super::rig::{Rig, settings};
 use super::{ElectionSettings, NodeId, Position, Tail};
@@ -7,9 +7,9 @@ use crate::control::message::{Message, Standing};
 use crate::link::Recency;
 use crate::types::Incarnation;
 
-/// Node 1 is a founder, and is cut off before a frame reaches it; 0 and 2 commit. Node 2 is wiped. Node 1, which has seen that
-/// 0 lives still, stands with its empty log, has the vote of the wiped one, and starts anew. It looks like one that has won
-/// the founding: it has voted for itself, and its log is empty. Whom it makes a founder has forgotten what 0 and 2 committed.
+/// Founder 1 is cut off before it receives an entry, and 0 and 2 commit. Node 2 is wiped. Node 1 campaigns with
+/// its empty log, gets the wiped node's vote, and restarts. With a vote for itself and an empty log, it resembles
+/// a bootstrap winner. If it named node 2 a founder, the two would lose what 0 and 2 committed.
 #[test]
 fn a_founder_with_an_empty_log_that_voted_for_itself_has_not_won_the_founding() {
     let mut rig = Rig::blank(&[1, 1, 1]);
@@ -29,7 +29,7 @@ fn a_founder_with_an_empty_log_that_voted_for_itself_has_not_won_the_founding() 
     rig.cut.clear();
     rig.partition(&[0], &[1, 2]);
     rig.run(500);
-    // Node 0 answers one question of node 1, and is gone.
+    // Node 0 answers one request of node 1, then disappears.
     let said = |rig: &Rig, from: usize, is: &dyn Fn(&Message) -> bool, by: u16, to: u16| {
         rig.sent[from..].iter().any(|(whom, envelope)| {
             (envelope.from, *whom) == (NodeId(by), NodeId(to)) && is(&envelope.message)
@@ -59,8 +59,8 @@ fn a_founder_with_an_empty_log_that_voted_for_itself_has_not_won_the_founding() 
     assert!(rig.nodes[0].recency.tail > Tail(Position(64)));
 }
 
-/// Node 2 votes at the founding, follows, and holds what is committed. Then it is wiped, and all that it was told at the founding
-/// comes once more, the word that it is a founder too. It has forgotten what it held, and must not vote as if it had not.
+/// Node 2 votes at bootstrap, follows, and stores committed entries. It is then wiped, and all bootstrap messages
+/// are delivered again, including the one that names it a founder. It must not vote as a clean node.
 #[test]
 fn what_an_earlier_life_was_asked_at_the_founding_makes_no_founder_of_a_wiped_node() {
     let mut rig = Rig::blank(&[1, 1, 1]);
@@ -86,7 +86,7 @@ fn what_an_earlier_life_was_asked_at_the_founding_makes_no_founder_of_a_wiped_no
     assert_eq!(votes(&rig, 2), None);
 }
 
-/// Who has won says so after each start, until it promises a newer leadership.
+/// The winner reports its win after each restart, until it enters a newer term.
 #[test]
 fn who_won_the_founding_knows_it_after_a_start_until_it_promises_a_newer_leadership() {
     let mut rig = Rig::blank(&[1, 1, 1]);
@@ -116,7 +116,7 @@ fn votes(rig: &Rig, node: usize) -> Option<NodeId> {
     rig.nodes[node].settings.vote
 }
 
-/// Its list names one voter and one observer, as when the group was founded. Whether others vote by now it cannot know.
+/// The configured list has one voter and one observer. The node cannot know whether voters were added since.
 #[test]
 fn the_only_voter_that_lost_its_disk_founds_no_second_group_beside_an_observer_of_the_first() {
     let of = |node| {

@@ -1,4 +1,4 @@
-//! Nodes that hear of a newer generation than their own.
+//! Nodes that learn of a newer generation.
 
 use super::rig::{Rig, TIMEOUT_NS, leadership, member};
 use super::{Election, ElectionSettings, Input, Output};
@@ -17,7 +17,7 @@ fn newer() -> Leadership {
     Leadership { generation: Generation { counter: counter + 1, random }, ..own }
 }
 
-/// What a node wants when `from` calls it as the leader of `leadership`.
+/// A node's outputs when `from` announces itself as the leader of `leadership`.
 fn called(machine: &mut Election, now: Nanos, from: u16, leadership: Leadership) -> Vec<Output> {
     let message = Message::Lead { founder: None, covers: false };
     let call = Envelope { from: NodeId(from), leadership, message };
@@ -37,7 +37,7 @@ fn answer(machine: &mut Election, now: Nanos, leadership: Leadership) -> Vec<Out
 }
 
 #[test]
-fn who_has_no_leader_goes_over_to_a_newer_generation_and_is_no_voter_there() {
+fn leaderless_node_joins_a_newer_generation_without_a_vote() {
     for from in [1, 7] {
         let mut machine = Election::new(member(0, &[1, 1, 1], 3));
         machine.handle(BEGIN, Input::Tick);
@@ -62,7 +62,7 @@ fn who_has_no_leader_goes_over_to_a_newer_generation_and_is_no_voter_there() {
 }
 
 #[test]
-fn who_has_a_leader_of_its_own_generation_or_may_get_one_stays() {
+fn node_that_has_or_may_get_a_leader_keeps_its_generation() {
     let mut machine = Election::new(member(0, &[1, 1, 1], 3));
     machine.handle(BEGIN, Input::Tick);
     let now = BEGIN.plus(2 * ALONE_NS);
@@ -92,7 +92,7 @@ fn a_generation_that_was_opened_apart_is_not_followed() {
 }
 
 #[test]
-fn those_who_come_back_together_are_no_second_group() {
+fn returning_nodes_do_not_form_a_second_cluster() {
     let mut rig = Rig::lived(&[1, 1, 1]);
     rig.nodes.iter_mut().for_each(|node| node.settings.start_wait_ns = 0);
     let alone = &mut rig.nodes[0].settings;
@@ -115,7 +115,7 @@ fn those_who_come_back_together_are_no_second_group() {
 }
 
 #[test]
-fn who_may_goes_on_alone_when_nobody_has_led_for_a_while_and_g18_nobody_else() {
+fn only_the_designated_primary_continues_alone_after_the_wait() {
     let pact = |alone, other| Pact {
         alone: NodeId(alone),
         other: NodeId(other),
@@ -139,7 +139,7 @@ fn who_may_goes_on_alone_when_nobody_has_led_for_a_while_and_g18_nobody_else() {
     assert!(!goes(member(0, &[0, 1], 3), Some(pact(0, 1)), ALONE_NS), "it never leads");
 }
 
-/// By its own list it was the only voter: it led at once in the generation of another node, beside that one.
+/// A sole voter by its own list must not lead in another node's generation, beside that node.
 #[test]
 fn who_went_over_to_a_newer_generation_stands_for_nobody_before_it_is_admitted_there() {
     let stands = |left| {

@@ -1,13 +1,13 @@
-//! Why the core is fenced, or the node state written.
+//! The step that follows a fence or a write of the hard state.
 
 use super::Target;
 use crate::link::Recency;
 use crate::types::{Leadership, Nanos, NodeId, Position};
 
-/// Why the core is fenced, or the node state written.
+/// Why the core is fenced or the hard state is written.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) enum Intent {
-    /// To decide on a vote; whether it is granted is known after the fence.
+    /// To decide on a vote. `recency` and `instance` are the candidate's; `granted` is set after the fence.
     Vote {
         candidate: NodeId,
         leadership: Leadership,
@@ -15,17 +15,17 @@ pub(super) enum Intent {
         instance: u64,
         granted: bool,
     },
-    /// To stand.
+    /// To campaign.
     Stand { leadership: Leadership, transfer: bool },
-    /// To lead, after an election by all votes.
+    /// To become clean and lead, after a unanimous election.
     Win { leadership: Leadership, founding: bool },
-    /// To be a founder: who won the founding election says so.
+    /// To become clean, because the winner of the bootstrap election names this node a founder.
     Found { leadership: Leadership },
-    /// To follow.
+    /// To follow a leader. A `founder` also becomes clean.
     Follow { target: Target, founder: bool },
-    /// To be a voter again.
+    /// To be readmitted as a clean voter.
     Readmit { target: Target, since: Nanos, needed: Position },
-    /// To take over a log.
+    /// To start a log sync.
     Pull { from: NodeId, recency: Recency },
 }
 

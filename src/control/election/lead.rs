@@ -1,4 +1,4 @@
-//! Leading: calling the others, making voters of those who may have forgotten, handing over, and the end of it.
+//! The leader's side: announcing itself, readmitting voters, transferring leadership and stepping down.
 
 use super::members::Known;
 use super::reserve::HandOver;
@@ -8,15 +8,16 @@ use crate::control::message::{Message, Standing};
 use crate::link::ControlToCore;
 use crate::types::{Incarnation, Leadership, Nanos, NodeId, Position, Term};
 
-/// A leader waits this part of the leader timeout before it stands again above a newer term: another leader calls by then.
+/// After it sees a newer term, a leader waits the leader timeout divided by this before it campaigns
+/// again. If that term has a leader, its announcement arrives by then.
 const RENEW_PARTS: u64 = 3;
 
-/// A leadership of this node.
+/// The state of a leader.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Reign {
     leadership: Leadership,
     founding: bool,
-    /// When it was first seen that somebody promised a newer leadership.
+    /// When a peer first reported a newer term.
     newer: Option<Nanos>,
     pub(super) hand_over: Option<HandOver>,
 }
@@ -76,7 +77,7 @@ pub enum TransferRefusal {
 }
 
 impl Election {
-    /// Takes the lead: the votes are in, and everything it needs is durable.
+    /// Becomes leader. The election is won and the hard state is durable.
     pub(super) fn wins(&mut self, now: Nanos, leadership: Leadership, founding: bool) {
         if founding {
             let generation = leadership.generation;
@@ -102,7 +103,7 @@ impl Election {
         self.call(now);
     }
 
-    /// What a leader does as time passes.
+    /// Runs the leader's timers.
     pub(super) fn reign(&mut self, now: Nanos) {
         self.give_way(now);
         let electable = self.is_electable();
@@ -128,8 +129,8 @@ impl Election {
         self.call(now);
     }
 
-    /// Somebody promised a newer term than this one: only a newer one still will be followed. But if so many did that there
-    /// is no quorum left for this one, another leads, or will. Whose vote is only kept for a hand-over has gone nowhere.
+    /// A peer has a newer term and will not follow this one, so the leader campaigns above it. If no quorum
+    /// remains in this term, it steps down instead. Voters that only reserved a vote count as remaining.
     fn renew(&mut self, now: Nanos, leadership: Leadership) {
         let left = self.settings.members.iter().zip(&self.known).filter(|(member, known)| {
             member.voter && (known.promised <= leadership || known.promised == known.reserved)
@@ -144,7 +145,7 @@ impl Election {
         self.stand(next, false);
     }
 
-    /// Calls who does not follow, and tells who is a voter again.
+    /// Announces this leader to members that do not follow it, and resends readmissions.
     fn call(&mut self, now: Nanos) {
         if now < self.call_at {
             return;
@@ -173,8 +174,8 @@ impl Election {
         }
     }
 
-    /// A vote came after the lead was won. While its voter made it durable it could not be called: now it can, and the
-    /// clients that are still with it need not wait until everybody is called again.
+    /// A vote arrived after the election was won. The voter ignored announcements while it wrote that vote,
+    /// so announce again now. Its clients then need not wait for the next interval.
     pub(super) fn call_voter(&mut self, voter: usize, of: Leadership) {
         if let Phase::Leading(Reign { leadership, founding, .. }) = self.phase
             && of == leadership
@@ -204,13 +205,13 @@ impl Election {
         next
     }
 
-    /// The core no longer hears a quorum, and has fallen silent: this leadership is over.
+    /// The core has lost its quorum and stopped serving. This leadership is over.
     pub(super) fn lost_quorum(&mut self, now: Nanos) {
         if !matches!(self.phase, Phase::Leading(_)) {
             return;
         }
         self.fail_transfer(TransferFailure::LostQuorum);
-        // Those who still hear each other go first.
+        // Let the nodes that are still connected campaign first.
         let half_ns = self.settings.leader_timeout_ns / 2;
         self.not_before = now.plus(half_ns + self.draw(half_ns));
         self.look(now, Reason::SteppedDown);
@@ -222,7 +223,7 @@ impl Election {
         }
     }
 
-    /// The core says that a node holds what makes it a voter again.
+    /// The core reports that `node` meets the conditions for readmission.
     pub(super) fn readmits(&mut self, node: NodeId, incarnation: Incarnation, needed: Position) {
         if let Phase::Leading(_) = self.phase
             && let Some(index) = self.settings.index_of(node)
@@ -232,7 +233,7 @@ impl Election {
         }
     }
 
-    /// Its leader says that this node is a voter again.
+    /// Handles a readmission. It counts only from the current leader and for this incarnation.
     pub(super) fn on_readmit(
         &mut self,
         now: Nanos,
@@ -241,7 +242,7 @@ impl Election {
         needed: Position,
     ) {
         if self.standing == Standing::Clean {
-            return self.announce_to(by.leader); // it says so until it is heard
+            return self.announce_to(by.leader); // the leader resends until it sees the new status
         }
         let this_life = incarnation == self.settings.incarnation;
         let any = self.has(Mutant::ReadmitAnyLife);
@@ -254,24 +255,25 @@ impl Election {
         }
     }
 
-    /// Whether the group is being ended: its leader leads to the end, or the others would be gone when it stands again.
+    /// Sets whether the cluster is being stopped. The leader then does not campaign again, because the other
+    /// voters may have exited.
     pub fn ends_group(&mut self, ending: bool) {
         self.ending = ending;
     }
 
-    /// After so long without a leader another one is looked for, ns.
+    /// The leader timeout, ns.
     #[must_use]
     pub fn leader_timeout_ns(&self) -> u64 {
         self.settings.leader_timeout_ns
     }
 
-    /// To whom the lead is being handed.
+    /// The target of the leadership transfer in progress.
     #[must_use]
     pub fn handing(&self) -> Option<NodeId> {
         self.handing
     }
 
-    /// Begins to hand the lead to `to`. How it ends is told by an event.
+    /// Starts a leadership transfer to `to`. An event reports the result.
     ///
     /// # Errors
     /// [`TransferRefusal`]: nothing has changed.
@@ -302,7 +304,7 @@ impl Election {
         Ok(())
     }
 
-    /// Hands the lead to the best of the others.
+    /// Starts a leadership transfer to the best follower, and returns that node.
     ///
     /// # Errors
     /// [`TransferRefusal`]: nothing has changed.
@@ -315,7 +317,7 @@ impl Election {
         self.transfer(now, to).map(|()| to)
     }
 
-    /// The core has stopped taking commands and the target holds everything; or is `behind` by so many bytes.
+    /// The core's result for a transfer: commands are stopped and `to` has the whole log, or it lags by `behind` bytes.
     pub(super) fn on_hand_over(&mut self, now: Nanos, to: NodeId, behind: Option<u64>) {
         let Phase::Leading(reign) = &mut self.phase else { return };
         let Some(hand_over) = &mut reign.hand_over else { return };
@@ -330,8 +332,8 @@ impl Election {
         }
     }
 
-    /// It won the founding election, and perhaps could not call everybody, or not in time: those who voted for it are founders
-    /// all the same.
+    /// If this node won the bootstrap election, tells all members. Its voters are founders even if its
+    /// announcement as leader never reached them.
     pub(super) fn tell_founders(&mut self) {
         let Some(leadership) = self.founded_in else { return };
         for index in 0..self.settings.members.len() {
@@ -341,8 +343,8 @@ impl Election {
         }
     }
 
-    /// The winner of a founding election in which this node voted for it: with the vote that it remembers durably, or with one
-    /// of this life, after which it may have promised newer terms. One that was wiped since remembers neither.
+    /// The winner of a bootstrap election reports. This node becomes clean if it remembers voting for that
+    /// winner: durably, or in this process before it moved to a newer term. A wiped node remembers neither.
     pub(super) fn on_founded(&mut self, now: Nanos, by: Target) {
         let last = self.promised == by.leadership && self.vote == Some(by.leader);
         let voted = last || self.given.contains(&(by.leadership, by.leader));
@@ -352,10 +354,10 @@ impl Election {
         }
     }
 
-    /// Another member list holds.
+    /// The member list has changed.
     pub(super) fn relist(&mut self, now: Nanos) {
         match &self.phase {
-            // Places on the list have changed: what refers to them begins again. So does who could not stand until now.
+            // Restart whatever uses member indices. A node that could not campaign may now be able to.
             Phase::Looking(_) | Phase::Standing(_) | Phase::Waiting { until: Nanos(u64::MAX) } => {
                 self.transition(Phase::Waiting { until: now }, Reason::MembersChanged);
             }

@@ -1,4 +1,4 @@
-//! Nodes that go by different member lists, or whose voters may be others by now.
+//! Elections among nodes with different or outdated member lists.
 
 use super::Input;
 use super::rig::{Rig, Role, leadership, member, recency, settings};
@@ -6,8 +6,8 @@ use crate::control::message::{Message, Standing};
 use crate::link::Recency;
 use crate::types::{Incarnation, Nanos, NodeId};
 
-/// The first has an older log that ends with a list without the second, and the second a newer one that ends with a list in
-/// which the third has no vote. Each of them needs another's vote; only the second can get it.
+/// The first node's older log ends with a list without the second node. The second's newer log ends with a list
+/// in which the third has no vote. Each needs another node's vote, and only the second can get it.
 #[test]
 fn who_is_on_no_list_of_the_voter_that_it_needs_is_told_what_that_one_would_do() {
     let mut nodes = [0, 1, 2].map(|node| member(node, &[1, 2, 0], 3));
@@ -32,7 +32,7 @@ fn canvass_of_an_unlisted_node_is_answered() {
 }
 
 #[test]
-fn a_candidate_that_stood_still_does_not_win_by_the_ballots_of_before() {
+fn paused_candidate_does_not_win_with_expired_votes() {
     for (pause_ns, leaders) in [(Nanos::MILLISECOND, 1), (60 * Nanos::SECOND, 0)] {
         let mut rig = Rig::lived(&[1; 5]);
         rig.nodes[0].machine.handle(rig.now, Input::Tick);

@@ -1,4 +1,4 @@
-//! What a node is told of its group, and what it knows of the others.
+//! The election's settings, member list and per-peer state.
 
 use super::{Election, Mutants};
 use crate::control::disk::DiskState;
@@ -8,114 +8,114 @@ use crate::limits::NODES_MAX;
 use crate::link::Durability;
 use crate::types::{Incarnation, Leadership, Nanos, NodeId, Position};
 
-/// One node of the group.
+/// A member of the cluster, as the election sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Member {
-    /// Which.
+    /// The member's id.
     pub node: NodeId,
-    /// It votes and counts. If not, it is an observer.
+    /// True for a voter, false for an observer.
     pub voter: bool,
-    /// Tie-break among equally recent nodes; 0: it never leads.
+    /// Breaks ties between equal logs; higher wins. A member with priority 0 never leads.
     pub priority: u8,
 }
 
 impl Member {
-    /// Whether it may lead.
+    /// Whether the member may become leader.
     #[must_use]
     pub const fn is_electable(&self) -> bool {
         self.voter && self.priority > 0
     }
 }
 
-/// What a control machine is told once.
+/// The configuration and recovered hard state with which an election state machine starts.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
-#[allow(clippy::struct_excessive_bools)] // each is a fact of its own
+#[allow(clippy::struct_excessive_bools)] // independent flags
 pub struct ElectionSettings {
     /// This node.
     pub node: NodeId,
     /// All nodes in list order. [`Election::set_members`] changes it.
     pub members: Vec<Member>,
-    /// Newest leadership this node has promised.
+    /// The stored current term.
     pub promised: Leadership,
-    /// For whom it voted in that leadership.
+    /// The stored vote in that term.
     pub vote: Option<NodeId>,
-    /// What it may have forgotten.
+    /// This node's voter status.
     pub standing: Standing,
-    /// It has won the founding election in `promised`.
+    /// This node won the bootstrap election in `promised`.
     pub won_founding: bool,
-    /// Nobody has admitted it in the generation that it has promised: who votes there its own list does not say.
+    /// This node has changed generation and is not admitted yet, so its member list may not name the real voters.
     pub left: bool,
     /// The durable node state allows acknowledgements from memory.
     pub may_ack_memory: bool,
-    /// Its life as a voter.
+    /// A counter that rises whenever this node may have lost acknowledged state.
     pub incarnation: Incarnation,
-    /// Durability ladder.
+    /// The durability policy.
     pub durability: Durability,
-    /// A node of higher priority takes the lead over by itself once it has caught up.
+    /// Whether a leader transfers leadership to a follower of higher priority.
     pub takeover: bool,
-    /// Silence after which a leader is held for dead, ns.
+    /// Silence after which a leader is presumed dead, ns.
     pub leader_timeout_ns: u64,
-    /// How long the first election of a group that starts waits for all voters, ns.
+    /// How long the first election after a cluster start waits for all voters, ns.
     pub start_wait_ns: u64,
-    /// Random number for the generation, should this node found the group.
+    /// The random part of the generation, in case this node bootstraps the cluster.
     pub generation_random: u32,
-    /// Random number of this life of the process, not 0.
+    /// A random id of this process instance, never 0.
     pub instance: u64,
     /// Seed of the small random delays.
     pub seed: u64,
-    /// Rules taken out, to prove that this is noticed.
+    /// Planted bugs, which test the checkers.
     pub mutants: Mutants,
 }
 
 impl ElectionSettings {
-    /// Place of a node on the list.
+    /// A node's index in the member list.
     #[must_use]
     pub fn index_of(&self, node: NodeId) -> Option<usize> {
         self.members.iter().position(|member| member.node == node)
     }
 
-    /// Compares state hashes, of which nothing is known yet.
+    /// An empty state hash comparison for the current voters.
     pub(super) fn hashes(&self) -> StateHashes {
         let voters = self.members.iter().filter(|member| member.voter);
         StateHashes::new(self.node, voters.map(|member| member.node))
     }
 
-    /// How many vote.
+    /// The number of voters.
     #[must_use]
     pub fn voters(&self) -> usize {
         self.members.iter().filter(|member| member.voter).count()
     }
 
-    /// Votes that win.
+    /// The size of a majority of the voters.
     #[must_use]
     pub fn quorum(&self) -> usize {
         self.voters() / 2 + 1
     }
 }
 
-/// What a node knows of another.
+/// What this node knows about a peer.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Known {
     pub(super) heard: Option<Nanos>,
     pub(super) present: bool,
-    /// As it said last.
+    /// The disk state that the peer last reported.
     pub(super) disk: DiskState,
     pub(super) intruder_told: bool,
-    /// The life of its process that last announced itself.
+    /// The peer's last announced process instance; 0 if unknown.
     pub(super) instance: u64,
     pub(super) following: Option<Leadership>,
-    /// The newest leadership it promised, as far as it said.
+    /// The current term that the peer last reported.
     pub(super) promised: Leadership,
-    /// Its life at the founding, when this node founded the group.
+    /// The peer's incarnation at bootstrap, if this node won that election.
     pub(super) founder: Option<Incarnation>,
-    /// The newest leadership for which it has kept its vote for the target of a hand-over.
+    /// The newest leadership in which the peer has reserved its vote.
     pub(super) reserved: Leadership,
-    /// It is to be told that it is a voter again.
+    /// A readmission to resend until the peer reports that it is clean.
     pub(super) readmit: Option<(Incarnation, Position)>,
 }
 
 impl Election {
-    /// Takes another member list: effective at once.
+    /// Replaces the member list, with immediate effect.
     ///
     /// # Panics
     /// When this node is not on it, or there are more than [`NODES_MAX`] others.

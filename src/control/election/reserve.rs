@@ -1,55 +1,58 @@
-//! Handing over without waiting for a disk: votes that are kept ahead.
+//! Leadership transfer (Raft thesis §3.10) with vote reservations, which take the disk writes out of the pause.
 //!
-//! The coming term, and the vote in it for the target, are made durable on all voters while the old leadership goes on. That
-//! binds each of them to give this vote to nobody else, and says nothing about logs: it is no vote yet. Then the core takes no
-//! more commands, the target catches up and stands, and each voter does what it does for any candidate: it fences its core,
-//! compares the logs on what the core reports after that, and answers. Only the write is behind it already.
+//! While the old leader still serves, each voter makes the next term and a vote for the target durable.
+//! Then the core stops accepting commands, and the target catches up and campaigns. Each voter treats it
+//! like any candidate: it fences its core, compares logs and answers. Only the write is already done.
 //!
-//! If the hand-over fails the leadership goes on, with everybody who followed it. The kept term is lost: who starts again
-//! holds it for promised, says so, and the leader stands above it.
+//! If the transfer fails, the old leader continues with its followers. The reserved term is used up: a
+//! node that restarts reports it as its current term, and the leader then campaigns above it.
+//!
+//! # Invariants
+//!
+//! * A reservation forbids a vote for any other node in that term.
+//! * A reservation is not a vote. It is granted only after a fence and a log comparison.
 
 use super::{Election, ElectionSettings, Intent, Mutant, Output, Phase, Target};
 use crate::control::message::{Message, Standing};
 use crate::link::{ControlToCore, Promise, Rung};
 use crate::types::{Leadership, Nanos, NodeId};
 
-/// What is missing for a hand-over is asked for again after this, ns.
+/// Interval between resends during a transfer, ns.
 const ASK_AGAIN_NS: u64 = 10 * Nanos::MILLISECOND;
-/// The leader waits this part of the leader timeout for all votes to be kept; after that a quorum of them is enough.
+/// The leader waits the leader timeout divided by this for all reservations. After that a quorum suffices.
 const ALL_KEPT_PARTS: u64 = 3;
 
-/// A transfer under way.
+/// A leadership transfer in progress.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct HandOver {
     to: usize,
-    /// In which it is to lead.
+    /// The leadership that the target is to win.
     next: Leadership,
     step: Step,
-    /// What the step wants is asked for again then.
+    /// When the current step's request is resent.
     ask_at: Nanos,
     pub(super) until: Nanos,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Step {
-    /// The votes are being kept; until then by all who follow.
+    /// Voters reserve their votes. Until `all_until`, the leader waits for all that follow it.
     Keeping { all_until: Nanos },
-    /// The core was told: it takes no more commands, and the target catches up.
+    /// The core stops accepting commands, and the target catches up.
     Stopping,
-    /// The target has everything: it is told to stand.
+    /// The target has the whole log and is told to campaign.
     Standing,
 }
 
-/// A vote that is being kept.
+/// A vote reservation that is being written.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Reservation {
     promise: Promise,
-    /// Who asked, and the leadership that goes on.
+    /// The leader that requested it.
     by: Target,
 }
 
 impl HandOver {
-    /// To whom.
     pub(super) fn target(&self, settings: &ElectionSettings) -> NodeId {
         settings.members[self.to].node
     }
@@ -62,7 +65,7 @@ impl HandOver {
         }
     }
 
-    /// The core takes no more commands, and the target has everything.
+    /// Moves to the last step: the core has stopped commands, and the target has the whole log.
     pub(super) fn is_ready(&mut self, now: Nanos) {
         (self.step, self.ask_at) = (Step::Standing, now);
     }
@@ -78,7 +81,7 @@ impl HandOver {
 }
 
 impl Election {
-    /// The leadership in which it has a role. Where votes are kept for a hand-over, it is older than what is promised.
+    /// The leadership in which this node leads or follows. After a reservation it is older than `promised`.
     pub(super) fn role(&self) -> Option<Leadership> {
         match &self.phase {
             Phase::Leading(reign) => Some(reign.leadership()),
@@ -87,19 +90,19 @@ impl Election {
         }
     }
 
-    /// The newest leadership that it has to do with: the one of its role; without a role, what it promised.
+    /// The leadership of this node's role or, without a role, its current term.
     pub(super) fn current(&self) -> Leadership {
         self.role().unwrap_or(self.promised)
     }
 
-    /// A fence, or a write of the node state, is under way: what wants another one comes again.
+    /// Whether a fence or a write of the hard state is in progress. No other may start meanwhile.
     pub(super) fn is_busy(&self) -> bool {
         self.reserving.is_some()
             || self.allowing
             || matches!(self.phase, Phase::Fencing(_) | Phase::Persisting { .. })
     }
 
-    /// The node state says all of it already: the vote was kept for a hand-over.
+    /// Whether the stored hard state already covers `promise`, as it does after a reservation.
     pub(super) fn is_durable(&self, promise: &Promise) -> bool {
         let Promise { leadership, vote, may_ack_memory, admitted, readmitted, .. } = *promise;
         (leadership, vote) == (self.promised, self.vote)
@@ -108,7 +111,7 @@ impl Election {
             && readmitted.is_none()
     }
 
-    /// Takes over the vote that is durable now.
+    /// Adopts the vote that has become durable.
     pub(super) fn takes_vote(&mut self, intent: &Intent, promise: &Promise) {
         let same = promise.leadership == self.promised;
         let decided = match intent {
@@ -116,14 +119,14 @@ impl Election {
             Intent::Stand { .. } => true,
             _ => self.decided && same,
         };
-        // The mutant gives to another what it keeps, and forgets that it did.
+        // The planted bug grants a reserved vote to another node and does not record that.
         let kept = same && !self.decided && self.vote.is_some();
         if !(kept && self.has(Mutant::ReservedVoteTwice)) {
             (self.vote, self.decided) = (promise.vote, decided);
         }
     }
 
-    /// Has the votes of the coming term kept for the member at `to`.
+    /// Starts a transfer to the member at index `to`, by requesting reservations for the next term.
     pub(super) fn begin_to_hand(&mut self, now: Nanos, to: usize) {
         let next = self.next_leadership();
         let timeout = self.settings.leader_timeout_ns;
@@ -136,7 +139,7 @@ impl Election {
         self.go_on_handing(now);
     }
 
-    /// Asks for what is missing; goes a step further when nothing is.
+    /// Resends the current step's request, and moves on when the step is complete.
     pub(super) fn go_on_handing(&mut self, now: Nanos) {
         let Phase::Leading(reign) = &mut self.phase else { return };
         let leadership = reign.leadership();
@@ -166,7 +169,7 @@ impl Election {
         }
     }
 
-    /// Asks the others first: this node's own write holds its thread up.
+    /// Requests the reservations. The peers come first, because this node's own write blocks its thread.
     fn ask_to_keep(&mut self, leadership: Leadership, hand_over: HandOver) {
         let HandOver { next, .. } = hand_over;
         let candidate = hand_over.target(&self.settings);
@@ -181,7 +184,8 @@ impl Election {
         self.reserve(by, next, candidate);
     }
 
-    /// Whether the target, this node and a quorum have kept their votes; `all`: nobody else is waited for any more.
+    /// Whether the target, this node and a quorum have reserved their votes. Unless `enough` is set, every
+    /// voter that follows must have done so too.
     fn votes_are_kept(&self, hand_over: HandOver, enough: bool) -> bool {
         let HandOver { to, next, .. } = hand_over;
         let kept = |index: usize| {
@@ -199,7 +203,7 @@ impl Election {
             && (enough || voters().filter(follows).all(kept))
     }
 
-    /// Makes the vote in `next` for `candidate` durable, while the role goes on.
+    /// Writes a reservation for `candidate` in `next`. The node keeps its role.
     fn reserve(&mut self, by: Target, next: Leadership, candidate: NodeId) {
         if self.is_busy() || next <= self.promised {
             return;
@@ -220,7 +224,7 @@ impl Election {
         self.outputs.push_back(Output::Persist(promise));
     }
 
-    /// The leader that this node follows wants its vote to be kept.
+    /// Handles a reservation request. Only a clean voter accepts one, and only from its leader.
     pub(super) fn on_reserve(&mut self, by: Target, next: Leadership, candidate: NodeId) {
         let follows = matches!(self.phase, Phase::Following { target, .. } if target == by);
         let members = &self.settings.members;
@@ -236,13 +240,13 @@ impl Election {
         self.reserve(by, next, candidate);
     }
 
-    /// A vote is kept, durably.
+    /// The reservation is durable.
     pub(super) fn reserved(&mut self, now: Nanos, reservation: &Reservation) {
         let Reservation { promise, by } = *reservation;
         (self.promised, self.vote, self.decided) = (promise.leadership, promise.vote, false);
         self.may_ack_memory |= promise.may_ack_memory;
         if self.role() != Some(by.leadership) {
-            return; // it was lost meanwhile
+            return; // the role ended meanwhile
         }
         if by.leader == self.settings.node {
             self.go_on_handing(now);
@@ -252,7 +256,7 @@ impl Election {
         }
     }
 
-    /// A follower has kept its vote.
+    /// A follower confirms its reservation.
     pub(super) fn on_reserved(
         &mut self,
         now: Nanos,
@@ -266,7 +270,7 @@ impl Election {
         }
     }
 
-    /// The leader wants this node to lead: it stands at once, in the term for which its vote is kept, if that is the newest.
+    /// The leader asks this node to campaign now. It uses its reserved term, unless it has seen a newer one.
     pub(super) fn on_stand(&mut self, now: Nanos, from: NodeId, leadership: Leadership) {
         let by = Target { leadership, leader: from };
         let follows = matches!(self.phase, Phase::Following { target, .. } if target == by);

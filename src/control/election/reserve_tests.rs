@@ -1,4 +1,4 @@
-//! Hand-overs: what is on the disks before the leader stops, and what a vote that is kept is worth.
+//! Leadership transfers: what is durable before the leader stops, and what a reservation permits.
 
 use super::rig::{Rig, Role, TIMEOUT_NS, leadership, member, recency};
 use crate::control::event::{Event, TransferFailure};
@@ -10,7 +10,7 @@ const TIMEOUT_MS: u64 = TIMEOUT_NS / Nanos::MILLISECOND;
 const TO: NodeId = NodeId(1);
 const RESERVE: Message = Message::Reserve { term: Term(3), candidate: TO };
 
-/// Node 0 leads term 2, and everybody has been heard of.
+/// Node 0 leads term 2 and has heard from every member.
 fn led(nodes: usize) -> Rig {
     let mut rig = Rig::lived(&vec![1; nodes]);
     assert_eq!(rig.settle(), 0);
@@ -18,7 +18,7 @@ fn led(nodes: usize) -> Rig {
     rig
 }
 
-/// Node 0 hands over to node 1, and its core takes no more commands.
+/// Node 0 transfers to node 1, and its core has stopped accepting commands.
 fn stopped(nodes: usize) -> Rig {
     let mut rig = led(nodes);
     rig.nodes[0].machine.transfer(rig.now, TO).expect("begun");
@@ -35,7 +35,7 @@ fn writes(rig: &Rig) -> usize {
     rig.nodes.iter().map(|node| node.writes).sum()
 }
 
-/// Grants to node 1 in this term that a node sent.
+/// How many votes `from` granted to node 1 in `term`.
 fn grants(rig: &Rig, from: u16, term: u32) -> usize {
     let grant = |(to, sent): &&(NodeId, crate::control::message::Envelope)| {
         (*to, sent.from, sent.leadership) == (TO, NodeId(from), leadership(term))
@@ -45,7 +45,7 @@ fn grants(rig: &Rig, from: u16, term: u32) -> usize {
 }
 
 #[test]
-fn no_write_of_a_node_state_stands_between_the_stop_and_the_next_leader() {
+fn transfer_writes_no_hard_state_while_commands_are_stopped() {
     for nodes in [2, 3, 5] {
         let mut rig = led(nodes);
         let before = writes(&rig);
@@ -71,7 +71,7 @@ fn no_write_of_a_node_state_stands_between_the_stop_and_the_next_leader() {
 }
 
 #[test]
-fn a_leader_that_waits_for_a_vote_to_be_kept_leads_on_and_asks_again() {
+fn leader_serves_and_resends_while_a_reservation_is_missing() {
     let mut rig = led(3);
     rig.nodes[1].paused = true;
     rig.nodes[0].machine.transfer(rig.now, TO).expect("begun");
@@ -83,7 +83,7 @@ fn a_leader_that_waits_for_a_vote_to_be_kept_leads_on_and_asks_again() {
 }
 
 #[test]
-fn of_those_that_are_not_needed_nobody_is_waited_for_long() {
+fn transfer_waits_only_briefly_for_voters_beyond_a_quorum() {
     let mut rig = led(3);
     rig.nodes[2].paused = true;
     rig.nodes[0].machine.transfer(rig.now, TO).expect("begun");
@@ -93,7 +93,7 @@ fn of_those_that_are_not_needed_nobody_is_waited_for_long() {
 }
 
 #[test]
-fn a_hand_over_that_fails_leaves_the_leadership_as_it_was_and_a_group_that_works() {
+fn failed_transfer_leaves_a_working_leader() {
     let mut rig = stopped(3);
     rig.kill(1);
     rig.run(2 * TIMEOUT_MS);
@@ -102,12 +102,12 @@ fn a_hand_over_that_fails_leaves_the_leadership_as_it_was_and_a_group_that_works
     rig.run(2000);
     assert_eq!(rig.leaders, [(leadership(2), NodeId(0))], "no term was raised");
     assert_eq!(rig.nodes[2].role, Role::Follows(leadership(2), NodeId(0)));
-    // The kept term is lost to who starts again: the leader stands above it.
+    // A restarted node reports the reserved term, so the leader campaigns above it.
     rig.restart(1);
     rig.run(600);
     assert_eq!(rig.settle(), 0);
     assert_eq!(rig.nodes[1].role, Role::Follows(leadership(4), NodeId(0)));
-    // And the next hand-over is one like any other.
+    // The next transfer works as usual.
     rig.run(600);
     rig.nodes[0].machine.transfer(rig.now, TO).expect("begun");
     rig.obey(0);
@@ -115,9 +115,9 @@ fn a_hand_over_that_fails_leaves_the_leadership_as_it_was_and_a_group_that_works
 }
 
 #[test]
-fn a_leader_that_dies_while_votes_are_kept_is_replaced_as_fast_as_any() {
+fn reservations_do_not_delay_failover() {
     let mut rig = stopped(3);
-    rig.cut = vec![(0, 1), (0, 2)]; // it tells nobody to stand
+    rig.cut = vec![(0, 1), (0, 2)]; // the request to campaign is lost
     rig.run(2);
     rig.kill(0);
     let passed = rig.until(1000, |rig| rig.leader().is_some()).expect("another leads");
@@ -128,7 +128,7 @@ fn a_leader_that_dies_while_votes_are_kept_is_replaced_as_fast_as_any() {
 }
 
 #[test]
-fn a_vote_that_is_kept_is_given_to_nobody_else() {
+fn reserved_vote_is_refused_to_other_candidates() {
     let mut rig = led(3);
     for node in [0, 2] {
         rig.deliver(2, 0, 2, RESERVE);
@@ -151,7 +151,7 @@ fn a_vote_that_is_kept_is_given_to_nobody_else() {
 }
 
 #[test]
-fn a_vote_that_is_kept_is_no_vote_for_a_log_that_is_behind_not_even_by_a_later_life() {
+fn reserved_vote_is_refused_to_an_older_log_even_after_a_restart() {
     let behind =
         Message::VoteRequest { recency: recency(2, 64), instance: 7, transfer: true, asked: 0 };
     let level =
@@ -175,7 +175,7 @@ fn a_vote_that_is_kept_is_no_vote_for_a_log_that_is_behind_not_even_by_a_later_l
 }
 
 #[test]
-fn only_the_leader_that_a_node_follows_has_votes_kept_and_only_by_who_has_forgotten_nothing() {
+fn only_clean_followers_reserve_and_only_for_their_leader() {
     let mut rig = led(3);
     for (from, term) in [(1, 2), (0, 1), (0, 3)] {
         rig.deliver(2, from, term, RESERVE);
@@ -210,7 +210,7 @@ fn a_vote_counts_for_no_log_that_is_shorter_than_the_one_it_was_granted_to() {
 }
 
 #[test]
-fn a_vote_that_is_told_again_says_to_which_log_it_was_granted() {
+fn repeated_vote_names_the_log_it_was_granted_to() {
     let mut rig = led(3);
     rig.deliver(2, 0, 2, RESERVE);
     let ask = |tail, instance| Message::VoteRequest {
@@ -219,7 +219,7 @@ fn a_vote_that_is_told_again_says_to_which_log_it_was_granted() {
         transfer: true,
         asked: 0,
     };
-    // The candidate has lost some of its log between two lives, and stands in the same term.
+    // The candidate restarted with a shorter log, and campaigns in the same term.
     rig.deliver(2, 1, 3, ask(4096, 7));
     rig.deliver(2, 1, 3, ask(64, 8));
     let granted = rig.sent.iter().filter_map(|(_, sent)| match sent.message {

@@ -1,4 +1,4 @@
-//! A group of control machines on one thread: cores that obey, disks that keep, wires that can be cut, a clock moved by hand.
+//! A single-threaded test cluster of election state machines, with fake cores, disks, links and clock.
 
 use super::{Election, ElectionSettings, Glance, Input, Member, Mutants, Output};
 use crate::control::event::Event;
@@ -11,7 +11,7 @@ use crate::types::{
 pub(crate) const TIMEOUT_NS: u64 = 150 * Nanos::MILLISECOND;
 const STEP_NS: u64 = Nanos::MILLISECOND;
 
-/// What the fake core of a node does.
+/// The role of a node's fake core.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum Role {
     #[default]
@@ -24,28 +24,28 @@ pub(crate) struct Node {
     pub(crate) machine: Election,
     pub(crate) settings: ElectionSettings,
     pub(crate) up: bool,
-    /// Its process does not run, though it lives.
+    /// The process is alive but not scheduled.
     pub(crate) paused: bool,
     pub(crate) role: Role,
     pub(crate) recency: Recency,
     pub(crate) told: Vec<ControlToCore>,
     pub(crate) events: Vec<Event>,
     pub(crate) pulls: Vec<NodeId>,
-    /// Writes of its node state.
+    /// The number of hard state writes.
     pub(crate) writes: usize,
     heard: Nanos,
     echoes: Vec<Nanos>,
     since: Nanos,
 }
 
-/// A group.
+/// The test cluster.
 pub(crate) struct Rig {
     pub(crate) nodes: Vec<Node>,
     pub(crate) now: Nanos,
-    /// From, to: nothing gets through.
+    /// Links (from, to) that drop every message.
     pub(crate) cut: Vec<(usize, usize)>,
     flying: Vec<(Nanos, usize, Envelope)>,
-    /// Everything that was ever sent, for those who look.
+    /// Every message sent so far, with its receiver.
     pub(crate) sent: Vec<(NodeId, Envelope)>,
     pub(crate) leaders: Vec<(Leadership, NodeId)>,
 }
@@ -58,7 +58,7 @@ pub(crate) fn recency(term: u32, tail: u64) -> Recency {
     Recency { last: leadership(term), tail: Tail(Position(tail)) }
 }
 
-/// Settings of a node of a new group.
+/// Settings of a stateless node.
 pub(crate) fn settings(node: u16, priorities: &[u8]) -> ElectionSettings {
     let member = |(n, &priority)| Member { node: NodeId(n as u16), voter: true, priority };
     ElectionSettings {
@@ -82,7 +82,7 @@ pub(crate) fn settings(node: u16, priorities: &[u8]) -> ElectionSettings {
     }
 }
 
-/// Settings of a member of a group that has lived, with a log to `tail`.
+/// Settings of a clean voter whose current term is `promised`.
 pub(crate) fn member(node: u16, priorities: &[u8], promised: u32) -> ElectionSettings {
     ElectionSettings {
         promised: leadership(promised),
@@ -100,12 +100,12 @@ impl Rig {
         Self { nodes, now, cut, flying, sent: Vec::new(), leaders: Vec::new() }
     }
 
-    /// A blank group of these priorities.
+    /// A cluster of stateless nodes with these priorities.
     pub(crate) fn blank(priorities: &[u8]) -> Self {
         Self::new((0..priorities.len()).map(|node| settings(node as u16, priorities)))
     }
 
-    /// A group that has been led in term 1, with equal logs, all just started.
+    /// A cluster that has just restarted after term 1, with equal logs.
     pub(crate) fn lived(priorities: &[u8]) -> Self {
         let mut rig = Self::new((0..priorities.len()).map(|n| member(n as u16, priorities, 1)));
         for node in &mut rig.nodes {
@@ -114,12 +114,12 @@ impl Rig {
         rig
     }
 
-    /// Lets time pass, a millisecond at a time.
+    /// Advances time in steps of one millisecond.
     pub(crate) fn run(&mut self, milliseconds: u64) {
         self.until(milliseconds, |_| false);
     }
 
-    /// The same, until something is so; returns after how many milliseconds.
+    /// Advances time until `done` holds. Returns the elapsed milliseconds, or `None` on timeout.
     pub(crate) fn until(
         &mut self,
         milliseconds: u64,
@@ -134,7 +134,7 @@ impl Rig {
         done(self).then_some(milliseconds)
     }
 
-    /// Who leads with a quorum, as its core sees it.
+    /// The running node whose core leads in the newest leadership.
     pub(crate) fn leader(&self) -> Option<usize> {
         let leads = |node: &Node| match node.role {
             Role::Leads(leadership) if node.up && !node.paused => Some(leadership),
@@ -144,7 +144,7 @@ impl Rig {
         best.map(|(_, index)| index)
     }
 
-    /// Everybody who is up follows the leader.
+    /// Whether every running node leads or follows in that leadership.
     pub(crate) fn settled(&self) -> bool {
         let Some(leader) = self.leader() else { return false };
         let Role::Leads(term) = self.nodes[leader].role else { return false };
@@ -160,7 +160,7 @@ impl Rig {
         self.leader().expect("settled")
     }
 
-    /// The process ends; what is on its disk and in its log stays.
+    /// Kills the process. Its hard state and log survive.
     pub(crate) fn kill(&mut self, node: usize) {
         self.nodes[node].up = false;
         self.nodes[node].role = Role::None;
@@ -211,7 +211,7 @@ impl Rig {
         }
     }
 
-    /// What cores do: heartbeats with echoes, and the end of a leadership without them.
+    /// Plays the cores: heartbeats, their echoes, and the loss of a quorum.
     fn beat(&mut self) {
         for leader in 0..self.nodes.len() {
             let Role::Leads(term) = self.nodes[leader].role else { continue };
@@ -243,7 +243,7 @@ impl Rig {
         }
     }
 
-    /// Does what a machine wants.
+    /// Carries out a node's outputs.
     pub(crate) fn obey(&mut self, index: usize) {
         let now = self.now;
         while let Some(output) = self.nodes[index].machine.poll() {
@@ -279,7 +279,7 @@ impl Rig {
         }
     }
 
-    /// Gives a machine a message that nobody of the rig sent.
+    /// Injects a message.
     pub(crate) fn deliver(&mut self, to: usize, from: u16, term: u32, message: Message) {
         let envelope = Envelope { from: NodeId(from), leadership: leadership(term), message };
         self.nodes[to].machine.handle(self.now, Input::Message(envelope));
@@ -306,7 +306,7 @@ impl Node {
         }
     }
 
-    /// What the node state keeps.
+    /// Stores the hard state.
     fn keep(&mut self, promise: Promise) {
         let settings = &mut self.settings;
         assert!(promise.leadership >= settings.promised, "promises never go back");

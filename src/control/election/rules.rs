@@ -9,7 +9,7 @@
 //!
 //! # Invariants
 //!
-//! * A node votes for at most one candidate in a leadership.
+//! * A node votes for at most one candidate in a leadership, unless it loses its disk.
 //! * A node votes only for a log that is at least as up to date as its own.
 //! * A winner has the votes of a majority of clean voters, or of all voters.
 

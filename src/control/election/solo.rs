@@ -1,5 +1,10 @@
-//! Of two voters one may go on without the other, if both have agreed to it beforehand: when it does, and what it is worth to
-//! the other one.
+//! The designated primary: one of two voters may continue alone if a committed member list says so.
+//!
+//! Raft has no such rule. It loses nothing, because every majority of two includes that node.
+//!
+//! # Invariants
+//!
+//! * Only the designated node continues alone, and only while it is clean and has no leader.
 
 use super::{Election, Output, Phase, Reason};
 use crate::control::message::{Message, Standing};
@@ -7,31 +12,31 @@ use crate::frame::members::Pact;
 use crate::link::ControlToCore;
 use crate::types::{Leadership, Nanos, NodeId};
 
-/// Nobody goes on alone before so many leader timeouts without a leader: an election takes fewer.
+/// The shortest wait before continuing alone, in leader timeouts. An election takes less.
 const WAIT_TIMEOUTS_MIN: u64 = 4;
 
-/// What this node knows of the agreement.
+/// The designation, as this node knows it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct Agreement {
     pact: Option<Pact>,
-    /// How long the other one must have been gone, ns.
+    /// How long there must have been no leader, ns.
     wait_ns: u64,
-    /// It is asked for once in a life: the next one decides, by what stands in its log.
+    /// This process has requested the restart. The next process decides from its log.
     asked: bool,
 }
 
 impl Election {
-    /// Two have agreed on this, or on nothing: the list says so. Who may goes on alone when nobody has led for `wait_ns`.
+    /// Sets the designation from the member list. The designated node continues alone after `wait_ns` without a leader.
     pub fn agree(&mut self, pact: Option<Pact>, wait_ns: u64) {
         let least_ns = WAIT_TIMEOUTS_MIN * self.settings.leader_timeout_ns;
         (self.solo.pact, self.solo.wait_ns) = (pact, wait_ns.max(least_ns));
     }
 
-    /// Stops to go on alone, if it is time.
+    /// Requests the restart to continue alone, once all conditions hold.
     pub(super) fn go_on_alone(&mut self, now: Nanos) {
         let Agreement { pact, wait_ns, asked } = self.solo;
         let may = pact.is_some_and(|pact| pact.alone == self.settings.node && !pact.parted);
-        // Who may have forgotten something cannot know that it has all.
+        // A node that is not clean may lack committed entries.
         let able = self.standing == Standing::Clean && self.is_electable() && !self.is_outlived();
         let alone = !self.hears(now) && now.since(self.led_at) >= wait_ns;
         if may && able && alone && !asked && !self.is_busy() {
@@ -41,8 +46,8 @@ impl Election {
         }
     }
 
-    /// The call to follow. Whoever was gone while this node went on alone, as agreed, hears that nothing it had is missing here
-    /// that was committed.
+    /// The leader's announcement for `to`. If this node continued alone without `to`, the message vouches
+    /// that this node has every committed entry.
     pub(super) fn lead_call(
         &self,
         to: NodeId,
@@ -51,13 +56,14 @@ impl Election {
         Message::Lead { founder, covers: self.covers(to) }
     }
 
-    /// Such a one is called until it votes again: it may have followed a call from before the agreement was known as committed.
+    /// Whether this node continued alone without `node`. Announcements to it repeat until it is a voter
+    /// again, because it may have followed one that was sent before the designation was known as committed.
     pub(super) fn covers(&self, node: NodeId) -> bool {
         let own = self.settings.node;
         self.solo.pact.is_some_and(|pact| pact.parted && pact.alone == own && pact.other == node)
     }
 
-    /// The leader of this leadership says so.
+    /// Tells the core that the leader of `by` has every committed entry.
     pub(super) fn covered(&mut self, by: Leadership) {
         self.outputs.push_back(Output::ToCore(ControlToCore::Covered(by)));
     }

@@ -1,4 +1,4 @@
-//! Signs of life: what a node says of itself at intervals, and who has fallen silent.
+//! Periodic announcements, peer liveness, and the reaction to state hash comparisons.
 
 use super::{CALL_NS, Election, Mutant, Output, Phase};
 use crate::control::event::Event;
@@ -6,13 +6,13 @@ use crate::control::hashes::Comparison;
 use crate::control::message::{Announce, Message, Standing};
 use crate::types::{Leadership, Nanos, NodeId, Position, Sequence};
 
-/// Sign of life between members that are settled, ns.
+/// Interval between announcements of a leader or follower, ns.
 const SIGN_OF_LIFE_NS: u64 = 500 * Nanos::MILLISECOND;
-/// Silence after which a member is said to have left, ns.
+/// Silence after which a member is reported as unreachable, ns.
 const LEFT_NS: u64 = 3 * Nanos::SECOND;
 
 impl Election {
-    /// What comes of comparing state hashes.
+    /// Halts the node if its state hash differs from the majority's, or there is no majority.
     pub(super) fn judge(&mut self, comparison: Comparison, sequence: Sequence) {
         let event = match comparison {
             Comparison::Open => return,
@@ -26,7 +26,7 @@ impl Election {
         self.outputs.push_back(Output::Halt);
     }
 
-    /// What is said at intervals, and who has fallen silent.
+    /// Marks silent members as unreachable, and sends the periodic announcement.
     pub(super) fn speak(&mut self, now: Nanos) {
         for index in 0..self.known.len() {
             let known = &mut self.known[index];
@@ -46,13 +46,13 @@ impl Election {
         }
     }
 
-    /// What another node said of itself.
+    /// Records a peer's announcement.
     pub(super) fn on_announce(&mut self, index: usize, leadership: Leadership, announce: Announce) {
         let current = self.current();
         let known = &mut self.known[index];
         known.disk = announce.disk;
         let before = core::mem::replace(&mut known.instance, announce.instance);
-        // It does not follow, or no longer does (an earlier life of its process did): it is called again.
+        // The peer has restarted or is in an older term, so a leader must announce itself again.
         if before != announce.instance || leadership < current {
             known.following = None;
         }

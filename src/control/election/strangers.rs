@@ -1,4 +1,9 @@
-//! Those who are not on the list, or not of this history.
+//! Messages from nodes that are not on the member list, or are in another generation.
+//!
+//! # Invariants
+//!
+//! * A node that belongs to a cluster neither votes nor counts a non-stateless vote across generations.
+//! * A clean voter that enters another generation stops being clean and restarts.
 
 use super::members::Known;
 use super::{Election, Intent, Mutant, Output, Phase, Reason, Target};
@@ -6,12 +11,13 @@ use crate::control::event::{Event, IntruderReason};
 use crate::control::message::{Envelope, Message, Opinion, Standing};
 use crate::types::{Leadership, Nanos, NodeId};
 
-/// Who had no leader for so many leader timeouts gets none in its own generation any more: an election takes fewer.
+/// Leader timeouts without a leader after which a node follows a newer generation. An election takes less.
 const ALONE_TIMEOUTS: u64 = 10;
 
 impl Election {
-    /// A node that is not on this node's list, which may be an older or a newer one than the other's: who would stand, stands or
-    /// leads in this generation is judged as anybody is. But its term alone disturbs nobody: it may have been removed.
+    /// Handles a message from an unlisted node. Either node's list may be out of date, so a candidate or leader
+    /// of this generation is treated as usual (Raft thesis §4.1). Its term alone is ignored, because the node may
+    /// have been removed.
     pub(super) fn on_stranger(&mut self, now: Nanos, envelope: Envelope) {
         let Envelope { from, leadership, message } = envelope;
         let same = leadership.generation == self.promised.generation;
@@ -31,7 +37,7 @@ impl Election {
         }
         match message {
             Message::Lead { .. } => self.called(now, Target { leadership, leader: from }, None),
-            // By its own list it may need this node's vote, and nobody else's would do.
+            // By its own member list, the sender may depend on this node's vote.
             Message::Canvass { round } => {
                 let opinion = self.own_opinion(now, round);
                 self.send(from, self.promised, Message::Opinion(opinion));
@@ -46,9 +52,9 @@ impl Election {
         }
     }
 
-    /// Somebody of another generation speaks. A newer one is opened by a person, for those who have no leader in their own one
-    /// any more: they follow who leads there. Whoever has one, or may get one, stays: the node that went on alone may have been
-    /// cut off from a quorum that was well.
+    /// Handles a message from another generation. This node follows the leader of a newer generation only after
+    /// it has long had no leader of its own. The node that forced that generation may merely have been cut off
+    /// from a healthy quorum.
     pub(super) fn overtaken(&mut self, now: Nanos, envelope: Envelope) {
         let Envelope { from, leadership, message } = envelope;
         let newer = leadership.generation.counter > self.promised.generation.counter;
@@ -63,25 +69,26 @@ impl Election {
         }
     }
 
-    /// Follows the call of a generation that overwrites this node's, even if this one has a leader.
+    /// Follows the leader of a generation that overwrites this node's, even if this node has a leader.
     #[cfg(feature = "io")]
     pub(crate) fn follow_overwrite(&mut self, now: Nanos, call: &Envelope) {
         self.called(now, Target { leadership: call.leadership, leader: call.from }, None);
     }
 
-    /// It came back to find that the group went on in a newer generation: it helps nobody to lead in its own one, or those who
-    /// come back together would be a second group. A leader that its generation still has it follows.
+    /// Whether a newer generation has a leader, and this process has seen none in its own. The node then neither
+    /// campaigns nor votes, or nodes that return together would form a second cluster. It still follows a leader
+    /// of its own generation.
     pub(super) fn is_outlived(&self) -> bool {
         self.led_elsewhere.counter > self.promised.generation.counter && !self.seen_leader
     }
 
-    /// Whether a promise of `leadership` ends its time as a voter: whose votes count in another generation stands in the log of
-    /// that one, which it has yet to take.
+    /// Whether entering `leadership` ends this node's clean status. The voters of another generation are listed
+    /// in that generation's log, which this node does not have yet.
     pub(super) fn leaves(&self, leadership: Leadership) -> bool {
         self.standing == Standing::Clean && leadership.generation != self.promised.generation
     }
 
-    /// It has promised a leadership, durably. Returns whether that is the end of this life, as its time as a voter is over.
+    /// Handles a change of generation once `leadership` is durable. Returns whether the node must restart.
     pub(super) fn leave(&mut self, leadership: Leadership) -> bool {
         let (from, to) = (self.promised.generation, leadership.generation);
         if from != to && self.standing != Standing::Stateless {
@@ -97,7 +104,7 @@ impl Election {
         ends
     }
 
-    /// What is known of a node is void: it is not one of this group as it is now.
+    /// Discards the state recorded for a rejected peer, except its bootstrap incarnation.
     pub(super) fn forget(&mut self, node: NodeId) {
         if let Some(index) = self.settings.index_of(node) {
             let founder = self.known[index].founder;
@@ -105,18 +112,18 @@ impl Election {
         }
     }
 
-    /// Why a message is not for this group's history.
+    /// The reason to reject a message from another generation, if there is one.
     pub(super) fn misfit(
         &self,
         leadership: Leadership,
         message: Message,
     ) -> Option<IntruderReason> {
-        // What two generations say is never mixed. A node without state has none yet.
+        // Generations never mix. A stateless node has none yet.
         let stateless = match message {
             Message::Announce(announce) => announce.standing == Standing::Stateless,
             Message::Opinion(opinion) => opinion.standing == Standing::Stateless,
             Message::Vote { standing, .. } => standing == Standing::Stateless,
-            Message::Canvass { .. } => true, // it binds nobody
+            Message::Canvass { .. } => true, // a pre-vote binds no one
             _ => false,
         };
         let (theirs, ours) = (leadership.generation, self.promised.generation);

@@ -1,26 +1,27 @@
-//! `takeover = automatic`: a leader gives way to a node of higher priority that follows it, by a planned hand-over.
-//! A leader whose priority has become 0 always does, to any follower that may lead.
+//! Priority failback. With `takeover = automatic`, a leader transfers leadership to a follower of higher
+//! priority. A leader whose priority has become 0 always transfers, to any electable follower.
 //!
-//! It never goes back and forth: the lead goes to a higher priority only, never to a worse disk, and each time the wait before
-//! the next one is doubled, so that a node that fails as a leader again and again is asked ever more rarely.
+//! Leadership cannot oscillate: it moves only to a higher priority and, unless the leader's priority is
+//! 0, never to a worse disk. The wait doubles with each attempt, so a node that keeps failing as leader
+//! is chosen ever less often.
 
 use core::cmp::Reverse;
 
 use super::{Election, Phase};
 use crate::types::Nanos;
 
-/// So long a better node must have followed before the lead is handed to it the first time, and at most, ns.
+/// How long the preferred node must have followed before the first transfer, and the longest such wait, ns.
 const WAIT_MIN_NS: u64 = Nanos::SECOND;
 const WAIT_MAX_NS: u64 = 256 * Nanos::SECOND;
 
-/// When this node gives way.
+/// The back-off state of priority failback.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub(super) struct GivingWay {
-    /// Since then a better node has followed.
+    /// Since when a preferred node has followed.
     since: Option<Nanos>,
     /// Doublings of the wait so far.
     attempts: u32,
-    /// When the last one began.
+    /// When the last attempt began.
     last: Nanos,
 }
 
@@ -35,7 +36,7 @@ impl GivingWay {
 }
 
 impl Election {
-    /// Who should lead instead of this node: the highest priority above its own, on a disk that is not worse.
+    /// The follower with the highest priority above this node's, among those whose disk is no worse.
     fn superior(&self) -> Option<usize> {
         let own = self.settings.members[self.own].priority;
         if !self.settings.takeover && own > 0 {
@@ -48,7 +49,7 @@ impl Election {
         best.map(|(index, _)| index)
     }
 
-    /// Looks for a better node, and hands over to one that has followed for long enough.
+    /// Transfers leadership to a preferred node once it has followed for long enough.
     pub(super) fn give_way(&mut self, now: Nanos) {
         let Some(to) = self.superior() else {
             self.giving_way.since = None;
@@ -66,7 +67,7 @@ impl Election {
         let attempts = if calm { 1 } else { self.giving_way.attempts + 1 };
         self.giving_way = GivingWay { since: None, attempts, last: now };
         let node = self.settings.members[to].node;
-        // How it ends is told by an event; if it came to nothing it is tried again, later.
+        // An event reports the result. A failed transfer is retried later.
         let _ = self.transfer(now, node);
     }
 }
@@ -77,7 +78,7 @@ mod tests {
     use super::super::rig::{Rig, member, recency};
     use crate::control::disk::DiskState;
 
-    /// A group that has lived, whose last node has the highest priority.
+    /// A bootstrapped cluster whose last node has the highest priority.
     fn group(takeover: bool) -> Rig {
         let settings = |n| ElectionSettings { takeover, ..member(n, &[1, 1, 2], 1) };
         let mut rig = Rig::new((0..3).map(settings));
@@ -85,7 +86,7 @@ mod tests {
         rig
     }
 
-    /// The best node fails and comes back; returns after how many milliseconds it leads again.
+    /// Kills and restarts the preferred node. Returns the milliseconds until it leads again.
     fn fail_and_return(rig: &mut Rig) -> Option<u64> {
         rig.kill(2);
         assert_eq!(rig.settle(), 0);
@@ -95,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_better_node_takes_over_when_it_has_followed_and_ever_more_rarely_if_it_fails() {
+    fn failback_waits_longer_after_each_failure() {
         let mut rig = group(true);
         assert_eq!(rig.settle(), 2);
         let waits: Vec<_> = (0..4).map(|_| fail_and_return(&mut rig).expect("it does")).collect();
@@ -107,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn without_the_order_the_lead_stays_where_it_is() {
+    fn no_failback_without_the_setting() {
         let mut rig = group(false);
         assert_eq!(rig.settle(), 2);
         assert_eq!(fail_and_return(&mut rig), None);
@@ -124,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn it_never_goes_to_a_worse_disk() {
+    fn no_failback_to_a_worse_disk() {
         let mut rig = group(true);
         rig.settle();
         rig.kill(2);

@@ -1,4 +1,4 @@
-//! Groups of control machines: who leads when, and what is never done.
+//! Elections in whole clusters: who becomes leader, and what must never happen.
 
 use super::lead::TransferRefusal;
 use super::rig::{Rig, Role, TIMEOUT_NS, leadership, member, recency, settings};
@@ -11,7 +11,7 @@ use crate::types::{Generation, Incarnation, Leadership, Nanos, NodeId, Position,
 
 const TIMEOUT_MS: u64 = TIMEOUT_NS / Nanos::MILLISECOND;
 
-/// At most one leader per leadership, whatever else happened.
+/// Election safety: at most one leader per leadership.
 fn assert_one_leader_per_term(rig: &Rig) {
     let mut leaders = rig.leaders.clone();
     leaders.sort_unstable();
@@ -44,7 +44,7 @@ fn a_blank_group_is_founded_by_all_and_led_by_the_first() {
 
 #[test]
 fn a_group_whose_nodes_have_logs_and_no_state_opens_a_generation_above_the_logs() {
-    // Whatever is drawn: the logs are of generation 1.5.
+    // The logs are of generation 1.5. The new one must be higher, whatever its random part.
     for (random, restored) in [(0, vec![0, 1, 2]), (77, vec![0, 1, 2]), (0, vec![1]), (77, vec![1])]
     {
         let drawn = |n| ElectionSettings { generation_random: random, ..settings(n, &[1; 3]) };
@@ -97,7 +97,7 @@ fn a_dead_leader_is_replaced_within_two_and_a_half_timeouts_without_its_answer()
         rig.settle();
         rig.run(500);
         if nodes == 2 {
-            continue; // nobody can replace one of two
+            continue; // one of two voters is no majority
         }
         for round in 0..20 {
             let leader = rig.leader().expect("somebody leads");
@@ -135,7 +135,7 @@ fn an_election_that_fails_is_tried_again() {
     let mut rig = Rig::lived(&[1, 1, 1]);
     rig.settle();
     rig.kill(0);
-    // No vote and no request gets through, in the middle of the election.
+    // Drop all votes and requests in the middle of the election.
     rig.until(2000, |rig| {
         rig.sent.iter().any(|(_, e)| matches!(e.message, Message::VoteRequest { .. }))
             && rig.leaders.len() == 1
@@ -149,11 +149,11 @@ fn an_election_that_fails_is_tried_again() {
 }
 
 #[test]
-fn votes_of_another_term_or_another_life_never_count() {
+fn votes_for_another_term_or_instance_never_count() {
     let mut rig = Rig::lived(&[1, 1, 1]);
     rig.cut = vec![(1, 0), (2, 0)];
     let own = &mut rig.nodes[0];
-    // Told to stand by a leader it follows.
+    // The node's leader tells it to campaign.
     let lead = Message::Lead { founder: None, covers: false };
     own.machine.handle(rig.now, Input::Tick);
     rig.deliver(0, 1, 1, lead);
@@ -175,7 +175,7 @@ fn votes_of_another_term_or_another_life_never_count() {
     rig.deliver(0, 2, 2, vote(instance, true));
     assert_eq!(rig.leaders, [(leadership(2), NodeId(0))]);
 
-    // Whoever was still writing its vote down when it was called is called again as soon as it can follow.
+    // A voter that missed the announcement while it wrote its vote gets another one at once.
     rig.sent.clear();
     rig.deliver(0, 1, 1, vote(instance, true));
     assert!(rig.sent.is_empty(), "a vote of an older term");
@@ -216,7 +216,7 @@ fn a_wiped_voter_and_a_lagging_one_elect_nobody() {
 #[test]
 fn a_founder_that_restarts_before_it_is_called_is_a_founder_still() {
     let mut rig = Rig::blank(&[1, 1]);
-    // Node 1 votes, and its process ends before the call.
+    // Node 1 votes, and dies before the leader's announcement.
     rig.until(2000, |rig| {
         rig.sent.iter().any(|(_, e)| matches!(e.message, Message::Vote { granted: true, .. }))
     });
@@ -237,7 +237,7 @@ fn a_founding_whose_winner_ends_before_it_calls_is_completed_when_it_returns() {
     let (clean, none) = (Standing::Clean, Standing::Stateless);
     assert_eq!(standings(&rig), [clean, none, none]);
     assert_eq!(rig.leaders.len(), 1);
-    // One of them is wiped meanwhile: it is no founder, whatever it is told.
+    // One node is wiped meanwhile. No message may make it a founder.
     rig.nodes[2].settings = ElectionSettings { seed: 9, ..settings(2, &[1, 1, 1]) };
     rig.kill(2);
     rig.restart(2);
@@ -247,7 +247,7 @@ fn a_founding_whose_winner_ends_before_it_calls_is_completed_when_it_returns() {
     assert_one_leader_per_term(&rig);
 }
 
-/// The disks are slow: who voted has moved on to a newer term by the time its candidate has won.
+/// With slow disks, a voter has moved to a newer term by the time its candidate wins.
 #[test]
 fn a_founding_whose_voters_moved_on_before_they_were_called_is_completed() {
     let mut rig = Rig::blank(&[1, 1, 1]);
@@ -263,7 +263,7 @@ fn a_founding_whose_voters_moved_on_before_they_were_called_is_completed() {
     let both = |rig: &Rig| granted(rig, 1, 1).is_some() && granted(rig, 2, 1).is_some();
     assert!(rig.until(100, both).is_some());
     rig.run(3);
-    // Node 1, which knows nothing of a winner, stands in the next term, and node 2 votes for it.
+    // Node 1 knows of no winner and campaigns in the next term. Node 2 votes for it.
     rig.cut = vec![(0, 1), (0, 2), (1, 0), (2, 0)];
     let lives: Vec<_> = rig.nodes.iter().map(|node| node.settings.instance).collect();
     rig.nodes[1].machine.stand_at_once(&lives);
@@ -310,7 +310,7 @@ fn after_a_power_loss_of_all_the_group_comes_back_when_every_voter_answers_not_b
 }
 
 #[test]
-fn readmission_meant_for_another_life_or_by_an_older_leader_is_void() {
+fn readmission_for_another_incarnation_or_from_an_old_leader_is_ignored() {
     let mut rig = Rig::lived(&[1, 1, 1]);
     rig.nodes[2].settings.standing = Standing::Provisional;
     rig.restart(2);
@@ -340,7 +340,7 @@ fn a_leader_that_can_send_but_not_hear_is_replaced() {
 fn a_follower_that_cannot_hear_disturbs_nobody() {
     let mut rig = Rig::lived(&[1, 1, 1]);
     assert_eq!(rig.settle(), 0);
-    // It can send; or only the leader is out of its sight.
+    // The follower can only send, or it is cut off from the leader alone.
     for cut in [vec![(0, 2), (1, 2)], vec![(0, 2)], vec![(0, 2), (2, 0)]] {
         rig.cut = cut;
         rig.run(3000);
@@ -365,7 +365,7 @@ fn a_leader_that_slept_follows_when_it_wakes() {
 }
 
 #[test]
-fn a_leader_stands_again_above_a_term_that_somebody_promised() {
+fn leader_campaigns_above_a_newer_term_of_a_peer() {
     let mut rig = Rig::lived(&[1, 1, 1]);
     assert_eq!(rig.settle(), 0);
     rig.kill(2);
@@ -424,13 +424,13 @@ fn a_follower_that_was_restarted_is_called_again_in_the_same_term() {
 }
 
 #[test]
-fn what_an_earlier_life_said_late_does_not_keep_a_node_that_never_stands_from_being_called() {
+fn late_message_of_an_old_instance_does_not_stop_leader_announcements() {
     let mut rig = Rig::lived(&[1, 1, 0]);
     assert_eq!(rig.settle(), 0);
     let before = rig.nodes[2].settings.instance;
     rig.kill(2);
     rig.restart(2);
-    // Its first words arrive, and the answers to them do not.
+    // Its first messages arrive, but the replies do not.
     rig.cut.push((0, 2));
     rig.run(1000);
     rig.deliver(0, 2, 2, Message::Following { instance: before });
@@ -464,7 +464,7 @@ fn generations_never_mix() {
     assert_eq!(rig.leaders.len(), 1);
 }
 
-/// A wiped node was told once more what its earlier life was told at the founding: it took all others for blank, and stood.
+/// Replayed bootstrap messages must not convince a wiped node that all others are stateless.
 #[test]
 fn opinions_that_an_earlier_life_was_given_answer_no_question_of_this_one() {
     let round = |instance| {
@@ -480,8 +480,8 @@ fn opinions_that_an_earlier_life_was_given_answer_no_question_of_this_one() {
     assert_ne!(round(1 << 40), round(1 << 50));
 }
 
-/// While it had no state it heard of a newer generation than its group's. Later, long since a voter again, it stood in that
-/// one: nobody listened, and what it had promised there kept it out for good.
+/// A stateless node hears of a newer generation than its cluster's. After its readmission it must not campaign
+/// in that generation: the cluster would ignore it, and the stored term would exclude it for good.
 #[test]
 fn what_a_node_without_state_heard_of_another_generation_is_void_when_it_is_a_voter() {
     let priorities = [1, 1, 2];
@@ -549,13 +549,13 @@ fn a_group_is_founded_by_its_voters_alone_and_nobody_waits_for_its_observers() {
     assert_eq!(rig.settle(), 0);
     let start_wait_ns = rig.nodes[0].settings.start_wait_ns;
     assert!(rig.now.since(begin) < start_wait_ns, "all voters are there");
-    // It comes later, is called, and follows; without having been admitted to anything.
+    // The observer starts later and follows, without being admitted.
     rig.restart(3);
     rig.run(2_000);
     assert!(matches!(rig.nodes[3].role, Role::Follows(_, NodeId(0))), "{:?}", rig.nodes[3].role);
     assert_eq!(rig.nodes[3].machine.standing(), Standing::Stateless);
     assert_eq!(rig.leaders.len(), 1);
-    // Alone, and after a restart, it leads nobody.
+    // It does not lead when it is alone, even after a restart.
     (0..3).for_each(|node| rig.kill(node));
     rig.run(20_000);
     rig.kill(3);
@@ -633,7 +633,7 @@ fn a_transfer_to_a_node_that_does_not_stand_ends_and_the_leader_leads_on() {
     assert!(rig.nodes[0].told.contains(&ControlToCore::KeepLead));
     let failed = Event::TransferFailed { to: NodeId(1), why: TransferFailure::TooSlow };
     assert!(rig.nodes[0].events.contains(&failed));
-    rig.run(4000); // it has left
+    rig.run(4000); // the target is now unreachable
     let refused = rig.nodes[0].machine.transfer(rig.now, NodeId(1));
     assert_eq!(refused, Err(TransferRefusal::NotFollowing { node: NodeId(1) }));
 }
@@ -675,7 +675,7 @@ fn a_group_that_starts_waits_for_all_voters_a_while_and_then_needs_only_a_quorum
     rig.run(4900);
     assert!(rig.leaders.is_empty());
     assert!(rig.until(1000, |rig| rig.leader().is_some()).is_some());
-    // One that has seen a leader since its own start tells: nobody waits.
+    // No node waits if a peer reports that it has seen a leader.
     let mut rig = Rig::lived(&[1, 1, 1]);
     rig.settle();
     rig.kill(0);
@@ -690,7 +690,7 @@ fn a_candidate_with_an_older_log_gets_no_vote_and_the_better_one_wins() {
     let mut rig = Rig::lived(&[9, 1, 1]);
     rig.nodes[1].recency = recency(1, 96);
     rig.nodes[2].recency = recency(1, 96);
-    // Its canvass lies to it: it stands all the same.
+    // Make the node campaign despite its older log.
     rig.deliver(0, 1, 1, Message::Lead { founder: None, covers: false });
     rig.deliver(0, 1, 1, Message::Stand);
     rig.settle();
@@ -739,7 +739,7 @@ fn another_member_list_holds_at_once() {
 }
 
 #[test]
-fn many_schedules_of_kills_and_cuts_never_give_two_leaders_of_a_term() {
+fn kills_and_partitions_never_give_two_leaders_in_a_term() {
     let mut random = 1_u64;
     let mut draw = move |below: u64| {
         random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
@@ -776,7 +776,7 @@ fn many_schedules_of_kills_and_cuts_never_give_two_leaders_of_a_term() {
 }
 
 #[test]
-fn a_refused_node_is_forgotten_and_its_data_calls_nobody() {
+fn rejected_peer_is_forgotten_and_its_stream_is_not_followed() {
     let mut rig = Rig::lived(&[1, 1, 1]);
     let leader = rig.settle();
     let node = NodeId(leader as u16);

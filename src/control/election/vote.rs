@@ -1,4 +1,11 @@
-//! Standing, and voting.
+//! Campaigning and voting (Raft §5.2). This file gathers the inputs of the rules in `rules.rs` and
+//! acts on their results.
+//!
+//! # Invariants
+//!
+//! * A granted vote is sent only after the fence and the write of the hard state.
+//! * A candidate counts only votes for its term, process instance and log, and only until its
+//!   candidacy times out.
 
 use super::rules::{Outcome, Request, Screening, Tally};
 use super::{Election, Intent, Mutant, Phase, Reason};
@@ -8,30 +15,30 @@ use crate::types::{Incarnation, Leadership, Nanos, NodeId};
 
 /// Interval between requests for missing votes, at the default leader timeout.
 const ASK_AGAIN_NS: u64 = 10 * Nanos::MILLISECOND;
-/// Retries are spread over this part of the leader timeout, at first.
+/// The first retry is delayed by a random time of up to the leader timeout divided by this.
 pub(super) const STAND_SPREAD_PARTS: u64 = 8;
-/// So many elections in a row may fail for bad luck. Each further one doubles the time of the next, so often at most.
+/// Failed elections before the election timeout starts to double, at most `DOUBLINGS_MAX` times.
 const QUICK_ATTEMPTS: u32 = 3;
 const DOUBLINGS_MAX: u32 = 4;
 
-/// Votes in founding elections that a node remembers besides the last.
+/// How many of its latest bootstrap votes a process remembers.
 const FOUNDING_VOTES_MAX: usize = 8;
 
-/// A vote that was granted.
+/// A granted vote, with the voter's status and incarnation.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Ballot {
     pub(super) standing: Standing,
     pub(super) incarnation: Incarnation,
 }
 
-/// An election in which this node stands.
+/// The state of a candidate.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(super) struct Candidacy {
     leadership: Leadership,
-    /// Its log after its own fence.
+    /// The candidate's last log position after its fence.
     recency: Recency,
     transfer: bool,
-    /// By member.
+    /// Granted votes, by member index.
     ballots: Vec<Option<Ballot>>,
     ask_at: Nanos,
     until: Nanos,
@@ -53,19 +60,19 @@ impl Candidacy {
 }
 
 impl Election {
-    /// What the times of an election are parts of, ns: the leader timeout, and more where elections fail again and again. With
-    /// fixed times, a disk or a way that is slower than they are would leave the group without a leader for ever.
+    /// The base of all election timers, ns: the leader timeout, or more after repeated failures. With fixed
+    /// timers, a disk or network slower than them would prevent every election.
     pub(super) fn election_ns(&self) -> u64 {
         let doublings = self.attempts.saturating_sub(QUICK_ATTEMPTS).min(DOUBLINGS_MAX);
         self.settings.leader_timeout_ns << doublings
     }
 
-    /// Stands in `leadership`: its own core is fenced first.
+    /// Starts to campaign in `leadership`, by fencing the core.
     pub(super) fn stand(&mut self, leadership: Leadership, transfer: bool) {
         self.fence(Intent::Stand { leadership, transfer });
     }
 
-    /// Its own vote is durable: asks the others.
+    /// The vote for itself is durable: becomes a candidate and requests the other votes.
     pub(super) fn stands(
         &mut self,
         now: Nanos,
@@ -86,7 +93,7 @@ impl Election {
         self.campaign(now);
     }
 
-    /// Asks for the votes that are missing; gives up when its time is over.
+    /// Resends requests for missing votes, and ends the candidacy when it times out.
     pub(super) fn campaign(&mut self, now: Nanos) {
         let ask_again_ns = self.wait_ns(ASK_AGAIN_NS);
         let Phase::Standing(candidacy) = &mut self.phase else { return };
@@ -112,7 +119,7 @@ impl Election {
         }
     }
 
-    /// A vote came in, or a refusal.
+    /// Handles the answer to a vote request. `ballot` is `None` for a refusal.
     pub(super) fn on_vote(
         &mut self,
         now: Nanos,
@@ -285,7 +292,7 @@ impl Election {
         self.send(candidate, self.promised, message);
     }
 
-    /// Its decision is durable: it says so, and waits for a winner.
+    /// The decision on a vote is durable: sends it, and waits for a winner.
     pub(super) fn voted(&mut self, now: Nanos, intent: &Intent) {
         let Intent::Vote { candidate, recency, granted, instance, .. } = *intent else {
             return;
@@ -300,7 +307,7 @@ impl Election {
         }
         self.answer(candidate, granted, instance);
         let timeout = self.settings.leader_timeout_ns;
-        // A candidate that it refused is behind: somebody better should stand soon.
+        // A refused candidate has an older log, so a better one should campaign soon.
         let wait = if granted { timeout / 2 } else { 0 };
         let until = now.plus(wait + self.draw(timeout / 4));
         self.transition(Phase::Waiting { until }, Reason::Persisted);
