@@ -82,7 +82,7 @@ impl Cost {
     }
 }
 
-/// How fast a node gets rid of log: every byte is replayed once and purged once.
+/// How fast a node works off its log: every byte is replayed once and purged once.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Speed {
     replay: Cost,

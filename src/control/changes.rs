@@ -1,8 +1,14 @@
-//! Changes of the member list that an operator asks for: weighed with what the core knows, decided by the rules of
-//! [`super::membership`], handed to the core, and followed until they are committed.
+//! Runs membership change requests. Each is checked against the core's progress and the rules of
+//! [`super::membership`], sent to the core, and tracked until it commits.
 //!
-//! One at a time. What will pass by itself (a node that still catches up, a change before that is not committed) is waited
-//! for; what will not is refused at once, by name.
+//! A temporary obstacle, such as a lagging node or an uncommitted earlier change, is waited for. Any other
+//! refuses the request at once.
+//!
+//! # Invariants
+//!
+//! * At most one request is in progress.
+//! * A new list has an electable voter, and a majority of its voters responds.
+//! * A designated primary's permission starts when its entry commits, and ends when a revoking entry is appended.
 
 use core::net::SocketAddr;
 use std::collections::VecDeque;
@@ -15,51 +21,51 @@ use crate::link::{ControlToCore, ListInForce, ListOrder, Weighed};
 use crate::mutants::Mutants;
 use crate::types::{Commit, Nanos, NodeId, Sequence};
 
-/// What is not done yet is tried again after this, ns.
+/// Interval between checks of an open request, ns.
 const AGAIN_NS: u64 = 10 * Nanos::MILLISECOND;
-/// Whether who was gone can vote again is asked so long at a time, ns.
+/// The timeout of a request that the leader starts by itself, ns.
 const REJOIN_NS: u64 = Nanos::SECOND;
 
-/// What an operator may want.
+/// A membership change request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Wish {
-    /// A node joins, as an observer.
+    /// Add a node as an observer.
     Add {
-        /// It, with its name and addresses.
+        /// The new member, with its name and addresses.
         member: ListedMember,
-        /// Its number or name was another one's, and that is known.
+        /// Allow the id or name of a removed node.
         again: bool,
     },
-    /// An observer votes from now on.
+    /// Make an observer a voter.
     Promote {
-        /// Which.
+        /// The observer.
         node: NodeId,
-        /// Its priority then.
+        /// Its priority as a voter.
         priority: u8,
     },
-    /// A voter observes from now on.
+    /// Make a voter an observer.
     Demote(NodeId),
-    /// A node leaves.
+    /// Remove a member.
     Remove(NodeId),
-    /// A node has another priority.
+    /// Change a member's priority.
     Rank {
-        /// Which.
+        /// The member.
         node: NodeId,
-        /// The new one.
+        /// Its new priority.
         priority: u8,
     },
-    /// One of two voters may go on without the other, or may not any more.
+    /// Make one of two voters the designated primary, or revoke that.
     Solo {
-        /// Which.
+        /// The voter.
         node: NodeId,
-        /// When the other one has been gone for so many seconds. None: it may not.
+        /// Seconds without a leader before it continues alone. `None` revokes the designation.
         after_s: Option<u16>,
     },
-    /// A node is found elsewhere.
+    /// Change a member's addresses.
     Move {
-        /// Which.
+        /// The member.
         node: NodeId,
-        /// Where it takes datagrams, where its control thread is, and where others take from its files.
+        /// Its data, control and catch-up addresses.
         to: [SocketAddr; 3],
     },
     /// The leader, which is this node, logs the addresses set by `quorate readdress`.
@@ -93,9 +99,9 @@ pub enum WishRefusal {
         "the change would lose the quorum: {live} of the new voters respond, and {needed} are needed"
     )]
     NoMajority {
-        /// Voters that answer.
+        /// Voters of the new list that respond.
         live: usize,
-        /// Needed.
+        /// A majority of the new list's voters.
         needed: usize,
     },
     /// No voter could lead.
@@ -113,7 +119,7 @@ pub enum WishRefusal {
 }
 
 impl WishRefusal {
-    /// Whether it may pass by itself.
+    /// Whether the refusal is temporary.
     const fn passes(self) -> bool {
         matches!(
             self,
@@ -127,24 +133,24 @@ impl WishRefusal {
     }
 }
 
-/// How a wish fares.
+/// The status of a change request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fate {
-    /// Not decided yet; what it waits for, if that is known.
+    /// In progress, with the obstacle that it waits for, if known.
     Open(Option<WishRefusal>),
-    /// It is done, and committed.
+    /// The change is committed.
     Done,
-    /// It is not done.
+    /// The request was refused or timed out.
     Refused(WishRefusal),
 }
 
-/// What it wants done.
+/// An action that the caller must carry out.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[allow(clippy::large_enum_variant)] // a few in a node's life
+#[allow(clippy::large_enum_variant)] // changes are rare
 pub enum ChangeOutput {
-    /// To the core.
+    /// Send a request to the core.
     ToCore(ControlToCore),
-    /// To the core: this list.
+    /// Ask the core to append this member list.
     List(ListOrder),
 }
 
@@ -153,39 +159,39 @@ struct Asked {
     wish: Wish,
     until: Nanos,
     again_at: Nanos,
-    /// What the list will be.
+    /// The list that the core was asked to append.
     ordered: Option<MemberList>,
-    /// Nobody asked: who was gone gets its vote back.
+    /// The leader started this request itself, to promote a returning node or to log addresses.
     by_itself: bool,
 }
 
-/// The machine.
+/// The state machine for membership changes.
 #[derive(Clone, Debug)]
 pub struct Changes {
     own: NodeId,
-    /// What holds where the log has no list.
+    /// The member list to use while the log has none.
     configured: MemberList,
     now: ListInForce,
-    /// This node may go on alone: that was committed, and nothing since says otherwise.
+    /// This node's designation as primary has committed, and no later list revokes it.
     granted: bool,
     asked: Option<Asked>,
     /// DNS name of the node that the open request adds or moves.
     host: Option<String>,
     /// Addresses that override the logged ones until the log has them too.
     readdressed: Option<MemberList>,
-    /// They may be logged now.
+    /// The overriding addresses may be logged now.
     logs_addresses: bool,
     /// The last marked observer whose promotion was tried, and when to try the next.
     rejoining: (Option<NodeId>, Nanos),
     number: u64,
     fate: Fate,
     outputs: VecDeque<ChangeOutput>,
-    /// Rules taken out, to prove that this is noticed.
+    /// Planted bugs, which test the checkers.
     mutants: Mutants,
 }
 
 impl Changes {
-    /// Of a node that was configured with one list, and has another one in its log, if that has one.
+    /// Starts with the configured member list and the newest one in the log, which may be empty.
     #[must_use]
     pub fn new(own: NodeId, configured: MemberList, now: ListInForce) -> Self {
         Self {
@@ -205,7 +211,7 @@ impl Changes {
         }
     }
 
-    /// Takes rules out.
+    /// Replaces the planted bugs.
     #[cfg(any(test, feature = "sim"))]
     pub fn plant(&mut self, mutants: Mutants) {
         self.mutants = mutants;
@@ -215,7 +221,7 @@ impl Changes {
         Membership::holding(self.now.end, members(self.list()), self.mutants)
     }
 
-    /// The next thing to do, if there is one.
+    /// The next output, if any.
     pub fn poll(&mut self) -> Option<ChangeOutput> {
         self.outputs.pop_front()
     }
@@ -226,50 +232,50 @@ impl Changes {
         self.asked.map_or(Nanos(u64::MAX), |asked| asked.again_at)
     }
 
-    /// The core says that another list holds.
+    /// Adopts the member list that the core reports after an append or a truncation.
     pub fn adopt(&mut self, now: &ListInForce) {
         self.now = *now;
         self.granted &= self.list().lets_go_on(self.own);
     }
 
-    /// This node may go on alone by what its log held when it started.
+    /// Records that the log at start-up designates this node as primary.
     pub fn grant(&mut self) {
         self.granted = true;
     }
 
-    /// This node.
+    /// This node's id.
     #[must_use]
     pub const fn own(&self) -> NodeId {
         self.own
     }
 
-    /// The list that holds.
+    /// The member list in effect.
     #[must_use]
     pub fn list(&self) -> &MemberList {
         if self.now.list.is_empty() { &self.configured } else { &self.now.list }
     }
 
-    /// The entry that has it; 0: none has.
+    /// The entry that holds the list; 0 if the log has none.
     #[must_use]
     pub const fn sequence(&self) -> Sequence {
         self.now.sequence
     }
 
-    /// Whether it is the log's. If not, it is the configuration's.
+    /// Whether the list comes from the log rather than the configuration.
     #[must_use]
     pub fn is_logged(&self) -> bool {
         !self.now.list.is_empty()
     }
 
-    /// What two voters have agreed on. That this node may go on alone counts from when it is committed, and until a list stands
-    /// in the log that does not say so.
+    /// The designation of a primary, if any. This node's own counts from its commit until a list without it
+    /// is appended.
     pub fn pact(&mut self, commit: Commit) -> Option<Pact> {
         self.granted |= self.now.end <= commit.0 && self.list().lets_go_on(self.own);
         self.list().pact().filter(|pact| pact.alone != self.own || self.granted)
     }
 
-    /// How many vote, and how many would by the configuration, where they are no majority of those: as long as the others have
-    /// not their vote back after a person let few go on.
+    /// The current and the configured number of voters, if the current ones are no majority of the configured.
+    /// That is so after a forced recovery, until the other nodes are promoted again.
     #[must_use]
     pub fn few_voters(&self) -> Option<(usize, usize)> {
         let voters = |list| members(list).iter().filter(|member| member.voter).count();
@@ -277,19 +283,19 @@ impl Changes {
         (now <= configured / 2).then_some((now, configured))
     }
 
-    /// Number and fate of the last wish.
+    /// The number and status of the operator's last request.
     #[must_use]
     pub fn fate(&self) -> (u64, Fate) {
         (self.number, self.fate)
     }
 
-    /// As elections know it. A node that is on it no more is an observer to itself.
+    /// The member list for the election. A removed node lists itself as an observer.
     #[must_use]
     pub fn members(&self) -> Vec<Member> {
         self.lists().seen_by(self.own)
     }
 
-    /// Takes a wish, to be fulfilled within `patience_ns`; returns its number.
+    /// Starts a request that times out after `patience_ns`. Returns its number.
     ///
     /// # Errors
     /// [`WishRefusal::Busy`].
@@ -347,7 +353,7 @@ impl Changes {
         self.readdressed.as_ref().map_or(*list, |other| list.with_addresses_of(other))
     }
 
-    /// Time passed; whether this node leads.
+    /// Advances time. `leads` says whether this node is the leader.
     pub fn tick(&mut self, now: Nanos, leads: bool) {
         self.rejoin_two(now, leads);
         let may_readdress = leads && self.asked.is_none() && self.logs_addresses;
@@ -375,7 +381,7 @@ impl Changes {
         }
     }
 
-    /// The core has said what may be known; `live` says who answers.
+    /// Decides the open request from the progress that the core reports. `live` says whether a node responds.
     pub fn weighed(&mut self, known: &Weighed, live: impl Fn(NodeId) -> bool) {
         let Some(asked) = &mut self.asked else { return };
         if asked.wish.node() != known.node {
@@ -406,14 +412,14 @@ impl Changes {
         self.asked = None;
     }
 
-    /// What nobody asked for nobody is told.
+    /// Records the status, unless the leader started the request itself.
     fn tell(&mut self, fate: Fate) {
         if self.asked.is_some_and(|asked| !asked.by_itself) {
             self.fate = fate;
         }
     }
 
-    /// Of two one went on alone, as agreed: the other one votes again as soon as it holds everything.
+    /// After the designated primary has continued alone, promotes the other node as soon as it has caught up.
     fn rejoin_two(&mut self, now: Nanos, leads: bool) {
         let pact = self.list().pact().filter(|pact| pact.parted && pact.alone == self.own && leads);
         let Some(pact) = pact.filter(|_| self.asked.is_none()) else { return };
@@ -465,7 +471,7 @@ impl Changes {
         Ok(list)
     }
 
-    /// As long as one of two may go on alone nothing is decided without it.
+    /// Keeps a designation valid: the primary stays one of exactly two voters, and electable.
     fn keeps_the_pact(&self, wish: &Wish, after: &MemberList) -> Result<(), WishRefusal> {
         let may = |member: &&ListedMember| member.solo() == Solo::May;
         if let Wish::Solo { node, after_s } = wish {
@@ -484,7 +490,7 @@ impl Changes {
         if after.lets_go_on(alone) && leads { Ok(()) } else { Err(WishRefusal::Solo(alone)) }
     }
 
-    /// Numbers, names and addresses belong to one node each.
+    /// Checks that no other node uses the id, name or addresses.
     fn is_free(&self, wish: &Wish) -> Result<(), WishRefusal> {
         let others = || self.list().members().filter(|member| member.node() != wish.node());
         let (data, control, catch_up) = match wish {
@@ -518,7 +524,7 @@ impl Changes {
         others().find(taken).map_or(Ok(()), |other| Err(WishRefusal::AddressTaken(other.node())))
     }
 
-    /// The list of `after`, with those who have left behind them, as many as fit, the last first to stay.
+    /// The list to append: the members `after`, then as many of the most recently removed nodes as fit.
     fn written(&self, wish: &Wish, after: &[Member]) -> MemberList {
         let mut all: Vec<ListedMember> = Vec::new();
         for member in after {
@@ -547,7 +553,7 @@ impl Changes {
         }
         let stays = |left: &&ListedMember| after.iter().all(|member| member.node != left.node());
         let mut left: Vec<_> = self.list().all().filter(stays).copied().collect();
-        // Who leaves now stood among the members: it is the last to have left.
+        // A node that is removed by this change sorts last, as the most recent.
         left.sort_by_key(|left| left.role() != Some(MemberRole::Removed));
         let first = left.len().saturating_sub(LISTED_MAX - NODES_MAX);
         all.extend(left[first..].iter().map(|left| left.with(MemberRole::Removed, 0)));
@@ -564,7 +570,7 @@ impl Changes {
 }
 
 impl Wish {
-    /// Which node it is about.
+    /// The node that the request concerns.
     #[must_use]
     pub const fn node(&self) -> NodeId {
         match self {
@@ -593,7 +599,7 @@ impl Wish {
     }
 }
 
-/// As elections know them.
+/// Converts a logged member list for the election.
 pub(super) fn members(list: &MemberList) -> Vec<Member> {
     let member = |member: &ListedMember| Member {
         node: member.node(),

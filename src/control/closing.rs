@@ -1,80 +1,79 @@
-//! When a node ends because its whole group does: one decision, for the leader that was asked to end the group and for those who
-//! follow it. Without I/O and without a clock.
+//! Decides when a node exits during a stop of the whole cluster, on the leader and on the followers.
 
 use crate::link::CoreToControl;
 use crate::types::{Nanos, Position, Sequence};
 
-/// How long all nodes may take to have everything on their disks, ns.
+/// How long the leader waits for all nodes to sync the log, ns.
 const PATIENCE_NS: u64 = 10 * Nanos::SECOND;
-/// Who has the last entry stays for this part of the leader timeout, at least: its core may follow a leader that its control
-/// does not hear, and still has to tell it. Not for longer, or another one is elected when the leader has ended.
+/// A follower that has the last entry stays for at least the leader timeout divided by this. Its core may still
+/// have to acknowledge to a leader that its control thread does not hear. A longer wait would let an election start.
 const STAYS_PARTS: u64 = 3;
 
-/// The group's last entry.
+/// The entry that stops the cluster.
 #[derive(Clone, Copy, Debug)]
 struct Last {
     end: Position,
     sequence: Sequence,
-    /// This node leads, and knows that all others have it.
+    /// This node leads, and all other nodes have the entry.
     all_have_it: bool,
-    /// Since when it is known here.
+    /// When this node first saw the entry.
     since: Option<Nanos>,
 }
 
-/// What a node knows when it decides.
+/// The node's state at the time of a decision.
 #[derive(Clone, Copy, Debug)]
 pub struct Surroundings {
-    /// Where its log ends.
+    /// The end of its log.
     pub tail: Position,
-    /// It leads.
+    /// The node is the leader.
     pub leads: bool,
-    /// It hears a leader.
+    /// The node has a live leader.
     pub hears: bool,
-    /// After so long without a leader another one is looked for, ns.
+    /// The leader timeout, ns.
     pub leader_timeout_ns: u64,
 }
 
-/// What comes of it.
+/// The result of a cluster stop on this node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ending {
-    /// This node ends: the group's last entry ends here, and has this number.
+    /// Exit. The last entry has this end position and sequence.
     Ends(Position, Sequence),
-    /// Not every node had everything in time: the core goes on to lead.
+    /// The stop timed out or this node lost leadership, so the cluster continues.
     GoesOn,
 }
 
-/// Where the end of the group stands.
+/// The state of a cluster stop.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Closing {
-    /// This leader was asked, and gives up then.
+    /// When the stop that this leader started times out.
     until: Option<Nanos>,
     last: Option<Last>,
 }
 
 impl Closing {
-    /// This leader has told its core to end the group.
+    /// Records that this leader has told its core to stop the cluster.
     pub fn asked(&mut self, now: Nanos) {
         *self = Self { until: Some(now.plus(PATIENCE_NS)), last: None };
     }
 
-    /// Whether this leader waits for the others.
+    /// Whether this leader is waiting for the other nodes.
     #[must_use]
     pub const fn is_under_way(&self) -> bool {
         self.until.is_some()
     }
 
-    /// Takes note of what the core says.
+    /// Records the stop entry if the core reports one.
     pub const fn on_core(&mut self, fact: &CoreToControl) {
         if let CoreToControl::GroupStops { position, sequence, leads } = *fact {
             self.last = Some(Last { end: position, sequence, all_have_it: leads, since: None });
         }
     }
 
-    /// A leader ends when all nodes have everything, and goes on when they do not in time. A follower ends when its leader has:
-    /// before that somebody may still need it.
+    /// A leader exits once all nodes have the log, and continues if they do not in time. A follower exits only
+    /// after its leader, which may need it until then.
     pub fn decide(&mut self, now: Nanos, around: Surroundings) -> Option<Ending> {
         let Surroundings { tail, leads, hears, leader_timeout_ns } = around;
-        self.last = self.last.filter(|last| last.end == tail); // else the group goes on
+        self.last = self.last.filter(|last| last.end == tail); // a later entry cancels the stop
         if let Some(Last { end, sequence, all_have_it, since }) = &mut self.last {
             let stayed = now.since(*since.get_or_insert(now)) >= leader_timeout_ns / STAYS_PARTS;
             if *all_have_it || (stayed && !leads && !hears) {
@@ -129,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn who_leads_no_more_gives_up_what_it_was_asked() {
+    fn former_leader_abandons_the_stop() {
         let mut closing = Closing::default();
         closing.asked(Nanos(5));
         assert_eq!(closing.decide(Nanos(6), at(640, false, true)), Some(Ending::GoesOn));

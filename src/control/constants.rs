@@ -1,7 +1,7 @@
-//! What must be the same on all nodes of a group, and who is refused because it is not.
+//! The settings that all members must share, and the validation of peers against them.
 //!
-//! Every control datagram carries the sender's constants, and the [`Door`] looks at them before any machine that decides
-//! hears the message: a vote, a call or a state hash of a node that would decide differently never counts.
+//! Every control datagram carries the sender's constants. The peer validator ([`Door`]) checks them before
+//! any state machine sees the message, so a differently configured node cannot vote, lead or compare state hashes.
 
 use core::fmt;
 
@@ -13,19 +13,19 @@ use crate::types::NodeId;
 
 macro_rules! constants {
     ($($(#[$doc:meta])* $variant:ident = $key:literal, $form:ident;)*) => {
-        /// One setting of which all nodes have the same value.
+        /// A setting that must have the same value on all nodes.
         #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
         pub enum Constant { $($(#[$doc])* $variant,)* }
 
         impl Constant {
-            /// All of them, in the order in which they travel.
+            /// All constants, in wire order.
             pub const ALL: &'static [Self] = &[$(Self::$variant),*];
-            /// The key of the configuration.
+            /// The configuration key.
             #[must_use]
             pub const fn key(self) -> &'static str {
                 match self { $(Self::$variant => $key,)* }
             }
-            /// What its number stands for.
+            /// How the value is encoded.
             #[must_use]
             pub const fn form(self) -> Form {
                 match self { $(Self::$variant => Form::$form,)* }
@@ -49,9 +49,9 @@ constants! {
     WindowBytes = "group.window_bytes", Number;
     /// Largest command.
     CommandBytes = "group.command_bytes_max", Number;
-    /// What counts for commit on a leader.
+    /// The leader's durability level.
     LeaderRung = "group.durability.leader", Rung;
-    /// What counts for commit on a follower.
+    /// A follower's durability level.
     FollowerRung = "group.durability.follower", Rung;
     /// Entries between two comparisons of state hashes.
     HashInterval = "group.state_hash_interval", Number;
@@ -59,22 +59,22 @@ constants! {
     Sessions = "group.sessions_max", Number;
     /// Commands of a session unanswered at once.
     InFlight = "group.session_in_flight_max", Number;
-    /// Room for kept replies.
+    /// Total size of the cached replies.
     ReplyBytes = "group.reply_bytes_total", Number;
-    /// Room for those of one session.
+    /// Size of one session's cached replies.
     SessionReplyBytes = "group.session_reply_bytes", Number;
-    /// Where the nodes take datagrams, in order.
+    /// The members' data addresses, in list order.
     DataAddresses = "members.*.data", Digest;
-    /// Where their control threads are reached, in order.
+    /// The members' control addresses, in list order.
     ControlAddresses = "members.*.control", Digest;
-    /// Who may lead before whom, in order.
+    /// The members' priorities, in list order.
     Priorities = "members.*.priority", Digest;
-    /// Who neither votes nor counts, in order.
+    /// The members' observer flags, in list order.
     Observers = "members.*.observer", Digest;
 }
 
 impl Constant {
-    /// Whether it is about the member list, which changes while the group runs.
+    /// Whether the constant describes the member list, which can change at run time.
     const fn is_of_members(self) -> bool {
         matches!(
             self,
@@ -83,17 +83,17 @@ impl Constant {
     }
 }
 
-/// In the place of the digest of something of the members: the log says it. No digest is as large.
+/// Replaces a member list digest once the log has a list. No CRC-32C is this large.
 const BY_LOG: u64 = u64::MAX;
 
-/// What the number of a [`Constant`] stands for.
+/// How the value of a [`Constant`] is encoded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Form {
-    /// Itself.
+    /// As a plain number.
     Number,
-    /// A rung of the durability ladder: 0 memory, 1 disk.
+    /// As a durability level: 0 memory, 1 disk.
     Rung,
-    /// A text, by its CRC-32C; of a list, each item followed by a newline.
+    /// As the CRC-32C of a text. In a list, each item is followed by a newline.
     Digest,
 }
 
@@ -104,11 +104,11 @@ pub struct GroupConstants([u64; GroupConstants::COUNT]);
 /// The first constant that differs.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Difference {
-    /// Which.
+    /// The differing constant.
     pub constant: Constant,
-    /// Value of the other node.
+    /// The peer's value.
     pub theirs: u64,
-    /// Value of this one.
+    /// This node's value.
     pub ours: u64,
 }
 
@@ -126,28 +126,28 @@ impl fmt::Display for Difference {
 }
 
 impl GroupConstants {
-    /// How many there are.
+    /// The number of constants.
     pub const COUNT: usize = Constant::ALL.len();
 
-    /// Asks for the value of each.
+    /// Builds the set by calling `value` for each constant.
     #[must_use]
     pub fn from_fn(mut value: impl FnMut(Constant) -> u64) -> Self {
         Self(core::array::from_fn(|place| value(Constant::ALL[place])))
     }
 
-    /// As they travel: one number for each, in the order of [`Constant::ALL`].
+    /// Builds the set from wire values, in the order of [`Constant::ALL`].
     #[must_use]
     pub const fn from_numbers(numbers: [u64; Self::COUNT]) -> Self {
         Self(numbers)
     }
 
-    /// The numbers.
+    /// The wire values.
     #[must_use]
     pub const fn numbers(&self) -> &[u64; Self::COUNT] {
         &self.0
     }
 
-    /// Where `theirs` differ from these.
+    /// The first constant in which `theirs` differs, if any.
     #[must_use]
     pub fn difference(&self, theirs: &Self) -> Option<Difference> {
         let place = (0..Self::COUNT).find(|&place| {
@@ -159,8 +159,7 @@ impl GroupConstants {
         Some(Difference { constant: Constant::ALL[place], theirs, ours })
     }
 
-    /// These of a node whose log has a member list: what its configuration says of the members holds no more, and so is
-    /// compared with nothing.
+    /// Excludes the member list from comparisons. A list in the log supersedes the configured one.
     #[must_use]
     pub fn listed_by_log(mut self) -> Self {
         for constant in Constant::ALL.iter().filter(|constant| constant.is_of_members()) {
@@ -169,30 +168,30 @@ impl GroupConstants {
         self
     }
 
-    /// The number of a text.
+    /// The wire value of a text: its CRC-32C.
     #[must_use]
     pub fn digest(text: &str) -> u64 {
         crc32c(0, text.as_bytes()).into()
     }
 }
 
-/// Lets nodes in whose constants are those of this group, and that speak from where the member list has them.
+/// The peer validator. It accepts peers that have this node's constants and send from their listed address.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Door {
     constants: GroupConstants,
-    /// Why a node was refused last: each reason is told once. The last place is for all that no list of members can hold.
+    /// Each peer's last rejection, so that it is reported once. All out-of-range ids share the last slot.
     told: [Option<IntruderReason>; NODES_MAX + 1],
 }
 
-/// A message that must not be listened to.
+/// The rejection of a message.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Refused {
-    /// To be told, unless it was already.
+    /// The event to report, unless this rejection was reported already.
     pub event: Option<Event>,
 }
 
 impl Door {
-    /// The door of a node with these constants.
+    /// Creates the validator of a node with these constants.
     #[must_use]
     pub const fn new(constants: GroupConstants) -> Self {
         Self { constants, told: [None; NODES_MAX + 1] }
@@ -204,13 +203,13 @@ impl Door {
         &self.constants
     }
 
-    /// Other constants hold from now on.
+    /// Replaces this node's constants.
     pub fn set_constants(&mut self, constants: GroupConstants) {
         self.constants = constants;
     }
 
-    /// Judges a message with the constants that came with it; `listed`: it comes from the address that the member list has
-    /// for the node that it names.
+    /// Validates a message and the constants that came with it. `listed` says whether it came from the address
+    /// that the member list has for its sender.
     ///
     /// # Errors
     /// [`Refused`].
@@ -269,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_a_list_in_its_log_compares_no_list_and_everything_else() {
+    fn logged_member_list_is_excluded_from_the_comparison() {
         let listed = ours().listed_by_log();
         let other_list = GroupConstants::from_fn(|constant| {
             constant as u64 + 100 + u64::from(constant.is_of_members())
@@ -281,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn each_reason_is_told_once_until_the_node_was_let_in() {
+    fn rejection_is_reported_once_until_the_peer_is_accepted() {
         let mut door = Door::new(ours());
         let other = GroupConstants::from_fn(|_| 7);
         let mut told = |node, theirs, listed| match door.admit(&envelope(node), &theirs, listed) {

@@ -1,15 +1,15 @@
-//! The group's controls as people write them: names, values, and what is refused.
+//! The names of the cluster settings, and the parsing and formatting of their values.
 
 use crate::frame::controls::GroupControl;
 use crate::link::{Durability, Rung};
 
-/// Longest time that the first election of a group may be told to wait, ms.
+/// The largest value of `start-wait`, ms.
 const START_WAIT_MS_MAX: u64 = 600_000;
 
-/// `takeover` in words; the place is the value.
+/// The names of the `takeover` values, indexed by value.
 const TAKEOVER: [&str; 2] = ["manual", "automatic"];
 
-/// A control does not take this value, or does not exist.
+/// An unknown setting or an invalid value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ControlError {
     /// No setting has this name.
@@ -21,7 +21,7 @@ pub enum ControlError {
 }
 
 impl GroupControl {
-    /// Its name.
+    /// The setting's name, as in `quorate set`.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -31,7 +31,7 @@ impl GroupControl {
         }
     }
 
-    /// The one of that name.
+    /// Looks up a setting by name.
     ///
     /// # Errors
     /// [`ControlError::Unknown`].
@@ -40,7 +40,7 @@ impl GroupControl {
         found.ok_or(ControlError::Unknown)
     }
 
-    /// What it takes, in words.
+    /// Describes the valid values, for error messages.
     #[must_use]
     pub const fn takes(self) -> &'static str {
         match self {
@@ -50,7 +50,7 @@ impl GroupControl {
         }
     }
 
-    /// Reads a value.
+    /// Parses a value of this setting.
     ///
     /// # Errors
     /// [`ControlError::Value`].
@@ -67,7 +67,7 @@ impl GroupControl {
         value.ok_or(ControlError::Value(self))
     }
 
-    /// Says a value as [`GroupControl::parse`] reads it; one that this program does not know as the number that it is.
+    /// Formats a value so that [`GroupControl::parse`] accepts it. An unknown value is shown as a number.
     #[must_use]
     pub fn text(self, value: u64) -> String {
         match self {
@@ -85,7 +85,7 @@ impl GroupControl {
     }
 }
 
-/// Reads a time such as 5s or 500ms.
+/// Parses a duration such as 5s or 500ms into milliseconds.
 #[must_use]
 pub fn milliseconds(text: &str) -> Option<u64> {
     let digits = text.find(|c: char| !c.is_ascii_digit())?;
@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_read_as_they_are_said() {
+    fn values_round_trip_through_text() {
         for (control, texts) in [
             (GroupControl::Durability, &["memory/memory", "disk/memory", "memory/disk"][..]),
             (GroupControl::Takeover, &["manual", "automatic"]),
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_is_refused_with_what_is_taken() {
+    fn invalid_value_error_lists_the_valid_ones() {
         for (control, texts) in [
             (GroupControl::Durability, &["", "tape", "disk/", "disk/memory/disk"][..]),
             (GroupControl::Takeover, &["", "yes", "Manual"]),

@@ -1,7 +1,7 @@
-//! What a node makes of its disk: whether there is room, and whether it moves.
+//! Monitors a node's disk for free space and stalled writes.
 //!
-//! Whoever watches is told by events, once each; the election is told the [`DiskState`], and does the rest: a leader on a
-//! disk that is worse than another's hands over, and who has such a disk does not stand where a better one can win.
+//! Each change is reported once as an event. The election uses the [`DiskState`]: a leader transfers to a node
+//! with a healthier disk, and such a node campaigns first if it can win.
 
 use core::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::collections::VecDeque;
@@ -10,29 +10,28 @@ use super::event::Event;
 use crate::link::SharedWords;
 use crate::types::{Nanos, Position};
 
-/// Room must have come back by this part more than a threshold before it counts as back: a disk that stands at a threshold
-/// is told of once.
+/// Hysteresis: free space must exceed a threshold by the threshold divided by this to count as recovered.
 const BACK_PARTS: u64 = 8;
 
-/// How a disk is, from best to worst: the lead goes to the better one.
+/// The health of a disk, ordered from best to worst.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub enum DiskState {
-    /// There is room, and it takes what is written.
+    /// The disk has space and completes writes.
     #[default]
     Good,
-    /// There is little room: the node goes on as it is, and had better not lead.
+    /// Space is low. The node works normally, but prefers not to lead.
     Low,
-    /// There is none: no more segments can be made, and the log ends with those that are there.
+    /// No further segment can be allocated.
     Full,
-    /// What was written has not become durable for too long.
+    /// Writes have not become durable for too long.
     Stalled,
 }
 
 impl DiskState {
-    /// All of them, by their numbers on the wire.
+    /// All states, indexed by their wire encoding.
     pub const ALL: [Self; 4] = [Self::Good, Self::Low, Self::Full, Self::Stalled];
 
-    /// In words.
+    /// The state's name in lower case.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -44,37 +43,37 @@ impl DiskState {
     }
 }
 
-/// When a disk is which.
+/// The thresholds of the disk states.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct DiskSettings {
-    /// Less free than this is little room, in bytes.
+    /// The disk is low below this many free bytes.
     pub low_bytes: u64,
-    /// Less free than this is none, in bytes.
+    /// The disk is full below this many free bytes.
     pub full_bytes: u64,
-    /// So long a write or sync may be under way before the disk counts as stalled, ns.
+    /// The disk is stalled after this long without progress on pending writes, ns.
     pub stall_ns: u64,
 }
 
-/// What is known of a disk at one moment.
+/// A sample of the disk's counters.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct DiskFacts {
-    /// Bytes free; none: nobody can tell.
+    /// Free bytes, if the storage reports them.
     pub free_bytes: Option<u64>,
-    /// No segment can be made, for want of room on the disk or in memory.
+    /// Segment allocation fails for lack of disk space or memory.
     pub blocked: bool,
     /// End of the log.
     pub verified: Position,
-    /// End of what is durable.
+    /// End of the synced log.
     pub durable: Position,
-    /// Syncs so far: one may make no more durable, and is a sign of life all the same.
+    /// Completed syncs. A sync shows progress even if `durable` does not advance.
     pub syncs: u64,
 }
 
 impl DiskFacts {
-    /// What the threads share now.
+    /// Samples the shared counters.
     #[must_use]
     pub fn of(words: &SharedWords) -> Self {
-        // Durable first: it never seems to be behind for being looked at earlier than the end of the log.
+        // Read `durable` after `verified`, so that the order of the reads cannot make it seem to lag.
         let syncs = words.syncs.load(Relaxed);
         let verified = Position(words.verified.load(Acquire));
         let durable = Position(words.durable.load(Acquire));
@@ -84,13 +83,13 @@ impl DiskFacts {
     }
 }
 
-/// Watches the disk of a node.
+/// The disk monitor of one node.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct DiskWatch {
     settings: DiskSettings,
-    /// Of the room alone.
+    /// The state by free space alone.
     room: DiskState,
-    /// Since when nothing has become durable though something waits for it; and what was the sign of life before.
+    /// Since when pending writes have made no progress. `seen` is the previous `durable` and `syncs`.
     waits_since: Option<Nanos>,
     seen: (Position, u64),
     stalled_since: Option<Nanos>,
@@ -98,7 +97,7 @@ pub struct DiskWatch {
 }
 
 impl DiskWatch {
-    /// A disk of which nothing is known is good.
+    /// Creates a monitor that starts in the good state.
     #[must_use]
     pub fn new(settings: DiskSettings) -> Self {
         Self {
@@ -111,13 +110,13 @@ impl DiskWatch {
         }
     }
 
-    /// Looks at it. Drain [`DiskWatch::poll`] afterwards.
+    /// Handles a sample. Drain [`DiskWatch::poll`] afterwards.
     pub fn look(&mut self, now: Nanos, facts: DiskFacts) {
         self.look_at_room(facts);
         self.look_at_progress(now, facts);
     }
 
-    /// How it is.
+    /// The current state.
     #[must_use]
     pub fn state(&self) -> DiskState {
         if self.stalled_since.is_some() { DiskState::Stalled } else { self.room }
@@ -188,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn room_goes_and_comes_back_and_each_is_told_once() {
+    fn each_change_of_free_space_state_is_reported_once() {
         let mut watch = DiskWatch::new(SETTINGS);
         for (facts, state, told) in [
             (DiskFacts::default(), DiskState::Good, &[][..]),
@@ -208,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_takes_nothing_for_too_long_is_stalled_until_it_moves() {
+    fn disk_without_progress_is_stalled_until_it_resumes() {
         let mut watch = DiskWatch::new(SETTINGS);
         let at = |verified, durable, syncs| DiskFacts {
             verified: Position(verified),
@@ -218,14 +217,14 @@ mod tests {
         };
         for (ms, facts, state, told) in [
             (0, at(0, 0, 0), DiskState::Good, &[][..]),
-            // Nothing waits: it may be as silent as it likes.
+            // A disk without pending writes is not stalled.
             (9_000, at(0, 0, 0), DiskState::Good, &[]),
             (9_100, at(64, 0, 0), DiskState::Good, &[]),
             (9_599, at(96, 0, 0), DiskState::Good, &[]),
             (9_600, at(128, 0, 0), DiskState::Stalled, &[1163]),
             (11_600, at(128, 0, 0), DiskState::Stalled, &[]),
             (11_700, at(192, 32, 1), DiskState::Good, &[1164]),
-            // A slow one that moves is none.
+            // Neither is a slow disk that makes progress.
             (12_100, at(192, 64, 2), DiskState::Good, &[]),
             (12_599, at(192, 64, 2), DiskState::Good, &[]),
             (12_600, at(192, 64, 2), DiskState::Stalled, &[1163]),

@@ -120,7 +120,7 @@ fn rejoining(observer: &ListedMember, priority: u8) -> ListedMember {
     ListedMember { priority, solo: ListedMember::REJOINS, ..*observer }
 }
 
-/// Flags of announcements, opinions and a leader's calls. Older releases ignore them.
+/// Flags of announcements, pre-vote responses and leader announcements. Older releases ignore them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Notice {
     /// The sender never leads, whatever its priority.
@@ -181,7 +181,7 @@ pub(crate) struct Encounter {
     pub(crate) isolated: bool,
     /// The sender's generation.
     pub(crate) theirs: Generation,
-    /// The message is a leader's call.
+    /// The message is a leader's announcement.
     pub(crate) calls: bool,
     /// This node has accepted the sender as its leader.
     pub(crate) from_leader: bool,

@@ -1,15 +1,15 @@
-//! Do all copies agree? Each node tells the others the hash of its state every few hundred entries.
+//! Detects diverged replicas. Nodes exchange state hashes at fixed entry intervals, and compare them here.
 
 use crate::types::{NodeId, Sequence};
 
-/// Checkpoints kept: a node further behind is compared when it gets there, by the others' newer words.
+/// The number of checkpoints kept. A node that lags further is compared at a later checkpoint.
 const CHECKPOINTS_MAX: usize = 64;
 
-/// The hashes heard, by checkpoint.
+/// The received state hashes, by checkpoint.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct StateHashes {
     own: NodeId,
-    /// Whose hashes make a majority.
+    /// The nodes whose hashes count towards a majority.
     voters: Vec<NodeId>,
     checkpoints: Vec<Checkpoint>,
 }
@@ -24,35 +24,35 @@ struct Checkpoint {
 /// What the comparison of one checkpoint says about this node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Comparison {
-    /// Nothing (yet).
+    /// No mismatch, or no result yet.
     Open,
     /// A majority has another hash: this node has diverged.
     Minority {
-        /// Its own.
+        /// This node's hash.
         own: u64,
-        /// The majority's.
+        /// The majority's hash.
         majority: u64,
     },
-    /// All voters have spoken, and no hash has a majority.
+    /// All voters have reported, and no hash has a majority.
     NoMajority,
 }
 
 impl StateHashes {
-    /// Nothing heard yet. An observer's hash is compared with the majority of the `voters`, and makes none.
+    /// Starts with no hashes. An observer is compared with the majority of `voters`, but does not count towards it.
     #[must_use]
     pub fn new(own: NodeId, voters: impl IntoIterator<Item = NodeId>) -> Self {
         let voters = voters.into_iter().collect();
         Self { own, voters, checkpoints: Vec::with_capacity(CHECKPOINTS_MAX) }
     }
 
-    /// Takes a hash, a node's own too. The answer is about this node, once per checkpoint.
+    /// Records a hash, which may be this node's own. Returns a mismatch at most once per checkpoint.
     pub fn hear(&mut self, node: NodeId, sequence: Sequence, hash: u64) -> Comparison {
         let index = match self.checkpoints.binary_search_by_key(&sequence, |c| c.sequence) {
             Ok(index) => index,
             Err(mut index) => {
                 if self.checkpoints.len() == CHECKPOINTS_MAX {
                     if index == 0 {
-                        return Comparison::Open; // older than all that is kept
+                        return Comparison::Open; // older than every kept checkpoint
                     }
                     self.checkpoints.remove(0);
                     index -= 1;
@@ -119,7 +119,7 @@ mod tests {
         assert_eq!(voter.hear(NodeId(1), Sequence(1), 7), Comparison::Open);
         let verdict = observer.hear(NodeId(1), Sequence(1), 7);
         assert_eq!(verdict, Comparison::Minority { own: 8, majority: 7 });
-        // Nor do they keep voters that all disagree from noticing it, or make them notice too soon.
+        // Observers neither hide a disagreement among the voters nor trigger it early.
         let mut voter = of_three(0);
         for (node, hash) in [(0, 1), (3, 9), (4, 9), (1, 2)] {
             assert_eq!(voter.hear(NodeId(node), Sequence(2), hash), Comparison::Open);

@@ -1,26 +1,25 @@
-//! How far each node's log is on its disk, as far as it said so itself: what the others keep for it.
+//! Tracks how far each peer has synced its log, so that retention keeps the entries that it still needs.
 //!
-//! It goes with the signs of life, and decides nothing about elections: whoever sends them fills it in, and whoever gets
-//! them takes note.
+//! The position travels in announcements and plays no part in elections.
 
 use super::message::{Envelope, Message};
 use crate::types::{Durable, NodeId, Position};
 
-/// The other nodes, and where their logs end.
+/// The synced log position of each peer.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Holdings {
     nodes: Vec<(NodeId, Option<Position>)>,
 }
 
 impl Holdings {
-    /// Of the nodes of a group but `own`; nothing is known yet.
+    /// Tracks all `nodes` except `own`. No position is known yet.
     #[must_use]
     pub fn new(own: NodeId, nodes: impl IntoIterator<Item = NodeId>) -> Self {
         let others = nodes.into_iter().filter(|node| *node != own);
         Self { nodes: others.map(|node| (node, None)).collect() }
     }
 
-    /// The group has these nodes from now on; what is known of those who stay is kept.
+    /// Replaces the set of nodes, and keeps the positions of those that remain.
     pub fn set_nodes(&mut self, own: NodeId, nodes: impl IntoIterator<Item = NodeId>) {
         let before = core::mem::replace(self, Self::new(own, nodes));
         for (node, known) in &mut self.nodes {
@@ -28,7 +27,7 @@ impl Holdings {
         }
     }
 
-    /// The message as it is sent by a node whose log is on its disk up to `durable`.
+    /// Adds this node's synced position to an outgoing announcement. Other messages are unchanged.
     #[must_use]
     pub fn fill_in(mut envelope: Envelope, durable: Durable) -> Envelope {
         if let Message::Announce(announce) = &mut envelope.message {
@@ -37,7 +36,7 @@ impl Holdings {
         envelope
     }
 
-    /// Takes note of what a node says of itself. It may be less than before: then it has lost its disk.
+    /// Records the position in a peer's announcement. It can decrease, for example after the loss of a disk.
     pub fn hear(&mut self, envelope: &Envelope) {
         if let Message::Announce(announce) = envelope.message
             && let Some((_, known)) = self.nodes.iter_mut().find(|(node, _)| *node == envelope.from)
@@ -46,7 +45,7 @@ impl Holdings {
         }
     }
 
-    /// Each of them, and the end of its log. None: it has said nothing since this process started.
+    /// Each peer and its position; `None` if it has not reported since this process started.
     pub fn iter(&self) -> impl Iterator<Item = (NodeId, Option<Position>)> + '_ {
         self.nodes.iter().copied()
     }
@@ -60,7 +59,7 @@ mod tests {
     use crate::types::Leadership;
 
     #[test]
-    fn a_sign_of_life_says_what_is_on_the_disk() {
+    fn announcement_carries_the_synced_position() {
         let mut holdings = Holdings::new(NodeId(1), (0..3).map(NodeId));
         let announce = Announce {
             standing: Standing::Clean,

@@ -1,13 +1,22 @@
-//! The catch-up lane: a node takes over another's log by asking for it, piece by piece.
+//! Catch-up (the "lane"): a node copies another node's log over TCP, piece by piece.
 //!
-//! The node that needs the log asks; the other answers, and keeps nothing of the asker in mind: so whatever is lost on the
-//! way is asked for again, and a take-over that was broken off goes on where its log ends. First the cores find out where
-//! the logs part ([`crate::link::MatchQuestion`]); then bytes from there on are asked for, a few pieces ahead, read from
-//! the source's durable files, and handed to the core, which takes what chains.
+//! The receiver drives the transfer and the source keeps no state for it. Lost pieces are requested again, and
+//! an interrupted transfer resumes at the end of the receiver's log. First the two cores find the divergence
+//! point ([`crate::link::MatchQuestion`]). Then the receiver requests the bytes after it, a few pieces ahead. The
+//! source reads them from its synced files, and the receiver's core accepts those that continue its checksum chain.
 //!
-//! It serves the leader sync of elections, which ends where the source's log ended when it was canvassed, and followers that
-//! fell behind what their leader holds in memory. Those take what is committed from any node that has it, from other
-//! followers first, and go back to the leader's stream where that ends; if a source fails they try the next.
+//! A transfer has one of two purposes:
+//!
+//! * A log sync before an election. It ends at the position that the source reported in the pre-vote.
+//! * The catch-up of a follower that needs entries that its leader no longer holds in memory. Unlike in Raft
+//!   (§5.3, §7), any node can be the source. Followers are tried first, and the next source after a failure.
+//!   The node then returns to the leader's stream.
+//!
+//! # Invariants
+//!
+//! * At most one transfer runs at a time. Answers for another transfer number are ignored.
+//! * A catch-up gets only committed entries, unless its source is the leader that it follows.
+//! * A fence cancels a catch-up for an older leadership.
 
 mod ask;
 mod gone;
@@ -30,132 +39,132 @@ use crate::link::{
 };
 use crate::types::{Commit, Leadership, Nanos, NodeId, Position};
 
-/// What brought nothing, or could not be asked, is asked for again after this, ns.
+/// Delay before a request is repeated after an empty answer or a broken connection, ns.
 const ASK_AGAIN_NS: u64 = 10 * Nanos::MILLISECOND;
-/// A piece for which the core had no room is offered again after this, ns.
+/// Delay before a piece for which the core had no room is offered again, ns.
 const ROOM_AGAIN_NS: u64 = Nanos::MILLISECOND;
-/// A leader sync is given up after this in any case, ns: what was taken stays, and another one goes on from there.
+/// The longest log sync, ns. Copied entries stay, and the next attempt continues after them.
 const SYNC_NS: u64 = 5 * Nanos::SECOND;
 
-/// How patient a take-over is.
+/// The timeouts of a transfer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[allow(clippy::struct_field_names)] // units stand last
+#[allow(clippy::struct_field_names)] // the suffix is the unit
 struct Patience {
-    /// What was asked for and did not come is asked for again after this, ns. It may be on its way, slowly.
+    /// An unanswered request is repeated after this, ns. The answer may merely be slow.
     silence_ns: u64,
-    /// Where the logs part is asked of another node after this, ns: whether this one is there at all is not known before.
+    /// The timeout of the divergence search, ns. Until it answers, the source may not be running at all.
     answer_ns: u64,
-    /// A take-over that gets nowhere for so long is given up, ns.
+    /// A transfer without progress for this long fails, ns.
     stall_ns: u64,
 }
 
-/// Nobody leads meanwhile.
+/// Short, because the cluster has no leader meanwhile.
 const SYNC_PATIENCE: Patience = Patience {
     silence_ns: 50 * Nanos::MILLISECOND,
     answer_ns: 300 * Nanos::MILLISECOND,
     stall_ns: 300 * Nanos::MILLISECOND,
 };
-/// The group goes on without this node, and sources send no faster than they are allowed.
+/// Long, because the cluster continues without this node and sources limit their rate.
 const CATCH_UP_PATIENCE: Patience = Patience {
     silence_ns: Nanos::SECOND,
     answer_ns: 500 * Nanos::MILLISECOND,
     stall_ns: 3 * Nanos::SECOND,
 };
 
-/// What happens to it.
+/// An input to the catch-up state machine.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LaneInput {
     /// Time passed.
     Tick,
-    /// Make the log equal to that of `from`, which ends like this.
+    /// Start a log sync: make this node's log equal to that of `from`.
     Pull {
-        /// Whose.
+        /// The source.
         from: NodeId,
-        /// Its end.
+        /// The source's last log position.
         recency: Recency,
     },
-    /// The core reports.
+    /// A notification from the core thread.
     Core(LaneFact),
-    /// The core accepts nothing older than this any more.
+    /// The core was fenced at this leadership.
     Fenced(Leadership),
-    /// Another node asks where the logs part. Bytes are asked of whoever reads the files.
+    /// A peer searches for the divergence point. Requests for bytes go to the file reader instead.
     Asked {
-        /// Which.
+        /// The peer.
         asker: NodeId,
-        /// What.
+        /// Its step of the search.
         question: MatchQuestion,
     },
-    /// Another node answers.
+    /// A peer answers a request.
     Answered {
-        /// Which.
+        /// The peer.
         from: NodeId,
-        /// What.
+        /// Its answer.
         answer: LaneAnswer,
     },
-    /// What was asked of a node and not answered yet is lost: it cannot be reached, or the connection broke.
+    /// The connection to this node failed, so its outstanding requests are lost.
     Broken(NodeId),
-    /// What a piece of a snapshot came to, or what of one is here.
+    /// The result of storing a snapshot piece, or of looking for a partial snapshot.
     Fetched {
-        /// Of the take-over.
+        /// The transfer number.
         number: u64,
-        /// What.
+        /// The result.
         what: Fetched,
     },
-    /// The node does not stop for the snapshot: its own log goes further.
+    /// The snapshot is not installed, because this node's log already goes further.
     NotInstalled,
 }
 
-/// What it wants done.
+/// An action that the caller must carry out.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LaneOutput {
-    /// To the core.
+    /// Send a request to the core.
     ToCore(ControlToCore),
-    /// To the core's mailbox for bytes. Never are more under way than it holds; if there is no room, the core is gone.
+    /// Pass log bytes to the core. Outstanding chunks always fit its mailbox, so a full one means that the core is gone.
     Chunk(LogChunk),
-    /// Ask another node. What is lost is asked again.
+    /// Send a request to a peer. It is repeated if lost.
     Ask(NodeId, LaneRequest),
-    /// Answer another node. What is lost is asked for again.
+    /// Send an answer to a peer. If it is lost, the peer asks again.
     Answer(NodeId, MatchAnswer),
-    /// The leader sync has ended: whether the log now ends where the source's did.
+    /// The log sync has ended. True if the log now ends where the source's did.
     Ended(bool),
-    /// Say what of a snapshot is here: [`LaneInput::Fetched`].
+    /// Report any partial snapshot on disk with [`LaneInput::Fetched`], under this transfer number.
     Resume(u64),
-    /// Keep nothing of a snapshot that came in. What cannot be removed is reported, and thrown away, again.
+    /// Delete the received snapshot. If that fails, it is reported and discarded again later.
     Discard,
-    /// All of the snapshot at this position is here: stop, and start with it. If not: [`LaneInput::NotInstalled`].
+    /// The snapshot at this position is complete: restart from it, or pass in [`LaneInput::NotInstalled`].
     Install(Position),
-    /// Tell the operator.
+    /// Report an event to the operator.
     Event(Event),
 }
 
-/// What a take-over has come to, for people.
+/// The progress of a transfer, for status output.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Progress {
-    /// Whose log.
+    /// The source.
     pub from: NodeId,
-    /// For a leader sync. If not: to follow again.
+    /// True for a log sync, false for a follower's catch-up.
     pub leader_sync: bool,
-    /// End of what was taken.
+    /// The end of the copied log.
     pub position: Position,
-    /// Where it is to end, as far as is known: the source's log may grow.
+    /// The expected end. It can rise as the source's log grows.
     pub goal: Position,
-    /// Position of the snapshot that is taken; the other two are bytes of it then.
+    /// The position of the snapshot being fetched, if any. `position` and `goal` are then offsets in it.
     pub snapshot: Option<Position>,
-    /// Bytes taken in a second, so far.
+    /// The mean rate so far.
     pub bytes_per_second: u64,
 }
 
-/// The lane of a node: at most one log that it takes over, and what others ask of it.
+/// The catch-up state machine of one node. It runs one transfer at a time and relays peers' divergence searches.
 #[derive(Clone, Debug)]
 pub struct Lane {
-    /// Of the last take-over.
+    /// The number of the latest transfer.
     number: u64,
     pull: Option<Pull>,
-    /// What the core said when it fell behind; none: it has not, or it was seen to.
+    /// The core's report that it has fallen behind, until a catch-up resolves it.
     behind: Option<Behind>,
     sources: Sources,
     gone: GoneSources,
-    /// Bytes that the core was given and has not answered for: it must not be the one that frees them.
+    /// Keeps chunks alive until the core has answered, so that the core thread never frees them.
     held: VecDeque<Arc<[u8]>>,
     outputs: VecDeque<LaneOutput>,
 }
@@ -168,31 +177,31 @@ struct Behind {
     retry_at: Nanos,
 }
 
-/// A take-over under way.
+/// A transfer in progress.
 #[derive(Clone, Debug)]
 struct Pull {
     from: NodeId,
     purpose: Purpose,
-    /// What the log that is taken over ends with, and what this node's does; none: it is empty, or the core did not say.
+    /// The leaderships of the source's last entry and of this node's. `own` is `None` if the log is empty or unreported.
     last: Leadership,
     own: Option<Leadership>,
     patience: Patience,
-    /// Where it ends: of a leader sync fixed, else as the source last said.
+    /// The end position: fixed for a log sync, otherwise the latest that the source reported.
     goal: Position,
     step: Step,
-    /// A question is asked (again) then.
+    /// When the divergence question is sent or resent.
     ask_at: Nanos,
-    /// When it last got further.
+    /// When the transfer last made progress.
     moved: Nanos,
     until: Nanos,
     since: Nanos,
-    /// Where bytes were first taken from.
+    /// The position at which copying began.
     began: Option<Position>,
     told: bool,
 }
 
 impl Pull {
-    /// It is given up then, unless it gets further.
+    /// When the transfer fails unless it makes progress.
     fn given_up_at(&self) -> Nanos {
         let patience_ns = match self.step {
             Step::Match(_) => self.patience.answer_ns,
@@ -201,7 +210,7 @@ impl Pull {
         self.moved.plus(patience_ns).min(self.until)
     }
 
-    /// Whether it is still to be found out where two logs of different generations part.
+    /// Whether the divergence search is still running between logs of different generations.
     fn meets_another_generation(&self) -> bool {
         let other = self.own.is_some_and(|own| own.generation != self.last.generation);
         other && matches!(self.step, Step::Match(_))
@@ -210,38 +219,39 @@ impl Pull {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Step {
-    /// The core has the word.
+    /// Waits for this node's core.
     Core,
-    /// The other core is asked where the logs part.
+    /// Asks the source for the divergence point.
     Match(MatchQuestion),
-    /// Bytes are asked for and handed on.
+    /// Requests log bytes and passes them to the core.
     Taking(Taking),
-    /// A snapshot is asked for: the log that would be needed has left.
+    /// Fetches a snapshot, because the needed log is purged.
     Fetching(Fetch),
 }
 
-/// Bytes on their way: taken by the core below `received`, here below `next`, asked for below `asked`.
+/// The transfer window: the core has the bytes below `received`, those below `next` have arrived, and those
+/// below `asked` are requested.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Taking {
     tail: Position,
     received: Position,
-    /// With the core, in order.
+    /// Pieces passed to the core, in order.
     given: VecDeque<Piece>,
-    /// How many of them it has not spoken of yet.
+    /// How many of those the core has not answered.
     unanswered: usize,
-    /// They are offered again then: there was no room.
+    /// When to offer them again, after the core had no room.
     again: Option<Nanos>,
-    /// Here, in order, and not given yet.
+    /// Pieces that have arrived but are not passed to the core yet, in order.
     waiting: VecDeque<Piece>,
     next: Position,
     asked: Position,
-    /// Ends of the ranges that are asked for, in order.
+    /// The ends of the outstanding requests, in order.
     asks: VecDeque<Position>,
-    /// Nothing has come in order since asks were forgotten: what comes behind a gap answers those, and is no news.
+    /// No piece has arrived in order since `forget_asks`. Pieces after a gap answer the old requests and are ignored.
     recovers: bool,
-    /// Nothing is asked for before this: there was nothing, or nobody.
+    /// No request is sent before this time, after an empty answer or a broken connection.
     hold_until: Nanos,
-    /// What is asked for and is not here then is held for lost.
+    /// When the outstanding requests count as lost.
     lost_at: Nanos,
 }
 
@@ -263,7 +273,7 @@ impl Taking {
         }
     }
 
-    /// What is asked for will not come: asked for again from `at` on.
+    /// Treats the outstanding requests as lost, and repeats them from time `at`.
     fn forget_asks(&mut self, at: Nanos) {
         self.asked = self.next;
         self.asks.clear();
@@ -271,12 +281,12 @@ impl Taking {
         self.hold_until = at;
     }
 
-    /// How far may be asked for now.
+    /// The position up to which bytes may be requested now.
     fn limit(&self, goal: Position) -> Position {
         goal.min(self.received.plus(LANE_AHEAD_BYTES))
     }
 
-    /// When something is to be done by itself.
+    /// When the next timer fires.
     fn deadline(&self, goal: Position) -> Nanos {
         let never = Nanos(u64::MAX);
         let again = self.again.unwrap_or(never);
@@ -300,8 +310,8 @@ impl Piece {
 }
 
 impl Lane {
-    /// The lane of node `own` in a group of these nodes. Take-overs are numbered from `first` on: another number in each
-    /// life of the process.
+    /// Creates the state machine of `own` in a cluster of `nodes`. Transfer numbers follow `first`, which must
+    /// differ between process instances.
     #[must_use]
     pub fn new(first: u64, own: NodeId, nodes: impl IntoIterator<Item = NodeId>) -> Self {
         Self {
@@ -315,12 +325,12 @@ impl Lane {
         }
     }
 
-    /// The group has these nodes from now on.
+    /// Replaces the set of nodes, and forgets their failures.
     pub fn set_nodes(&mut self, own: NodeId, nodes: impl IntoIterator<Item = NodeId>) {
         (self.sources, self.gone) = (Sources::new(own, nodes), GoneSources::default());
     }
 
-    /// Takes one input; drain [`Lane::poll`] afterwards.
+    /// Handles one input. Drain [`Lane::poll`] afterwards.
     pub fn handle(&mut self, now: Nanos, input: LaneInput) {
         match input {
             LaneInput::Tick => {}
@@ -339,7 +349,7 @@ impl Lane {
         self.advance(now);
     }
 
-    /// The next thing to do, if there is one.
+    /// The next output, if any.
     pub fn poll(&mut self) -> Option<LaneOutput> {
         self.outputs.pop_front()
     }
@@ -361,7 +371,7 @@ impl Lane {
         given_up.min(next)
     }
 
-    /// What is being taken over, and how far it is.
+    /// The progress of the current transfer, once it copies data.
     #[must_use]
     pub fn progress(&self, now: Nanos) -> Option<Progress> {
         let pull = self.pull.as_ref()?;
@@ -384,7 +394,7 @@ impl Lane {
         })
     }
 
-    /// Whether the node fell behind what its leader holds in memory, and is not back yet.
+    /// Whether this node needs entries that its leader no longer holds in memory.
     #[must_use]
     pub fn is_behind(&self) -> bool {
         self.behind.is_some()
@@ -439,7 +449,7 @@ impl Lane {
             }
             LaneFact::Asks(question) if question.number == self.number => {
                 if let Some(pull) = &mut self.pull {
-                    // It asks for older ones later.
+                    // Only the first question names this log's last leadership. Later ones name older ones.
                     let own = Some(question.leadership).filter(|_| question.end > Position(0));
                     pull.own = pull.own.or(own);
                     (pull.step, pull.ask_at, pull.moved) = (Step::Match(question), now, now);
@@ -450,7 +460,7 @@ impl Lane {
             }
             LaneFact::Refuses { number, why } if number == self.number => {
                 if why == LaneRefusal::Void {
-                    self.behind = None; // the core says so anew if it is not true
+                    self.behind = None; // the core reports again if it is still behind
                 }
                 self.fail(now, CatchUpFailure::Refused);
             }
@@ -471,16 +481,16 @@ impl Lane {
         let retry_at = known.map_or(now, |behind| behind.retry_at);
         self.behind = Some(Behind { leadership, leader, lowest, retry_at });
         if catching_up != Some(Purpose::CatchUp(leadership)) {
-            self.pull = None; // whatever it was, the core is about something else
+            self.pull = None; // the core has abandoned that transfer
         }
     }
 
-    /// What belongs to an older leadership is void.
+    /// Cancels the work of leaderships older than `fence`.
     fn on_fenced(&mut self, fence: Leadership) {
         self.behind = self.behind.filter(|behind| behind.leadership >= fence);
         let old = |pull: &mut Pull| matches!(pull.purpose, Purpose::CatchUp(of) if of < fence);
         self.pull.take_if(old);
-        // A leader sync that the core knows of ends there. A snapshot is taken without it.
+        // The core ends a log sync that it takes part in. It takes no part in a snapshot fetch.
         let snapshot = |pull: &mut Pull| {
             pull.purpose == Purpose::LeaderSync && matches!(pull.step, Step::Fetching(_))
         };
@@ -489,7 +499,7 @@ impl Lane {
         }
     }
 
-    /// The core's log is the other's up to `tail`, and it has the bytes up to `received`.
+    /// The core reports that its log matches the source's up to `tail`, and that it has the bytes up to `received`.
     fn stands(&mut self, now: Nanos, tail: Position, received: Position) {
         let Some(pull) = &mut self.pull else { return };
         if !matches!(pull.step, Step::Taking(_)) {
@@ -512,7 +522,7 @@ impl Lane {
         self.go_on(now);
     }
 
-    /// Ends what is complete, and hands on what comes next.
+    /// Ends a complete transfer, or passes the next pieces to the core.
     fn go_on(&mut self, now: Nanos) {
         let Some(pull) = &mut self.pull else { return };
         let Step::Taking(taking) = &mut pull.step else { return };
@@ -533,14 +543,14 @@ impl Lane {
             self.held.push_back(Arc::clone(&piece.bytes));
             taking.given.push_back(piece);
         }
-        // The core has spoken of all but the last ones.
+        // Release the chunks that the core has answered.
         let kept = taking.given.len().max(taking.unanswered);
         while self.held.len() > kept {
             self.held.pop_front();
         }
     }
 
-    /// The source has no more that it answers for.
+    /// This node has everything that the source can serve.
     fn caught_up(&mut self, now: Nanos) {
         let (Some(pull), Some(behind)) = (&self.pull, self.behind) else { return };
         let Step::Taking(taking) = &pull.step else { return };
@@ -559,12 +569,12 @@ impl Lane {
         let order = ControlToCore::Rejoin { number: self.number };
         self.outputs.push_back(LaneOutput::ToCore(order));
         if bytes == 0 {
-            self.sources.failed(from); // if that was not enough, another one is asked, and the leader in the end
+            self.sources.failed(from); // if still behind, try another source, the leader last
         } else {
             self.sources.served(from);
         }
         self.gone = GoneSources::default();
-        (self.pull, self.behind) = (None, None); // the core says so anew if it is not enough
+        (self.pull, self.behind) = (None, None); // the core reports again if it is still behind
     }
 
     fn on_answer(&mut self, now: Nanos, from: NodeId, answer: LaneAnswer) {
@@ -579,7 +589,7 @@ impl Lane {
             }
             LaneAnswer::Match(MatchAnswer { number, reply, end }) if number == own => {
                 if !matches!(pull.step, Step::Match(_)) {
-                    return; // a late one
+                    return; // a late answer
                 }
                 if reply == MatchReply::BelowOwn && pull.meets_another_generation() {
                     return self.fail(now, CatchUpFailure::OtherGeneration);
@@ -622,7 +632,7 @@ impl Lane {
         }
         let next = from == taking.next;
         if !next || bytes.is_empty() || taking.waiting.len() >= LANE_PIECES_MAX {
-            // Late, or behind a gap, or nothing is there yet: asked for again, in a while.
+            // The piece is late, after a gap, or empty. Request the missing bytes again after a delay.
             if next || (from > taking.next && !taking.recovers) {
                 taking.forget_asks(now.plus(ASK_AGAIN_NS));
             }
@@ -632,7 +642,7 @@ impl Lane {
         (taking.next, taking.recovers) = (piece.end(), false);
         taking.lost_at = now.plus(pull.patience.silence_ns);
         if taking.asks.pop_front().is_some_and(|to| to > taking.next) {
-            taking.forget_asks(now.plus(ASK_AGAIN_NS)); // the rest was not there
+            taking.forget_asks(now.plus(ASK_AGAIN_NS)); // the source sent less than requested
         }
         taking.asked = taking.asked.max(taking.next);
         taking.waiting.push_back(piece);
@@ -655,7 +665,7 @@ impl Lane {
         }
     }
 
-    /// Begins, asks (again), or gives up.
+    /// Starts a catch-up, sends due requests, and fails a transfer that has timed out.
     fn advance(&mut self, now: Nanos) {
         self.catch_up(now);
         let number = self.number;
@@ -707,7 +717,7 @@ impl Lane {
         }
     }
 
-    /// Whoever is behind takes what is missing from somebody.
+    /// Starts a transfer from the next source if this node is behind.
     fn catch_up(&mut self, now: Nanos) {
         let Some(Behind { leadership, leader, retry_at, .. }) = self.behind else { return };
         if self.pull.is_some() || now < retry_at {

@@ -33,7 +33,7 @@ impl LevelSwitch {
         ControlToCore::FoundingLevel(self.founding_level(nodes))
     }
 
-    /// The order to append the switch, if it is due.
+    /// The request for the core to append the switch, if it is due.
     pub(crate) fn poll(
         &mut self,
         now: Nanos,

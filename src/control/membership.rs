@@ -1,59 +1,62 @@
-//! Who is on the list: the rules by which a group changes it while it runs.
+//! The rules for changing the member list: single-server changes (Raft thesis §4.1), without joint consensus.
 //!
-//! The list is an entry of the log. The newest one in a node's own log holds, whether it is committed or not, and a cut
-//! brings the one before back. A leader changes one thing at a time, and only once an entry of its own term is committed: so
-//! a quorum of the list before and one of the list after always share a node. What votes are counted by is the list as it
-//! stands after the fence, like every other fact that a vote is decided on.
+//! The member list is a log entry. Votes are counted by the list as it stands after the fence. The bounded
+//! models in `tests/model` exercise these rules.
 //!
-//! Every schedule of these rules is explored (`tests/model/main.rs`).
+//! # Invariants
+//!
+//! * The newest list in a node's log is in effect, committed or not. A truncation restores the previous one.
+//! * A leader appends a change only after the previous change and an entry of its own term have committed.
+//! * A change adds or removes at most one voter, so majorities of consecutive lists overlap.
+//! * A node is promoted only if it is clean and has acknowledged the committed log.
 
 use super::election::Member;
 use crate::limits::NODES_MAX;
 use crate::mutants::{Mutant, Mutants};
 use crate::types::{Commit, NodeId, Position};
 
-/// What a leader may want of the list.
+/// A single change of the member list.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Change {
-    /// A node that is not on the list gets the log from now on, as an observer.
+    /// Add a node as an observer.
     Add(NodeId),
-    /// An observer votes from now on, and has this priority.
+    /// Make an observer a voter with this priority.
     Promote(NodeId, u8),
-    /// A voter is an observer from now on.
+    /// Make a voter an observer.
     Demote(NodeId),
-    /// A node leaves.
+    /// Remove a member.
     Remove(NodeId),
-    /// A node has this priority from now on.
+    /// Set a member's priority.
     Rank(NodeId, u8),
-    /// A node is found elsewhere from now on.
+    /// Change a member's addresses.
     Move(NodeId),
-    /// One of two voters may go on without the other from now on, or may not.
+    /// Grant or revoke the designation as primary.
     Solo(NodeId),
     /// The list records addresses that the members already use. Roles do not change.
     Readdress,
 }
 
-/// Where the leader stands.
+/// The state of the leader that makes a change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Leader {
-    /// Which node it is.
+    /// The leader's id.
     pub node: NodeId,
-    /// End of the entry that opened its term.
+    /// The end of its term start entry.
     pub term_opened: Position,
-    /// What is committed.
+    /// Its commit position.
     pub commit: Commit,
 }
 
-/// What a leader knows of a node that is to vote.
+/// The progress of a node that is to be promoted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Held {
-    /// It may have forgotten what it promised, or has no state.
+    /// The node is provisional or stateless.
     pub provisional: bool,
-    /// What it promised to keep.
+    /// The position that it has acknowledged.
     pub promised: Position,
 }
 
-/// Why a list is not changed.
+/// Why a change breaks the membership rules.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Refusal {
@@ -63,7 +66,7 @@ pub enum Refusal {
     /// The previous change is not committed.
     #[error("the previous change, at position {at}, is not committed yet")]
     Unsettled {
-        /// Where it ends.
+        /// The end of that change's entry.
         at: Position,
     },
     /// The node is already a member.
@@ -81,11 +84,11 @@ pub enum Refusal {
     /// The node lacks committed entries.
     #[error("node {node} has not caught up: it has acknowledged position {promised} of {commit}")]
     Behind {
-        /// Which node.
+        /// The lagging node.
         node: NodeId,
-        /// What it holds.
+        /// The position that it has acknowledged.
         promised: Position,
-        /// What is committed.
+        /// The leader's commit position.
         commit: Commit,
     },
     /// The leader must transfer leadership first.
@@ -98,48 +101,48 @@ pub enum Refusal {
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 struct Listed {
-    /// End of the entry that says so; 0: it is what the group was founded with.
+    /// The end of the list's entry; 0 for the bootstrap list.
     end: Position,
     members: Vec<Member>,
 }
 
-/// The lists of a node's log that still matter: the newest, and those that a cut could bring back.
+/// The newest member list in a node's log, and the older ones that a truncation could restore.
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub struct Membership {
     /// Oldest first, never empty.
     lists: Vec<Listed>,
     commit: Position,
-    /// Rules taken out, to prove that this is noticed.
+    /// Planted bugs, which test the checkers.
     mutants: Mutants,
 }
 
 impl Membership {
-    /// What a group is founded with.
+    /// Starts with the bootstrap list.
     #[must_use]
     pub fn founded_with(members: Vec<Member>) -> Self {
         let first = Listed { end: Position(0), members };
         Self { lists: vec![first], commit: Position(0), mutants: Mutants::NONE }
     }
 
-    /// What a node knows whose log has this list, in an entry that ends at `end`, as the newest.
+    /// Starts with the newest list in the log, whose entry ends at `end`.
     #[must_use]
     pub fn holding(end: Position, members: Vec<Member>, mutants: Mutants) -> Self {
         Self { lists: vec![Listed { end, members }], commit: Position(0), mutants }
     }
 
-    /// Takes rules out.
+    /// Replaces the planted bugs.
     #[cfg(any(test, feature = "sim"))]
     pub fn plant(&mut self, mutants: Mutants) {
         self.mutants = mutants;
     }
 
-    /// The list that holds: the newest in the log.
+    /// The list in effect: the newest in the log.
     #[must_use]
     pub fn members(&self) -> &[Member] {
         &self.lists.last().expect("never empty").members
     }
 
-    /// The same as node `own` sees it: a node that is on the list no more neither votes nor leads.
+    /// The list in effect, with `own` added as an observer if it has been removed.
     #[must_use]
     pub fn seen_by(&self, own: NodeId) -> Vec<Member> {
         let mut members = self.members().to_vec();
@@ -149,24 +152,24 @@ impl Membership {
         members
     }
 
-    /// How many vote.
+    /// The number of voters.
     #[must_use]
     pub fn voters(&self) -> usize {
         self.members().iter().filter(|member| member.voter).count()
     }
 
-    /// Whether a node votes.
+    /// Whether `node` is a voter.
     #[must_use]
     pub fn is_voter(&self, node: NodeId) -> bool {
         self.members().iter().any(|member| member.node == node && member.voter)
     }
 
-    /// A list joined the log; its entry ends at `end`. It holds at once.
+    /// Records an appended list whose entry ends at `end`. It takes effect at once.
     pub fn appended(&mut self, end: Position, members: Vec<Member>) {
         self.lists.push(Listed { end, members });
     }
 
-    /// The log was cut: what it said above `position` holds no more.
+    /// Drops the lists after `position`, where the log was truncated.
     pub fn cut(&mut self, position: Position) {
         if !self.mutants.has(Mutant::KeepCutList) {
             let keep = self.lists.partition_point(|list| list.end <= position);
@@ -174,17 +177,17 @@ impl Membership {
         }
     }
 
-    /// Nothing below `commit` is ever cut: lists that a newer one there replaced are forgotten.
+    /// Forgets the lists that a committed one has replaced. No truncation can restore them.
     pub fn committed(&mut self, commit: Commit) {
         self.commit = self.commit.max(commit.0);
         let last = self.lists.partition_point(|list| list.end <= self.commit);
         self.lists.drain(..last.saturating_sub(1));
     }
 
-    /// The list that the leader may append for `change`; `held` is what it knows of the node.
+    /// The list that the leader may append for `change`. `held` is the progress of the affected node.
     ///
     /// # Errors
-    /// Why not.
+    /// The rule that the change would break.
     pub fn changed(
         &self,
         leader: Leader,
@@ -237,14 +240,14 @@ impl Membership {
         Ok(members)
     }
 
-    /// One change at a time, and the leader knows of every older one.
+    /// Checks that no earlier change, of this leader or a previous one, can still be pending.
     fn is_settled(&self, leader: Leader) -> Result<(), Refusal> {
         let opened = leader.commit.0 >= leader.term_opened;
         if !opened && !self.mutants.has(Mutant::ChangeBeforeOwnCommit) {
             return Err(Refusal::NotOpened);
         }
         let at = self.lists.last().map_or(Position(0), |list| list.end);
-        // With that rule taken out, only one's own changes are waited for.
+        // Always true, unless `ChangeBeforeOwnCommit` is planted: that bug waits only for this leader's changes.
         let own = opened || at >= leader.term_opened;
         if at > leader.commit.0 && own && !self.mutants.has(Mutant::ManyChanges) {
             return Err(Refusal::Unsettled { at });
@@ -291,7 +294,7 @@ mod tests {
     const PROMOTE: Change = Change::Promote(NodeId(3), 1);
 
     #[test]
-    fn a_list_holds_from_when_it_is_appended_until_it_is_cut() {
+    fn list_is_in_effect_from_append_until_truncation() {
         let mut lists = founded();
         let four = lists.changed(leader(64), PROMOTE, held(64)).unwrap();
         lists.appended(Position(96), four);
@@ -318,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn who_may_have_forgotten_or_lacks_something_does_not_vote() {
+    fn provisional_or_lagging_node_is_not_promoted() {
         let forgot = Held { provisional: true, ..held(64) };
         let refused = founded().changed(leader(64), PROMOTE, forgot);
         assert_eq!(refused, Err(Refusal::Provisional(NodeId(3))));
@@ -327,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_does_not_leave_and_who_left_sees_itself_as_an_observer() {
+    fn leader_cannot_be_removed_and_removed_node_acts_as_an_observer() {
         let refused = founded().changed(leader(64), Change::Remove(NodeId(0)), held(0));
         assert_eq!(refused, Err(Refusal::Leads(NodeId(0))));
         let mut lists = founded();
@@ -338,7 +341,7 @@ mod tests {
         assert!(!lists.members().iter().any(|member| member.node == NodeId(2)));
     }
 
-    /// The fences that a node asks for when node 7, which is not on its list, stands in `of`.
+    /// The fences that a node requests when the unlisted node 7 campaigns in `of`.
     fn judged(of: Leadership, mutants: Mutants) -> Vec<Leadership> {
         let settings = ElectionSettings { mutants, ..member(0, &[1, 1, 1], 1) };
         let mut machine = Election::new(settings);
@@ -360,7 +363,7 @@ mod tests {
     }
 
     #[test]
-    fn who_stands_is_judged_by_the_generation_and_not_by_ones_own_list() {
+    fn unlisted_candidate_is_checked_by_its_generation() {
         assert_eq!(judged(leadership(9), Mutants::NONE), [leadership(9)]);
         let other = Generation { counter: 9, random: 9 };
         let other = Leadership { generation: other, ..leadership(9) };
@@ -370,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_committed_is_not_kept_twice() {
+    fn commit_drops_superseded_lists() {
         let mut lists = founded();
         for n in 1..=20 {
             let change = if n % 2 == 1 { PROMOTE } else { Change::Demote(NodeId(3)) };

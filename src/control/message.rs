@@ -1,4 +1,4 @@
-//! What control threads say to each other: small unicast datagrams, idempotent and re-sent.
+//! Messages between control threads: small unicast datagrams that are idempotent and resent.
 
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -21,104 +21,103 @@ pub const CONTROL_VERSION: u8 = 4;
 /// Level 2 adds the book's LOBSTER command that drops stale orders, and service upgrades.
 /// Level 3 adds output streams and client identities.
 pub(crate) const FEATURE_LEVEL: u64 = 3;
-/// Bytes of every control datagram.
+/// The size of every control datagram.
 pub const CONTROL_BYTES: usize = 64 + 8 * GroupConstants::COUNT;
 
-/// One message.
+/// A control message. "The header" is the leadership in its `Envelope`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Message {
-    /// A node says what it is: a sign of life. The header names the newest leadership that it promised.
+    /// A periodic status report. The header has the leadership of the sender's role, or else its current term.
     Announce(Announce),
-    /// The leader of the leadership in the header wants to be followed.
+    /// The sender leads the leadership in the header, and the receiver should follow it.
     Lead {
-        /// It founded the group with this life of the receiver as one of the founders. None: it did not. A node that was
-        /// wiped since is another incarnation, and no founder.
+        /// The receiver's incarnation in the bootstrap election that the sender won, if any. A node that was
+        /// wiped since has another incarnation and is no founder.
         founder: Option<Incarnation>,
-        /// It went on alone while the receiver was gone, as both had agreed: it has all that was committed.
+        /// The sender continued alone as the designated primary, so it has every committed entry.
         covers: bool,
     },
     /// The sender follows the leadership in the header.
     Following {
-        /// This life of its process: what an earlier one said says nothing about the next.
+        /// The sender's process instance. The message says nothing about a later instance.
         instance: u64,
     },
     /// The sender's state after `sequence` has this hash.
     StateHash {
         /// Last applied entry.
         sequence: Sequence,
-        /// Its hash.
+        /// The hash of the service state.
         hash: u64,
     },
-    /// Would you vote? Asked before anybody raises a term; binds nobody.
+    /// A pre-vote request. It changes no term and binds no one.
     Canvass {
-        /// Which round of the asker.
+        /// The sender's pre-vote round.
         round: u64,
     },
-    /// What the sender would do. The header names the newest leadership that it promised.
+    /// A pre-vote response. The header has the sender's current term.
     Opinion(Opinion),
-    /// Vote for the sender in the leadership of the header.
+    /// Raft's `RequestVote`, for the leadership in the header.
     VoteRequest {
-        /// Its log, as its core reported it after the fence.
+        /// The candidate's last log position after its fence.
         recency: Recency,
-        /// This life of its process.
+        /// The candidate's process instance.
         instance: u64,
-        /// A leader asked for it: the receiver need not have lost its leader.
+        /// The old leader asked for this election, so the receiver may vote although it has a live leader.
         transfer: bool,
-        /// The life of the receiver's process that is asked, as it announced itself; 0: it has not. A node without state
-        /// answers only for itself: an earlier life of it may have founded the group.
+        /// The receiver's last announced process instance; 0 if unknown. A stateless node answers only requests
+        /// for its own instance, because an earlier one may have bootstrapped the cluster.
         asked: u64,
     },
-    /// The answer to a vote request. The header names the newest leadership that the sender promised: when it granted,
-    /// the one it was asked about.
+    /// The answer to a vote request. The header has the sender's current term, which for a granted vote is
+    /// the requested one.
     Vote {
-        /// It voted for the receiver, durably, and after its fence.
+        /// The vote is granted. It was decided after the sender's fence and is durable.
         granted: bool,
-        /// The life of the receiver's process that asked.
+        /// The candidate's process instance, from the request.
         instance: u64,
-        /// What the sender may have forgotten.
+        /// The sender's voter status.
         standing: Standing,
-        /// The sender's life as a voter.
+        /// The sender's incarnation.
         incarnation: Incarnation,
-        /// The log that it was granted to. It is worth nothing to a shorter one: a later life of the receiver may have lost some.
+        /// The log that the vote was granted to. It does not count for an older one: a restarted candidate may have lost entries.
         least: Recency,
     },
-    /// The leader of the header's leadership wants the receiver to lead from now on: it stands at once.
+    /// The leader tells the receiver to campaign at once (Raft's `TimeoutNow`).
     Stand,
-    /// The sender, leader of the leadership in the header, wants to hand the lead to `candidate`: the receiver, who follows it,
-    /// keeps its vote of the coming term for that node, durably, and follows on. Nobody else gets that vote; nor does
-    /// `candidate` yet.
+    /// The leader prepares a transfer to `candidate`. The receiver durably reserves its vote in `term` and
+    /// keeps following. No other node can get that vote, and `candidate` does not have it yet.
     Reserve {
-        /// The coming term, of the same generation.
+        /// The next term, in the same generation.
         term: Term,
-        /// Who is to lead then.
+        /// The target of the transfer.
         candidate: NodeId,
     },
-    /// The sender has done so.
+    /// The sender's reservation is durable.
     Reserved {
-        /// The coming term.
+        /// The reserved term.
         term: Term,
     },
-    /// The sender won the founding election of the leadership in the header, and its process ended before it could call: who
-    /// voted for it there is a founder.
+    /// The sender won the bootstrap election in the header, but may not have announced itself as leader.
+    /// A receiver that voted for it there is a founder.
     Founded,
-    /// The receiver has left the group: its number stands on the list among those who have. It binds nobody.
+    /// The sender's member list has the receiver as removed. This is only advisory.
     Gone {
-        /// The entry that has that list.
+        /// The entry that holds that list.
         list: Sequence,
     },
-    /// A voter that may have forgotten what it promised is one again: it holds `needed` on its disk, and an entry of the
-    /// header's leadership that was appended after it rejoined is committed.
+    /// The leader readmits the receiver as a clean voter. The receiver has synced its log up to `needed`, and
+    /// an entry that this leader appended after the receiver's return has committed.
     Readmit {
-        /// Which life of the receiver.
+        /// The incarnation of the receiver that is readmitted.
         incarnation: Incarnation,
-        /// End of the leader's log when it rejoined.
+        /// The end of the leader's log when the receiver returned.
         needed: Position,
     },
 }
 
 impl Message {
-    /// Whether it is said by who would stand, stands, or leads: judged by its generation, also where no list names the sender
-    /// yet.
+    /// Whether the message comes from a pre-candidate, candidate or leader. Such a message is checked by its
+    /// generation, even if the sender is not on the member list.
     #[must_use]
     pub const fn is_of_candidate(&self) -> bool {
         matches!(
@@ -127,7 +126,7 @@ impl Message {
         )
     }
 
-    /// Whether the header names the newest leadership that the sender promised.
+    /// Whether the header reports the sender's own current term.
     #[must_use]
     pub const fn is_about_promise(&self) -> bool {
         matches!(
@@ -137,15 +136,15 @@ impl Message {
     }
 }
 
-/// What a voter's word is worth.
+/// Voter status: whether a node still has everything that it acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub enum Standing {
-    /// It remembers everything that it promised.
+    /// The node has lost nothing. Its vote counts towards a majority.
     #[default]
     Clean,
-    /// It may have forgotten what it promised from memory.
+    /// The node may have lost entries that it acknowledged from memory. Its vote counts only in a unanimous election.
     Provisional,
-    /// It has no state of an earlier life.
+    /// The node has no earlier state. Its vote counts only at bootstrap.
     Stateless,
 }
 
@@ -166,20 +165,20 @@ impl Standing {
     }
 }
 
-/// What a node answers when it is canvassed.
+/// A pre-vote response.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Opinion {
-    /// The round of the asker.
+    /// The round of the request.
     pub round: u64,
-    /// It leads with a quorum, or heard its leader within the leader timeout.
+    /// The sender leads, or has heard its leader within the leader timeout and has no confirmed crash hint.
     pub hears: bool,
-    /// It has seen a leader since its own start.
+    /// The sender has led or followed since its process started.
     pub seen_leader: bool,
-    /// What it may have forgotten.
+    /// The sender's voter status.
     pub standing: Standing,
-    /// Its log.
+    /// The sender's last log position.
     pub recency: Recency,
-    /// Its disk.
+    /// The state of the sender's disk.
     pub disk: DiskState,
 }
 
@@ -193,16 +192,16 @@ const FLAG_TRANSFER: u16 = 32;
 const DISK_SHIFT: u16 = 6;
 const FLAG_COVERS: u16 = 256;
 
-/// What a node says of itself.
+/// A node's periodic status report.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Announce {
-    /// What it may have forgotten.
+    /// The sender's voter status.
     pub standing: Standing,
-    /// Drawn at its start, never 0: tells one life of its process from the next.
+    /// The sender's process instance: a random number drawn at start, never 0.
     pub instance: u64,
-    /// End of the log on its disk: others keep what it lacks. Whoever sends the message fills it in.
+    /// The end of the sender's synced log. Peers retain the entries after it. The caller that sends the message sets it.
     pub holds: Position,
-    /// Its disk.
+    /// The state of the sender's disk.
     pub disk: DiskState,
 }
 
@@ -219,23 +218,23 @@ pub struct ControlDatagram {
     /// 1 announce, 2 lead, 3 following, 4 state hash, 5 canvass, 6 opinion, 7 vote request, 8 vote, 9 stand, 10 readmit,
     /// 11 founded, 12 reserve, 13 reserved, 14 gone, 15 paused, 16 skipped.
     pub kind: u8,
-    /// Sender.
+    /// The sender's node id.
     pub node: U16,
     /// 1 stateless, 2 provisional, 4 hears a leader, 8 has seen one, 16 granted, 32 transfer; 64 and 128 the disk: 0 good,
-    /// 1 low, 2 full, 3 stalled; 256 lead: the sender went on alone, as agreed, and has all that was committed.
+    /// 1 low, 2 full, 3 stalled; 256 lead: the sender continued alone as the designated primary.
     /// From 512 up: the number of skipped entries that the sender knows.
     pub flags: U16,
-    /// Group.
+    /// The cluster's group id.
     pub group: U64,
-    /// Generation the message is about (announce, canvass, opinion, vote: the newest the sender promised).
+    /// The generation of the envelope's leadership.
     pub generation: U64,
-    /// Term of it.
+    /// The term of the envelope's leadership.
     pub term: U32,
     /// Opinion, vote request: term of the sender's last frame. Vote: of the log that it is for.
     /// Announce: the newest service version that the sender can run.
     pub last_term: U32,
-    /// Announce: end of the log on its disk. State hash: sequence. Opinion, vote request, vote: end of that log. Readmit:
-    /// position. Reserve, reserved: the coming term. Gone: sequence.
+    /// Announce: end of the synced log. State hash: sequence. Opinion, vote request, vote: end of the log. Readmit:
+    /// position. Reserve, reserved: the reserved term. Gone: sequence.
     pub first: U64,
     /// State hash: hash. Opinion, vote request: generation of the last frame. Lead, vote,
     /// readmit: an incarnation, plus one (0: none). Reserve: the candidate. Announce: the sender's wall clock.
@@ -245,36 +244,36 @@ pub struct ControlDatagram {
     /// Canvass, opinion: the round. Vote request: the receiver's instance. Vote: generation of the last frame.
     /// Announce: the sender's highest feature level, and in the upper half the oldest service version that it can run.
     pub round: U64,
-    /// What must be the same on all nodes of the group: see [`GroupConstants`].
+    /// The sender's values of the settings that all members must share: see [`GroupConstants`].
     pub constants: [U64; GroupConstants::COUNT],
 }
 
 const _: () = assert!(size_of::<ControlDatagram>() == CONTROL_BYTES);
 
-/// Who says what about which leadership.
+/// A message with its sender and leadership.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Envelope {
-    /// Sender.
+    /// The sending node.
     pub from: NodeId,
-    /// What the message is about.
+    /// The leadership that the message refers to. Each kind of message says which that is.
     pub leadership: Leadership,
-    /// The message.
+    /// The payload.
     pub message: Message,
 }
 
-/// Why a control datagram is not looked at.
+/// Why a control datagram is rejected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ControlError {
-    /// Of another length, or not ours.
+    /// The magic number, the length or a field is invalid.
     Garbage,
-    /// Another version.
+    /// The datagram has this other protocol version.
     Version(u8),
-    /// Another group.
+    /// The datagram belongs to this other cluster.
     Group(GroupId),
 }
 
 impl Envelope {
-    /// Its wire form, from a node with these constants.
+    /// Encodes the message with the sender's `constants`.
     #[must_use]
     pub fn encode(&self, group: GroupId, constants: &GroupConstants) -> ControlDatagram {
         let mut wire = ControlDatagram {
@@ -356,12 +355,12 @@ impl Envelope {
         wire
     }
 
-    /// The message in a datagram, and the constants of its sender.
+    /// Decodes a datagram into its message and the sender's constants.
     ///
     /// # Errors
-    /// Why it is none for this group.
+    /// The datagram is malformed, or has another protocol version or group id.
     pub fn decode(bytes: &[u8], group: GroupId) -> Result<(Self, GroupConstants), ControlError> {
-        // Another version may have another length: what stays in all of them is looked at first.
+        // Another version may have another length, so check the fields that all versions share first.
         let (magic, rest) = U16::read_from_prefix(bytes).map_err(|_| ControlError::Garbage)?;
         let version = *rest.first().ok_or(ControlError::Garbage)?;
         if magic.get() != CONTROL_MAGIC {
@@ -374,7 +373,7 @@ impl Envelope {
         if wire.group.get() != group.0 {
             return Err(ControlError::Group(GroupId(wire.group.get())));
         }
-        // The last term has none above it, which the next leadership would need.
+        // Reject the highest term, because no election could follow it.
         let last = [&wire.term, &wire.last_term].iter().any(|term| term.get() == u32::MAX);
         let message = wire.message().filter(|_| !last).ok_or(ControlError::Garbage)?;
         let leadership = Leadership {
@@ -386,7 +385,7 @@ impl Envelope {
     }
 }
 
-/// Whether a datagram is of this version and this group: what is not, [`Envelope::decode`] refuses by that name.
+/// Whether a datagram has this protocol version and group id. [`Envelope::decode`] gives the reason if not.
 #[must_use]
 pub fn is_ours(bytes: &[u8], group: GroupId) -> bool {
     ControlDatagram::ref_from_prefix(bytes).is_ok_and(|(wire, _)| {
@@ -451,7 +450,7 @@ impl ControlDatagram {
 }
 
 impl ControlDatagram {
-    /// A kind that says one number.
+    /// Encodes a kind of message whose only field is `first`. Returns `kind`.
     fn of_kind(&mut self, kind: u8, first: u64) -> u8 {
         self.first = U64::new(first);
         kind
@@ -536,7 +535,7 @@ fn incarnation_to_wire(incarnation: Option<Incarnation>) -> U64 {
     U64::new(incarnation.map_or(0, |incarnation| u64::from(incarnation.0) + 1))
 }
 
-/// None for 0, and for what no incarnation is.
+/// `None` for 0 and for values out of range.
 fn incarnation_from_wire(wire: U64) -> Option<Incarnation> {
     u32::try_from(wire.get().checked_sub(1)?).ok().map(Incarnation)
 }
@@ -546,7 +545,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_round_trip_and_foreign_ones_are_named() {
+    fn messages_round_trip_and_foreign_ones_are_rejected() {
         let leadership =
             Leadership { generation: Generation { counter: 1, random: 7 }, term: Term(3) };
         let announce = Announce {
@@ -608,7 +607,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_term_of_all_is_refused_as_none_could_follow() {
+    fn highest_term_is_rejected() {
         let of = |term| Leadership { term: Term(term), ..Leadership::default() };
         let tail = Tail(Position(4096));
         let judged = |leadership, message| {

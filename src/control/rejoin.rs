@@ -1,10 +1,14 @@
-//! A person opens a generation: whether that may be, and who votes in it.
+//! Forced recovery: whether an operator may open a new generation, and which nodes vote in it.
 //!
-//! It is for the night on which a quorum is lost for good. The node on which it is done goes on alone with its own log, and
-//! what only the others had committed is given up. So it must be the most recent of those that are left, and there must be no
-//! quorum that would do without it. What the others do when they come back is decided by their cores.
+//! It is for the permanent loss of a quorum, for which Raft has no procedure. The chosen node continues with
+//! its own log, and entries that only other nodes held are lost. The core of each returning node decides what
+//! happens to that node's log.
 //!
-//! No node's own say ever lowers a quorum: it is a new generation with its own voters that goes on.
+//! # Invariants
+//!
+//! * A quorum is never lowered within a generation. A new generation continues, with its own voters.
+//! * A recovery is refused if a reachable node has a leader or a newer log, or the reachable nodes can elect one.
+//! * An overwrite ignores the logs, but is refused if the other reachable nodes have or can elect a leader.
 
 use super::changes::members;
 use super::election::{Member, can_elect};
@@ -12,84 +16,84 @@ use super::message::{Opinion, Standing};
 use crate::frame::members::{ListedMember, MemberList, MemberRole, Solo};
 use crate::types::{Generation, NodeId, Position, Tail};
 
-/// Why no generation is opened.
+/// Why a forced recovery, overwrite or discard is refused.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OverrideRefusal {
-    /// Nobody is named.
+    /// The list of survivors is empty.
     #[error("no node is named")]
     Nobody,
-    /// Not on the list.
+    /// A named node is not a member.
     #[error("node {0} is not a member")]
     Unknown(NodeId),
-    /// Who opens it must be named.
+    /// The recovering node is not among the survivors.
     #[error("node {0} starts the new generation and must be one of its voters")]
     NotNamed(NodeId),
-    /// It observes by its configuration, whatever a list says.
+    /// The node is configured as an observer, whatever the logged member list says.
     #[error(
         "node {0} is an observer; if it is the only node left, remove `observer` from its configuration first"
     )]
     Observer(NodeId),
-    /// It has never been part of the group.
+    /// The node has never been part of the cluster.
     #[error("node {0} has never been part of the group: it has no data to recover from")]
     Stateless(NodeId),
-    /// It is the only voter already.
+    /// The node is already the only voter.
     #[error("node {0} is already the only voter; start it, and it becomes leader")]
     Alone(NodeId),
-    /// This node hears a leader.
+    /// The named peer has a leader.
     #[error(
         "node {0} is in contact with a leader, so no recovery is needed; start this node, and it rejoins"
     )]
     Led(NodeId),
-    /// This node hears a leader, whom the one that is asked cannot follow: it has promised a generation that was never opened.
+    /// The named peer has a leader that this node cannot follow: an interrupted recovery left it in an unopened generation.
     #[error(
         "node {0} is in contact with a leader, but this node cannot rejoin because an earlier \
          recovery was interrupted here; empty its data directory and start it to copy everything \
          from the group"
     )]
     Astray(NodeId),
-    /// This node is there, and gives no answer.
+    /// The named peer is reachable but sends no valid response.
     #[error(
         "node {0} is reachable but sends no valid answer; check that both nodes have the same \
          keys and the same version of Quorate"
     )]
     Mute(NodeId),
-    /// Those who are there, this node among them, can elect a leader.
+    /// The reachable nodes, including this one, can elect a leader.
     #[error(
         "this node and the reachable voters form a quorum; start this node, and they elect a leader"
     )]
     Electable,
-    /// This node has the more recent log.
+    /// A peer has a newer log.
     #[error(
         "node {node} has a more recent log, up to position {tail}; run the recovery there to lose less"
     )]
     Behind {
-        /// Which.
+        /// The peer.
         node: NodeId,
-        /// Where its log ends.
+        /// The end of its log.
         tail: Tail,
     },
-    /// This node hears a leader, whose group would go on beside another history.
+    /// The named peer has a leader, so an overwrite would create a second cluster.
     #[error(
         "node {0} is in contact with a leader, so two groups would run side by side; stop that \
          group first (quorate stop --group)"
     )]
     Leads(NodeId),
-    /// Those who are there can elect a leader without this node: the same.
+    /// The other reachable nodes can elect a leader, which would create a second cluster.
     #[error("the other reachable voters can elect a leader without this node; stop them first")]
     Others,
-    /// This node may go on without the one that is asked, and has all that was committed.
+    /// The named peer is the designated primary and has every committed entry.
     #[error(
         "node {0} is the designated primary and has all committed entries; start it, or pass \
          --overwrite if it is permanently lost"
     )]
     Agreed(NodeId),
-    /// Nobody leads: what a node has may be all that is left.
+    /// No reachable node has a leader, so this node's log may be the only copy.
     #[error(
         "no reachable node is in contact with a leader; this node's log may be the only copy, so nothing is discarded"
     )]
     Leaderless,
-    /// Nothing says that its log contradicts the group's.
+    /// No divergence from the cluster's log is recorded.
     #[error(
         "no divergence from the group's log is recorded; start this node, and it reports Q-1182 \
          if its log has diverged"
@@ -97,11 +101,11 @@ pub enum OverrideRefusal {
     NoParting,
 }
 
-/// The list that opens a generation by a person's act on node `own`: the named survivors vote, and a majority of those is its
-/// quorum; everybody else is an observer until promoted through the log.
+/// The member list of a generation that is forced on `own`. The `named` survivors are its voters. All other
+/// members are observers until they are promoted.
 ///
 /// # Errors
-/// Why none is opened.
+/// `named` is empty, lacks `own`, or has a node that is not a member.
 pub fn survivors(
     members: &[Member],
     own: NodeId,
@@ -124,10 +128,10 @@ pub fn survivors(
     Ok(list.collect())
 }
 
-/// The same as it stands in the log, with this node as the only survivor.
+/// The list to log for a generation in which `own` is the only voter.
 ///
 /// # Errors
-/// It is not on the list.
+/// `own` is not a member.
 pub fn alone(list: &MemberList, own: NodeId) -> Result<MemberList, OverrideRefusal> {
     let survivors = survivors(&members(list), own, &[own])?;
     let record = |record: &ListedMember| {
@@ -137,24 +141,24 @@ pub fn alone(list: &MemberList, own: NodeId) -> Result<MemberList, OverrideRefus
             record.with(role, member.priority)
         })
     };
-    // What two had agreed on ends with it: the others may have more than this one.
+    // A forced recovery ends any designation, because other nodes may have entries that this one lacks.
     let record = |member: &ListedMember| record(member).agreed(Solo::No);
     Ok(list.map(record))
 }
 
-/// What the word of a node is worth when a person asks whether it may go on alone. Nobody admits an observer: what it has of the
-/// log is all the same the group's.
+/// A node's voter status for a forced recovery. An observer is never admitted and so stays stateless, but
+/// its log is the cluster's. A stateless node with a log therefore counts as provisional.
 #[must_use]
 pub fn as_survivor(standing: Standing, tail: Position) -> Standing {
     let observed = standing == Standing::Stateless && tail > Position(0);
     if observed { Standing::Provisional } else { standing }
 }
 
-/// Whether the log of node `own` may be made the group's, whatever the others have: a person has decided that. Two groups must
-/// not come of it: nobody leads, and nobody can without it.
+/// Checks that this node's log may overwrite the others', whatever they contain. To avoid two clusters, no
+/// reachable peer may have a leader or be able to elect one. `said` has the peers' pre-vote responses.
 ///
 /// # Errors
-/// Who goes on, or could.
+/// This node is stateless, or the peers have or can elect a leader.
 pub fn may_overwrite(
     list: &MemberList,
     (node, standing): (NodeId, Standing),
@@ -172,20 +176,20 @@ pub fn may_overwrite(
     if can_elect(&members, &opinions) { Err(OverrideRefusal::Others) } else { Ok(()) }
 }
 
-/// Whether a node may give up what it has: there is a group that goes on without that. Returns who says so.
+/// Checks that this node may discard entries because the cluster continues. Returns a peer that has a leader.
 ///
 /// # Errors
-/// Nobody does.
+/// No peer has a leader.
 pub fn may_give_up(said: &[(NodeId, Opinion)]) -> Result<NodeId, OverrideRefusal> {
     let led = said.iter().find(|(_, opinion)| opinion.hears);
     led.map(|(node, _)| *node).ok_or(OverrideRefusal::Leaderless)
 }
 
-/// Whether the group needs that node `own` goes on alone. `said` is what the others say who are there. `astray`: a generation was
-/// to be opened on it before, and that was cut short, so that it takes part in no other one.
+/// Checks that the cluster needs a forced recovery on `own`. `said` has the pre-vote responses of the reachable
+/// peers. `astray` means that an interrupted recovery keeps this node out of the peers' generation.
 ///
 /// # Errors
-/// Who could go on without it, or has the better log.
+/// The cluster can continue without a recovery, or another node is better suited to it.
 pub fn is_needed(
     list: &MemberList,
     own: (NodeId, Opinion),
@@ -221,7 +225,7 @@ pub fn is_needed(
     }
 }
 
-/// The generation after `before`: the number drawn at its opening tells two of them apart that were opened apart.
+/// The generation after `before`. `random` distinguishes generations that were opened independently.
 #[must_use]
 pub fn next_generation(before: Generation, random: u32) -> Generation {
     Generation { counter: before.counter + 1, random }
@@ -249,14 +253,14 @@ mod tests {
         assert_eq!(others, Err(OverrideRefusal::NotNamed(NodeId(1))));
         let unknown = survivors(&all, NodeId(1), &[NodeId(1), NodeId(7)]);
         assert_eq!(unknown, Err(OverrideRefusal::Unknown(NodeId(7))));
-        // An observer may be all that is left.
+        // The only survivor may be an observer.
         let listed = alone(&list(1), NodeId(2)).unwrap();
         let roles: Vec<_> = listed.all().filter_map(ListedMember::role).collect();
         assert_eq!(roles, [MemberRole::Observer, MemberRole::Observer, MemberRole::Voter]);
         assert_eq!(listed.find(NodeId(2)).unwrap().priority, 1);
     }
 
-    /// What comes of it on node 0, whose log ends at 64 in term 2.
+    /// The refusal on node 0, whose log ends at 64 in term 2.
     fn judged(voters: u16, standing: Standing, said: &[(u16, Opinion)]) -> Option<OverrideRefusal> {
         judged_astray(voters, standing, said, false)
     }
@@ -298,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn the_other_one_of_two_goes_on_only_over_the_one_that_may() {
+    fn peer_of_a_designated_primary_needs_an_overwrite() {
         let two = list(2);
         let may = two.all().map(|member| {
             let may = if member.node() == NodeId(1) { Solo::May } else { Solo::No };
@@ -313,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_cut_short_is_done_again_where_the_others_cannot_go_on_without_it() {
+    fn interrupted_recovery_is_repeated_only_if_peers_have_no_quorum() {
         let clean = Standing::Clean;
         let judged = |said: &[(u16, Opinion)]| judged_astray(3, clean, said, true);
         let other = (1, opinion(clean, 2, 32));
@@ -330,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_overwrites_the_others_only_where_nobody_goes_on_with_another() {
+    fn overwrite_is_refused_if_peers_have_or_can_elect_a_leader() {
         let judged = |said: &[(u16, Opinion)]| {
             let said: Vec<_> = said.iter().map(|(node, said)| (NodeId(*node), *said)).collect();
             may_overwrite(&list(3), (NodeId(0), Standing::Clean), &said).err()
@@ -346,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_node_has_is_given_up_only_for_a_group_that_goes_on() {
+    fn discard_needs_a_peer_with_a_leader() {
         let lone = (NodeId(1), opinion(Standing::Clean, 9, 640));
         assert_eq!(may_give_up(&[lone]), Err(OverrideRefusal::Leaderless));
         let led = (NodeId(2), Opinion { hears: true, ..lone.1 });
@@ -354,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn the_most_recent_log_that_is_left_goes_on() {
+    fn recovery_is_refused_if_a_peer_has_a_newer_log() {
         let (lost, blank) = (Standing::Provisional, Standing::Stateless);
         for (term, tail) in [(2, 96), (3, 32)] {
             let told =

@@ -1,9 +1,13 @@
-//! Repairing damaged files from peers: which file when, whom to ask for what, and when to say that nobody can help.
+//! Repairs corrupt segments from peers: which segment is next, which peer to ask, and when to report failure.
 //!
-//! One file at a time, and only what nobody can cut or write any more. Somebody else reads and judges the file
-//! (`journal::repair`), and says what it lacks; this machine asks one node after the other for it, in pieces, over the catch-up
-//! lane, and orders the swap once everything fits. Peers serve what is committed (but see `Repairs::purpose`); the lane carries
-//! nothing between generations.
+//! The repair worker (`journal::repair`) examines a segment and reports the missing ranges. This state machine
+//! requests them from one peer after another over the catch-up connection, and orders the swap once the segment
+//! is complete. Only data that can no longer be truncated or written is repaired. Raft has no counterpart.
+//!
+//! # Invariants
+//!
+//! * One segment is repaired at a time, with at most one request outstanding.
+//! * Peers serve only committed entries (but see `Repairs::purpose`), and only within one generation.
 
 mod cover;
 #[cfg(any(test, feature = "io", feature = "sim"))]
@@ -21,100 +25,100 @@ use super::lane::{LaneAnswer, LaneInput, LaneRequest, RangeRequest};
 use crate::link::{Purpose, RepairOrder, RepairReport};
 use crate::types::{Nanos, NodeId, Position};
 
-/// A node that was asked and has not answered is left for the next one after this, ns. It may send no faster than it may.
+/// How long a peer may take to answer before the next is asked, ns. It allows for the peer's rate limit.
 const ANSWER_NS: u64 = 2 * Nanos::SECOND;
-/// When nobody could help, or the disk could not be written: the first wait, doubled each time, ns.
+/// The first wait after a failed repair, ns. It doubles with each failure.
 const AGAIN_NS: u64 = 500 * Nanos::MILLISECOND;
 /// Longest wait, ns.
 const AGAIN_MAX_NS: u64 = 5 * Nanos::SECOND;
-/// Damaged files kept in mind, at most: the others are found again by the next round.
+/// The most corrupt segments that are tracked. The next scrub finds any others again.
 const CASES_MAX: usize = 1024;
 
-/// What it wants done.
+/// An action that the caller must carry out.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum RepairOutput {
-    /// To whoever reads the files.
+    /// Send a request to the repair worker.
     Order(RepairOrder),
-    /// Ask another node.
+    /// Send a request to a peer.
     Ask(NodeId, LaneRequest),
-    /// Tell the operator.
+    /// Report an event to the operator.
     Event(RepairEvent),
 }
 
-/// What operators are told.
+/// An operator event about a repair.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum RepairEvent {
-    /// Q-1171: a file is repaired.
+    /// Q-1171: a segment was repaired.
     Repaired {
-        /// Base of its segment.
+        /// The segment's base position.
         base: Position,
         /// Bytes that came from other nodes.
         bytes: u64,
-        /// From whom.
+        /// The peers that supplied them.
         nodes: Vec<NodeId>,
-        /// Where the damaged one is kept.
+        /// Where the corrupt file is kept; `None` if the file was missing.
         kept_at: Option<String>,
     },
-    /// Q-1172: it could not be repaired now.
+    /// Q-1172: a repair failed and will be retried.
     NotRepaired {
-        /// Base of its segment.
+        /// The segment's base position.
         base: Position,
-        /// Why.
+        /// The cause.
         why: NotRepaired,
-        /// When it is tried again, ms.
+        /// The delay before the retry, ms.
         again_ms: u64,
     },
-    /// Q-1173: it is repaired as soon as the log has left the file.
+    /// Q-1173: the repair is deferred, because the segment is still being written.
     Waits {
-        /// Base of its segment.
+        /// The segment's base position.
         base: Position,
     },
-    /// Q-1176: nobody had what a file lacked: it has left the log, which goes on above a snapshot.
+    /// Q-1176: no peer had the missing entries, so the segment was dropped in favour of a snapshot.
     Covered {
-        /// Base of its segment.
+        /// The segment's base position.
         base: Position,
-        /// The snapshot.
+        /// The snapshot's position.
         by: Position,
-        /// Whose snapshot that was; none: this node's own.
+        /// The peer that supplied the snapshot; `None` for this node's own.
         node: Option<NodeId>,
-        /// Segments that are kept aside: it, and what was below it.
+        /// The number of quarantined segments: this one and those before it.
         segments: u64,
     },
-    /// Q-1174: what a node sent does not fit: its own log may be damaged.
+    /// Q-1174: a peer's data does not match this log. The peer's log may be corrupt too.
     Unfit {
-        /// Base of the segment.
+        /// The segment's base position.
         base: Position,
-        /// Which node.
+        /// The peer.
         node: NodeId,
     },
 }
 
-/// Why a file was not repaired.
+/// Why a segment was not repaired.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum NotRepaired {
-    /// No other node gave what is missing.
+    /// No peer supplied the missing bytes.
     Nobody {
         /// First byte that is missing.
         from: Position,
     },
-    /// All others have let what is missing go, and no snapshot of theirs, or of this node's own, covers it yet.
+    /// The peers have purged the missing bytes, and no available snapshot covers the segment yet.
     NoSnapshot,
-    /// The files around it do not allow it, or the host does not.
+    /// A local obstacle: the neighbouring segments, or an I/O error.
     Here(String),
 }
 
-/// The machine.
+/// The repair state machine.
 #[derive(Clone, Debug)]
 pub struct Repairs {
     segment_bytes: u64,
-    /// Before the first question.
+    /// The number before the first request's.
     first: u64,
-    /// Of the last question.
+    /// The number of the latest request.
     number: u64,
-    /// The others, in the order in which they are asked.
+    /// The peers, in the order in which they are asked.
     nodes: Vec<NodeId>,
     reach: Position,
-    /// End of what is certain, of a node that does not run yet.
+    /// The end of the log known to be synced. Set only during a repair at start-up.
     certain: Option<Position>,
     cases: BTreeMap<Position, Case>,
     current: Option<Current>,
@@ -127,26 +131,26 @@ pub struct Repairs {
 struct Case {
     not_before: Nanos,
     failures: u32,
-    /// What is wrong was not certain yet when it was looked at.
+    /// The corrupt range was not yet synced and committed when it was examined.
     waits: bool,
     waits_told: bool,
 }
 
-/// The file that is being repaired.
+/// The repair in progress.
 #[derive(Clone, Debug)]
 struct Current {
     base: Position,
-    /// What is asked for now. None: whoever reads the file has the word.
+    /// The outstanding request; `None` while waiting for the repair worker.
     question: Option<Question>,
-    /// Whose bytes did not fit, or who had none.
+    /// Peers that supplied no bytes, or bytes that did not match.
     useless: BTreeSet<NodeId>,
-    /// Whose did.
+    /// Peers whose bytes were accepted.
     helped: BTreeSet<NodeId>,
-    /// Whose log begins above what is missing.
+    /// Peers that have purged the missing range.
     gone: Vec<NodeId>,
-    /// Somebody did not answer.
+    /// A peer did not answer.
     silent: bool,
-    /// It is done without.
+    /// Set once the repair falls back to a snapshot.
     instead: Option<Instead>,
 }
 
@@ -165,7 +169,8 @@ enum Wanted {
 }
 
 impl Repairs {
-    /// For node `own` in a group of these nodes. Questions are numbered from `first` on: another number in each life.
+    /// Creates the state machine of `own` in a cluster of `nodes`. Request numbers follow `first`, which must
+    /// differ between process instances.
     #[must_use]
     pub fn new(
         first: u64,
@@ -190,24 +195,24 @@ impl Repairs {
         repairs
     }
 
-    /// The group has these nodes from now on.
+    /// Replaces the set of nodes.
     pub fn set_nodes(&mut self, own: NodeId, nodes: impl IntoIterator<Item = NodeId>) {
         let (after, before): (Vec<_>, Vec<_>) =
             nodes.into_iter().filter(|node| *node != own).partition(|node| *node > own);
         self.nodes = after.into_iter().chain(before).collect();
     }
 
-    /// The node does not run yet, and its log is certain up to here: every file may be touched, and a snapshot be no newer.
+    /// Selects start-up mode: any segment may be repaired, and a snapshot must be at or below `certain`.
     pub fn not_running(&mut self, certain: Position) {
         (self.reach, self.certain) = (Position(u64::MAX), Some(certain));
     }
 
-    /// Time passed.
+    /// Advances time.
     pub fn tick(&mut self, now: Nanos) {
         self.advance(now);
     }
 
-    /// Takes a report; drain [`Repairs::poll`] afterwards.
+    /// Handles a report of the repair worker. Drain [`Repairs::poll`] afterwards.
     pub fn handle(&mut self, now: Nanos, report: RepairReport) {
         match report {
             RepairReport::Reach(reach) => self.reach = self.reach.max(reach),
@@ -237,7 +242,7 @@ impl Repairs {
             RepairReport::Swapped { base, bytes, kept_at } if self.is_current(base) => {
                 self.swapped(base, bytes, kept_at);
             }
-            // One behind the current file, which was repaired with it.
+            // A later segment that was repaired together with the current one.
             RepairReport::Swapped { base, bytes, kept_at } if self.adjoins(base) => {
                 self.repaired(base, bytes, kept_at);
             }
@@ -253,7 +258,7 @@ impl Repairs {
             RepairReport::Failed { base, why } if self.is_current(base) => {
                 self.give_up(now, NotRepaired::Here(why));
             }
-            // Of a repair that was left.
+            // Late reports about an abandoned repair.
             RepairReport::Needs { .. }
             | RepairReport::Refused { .. }
             | RepairReport::Whole(_)
@@ -268,7 +273,7 @@ impl Repairs {
         self.advance(now);
     }
 
-    /// What the lane brings may be an answer to this machine.
+    /// Handles a catch-up input if it concerns the outstanding request.
     pub fn lane(&mut self, now: Nanos, news: &LaneInput) {
         let Some(question) = self.current.as_ref().and_then(|current| current.question) else {
             return;
@@ -289,7 +294,7 @@ impl Repairs {
             {
                 self.answered(now, question, *from, bytes);
             }
-            // It has no longer what is asked of it.
+            // The peer has purged the range.
             (LaneAnswer::Gone { number, .. }, Wanted::Bytes { .. })
                 if *number == question.number =>
             {
@@ -307,13 +312,13 @@ impl Repairs {
         }
     }
 
-    /// Whether a question of this number was this machine's, also one to which it wants no answer any more.
+    /// Whether this state machine issued request `number`, even if it no longer awaits the answer.
     #[must_use]
     pub const fn has_asked(&self, number: u64) -> bool {
         number.wrapping_sub(self.first) <= self.number.wrapping_sub(self.first)
     }
 
-    /// The next thing to do, if there is one.
+    /// The next output, if any.
     pub fn poll(&mut self) -> Option<RepairOutput> {
         self.outputs.pop_front()
     }
@@ -328,12 +333,12 @@ impl Repairs {
         self.cases.values().map(|case| case.not_before).min().unwrap_or(never)
     }
 
-    /// Files that are damaged, as far as is known.
+    /// The base positions of the segments known to be corrupt.
     pub fn damaged_segments(&self) -> impl Iterator<Item = Position> {
         self.cases.keys().copied()
     }
 
-    /// Files repaired, and bytes taken for them, in this life of the process.
+    /// The number of segments repaired and of bytes fetched since this process started.
     #[must_use]
     pub const fn counts(&self) -> (u64, u64) {
         (self.repaired, self.taken_bytes)
@@ -354,11 +359,11 @@ impl Repairs {
         }
     }
 
-    /// Asks the next node that may help.
+    /// Requests a range from the next peer that may have it.
     fn ask(&mut self, now: Nanos, from: Position, to: Position) {
         let Some(current) = &mut self.current else { return };
         let may = |node: &&NodeId| !current.useless.contains(*node);
-        // Who has helped goes on.
+        // Prefer a peer that has already supplied bytes.
         let helper = self.nodes.iter().filter(may).find(|node| current.helped.contains(*node));
         let Some(&node) = helper.or_else(|| self.nodes.iter().find(may)) else {
             return self.nobody(now, from);
@@ -378,7 +383,7 @@ impl Repairs {
         if self.certain.is_some() && retry { Purpose::LeaderSync } else { Purpose::Repair }
     }
 
-    /// The number of the next question.
+    /// Records a new outstanding request and returns its number.
     fn question(&mut self, now: Nanos, node: NodeId, wanted: Wanted) -> u64 {
         self.number = self.number.wrapping_add(1);
         let (number, until) = (self.number, now.plus(ANSWER_NS));
@@ -402,7 +407,7 @@ impl Repairs {
         self.order(RepairOrder::Patch { base, node, from, bytes });
     }
 
-    /// That node does not help.
+    /// The peer cannot help, so ask the next one.
     fn useless(&mut self, now: Nanos, question: Question) {
         let Some(current) = &mut self.current else { return };
         current.question = None;
@@ -415,7 +420,7 @@ impl Repairs {
         }
     }
 
-    /// Nor does it say why.
+    /// The peer timed out, or its connection broke.
     fn silent(&mut self, now: Nanos, question: Question) {
         if let Some(current) = &mut self.current {
             current.silent = true;
@@ -449,7 +454,7 @@ impl Repairs {
         let wait_ns = (AGAIN_NS << case.failures.min(20)).min(AGAIN_MAX_NS);
         case.failures = case.failures.saturating_add(1);
         case.not_before = now.plus(wait_ns);
-        // Told at once, and then ever more rarely: it may take a person days to change it.
+        // Report at once, then ever less often: an operator may need days to fix the cause.
         if case.failures.is_power_of_two() {
             let again_ms = wait_ns / Nanos::MILLISECOND;
             let event = RepairEvent::NotRepaired { base, why, again_ms };
@@ -457,7 +462,7 @@ impl Repairs {
         }
     }
 
-    /// Its turn comes again: what is wrong with it is not certain yet.
+    /// Defers the current segment, because its corrupt range may still change.
     fn put_off(&mut self, now: Nanos) {
         let Some(current) = self.current.take() else { return };
         let Some(case) = self.cases.get_mut(&current.base) else { return };
@@ -467,7 +472,7 @@ impl Repairs {
         }
     }
 
-    /// Begins with the next file, or leaves a node that does not answer.
+    /// Times out the outstanding request, or starts on the next segment.
     fn advance(&mut self, now: Nanos) {
         if let Some(current) = &self.current {
             if let Some(question) = current.question.filter(|question| now >= question.until) {
@@ -476,7 +481,7 @@ impl Repairs {
             return;
         }
         let (reach, segment_bytes) = (self.reach, self.segment_bytes);
-        // The others may let go soon what the log has left.
+        // Retry a deferred segment as soon as the log has moved past it, before the peers purge it.
         let left = |base: Position| base.0.saturating_add(segment_bytes) < reach.0;
         let ready = |base, case: &Case| now >= case.not_before || (case.waits && left(base));
         let next = self.cases.iter_mut().find(|(base, case)| ready(**base, case));

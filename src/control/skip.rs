@@ -20,7 +20,7 @@ const FLAG_SKIPPABLE: u16 = 2;
 /// The top seven flag bits of all other kinds hold the number of skipped entries that the sender knows.
 const COUNT_SHIFT: u16 = 9;
 
-/// What a paused member says.
+/// A paused member's report.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct PauseReport {
     pub(crate) entry: EntryId,
@@ -159,7 +159,7 @@ impl PauseReports {
             }
         };
         let refusals = members.iter().copied().filter_map(check);
-        // Of the refusals that may pass, only a missing pause needs the operator.
+        // Of the temporary refusals, only a missing pause needs the operator.
         let rank = |it: &SkipRefusal| (it.may_pass(), !matches!(it, SkipRefusal::NotPaused(_)));
         refusals.min_by_key(rank).map_or(Ok(()), Err)
     }

@@ -10,7 +10,7 @@ fn member(node: u16, role: MemberRole) -> ListedMember {
     ListedMember::new(NodeId(node), role, 1, &format!("node-{node}")).at(at(1), at(2), at(2))
 }
 
-/// Node 0 leads three voters, and nothing is under way.
+/// Node 0 leads three voters, with no change in progress.
 fn leader() -> Changes {
     let list = (0..3).map(|node| member(node, MemberRole::Voter));
     Changes::new(NodeId(0), MemberList::of(list).unwrap(), ListInForce::default())
@@ -22,7 +22,7 @@ fn known(node: NodeId) -> Weighed {
     Weighed { node, term_opened, commit, provisional: false, promised }
 }
 
-/// Asks, and lets the core say `known`; the list that is ordered, if one is.
+/// Makes a request and reports `known` for the core. Returns the list to append, if any.
 fn ordered(changes: &mut Changes, wish: Wish, known: &Weighed) -> Option<ListOrder> {
     changes.ask(NOW, wish, Nanos::SECOND).unwrap();
     changes.tick(NOW, true);
@@ -33,7 +33,7 @@ fn ordered(changes: &mut Changes, wish: Wish, known: &Weighed) -> Option<ListOrd
     })
 }
 
-/// It is done: the core has it in its log, and it is committed.
+/// Runs a request until its list is committed.
 fn done(changes: &mut Changes, wish: Wish) {
     let known = known(wish.node());
     let order = ordered(changes, wish, &known).expect("nothing stands against it");
@@ -54,7 +54,7 @@ fn refused(changes: &mut Changes, wish: Wish) -> WishRefusal {
 }
 
 #[test]
-fn a_node_joins_votes_and_leaves_and_its_number_and_name_are_not_given_again_by_mistake() {
+fn removed_node_id_and_name_are_not_reused_by_accident() {
     let mut changes = leader();
     let new = member(3, MemberRole::Observer);
     done(&mut changes, Wish::Add { member: new, again: false });
@@ -83,7 +83,7 @@ fn few_voters_are_those_who_are_no_majority_of_the_configurations() {
 }
 
 #[test]
-fn every_refusal_has_its_name() {
+fn each_invalid_request_gets_its_specific_refusal() {
     let mut changes = leader();
     let list = WishRefusal::List;
     let (leads, other, nobody) = (NodeId(0), NodeId(1), NodeId(9));
@@ -111,7 +111,7 @@ fn every_refusal_has_its_name() {
 }
 
 #[test]
-fn what_passes_by_itself_is_waited_for_and_named_when_it_does_not() {
+fn temporary_refusal_is_retried_and_reported_on_timeout() {
     let mut changes = leader();
     done(&mut changes, Wish::Add { member: member(3, MemberRole::Observer), again: false });
     let promote = Wish::Promote { node: NodeId(3), priority: 1 };
@@ -130,7 +130,7 @@ fn two() -> Changes {
 }
 
 #[test]
-fn nobody_may_go_on_alone_and_g22_of_two_one_at_most_as_long_as_there_are_two() {
+fn at_most_one_of_exactly_two_voters_is_designated() {
     let may = |node| Wish::Solo { node: NodeId(node), after_s: Some(7) };
     assert_eq!(refused(&mut leader(), may(1)), WishRefusal::NotTwo);
     let mut changes = two();
@@ -153,7 +153,7 @@ fn nobody_may_go_on_alone_and_g22_of_two_one_at_most_as_long_as_there_are_two() 
 }
 
 #[test]
-fn that_it_may_counts_when_it_is_committed_and_that_it_may_not_at_once() {
+fn designation_starts_at_commit_and_ends_at_append() {
     let mut changes = two();
     let order =
         ordered(&mut changes, Wish::Solo { node: NodeId(0), after_s: Some(5) }, &known(NodeId(0)));
@@ -170,7 +170,7 @@ fn that_it_may_counts_when_it_is_committed_and_that_it_may_not_at_once() {
 }
 
 #[test]
-fn after_a_start_the_log_says_whether_it_may_though_its_newest_list_is_not_committed() {
+fn designation_survives_a_restart_with_an_uncommitted_list() {
     let list = MemberList::of([
         member(0, MemberRole::Voter).may_go_on_after(5),
         member(1, MemberRole::Voter),
@@ -190,7 +190,7 @@ fn after_a_start_the_log_says_whether_it_may_though_its_newest_list_is_not_commi
 }
 
 #[test]
-fn who_was_gone_while_one_went_on_alone_votes_again_by_itself_and_orders_come_first() {
+fn returning_peer_is_promoted_automatically_after_operator_requests() {
     let [own, gone] = [member(0, MemberRole::Voter), member(1, MemberRole::Observer)];
     let list = MemberList::of([own.agreed(Solo::May), gone.agreed(Solo::Parted)]).unwrap();
     let now = ListInForce { sequence: Sequence(9), end: Position(64), list };

@@ -1,4 +1,4 @@
-//! What nodes ask of each other on the lane, and what they answer.
+//! The requests and answers of the catch-up protocol, and the rule for what a source may serve.
 
 use core::sync::atomic::Ordering::Acquire;
 use std::sync::Arc;
@@ -7,10 +7,10 @@ use crate::limits::LANE_PIECE_BYTES;
 use crate::link::{MatchQuestion, MatchReply, Purpose, SharedWords, SnapshotPiece};
 use crate::types::{Commit, Generation, Leadership, Position, Term};
 
-/// What one node asks of another.
+/// A catch-up request.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum LaneRequest {
-    /// Where the logs part.
+    /// A step of the divergence search.
     Match(MatchQuestion),
     /// Bytes of the log.
     Range(RangeRequest),
@@ -21,58 +21,58 @@ pub enum LaneRequest {
 /// See [`LaneRequest::Snapshot`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct SnapshotRequest {
-    /// Of the take-over.
+    /// The transfer number.
     pub number: u64,
-    /// The newest at or below this position.
+    /// Requests the newest snapshot at or below this position.
     pub at_most: Position,
-    /// First byte.
+    /// The offset of the first requested byte.
     pub from: u64,
 }
 
 /// See [`LaneRequest::Range`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct RangeRequest {
-    /// Of the take-over.
+    /// The transfer number.
     pub number: u64,
-    /// What for.
+    /// The purpose, which limits what the source serves.
     pub purpose: Purpose,
-    /// First byte.
+    /// The start of the range.
     pub from: Position,
-    /// Byte after the last.
+    /// The end of the range, exclusive.
     pub to: Position,
 }
 
-/// What it is told.
+/// The answer to a catch-up request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LaneAnswer {
-    /// To [`LaneRequest::Match`].
+    /// Answers [`LaneRequest::Match`].
     Match(MatchAnswer),
-    /// To [`LaneRequest::Range`]: as many of its first bytes as are durable and answered for, perhaps none yet.
+    /// Answers [`LaneRequest::Range`] with the prefix that is synced and may be served. It can be empty.
     Bytes {
-        /// Of the take-over.
+        /// The transfer number.
         number: u64,
-        /// Where they stand.
+        /// The position of the first byte.
         from: Position,
-        /// Up to here the source answers for its log.
+        /// The end of the log that the source can serve.
         end: Position,
-        /// Its commit position.
+        /// The source's commit position.
         committed: Commit,
-        /// The bytes.
+        /// The log bytes.
         bytes: Arc<[u8]>,
     },
-    /// To [`LaneRequest::Range`]: what stands there has left.
+    /// Answers [`LaneRequest::Range`] if the range is purged.
     Gone {
-        /// Of the take-over.
+        /// The transfer number.
         number: u64,
-        /// Where the log begins.
+        /// The start of the source's log.
         first: Position,
     },
-    /// To [`LaneRequest::Snapshot`]. Whoever can write to the disk takes it, and says what it came to:
+    /// Answers [`LaneRequest::Snapshot`]. The caller stores the piece and reports the result with
     /// [`LaneInput::Fetched`](super::LaneInput::Fetched).
     Part {
-        /// Of the take-over.
+        /// The transfer number.
         number: u64,
-        /// The bytes.
+        /// The snapshot bytes.
         piece: SnapshotPiece,
     },
 }
@@ -80,32 +80,32 @@ pub enum LaneAnswer {
 /// See [`LaneAnswer::Match`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct MatchAnswer {
-    /// Of the take-over.
+    /// The transfer number.
     pub number: u64,
-    /// What the other core says.
+    /// The reply of the source's core.
     pub reply: MatchReply,
-    /// Up to here it answers for its log.
+    /// The end of the log that the source can serve.
     pub end: Position,
 }
 
-/// What a node that is asked for bytes knows of itself.
+/// The state of a node that serves log bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Source {
     /// The leadership that it leads, if it leads.
     pub leads: Option<Leadership>,
     /// Its commit position.
     pub committed: Commit,
-    /// End of what is in its durable files.
+    /// The end of its synced log.
     pub durable: Position,
 }
 
 impl Source {
-    /// What the node shares now.
+    /// Samples the shared counters.
     #[must_use]
     pub fn of(words: &SharedWords) -> Self {
-        /// The shared word `role` of a leader.
+        /// The value of the shared `role` counter on a leader.
         const LEADS: u64 = 2;
-        // The leadership first: a core gives a role up before it enters another leadership.
+        // Read the leadership first: a core gives up its role before it enters another leadership.
         let generation = Generation::from_u64(words.generation.load(Acquire));
         let leadership = Leadership { generation, term: Term(words.term.load(Acquire) as u32) };
         Self {
@@ -115,8 +115,8 @@ impl Source {
         }
     }
 
-    /// Up to where it answers for its log: a leader sync takes everything; who catches up takes what is committed, and from
-    /// the leader that it follows what it would take from its stream.
+    /// The end of the log that may be served. A log sync gets all synced entries, and so does a follower of this
+    /// leader. Any other request gets only committed entries, which are identical on all nodes.
     #[must_use]
     pub fn end_for(&self, purpose: Purpose) -> Position {
         match purpose {
@@ -126,7 +126,7 @@ impl Source {
         }
     }
 
-    /// Which of the bytes that are asked for it may send now, and up to where it answers.
+    /// Returns the end of the bytes to send for `request`, and the end of the log that may be served.
     #[must_use]
     pub fn serves(&self, request: &RangeRequest) -> (Position, Position) {
         let end = self.end_for(request.purpose);

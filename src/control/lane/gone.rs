@@ -1,11 +1,15 @@
-//! What a node needs has left the logs of the others: it takes a snapshot of one of them, and the log from there on.
+//! Catch-up by snapshot (Raft §7), when the peers have purged the log that this node needs.
 //!
-//! Only when every other node was asked for the log in vain, and one at least said that it has left: then the two logs part
-//! below where that one's begins. Its snapshot is of what is committed, and lies above that: nothing that this node has
-//! beyond the place where they part was ever committed.
+//! A follower fetches a snapshot only after every peer has failed to supply the log, and at least one has
+//! reported it as purged. The logs then diverge below the start of that peer's log. The peer's snapshot is of
+//! committed entries above that point, so nothing that this node has after the divergence point was committed.
 //!
-//! A leader sync has one source, and nobody leads meanwhile: its snapshot is taken as soon as it says that the log has left. The
-//! node starts again with it, and takes the rest over then.
+//! A log sync has one source and the cluster has no leader meanwhile, so it fetches the snapshot at once. The
+//! node restarts from it and then copies the rest of the log.
+//!
+//! # Invariants
+//!
+//! * A snapshot never replaces a log of another generation whose divergence point is unknown.
 
 use std::collections::VecDeque;
 
@@ -18,23 +22,23 @@ use crate::limits::{LANE_PIECE_BYTES, LANE_PIECES_MAX};
 use crate::link::{Purpose, SnapshotTaken};
 use crate::types::{Generation, Leadership, Nanos, NodeId, Position};
 
-/// What a piece of a snapshot came to.
+/// The state of a snapshot fetch after a piece was stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fetched {
-    /// So much of it is here.
+    /// The snapshot is incomplete.
     Part {
-        /// Its position; 0: nothing is here.
+        /// The snapshot's log position; 0 if nothing is stored.
         position: Position,
-        /// Bytes of the whole.
+        /// Its total size in bytes.
         total: u64,
-        /// The next byte that is wanted.
+        /// The offset of the next byte needed.
         end: u64,
     },
-    /// The other node has none.
+    /// The source has no such snapshot.
     Nothing,
-    /// All of it is here, checked and on the disk.
+    /// The snapshot at this position is complete, verified and on disk.
     Whole(Position),
-    /// It is damaged.
+    /// The snapshot at this position is corrupt.
     Damaged(Position),
     /// This node's disk failed.
     Failed,
@@ -50,13 +54,13 @@ impl From<SnapshotTaken> for Fetched {
     }
 }
 
-/// A node whose log has left where this one needs it.
+/// A peer that has purged the needed log, and the range in which its snapshot must lie.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Ceiling {
     node: NodeId,
-    /// Where its log begins.
+    /// The start of the peer's log.
     first: Position,
-    /// Its newest snapshot at or below this is taken.
+    /// The highest acceptable snapshot position.
     at_most: Position,
 }
 
@@ -67,24 +71,24 @@ impl Ceiling {
     }
 }
 
-/// Which nodes were asked in vain since this one fell behind, and what they said.
+/// The peers that have failed since this node fell behind, and those that reported a purged log.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct GoneSources {
-    /// Of the leadership that this node fell behind in.
+    /// The generation in which this node fell behind.
     generation: Generation,
     failed: Vec<NodeId>,
     gone: VecDeque<Ceiling>,
 }
 
 impl GoneSources {
-    /// What was said in another generation does not count.
+    /// Forgets everything if the generation has changed.
     pub(super) fn are_of(&mut self, generation: Generation) {
         if self.generation != generation {
             *self = Self { generation, ..Self::default() };
         }
     }
 
-    /// Where its log begins.
+    /// Records the start of a peer's log.
     fn note(&mut self, node: NodeId, first: Position) {
         match self.gone.iter_mut().find(|known| known.node == node) {
             Some(known) => known.first = first,
@@ -92,23 +96,23 @@ impl GoneSources {
         }
     }
 
-    /// What is known of this one's.
+    /// The record of `node`, if it has reported a purged log.
     pub(super) fn of(&self, node: NodeId) -> Option<Ceiling> {
         self.gone.iter().copied().find(|known| known.node == node)
     }
 
-    /// A leader sync got no snapshot there: what it said may have changed when it is asked again.
+    /// Forgets a peer that had no snapshot for a log sync. It may have one at the next attempt.
     pub(super) fn forget(&mut self, node: NodeId) {
         self.gone.retain(|known| known.node != node);
     }
 
-    /// Whose snapshot is taken next. None: the log is asked for.
+    /// The next snapshot source, or `None` if the log should be requested instead.
     pub(super) fn next(&self, sources: &Sources) -> Option<Ceiling> {
         let all = sources.nodes().all(|node| self.failed.contains(&node));
         self.gone.front().copied().filter(|_| all)
     }
 
-    /// A node did not help: with a snapshot, or with the log.
+    /// Records that `node` failed to supply a snapshot or the log.
     pub(super) fn failed(&mut self, node: NodeId, snapshot: bool, why: CatchUpFailure) {
         if !self.failed.contains(&node) {
             self.failed.push(node);
@@ -116,7 +120,7 @@ impl GoneSources {
         if !snapshot {
             return;
         }
-        // The next one first; whoever has none is asked for its log again.
+        // Try the other sources first. A peer without a snapshot is asked for its log again.
         let place = self.gone.iter().position(|known| known.node == node);
         let taken = place.and_then(|place| self.gone.remove(place));
         match taken {
@@ -131,7 +135,7 @@ impl GoneSources {
         }
     }
 
-    /// The snapshot at `position`, which it sent, is of no use there.
+    /// The peer's snapshot at `position` was unusable, so request only older ones.
     fn lower(&mut self, node: NodeId, position: Position) {
         let below = Position(position.0.saturating_sub(1));
         let known = self.gone.iter_mut().filter(|known| known.node == node);
@@ -139,29 +143,29 @@ impl GoneSources {
     }
 }
 
-/// A snapshot on its way.
+/// A snapshot fetch in progress.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) struct Fetch {
     ceiling: Ceiling,
-    /// What is here of it was said.
+    /// The caller has reported what is already on disk.
     resumed: bool,
-    /// What was here has left its source: this is the second attempt, with nothing here.
+    /// This is the second attempt, after the source deleted the partly fetched snapshot.
     anew: bool,
-    /// Position of the one that comes; none: the source was not asked yet.
+    /// The snapshot's log position; `None` until it is known.
     position: Option<Position>,
     total: u64,
     end: u64,
-    /// What was here at the beginning.
+    /// The offset at which this fetch began.
     began: u64,
-    /// Asked for below this.
+    /// The offset up to which bytes are requested.
     asked: u64,
-    /// Ends of what is asked for, in order.
+    /// The ends of the outstanding requests, in order.
     asks: VecDeque<u64>,
-    /// End of the asks that were forgotten. Until more is here, a piece of no use answers those or their repetition, and to ask
-    /// again for each would multiply them (as `recover` of RFC 6582 §3.2).
+    /// The end of the requests that were given up as lost. Until the fetch passes it, a useless piece answers those
+    /// or their repetition. Asking again for each would multiply them (as `recover` of RFC 6582 §3.2).
     recover: Option<u64>,
     hold_until: Nanos,
-    /// What is asked for and is not here then is held for lost.
+    /// When the outstanding requests count as lost.
     lost_at: Nanos,
     whole: bool,
 }
@@ -190,7 +194,7 @@ impl Fetch {
         self.ceiling.at_most = at_most;
     }
 
-    /// What is asked for will not come: asked for again from `at` on.
+    /// Treats the outstanding requests as lost, and repeats them from time `at`.
     pub(super) fn forget_asks(&mut self, at: Nanos) {
         self.recover = self.recover.max(self.asks.back().copied());
         self.asked = self.end;
@@ -198,7 +202,7 @@ impl Fetch {
         self.hold_until = at;
     }
 
-    /// Whether a snapshot there is one that this source is asked for.
+    /// Whether a snapshot at `position` is acceptable from this source.
     fn fits(&self, position: Position) -> bool {
         position >= self.ceiling.first && position <= self.ceiling.at_most
     }
@@ -212,7 +216,7 @@ impl Fetch {
         self.resumed && !self.whole && room && more
     }
 
-    /// When something is to be done by itself.
+    /// When the next timer fires.
     pub(super) fn deadline(&self) -> Nanos {
         let never = Nanos(u64::MAX);
         let ask = if self.wants_more() { self.hold_until } else { never };
@@ -243,7 +247,7 @@ impl Fetch {
         Some(SnapshotRequest { number, at_most, from })
     }
 
-    /// So much is here; whether that is more than before.
+    /// Records that the snapshot is stored up to offset `end`. Returns whether that is progress.
     fn stands(&mut self, now: Nanos, position: Position, total: u64, end: u64) -> bool {
         if !self.fits(position) {
             return false;
@@ -284,10 +288,10 @@ impl Fetch {
 }
 
 impl Lane {
-    /// The log that is needed has left this source.
+    /// The source has purged the needed log.
     ///
-    /// Nothing is cut for a newer generation, and a snapshot takes the place of all that is here: whether this node's log leads
-    /// up to it nobody can tell any more. If bytes were taken already it does.
+    /// A snapshot replaces the whole log, and a newer generation must not silently discard entries. So the transfer
+    /// fails if the generations differ and the divergence point is unknown. Once bytes were copied, the logs match.
     pub(super) fn on_gone(&mut self, now: Nanos, from: NodeId, first: Position) {
         if self.pull.as_ref().is_some_and(Pull::meets_another_generation) {
             return self.fail(now, CatchUpFailure::OtherGeneration);
@@ -300,13 +304,13 @@ impl Lane {
         }
     }
 
-    /// Begins to take a snapshot.
+    /// Starts a snapshot fetch.
     pub(super) fn fetch(&mut self, now: Nanos, purpose: Purpose, ceiling: Ceiling) {
         self.number = self.number.wrapping_add(1);
         self.pull = Some(Pull {
             from: ceiling.node,
             purpose,
-            last: Leadership::default(), // the core has no part in it
+            last: Leadership::default(), // unused: the core takes no part
             own: None,
             patience: CATCH_UP_PATIENCE,
             goal: Position(0),
@@ -331,13 +335,13 @@ impl Lane {
             Fetched::Part { position, .. } | Fetched::Whole(position)
                 if !asked && !fetch.fits(position) =>
             {
-                // What is here from before is of no use: the source's own is asked for.
+                // A snapshot left from an earlier attempt does not fit. Request the source's own.
                 if position > Position(0) {
                     self.discard();
                 }
             }
             Fetched::Part { position, .. } if position < fetch.ceiling.first => {
-                // It begins before its log does: of no use to anybody.
+                // The snapshot is older than the start of the source's log, so no log continues it.
                 self.fail(now, CatchUpFailure::NothingMore);
             }
             Fetched::Part { position, total, end } => {
@@ -364,8 +368,8 @@ impl Lane {
         }
     }
 
-    /// The source has none that it could go on with. If some of one is here, that one has left it: its newest is asked for,
-    /// once, under another number, as other answers about the old one are on their way.
+    /// The source has no suitable snapshot. If part of one is stored, the source has deleted it since. Request its
+    /// newest, once, under a new transfer number, because answers about the old one are still in flight.
     fn on_nothing(&mut self, now: Nanos) {
         let Some(pull) = &self.pull else { return };
         let Step::Fetching(fetch) = &pull.step else { return };
@@ -380,12 +384,12 @@ impl Lane {
         }
     }
 
-    /// Nothing of a snapshot that came in is kept: it would be found again by every later attempt.
+    /// Deletes the received snapshot, which every later attempt would otherwise find again.
     fn discard(&mut self) {
         self.outputs.push_back(LaneOutput::Discard);
     }
 
-    /// Once for each.
+    /// Reports the fetch, once per transfer.
     fn tell_fetched(&mut self, from: NodeId, position: Position) {
         let Some(pull) = &mut self.pull else { return };
         if !core::mem::replace(&mut pull.told, true) {
@@ -394,7 +398,7 @@ impl Lane {
         }
     }
 
-    /// The node goes on with what it has.
+    /// The snapshot was not installed, and the node keeps its log.
     pub(super) fn not_installed(&mut self, now: Nanos) {
         self.discard();
         if self.pull.as_ref().is_some_and(|pull| matches!(pull.step, Step::Fetching(_))) {

@@ -1,16 +1,16 @@
-//! Of whom a node that is behind asks, and how long it waits when nobody helps.
+//! Chooses the source of a catch-up, and the back-off after failures.
 
 use crate::control::event::CatchUpFailure;
 use crate::types::{Nanos, NodeId};
 
 /// The next source is tried after this, ns.
 const NEXT_NS: u64 = 10 * Nanos::MILLISECOND;
-/// When all have failed: the first wait, doubled each time around, ns.
+/// The first wait after all sources have failed, ns. It doubles with each round.
 const AROUND_NS: u64 = 100 * Nanos::MILLISECOND;
 /// Longest wait, ns.
 const AROUND_MAX_NS: u64 = 5 * Nanos::SECOND;
 
-/// The other nodes, in the order in which this one asks them; each begins with the one that comes after it on the list.
+/// The peers in the order in which they are tried, starting with the next higher node id.
 #[derive(Clone, Debug)]
 pub(super) struct Sources {
     nodes: Vec<Known>,
@@ -21,7 +21,7 @@ pub(super) struct Sources {
 struct Known {
     node: NodeId,
     failures: u32,
-    /// Why it failed last: said once.
+    /// The last reported failure, so that it is reported once.
     told: Option<CatchUpFailure>,
 }
 
@@ -33,18 +33,17 @@ impl Sources {
         Self { nodes: after.into_iter().chain(before).map(known).collect(), failures_in_row: 0 }
     }
 
-    /// All of them.
     pub(super) fn nodes(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.nodes.iter().map(|known| known.node)
     }
 
-    /// Who is asked next: who failed least, and of those the leader last, for it has other things to do.
+    /// The source with the fewest failures. The leader loses ties, because it is the busiest.
     pub(super) fn next(&self, leader: NodeId) -> Option<NodeId> {
         let best = self.nodes.iter().min_by_key(|known| (known.failures, known.node == leader))?;
         Some(best.node)
     }
 
-    /// It helped.
+    /// Records a successful transfer.
     pub(super) fn served(&mut self, node: NodeId) {
         self.failures_in_row = 0;
         for known in self.nodes.iter_mut().filter(|known| known.node == node) {
@@ -52,7 +51,7 @@ impl Sources {
         }
     }
 
-    /// It did not; returns how long to wait before the next is asked, ns.
+    /// Records a failure. Returns the wait before the next attempt, ns.
     pub(super) fn failed(&mut self, node: NodeId) -> u64 {
         let others = self.nodes.len().max(1) as u32;
         self.failures_in_row = self.failures_in_row.saturating_add(1);
@@ -65,7 +64,7 @@ impl Sources {
         }
     }
 
-    /// Whether this is another reason than it failed for before.
+    /// Records the reason for a failure. Returns whether it differs from this node's previous one.
     pub(super) fn is_news(&mut self, node: NodeId, why: CatchUpFailure) -> bool {
         let known = self.nodes.iter_mut().find(|known| known.node == node);
         known.is_some_and(|known| known.told.replace(why) != Some(why))
@@ -77,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn followers_are_asked_before_the_leader_and_who_failed_comes_last() {
+    fn sources_rank_by_failures_then_followers_first() {
         let mut sources = Sources::new(NodeId(1), (0..4).map(NodeId));
         let leader = NodeId(2);
         assert_eq!(sources.next(leader), Some(NodeId(3)));
@@ -97,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reason_is_told_once() {
+    fn same_failure_is_reported_once() {
         let mut sources = Sources::new(NodeId(1), (0..3).map(NodeId));
         assert!(sources.is_news(NodeId(0), CatchUpFailure::Silent));
         assert!(!sources.is_news(NodeId(0), CatchUpFailure::Silent));

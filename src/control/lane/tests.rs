@@ -1,4 +1,4 @@
-//! The machine alone: its core, the other nodes and time are played by hand.
+//! Tests of the catch-up state machine alone. They play the core, the peers and the clock.
 
 use super::*;
 use crate::types::{Chain, Generation, Tail, Term};
@@ -62,7 +62,7 @@ fn given(outputs: &[LaneOutput]) -> Vec<(u64, u64)> {
     outputs.iter().filter_map(chunk).collect()
 }
 
-/// Plays the part in which the cores find out where the logs part; the source answers for its log up to `end`.
+/// Plays the divergence search. The source can serve its log up to `end`.
 fn match_up(lane: &mut Lane, now: Nanos, purpose: Purpose, tail: u64, end: u64) -> (u64, NodeId) {
     let orders = outputs(lane);
     let Some(LaneOutput::ToCore(ControlToCore::TakeOver { number, purpose: told, .. })) =
@@ -143,7 +143,7 @@ fn pieces_wait_for_the_core_in_order_and_never_more_than_were_asked_for() {
     let Some(Pull { step: Step::Taking(taking), .. }) = &lane.pull else { panic!("it takes") };
     assert!(taking.waiting.len() <= LANE_PIECES_MAX, "{}", taking.waiting.len());
     assert_eq!(given(&stands(&mut lane, now, number, PIECE)), [(depth * PIECE, PIECE)]);
-    // No room: when it has spoken of all, the same bytes again, when there may be some.
+    // The core has no room. Once it has answered every chunk, the same bytes are offered again after a delay.
     let part = LaneFact::Stands { number, tail: Position(PIECE), received: Position(PIECE + 64) };
     for _ in 0..depth {
         lane.handle(now.plus(ROOM_AGAIN_NS), LaneInput::Tick);
@@ -156,11 +156,11 @@ fn pieces_wait_for_the_core_in_order_and_never_more_than_were_asked_for() {
 }
 
 #[test]
-fn what_is_not_there_or_lost_is_asked_for_again_from_where_it_is_missing() {
+fn missing_bytes_are_requested_again_from_the_gap() {
     let (mut lane, number) = syncing(100 * PIECE, 0);
     let now = Nanos(MS);
     stands(&mut lane, now, number, 0);
-    // Half a piece is durable: the rest in a while, and what was asked behind it does not count.
+    // Only half a piece is synced. The rest is requested later, and the requests after it are dropped.
     let told = bytes(&mut lane, now, number, (0, PIECE / 2, 0));
     assert_eq!((given(&told), asked(&told)), (vec![(0, PIECE / 2)], vec![]));
     assert_eq!(bytes(&mut lane, now, number, (PIECE, PIECE, 0)), []);
@@ -174,7 +174,7 @@ fn what_is_not_there_or_lost_is_asked_for_again_from_where_it_is_missing() {
     let later = later.plus(ASK_AGAIN_NS);
     lane.handle(later, LaneInput::Tick);
     assert_eq!(asked(&outputs(&mut lane))[0].0, PIECE / 2);
-    // Nothing comes: for a leader sync that is not long.
+    // No answer arrives. A log sync retries soon.
     lane.handle(later.plus(SYNC_PATIENCE.silence_ns), LaneInput::Tick);
     assert_eq!(asked(&outputs(&mut lane))[0].0, PIECE / 2);
     lane.handle(later.plus(SYNC_PATIENCE.stall_ns), LaneInput::Tick);
@@ -182,7 +182,7 @@ fn what_is_not_there_or_lost_is_asked_for_again_from_where_it_is_missing() {
 }
 
 #[test]
-fn who_is_behind_takes_what_is_committed_of_a_follower_and_goes_back_to_the_leader() {
+fn lagging_node_copies_from_a_follower_then_rejoins_the_stream() {
     let mut lane = new();
     let now = Nanos(MS);
     behind(&mut lane, now, 3 * PIECE);
@@ -205,7 +205,7 @@ fn who_is_behind_takes_what_is_committed_of_a_follower_and_goes_back_to_the_lead
     assert!(!lane.is_behind() && lane.deadline() == Nanos(u64::MAX));
 }
 
-/// All followers stood where the leader's memory of earlier terms ended, and took nothing from each other for ever.
+/// Followers that all end at the same position must not keep asking only each other.
 #[test]
 fn who_gets_nothing_of_followers_that_have_no_more_asks_the_leader() {
     let mut lane = new();
@@ -222,7 +222,7 @@ fn who_gets_nothing_of_followers_that_have_no_more_asks_the_leader() {
 }
 
 #[test]
-fn a_source_that_has_no_more_or_is_silent_or_does_not_fit_is_left_for_the_next() {
+fn exhausted_silent_or_incompatible_source_is_replaced() {
     let mut lane = new();
     let mut now = Nanos(MS);
     behind(&mut lane, now, 3 * PIECE);
@@ -257,7 +257,7 @@ fn a_source_that_has_no_more_or_is_silent_or_does_not_fit_is_left_for_the_next()
     assert_eq!(seen, [2, 3, 1], "the leader last");
 }
 
-/// A leader sync from a node whose log begins at 5000.
+/// A log sync from a node whose log begins at 5000.
 fn syncing_from_a_short_log() -> (Lane, u64) {
     let mut lane = new();
     let recency = Recency { last: leadership(2), tail: Tail(Position(9000)) };
@@ -290,7 +290,7 @@ fn asked_at_most(outputs: &[LaneOutput]) -> Option<Position> {
 const NOTHING: Fetched = Fetched::Part { position: Position(0), total: 0, end: 0 };
 
 #[test]
-fn a_leader_sync_takes_a_snapshot_where_the_log_has_left() {
+fn log_sync_fetches_a_snapshot_if_the_log_is_purged() {
     let (mut lane, number) = syncing_from_a_short_log();
     let asks = fetched(&mut lane, Nanos(0), number, NOTHING);
     assert_eq!(asked_at_most(&asks), Some(Position(u64::MAX)));
@@ -300,7 +300,7 @@ fn a_leader_sync_takes_a_snapshot_where_the_log_has_left() {
     assert!(lane.progress(Nanos(2 * MS)).is_some_and(|progress| progress.leader_sync));
     let whole = fetched(&mut lane, Nanos(2 * MS), number, Fetched::Whole(Position(6000)));
     assert!(whole.contains(&LaneOutput::Install(Position(6000))), "{whole:?}");
-    // The node's own log goes further all the same: it looks again.
+    // The node's own log turns out to go further, so the log sync ends.
     lane.handle(Nanos(3 * MS), LaneInput::NotInstalled);
     let told = outputs(&mut lane);
     assert!(told.contains(&LaneOutput::Ended(false)));
@@ -308,7 +308,7 @@ fn a_leader_sync_takes_a_snapshot_where_the_log_has_left() {
 }
 
 #[test]
-fn a_snapshot_that_leaves_its_source_half_way_is_thrown_away_and_the_newest_is_asked_for() {
+fn snapshot_deleted_during_a_fetch_is_replaced_by_the_newest() {
     let (mut lane, number) = syncing_from_a_short_log();
     let part = Fetched::Part { position: Position(6000), total: 9 * PIECE, end: 200 };
     let asks = fetched(&mut lane, Nanos(0), number, part);
@@ -318,7 +318,7 @@ fn a_snapshot_that_leaves_its_source_half_way_is_thrown_away_and_the_newest_is_a
     assert_eq!(fetched(&mut lane, Nanos(MS), number, Fetched::Nothing), [], "about the old one");
     let asks = fetched(&mut lane.clone(), Nanos(MS), number + 1, NOTHING);
     assert_eq!(asked_at_most(&asks), Some(Position(u64::MAX)), "the newest");
-    // Once: also if it could not be thrown away.
+    // It retries only once, even if the discard failed.
     for here in [NOTHING, part] {
         let mut lane = lane.clone();
         fetched(&mut lane, Nanos(MS), number + 1, here);
@@ -328,7 +328,7 @@ fn a_snapshot_that_leaves_its_source_half_way_is_thrown_away_and_the_newest_is_a
 }
 
 #[test]
-fn what_is_here_from_before_and_does_not_fit_is_thrown_away_and_not_held_against_the_source() {
+fn unfit_leftover_snapshot_is_discarded_without_failing_the_source() {
     let part = |position| Fetched::Part { position, total: 300, end: 200 };
     let (below, above) = (Position(4999), Position(7000));
     for here in [part(below), Fetched::Whole(below), part(above), Fetched::Whole(above)] {
@@ -340,7 +340,7 @@ fn what_is_here_from_before_and_does_not_fit_is_thrown_away_and_not_held_against
         assert_eq!(asked_at_most(&told), Some(Position(6999)), "{here:?}");
         assert_eq!(lane.gone.of(SOURCE).map(gone::Ceiling::at_most), Some(Position(u64::MAX)));
     }
-    // What the source itself sent is.
+    // An unfit snapshot that the source itself sent does count against it.
     let (mut lane, number) = syncing_from_a_short_log();
     fetched(&mut lane, Nanos(0), number, NOTHING);
     let told = fetched(&mut lane, Nanos(MS), number, Fetched::Whole(below));
@@ -364,7 +364,7 @@ fn a_leader_sync_that_gets_no_snapshot_ends_by_name_and_asks_for_an_older_one_ne
         let at_most = lane.gone.of(SOURCE).map(gone::Ceiling::at_most);
         assert_eq!(at_most, damaged.then_some(Position(5999)));
     }
-    // One that is silent is given up, too.
+    // A silent source fails too.
     let (mut lane, number) = syncing_from_a_short_log();
     fetched(&mut lane, Nanos(0), number, NOTHING);
     lane.handle(Nanos(CATCH_UP_PATIENCE.stall_ns), LaneInput::Tick);
@@ -372,7 +372,7 @@ fn a_leader_sync_that_gets_no_snapshot_ends_by_name_and_asks_for_an_older_one_ne
     assert_eq!(outputs(&mut lane), ended);
 }
 
-/// Whoever is asked says that the log has left, to a node whose own ends with `own`; what came of it in the end.
+/// The final outputs of a node whose log ends in `own`, when every source reports a purged log.
 fn all_gone(own: Leadership, end: u64) -> Vec<LaneOutput> {
     let mut lane = new();
     let mut now = Nanos(MS);
@@ -382,7 +382,7 @@ fn all_gone(own: Leadership, end: u64) -> Vec<LaneOutput> {
         let number = lane.number;
         told.extend(outputs(&mut lane));
         if told.contains(&LaneOutput::Resume(number)) {
-            break; // the core has no part in it
+            break; // the core takes no part
         }
         let end = Position(end);
         let question =
@@ -411,12 +411,12 @@ fn no_snapshot_takes_the_place_of_a_log_of_another_generation() {
     };
     let told = all_gone(older, 100);
     assert!(!resumed(&told) && named(&told) == 3, "once of each: {told:?}");
-    // Of this generation, or empty.
+    // A log of the same generation, or an empty one, may be replaced.
     for (own, end) in [(leadership(2), 100), (older, 0)] {
         let told = all_gone(own, end);
         assert!(resumed(&told) && named(&told) == 0, "{told:?}");
     }
-    // The same before it leads itself.
+    // The same holds for a log sync.
     let mut lane = new();
     let recency = Recency { last: leadership(2), tail: Tail(Position(9000)) };
     lane.handle(Nanos(0), LaneInput::Pull { from: SOURCE, recency });
@@ -451,7 +451,7 @@ fn a_newer_fence_voids_a_catch_up_and_not_a_leader_sync() {
     lane.handle(now, LaneInput::Fenced(leadership(4)));
     assert!(!lane.is_behind() && outputs(&mut lane).is_empty());
     assert_eq!(stands(&mut lane, now, number, 0), []);
-    // The core says that it is about something else: nothing is told of that.
+    // The core has abandoned the transfer. No event reports that.
     behind(&mut lane, now, 3 * PIECE);
     let (number, _) = match_up(&mut lane, now, CATCH_UP(), 0, 9 * PIECE);
     let void = LaneFact::Refuses { number, why: LaneRefusal::Void };
@@ -465,7 +465,7 @@ fn a_newer_fence_voids_a_catch_up_and_not_a_leader_sync() {
 }
 
 #[test]
-fn a_source_answers_for_what_is_committed_and_its_leader_for_all() {
+fn only_the_leader_serves_uncommitted_entries_to_a_catch_up() {
     let source = Source {
         leads: Some(leadership(3)),
         committed: Commit(Position(1000)),
@@ -495,7 +495,7 @@ fn a_source_answers_for_what_is_committed_and_its_leader_for_all() {
 }
 
 #[test]
-fn what_was_asked_before_a_break_and_answered_after_it_has_nothing_asked_a_third_time() {
+fn late_answers_after_a_break_cause_no_third_request() {
     let (mut lane, number) = syncing(100 * PIECE, 0);
     stands(&mut lane, Nanos(0), number, 0);
     lane.handle(Nanos(0), LaneInput::Broken(SOURCE));
@@ -512,7 +512,7 @@ fn what_was_asked_before_a_break_and_answered_after_it_has_nothing_asked_a_third
 }
 
 #[test]
-fn a_piece_of_a_snapshot_that_is_lost_or_comes_twice_costs_what_was_asked_ahead_once() {
+fn lost_or_duplicate_snapshot_piece_repeats_the_window_once() {
     const PIECES: u64 = 200;
     for times in [0, 2] {
         let (mut lane, number) = syncing_from_a_short_log();
@@ -533,7 +533,7 @@ fn a_piece_of_a_snapshot_that_is_lost_or_comes_twice_costs_what_was_asked_ahead_
 }
 
 #[test]
-fn a_source_is_not_called_silent_for_what_the_own_log_has_no_room_for() {
+fn full_local_log_is_not_reported_as_a_silent_source() {
     let mut lane = new();
     behind(&mut lane, Nanos(0), 3 * PIECE);
     let (number, from) = match_up(&mut lane, Nanos(0), CATCH_UP(), 0, 9 * PIECE);

@@ -1,8 +1,8 @@
-//! What goes over a catch-up connection: frames of a header and a body, checksummed together.
+//! The wire format of catch-up connections: frames of a header and a body under one checksum.
 //!
-//! Whoever needs a log dials and asks; the other answers on the same connection. Every frame says which group and generation
-//! it belongs to and who speaks to whom, so that a connection has no state of its own, and nothing has to be agreed upon at
-//! its start. How long a body may be is known from its kind before it is read.
+//! The node that needs the log connects and sends requests, and the source answers on the same connection.
+//! Every frame names its cluster, generation, sender and receiver, so a connection has no state and no
+//! handshake. A frame's kind bounds its length before the body is read.
 
 use std::sync::Arc;
 
@@ -32,8 +32,7 @@ const KIND_PART: u8 = 7;
 const KIND_ORDER: u8 = 8;
 const KIND_SAID: u8 = 9;
 
-/// Positions of snapshots, at most: far above what a log comes to, and so far below the end of the numbers that a segment's
-/// length can be added.
+/// The highest accepted snapshot position. No log reaches it, and adding a segment's length cannot overflow.
 const PART_POSITION_MAX: Position = Position(1 << 63);
 
 const PURPOSE_LEADER_SYNC: u8 = 1;
@@ -45,7 +44,7 @@ const REPLY_AGREED: u8 = 1;
 const REPLY_UNKNOWN: u8 = 2;
 const REPLY_GONE: u8 = 3;
 
-/// What stands before every body.
+/// The header of every frame.
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -56,41 +55,41 @@ pub struct CatchUpHeader {
     /// [`LANE_VERSION`].
     pub version: u8,
     /// 1 match question, 2 range request, 3 match answer, 4 bytes, 5 gone, 6 snapshot request, 7 part of a snapshot,
-    /// 8 a person's order, 9 what came of it.
+    /// 8 forwarded admin command, 9 its result.
     pub kind: u8,
-    /// Bytes of the body.
+    /// The size of the body in bytes.
     pub length: U32,
-    /// Group.
+    /// The cluster's group id.
     pub group: U64,
-    /// The newest generation that the sender promised.
+    /// The generation of the sender's current term.
     pub generation: U64,
-    /// Sender.
+    /// The sender's node id.
     pub from: U16,
-    /// Receiver.
+    /// The receiver's node id.
     pub to: U16,
     /// CRC-32C of the header with zeros here, then of the body.
     pub checksum: U32,
-    /// Of the asker's take-over.
+    /// The requester's transfer number, or the number of an admin command.
     pub number: U64,
 }
 
-/// Body of a match question: the asker's latest frames at or below a leadership.
+/// Body of a divergence question. It describes the requester's last entries at or below a leadership.
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct LaneMatchBody {
-    /// Generation of those frames.
+    /// The generation of those entries.
     pub generation: U64,
-    /// Where they end.
+    /// Their end position.
     pub end: U64,
-    /// Generation of the next ones; 0: there are none.
+    /// The generation of the entries after them; 0 if there are none.
     pub next_generation: U64,
-    /// Term of those frames.
+    /// The term of those entries.
     pub term: U32,
-    /// Term of the next ones.
+    /// The term of the entries after them.
     pub next_term: U32,
-    /// What for.
+    /// The purpose of the transfer.
     pub purpose: LanePurpose,
 }
 
@@ -100,27 +99,27 @@ pub struct LaneMatchBody {
 )]
 #[repr(C)]
 pub struct LaneRangeBody {
-    /// First byte.
+    /// The start of the range.
     pub from: U64,
-    /// Byte after the last.
+    /// The end of the range, exclusive.
     pub to: U64,
-    /// What for.
+    /// The purpose of the transfer.
     pub purpose: LanePurpose,
 }
 
-/// What a log is taken over for.
+/// The encoded purpose of a transfer.
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct LanePurpose {
-    /// Generation of the leadership that is to be followed again; else 0.
+    /// For a catch-up, the generation of the leader that is followed; otherwise 0.
     pub generation: U64,
-    /// Term of it; else 0.
+    /// For a catch-up, the term of that leader; otherwise 0.
     pub term: U32,
-    /// 1 leader sync, 2 to follow again, 3 repair of a damaged file.
+    /// 1 log sync, 2 catch-up, 3 repair of a corrupt segment.
     pub kind: u8,
-    /// 0.
+    /// Always 0.
     pub reserved: [u8; 3],
 }
 
@@ -134,39 +133,39 @@ pub struct LaneMatchedBody {
     pub position: U64,
     /// Ask lower: generation to ask at or below.
     pub generation: U64,
-    /// Up to here the source answers for its log.
+    /// The end of the log that the source can serve.
     pub end: U64,
     /// Ask lower: term to ask at or below.
     pub term: U32,
     /// Agreed: the chain at `position`.
     pub chain: U32,
-    /// 0 ask lower, 1 agreed, 2 it cannot tell, 3 gone.
+    /// 0 ask lower, 1 agreed, 2 unknown, 3 gone (purged).
     pub reply: u8,
-    /// 0.
+    /// Always 0.
     pub reserved: [u8; 7],
 }
 
-/// What stands before the log's bytes.
+/// The prefix of a body with log bytes.
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct LaneBytesBody {
-    /// Where they stand.
+    /// The position of the first byte.
     pub from: U64,
-    /// Up to here the source answers for its log.
+    /// The end of the log that the source can serve.
     pub end: U64,
-    /// Its commit position.
+    /// The source's commit position.
     pub committed: U64,
 }
 
-/// Body that says that a range has left.
+/// Body of the answer that a range is purged.
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
 #[repr(C)]
 pub struct LaneGoneBody {
-    /// Where the log begins.
+    /// The start of the source's log.
     pub first: U64,
 }
 
@@ -176,13 +175,13 @@ pub struct LaneGoneBody {
 )]
 #[repr(C)]
 pub struct LaneSnapshotBody {
-    /// The newest at or below this position.
+    /// Requests the newest snapshot at or below this position.
     pub at_most: U64,
-    /// First byte.
+    /// The offset of the first requested byte.
     pub from: U64,
 }
 
-/// What stands before the bytes of a snapshot and of the log that leads up to it.
+/// The prefix of a body with bytes of a snapshot and of the log that leads up to it.
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -190,9 +189,9 @@ pub struct LaneSnapshotBody {
 pub struct LanePartBody {
     /// Position of the snapshot; 0: there is none.
     pub position: U64,
-    /// Bytes of the whole.
+    /// The total size in bytes.
     pub total: U64,
-    /// First byte of these.
+    /// The offset of this piece.
     pub from: U64,
 }
 
@@ -202,96 +201,96 @@ const _: () = assert!(size_of::<CatchUpHeader>() == LANE_HEADER_BYTES);
 const _: () = assert!(size_of::<LaneMatchBody>() == 48 && size_of::<LaneRangeBody>() == 32);
 const _: () = assert!(size_of::<LaneMatchedBody>() == 40 && size_of::<LaneBytesBody>() == 24);
 
-/// Longest body of all.
+/// The size of the largest body.
 pub const LANE_BODY_BYTES_MAX: usize = size_of::<LaneBytesBody>() + LANE_PIECE_BYTES as usize;
-/// Longest body of what is asked.
+/// The size of the largest catch-up request body.
 pub const LANE_REQUEST_BYTES_MAX: usize = size_of::<LaneMatchBody>();
 
 /// One frame's contents.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum LaneMessage {
-    /// Of who takes a log over.
+    /// A catch-up request.
     Request(LaneRequest),
-    /// Of its source.
+    /// The source's answer.
     Answer(LaneAnswer),
-    /// A person's order, passed on to who leads. It is about no take-over.
+    /// An admin command, forwarded to the leader. It belongs to no transfer.
     Order {
-        /// Drawn by the node where it was given.
+        /// An id chosen by the forwarding node.
         number: u64,
-        /// Who gave it, a newline, and the order.
+        /// The user, a newline, and the command.
         text: String,
     },
-    /// What came of it.
+    /// The result of a forwarded admin command.
     Said {
-        /// Of the order.
+        /// The command's id.
         number: u64,
         /// One JSON object.
         text: String,
     },
 }
 
-/// Which end of a connection is reading: what the other one may send.
+/// The end of a connection that is reading. It decides which kinds of frame are valid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LaneEnd {
-    /// The one that was dialled: it is asked.
+    /// The accepting end, which receives requests.
     Source,
-    /// The one that dialled: it is answered.
+    /// The connecting end, which receives answers.
     Asker,
 }
 
-/// Both ends of a connection, as this one sees them.
+/// This node's identity, which is written into frames and checked against them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LaneNodes {
-    /// Group.
+    /// The cluster's group id.
     pub group: GroupId,
     /// This node.
     pub own: NodeId,
-    /// The newest generation that this node promised.
+    /// The generation of this node's current term.
     pub generation: Generation,
 }
 
-/// Why a frame is not listened to. Its connection ends.
+/// Why a frame is rejected. Its connection is then closed.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LaneError {
-    /// Not ours, of a kind that nobody sends this way, or with fields that mean nothing.
+    /// The magic number, kind, length or a field is invalid.
     #[error("not a catch-up message")]
     Garbage,
-    /// Longer than its kind may be.
+    /// The body is longer than its kind allows.
     #[error("the message is too long")]
     Oversize,
-    /// Its bytes are not those that were sent.
+    /// The checksum does not match.
     #[error("the message has a wrong checksum")]
     Checksum,
-    /// Another version.
+    /// The frame has this other protocol version.
     #[error("protocol version {0}, this program speaks {LANE_VERSION}")]
     Version(u8),
-    /// Another group.
+    /// The frame belongs to this other cluster.
     #[error("the message is for group {:016x}", .0.0)]
     Group(GroupId),
-    /// Another generation.
+    /// The frame belongs to this other generation.
     #[error("the message is from generation {0}")]
     Generation(Generation),
-    /// Not for this node.
+    /// The frame is addressed to this other node.
     #[error("the message is for node {0}")]
     Misdirected(NodeId),
 }
 
-/// A whole frame that was found at the start of some bytes.
+/// A decoded frame.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LaneFrame {
-    /// Who sent it.
+    /// The sender.
     pub from: NodeId,
-    /// What it says.
+    /// The payload.
     pub message: LaneMessage,
-    /// Bytes it took.
+    /// The encoded size, including the header.
     pub bytes: usize,
 }
 
-/// The frame at the start of `bytes`. None: it is not whole yet.
+/// Decodes the frame at the start of `bytes`. Returns `None` if it is incomplete.
 ///
 /// # Errors
-/// [`LaneError`], as soon as it is certain; what follows cannot be read then.
+/// [`LaneError`], possibly before the frame is complete. The rest of the stream is then unreadable.
 pub fn decode(
     bytes: &[u8],
     end: LaneEnd,
@@ -332,7 +331,7 @@ pub fn decode(
     Ok(Some(LaneFrame { from, message, bytes: LANE_HEADER_BYTES + length }))
 }
 
-/// Shortest and longest body of a kind that may come in at this end.
+/// The smallest and largest body of `kind`, or `None` if this end does not accept that kind.
 const fn bounds(kind: u8, end: LaneEnd) -> Option<(usize, usize)> {
     match (end, kind) {
         (LaneEnd::Source, KIND_MATCH) => {
@@ -361,7 +360,7 @@ fn checksum(header: &CatchUpHeader, body: &[&[u8]]) -> u32 {
     body.iter().fold(crc32c(0, bare.as_bytes()), |crc, part| crc32c(crc, part))
 }
 
-/// What persons say to other nodes than their own.
+/// Decodes a forwarded admin command or its result.
 fn passed_on(header: &CatchUpHeader, body: &[u8]) -> Option<LaneMessage> {
     let (number, text) = (header.number.get(), || String::from_utf8(body.to_vec()).ok());
     match header.kind {
@@ -526,7 +525,7 @@ pub fn encode(out: &mut Vec<u8>, message: &LaneMessage, to: NodeId, nodes: &Lane
     }
 }
 
-/// The frames that are about what has left.
+/// Encodes the frames about purged ranges and snapshots.
 fn encode_gone(out: &mut Vec<u8>, message: &LaneMessage, to: NodeId, nodes: &LaneNodes) {
     match message {
         LaneMessage::Request(LaneRequest::Snapshot(request)) => {
@@ -569,7 +568,7 @@ fn matched(answer: &MatchAnswer) -> LaneMatchedBody {
             body.position = U64::new(first.0);
             REPLY_GONE
         }
-        // Who could have read it did not: that is not to know.
+        // These replies are internal to the source. If they are still unresolved here, the answer is unknown.
         MatchReply::Filed(_)
         | MatchReply::Older { .. }
         | MatchReply::AgreedFiled { .. }
@@ -660,7 +659,7 @@ mod tests {
     }
 
     #[test]
-    fn frames_come_out_as_they_went_in_one_after_the_other_and_byte_by_byte() {
+    fn frames_round_trip_when_fed_byte_by_byte() {
         for end in [LaneEnd::Source, LaneEnd::Asker] {
             let sent: Vec<_> = messages().into_iter().filter(|(of, _)| *of == end).collect();
             let mut stream = Vec::new();
@@ -681,7 +680,7 @@ mod tests {
     }
 
     #[test]
-    fn strangers_are_named_and_a_changed_bit_is_seen() {
+    fn foreign_and_corrupt_frames_are_rejected() {
         for (end, message) in messages() {
             let mut good = Vec::new();
             encode(&mut good, &message, NodeId(2), &nodes(1));

@@ -1,8 +1,9 @@
-//! What is missing of a damaged file has left all other logs: it is covered by a snapshot instead, this node's own or one of
-//! another node, and the file leaves.
+//! Snapshot-based repair. If the peers have purged the missing range, the corrupt segment is dropped in favour
+//! of a snapshot that supersedes it, from this node or a peer.
 //!
-//! Only when every other node was asked for the bytes in vain, and one at least said that they have left it. A node that
-//! does not answer may have them: it is waited for through some attempts, but not for ever, for the log grows meanwhile.
+//! This happens only after every peer has failed to supply the bytes, and at least one has reported them as
+//! purged. A silent peer may still have them. It is retried a few times but not for ever, because the log keeps
+//! growing meanwhile.
 
 #[cfg(test)]
 mod tests;
@@ -14,23 +15,23 @@ use crate::control::lane::{LaneRequest, SnapshotRequest};
 use crate::link::{RepairOrder, SnapshotPiece, SnapshotTaken};
 use crate::types::{Nanos, NodeId, Position};
 
-/// After so many attempts nobody is waited for who does not answer.
+/// Failed attempts after which a silent peer is no longer waited for.
 const SILENT_TRIES: u32 = 3;
 
-/// How a file is done without.
+/// The state of a snapshot-based repair.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Instead {
-    /// Position of the snapshot that comes from the node that is asked, and how much of it is here, bytes.
+    /// The position of the snapshot being fetched. `end` is the number of its bytes that are stored.
     position: Option<Position>,
     end: u64,
-    /// Whose did not fit, or who had none.
+    /// Peers that had no suitable snapshot.
     refused: BTreeSet<NodeId>,
-    /// From whom one was taken.
+    /// The peer whose snapshot was fetched completely.
     taken: Option<NodeId>,
 }
 
 impl Repairs {
-    /// No other node gave what is missing from `from` on.
+    /// No peer supplied the bytes at `from`.
     pub(super) fn nobody(&mut self, now: Nanos, from: Position) {
         let Some(current) = &mut self.current else { return };
         let tries = self.cases.get(&current.base).map_or(0, |case| case.failures);
@@ -40,7 +41,7 @@ impl Repairs {
         self.cover();
     }
 
-    /// No bytes help: what stands before the first entry of the log's first file is not known.
+    /// No bytes can repair the log's first segment, because what precedes its first entry is unknown.
     pub(super) fn unjoined(&mut self) {
         if let Some(current) = &mut self.current {
             current.gone.clone_from(&self.nodes);
@@ -56,7 +57,7 @@ impl Repairs {
         }
     }
 
-    /// No snapshot of this node's own covers the file.
+    /// No local snapshot covers the segment.
     pub(super) fn uncovered(&mut self, now: Nanos) {
         let instead = self.current.as_ref().and_then(|current| current.instead.as_ref());
         match instead {
@@ -65,7 +66,7 @@ impl Repairs {
         }
     }
 
-    /// Asks the next node for its newest snapshot of what this one has.
+    /// Asks the next peer for its newest snapshot that lies within this node's log.
     pub(super) fn fetch(&mut self, now: Nanos) {
         let at_most = self.certain.unwrap_or(self.reach);
         let Some(current) = &mut self.current else { return };
@@ -82,7 +83,7 @@ impl Repairs {
         self.outputs.push_back(RepairOutput::Ask(node, request));
     }
 
-    /// That node's snapshot does not help.
+    /// The peer's snapshot is unusable, so ask the next peer.
     pub(super) fn refuse_snapshot(&mut self, now: Nanos, node: NodeId) {
         let instead = self.current.as_mut().and_then(|current| current.instead.as_mut());
         if let Some(instead) = instead {
@@ -91,7 +92,7 @@ impl Repairs {
         }
     }
 
-    /// Some of a snapshot came.
+    /// Handles a piece of a peer's snapshot.
     pub(super) fn on_piece(&mut self, now: Nanos, node: NodeId, piece: &SnapshotPiece) {
         let (at_most, segment_bytes) = (self.certain.unwrap_or(self.reach), self.segment_bytes);
         let Some(current) = &mut self.current else { return };
@@ -100,7 +101,7 @@ impl Repairs {
         let covers = piece.position > base.plus(segment_bytes) && piece.position <= at_most;
         let same = instead.position.is_none_or(|known| known == piece.position);
         if !covers || !same || piece.from != instead.end || piece.bytes.is_empty() {
-            // It has none, or the one that came has gone meanwhile.
+            // The peer has no suitable snapshot, or has deleted the one being fetched.
             return self.refuse_snapshot(now, node);
         }
         instead.position = Some(piece.position);
@@ -110,7 +111,7 @@ impl Repairs {
         self.order(RepairOrder::Piece { base, node, piece });
     }
 
-    /// What a piece came to.
+    /// Handles the repair worker's result for a snapshot piece.
     pub(super) fn took(&mut self, now: Nanos, node: NodeId, what: SnapshotTaken) {
         let Some(current) = &mut self.current else { return };
         let Some(instead) = &mut current.instead else { return };
@@ -131,7 +132,7 @@ impl Repairs {
         }
     }
 
-    /// The file has left, with all up to `through`.
+    /// The segments up to `through` were dropped in favour of the snapshot at `by`.
     pub(super) fn covered(&mut self, through: Position, by: Position, segments: u64) {
         let Some(current) = self.current.take() else { return };
         self.cases.retain(|base, _| *base > through);

@@ -14,7 +14,7 @@ fn outputs(repairs: &mut Repairs) -> Vec<RepairOutput> {
     core::iter::from_fn(|| repairs.poll()).collect()
 }
 
-/// Whom it asks, and with which number.
+/// The peer and number of the request, if one was sent.
 fn asked(repairs: &mut Repairs) -> Option<(NodeId, u64)> {
     outputs(repairs).into_iter().find_map(|output| match output {
         RepairOutput::Ask(node, LaneRequest::Range(range)) => {
@@ -67,7 +67,7 @@ fn a_file_is_read_its_gaps_are_asked_for_and_it_is_swapped_when_all_fits() {
     assert_eq!(repairs.deadline(), Nanos(u64::MAX));
 }
 
-/// The file behind the one that is repaired began damaged, too: both were repaired as one.
+/// The start of the next segment is corrupt too, and both are repaired together.
 #[test]
 fn files_that_were_repaired_with_another_one_are_told_and_left_alone() {
     let next = BASE.plus(SEGMENT);
@@ -90,7 +90,7 @@ fn files_that_were_repaired_with_another_one_are_told_and_left_alone() {
 }
 
 #[test]
-fn what_is_wrong_in_the_file_that_is_being_written_waits_until_it_is_certain() {
+fn repair_of_the_active_segment_is_deferred() {
     let mut repairs = machine();
     let last = Position(10 * SEGMENT);
     let examined = [RepairOutput::Order(RepairOrder::Examine(last))];
@@ -100,7 +100,7 @@ fn what_is_wrong_in_the_file_that_is_being_written_waits_until_it_is_certain() {
     let said = outputs(&mut repairs);
     assert_eq!(said, [RepairOutput::Event(RepairEvent::Waits { base: last })]);
     assert_eq!(repairs.deadline(), Nanos(2 + AGAIN_NS));
-    // Others have their turn meanwhile, and it is said once.
+    // Other segments are repaired meanwhile, and the deferral is reported once.
     repairs.handle(Nanos(3), RepairReport::Damaged(BASE));
     assert_eq!(outputs(&mut repairs), [RepairOutput::Order(RepairOrder::Examine(BASE))]);
     repairs.handle(Nanos(4), RepairReport::Left(BASE));
@@ -108,7 +108,7 @@ fn what_is_wrong_in_the_file_that_is_being_written_waits_until_it_is_certain() {
     assert_eq!(outputs(&mut repairs), examined);
     repairs.handle(Nanos(3 + AGAIN_NS), RepairReport::Waits(last));
     assert_eq!(outputs(&mut repairs), []);
-    // Once the log has left it there is no time to lose: others may let go what it lacks.
+    // Once the log has moved past the segment, it is repaired at once, before the peers purge it.
     repairs.handle(Nanos(4 + AGAIN_NS), RepairReport::Reach(Position(11 * SEGMENT)));
     assert_eq!(outputs(&mut repairs), [], "a cut could still seal it");
     repairs.handle(Nanos(5 + AGAIN_NS), RepairReport::Reach(Position(11 * SEGMENT + 32)));
@@ -116,7 +116,7 @@ fn what_is_wrong_in_the_file_that_is_being_written_waits_until_it_is_certain() {
 }
 
 #[test]
-fn who_is_silent_gone_empty_or_wrong_is_left_for_the_next() {
+fn unhelpful_peer_is_replaced_by_the_next() {
     type Fails = fn(&mut Repairs, NodeId, u64);
     let cases: [Fails; 4] = [
         |repairs, _, _| repairs.tick(Nanos(2 + ANSWER_NS)),
@@ -136,11 +136,11 @@ fn who_is_silent_gone_empty_or_wrong_is_left_for_the_next() {
         fails(&mut repairs, first, number);
         let (second, number) = asked(&mut repairs).unwrap();
         assert_eq!((first, second), (NodeId(2), NodeId(0)));
-        // The first one's answer comes late: it is void.
+        // The first peer's late answer is ignored.
         told(&mut repairs, 6, first, answer(number, SEGMENT + 64, &[9; 64]));
         told(&mut repairs, 6, second, answer(number - 1, SEGMENT + 64, &[9; 64]));
         assert_eq!(outputs(&mut repairs), []);
-        // Nor does the second help: nobody is left. It says so, and begins anew later.
+        // The second peer fails too. The repair reports that and starts again later.
         repairs.lane(Nanos(7), &LaneInput::Broken(second));
         let said = outputs(&mut repairs);
         assert!(
@@ -164,7 +164,7 @@ fn who_is_silent_gone_empty_or_wrong_is_left_for_the_next() {
 }
 
 #[test]
-fn waits_grow_and_have_an_end_and_other_files_go_on_meanwhile() {
+fn back_off_is_capped_and_does_not_block_other_segments() {
     let mut repairs = machine();
     let other = Position(3 * SEGMENT);
     repairs.handle(Nanos(1), RepairReport::Damaged(BASE));
@@ -192,7 +192,7 @@ fn waits_grow_and_have_an_end_and_other_files_go_on_meanwhile() {
 }
 
 #[test]
-fn nobody_else_in_the_group_is_said_at_once() {
+fn repair_without_peers_fails_at_once() {
     let mut repairs = Repairs::new(1, NodeId(0), [NodeId(0)], SEGMENT);
     repairs.handle(Nanos(0), RepairReport::Reach(Position(10 * SEGMENT)));
     repairs.handle(Nanos(1), RepairReport::Damaged(BASE));
@@ -202,7 +202,7 @@ fn nobody_else_in_the_group_is_said_at_once() {
 }
 
 #[test]
-fn a_file_that_leaves_is_repaired_no_more_and_the_next_one_has_its_turn() {
+fn purged_segment_is_skipped_for_the_next() {
     let mut repairs = machine();
     let next = Position(2 * SEGMENT);
     repairs.handle(Nanos(1), RepairReport::Damaged(BASE));

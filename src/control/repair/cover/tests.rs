@@ -7,7 +7,7 @@ const BASE: Position = Position(SEGMENT);
 const REACH: Position = Position(10 * SEGMENT);
 const SNAPSHOT: Position = Position(7 * SEGMENT);
 
-/// A machine that was told of a damaged file, and asks for what it lacks.
+/// A state machine that is requesting the missing range of a corrupt segment.
 fn asking() -> Repairs {
     let mut repairs = Repairs::new(100, NodeId(1), (0..3).map(NodeId), SEGMENT);
     repairs.handle(Nanos(0), RepairReport::Reach(REACH));
@@ -25,7 +25,7 @@ fn outputs(repairs: &mut Repairs) -> Vec<RepairOutput> {
     core::iter::from_fn(|| repairs.poll()).collect()
 }
 
-/// The last question.
+/// The latest request.
 fn asked(repairs: &mut Repairs) -> (NodeId, LaneRequest) {
     let asks = outputs(repairs).into_iter().filter_map(|output| match output {
         RepairOutput::Ask(node, request) => Some((node, request)),
@@ -38,14 +38,14 @@ fn told(repairs: &mut Repairs, now: u64, from: NodeId, answer: LaneAnswer) {
     repairs.lane(Nanos(now), &LaneInput::Answered { from, answer });
 }
 
-/// The node that is asked has let it go.
+/// The requested peer reports the range as purged.
 fn gone(repairs: &mut Repairs, now: u64) {
     let (node, LaneRequest::Range(range)) = asked(repairs) else { panic!("bytes are asked for") };
     let first = Position(5 * SEGMENT);
     told(repairs, now, node, LaneAnswer::Gone { number: range.number, first });
 }
 
-/// Everybody has let it go.
+/// Every peer reports the range as purged.
 fn all_gone(repairs: &mut Repairs) {
     gone(repairs, 3);
     gone(repairs, 4);
@@ -78,7 +78,7 @@ fn gives_up(repairs: &mut Repairs, why: &NotRepaired) {
 }
 
 #[test]
-fn what_all_have_let_go_is_covered_by_an_own_snapshot_or_by_one_that_a_node_gives() {
+fn purged_range_is_covered_by_a_local_or_fetched_snapshot() {
     let mut repairs = asking();
     all_gone(&mut repairs);
     let said = outputs(&mut repairs);
@@ -110,7 +110,7 @@ fn what_all_have_let_go_is_covered_by_an_own_snapshot_or_by_one_that_a_node_give
 }
 
 #[test]
-fn a_node_that_may_have_it_is_waited_for_and_not_for_ever() {
+fn silent_peer_is_retried_a_limited_number_of_times() {
     let mut repairs = asking();
     let mut now = 3;
     for attempt in 0..=SILENT_TRIES {
@@ -127,7 +127,7 @@ fn a_node_that_may_have_it_is_waited_for_and_not_for_ever() {
         needs(&mut repairs, now);
     }
     assert_eq!(orders(&outputs(&mut repairs)), [&RepairOrder::Cover(BASE)]);
-    // Nobody has said that it has left: nobody's snapshot is taken for it, however long that lasts.
+    // Unless a peer reports the range as purged, no snapshot is ever fetched.
     let mut repairs = asking();
     for _ in 0..10 {
         for _ in 0..2 {
@@ -158,7 +158,7 @@ fn snapshots_that_do_not_cover_it_or_do_not_fit_are_refused_one_node_after_the_o
             let node = piece(repairs, 6, SNAPSHOT, 600);
             let what = SnapshotTaken::Part { position: SNAPSHOT, total: 1000, end: 600 };
             repairs.handle(Nanos(7), RepairReport::Took { base: BASE, node, what });
-            // It has another one now.
+            // The peer now has a different snapshot.
             piece(repairs, 8, Position(SNAPSHOT.0 + 64), 300);
         },
     ];
@@ -202,7 +202,7 @@ fn a_first_file_whose_page_is_damaged_needs_no_bytes_but_cover() {
 }
 
 #[test]
-fn a_node_that_does_not_run_takes_none_above_what_is_certain() {
+fn starting_node_accepts_no_snapshot_above_its_synced_log() {
     let mut repairs = Repairs::new(100, NodeId(1), (0..3).map(NodeId), SEGMENT);
     repairs.not_running(SNAPSHOT);
     repairs.handle(Nanos(1), RepairReport::Damaged(BASE));
