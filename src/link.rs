@@ -1,7 +1,21 @@
-//! What the threads of a node say to each other: small messages over bounded mailboxes, and positions as latest values.
+//! Communication between the threads of a node: messages over bounded channels, and shared counters.
 //!
-//! Control decides, the core obeys and reports, sync makes durable, the keeper prepares and clears away. In the simulator
-//! the same mailboxes join the same state machines.
+//! | Thread | Work |
+//! |---|---|
+//! | control | Runs elections, membership and catch-up, and gives the core its role |
+//! | core | Replicates and applies the log (`replica`), and notifies control |
+//! | sync | Writes the hot log to the segment files, syncs them, and truncates them |
+//! | keeper | The segment allocator: prepares new segments and releases old ones |
+//!
+//! The simulator connects the same state machines with the same channels. Raft treats a node as one
+//! sequential process; `ControlToCore::Fence` restores that across threads before a vote.
+//!
+//! # Invariants
+//!
+//! * Every channel is bounded, and the core never blocks on one.
+//! * After a `ControlToCore::Fence`, the core accepts and acknowledges nothing of an older leadership.
+//! * The core does not change its log between `CoreToSync::Cut` and `SyncToCore::CutDone`.
+//! * The core sends a new member list before it handles another `ControlToCore` request.
 
 mod ladder;
 mod members;
@@ -37,7 +51,7 @@ use crate::types::{
     Sequence, Tail, Term,
 };
 
-/// Recency of a log: generation and term of its last frame, then its tail.
+/// How up to date a log is (Raft §5.4.1): ordered by the leadership of its last entry, then by length.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Recency {
     /// Leadership of the last frame.
@@ -46,23 +60,23 @@ pub struct Recency {
     pub tail: Tail,
 }
 
-/// Control to core.
+/// Requests from the control thread to the core.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum ControlToCore {
-    /// Accept and acknowledge nothing of a leadership older than this; answer [`CoreToControl::Fenced`].
+    /// Accept and acknowledge nothing of an older leadership. Answered by [`CoreToControl::Fenced`].
     Fence(Leadership),
-    /// Lead: append a term start, then accept commands.
+    /// Become leader: append a term start, then accept commands.
     Lead(Leadership),
-    /// Follow `leader`: find the match point with it, cut what lies above, take its stream.
+    /// Follow `leader`: find the match point, truncate any conflicting suffix, then accept its stream.
     Follow {
-        /// Leadership to enter.
+        /// The leadership to enter, which must equal the fence.
         leadership: Leadership,
-        /// Who leads it.
         leader: NodeId,
     },
-    /// The leader of this leadership went on alone, as this node had agreed: it has all that was committed without it.
+    /// The leader of this leadership is the designated primary, and continued alone as agreed. It has
+    /// every committed entry.
     Covered(Leadership),
-    /// `may_ack_memory` is durable (or no longer): statuses may promise what is only in memory.
+    /// Whether the core may acknowledge unsynced entries. Set only once that permission is on disk.
     MayAckMemory(bool),
     /// Reach a member at this address instead of the listed one; `None` ends the override.
     Locate {
@@ -71,33 +85,33 @@ pub enum ControlToCore {
         /// Its data address, as resolved from its DNS name or set by `quorate readdress`.
         address: Option<core::net::SocketAddr>,
     },
-    /// The node is admitted: no longer provisional.
+    /// The node has been admitted, and is no longer provisional.
     Admitted,
-    /// Take no more commands, and say when `to` holds everything: [`CoreToControl::HandOver`].
+    /// Start a leadership transfer: pause commands, and send [`CoreToControl::HandOver`] once `to` has
+    /// the whole log.
     HandOver {
-        /// Who is to lead.
+        /// The next leader.
         to: NodeId,
     },
-    /// The hand-over came to nothing: take commands again.
+    /// Cancel a leadership transfer or a cluster stop, and accept commands again.
     KeepLead,
-    /// Say what is known of a node before the member list is changed: [`CoreToControl::Weighed`].
+    /// Report a node's progress before a membership change. Answered by [`CoreToControl::Weighed`].
     Weigh {
-        /// Which.
         node: NodeId,
-        /// It is an observer and is to vote: it is to become one that has forgotten nothing.
+        /// The node is an observer that is about to be promoted. Readmit it if it is provisional.
         to_vote: bool,
     },
-    /// Give a control of the group this value: an entry of the log says so, and what it says is in force when it is committed.
+    /// Append an entry that changes a cluster setting. The change takes effect when it is applied.
     Set {
-        /// Which.
+        /// The setting.
         control: GroupControl,
-        /// The value, as in the entry.
+        /// The new value, encoded as in the entry.
         value: u64,
-        /// Who wants it.
+        /// The operator.
         by: Who,
     },
-    /// Take no more commands, end the log with an entry that says so, and say when every node has all of it:
-    /// [`CoreToControl::GroupStops`]. [`ControlToCore::KeepLead`] takes it back.
+    /// Stop the cluster: pause commands, append a stop entry, and send [`CoreToControl::GroupStops`] once
+    /// every member has it. [`ControlToCore::KeepLead`] cancels the stop.
     StopGroup(Who),
     /// A leader appends a skip or resume record.
     Propose {
@@ -123,252 +137,246 @@ pub enum ControlToCore {
     RaiseLevel(u64),
     /// The identity handler has sent something on its own channels.
     Identities,
-    /// Lead no more, at once: others are asked to. Clients are turned away until one of them does.
+    /// Step down at once, so that another node can be elected. Clients are refused meanwhile.
     GiveUp,
-    /// Take over another node's log, and ask where the logs part: [`LaneFact::Asks`].
+    /// Start a log transfer from another node. Its first step is [`LaneFact::Asks`].
     TakeOver {
-        /// Of this take-over: what belongs to another one is void.
+        /// Identifies the transfer. Messages with another number are ignored.
         number: u64,
-        /// Newest leadership whose frames may stand in what is taken; not above the fence.
+        /// The newest leadership that the copied entries may have. It must not be above the fence.
         last: Leadership,
-        /// What for.
         purpose: Purpose,
     },
-    /// What the other node's core said to [`LaneFact::Asks`].
+    /// The source's reply to [`LaneFact::Asks`].
     MatchReply {
-        /// Of the take-over.
+        /// The transfer's number.
         number: u64,
-        /// Its answer.
         reply: MatchReply,
-        /// Up to here it answers for its log.
+        /// The source offers its log up to this position.
         end: Position,
     },
-    /// All that could be had was taken: the leader is asked again where the logs part.
+    /// The catch-up has copied all that is available. Repeat the divergence search with the leader.
     Rejoin {
-        /// Of the take-over.
+        /// The transfer's number.
         number: u64,
     },
-    /// Another node takes over this one's log, and asks: [`LaneFact::Answers`].
+    /// A question from a node that wants to copy this node's log. Answered by [`LaneFact::Answers`].
     MatchQuestion {
-        /// Who asks.
+        /// The node that receives the log.
         asker: NodeId,
-        /// What.
         question: MatchQuestion,
     },
     /// Stop acknowledging and answer [`CoreToControl::Stopped`].
     Stop,
 }
 
-/// What a log is taken over for, and so what of it: its source answers for no more.
+/// Why a log is transferred, which decides how much of it the source offers.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Purpose {
-    /// To stand with it: all of it.
+    /// Log sync before a campaign. The source offers its whole log.
     LeaderSync,
-    /// To follow this leadership again, whose leader no longer holds in memory what is missing: what is committed; of the
-    /// leader itself all of it, as over the live stream.
+    /// Catch-up, to follow this leadership again after its leader's hot log has moved on. A source offers
+    /// its committed log. The leader offers its whole log, as it does on the stream.
     CatchUp(Leadership),
-    /// To replace damaged bytes of a file, which the asker checks against its own chain: what is committed.
+    /// Repair of a corrupt segment. The source offers its committed log, and the asker checks the bytes
+    /// against its own checksum chain.
     Repair,
 }
 
-/// Where do two logs part? The latest frames of the asker's log at or below a leadership.
+/// One round of a transfer's divergence search: the asker's newest entries at or below some leadership.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct MatchQuestion {
-    /// Of the take-over.
+    /// The transfer's number.
     pub number: u64,
-    /// What for.
     pub purpose: Purpose,
-    /// Leadership of those frames.
+    /// The leadership of those entries.
     pub leadership: Leadership,
-    /// Where they end.
+    /// Where those entries end in the asker's log.
     pub end: Position,
-    /// Leadership of the asker's next frames; none: there are no more. Whose log has them too does not part there: it may have
-    /// got them since it was asked of them.
+    /// The next newer leadership in the asker's log, if any. The source may have received entries of it
+    /// since the previous round. In that case the logs do not diverge here.
     pub next: Option<Leadership>,
 }
 
-/// What a log says to a [`MatchQuestion`].
+/// The source's answer to a [`MatchQuestion`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum MatchReply {
-    /// Both hold frames of that leadership, up to here.
+    /// Both logs have entries of that leadership, up to `position`.
     Agreed {
         /// The lower of the two ends.
         position: Position,
-        /// The chain there.
+        /// The source's checksum chain at `position`.
         chain: Chain,
     },
-    /// It has none of that leadership: ask again, at or below this one.
+    /// Ask again, at or below this leadership.
     AskBelow(Leadership),
-    /// Both hold frames of that leadership, up to here, where the chain is in the durable files alone: whoever can read
-    /// them makes [`MatchReply::Agreed`] of it.
+    /// Both logs have entries of that leadership up to here, but only the source's segment files have the
+    /// checksum. The thread that reads them converts this to [`MatchReply::Agreed`].
     Filed(Position),
-    /// It remembers no `leadership` that is so old, but all from `below` on: whoever can read the durable files looks there.
-    /// The other node has frames of it up to `end`, and behind them of `next`.
-    #[allow(missing_docs)] // said above
+    /// The source's term index is complete only from `below` on, so its segment files must be searched.
+    /// The asker's entries of `leadership` end at `end`, and are followed by entries of `next`.
+    #[allow(missing_docs)] // the variant's comment describes the fields
     Older { leadership: Leadership, end: Position, next: Option<Leadership>, below: Position },
-    /// [`MatchReply::Agreed`], where the asker's memory no longer reaches: `own` is what its own files say of that place.
-    #[allow(missing_docs)] // said above
+    /// [`MatchReply::Agreed`] at a position below the asker's hot log. `own` is from the asker's files.
+    #[allow(missing_docs)] // the variant's comment describes the fields
     AgreedFiled { own: Predecessor, chain: Chain },
-    /// [`MatchReply::AskBelow`] `limit`, with what the asker's own files hold of that: should its memory have forgotten.
-    #[allow(missing_docs)] // said above
+    /// [`MatchReply::AskBelow`] `limit`, in case the asker's term index does not reach back that far.
+    /// `last` and `own` are the newest leadership at or below `limit` in the asker's files, and its end.
+    #[allow(missing_docs)] // the variant's comment describes the fields
     AskFiled { limit: Leadership, last: Leadership, own: Predecessor },
-    /// What the other one says is of a place below the asker's own files and memory.
+    /// The source's answer refers to a position before the start of the asker's log.
     BelowOwn,
-    /// They part below this position, where the log begins: what was before has left.
+    /// The logs diverge before this position, where the source's log starts. Retention deleted the rest.
     Gone(Position),
-    /// It cannot tell: no frame of it ends there.
+    /// The source cannot answer: no frame ends at that position, or its log is of another generation.
     Unknown,
 }
 
-/// A piece of a snapshot and of the log that leads up to it, as a node sends it to another.
+/// A piece of a snapshot transfer, which carries the snapshot and the log that leads up to it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct SnapshotPiece {
-    /// Position of the snapshot; 0: there is none.
+    /// Position of the snapshot, or 0 if the source has none.
     pub position: Position,
-    /// Bytes of the whole.
+    /// Size of the whole transfer, bytes.
     pub total: u64,
-    /// First byte of this piece.
+    /// Offset of this piece in the transfer.
     pub from: u64,
-    /// The bytes.
     pub bytes: Vec<u8>,
 }
 
-/// What such a piece came to.
+/// The state of a snapshot transfer after a piece was stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SnapshotTaken {
-    /// So much of the snapshot at `position` is here.
+    /// The transfer is incomplete.
     Part {
-        /// Its position; 0: nothing is here.
+        /// Position of the snapshot, or 0 if nothing is stored.
         position: Position,
-        /// Bytes of the whole.
+        /// Size of the whole transfer, bytes.
         total: u64,
-        /// The next byte that is wanted.
+        /// Offset of the next byte that is needed.
         end: u64,
     },
-    /// All of it is here, checked and on the disk.
+    /// The snapshot at this position is complete, verified and on disk.
     Whole(Position),
-    /// It is not what it claims: nothing of it is kept.
+    /// The snapshot at this position failed verification, and was discarded.
     Damaged(Position),
 }
 
-/// Control to core: bytes of the log that is taken over. Control keeps them until the core has answered with
-/// [`LaneFact::Stands`], so that the core never frees memory.
+/// Log bytes of a transfer, from control to the core. Control keeps a reference until the core has
+/// answered with [`LaneFact::Stands`], so that the core never frees the memory.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LogChunk {
-    /// Of the take-over.
+    /// The transfer's number.
     pub number: u64,
-    /// Where they stand. What the core has of them already it passes over.
+    /// Log position of the first byte. The core skips bytes that it already has.
     pub from: Position,
-    /// The bytes.
     pub bytes: Arc<[u8]>,
-    /// Commit position of the log that they are of.
+    /// The source's commit position.
     pub committed: Commit,
 }
 
-/// What a core says of a take-over.
+/// The core's notifications about log transfers (catch-up and log sync).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum LaneFact {
-    /// The leader that it follows no longer holds in memory what this node needs. Said again as long as it is so and
-    /// nothing is taken.
+    /// This follower needs a catch-up: the hot log no longer has what it lacks. Repeated until a transfer
+    /// starts.
     Behind {
-        /// The leadership.
+        /// The leadership that this node follows.
         leadership: Leadership,
-        /// Who leads it.
         leader: NodeId,
-        /// Lowest that the leader holds.
+        /// Normally the start of the leader's hot log.
         lowest: Position,
         /// End of this node's log.
         tail: Position,
     },
-    /// It wants to know where the logs part.
+    /// Send this question of the divergence search to the source.
     Asks(MatchQuestion),
-    /// Its log is the other's up to here: the logs were found to part there, or a chunk was taken.
+    /// The log is a prefix of the source's. Sent when the match point is reached, and after each chunk.
     Stands {
-        /// Of the take-over.
+        /// The transfer's number.
         number: u64,
-        /// End of its log.
+        /// End of the verified log.
         tail: Position,
-        /// End of the bytes it has: of the frame at the tail a part may be there.
+        /// End of the received bytes, which may include an incomplete frame after `tail`.
         received: Position,
     },
-    /// It takes no more.
+    /// The core has refused or abandoned the transfer.
     Refuses {
-        /// Of the take-over.
+        /// The transfer's number.
         number: u64,
-        /// Why.
         why: LaneRefusal,
     },
-    /// To [`ControlToCore::MatchQuestion`].
+    /// The answer to [`ControlToCore::MatchQuestion`].
     Answers {
-        /// Who asked.
+        /// The node that asked.
         asker: NodeId,
-        /// Of the asker's take-over.
+        /// The number of the asker's transfer.
         number: u64,
-        /// The answer.
         reply: MatchReply,
-        /// Up to here this node answers for its log, for that purpose.
+        /// This node offers its log up to this position, for the asker's purpose.
         end: Position,
     },
 }
 
-/// Why a core takes no more of a log.
+/// Why the core refuses a log transfer.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum LaneRefusal {
-    /// It is not what the core is about any more: a newer fence, another role.
+    /// The request is out of date: the fence or the role has changed.
     Void,
-    /// The logs contradict each other, nothing says where they part, or bytes do not chain.
+    /// The logs conflict, the divergence search failed, or a frame broke the checksum chain.
     Log,
 }
 
-/// What is made durable before it is acted upon.
+/// An update of the hard state (Raft's persistent term and vote), which is synced before it is acted on.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-#[allow(clippy::struct_excessive_bools)] // each is a fact of its own
+#[allow(clippy::struct_excessive_bools)] // the flags are independent
 pub struct Promise {
-    /// Accept nothing older than this.
+    /// The current leadership. The node accepts nothing older.
     pub leadership: Leadership,
-    /// Voted for this node in it.
+    /// The node that has this node's vote in that leadership.
     pub vote: Option<NodeId>,
-    /// Acknowledgements from memory may be given from now on.
+    /// The node may acknowledge unsynced entries from now on.
     pub may_ack_memory: bool,
     /// Every voter granted its vote in this leadership: the node is no longer provisional.
     pub admitted: bool,
-    /// That election is the founding, and the node has won it.
+    /// The node has won that election, and it bootstraps the cluster.
     pub founding: bool,
-    /// The leader re-admits the node, which holds everything up to here on its disk.
+    /// The leader has readmitted the node, which has synced its log up to this position.
     pub readmitted: Option<Position>,
-    /// Made ahead, for a hand-over: the core still has its role in an older leadership. The vote is not decided yet.
+    /// Written in advance for a leadership transfer, while the core still has its role in an older
+    /// leadership. The vote is only reserved.
     pub ahead: bool,
 }
 
-/// Core to control.
+/// Notifications from the core to the control thread.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CoreToControl {
-    /// The core accepts nothing older than `leadership` from now on, and this is its log.
+    /// The answer to `ControlToCore::Fence`: the core now accepts nothing older than `leadership`.
     Fenced {
-        /// The fence.
+        /// The current fence, which may be newer than the requested one.
         leadership: Leadership,
-        /// Its log.
+        /// The end of the log after the fence.
         recency: Recency,
-        /// What of it is on the disk.
+        /// End of the synced log.
         durable: Durable,
     },
-    /// A datagram of a newer leadership than the fence came in from a node.
+    /// A leader's datagram has arrived with a leadership above the fence.
     LeadershipSeen {
         /// The newer leadership.
         leadership: Leadership,
-        /// Who sent it.
+        /// The sender.
         node: NodeId,
     },
-    /// The role given has been taken up at this position.
+    /// The core has taken up its role: it has appended its term start, or matched its leader's log.
     Entered {
-        /// Leadership.
         leadership: Leadership,
-        /// Leading or following.
+        /// True for a leader, false for a follower.
         leads: bool,
-        /// Own tail at that moment.
+        /// End of the log at that moment.
         tail: Tail,
     },
-    /// The term that it leads is open, and control has been told of every change of locations that the log had before.
+    /// This leader's term is open, and every earlier change of the locations has been sent to control.
+    /// Sent only if the cluster has locations.
     Opened(Leadership),
     /// The state at `sequence` has this hash.
     StateHash {
@@ -377,39 +385,40 @@ pub enum CoreToControl {
         /// Hash of service and sessions.
         hash: u64,
     },
-    /// A voter that may have forgotten what it promised can be one again: it holds `needed` on its disk, and an entry that
-    /// was appended after it rejoined is committed.
+    /// A provisional node can be readmitted: it has synced the log up to `needed`, and an entry appended
+    /// after its return has committed.
     Readmit {
-        /// Which.
         node: NodeId,
-        /// Which life of it.
+        /// The incarnation to which the readmission applies.
         incarnation: Incarnation,
-        /// End of the log when it rejoined.
+        /// End of the leader's log when the node returned.
         needed: Position,
     },
     /// The answer to [`ControlToCore::HandOver`].
     HandOver {
-        /// Who is to lead.
+        /// The next leader.
         to: NodeId,
-        /// None: it holds everything, and no commands are taken. Else: it is so many bytes behind, and commands are taken on.
+        /// `None` if the target has the whole log and commands are paused. Otherwise its lag in bytes;
+        /// the leader still accepts commands.
         behind: Option<u64>,
     },
-    /// Another value of a control of the group is in force: an entry that says so was applied.
+    /// An applied entry has changed a cluster setting.
     Control {
-        /// Which.
+        /// The setting.
         control: GroupControl,
-        /// The value before.
+        /// The previous value.
         before: u64,
-        /// What is in force.
+        /// The setting that is now in force.
         now: InForce,
     },
     /// The answer to [`ControlToCore::Weigh`], from a leader whose term is open.
     Weighed(Weighed),
-    /// The group's last entry: to its leader when every node has all of the log on its disk, to the others when it is applied.
+    /// The cluster is stopping. A leader sends this once every member has synced and committed the stop
+    /// entry, and a follower once it has applied that entry.
     GroupStops {
-        /// End of it.
+        /// End of the stop entry.
         position: Position,
-        /// Its number.
+        /// Sequence of the stop entry.
         sequence: Sequence,
         /// This node leads.
         leads: bool,
@@ -423,7 +432,7 @@ pub enum CoreToControl {
         /// The entry.
         entry: Sequence,
     },
-    /// The core applies no further entry and has given up its role. The node must end.
+    /// The core applies no further entry and has given up its role. The node must exit.
     ApplyStopped(ApplyStop),
     /// A paused core has reached the entry before which it pauses.
     Paused {
@@ -434,13 +443,13 @@ pub enum CoreToControl {
     },
     /// A paused core has found a committed resolution.
     Resolved(Resolution),
-    /// Of a log that is taken over.
+    /// A notification about a log transfer.
     Lane(LaneFact),
-    /// Something an operator may want to know.
+    /// An event for the operator.
     Event(CoreEvent),
-    /// The core has stopped acknowledging; its log ends here.
+    /// The answer to `ControlToCore::Stop`: the core has stopped acknowledging.
     Stopped {
-        /// End of the log, for the clean mark.
+        /// End of the log, for the clean-shutdown marker.
         tail: Predecessor,
         /// Known commit position.
         commit: Commit,
@@ -458,226 +467,216 @@ impl CoreToControl {
     }
 }
 
-/// What the core reports besides. Numbers only: control writes the words.
+/// Operator events from the core. They hold only numbers; control formats the messages.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum CoreEvent {
-    /// A suffix was cut on entering a leadership.
+    /// The core is truncating a conflicting suffix, as a follower or for a log transfer.
     Cut {
-        /// First byte cut.
+        /// The new end of the log.
         from: Position,
-        /// End of the log before.
+        /// The previous end of the log.
         to: Position,
-        /// Entries cut.
+        /// The number of entries removed.
         entries: u64,
-        /// Of those, bytes below the end of what this node had promised.
+        /// How many of the removed bytes were below this node's acknowledged position.
         promised_bytes: u64,
     },
-    /// The leader no longer holds in memory what this node needs.
+    /// This follower needs log that the leader no longer holds in memory.
     RangeGone {
         /// First byte needed.
         needed: Position,
-        /// Lowest the leader holds.
+        /// Normally the start of the leader's hot log.
         lowest: Position,
     },
-    /// This log contradicts the leader's below what both know as committed.
+    /// This log conflicts with the leader's or a transfer source's: the checksums differ at a position
+    /// that must match, or the other log lacks committed entries.
     Diverged {
-        /// Where.
         position: Position,
-        /// Own chain there.
+        /// This log's checksum chain.
         own: Chain,
-        /// The leader's.
+        /// The other log's checksum chain.
         leaders: Chain,
     },
-    /// The leader's generation went on without what this node may have told clients is committed: it does not follow.
+    /// A newer generation lacks entries that this node may have reported as committed. The node keeps its
+    /// log and does not follow.
     KeepsLog {
-        /// Where the logs part.
+        /// The divergence point.
         position: Position,
-        /// The last entry below.
+        /// The last entry that both logs share.
         sequence: Sequence,
-        /// Up to here it gives nothing up.
+        /// The node truncates nothing below this position.
         bound: Position,
     },
-    /// No segment was ready: commands were turned away.
+    /// The next segment is not ready, so commands are refused.
     OutOfSegments {
-        /// Where the log stopped.
+        /// End of the log.
         position: Position,
     },
-    /// Segments are there again.
+    /// A segment is ready again after `OutOfSegments`.
     SegmentsBack,
-    /// The leader lost its quorum (fresh echoes) or has it again.
+    /// The leader has reached a quorum of fresh echoes, or has ended its leadership for lack of one.
     Quorum {
-        /// Whether it has one.
+        /// Whether it has a quorum.
         present: bool,
     },
-    /// Datagrams of another protocol version arrive.
+    /// A datagram of another protocol version has arrived. Reported once.
     ForeignVersion {
-        /// Version of the first one.
+        /// The datagram's version.
         version: u8,
-        /// The one that this program speaks.
+        /// This build's version.
         spoken: u8,
     },
-    /// Datagrams of another group arrive.
+    /// A datagram of another cluster has arrived. Reported once.
     ForeignGroup {
-        /// Group of the first one.
+        /// The datagram's cluster id.
         group: u64,
     },
-    /// A frame arrived whole but did not chain; its range was asked for again.
+    /// A received frame failed verification. It is requested again, unless the stream or the transfer has
+    /// been abandoned.
     BadFrame {
-        /// Where.
+        /// Start of the frame.
         position: Position,
     },
-    /// A write or sync failed for good.
+    /// A write or sync has failed. This is permanent for the process.
     DiskFailed,
 }
 
-/// Keeper to core: the next hot segment, zero-filled and populated.
+/// From the segment allocator to the core: the next hot segment, zero-filled and with its pages mapped.
 #[derive(Debug)]
 pub struct SegmentReady<M> {
-    /// Base of its payload.
+    /// Log position of the segment's first payload byte.
     pub base: Position,
-    /// Its memory.
     pub memory: M,
 }
 
-/// Core to keeper: a segment that is no longer needed hot.
+/// From the core to the segment allocator: a segment that has left the hot log.
 #[derive(Debug)]
 pub struct SegmentRetired<M> {
-    /// Base of its payload.
+    /// Log position of the segment's first payload byte.
     pub base: Position,
-    /// Its memory, to be unmapped there.
+    /// The allocator unmaps this memory, so that the core does not stall.
     pub memory: M,
 }
 
-/// Core to sync.
+/// Requests from the core to the sync thread.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CoreToSync {
-    /// Cut the log at `at`: the core writes nothing until [`SyncToCore::CutDone`].
+    /// Truncate the log at `at`. The core does not change its log until [`SyncToCore::CutDone`].
     Cut {
-        /// What stands before the cut: the log's new end.
+        /// The new end of the log.
         at: Predecessor,
-        /// End of the log before the cut.
+        /// End of the log before the truncation.
         end: Position,
-        /// Number of this cut.
+        /// Number of this truncation.
         epoch: CutEpoch,
     },
 }
 
-/// Sync to core.
+/// Notifications from the sync thread to the core.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SyncToCore {
-    /// Everything below is on the disk.
+    /// The log is synced up to `durable`.
     Durable {
-        /// Cut epoch the report belongs to; older ones are dropped.
+        /// The cut epoch of the report. The core ignores reports from earlier epochs.
         epoch: CutEpoch,
-        /// End of what is durable.
         durable: Durable,
     },
-    /// Suffix saved, truncation recorded, files cut.
+    /// The suffix is saved in quarantine, the truncation is recorded, and the files are truncated.
     CutDone {
-        /// Number of the cut.
+        /// Number of the truncation.
         epoch: CutEpoch,
     },
-    /// A write or sync failed, for good.
+    /// A write or sync has failed. The sync thread writes nothing more.
     Failed,
 }
 
-/// Keeper to sync: the durable file for this segment exists, and this is how its hot bytes are read.
+/// From the segment allocator to the sync thread: the file for this segment exists.
 #[derive(Debug)]
 pub struct SegmentOpened<V> {
-    /// Base of its payload.
+    /// Log position of the segment's first payload byte.
     pub base: Position,
-    /// The hot bytes.
+    /// A read-only view of the segment's hot memory.
     pub view: V,
 }
 
-/// The core's ends of its mailboxes.
+/// The core's ends of its channels.
 #[derive(Debug)]
 pub struct CoreLink<M> {
-    /// From control.
     pub from_control: Receiver<ControlToCore>,
-    /// Bytes of a log that is taken over, from control.
+    /// Bytes of a log transfer, from control.
     pub from_lane: Receiver<LogChunk>,
-    /// Member lists that control wants in the log.
+    /// Member lists that control asks to append.
     pub from_lists: Receiver<ListOrder>,
-    /// Records of locations that control wants in the log.
+    /// Location records that control asks to append.
     pub from_locations: Receiver<Record>,
-    /// To control.
     pub to_control: Sender<CoreToControl>,
-    /// To control: member lists, each told before any fact that came after it.
+    /// To control: each new member list in force.
     pub to_lists: Sender<ListInForce>,
-    /// To control: what became of the locations, by the place in their table.
+    /// To control: changed location records, with their index in the table.
     pub to_locations: Sender<(usize, Kept)>,
-    /// From the keeper.
+    /// New segments from the segment allocator.
     pub from_keeper: Receiver<SegmentReady<M>>,
-    /// To the keeper.
+    /// Retired segments for the segment allocator.
     pub to_keeper: Sender<SegmentRetired<M>>,
-    /// From sync.
     pub from_sync: Receiver<SyncToCore>,
-    /// To sync.
     pub to_sync: Sender<CoreToSync>,
 }
 
-/// Control's ends.
+/// The control thread's ends of its channels.
 #[derive(Debug)]
 pub struct ControlLink {
-    /// From the core.
     pub from_core: Receiver<CoreToControl>,
-    /// Member lists from the core: taken after a fact, and before it is acted on.
+    /// Member lists from the core. Read them after receiving a notification, and before acting on it.
     pub from_lists: Receiver<ListInForce>,
-    /// What became of the locations, by the place in their table.
+    /// Changed location records, with their index in the table.
     pub from_locations: Receiver<(usize, Kept)>,
-    /// To the core.
     pub to_core: Sender<ControlToCore>,
-    /// Member lists that are to be in the log.
+    /// Member lists for the core to append.
     pub to_lists: Sender<ListOrder>,
-    /// Records of locations that are to be in the log.
+    /// Location records for the core to append.
     pub to_locations: Sender<Record>,
-    /// Bytes of a log that is taken over.
+    /// Bytes of a log transfer.
     pub to_lane: Sender<LogChunk>,
 }
 
 impl ControlLink {
-    /// For a node that stops: while lists wait, the core may take no order, [`ControlToCore::Stop`] included.
+    /// Discards unread member lists during a shutdown. While their channel is full the core may handle no
+    /// request, not even [`ControlToCore::Stop`].
     pub fn pass_over_lists(&self) {
         while self.from_lists.try_recv().is_ok() {}
     }
 }
 
-/// Sync's ends.
+/// The sync thread's ends of its channels.
 #[derive(Debug)]
 pub struct SyncLink<V> {
-    /// From the core.
     pub from_core: Receiver<CoreToSync>,
-    /// To the core.
     pub to_core: Sender<SyncToCore>,
-    /// From the keeper.
     pub from_keeper: Receiver<SegmentOpened<V>>,
 }
 
-/// The keeper's ends.
+/// The segment allocator's ends of its channels.
 #[derive(Debug)]
 pub struct KeeperLink<M, V> {
-    /// From the core.
     pub from_core: Receiver<SegmentRetired<M>>,
-    /// To the core.
     pub to_core: Sender<SegmentReady<M>>,
-    /// To sync.
     pub to_sync: Sender<SegmentOpened<V>>,
 }
 
-/// Member lists that wait for control, at most: until it takes them the core takes no orders.
+/// Capacity of the member list channel to control. While a list finds no room, the core handles no request.
 const LISTS_DEPTH: usize = 4;
-/// Changes of locations that wait for control, at most: others stay in the core's table until there is room.
+/// Capacity of the location channel to control. Further changes wait in the core's table.
 const LOCATIONS_DEPTH: usize = 16;
 
-/// What waits first in a mailbox that is nearly always empty: there `try_recv` alone costs a memory fence each time.
+/// Receives without blocking from a channel that is nearly always empty. On such a channel, `try_recv`
+/// alone would cost a memory fence for every call.
 #[inline]
 pub(crate) fn mail<T>(mailbox: &Receiver<T>) -> Option<T> {
     if mailbox.is_empty() { None } else { mailbox.try_recv().ok() }
 }
 
-/// All mailboxes of a node, joined.
+/// Creates all channels of a node, and returns each thread's ends.
 #[must_use]
 pub fn link<M, V>() -> (CoreLink<M>, ControlLink, SyncLink<V>, KeeperLink<M, V>) {
     let (control_to_core, from_control) = bounded(MAILBOX_DEPTH);
@@ -720,19 +719,18 @@ pub fn link<M, V>() -> (CoreLink<M>, ControlLink, SyncLink<V>, KeeperLink<M, V>)
     )
 }
 
-/// What a node is in its group, as given to the core at its start.
+/// A node's id and voter status, as given to the core at start.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Identity {
-    /// Which node.
     pub node: NodeId,
-    /// Its incarnation.
+    /// Rises whenever the node may have lost acknowledged state.
     pub incarnation: Incarnation,
-    /// It may have forgotten what it promised.
+    /// The node may have lost entries that it acknowledged.
     pub provisional: bool,
-    /// It has no state of an earlier life.
+    /// The node started without hard state, so it has lost any earlier term and vote.
     pub stateless: bool,
-    /// Generation of its last frame.
+    /// Generation of the last frame in its log.
     pub generation: Generation,
-    /// Newest term it has promised not to go below.
+    /// The term in its hard state. The node accepts nothing older.
     pub fence: Term,
 }

@@ -1,21 +1,21 @@
-//! How far an entry must have come before it counts.
+//! Durability levels: where a node must hold an entry before it acknowledges it.
+//!
+//! Raft always syncs an entry first, which is the `disk` level. `replica/quorum.rs` has the commit rule.
 
-/// How far an acknowledgement must have come on the node that gives it.
+/// A durability level: where a node holds an entry before its copy counts towards commit.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(u8)]
 pub enum Rung {
     /// In the hot tier: survives a crash of the process.
     Memory = 0,
-    /// On the disk, after the grouped sync.
+    /// Synced to the disk: survives a power loss.
     Disk = 1,
 }
 
-/// The durability ladder: one rung for the leader, one for its followers.
+/// The durability policy: one level for the leader, and one for its followers.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Durability {
-    /// Of the leader.
     pub leader: Rung,
-    /// Of each follower.
     pub follower: Rung,
 }
 
@@ -26,13 +26,13 @@ impl core::fmt::Display for Durability {
 }
 
 impl Durability {
-    /// As in an entry of the log, and in the shared words: leader's rung | followers' rung << 8.
+    /// The encoding in log entries and in the shared page: `leader | follower << 8`.
     #[must_use]
     pub const fn value(self) -> u64 {
         self.leader as u64 | (self.follower as u64) << 8
     }
 
-    /// What such a value says; none where it says nothing that is known here.
+    /// Decodes `value`. Returns `None` if it has an unknown level.
     #[must_use]
     pub const fn of_value(value: u64) -> Option<Self> {
         let (leader, follower) = (Rung::of(value & 0xFF), Rung::of(value >> 8));
@@ -42,7 +42,7 @@ impl Durability {
         }
     }
 
-    /// For each role the higher of the two rungs: what is in force while one takes the place of the other.
+    /// The higher of the two levels for each role. The leader uses this while the policy changes.
     #[must_use]
     pub fn stricter(self, other: Self) -> Self {
         Self { leader: self.leader.max(other.leader), follower: self.follower.max(other.follower) }
@@ -58,13 +58,13 @@ impl Rung {
         }
     }
 
-    /// The one of that name.
+    /// Parses `memory` or `disk`.
     #[must_use]
     pub fn of_name(name: &str) -> Option<Self> {
         [Self::Memory, Self::Disk].into_iter().find(|rung| rung.name() == name)
     }
 
-    /// Its name, as in the settings.
+    /// The level's name in the configuration.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {

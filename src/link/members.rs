@@ -1,39 +1,36 @@
-//! The member list between core and control.
+//! Messages about the member list between the core and the control thread.
 
 use crate::frame::members::MemberList;
 use crate::types::{Commit, NodeId, Position, Sequence};
 
-/// The list that holds on a node: the newest in its log, whether it is committed or not.
+/// The member list in force on a node: the newest in its log, committed or not.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct ListInForce {
-    /// Its entry; 0: the log has none, and the configuration's holds.
+    /// Sequence of the list's entry. 0 if the log has none, so that the configured list is in force.
     pub sequence: Sequence,
-    /// Where that ends; 0: below what is applied here.
+    /// End of that entry. 0 if the list was taken from the applied state.
     pub end: Position,
-    /// The list.
     pub list: MemberList,
 }
 
-/// A list that is to take the place of another one.
+/// A request to append a new member list.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ListOrder {
-    /// The entry of the one that holds: if it is another one by then, nothing is changed.
+    /// Sequence of the list that this one replaces. The request is dropped if another list is in force.
     pub after: Sequence,
-    /// The new one.
     pub list: MemberList,
 }
 
-/// What a leader knows at one moment, before a list is changed.
+/// A member's progress and the leader's commit state at one moment, used to check a membership change.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Weighed {
-    /// The node that it is about.
     pub node: NodeId,
-    /// End of the entry that opened the term.
+    /// End of the leader's term start entry.
     pub term_opened: Position,
-    /// What is committed.
+    /// The leader's commit position.
     pub commit: Commit,
-    /// The node may have forgotten what it promised, or is not heard at all.
+    /// The node is provisional or stateless, or has reported no progress in this term.
     pub provisional: bool,
-    /// What it promised to keep.
+    /// The position that the node has acknowledged.
     pub promised: Position,
 }

@@ -20,7 +20,7 @@ pub struct ServiceEvent {
 }
 
 impl ServiceEvent {
-    /// Of this number; longer than [`EVENT_BYTES_MAX`] none is.
+    /// Copies the event. Events are never longer than [`EVENT_BYTES_MAX`].
     fn new(number: u64, event: &[u8]) -> Self {
         let length = event.len().min(EVENT_BYTES_MAX);
         let mut bytes = [0; EVENT_BYTES_MAX];
@@ -46,7 +46,7 @@ struct Consumer {
     has_asked: AtomicBool,
 }
 
-/// The core's end.
+/// The core's end of the event channel.
 #[derive(Clone, Debug)]
 pub struct Outlet {
     to: Sender<ServiceEvent>,
@@ -69,7 +69,7 @@ pub fn outlet() -> (Outlet, Inlet) {
 }
 
 impl Outlet {
-    /// Hands an event out; whether there was room.
+    /// Sends an event to the consumer. Returns whether the channel had room.
     pub(crate) fn hand_out(&self, number: u64, event: &[u8]) -> bool {
         self.to.try_send(ServiceEvent::new(number, event)).is_ok()
     }
@@ -83,7 +83,7 @@ impl Outlet {
     pub(crate) fn has_consumer(&self) -> bool {
         self.consumer.has_asked.load(Ordering::Relaxed)
     }
-    /// Everything through this number was taken.
+    /// The highest event number that the consumer has acknowledged.
     pub(crate) fn taken(&self) -> u64 {
         self.consumer.taken.load(Ordering::Relaxed)
     }

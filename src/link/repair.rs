@@ -1,114 +1,100 @@
-//! What control and whoever reads the durable files say to each other about damaged ones.
+//! Messages between the control thread and the repair worker about corrupt segment files.
 
 use std::sync::Arc;
 
 use super::{SnapshotPiece, SnapshotTaken};
 use crate::types::{NodeId, Position};
 
-/// From the reader of the files. A segment is named by its base.
+/// A report from the repair worker. A segment is identified by its base position.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum RepairReport {
-    /// All below this is committed and on this disk.
+    /// The log below this position is committed, and on this node's disk.
     Reach(Position),
-    /// This segment is damaged.
+    /// This segment is corrupt.
     Damaged(Position),
-    /// It is not, any more.
+    /// This segment is no longer corrupt.
     Mended(Position),
-    /// Its file has left the log for good, as retention allows: nothing is left to repair.
+    /// Retention has deleted this segment, so there is nothing to repair.
     Left(Position),
-    /// It is being written, and what is wrong is not certain yet: later.
+    /// The damage in this segment cannot be determined yet, for example while it is being written. Try later.
     Waits(Position),
-    /// The one that is being repaired lacks bytes.
+    /// The segment under repair needs this range of the log from a peer.
     Needs {
-        /// Which segment.
         base: Position,
-        /// First byte.
         from: Position,
-        /// Byte after the last.
+        /// End of the range, exclusive.
         to: Position,
     },
-    /// What this node gave does not fit; it is dropped.
+    /// A peer's bytes failed verification, and were discarded.
     Refused {
-        /// For which segment.
         base: Position,
-        /// Whose bytes.
+        /// The peer that sent them.
         node: NodeId,
     },
-    /// Everything fits together.
+    /// The repaired segment is complete and verified, and can replace the corrupt file.
     Whole(Position),
-    /// The repaired file is in its place.
+    /// The repaired file has replaced the corrupt one.
     Swapped {
-        /// Which segment.
         base: Position,
-        /// Bytes that came from others.
+        /// Bytes that came from peers.
         bytes: u64,
-        /// Where the damaged one is kept; none: it was not there.
+        /// Where the corrupt file is kept, or `None` if it was missing.
         kept_at: Option<String>,
     },
-    /// It is the log's first, and what stands before its first entry is not known: no bytes of others help.
+    /// This is the oldest segment, and the entry before it is unknown. Bytes from peers cannot repair it.
     Unjoined(Position),
-    /// No good snapshot of this log covers it.
+    /// No valid snapshot of this log supersedes this segment.
     Uncovered(Position),
-    /// What a piece of a snapshot came to.
+    /// The result of storing a piece of a peer's snapshot.
     Took {
-        /// For which segment.
+        /// The segment that the snapshot is to supersede.
         base: Position,
-        /// Whose snapshot.
+        /// The peer that sent it.
         node: NodeId,
-        /// `Whole`: it is one of this node's own now.
+        /// After `Whole`, the snapshot is one of this node's own.
         what: SnapshotTaken,
     },
-    /// It has left the log, which goes on above a snapshot.
+    /// A snapshot has superseded the segment, which has been removed from the log.
     Covered {
-        /// Which segment.
         base: Position,
-        /// The last one that has left with it.
+        /// The last segment that was removed with it.
         through: Position,
-        /// The snapshot.
+        /// Position of the snapshot.
         by: Position,
-        /// How many segments are kept aside.
+        /// The number of segments that were set aside.
         segments: u64,
     },
-    /// It could not be read, or written.
-    Failed {
-        /// Which segment.
-        base: Position,
-        /// Why.
-        why: String,
-    },
+    /// The segment could not be read or written.
+    Failed { base: Position, why: String },
 }
 
-/// To the reader of the files.
+/// A request to the repair worker. A segment is identified by its base position.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum RepairOrder {
-    /// Read this segment's file, and say what it lacks.
+    /// Read this segment's file, and report which bytes it needs.
     Examine(Position),
-    /// Bytes for it.
+    /// Log bytes from a peer for the segment under repair.
     Patch {
-        /// For which segment.
         base: Position,
-        /// Whose.
+        /// The peer that sent them.
         node: NodeId,
-        /// Where they stand.
+        /// Log position of the first byte.
         from: Position,
-        /// The bytes.
         bytes: Arc<[u8]>,
     },
-    /// Put the repaired file in its place.
+    /// Replace the corrupt file with the repaired one.
     Swap(Position),
-    /// Nobody has it any more: let it leave, and all below it, if a good snapshot covers that.
+    /// No peer has this segment any more. Remove it and all older ones, if a valid snapshot supersedes them.
     Cover(Position),
-    /// Some of a snapshot that is to cover it.
+    /// A piece of a peer's snapshot that is to supersede the segment.
     Piece {
-        /// For which segment.
         base: Position,
-        /// Whose.
+        /// The peer that sent it.
         node: NodeId,
-        /// The bytes.
         piece: SnapshotPiece,
     },
-    /// Leave it: nobody can help now.
+    /// Abandon the current repair, because no peer can help now.
     Leave,
-    /// Somebody could not read the log there: look at it.
+    /// Check the log at this position, where a read has failed.
     Suspect(Position),
 }

@@ -1,4 +1,4 @@
-//! The stages of an entry's way through a node, as the node's page shows them of some entries.
+//! The stages that an entry passes on one node, and their sampled timestamps in the shared page.
 
 use core::sync::atomic::Ordering::{Relaxed, Release};
 use core::sync::atomic::{AtomicU64, fence};
@@ -8,32 +8,32 @@ use crate::frame::Predecessor;
 use crate::limits::STAGE_ROWS;
 use crate::types::{Chain, Nanos, Sequence};
 
-/// How far an entry has come on its way through one node.
+/// A latency trace point in one node's handling of an entry.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Stage {
-    /// The duty cycle began that took in the last of it: from its client, or from the leader.
+    /// Start of the duty cycle that took in the entry's last bytes, from its client or from the leader.
     Received,
-    /// It stands in the log.
+    /// The entry is in the hot log.
     Appended,
-    /// The leader has sent it to the others.
+    /// The leader has sent the entry to its followers.
     Sent,
-    /// It is on this node's disk, as far as the core has heard.
+    /// The core has learned that the entry is synced.
     Durable,
-    /// A follower has told the leader that it keeps it.
+    /// A follower has sent its acknowledgement of the entry.
     Acknowledged,
-    /// This node knows that a quorum has it.
+    /// This node knows that the entry is committed.
     Quorum,
-    /// The service was given it.
+    /// The entry has been applied.
     Applied,
     /// The leader has sent the reply.
     Replied,
 }
 
 impl Stage {
-    /// How many there are.
+    /// The number of stages.
     pub const COUNT: usize = Self::Replied as usize + 1;
 
-    /// All of them, in the order in which a leader comes to them.
+    /// All stages, in the order in which an entry normally reaches them.
     pub const ALL: [Self; Self::COUNT] = [
         Self::Received,
         Self::Appended,
@@ -45,7 +45,7 @@ impl Stage {
         Self::Replied,
     ];
 
-    /// As the column of the page is called.
+    /// The stage's column name in the shared page.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -61,16 +61,18 @@ impl Stage {
     }
 }
 
-/// What stands at both ends of a row: two entries of one number, of which one was cut, differ in it.
+/// The marker at both ends of a row. It includes the checksum, to distinguish a truncated entry from its
+/// replacement with the same sequence.
 fn mark(sequence: Sequence, chain: Chain) -> u64 {
     u64::from(chain.0) << 32 | sequence.0 & u64::from(u32::MAX)
 }
 
 impl StageWords {
-    /// The row is this entry's from now on, the last one of the log; it has reached nothing yet. By one thread alone.
+    /// Assigns the row to `entry`, the last in the log, and clears its timestamps. Only one thread may
+    /// call this.
     pub fn begin(&self, entry: Predecessor) {
         let mark = mark(entry.sequence, entry.chain);
-        // A reader goes from the first word to the last: as long as it meets words of two entries, the two marks differ.
+        // Readers go from the first word to the last. If they see parts of two entries, the markers differ.
         self.again.store(mark, Relaxed);
         fence(Release);
         self.sequence.store(entry.sequence.0, Relaxed);
@@ -98,7 +100,7 @@ impl StageWords {
 }
 
 impl SharedWords {
-    /// The row of the so many-th entry whose stages are kept: each is used again and again.
+    /// The row of sample `number`. Rows are reused cyclically.
     #[must_use]
     pub const fn stage_row(&self, number: u64) -> &StageWords {
         &self.stages[number as usize % STAGE_ROWS]
@@ -108,33 +110,32 @@ impl SharedWords {
 /// When an entry reached its stages on one node, by that node's monotonic clock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct EntryStages {
-    /// Its number.
     pub sequence: Sequence,
-    /// Its checksum: another entry may have had the number before.
+    /// The entry's checksum. A truncated entry may have had the same sequence.
     pub chain: Chain,
     times: [u64; Stage::COUNT],
 }
 
 impl EntryStages {
-    /// When it reached this stage, if it has.
+    /// When the entry reached `stage`, if it has.
     #[must_use]
     pub fn at(&self, stage: Stage) -> Option<Nanos> {
         Some(Nanos(self.times[stage as usize])).filter(|at| *at > Nanos(0))
     }
 
-    /// From one stage to another, ns; none where one was not reached, or not in this order.
+    /// The time between two stages, ns. `None` unless both were reached, in this order.
     #[must_use]
     pub fn between(&self, from: Stage, to: Stage) -> Option<u64> {
         self.at(to)?.0.checked_sub(self.at(from)?.0)
     }
 
-    /// All that a page with these values has whole, in no order. A row that its node was just giving to another entry, or died
-    /// over, is left out.
+    /// All complete samples in a page with these `values`, in no particular order. Skips a row that the node
+    /// was reassigning when it was read, or when the node crashed.
     #[must_use]
     pub fn all(layout: &Layout, values: &[u64]) -> Vec<Self> {
         let table = layout.tables().iter().find(|table| table.name == STAGES_TABLE);
         let rows = table.into_iter().flat_map(|table| {
-            // A stage that a node of another version does not know was not reached there.
+            // A stage that the page's version lacks reads as not reached.
             let times = table.numbers(values, Stage::ALL.map(Stage::name));
             table.numbers(values, ["entry", "sequence", "again"]).zip(times)
         });
@@ -170,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_tells_what_its_entry_has_reached_and_nothing_of_the_one_before() {
+    fn reused_row_shows_only_the_stages_of_its_new_entry() {
         let words = SharedWords::default();
         assert_eq!(read(&words), []);
         let row = words.stage_row(3);
@@ -197,8 +198,8 @@ mod tests {
     }
 
     #[test]
-    fn a_row_that_changes_hands_is_noticed_at_every_word() {
-        // What a reader may have of each word while another entry takes the row: the old value, or from some word on the new one.
+    fn torn_read_of_a_row_is_detected_at_every_word() {
+        // A torn read has the old values up to some word, and the new values from there on.
         let (old, new) = (SharedWords::default(), SharedWords::default());
         for (words, entry) in [(&old, entry(64)), (&new, entry(128))] {
             words.stage_row(0).begin(entry);
@@ -219,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_beside_the_writer_never_sees_two_entries_in_one() {
+    fn concurrent_reader_never_mixes_two_entries() {
         let words = SharedWords::default();
         std::thread::scope(|scope| {
             let writer = scope.spawn(|| {

@@ -1,14 +1,14 @@
-//! Who wakes whom.
+//! Wake-ups between threads.
 
 use std::sync::Arc;
 
-/// Wakes a thread that may sleep. Cheap when it does not; callers limit how often they do it.
+/// Wakes a thread that may be sleeping. This is cheap if it is awake; callers limit the rate.
 pub trait Wake: Send + Sync + core::fmt::Debug {
-    /// Wakes it.
+    /// Wakes the thread.
     fn wake(&self);
 }
 
-/// Wakes nobody: for threads that never sleep, and tests.
+/// A waker that does nothing, for tests and for threads that never sleep.
 #[derive(Clone, Copy, Debug)]
 pub struct NoWake;
 
@@ -16,11 +16,11 @@ impl Wake for NoWake {
     fn wake(&self) {}
 }
 
-/// Whom a core wakes.
+/// The threads that the core wakes.
 #[derive(Clone, Debug)]
 pub struct CoreWakers {
-    /// Control: there is a fact for it.
+    /// Woken when the control thread has a new notification.
     pub control: Arc<dyn Wake>,
-    /// Sync: there are bytes for it.
+    /// Woken when the sync thread has new log bytes or a truncation request.
     pub sync: Arc<dyn Wake>,
 }

@@ -1,7 +1,8 @@
-//! The shared words: latest values of a node, for its own threads and, through a mapped page, for other processes.
+//! The shared counters (*words*): a node's latest positions and statistics, as atomic 64-bit values.
 //!
-//! A page tells by itself what lies where ([`SharedWords::layout`]), so that a program of another version finds what it knows
-//! ([`Layout`]).
+//! The node's threads read them directly, and other processes through a mapped page. The page describes
+//! its own layout ([`SharedWords::layout`]), so a program of another version can find the values that it
+//! knows ([`Layout`]).
 
 use core::fmt::{self, Write as _};
 use core::sync::atomic::{AtomicU64, Ordering};
@@ -11,10 +12,10 @@ use zerocopy::FromZeros;
 
 use crate::limits::{EVENT_KINDS_MAX, EVENT_TEXT_BYTES, NODES_MAX, STAGE_ROWS};
 
-/// Words of the text of an event.
+/// Length of an event's text, in 64-bit words.
 const EVENT_TEXT_WORDS: usize = EVENT_TEXT_BYTES / 8;
 
-/// A row of a table: numbers, of which the first is 0 in a row that is empty, and perhaps a text.
+/// Defines a table row: numbers, and optionally a text. The first number is 0 in an empty row.
 macro_rules! row {
     (
         $(#[$about:meta])* $row:ident {
@@ -51,21 +52,21 @@ macro_rules! row {
 }
 
 row! {
-    /// What a leader knows of another node, from its statuses.
+    /// A leader's record of one peer, from the peer's statuses.
     FollowerWords {
-        /// Which node, plus one; 0: none.
+        /// The peer's node id plus one; 0 in an empty row.
         node,
-        /// End of the bytes that it has in one piece.
+        /// End of the bytes that the peer has received without gaps.
         received,
-        /// End of its last verified frame.
+        /// End of the peer's last verified frame.
         verified,
-        /// End of what is on its disk.
+        /// End of the peer's synced log.
         durable,
-        /// What it promised to keep.
+        /// The position that the peer has acknowledged.
         promised,
-        /// When its last status came, on this machine's monotonic clock; 0: never.
+        /// When its last status arrived, on this machine's monotonic clock; 0: never.
         heard,
-        /// As in its status: 1 provisional, 2 without state of an earlier life, 4 its log has not met the leader's yet.
+        /// Its status flags: 1 provisional, 2 stateless, 4 its log is not matched with the leader's yet.
         flags,
         /// The newest send time of the leader that it has echoed; 0: it has received nothing.
         echo,
@@ -77,15 +78,15 @@ row! {
 }
 
 row! {
-    /// The duty cycles of a thread: waiting for something to do is none.
+    /// Statistics of a thread's duty cycles. Time spent waiting for work is not included.
     ThreadWords {
         /// Duty cycles.
         cycles,
-        /// Of these, those that did something.
+        /// Duty cycles that did some work.
         busy,
-        /// The longest one, ns, whatever the host did in between.
+        /// The longest duty cycle, ns, including any time for which the thread was descheduled.
         longest_ns,
-        /// Those that took longer than 0.1 ms.
+        /// Duty cycles longer than 0.1 ms.
         over_100us,
         /// Longer than 1 ms.
         over_1ms,
@@ -94,7 +95,7 @@ row! {
         /// Longer than 100 ms.
         over_100ms,
         ;
-        /// Which thread.
+        /// The thread's name.
         name 1
     }
 }
@@ -102,46 +103,46 @@ row! {
 row! {
     /// Events of one kind, since the start of the node.
     EventWords {
-        /// The number in its code, `Q-…`.
+        /// The number in the event code, such as 1107 for Q-1107.
         code,
-        /// How many there were.
+        /// The number of occurrences.
         count,
-        /// When the first one was, ns since the Unix epoch.
+        /// Time of the first occurrence, ns since the Unix epoch.
         first,
-        /// When the last one was.
+        /// Time of the last occurrence, ns since the Unix epoch.
         last,
         ;
-        /// What the first one said, its beginning.
+        /// The start of the first occurrence's message.
         text EVENT_TEXT_WORDS
     }
 }
 
 row! {
-    /// When an entry reached the stages of its way through this node, on this machine's monotonic clock; 0: it has not.
+    /// When a sampled entry reached each stage, on this machine's monotonic clock; 0: not reached.
     StageWords {
-        /// Which entry: its checksum, and the lower half of its number.
+        /// Identifies the entry: its checksum, and the lower half of its sequence.
         entry,
         /// See [`Stage`](super::Stage).
         received,
-        /// See there.
+        /// See `Stage::Appended`.
         appended,
-        /// See there.
+        /// See `Stage::Sent`.
         sent,
-        /// See there.
+        /// See `Stage::Durable`.
         durable,
-        /// See there.
+        /// See `Stage::Acknowledged`.
         acknowledged,
-        /// See there.
+        /// See `Stage::Quorum`.
         quorum,
-        /// See there.
+        /// See `Stage::Applied`.
         applied,
-        /// See there.
+        /// See `Stage::Replied`.
         replied,
-        /// Its number.
+        /// The entry's sequence.
         sequence,
-        /// Where it ends.
+        /// The entry's end position.
         end,
-        /// As `entry`: while they differ, another entry takes the row.
+        /// A copy of `entry`. The two differ while the row is being reassigned.
         again,
     }
 }
@@ -149,20 +150,17 @@ row! {
 /// Threads of a node, in the order of their rows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ThreadOf {
-    /// The core.
     Core,
-    /// Control.
     Control,
-    /// Sync.
     Sync,
-    /// The keeper.
+    /// The segment allocator.
     Keeper,
-    /// Who takes snapshots, scrubs and lets segments leave.
+    /// The thread for snapshots, scrubbing and retention.
     Snapshot,
 }
 
 impl ThreadOf {
-    /// How many there are.
+    /// The number of rows in the thread table.
     pub const COUNT: usize = Self::Snapshot as usize + 1;
 
     const fn name(self) -> [u8; 8] {
@@ -182,8 +180,8 @@ macro_rules! shared_words {
         $($(#[$tdoc:meta])* $table:ident: $row:ident * $rows:expr,)*
     ) => {
         /// Latest values that a node shares with its threads and, through a mapped page, with other processes.
-        /// One writer each (named below), relaxed but for the three positions, which are stored with release ordering after
-        /// the bytes they cover.
+        /// Each value has one writer, named in its comment. Stores are relaxed, except that `verified`,
+        /// `commit`, `durable` and `cut_epoch` use release ordering, after the log bytes that they cover.
         #[repr(C, align(64))]
         #[derive(Debug, FromZeros)]
         pub struct SharedWords {
@@ -192,7 +190,7 @@ macro_rules! shared_words {
         }
 
         impl SharedWords {
-            /// What lies where in memory, for [`Layout::parse`]: a word to a line, then the tables.
+            /// Describes the memory layout for [`Layout::parse`]: one line per value, then one per table.
             #[must_use]
             pub fn layout() -> String {
                 let mut text = String::new();
@@ -212,7 +210,7 @@ macro_rules! shared_words {
                 $(self.$table.iter().for_each($row::clear);)*
             }
 
-            /// All values, in that order.
+            /// All values, in the order of the layout.
             #[must_use]
             pub fn values(&self) -> Vec<u64> {
                 let mut values = vec![$(self.$name.load(Ordering::Relaxed)),*];
@@ -230,9 +228,9 @@ shared_words! {
     commit,
     /// Durable position (sync); acquire/release.
     durable,
-    /// Number of cuts so far (core): `verified` belongs to it.
+    /// Number of truncations so far (core). `verified` belongs to this epoch.
     cut_epoch,
-    /// End of what the service was given (core).
+    /// End of the last applied entry (core).
     applied,
     /// Sequence of the last applied entry (core).
     applied_sequence,
@@ -244,11 +242,11 @@ shared_words! {
     term,
     /// 1 follower, 2 leader, 0 neither (core).
     role,
-    /// Node that leads, plus one (core).
+    /// The leader's node id plus one; 0: unknown (core).
     leader,
-    /// 1 while a quorum is heard, on the leader (core).
+    /// 1 on a leader that has fresh echoes from a majority (core).
     quorum,
-    /// Lowest position held hot (core).
+    /// Start of the hot log (core).
     hot_base,
     /// State hash at `hash_sequence` (core).
     state_hash,
@@ -258,15 +256,15 @@ shared_words! {
     last_generation,
     /// Term of the last frame of the log (core).
     last_term,
-    /// When something last came in from the leader that is followed, on this machine's monotonic clock (core).
+    /// When this follower last heard its leader, on this machine's monotonic clock (core).
     leader_heard,
     /// Sessions open (core).
     sessions,
     /// Commands applied (core).
     commands_applied,
-    /// Commands turned away with back-pressure (core).
+    /// Commands refused with back-pressure (core).
     back_pressure,
-    /// Commands that were already applied and answered from the store (core).
+    /// Resent commands that were already appended or applied (core).
     duplicates,
     /// Commands refused because one before them is missing (core).
     gaps_refused,
@@ -284,77 +282,77 @@ shared_words! {
     naks_received,
     /// Repairs sent (core).
     repairs_sent,
-    /// Bytes received again though they were there (core).
+    /// Duplicate log bytes received (core).
     bytes_duplicate,
-    /// Datagrams dropped as garbage: short, or not ours (core).
+    /// Datagrams dropped as malformed, or from an unknown sender (core).
     dropped_garbage,
     /// Datagrams of another protocol version (core).
     dropped_version,
     /// Datagrams of another group (core).
     dropped_group,
-    /// Datagrams of an older leadership (core).
+    /// Datagrams of another leadership, incarnation or client channel (core).
     dropped_stale,
     /// Datagrams outside the window, or for which there was no room (core).
     dropped_window,
     /// Datagrams that the fault layer dropped (core).
     dropped_fault,
-    /// Frames that arrived whole and did not chain (core).
+    /// Received frames that failed verification (core).
     bad_frames,
-    /// Datagrams the host did not take (core).
+    /// Datagrams that the operating system refused to send (core).
     send_failures,
-    /// Facts for which a mailbox had no room (core).
+    /// Notifications and retired segments that found their channel full (core).
     facts_lost,
     /// Batches synced (sync).
     syncs,
     /// Bytes synced (sync).
     synced_bytes,
-    /// 1 after a write or sync failed for good (sync).
+    /// 1 after a write or sync has failed (sync).
     sync_failed,
-    /// Control datagrams refused: garbage, or of nodes that are not of this group (control).
+    /// Control datagrams refused as malformed, or from nodes outside this cluster (control).
     control_refused,
-    /// Leaderships of this node that ended because no quorum heard it (core).
+    /// Leaderships of this node that ended for lack of a quorum (core).
     quorum_losses,
-    /// Requests and hellos of clients turned away for want of a quorum (core).
+    /// Client requests and hellos refused for lack of a quorum (core).
     no_quorum_refusals,
-    /// Commands and hellos turned away because no more segments can be made (core).
+    /// Commands and hellos refused because no segment can be allocated (core).
     no_space_refusals,
-    /// Durability in force: leader's rung | followers' rung << 8 (core).
+    /// The durability policy in force, encoded by `Durability::value` (core).
     durability,
-    /// Bytes free on the disk, plus one; 0: nobody can tell (keeper).
+    /// Free bytes on the disk plus one; 0: unknown (keeper).
     free_bytes,
-    /// 1 while no segment can be made (keeper).
+    /// 1 while no segment can be allocated (keeper).
     segments_blocked,
-    /// Datagrams passed on between the leader and clients that do not reach it (core).
+    /// Datagrams forwarded between the leader and clients that cannot reach it (core).
     forwarded,
     /// Local queries answered (core).
     local_answers,
     /// Local queries refused: too stale, behind, no room (core).
     local_refusals,
-    /// Hellos and commands turned away because their session does not exist (any more) (core).
+    /// Hellos and commands refused because their session does not exist (core).
     unknown_session_refusals,
-    /// Hellos turned away because there are as many sessions as there may be (core).
+    /// Hellos refused because the session limit is reached (core).
     sessions_full_refusals,
     /// Commands and queries refused because they are too long (core).
     too_long_refusals,
-    /// Hellos and lanes turned away because the node is stopping, or has stopped for good (core).
+    /// Hellos and client channels refused because the node is stopping or has halted (core).
     stopping_refusals,
-    /// Datagrams refused at the data port because they have no tag (core).
+    /// Datagrams refused at the data port because they have no MAC (core).
     refused_untagged,
-    /// Because their key is not known here (core).
+    /// Datagrams refused because their key is unknown (core).
     refused_unknown_key,
-    /// Because their tag is not the one that the key gives (core).
+    /// Datagrams refused because their MAC is wrong (core).
     refused_wrong_tag,
-    /// Because they came before, or were sent before their sender was started the last time (core).
+    /// Datagrams refused as replays, or as older than their sender's last start (core).
     refused_replayed,
-    /// Datagrams of clients that came before, hellos among them (core).
+    /// Client datagrams and hellos refused as replays (core).
     clients_replayed,
-    /// When control last went round, on this machine's monotonic clock: `heard` and `leader_heard` are on it, too (control).
+    /// Time of control's last duty cycle, on the monotonic clock of `heard` and `leader_heard` (control).
     clock,
     /// The same moment, ns since the Unix epoch (control).
     time,
     /// When the node started, ns since the Unix epoch (control).
     started,
-    /// Every so many-th entry has a row in `stages`; 0: none (core).
+    /// One entry in this many is sampled in `stages`; 0: none (core).
     stages_every,
     /// Error number of the last failed send; 0: none (core).
     send_errno,
@@ -387,13 +385,13 @@ shared_words! {
     /// On a follower, the highest commit position that its leader has sent; otherwise 0 (core).
     leader_commit,
     ;
-    /// What a leader knows of the others; empty on others (core).
+    /// A leader's record of each peer; empty on other nodes (core).
     followers: FollowerWords * NODES_MAX,
-    /// Duty cycles, by [`ThreadOf`] (each thread its own).
+    /// Duty cycle statistics, by [`ThreadOf`] (each thread writes its own row).
     threads: ThreadWords * ThreadOf::COUNT,
     /// Events by kind (control).
     events: EventWords * EVENT_KINDS_MAX,
-    /// When the newest of these entries reached their stages (core).
+    /// Stage timestamps of the newest sampled entries (core).
     stages: StageWords * STAGE_ROWS,
 }
 
@@ -404,14 +402,14 @@ impl Default for SharedWords {
 }
 
 impl SharedWords {
-    /// Counts an event; the first one of a kind also leaves its text. By one thread alone.
+    /// Counts an event, and stores the text of the first one with each code. Only one thread may call this.
     pub fn count_event(&self, code: u16, time: u64, text: &str) {
         let code = u64::from(code);
         let row = self.events.iter().find(|row| {
             let of = row.code.load(Ordering::Relaxed);
             of == code || of == 0
         });
-        // There are more rows than kinds (a test knows).
+        // A test checks that there are more rows than event codes.
         let Some(row) = row else { return };
         row.last.store(time, Ordering::Relaxed);
         row.count.store(row.count.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
@@ -424,7 +422,7 @@ impl SharedWords {
         }
     }
 
-    /// The row of a thread, which has its name from here on.
+    /// Returns a thread's row, and writes the thread's name into it.
     #[must_use]
     pub fn thread(&self, of: ThreadOf) -> &ThreadWords {
         let row = &self.threads[of as usize];
@@ -437,7 +435,7 @@ fn word_of(bytes: &[u8]) -> u64 {
     u64::from_le_bytes(core::array::from_fn(|at| bytes.get(at).copied().unwrap_or(0)))
 }
 
-/// What lies where among the words of a page, as the page says.
+/// The parsed layout of a shared page.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Layout {
     names: Vec<String>,
@@ -445,41 +443,36 @@ pub struct Layout {
     words: usize,
 }
 
-/// Rows of the same columns.
+/// A table in a shared page.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Table {
-    /// What it is about.
     pub name: String,
-    /// What each row tells.
     pub columns: Vec<Column>,
     rows: usize,
-    /// Number of its first word.
+    /// Index of the table's first word in the page.
     at: usize,
 }
 
 /// A column of a table.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Column {
-    /// What it tells.
     pub name: String,
-    /// A text of so many words; none: a number.
+    /// The length of a text column in words, or `None` for a number.
     text: Option<usize>,
 }
 
-/// What stands in a row.
+/// One value in a table row.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Cell {
-    /// A number.
     Number(u64),
-    /// A text.
     Text(String),
 }
 
-/// Words that a page may have, at most: what says more is none.
+/// Maximum words in a page. A larger layout is invalid.
 const WORDS_MAX: usize = 1 << 16;
 
 impl Layout {
-    /// Reads what [`SharedWords::layout`] of any version wrote. None: that is no layout.
+    /// Parses the output of [`SharedWords::layout`] from any version. Returns `None` if it is invalid.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let mut layout = Self::default();
@@ -505,19 +498,18 @@ impl Layout {
         Some(layout)
     }
 
-    /// How many words there are.
+    /// The total number of words in the page.
     #[must_use]
     pub const fn words(&self) -> usize {
         self.words
     }
 
-    /// Names of the words that stand alone, in order.
+    /// Names of the values outside tables, in order.
     #[must_use]
     pub fn names(&self) -> &[String] {
         &self.names
     }
 
-    /// The tables.
     #[must_use]
     pub fn tables(&self) -> &[Table] {
         &self.tables
@@ -540,12 +532,12 @@ impl Table {
         widths.try_fold(0_usize, usize::checked_add).filter(|&width| width > 0)
     }
 
-    /// The rows that are not empty, of a page with these values.
+    /// The non-empty rows of this table in a page with these `values`.
     pub fn rows<'a>(&'a self, values: &'a [u64]) -> impl Iterator<Item = Vec<(&'a str, Cell)>> {
         self.words_of_rows(values).map(|row| self.cells(row))
     }
 
-    /// The numbers in these columns of the same rows; 0 in one that this table does not have.
+    /// The numbers in `columns` for each non-empty row. A column that the table lacks reads as 0.
     pub fn numbers<'a, const N: usize>(
         &self,
         values: &'a [u64],
@@ -592,9 +584,8 @@ impl fmt::Display for Cell {
     }
 }
 
-/// Where the shared words live: in a mapped page on a host, on the heap in tests.
+/// The memory of the shared counters: a mapped page on a real node, and the heap in tests.
 pub trait SharedPage: Send + Sync + fmt::Debug {
-    /// The words.
     fn words(&self) -> &SharedWords;
 }
 
@@ -604,7 +595,7 @@ impl SharedPage for SharedWords {
     }
 }
 
-/// A handle to the shared words.
+/// A handle to the shared counters.
 pub type Shared = Arc<dyn SharedPage>;
 
 #[cfg(test)]
@@ -612,7 +603,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_stored_is_found_by_the_layout_that_the_words_tell() {
+    fn stored_values_are_found_through_the_published_layout() {
         let words = SharedWords::default();
         let layout = Layout::parse(&SharedWords::layout()).unwrap();
         assert_eq!(layout.words(), words.values().len());

@@ -1,9 +1,14 @@
-//! Two voters have agreed that one of them may go on without the other: whether that holds for a node that does not run.
+//! Decides from a node's log and state whether it may continue alone as the designated primary.
 //!
-//! The agreement is a mark in the member list, so both have it in their logs before it is worth anything, and it is changed like
-//! anything else there: with the other's consent. Permission counts from when it is committed, its end from when it stands in
-//! the log. So whatever the other one believes, nothing is ever decided without the node that goes on alone: it has all that
-//! was committed, and the other one can neither lead nor go on.
+//! Two voters can agree that one of them may continue without the other. Raft has no equivalent.
+//! The agreement (`Pact`) is part of the member list, so changing it needs both voters. Every
+//! majority includes the designated primary. That node therefore has every committed entry, and the
+//! other node can neither commit nor be elected without it.
+//!
+//! # Invariants
+//!
+//! * The permission starts only when its entry is committed.
+//! * The permission ends as soon as a list that revokes it is in the log, committed or not.
 
 use crate::frame::Kind;
 use crate::frame::members::{MemberList, MemberRole, Solo};
@@ -13,8 +18,10 @@ use crate::service::Service;
 use crate::session::State;
 use crate::types::{NodeId, Position};
 
-/// The list with which node `own` opens a generation to go on alone. `state` was given what lies below `applied`, all of it
-/// committed. None: that is not agreed, or may not be any more.
+/// The member list with which `own` opens a new generation alone: the other voter becomes an observer.
+///
+/// `state` must have applied the committed log up to `applied`. Returns `None` if there is no
+/// agreement, or if it may have been revoked.
 #[must_use]
 pub fn agreed<M: SegmentMemory, S: Service>(
     log: &HotLog<M>,
@@ -27,7 +34,7 @@ pub fn agreed<M: SegmentMemory, S: Service>(
     judge(own, state.members().1, lists.map(|(_, _, payload)| MemberList::read(payload)))
 }
 
-/// The same by the newest list that is known as committed, and those behind it in the log.
+/// As `agreed`, given the newest list that is known to be committed and the later lists in the log.
 #[must_use]
 pub fn judge(
     own: NodeId,

@@ -1,4 +1,9 @@
-//! Giving committed entries to the state machine, in order, each once; the leader answers.
+//! Applies committed entries to the state machine (Raft §5.3). The leader also queues the replies.
+//!
+//! # Invariants
+//!
+//! * Entries are applied in log order, once each, and only up to the commit position.
+//! * A leader's term opens only when its term start entry is applied.
 
 use super::closing::stops_group;
 use super::core::{Core, Now, Work};
@@ -11,11 +16,11 @@ use crate::session::Outcome;
 use crate::stream::network::Network;
 use crate::types::{Applied, Chain, Position, Sequence};
 
-/// Entries applied in one duty cycle, at most: bounds the cycle, not the rate.
+/// Maximum entries applied in one duty cycle. This bounds the cycle's length, not the throughput.
 const APPLY_ENTRIES_MAX: usize = 256;
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    /// Applies what is committed and verified here. Returns how many entries.
+    /// Applies the next committed entries. Returns their number.
     #[inline(always)]
     pub(super) fn apply_committed(&mut self, now: Now) -> usize {
         let mut end = self.commit.0.min(self.log.tail().position);
@@ -141,7 +146,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         applied
     }
 
-    /// New sessions and queries are served once the term's own entry is applied: everything before it is known then.
+    /// Opens the term once its term start is applied. The state then includes every entry of earlier
+    /// terms, so new sessions and queries can be served (Raft §8).
     fn open_for_clients(&mut self, now: Now, applied: Position) {
         if let Work::Leader(leading) = &mut self.work
             && !leading.opened

@@ -1,4 +1,4 @@
-//! Clients of a group on the virtual wire: how a session ends, and commands out of their order.
+//! Clients on the simulated network: opening, resuming and closing sessions, and command ordering.
 
 use std::rc::Rc;
 
@@ -17,7 +17,7 @@ use crate::stream::message::{AnswerHeader, AnswerKind, RequestHeader, RequestKin
 use crate::stream::network::{Destination, Network};
 use crate::types::{ClientSequence, Leadership, Nanos, NodeId};
 
-/// A client on the same wire, at an address of its own.
+/// A client on the simulated network, with its own address.
 struct User {
     client: Client<TestNetwork>,
     answers: usize,
@@ -39,7 +39,7 @@ impl User {
 }
 
 #[test]
-fn a_client_that_closes_hears_so_in_round_trips_and_not_in_time_outs() {
+fn session_close_completes_without_waiting_for_a_timeout() {
     for seed in 0..5 {
         let mut world = World::new(3, Faults { reorder_ns: 40_000, ..Faults::default() }, seed);
         world.lead(1);
@@ -53,12 +53,12 @@ fn a_client_that_closes_hears_so_in_round_trips_and_not_in_time_outs() {
         user.client.close(world.now);
         let (before, asked) = (world.now, ClientState::Closed(CloseCause::Asked));
         assert!(world.run(50_000, |world| user.poll(world.now) == asked));
-        // To the leader, to the followers and back, and back again, each 10 to 50 us; a step of the virtual world is 20 us.
+        // Four hops of 10 to 50 us each: client, leader, followers, leader, client. One step is 20 us.
         let took = world.now.since(before);
         assert!(took < Nanos::MILLISECOND, "seed {seed}: {took} ns");
         assert_eq!(user.client.counters().lanes, 1, "nothing made it look for a leader");
         assert_eq!(world.nodes[0].core.state.sessions().count(), 0);
-        // Its lane is gone too, and nothing is left to be sent.
+        // The channel is closed too, and nothing more is sent.
         let sent = world.wire.borrow().sent;
         world.run(200, |_| false);
         assert!(world.wire.borrow().sent - sent < 20, "heartbeats only");
@@ -83,7 +83,7 @@ fn a_hello_that_comes_before_the_term_is_open_is_answered_when_it_is() {
 }
 
 #[test]
-fn a_session_that_only_says_it_lives_outlives_a_change_of_leader() {
+fn session_with_only_keep_alives_survives_a_leader_change() {
     let mut world = World::new(3, Faults::default(), 4);
     world.lead(1);
     let network = network(&world);
@@ -94,7 +94,8 @@ fn a_session_that_only_says_it_lives_outlives_a_change_of_leader() {
     let mut user = User::with(network, settings);
     assert!(world.run(20_000, |world| user.poll(world.now) == ClientState::Open));
     let session = user.client.session();
-    // Followers hear nothing of it meanwhile, and the term began longer ago than its time-out and the leader's patience.
+    // Followers do not see the keep-alives. The term lasts longer than the session timeout and the
+    // leader's grace period.
     let long_ago = world.now.plus(4 * Nanos::SECOND);
     assert!(world.run(400_000, |world| {
         user.poll(world.now);
@@ -120,7 +121,7 @@ fn commands_share_the_sync_of_the_entry_that_opens_the_term() {
         user.poll(world.now);
         user.answers == 1 && world.all_applied()
     }));
-    // The next leader commits nothing for now: its followers hear it, and say nothing.
+    // The next leader cannot commit yet: its followers receive its entries but do not acknowledge them.
     world.led_by(1, 2);
     world.nodes.iter_mut().for_each(|node| node.stalled = true);
     let opened = world.nodes[1].core.log.tail().sequence.0;
@@ -157,21 +158,21 @@ fn a_client_whose_last_acknowledgement_is_lost_closes_all_the_same() {
     assert!(took < 20 * Nanos::MILLISECOND, "{took} ns");
 }
 
-/// The wire as a client sees it.
+/// A client's endpoint on the simulated network.
 fn network(world: &World) -> TestNetwork {
     let members = (0..world.nodes.len() as u16).map(|n| (NodeId(n), address(n))).collect();
     TestNetwork { own: address(1000), members, wire: Rc::clone(&world.wire), batch: vec![] }
 }
 
-/// A client that numbers its commands as it likes, over a lane made by hand. Nothing is lost on its wire.
+/// A client with a hand-built channel, which can number its commands arbitrarily. It assumes no loss.
 struct Raw {
     network: TestNetwork,
-    /// The node that it speaks to.
+    /// The node that it is connected to.
     node: u16,
     lane: LaneHeader,
     welcomed: bool,
     sent_bytes: u64,
-    /// Answers: to which command, and what.
+    /// The answers received: command number and kind.
     answers: Vec<(u64, AnswerKind)>,
 }
 
@@ -189,7 +190,7 @@ impl Raw {
         raw.begin(world, 0);
         raw
     }
-    /// Another lane of its session, to this node.
+    /// Opens a new channel for its session to `node`.
     fn begin(&mut self, world: &mut World, node: u16) {
         let epoch = self.lane.epoch.get() + 1;
         let session = self.lane.session;
@@ -221,7 +222,7 @@ impl Raw {
         self.send(DatagramKind::Data, FLAG_LANE, lane.as_bytes(), &bytes);
         self.sent_bytes += bytes.len() as u64;
     }
-    /// Takes what came: answers without a payload, one after the other. Always true, to stand in a condition.
+    /// Receives pending answers, which have no payload. Always returns true, for use in a condition.
     fn poll(&mut self) -> bool {
         for index in 0..self.network.poll() {
             let (_, bytes) = self.network.datagram(index);
@@ -248,7 +249,7 @@ impl Raw {
 }
 
 #[test]
-fn a_leader_logs_no_command_before_the_one_before_it() {
+fn leader_appends_no_command_before_its_predecessor() {
     let mut world = World::new(3, Faults::default(), 15);
     world.lead(1);
     assert!(world.run(1000, |world| world.all_applied() && world.nodes[0].core.commit.0.0 > 0));
@@ -374,14 +375,14 @@ fn a_session_resumes_when_the_term_opens_if_too_many_entries_are_unapplied() {
 }
 
 #[test]
-fn a_command_that_comes_again_is_answered_before_those_behind_it() {
+fn resent_command_is_answered_before_later_commands() {
     let mut world = World::new(3, Faults::default(), 17);
     world.lead(1);
     assert!(world.run(1000, |world| world.all_applied() && world.nodes[0].core.commit.0.0 > 0));
     let mut raw = Raw::open(&mut world);
     raw.command(1, b"");
     assert!(world.run(500, |_| raw.poll() && raw.answers == [(1, AnswerKind::Applied)]));
-    // Its answer did not reach the client, say, which begins another lane while the second command is not committed.
+    // Suppose that the reply was lost. The client opens a new channel while command 2 is uncommitted.
     world.nodes[1..].iter_mut().for_each(|node| node.stalled = true);
     let before = world.nodes[0].core.log.tail();
     raw.command(2, b"");
@@ -446,7 +447,7 @@ fn a_client_stays_with_a_live_leader_that_commits_slowly() {
 }
 
 #[test]
-fn a_follower_that_hears_its_leader_no_more_says_no_quorum_and_names_nobody() {
+fn follower_with_a_silent_leader_refuses_instead_of_redirecting() {
     let mut world = World::new(3, Faults::default(), 3);
     world.lead(1);
     assert!(world.run(20_000, |world| world.all_applied()));
@@ -468,7 +469,7 @@ fn a_follower_that_hears_its_leader_no_more_says_no_quorum_and_names_nobody() {
     assert_eq!(user.client.no_quorum_since(), None);
 }
 
-/// What a client says while it opens a session, sends a command and closes it again, as somebody on the way hears it.
+/// Captures the datagrams of a client that opens a session, sends a command and closes the session.
 fn captured(world: &mut World, user: &mut User) -> Vec<Vec<u8>> {
     let (own, mut captured) = (address(1000), Vec::new());
     let mut listen = |world: &mut World, user: &mut User| {
@@ -492,7 +493,7 @@ fn captured(world: &mut World, user: &mut User) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn what_a_client_has_said_is_worth_nothing_when_it_comes_again() {
+fn replayed_client_datagrams_have_no_effect() {
     for keyed in [true, false] {
         let mut world = World::new(3, Faults::default(), 6);
         world.wire.borrow_mut().keyed = keyed;
@@ -510,7 +511,7 @@ fn what_a_client_has_said_is_worth_nothing_when_it_comes_again() {
             drop(wire);
             world.run(20, |_| false);
         }
-        // Without tags anybody could have said hello anyway.
+        // Without MACs, anyone could have sent a hello anyway.
         let core = &world.nodes[0].core;
         assert_eq!(core.log.tail() == tail, keyed);
         assert_eq!(core.state.sessions().count(), usize::from(!keyed));
@@ -518,7 +519,7 @@ fn what_a_client_has_said_is_worth_nothing_when_it_comes_again() {
     }
 }
 
-/// A datagram of a lane that comes again and again does not keep the session of a client that is gone.
+/// Replaying a channel datagram must not keep a dead client's session alive.
 #[test]
 fn a_captured_datagram_keeps_no_session_alive() {
     let mut world = World::new(1, Faults::default(), 7);

@@ -1,7 +1,15 @@
-//! Clients of a leader: their lanes, their sessions, their commands into the log, and the answers back.
+//! The leader's clients: their channels (*lanes*), sessions, replies and linearizable queries (Raft §8).
 //!
-//! What is here is the leader's own and is forgotten with its role. What must survive it (which command of a session was
-//! applied, and its reply) is the replicated session table.
+//! The state here belongs to one leader and is dropped with its role. What must survive a failover is
+//! in the replicated session table: each session's last applied command, and its stored replies.
+//! `requests.rs` appends the commands.
+//!
+//! # Invariants
+//!
+//! * The replies to a channel's applied commands are written in command order.
+//! * A query is answered only after its read index is applied, and a majority has echoed a timestamp
+//!   that was sent after the query arrived (`ReadIndex`, Raft thesis §6.4).
+//! * A session is resumed only with its nonce, and with the credential that opened it.
 
 use core::net::SocketAddr;
 use core::sync::atomic::Ordering;
@@ -37,51 +45,53 @@ use crate::stream::network::{Destination, Network};
 use crate::stream::proof::WelcomeProof;
 use crate::types::{ClientSequence, Nanos, Position, Sequence, SessionId};
 
-/// Hellos that wait for their session to be committed, at most: more are answered with back-pressure.
+/// Maximum hellos that wait for their session to commit. Further ones are refused with back-pressure.
 const HELLOS_MAX: usize = 1024;
-/// Messages of clients that are refused in one duty cycle, at most.
+/// Maximum client messages refused in one duty cycle.
 const MESSAGES_MAX: usize = 64;
-/// Lanes that send in one duty cycle, at most.
+/// Maximum channels that send in one duty cycle.
 pub(super) const LANES_MAX: usize = 64;
-/// How long the acknowledgement of a command waits for the answer that carries it, ns.
+/// How long a channel delays its acknowledgement of a command, so that the reply can carry it, ns.
 const ACKNOWLEDGE_NS: u64 = 300 * Nanos::MICROSECOND;
-/// How often sessions are looked at for silence, ns.
+/// How often sessions are checked for expiry, ns.
 const EXPIRY_INTERVAL_NS: u64 = Nanos::MILLISECOND;
 /// Longest name of a client, bytes.
 const NAME_BYTES_MAX: usize = 64;
 
-/// Clients of a leader.
+/// The leader's per-client state.
 #[derive(Debug)]
 pub(super) struct Clients {
     pub(super) lanes: NodeLanes,
-    /// By lane.
+    /// Indexed by channel.
     pub(super) ingress: Box<[Ingress]>,
-    /// Those that came before the term was open.
+    /// Hellos that arrived before the term opened.
     pub(super) early: EarlyHellos,
     pub(super) invitations: Invitations,
     hellos: VecDeque<PendingHello>,
-    /// Queries that wait until it is certain that this node still leads.
+    /// Queries that wait for a majority to confirm that this node still leads.
     queries: VecDeque<PendingQuery>,
-    /// Lanes whose answers found no room.
+    /// Channels with replies that did not fit in the send buffer.
     owing: VecDeque<LaneIndex>,
     scratch: Box<[u8]>,
     expiry_at: Nanos,
-    /// Below this position the log may hold commands that no lane accounts for: those of earlier
-    /// terms and of closed lanes.
+    /// Below this position the log may hold commands that no channel accounts for: those of earlier
+    /// terms and of closed channels.
     pub(super) untracked_end: Position,
 }
 
-/// What a leader knows of one lane's commands.
+/// The leader's record of one channel's commands.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Ingress {
     pub(super) session: SessionId,
     /// The last command that is in the log.
     pub(super) appended: ClientSequence,
-    /// The last command whose answer was written to the lane, or that needs none: what comes first tells where they begin. Until
-    /// then nothing is answered, or the answers to what comes again would stand behind those to what came later.
+    /// The last command whose reply was written to the channel, or that needs none. `None` until the
+    /// channel's first command shows where replies must start. Replying before that could put the
+    /// replies to resent commands after those to later commands.
     pub(super) answered: Option<ClientSequence>,
+    /// The channel is in `Clients::owing`.
     owes: bool,
-    /// The message at the front is a query that waits.
+    /// The message at the front of the channel is a pending query.
     queries: bool,
 }
 
@@ -112,7 +122,7 @@ impl Clients {
             seed: settings.seed,
             ..LanesSettings::default()
         });
-        // A kept reply, or a question beside its answer.
+        // The scratch buffer holds a stored reply, or a query and its reply.
         let longest = settings.limits.reply_bytes_max.max(settings.command_bytes_max);
         let scratch_bytes = settings.limits.sessions.session_reply_bytes.max(2 * longest);
         Self {
@@ -129,14 +139,14 @@ impl Clients {
         }
     }
 
-    /// Memory for what is on its way from and to clients.
+    /// Total size of the buffer pools for client traffic.
     #[cfg(test)]
     #[cfg(feature = "io")]
     pub(super) fn pool_bytes(&self) -> usize {
         self.lanes.pools().iter().map(|pool| pool.chunk_count() * pool.chunk_bytes()).sum()
     }
 
-    /// The role is over: clients find the next leader by themselves.
+    /// Drops all client state when the role ends. Clients find the next leader themselves.
     pub(super) fn close(&mut self) {
         self.lanes.close_all();
         self.early.clear();
@@ -150,7 +160,8 @@ impl Clients {
         self.lanes.deadline().unwrap_or(Nanos(u64::MAX))
     }
 
-    /// Takes a datagram of a lane. Returns whose it was, or the session that is not known here.
+    /// Handles a datagram of a client channel, and returns its session. The error has the channel's
+    /// header if the session has no channel here.
     pub(super) fn on_lane(
         &mut self,
         now: Nanos,
@@ -197,7 +208,7 @@ impl Clients {
                 if let Some(lane) = self.lanes.find(session) {
                     let kind = refusal(why);
                     let header = AnswerHeader::new(kind, client_sequence, state.sequence());
-                    // Without room the client learns it by asking again.
+                    // If the channel is full, the client gets the refusal when it resends.
                     let _ = self.lanes.answer(lane, header, &[]);
                 }
             }
@@ -216,7 +227,7 @@ impl Clients {
     }
 
     /// Sends the reply of the command that was just applied, straight from the service's buffer.
-    /// Returns the lane if the reply is now its last message.
+    /// Returns the channel if the reply is now its last message.
     #[inline(always)]
     pub(super) fn reply<S: Service>(
         &mut self,
@@ -234,12 +245,12 @@ impl Clients {
             *answered = Some(command);
             return Some(lane);
         }
-        // Earlier replies are owed, or the lane is full: the stored replies are sent in order.
+        // Earlier replies are outstanding, or the channel is full. Send the stored replies in order.
         self.settle(lane, state);
         (self.ingress[lane.0 as usize].answered == Some(command)).then_some(lane)
     }
 
-    /// Writes every answer that a lane is owed, in order, as far as there is room.
+    /// Writes a channel's outstanding replies in order, as far as there is room.
     #[inline(never)]
     pub(super) fn settle<S: Service>(&mut self, lane: LaneIndex, state: &State<S>) {
         let ingress = self.ingress[lane.0 as usize];
@@ -261,7 +272,7 @@ impl Clients {
         slot.owes = owes;
     }
 
-    /// Writes the stored reply to a command; whether there was room.
+    /// Writes the stored reply to a command. Returns whether there was room.
     fn write_stored<S: Service>(
         &mut self,
         lane: LaneIndex,
@@ -284,7 +295,7 @@ impl Clients {
         self.lanes.answer(lane, header, &[bytes]).is_ok()
     }
 
-    /// Begins a lane for a session whose commands through `appended` are in the log.
+    /// Opens a channel for a session whose commands through `appended` are in the log.
     fn begin(
         &mut self,
         now: Nanos,
@@ -297,7 +308,7 @@ impl Clients {
             if let Caller::Authenticated { mac, .. } = hello.caller {
                 self.lanes.protect(lane, mac);
             }
-            // What an older lane in this place asked is not in this one: its client asks again.
+            // Drop the queries of this slot's previous channel. Its client will send them again.
             self.queries.retain(|query| query.lane != lane);
             self.ingress[lane.0 as usize] = Ingress { session, appended, ..Ingress::default() };
         }
@@ -325,27 +336,27 @@ fn refusal(why: Verdict) -> AnswerKind {
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    /// Lanes of clients that are open.
+    /// The number of open client channels.
     #[cfg(test)]
     pub(super) fn open_lanes(&self) -> usize {
         self.clients.lanes.open_count()
     }
 
-    /// The lane of a session.
+    /// The epoch of the session's channel.
     #[cfg(test)]
     pub(super) fn lane_of(&self, session: SessionId) -> Option<u64> {
         let lane = self.clients.lanes.find(session)?;
         Some(self.clients.lanes.end(lane).epoch())
     }
 
-    /// A client says hello: it gets a lane, or is told where to go.
+    /// Handles a client's hello: opens or resumes its session, redirects it, or refuses it.
     pub(super) fn on_hello(&mut self, now: Now, from: SocketAddr, hello: &HelloBytes) {
         let Ok((body, name)) = HelloBody::read_from_prefix(hello.bytes()) else {
             self.counters.dropped_garbage += 1;
             return;
         };
         let opened = match &self.work {
-            Work::Leader(leading) if leading.pauses() => return, // soon: the client asks again
+            Work::Leader(leading) if leading.pauses() => return, // brief; the client retries
             Work::Leader(leading) if leading.accepts(now.at) => leading.opened,
             Work::Follower(following)
                 if following.hears(now.at, self.settings.leader_timeout_ns) =>
@@ -353,7 +364,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 return self.redirect(now, from, None);
             }
             Work::Halted => return self.refuse(now, from, body.nonce, RefuseReason::Stopping),
-            // Nobody leads, as far as this node knows, or whom it follows has fallen silent.
+            // This node knows no leader, or its leader has gone silent.
             Work::Leader(_) | Work::Follower(_) | Work::Idle | Work::Puller(_) => {
                 return self.refuse(now, from, body.nonce, RefuseReason::NoQuorum);
             }
@@ -364,14 +375,14 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let session = SessionId(body.session.get());
         let known = self.state.sessions().info(session);
         if known.is_some_and(|info| info.nonce == pending.nonce) {
-            // Also before the term is open, so that its commands share the sync of the term's first entry.
+            // Resume even before the term is open, so that the commands share the term start's sync.
             if !self.welcome(now, session, pending) && !opened {
                 self.clients.early.keep(from, hello);
             }
             return;
         }
         if !opened {
-            return self.clients.early.keep(from, hello); // whether its session is there is not known yet
+            return self.clients.early.keep(from, hello); // its session may be unapplied
         }
         if session.0 != 0 {
             return self.refuse(now, from, body.nonce, RefuseReason::UnknownSession);
@@ -407,7 +418,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.clients.hellos.push_back(pending);
     }
 
-    /// A session was opened, or not, by an entry that was applied: its client is told.
+    /// Answers the waiting hello once its session-open entry is applied, successfully or not.
     pub(super) fn on_session_outcome(&mut self, now: Now, outcome: &Outcome) {
         let (nonce, session) = match *outcome {
             Outcome::SessionOpened { id, nonce } => (nonce, Some(id)),
@@ -415,7 +426,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             _ => return,
         };
         if let Some(session) = session {
-            self.state.sessions_mut().hear(session, now.at); // even if it gets no lane
+            self.state.sessions_mut().hear(session, now.at); // even if it gets no channel
         }
         let Some(at) = self.clients.hellos.iter().position(|hello| hello.nonce == nonce) else {
             return;
@@ -475,7 +486,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.send(Destination::Address(to), &header, body.as_bytes());
     }
 
-    /// Tells a client where the leader is, as text; nothing when that is not known.
+    /// Sends a client the leader's address as text. The text is empty if the leader is unknown.
     pub(super) fn redirect(&mut self, now: Now, to: SocketAddr, lane: Option<LaneHeader>) {
         let leader = self.leader().and_then(|node| self.settings.index_of(node));
         let mut text = Text::default();
@@ -492,7 +503,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// A datagram of a lane came in.
+    /// Acts on the result of `Clients::on_lane`: keeps the session alive, or refuses the channel.
     pub(super) fn after_lane(
         &mut self,
         now: Now,
@@ -502,7 +513,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         match taken {
             Ok(session) => self.state.sessions_mut().hear(session, now.at),
             Err(Some(lane)) => {
-                // It has a lane of another leader, or of another life of this one: it says hello again.
+                // The channel is of another leader or an earlier term. The client must send a new hello.
                 self.refuse_lane(now, from, lane, RefuseReason::UnknownSession);
             }
             Err(None) => {}
@@ -525,8 +536,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.network.send(to, &header, lane.as_bytes(), body.as_bytes());
     }
 
-    /// Tells those who have nothing under way, too, some of them in each duty cycle. Who does not hear it hears it when it
-    /// sends something.
+    /// Notifies all clients, including idle ones, that the quorum is lost: `LANES_MAX` per duty cycle.
+    /// A client that misses this is refused when it next sends a request.
     fn tell_lanes_of_no_quorum(&mut self, now: Now) -> usize {
         let mut told = 0;
         while told < LANES_MAX {
@@ -542,8 +553,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         told
     }
 
-    /// The disk has failed for good: whoever waits for an answer of this node must not wait for a time-out. What it sent may be
-    /// in the log or not: the next leader knows.
+    /// Notifies all clients that this node is stopping, so that they need not wait for a timeout. The
+    /// next leader knows whether their unanswered commands are in the log.
     pub(super) fn tell_lanes_of_the_end(&mut self, now: Now) {
         let mut from = LaneIndex(0);
         while let Some(lane) = self.clients.lanes.open_from(from) {
@@ -555,7 +566,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// Takes what clients sent and sends what they are owed. Returns how much was done.
+    /// Takes client requests, writes outstanding answers and expires sessions. Returns the number of
+    /// requests taken.
     pub(super) fn serve_clients(&mut self, now: Now) -> usize {
         let handing = matches!(&self.work, Work::Leader(leading) if leading.pauses());
         let work = if self.holds_intake(now) || handing { 0 } else { self.take_requests(now) };
@@ -573,7 +585,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         work
     }
 
-    /// This node leads no more, and nobody may know who does: every command is answered so.
+    /// After the leadership has ended, answers every request with `NoQuorum`.
     #[cold]
     pub(super) fn turn_clients_away(&mut self, now: Now) -> usize {
         let mut work = self.tell_lanes_of_no_quorum(now);
@@ -604,7 +616,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// Whether what found no room finds none because no more segments can be made, and not because the next is on its way.
+    /// Whether a lack of room in the log is because segment allocation fails, and not because the
+    /// next segment is still being prepared. Counts the refusal if so.
     pub(super) fn lacks_space(&mut self, no_room: bool) -> bool {
         let blocked = self.shared.words().segments_blocked.load(Ordering::Relaxed) != 0;
         self.counters.no_space_refusals += u64::from(no_room && blocked);
@@ -625,14 +638,15 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         told
     }
 
-    /// A query waits, at the front of its lane, until a quorum has echoed a stamp taken after it came.
+    /// Records a query's read index and triggers a heartbeat. The query stays at the front of its
+    /// channel until `answer_queries` answers it. Returns false if the queue is full.
     pub(super) fn take_query(&mut self, now: Now, lane: LaneIndex) -> bool {
         if self.clients.queries.len() == self.clients.ingress.len() {
-            return false; // as many wait as there are lanes
+            return false; // the queue holds one query per channel
         }
         let ingress = &mut self.clients.ingress[lane.0 as usize];
         if core::mem::replace(&mut ingress.queries, true) {
-            return true; // it waits already
+            return true; // already queued
         }
         let session = ingress.session;
         let commit = match &self.work {
@@ -690,14 +704,15 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         lanes.answer(lane, header, &[reply.written()]).is_ok()
     }
 
-    /// Ends a session through the log; its lane goes when that is applied. False: no room in the log now.
+    /// Appends a session-close entry. The channel closes when that is applied, or at once after a
+    /// protocol error or discarded commands. Returns false if the log has no room.
     pub(super) fn close_session(&mut self, now: Now, lane: LaneIndex, why: CloseReason) -> bool {
         let session = self.clients.ingress[lane.0 as usize].session;
         if !self.append_close(now, session, why) {
             return false;
         }
         if matches!(why, CloseReason::Protocol | CloseReason::GivenUp) {
-            self.clients.lanes.close(lane); // nothing behind this can be understood, or can follow
+            self.clients.lanes.close(lane); // no later request on it can be valid
             self.clients.untracked_end = self.log.tail().position;
         } else {
             self.clients.lanes.consume(now.at, lane);

@@ -1,5 +1,7 @@
-//! The end of a whole group at one position: its leader takes no more commands, writes an entry that says so, and is done when
-//! every node has all of the log on its disk and knows it as committed.
+//! Stops the whole cluster at one log position.
+//!
+//! The leader stops accepting commands and appends a stop entry. It is done when every member has
+//! synced the log up to that entry and knows that it is committed.
 
 use zerocopy::{FromBytes, IntoBytes};
 
@@ -14,24 +16,25 @@ use crate::service::Service;
 use crate::stream::network::Network;
 use crate::types::{Position, Sequence, Term};
 
-/// A leader that ends its group.
+/// The leader's state during a cluster stop.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Closing {
-    /// End of the last entry.
+    /// End of the stop entry.
     end: Position,
-    /// By peer: so far its log is on its disk, and known to it as committed.
+    /// By peer: the lower of its durable and commit positions.
     settled: [Position; NODES_MAX],
     told: bool,
 }
 
-/// Whether an entry with this payload is a group's last.
+/// Whether this `GroupSetting` payload is a stop entry.
 pub(super) fn stops_group(payload: &[u8]) -> bool {
     let setting = GroupSetting::ref_from_prefix(payload);
     setting.is_ok_and(|(setting, _)| setting.key.get() == SETTING_GROUP_STOPS)
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    /// Control wants the group to end. Who cannot lead now does nothing: control hears no more of it, and asks no longer.
+    /// Appends the stop entry. If that is not possible now, the request is dropped without an answer,
+    /// and control does not repeat it.
     pub(super) fn stop_group(&mut self, by: Who, now: Now) {
         let ready = match &self.work {
             Work::Leader(leading) => leading.opened && !leading.pauses() && leading.accepts(now.at),
@@ -48,7 +51,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// A peer said what it has.
+    /// Records the durable and commit positions from a peer's status.
     pub(super) fn peer_settles(&mut self, peer: usize, durable: Position, commit: Position) {
         if let Work::Leader(leading) = &mut self.work
             && let Some(closing) = &mut leading.closing
@@ -57,7 +60,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// The leader's part is done when all have everything.
+    /// Notifies control once every member has synced and committed the stop entry.
     pub(super) fn see_group_stop(&mut self) {
         let Work::Leader(leading) = &mut self.work else { return };
         let Some(closing) = &mut leading.closing else { return };
@@ -73,8 +76,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// The last entry of a group was applied. It means something only to who follows the leader that wrote it, and as long as
-    /// nothing stands behind it.
+    /// Handles an applied stop entry. It counts only on a follower of the term that wrote it, and only
+    /// while it is the last entry of the log.
     pub(super) fn last_entry_applied(&mut self, end: Position, sequence: Sequence, term: Term) {
         let follows = matches!(self.work, Work::Follower(_)) && term == self.fence.term;
         if follows && end == self.log.tail().position {

@@ -1,9 +1,14 @@
-//! The group's controls: an entry of the log says what is in force, and every node goes by what it applied.
+//! Replicated cluster settings (*controls*). A log entry changes a setting, and the change takes effect
+//! on each node when that node applies the entry.
 //!
-//! Of durability there is more to say. While a change is on its way its leader counts by the stricter of both for each role:
-//! what is looser holds when it is committed, what is stricter from the moment it was asked for. A follower that has not heard
-//! of it yet is no danger: where the policy says disk, the leader counts nothing beyond the follower's disk, whatever that
-//! promises.
+//! The durability policy is part of the commit rule, so its changes need more care.
+//!
+//! # Invariants
+//!
+//! * While a change is pending, the leader uses the stricter of the old and the new level for each
+//!   role. A stricter level thus holds once it is appended, and a weaker one only once it is applied.
+//! * A follower that has not applied the change cannot weaken it. At the `disk` level the leader counts
+//!   only the follower's synced position, whatever the follower acknowledges (`quorum.rs`).
 
 use core::sync::atomic::Ordering::Relaxed;
 
@@ -20,10 +25,10 @@ use crate::session::State;
 use crate::stream::network::Network;
 use crate::types::Position;
 
-/// By control.
+/// The value of each setting, indexed by `GroupControl::index`.
 pub(super) type Values = [u64; GroupControl::COUNT];
 
-/// What the entries that `state` was given say; where none does, what holds without one.
+/// The settings in `state`, with defaults for those that no entry has set.
 #[must_use]
 pub fn in_force<S: Service>(state: &State<S>, founded_with: Durability) -> Values {
     GroupControl::ALL.map(|control| match (state.control(control), control) {
@@ -34,10 +39,11 @@ pub fn in_force<S: Service>(state: &State<S>, founded_with: Durability) -> Value
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    /// Control wants another value. Without room for the entry nothing changes: who asked sees that, and asks again.
+    /// Appends a change of a setting. If that is not possible now, nothing changes, and the requester
+    /// tries again.
     pub(super) fn set_control(&mut self, control: GroupControl, value: u64, by: Who, now: Now) {
         let ready = match &self.work {
-            // Whom the lead is being handed to must hold everything.
+            // Append nothing during a leadership transfer: the target must have the whole log.
             Work::Leader(leading) => leading.opened && !leading.pauses() && leading.accepts(now.at),
             _ => false,
         };
@@ -53,14 +59,14 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 if let (GroupControl::Durability, Some(wanted)) =
                     (control, Durability::of_value(value))
                 {
-                    // A change of a change: what was asked for last holds in the end, the strictest of all until then.
+                    // With several changes pending, the strictest of all holds until the last is applied.
                     leading.strictest = before.stricter(wanted);
                 }
             }
         }
     }
 
-    /// What holds when everything in the log is applied.
+    /// The value that `control` will have once this leader's pending changes are applied.
     fn coming(&self, control: GroupControl) -> u64 {
         let in_force = self.controls[control.index()];
         match &self.work {
@@ -71,12 +77,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// An entry that changes nothing: it says again what is coming.
+    /// An entry without effect: it repeats the newest durability setting.
     pub(super) fn coming_durability(&self) -> GroupSetting {
         GroupControl::Durability.entry(self.coming(GroupControl::Durability))
     }
 
-    /// What a leader counts by.
+    /// The durability policy that the leader's commit rule uses now.
     pub(super) fn counted_durability(&self) -> Durability {
         match &self.work {
             Work::Leader(leading) if leading.coming[GroupControl::Durability.index()].is_some() => {
@@ -86,12 +92,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// Whether the entries applied so far say something else than what control was told last.
+    /// Whether the applied entries have changed a setting since the last report to control.
     pub(super) fn controls_changed(&self) -> bool {
         in_force(&self.state, self.settings.durability) != self.controls
     }
 
-    /// Entries about controls were applied, the last of them below `applied`.
+    /// Puts the settings that were applied up to `applied` in force, and reports each change.
     pub(super) fn controls_applied(&mut self, applied: Position) {
         if let Work::Leader(leading) = &mut self.work {
             for coming in &mut leading.coming {

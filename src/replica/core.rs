@@ -1,4 +1,17 @@
-//! The duty cycle.
+//! The core thread's state and its duty cycle, which dispatches messages and datagrams.
+//!
+//! Raft assumes that a node handles one message at a time, but here elections run on the control
+//! thread. The *fence* makes a vote atomic with respect to replication: control raises it before the
+//! node votes, and the core replies with the end of its log as of that moment (Raft §5.4.1).
+//!
+//! # Invariants
+//!
+//! * The fence never decreases. Raising it ends the current role.
+//! * A datagram from a peer is processed only if its leadership equals the fence.
+//! * The commit position never decreases. Neither it nor the durable position passes the tail.
+//! * Unsynced entries are acknowledged only if `may_ack_memory` is set and the node is not provisional.
+//! * A new member list is sent to control before the core handles another `ControlToCore` request.
+//! * A segment leaves the hot log only when all of it is durable and applied.
 
 use core::mem;
 use core::net::SocketAddr;
@@ -48,43 +61,42 @@ use crate::stream::proof::HelloProof;
 use crate::stream::{Receiver, Sender};
 use crate::types::{Applied, Commit, CutEpoch, Durable, Leadership, Nanos, Position, Timestamp};
 
-/// The time of one duty cycle, read once.
+/// The clock readings for one duty cycle, taken once at its start.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Now {
-    /// Monotonic: all that decisions use.
+    /// Monotonic time, for timeouts and send timestamps.
     pub at: Nanos,
-    /// The leader's clock: recorded in entries, never decided upon.
+    /// Wall-clock time. A leader records it in entries; replication does not depend on it.
     pub time: Timestamp,
 }
 
-/// When a core has something to do by itself.
+/// When the core next has work to do even if nothing arrives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Deadlines {
-    /// Repairs and hand-overs: being late costs a client that much.
+    /// Work that delays a client if it is late, such as retransmissions and timers.
     pub sharp: Option<Nanos>,
-    /// Heartbeats, statuses, expiry: 2 ms late is fine.
+    /// Work that may be 2 ms late, such as heartbeats, statuses and session expiry.
     pub soft: Option<Nanos>,
 }
 
-/// What the core is doing.
+/// The core's current role.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant)] // there is one, in the core itself: boxing it would allocate
 pub(super) enum Work {
-    /// Nothing: no role was given yet, or it was fenced.
+    /// No role: control has not assigned one yet, or a fence has ended the last one.
     Idle,
-    /// Leading.
     Leader(Leading),
-    /// Following.
     Follower(Following),
-    /// Taking over another node's log, without a role.
+    /// Copying another node's log before a campaign (log sync).
     Puller(TakeOver),
-    /// A disk failed, or the log contradicts the leader's, or the node is stopping: nothing is accepted or acknowledged.
+    /// The disk failed, applying has stopped, or the node is shutting down. Nothing is accepted or
+    /// acknowledged.
     Halted,
 }
 
-/// The core of a node.
+/// The replication state machine of one node, run by the core thread.
 #[derive(Debug)]
-#[allow(clippy::struct_excessive_bools)] // each is a fact of its own
+#[allow(clippy::struct_excessive_bools)] // the flags are independent
 pub struct Core<N, M, S> {
     pub(super) settings: CoreSettings,
     pub(super) network: N,
@@ -104,7 +116,7 @@ pub struct Core<N, M, S> {
     pub(super) locals: Locals,
     pub(super) stages: Stages,
     pub(super) work: Work,
-    /// Nothing of an older leadership is accepted or acknowledged.
+    /// The current leadership. Nothing from an older one is accepted or acknowledged.
     pub(super) fence: Leadership,
     pub(super) commit: Commit,
     pub(super) applied: Applied,
@@ -113,15 +125,18 @@ pub struct Core<N, M, S> {
     pub(super) unsure_to: Position,
     /// See [`ControlToCore::Covered`].
     pub(super) covered: Leadership,
+    /// The number of truncations so far. It identifies durability reports that predate a truncation.
     pub(super) cut_epoch: CutEpoch,
     pub(super) cutting: Option<Cutting>,
+    /// See `ControlToCore::MayAckMemory`.
     pub(super) may_ack_memory: bool,
+    /// This node may have lost entries that it acknowledged, and has not been readmitted yet.
     pub(super) provisional: bool,
-    /// The log contradicts the group's, and the node has not entered a term since.
+    /// The log conflicts with the cluster's, and the node has not entered a term since that was found.
     pub(super) diverged: bool,
-    /// In force: what the newest applied entries say.
+    /// The cluster settings as of the last applied entry.
     pub(super) controls: Values,
-    /// One of them.
+    /// The durability setting from `controls`, decoded.
     pub(super) durability: Durability,
     pub(super) listed: Listed,
     pub(super) placed: Placed,
@@ -130,33 +145,35 @@ pub struct Core<N, M, S> {
     pub(super) checkpoints: Option<Checkpoints>,
     pub(super) hash_reports: HashReports,
     wakers: CoreWakers,
-    /// There is a fact for control, or bytes for sync, that they were not woken for.
+    /// Control has a new notification, or the sync thread has new bytes, and has not been woken yet.
     pub(super) wake_control: bool,
     pub(super) wake_sync: bool,
     wake_control_at: Nanos,
-    /// Number of the last match request. Each life of the process begins elsewhere: what was answered to an earlier one,
-    /// about a shorter log of the same leadership, would cut what was acknowledged since.
+    /// Number of the last match request. Each process instance starts from a different value. An
+    /// answer meant for an earlier instance describes a shorter log of the same leadership, and would
+    /// truncate entries that have been acknowledged since.
     pub(super) match_requests: u64,
     out_of_segments: bool,
-    /// Newest leadership that control was told of.
+    /// The last leadership that was reported to control with `LeadershipSeen`.
     leadership_told: Leadership,
     foreign_version_told: bool,
     foreign_group_told: bool,
     counters_due: Nanos,
 }
 
-/// How often the counters are copied to where others read them, ns.
+/// How often the counters are copied to the shared page, ns.
 const COUNTERS_INTERVAL_NS: u64 = 5 * Nanos::MILLISECOND;
-/// Control is woken at most this often, ns: a suppressed wake follows when the interval ends.
+/// Minimum time between two wake-ups of control, ns. A suppressed wake-up follows when it ends.
 const WAKE_INTERVAL_NS: u64 = 500 * Nanos::MICROSECOND;
-/// Slots of the mailbox to control that only answers may take.
+/// Slots of the channel to control that are reserved for essential messages; see `Core::tell`.
 const ANSWERS_RESERVED: usize = 32;
 /// Datagram batches handled in one duty cycle.
 const RECEIVE_BATCHES_MAX: usize = 4;
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    /// A core over a recovered log (segments already added) and the state after `applied`.
-    #[allow(clippy::too_many_arguments)] // each is one thing the threads hand over at the start
+    /// Creates a core without a role from a recovered log, whose segments are already added, and
+    /// the state at `start.applied`.
+    #[allow(clippy::too_many_arguments)] // each argument is a separate resource
     pub fn new(
         mut settings: CoreSettings,
         network: N,
@@ -242,7 +259,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         core
     }
 
-    /// One duty cycle. Returns how much was done; 0 means that the thread may idle until [`Core::deadlines`].
+    /// Runs one duty cycle. Returns the amount of work done; after 0 the thread may idle until
+    /// [`Core::deadlines`].
     pub fn step(&mut self, now: Now) -> usize {
         self.locals.cycle_begins(now.at);
         let quiet = self.cutting.is_none() && self.list_is_told() && !self.has_mail();
@@ -250,7 +268,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if self.cutting.is_none() {
             work += self.work(now);
         } else {
-            // The log must not change until sync has saved and recorded what is cut; the leader is answered meanwhile.
+            // The log must not change until the sync thread has finished the truncation. Statuses
+            // continue, so that the leader still hears this node.
             work += self.receive(now);
             work += self.serve_locals(now);
             self.send_status(now);
@@ -260,7 +279,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     fn work(&mut self, now: Now) -> usize {
-        // First of all, so that nothing is accepted by a leader that slept through the end of its leadership.
+        // This comes first, so that a leader that stalled past its timeout accepts nothing more.
         self.check_quorum(now);
         let mut work = self.receive(now);
         work += self.serve_locals(now);
@@ -291,7 +310,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.follow_identities(now);
     }
 
-    /// Wakes control for facts, not oftener than every so often, and sync for bytes, if it sleeps.
+    /// Wakes the output store, control (at most every `WAKE_INTERVAL_NS`) and the sync thread, if
+    /// they have new work.
     fn wake_others(&mut self, now: Now) {
         self.output.announce();
         if self.wake_control && now.at >= self.wake_control_at {
@@ -321,7 +341,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         Deadlines { sharp, soft }
     }
 
-    /// Whether anything in the mailboxes waits: looked at once more after the parked flag is set.
+    /// Whether a message from another thread is waiting. The thread checks this again after it has
+    /// set its parked flag.
     #[must_use]
     #[inline(always)]
     pub fn has_mail(&self) -> bool {
@@ -345,7 +366,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         &self.network
     }
 
-    /// Gives back what the core owned, at the end.
+    /// Consumes the core and returns its network, log and state.
     pub fn into_parts(self) -> (N, HotLog<M>, State<S>) {
         (self.network, self.log, self.state)
     }
@@ -367,7 +388,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             work += 1;
             self.on_sync(message, now);
         }
-        // An order that arrives during a cut waits: what control decides on is the log after it, and the list in it.
+        // Requests wait during a truncation: control must base its decisions on the truncated log,
+        // and on the member list in that log.
         while self.cutting.is_none()
             && self.see_list()
             && let Some(message) = mail(&self.link.from_control)
@@ -400,7 +422,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     fn on_sync(&mut self, message: SyncToCore, now: Now) {
         match message {
             SyncToCore::Durable { epoch, durable } => {
-                // A report about bytes that were cut since makes nothing durable.
+                // A report from before a truncation may cover bytes that have been replaced since.
                 if epoch == self.cut_epoch {
                     self.durable = self.durable.max(durable);
                     assert!(self.durable.0 <= self.log.tail().position, "durable beyond the log");
@@ -471,14 +493,14 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// Generation and term of the last frame, and the tail: what elections compare.
+    /// The leadership of the last entry and the end of the log, which elections compare (Raft §5.4.1).
     fn recency(&self) -> Recency {
         let tail = self.log.tail().position;
         let last = self.log.last_leadership();
         Recency { last, tail: crate::types::Tail(tail) }
     }
 
-    /// Stops leading or following; what was acknowledged stays in the log.
+    /// Stops leading or following. The log is not changed.
     pub(super) fn leave_role(&mut self) {
         if matches!(self.work, Work::Leader(_)) {
             self.state.role_changed(Role::Follower);
@@ -536,7 +558,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if kind == DatagramKind::LocalQuery {
             return self.hear_local(index, now);
         }
-        // Between nodes: only from an address on the list, under its own number.
+        // The rest is peer traffic. It must come from the listed address of the node that it names.
         let Some(peer) = self.peer(&header, from) else {
             self.counters.dropped_garbage += 1;
             return self.meet_leader(kind, &header, from);
@@ -551,7 +573,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         match kind {
             DatagramKind::Data => {
-                // Split borrow: the bytes lie in the network's ring, and go from there straight into the map.
+                // Split the borrow, so that the bytes go straight from the receive ring into the hot log.
                 let Self { work, receiver, log, counters, .. } = self;
                 if let Work::Follower(following) = work {
                     following.on_data(now.at, &header, body, receiver, log, counters);
@@ -619,7 +641,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         (known && node != self.settings.identity.node).then_some(index)
     }
 
-    /// Somebody leads that control has not told us about: control decides what to make of it.
+    /// Drops a datagram of a leadership above the fence. If a leader sent it, notifies control,
+    /// which decides whether to follow.
     fn newer_leadership(
         &mut self,
         leadership: Leadership,
@@ -628,7 +651,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     ) {
         self.counters.dropped_stale += 1;
         if let Some(node) = header.node().filter(|_| kind.is_of_leader()) {
-            // Once: the leader calls control too, until it is followed.
+            // Once is enough: the leader also announces itself to control until this node follows.
             if mem::replace(&mut self.leadership_told, leadership) != leadership {
                 self.tell(CoreToControl::LeadershipSeen { leadership, node });
             }
@@ -639,12 +662,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         kind == DatagramKind::Status && self.planted(Mutant::CountOldAcks)
     }
 
-    /// Whether a rule is taken out: never, but in tests and in the simulator.
+    /// Whether this planted bug is enabled. Only tests and the simulator enable any.
     pub(super) fn planted(&self, mutant: Mutant) -> bool {
         self.settings.mutants.has(mutant)
     }
 
-    /// Hands a fact to control. Answers to requests have slots that nothing else may take.
+    /// Sends a notification to control without blocking. Answers and state changes may use the
+    /// reserved slots. A notification that finds no room is dropped and counted in `facts_lost`.
     pub(super) fn tell(&mut self, fact: CoreToControl) {
         self.diverged = fact.diverged().unwrap_or(self.diverged);
         let answer = matches!(
@@ -675,7 +699,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.tell(CoreToControl::Event(event));
     }
 
-    /// What this node promises to keep: what its rung of the ladder, and its state, allow.
+    /// The highest position that this node may acknowledge at durability level `rung`.
+    ///
+    /// Unsynced entries count only once `may_ack_memory` is on disk, so that a restart knows that
+    /// they may have been lost. A provisional node acknowledges only synced entries.
     pub(super) fn promised(&self, rung: Rung) -> Position {
         match rung {
             Rung::Memory if self.may_ack_memory && !self.provisional => self.log.tail().position,
@@ -683,10 +710,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// What this node may have told clients is committed.
+    /// How much of the log this node may have reported as committed. This limits truncation.
     pub(super) fn answerable(&self) -> Answerable {
         let pact = self.list().list.pact();
-        // Only for whom it had agreed to: where a person decided since, the list says nothing of that.
+        // A designated primary that continued alone has every committed entry, so `unsure_to` need
+        // not be protected from it. The agreement says nothing about any other leader, such as one
+        // from a forced recovery.
         let agreed = pact.is_some_and(|pact| self.leader() == Some(pact.alone));
         let sure = agreed && self.covered == self.fence;
         Answerable {
@@ -695,7 +724,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// Takes a new commit position; outside readers may read up to it from now on.
+    /// Advances the commit position and publishes it. External log readers may read up to it.
     pub(super) fn set_commit(&mut self, commit: Commit) {
         assert!(commit >= self.commit, "commit never goes back");
         assert!(commit.0 <= self.log.tail().position, "commit stays within what is verified");
@@ -711,19 +740,20 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// Gives segments back that are durable and applied beyond their end.
+    /// Returns hot segments that are completely durable and applied to the segment allocator.
     fn retire_segments(&mut self) {
         let below = self.durable.0.min(self.applied.0);
         while let Some((base, memory)) = self.log.retire(below) {
             if let Err(full) = self.link.to_keeper.try_send(SegmentRetired { base, memory }) {
-                // The keeper is behind by hundreds of segments: a leak is better than an unmapping stall on the core.
+                // The allocator is hundreds of segments behind. Leak this one: unmapping it here
+                // would stall the core.
                 mem::forget(full);
                 self.counters.facts_lost += 1;
                 break;
             }
         }
         if matches!(self.work, Work::Leader(_)) {
-            // Who asks for what is gone must be told so, not left to ask for ever.
+            // A NAK for a retired range must get a `Gone` answer, or the follower repeats it forever.
             self.sender.set_lowest(self.log.hot_base());
         }
     }
@@ -732,7 +762,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.network.send(to, header, &[], bytes);
     }
 
-    /// A header of this node, of the leadership it obeys.
+    /// A datagram header with this node's identity, leadership, commit position and send timestamp.
     pub(super) fn header(&self, kind: DatagramKind, now: Now) -> DatagramHeader {
         let identity = &self.settings.identity;
         let mut header =
@@ -744,29 +774,30 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 }
 
-/// Where a recovered node begins.
+/// The recovered positions with which a core starts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Start {
-    /// Newest leadership this node has promised not to go below.
+    /// The initial fence: the leadership in the node's hard state.
     pub fence: Leadership,
     /// Known commit position.
     pub commit: Commit,
-    /// End of what the service was given.
+    /// End of the last applied entry.
     pub applied: Applied,
-    /// End of what is on the disk.
+    /// End of the synced log.
     pub durable: Durable,
-    /// Where the log ended at the last start that no orderly stop went before.
+    /// The end of the log at the last start after an unclean stop. Entries below it may be committed
+    /// even if they are above `commit`.
     pub unsure_to: Position,
-    /// Number of cuts so far.
+    /// Number of truncations so far.
     pub cut_epoch: CutEpoch,
-    /// What stands before the next frame.
+    /// The end of the log, which the next frame continues.
     pub tail: Predecessor,
 }
 
-/// Counters are copied this much later than due when nothing else is to be done: they are soft.
+/// How much later than due an idle core may publish its counters, ns.
 const COUNTERS_SOFT_NS: u64 = 100 * Nanos::MILLISECOND;
 
-/// The ranges of a NAK, copied out of the network's ring: they are answered while the ring is borrowed.
+/// The ranges of a NAK, copied out of the receive ring so that the network is free for the answer.
 struct NakCopy {
     ranges: [NakRange; NAK_RANGES_MAX],
 }
@@ -778,7 +809,7 @@ impl Default for NakCopy {
 }
 
 impl NakCopy {
-    /// Takes the whole ranges of `body`, as many as a NAK may have.
+    /// Copies up to `NAK_RANGES_MAX` complete ranges from `body`, and returns their number.
     fn take(&mut self, body: &[u8]) -> usize {
         let count = (body.len() / size_of::<NakRange>()).min(NAK_RANGES_MAX);
         let bytes = &body[..count * size_of::<NakRange>()];
@@ -787,7 +818,7 @@ impl NakCopy {
     }
 }
 
-/// The body of a hello, copied out of the network's ring: it is answered while the ring is borrowed.
+/// The body of a hello, copied out of the receive ring so that the network is free for the answer.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct HelloBytes {
     bytes: [u8; HELLO_BYTES_MAX],
@@ -804,11 +835,10 @@ impl HelloBytes {
         bytes[..length].copy_from_slice(&body[..length]);
         Self { bytes, length }
     }
-    /// Which client says it: the nonce; 0 where there is none.
+    /// The nonce that identifies the client, or 0 if the body is too short.
     pub(super) fn nonce(&self) -> u64 {
         self.bytes().first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes))
     }
-    /// What arrived.
     pub(super) fn bytes(&self) -> &[u8] {
         &self.bytes[..self.length]
     }

@@ -1,4 +1,4 @@
-//! What the core counts, and how others get to see it.
+//! The core's counters, and the publication of counters, positions and role in the shared page.
 
 use core::sync::atomic::Ordering::{Relaxed, Release};
 
@@ -10,7 +10,7 @@ use crate::stream::datagram::{RefuseReason, StatusBody};
 use crate::stream::message::AnswerKind;
 use crate::stream::network::Network;
 
-/// Counters of the core. Plain numbers: copied to the shared words every few milliseconds.
+/// The core's counters. They are not atomic, and are copied to the shared page every few milliseconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(super) struct Counters {
     pub(super) commands_applied: u64,
@@ -36,9 +36,9 @@ pub(super) struct Counters {
     pub(super) sessions_full_refusals: u64,
     pub(super) too_long_refusals: u64,
     pub(super) stopping_refusals: u64,
-    /// Datagrams of clients, and hellos, that came before.
+    /// Client datagrams and hellos that were rejected as replays.
     pub(super) replayed: u64,
-    /// Datagrams passed on between clients and the leader.
+    /// Datagrams forwarded between clients and the leader.
     pub(super) forwarded: u64,
     /// Local queries answered, and refused.
     pub(super) local_answers: u64,
@@ -46,7 +46,7 @@ pub(super) struct Counters {
 }
 
 impl Counters {
-    /// Counts what became of a datagram with bytes.
+    /// Counts a data datagram that the receiver dropped.
     pub(super) fn count(&mut self, outcome: DataOutcome) {
         match outcome {
             DataOutcome::Placed { .. } | DataOutcome::Duplicate => {}
@@ -54,7 +54,7 @@ impl Counters {
         }
     }
 
-    /// Counts a client that is turned away. Want of room is counted where it is found.
+    /// Counts a refused hello or channel. Back-pressure and lack of space are counted where they arise.
     pub(super) fn refused(&mut self, reason: RefuseReason) {
         match reason {
             RefuseReason::NoQuorum => self.no_quorum_refusals += 1,
@@ -65,7 +65,7 @@ impl Counters {
         }
     }
 
-    /// Counts a request that is answered with a refusal that nobody else counts.
+    /// Counts a refused request, for the kinds that are not counted elsewhere.
     pub(super) fn answered(&mut self, kind: AnswerKind) {
         match kind {
             AnswerKind::NoQuorum => self.no_quorum_refusals += 1,
@@ -77,7 +77,7 @@ impl Counters {
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    /// Shares how far the log goes: after the bytes themselves, with release ordering.
+    /// Publishes the tail and the commit position. Release ordering makes the log bytes visible first.
     pub(super) fn share_positions(&mut self) {
         let words = self.shared.words();
         let tail = self.log.tail();
@@ -91,7 +91,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.wake_sync = true;
     }
 
-    /// How far the state is: also what a start began with.
+    /// Publishes the applied position and the feature level. Also called at start.
     pub(super) fn share_applied(&self) {
         let words = self.shared.words();
         words.applied.store(self.applied.0.0, Relaxed);
@@ -99,7 +99,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         words.feature_level.store(self.state.feature_level(), Relaxed);
     }
 
-    /// Copies the counters.
+    /// Copies the counters to the shared page.
     pub(super) fn publish_counters(&mut self) {
         let words = self.shared.words();
         let counters = &self.counters;
@@ -142,7 +142,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// Shares what this node is doing.
+    /// Publishes the leadership, the leader and this node's role.
     pub(super) fn publish_role(&mut self) {
         let words = self.shared.words();
         words.generation.store(self.fence.generation.to_u64(), Relaxed);
@@ -158,7 +158,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.list_followers(role == 2);
     }
 
-    /// Shows whom this node leads, of whom nothing is known yet, or nobody.
+    /// Resets the follower table: a leader lists its peers without progress, and other roles list none.
     fn list_followers(&self, leads: bool) {
         let own = self.settings.identity.node;
         for (row, peer) in self.shared.words().followers.iter().zip(&self.settings.peers) {
@@ -171,7 +171,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// Shows how far a follower says that it is.
+    /// Publishes the progress from a follower's status.
     pub(super) fn share_follower(&self, now: Now, peer: usize, status: &StatusBody) {
         let row = &self.shared.words().followers[peer];
         row.received.store(status.received.get(), Relaxed);

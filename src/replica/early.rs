@@ -1,15 +1,14 @@
-//! Hellos that come to a leader before its term is open: kept until it is, so that clients which were quicker than the
-//! election need not ask again.
+//! Holds the hellos that reach a new leader before its term is open, so that those clients need not
+//! retry.
 
 use core::net::SocketAddr;
 use std::collections::VecDeque;
 
 use super::core::HelloBytes;
 
-/// As many are kept; whoever comes later asks again. They are all answered in one duty cycle, which bounds them.
+/// Maximum hellos held; further clients must retry. All are answered in one duty cycle, hence the limit.
 const EARLY_MAX: usize = 256;
 
-/// The hellos.
 #[derive(Debug)]
 pub(super) struct EarlyHellos {
     waiting: VecDeque<(SocketAddr, HelloBytes)>,
@@ -20,7 +19,8 @@ impl EarlyHellos {
         Self { waiting: VecDeque::with_capacity(EARLY_MAX) }
     }
 
-    /// Keeps the latest hello of each client: from one address come those of all whom a follower passes on.
+    /// Keeps each client's latest hello. The address alone does not identify a client: all hellos that
+    /// a follower forwards come from its address.
     pub(super) fn keep(&mut self, from: SocketAddr, hello: &HelloBytes) {
         let same = |(known, other): &&mut (SocketAddr, HelloBytes)| {
             *known == from && other.nonce() == hello.nonce()
@@ -32,7 +32,7 @@ impl EarlyHellos {
         }
     }
 
-    /// The next one to answer, in the order in which they came.
+    /// Takes the next hello, in order of arrival.
     pub(super) fn take(&mut self) -> Option<(SocketAddr, HelloBytes)> {
         self.waiting.pop_front()
     }
@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn those_of_several_clients_from_one_address_are_kept_apart() {
+    fn hellos_of_different_clients_at_one_address_are_kept_separately() {
         let mut early = EarlyHellos::new();
         for (nonce, last) in [(1, 1), (2, 1), (1, 2)] {
             early.keep(from(7), &hello(nonce, last));
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_of_each_address_is_kept_in_order_and_no_more_than_fit() {
+    fn latest_hello_per_client_is_kept_in_order_up_to_the_limit() {
         let mut early = EarlyHellos::new();
         for port in 0..2 * EARLY_MAX as u16 {
             early.keep(from(port), &hello(1, port as u8));

@@ -1,5 +1,7 @@
-//! What a leader does for the service besides its commands: has due timers fire through the log, hands its events out, and
-//! records how far they were taken.
+//! The leader's work for service timers and service events.
+//!
+//! It appends an entry for each due timer, delivers events to the consumer, and records the consumer's
+//! acknowledgement (the *cursor*) in the log.
 
 use zerocopy::IntoBytes;
 use zerocopy::little_endian::U64;
@@ -18,22 +20,23 @@ use crate::types::{Nanos, Position, Timestamp};
 
 /// The cursor is recorded at most this often, ns, unless an eighth of the queue is acknowledged.
 const CURSOR_INTERVAL_NS: u64 = Nanos::MILLISECOND;
-/// While events are out, a leader that has nothing else to do looks this often whether they were taken, ns.
+/// How often an idle leader checks for the acknowledgement of delivered events, ns.
 const CURSOR_LOOK_NS: u64 = 10 * Nanos::MILLISECOND;
-/// Without room in the log a timer is tried again after this, ns.
+/// Retry delay for a timer entry that found no room in the log, ns.
 const NO_ROOM_NS: u64 = Nanos::MILLISECOND;
-/// Events handed out in one duty cycle, at most.
+/// Maximum events delivered in one duty cycle.
 const EVENTS_OUT_MAX: usize = 1024;
 /// While intake waits for the consumer, the leader checks its acknowledgement this often, ns.
 const HELD_LOOK_NS: u64 = 200 * Nanos::MICROSECOND;
 
-/// A leader's side of timers and events. All but the outlet and the pacing begins anew with each term.
+/// The leader's state for timers and events. Each term resets all but the outlet and the pacing.
 #[derive(Debug, Default)]
 pub(super) struct Outgoing {
     outlet: Option<Outlet>,
-    /// Number of the last event handed out.
+    /// Number of the last event delivered.
     handed: u64,
-    /// End of the last timer entry, of the last cursor entry: until it is applied, no other is appended.
+    /// Ends of the last timer entry and the last cursor entry. No further entry of the same kind is
+    /// appended until that one is applied.
     timers_end: Position,
     cursor_end: Position,
     cursor_at: Nanos,
@@ -42,17 +45,17 @@ pub(super) struct Outgoing {
     pacer: EventPacer,
     /// The last sequence number that a request may get, so that its events find room.
     intake_end: Option<u64>,
-    /// When something is to be done here.
+    /// When timers or events next need attention.
     pub(super) due: Deadlines,
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    /// Events of the service go here; without an outlet they wait for another leader.
+    /// Sets the channel for service events. Without one, events stay queued for another leader.
     pub fn set_outlet(&mut self, outlet: Option<Outlet>) {
         self.outgoing.outlet = outlet;
     }
 
-    /// The term is open: timers and events go on where the log says that they are.
+    /// Resumes timers and event delivery from the replicated state when the term opens.
     pub(super) fn open_outgoing(&mut self) {
         let handed = self.state.effects().outbox.cursor();
         let outlet = self.outgoing.outlet.take();
@@ -91,7 +94,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         usize::from(was_held && budget > 0)
     }
 
-    /// One duty cycle of a leader. Returns how much was done.
+    /// Fires timers, delivers events and paces intake for one duty cycle. Returns the amount of work.
     pub(super) fn serve_outgoing(&mut self, now: Now) -> usize {
         let Work::Leader(leading) = &self.work else { return 0 };
         self.outgoing.due = Deadlines::default();
@@ -109,8 +112,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         work
     }
 
-    /// Appends what is due by cluster time, first things first. What is appended and not applied yet is still pending in the
-    /// state: nothing more is appended before that.
+    /// Appends an entry for each timer that is due by cluster time, earliest first. A timer stays
+    /// pending until its entry is applied, so the next batch waits for that.
     fn fire_timers(&mut self, now: Now) -> usize {
         if self.applied.0 < self.outgoing.timers_end {
             return 0;
@@ -143,7 +146,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let Some(outlet) = &self.outgoing.outlet else { return 0 };
         let effects = self.state.effects();
         let outbox = &effects.outbox;
-        // What was taken from an earlier leadership of this node may be behind the cursor by now.
+        // The replicated cursor may have passed what this node has delivered.
         let mut handed = self.outgoing.handed.max(outbox.cursor());
         let mut count = 0;
         while count < EVENTS_OUT_MAX
@@ -166,7 +169,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if cursor == last {
             return 0;
         }
-        // What waits in the mailbox of a leader that died was not taken: only the taker says how far.
+        // Record only what the consumer has acknowledged. Events in the channel are lost in a crash.
         let mut through = outlet.taken().min(last);
         if self.planted(Mutant::CursorAhead) {
             through = last;

@@ -1,7 +1,15 @@
-//! Entering a leadership as a follower: which answer is taken, what becomes of the log, and what may be said meanwhile.
+//! A follower's state machine for entering a leadership: search, truncate, then accept the stream.
 //!
-//! The decisions alone, over the log and the receiver: no network, and time only to hand on. They are model-checked
-//! (`docs/internals/model-checking.md`).
+//! It establishes Raft's log matching property (§5.3) once, and the checksum chain then maintains it.
+//! The decisions use only the log and the stream receiver, without a network or a clock. They are
+//! model-checked (`docs/internals/model-checking.md`).
+//!
+//! # Invariants
+//!
+//! * Unverified bytes from earlier leaders are discarded on entry.
+//! * Only an answer to the open request counts, and only once, so a late duplicate never truncates.
+//! * The log is truncated only at a confirmed match point, and only if `rejoin::judge` allows it.
+//! * Stream data is stored, verified, acknowledged and committed only in the `Streaming` state.
 
 use super::matching::{self, Verdict};
 use super::rejoin::{self, Answerable, Meeting};
@@ -13,81 +21,83 @@ use crate::stream::datagram::MatchAnswer;
 use crate::stream::{DataOutcome, Receiver};
 use crate::types::{Chain, Generation, Leadership, Nanos, Position, Term};
 
-/// How far a follower has come with its leader's log.
+/// A follower's progress in matching its log with the leader's.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Entering {
-    /// Asking where the logs part.
+    /// The divergence search is running.
     Matching {
-        /// The answer is bound to it.
+        /// The number of the open request, which the answer must repeat.
         request: u64,
-        /// It was asked for frames at or below this.
+        /// The request is about the newest entries at or below this leadership.
         limit: Leadership,
     },
-    /// It was answered; what lies above the match point is being cut.
+    /// The suffix after the match point is being truncated.
     Cutting,
-    /// The log is the leader's, as far as it goes: the stream is taken.
+    /// The log is a prefix of the leader's, and the follower accepts the stream.
     Streaming,
-    /// The leader's memory does not reach back to here, or the logs contradict each other: control knows.
+    /// The follower cannot use the stream: it needs a catch-up, the logs conflict, or frames keep
+    /// failing verification. Control has been notified.
     Stuck,
 }
 
-/// What an answer came to.
+/// What the follower must do after an answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Step {
-    /// Nothing: it fits no open question.
+    /// Nothing: the answer matches no open request.
     Ignored,
-    /// Ask again, as [`Entering::Matching`] now says.
+    /// Send the next request, which [`Entering::Matching`] now describes.
     AskAgain,
-    /// Cut what lies above; then [`Entering::stream`].
+    /// Truncate the log here, then call [`Entering::stream`].
     Cut(Predecessor),
-    /// Nothing to cut: [`Entering::stream`].
+    /// Nothing needs truncating: call [`Entering::stream`].
     Stream,
-    /// Stuck: the leader's memory begins here.
+    /// Catch up over TCP. See `matching::Verdict::Gone` for the position.
     Gone(Position),
-    /// Stuck: one of the two logs is not what it claims.
+    /// Report divergence: the checksums conflict, the leader of this node's own generation lacks a
+    /// committed entry, or the leader's generation is older.
     Diverged {
-        /// Where.
+        /// The match point, or where the checksums conflict.
         position: Position,
-        /// This log's chain there, or where it is known as committed.
+        /// This log's checksum chain at `position`, or at its commit position.
         own: Chain,
-        /// The leader's.
+        /// The leader's checksum chain at `position`.
         leaders: Chain,
     },
-    /// Stuck: the leader's generation went on without what this node may have told is committed.
+    /// Keep the log: the leader's newer generation lacks entries that this node may have reported as
+    /// committed.
     Keeps {
-        /// The logs part behind it.
+        /// The match point.
         at: Predecessor,
-        /// Up to here it gives nothing up.
+        /// The node truncates nothing below this position.
         bound: Position,
     },
-    /// It is no answer.
+    /// Drop the answer as invalid. The request stays open.
     Nonsense,
 }
 
-/// Bytes that arrived: a part of the leader's log.
+/// A range of the leader's log, from one datagram.
 #[derive(Clone, Copy, Debug)]
 pub struct Arrived<'a> {
-    /// First byte.
+    /// Position of the first byte.
     pub from: Position,
-    /// The bytes.
     pub bytes: &'a [u8],
-    /// They end with the header of padding, whose body is zero and was not sent.
+    /// The bytes end with the header of a padding frame, whose body is all zeros and is not sent.
     pub pads: bool,
-    /// Sent because somebody asked.
+    /// This is a retransmission after a NAK.
     pub repair: bool,
 }
 
-/// Frames that were verified.
+/// The result of verifying received frames.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Progressed {
-    /// How many.
+    /// The number of frames that joined the log.
     pub frames: usize,
-    /// The next one is not what the leader has: it is missing again.
+    /// The next frame, if it failed verification and must be requested again.
     pub bad: Option<BadFrame>,
 }
 
 impl Entering {
-    /// Enters `leadership`: whatever else arrived from older ones is forgotten.
+    /// Starts the divergence search for `leadership`, and discards unverified bytes beyond the tail.
     pub fn begin<M: SegmentMemory>(
         log: &mut HotLog<M>,
         leadership: Leadership,
@@ -101,14 +111,14 @@ impl Entering {
         Self::Matching { request, limit }
     }
 
-    /// Whether the log is known to be the leader's.
+    /// Whether the log is known to be a prefix of the leader's.
     #[must_use]
     pub fn is_matched(self) -> bool {
         matches!(self, Self::Streaming)
     }
 
-    /// Judges an answer of the leader, who leads in the generation `theirs`: it is used once, so that a late duplicate never
-    /// cuts. `next_request` is the number of another question, should there be one.
+    /// Judges an answer from the leader, whose generation is `theirs`. `next_request` numbers the next
+    /// request, if one is needed.
     pub fn on_answer<M: SegmentMemory>(
         &mut self,
         log: &HotLog<M>,
@@ -167,7 +177,8 @@ impl Entering {
                 Step::Keeps { at, bound }
             }
             rejoin::Verdict::Refuse(_) | rejoin::Verdict::Older => {
-                // Within one generation a leader holds everything committed; this one does not: nobody's bytes are cut for it.
+                // The leader lacks a committed entry of its own generation, which Raft rules out, or
+                // its generation is older. Truncate nothing.
                 *self = Self::Stuck;
                 let own = log.predecessor_at(answerable.commit.0).map_or(at.chain, |p| p.chain);
                 Step::Diverged { position: at.position, own, leaders: at.chain }
@@ -175,7 +186,7 @@ impl Entering {
         }
     }
 
-    /// The log ends at the match point: from here on the leader's bytes are verified against it.
+    /// Starts to accept the leader's stream. The log must end at the match point.
     pub fn stream<M: SegmentMemory>(
         &mut self,
         log: &HotLog<M>,
@@ -189,12 +200,13 @@ impl Entering {
         }
     }
 
-    /// Nothing more is taken from this leader.
+    /// Stops accepting the leader's stream.
     pub fn give_up(&mut self) {
         *self = Self::Stuck;
     }
 
-    /// Places what is new of what arrived. `None`: it is not taken now.
+    /// Copies the bytes that are still missing into the hot log, unverified. Returns `None` if the
+    /// follower is not streaming, or has no segment for them.
     #[inline]
     pub fn place<M: SegmentMemory>(
         self,
@@ -216,7 +228,7 @@ impl Entering {
             end
         };
         if to > log.end_of_room() {
-            return None; // no segment for it yet: it will be asked for again
+            return None; // no segment is ready; a NAK will request the bytes again
         }
         Some(receiver.on_data(now, from, to, repair, |missing_from, missing_to| {
             let missing_to = missing_to.min(end);
@@ -228,7 +240,8 @@ impl Entering {
         }))
     }
 
-    /// Verifies what is contiguous. `whole_end` is where the leader's log is known to end.
+    /// Verifies up to `frames_max` frames of the contiguous received bytes, and advances the tail.
+    /// `whole_end` is the end of the leader's log as last announced.
     #[inline]
     pub fn verify<M: SegmentMemory>(
         self,
@@ -243,7 +256,7 @@ impl Entering {
         }
         let end = receiver.received();
         let verification = log.verify(end, frames_max, term);
-        // A frame that claims to end above all that the leader has is as bad as one that does not chain.
+        // A frame boundary lies at `whole_end`, so a frame that claims to extend across it is corrupt.
         let beyond = verification.incomplete.is_some_and(|frame| frame > whole_end)
             && whole_end > log.tail().position
             && end.0 >= whole_end;
@@ -252,13 +265,15 @@ impl Entering {
         Progressed { frames: verification.frames, bad }
     }
 
-    /// Whether this log may be acknowledged. Before the match point is known, nothing in it is known to be the leader's.
+    /// Whether the follower may acknowledge its log. Before the match point is known, any entry might
+    /// differ from the leader's.
     #[must_use]
     pub fn acknowledges(self, mutants: Mutants) -> bool {
         self.is_matched() || mutants.has(Mutant::AcknowledgeUnmatched)
     }
 
-    /// What of the leader's commit position is committed here.
+    /// The position that this follower may commit: the lower of the leader's commit position and
+    /// `tail` (Raft's Figure 2), or 0 unless it is streaming.
     #[inline]
     #[must_use]
     pub fn commits(self, leaders: Position, tail: Position, mutants: Mutants) -> Position {

@@ -1,4 +1,15 @@
-//! Following one leadership: find the match point, cut what lies above it, take the stream, say how far it got.
+//! The follower role: finds the match point, truncates a conflicting suffix, then receives, verifies
+//! and acknowledges the leader's stream.
+//!
+//! This is the receiving side of `AppendEntries` (Raft §5.3). `entering.rs` makes the decisions; this
+//! file adds datagrams, retries and notifications to control.
+//!
+//! # Invariants
+//!
+//! * The core follows only in the leadership at which it is fenced.
+//! * Stream data and heartbeats are accepted only from the leader that control named.
+//! * Unless the log is known to be a prefix of the leader's, a status acknowledges position 0.
+//! * The stream raises the commit position at most to the leader's, and never beyond verified entries.
 
 use zerocopy::IntoBytes;
 use zerocopy::little_endian::{U32, U64};
@@ -25,11 +36,12 @@ use crate::stream::network::{Destination, Network};
 use crate::stream::{Medium, Receiver, ReceiverOutput, ReceiverSettings};
 use crate::types::{Commit, Leadership, Nanos, NodeId, Position, Tail};
 
-/// A match request is repeated after this, doubling up to the heartbeat, ns.
+/// First retry delay of a match request, ns. It doubles up to the heartbeat interval.
 const MATCH_RETRY_NS: u64 = 2 * Nanos::MILLISECOND;
-/// Frames verified in one duty cycle, at most: bounds the cycle, not the rate.
+/// Maximum frames verified in one duty cycle. This bounds the cycle's length, not the throughput.
 const VERIFY_FRAMES_MAX: usize = 1024;
-/// Times a frame that does not chain is asked for again before the node gives up on its leader's stream.
+/// How often in a row a frame that fails verification is requested again before the follower
+/// abandons the stream.
 const BAD_FRAMES_MAX: u32 = 16;
 
 /// State of a follower within one leadership.
@@ -39,17 +51,17 @@ pub(super) struct Following {
     leader: NodeId,
     entering: Entering,
     asking: Asking,
-    /// While the leader's memory does not reach back to here.
+    /// Set while the follower needs a catch-up, because the hot log no longer has what it lacks.
     behind: Option<Behind>,
-    /// Commit position the leader told, which may lie above what is verified here.
+    /// The highest commit position that the leader has sent. It may be beyond this node's tail.
     leader_commit: Position,
-    /// The leader's newest send stamp, and when it came.
+    /// The leader's newest send timestamp, and the local time at which it arrived.
     echo: (Nanos, Nanos),
-    /// Positions as the leader knows them from the last status.
+    /// The verified and acknowledged positions in the last status.
     told: Option<(Position, Position)>,
     status_due: Nanos,
     bad_frames: u32,
-    /// End of the leader's log as last told: a frame ends there.
+    /// The highest log end that the leader has announced. It is always a frame boundary.
     whole_end: Position,
     /// Datagrams that arrived from the leader by multicast; wraps.
     multicasts: u32,
@@ -59,12 +71,12 @@ pub(super) struct Following {
     probed: bool,
 }
 
-/// When the leader is asked where the logs part.
+/// Retry state of the current match request.
 #[derive(Debug)]
 struct Asking {
     retry_at: Nanos,
     retry_ns: u64,
-    /// When it was asked, if once: then the answer's delay is a round trip.
+    /// The send time, if the request was sent only once. The answer then measures the round trip.
     once_at: Option<Nanos>,
 }
 
@@ -74,20 +86,20 @@ impl Asking {
     }
 }
 
-/// The leader's memory does not reach back to here: what is missing is taken from durable files, of any node.
+/// Catch-up state: the missing log is copied from the segment files of any node.
 #[derive(Debug)]
 struct Behind {
-    /// Lowest that the leader held when it said so.
+    /// The position from the `Gone` verdict or datagram, normally the start of the leader's hot log.
     lowest: Position,
-    /// Control is told again then, unless it is under way.
+    /// When to notify control again, unless a transfer is in progress.
     tell_at: Nanos,
     taking: Option<TakeOver>,
 }
 
-/// A node that is behind says so this often, unless something is being done about it, ns.
+/// How often a follower asks control for a catch-up until one starts, ns.
 const BEHIND_AGAIN_NS: u64 = Nanos::SECOND;
 
-/// The receiver of a follower, made once.
+/// Creates the receiver of the replication stream. It is reused in every term.
 pub(super) fn receiver(settings: &CoreSettings, start: Position) -> Receiver {
     Receiver::new(
         ReceiverSettings {
@@ -105,32 +117,32 @@ pub(super) fn receiver(settings: &CoreSettings, start: Position) -> Receiver {
 }
 
 impl Following {
-    /// The log is known to be the leader's, as far as it goes.
+    /// Whether the log is known to be a prefix of the leader's.
     pub(super) fn is_matched(&self) -> bool {
         self.entering.is_matched()
     }
 
-    /// Its leader was heard lately.
+    /// Whether the leader was heard, or this node began to follow it, within `timeout_ns`.
     pub(super) fn hears(&self, now: Nanos, timeout_ns: u64) -> bool {
         now.since(self.echo.1) < timeout_ns
     }
 
-    /// How long ago, ns; none before the first word.
+    /// Time since the leader was last heard, ns. `None` before its first datagram.
     pub(super) fn heard_ago(&self, now: Nanos) -> Option<u64> {
         (self.echo.0 > Nanos(0)).then(|| now.since(self.echo.1))
     }
 
-    /// Commit position that the leader told.
+    /// The highest commit position that the leader has sent.
     pub(super) fn leader_commit(&self) -> Position {
         self.leader_commit
     }
 
-    /// The leader no longer holds in memory what is missing here.
+    /// Whether the follower needs a catch-up.
     pub(super) fn is_behind(&self) -> bool {
         self.behind.is_some()
     }
 
-    /// What is done about that.
+    /// The catch-up transfer in progress, if any.
     pub(super) fn taking(&mut self) -> Option<&mut TakeOver> {
         self.behind.as_mut().and_then(|behind| behind.taking.as_mut())
     }
@@ -147,7 +159,7 @@ impl Following {
         }
     }
 
-    /// Places the bytes of one datagram of this leadership.
+    /// Copies the log bytes of a data datagram into the hot log. `Core::verify` checks them later.
     pub(super) fn on_data<M: SegmentMemory>(
         &mut self,
         now: Nanos,
@@ -191,10 +203,11 @@ impl Following {
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    /// Enters `leadership` as a follower: nothing counts before the match point is found.
+    /// Becomes a follower of `leadership` and starts the divergence search. Nothing is acknowledged
+    /// until the search ends.
     pub(super) fn start_following(&mut self, leadership: Leadership, leader: NodeId, now: Now) {
         if leadership != self.fence || leader == self.settings.identity.node {
-            return; // control fences first; an order that a newer fence overtook is void
+            return; // a newer fence has superseded the request, or it names this node as leader
         }
         if matches!(&self.work, Work::Follower(following) if following.leadership == leadership) {
             return;
@@ -229,7 +242,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// Asks the leader again where the logs part.
+    /// Restarts the divergence search with the current leader.
     pub(super) fn start_matching(&mut self, now: Now) {
         let Work::Follower(following) = &mut self.work else { return };
         self.match_requests += 1;
@@ -281,6 +294,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.send(Destination::Node(leader), &header, question.as_bytes());
     }
 
+    /// Acts on the leader's answer in the divergence search. A follower's truncation starts here.
     pub(super) fn on_match_answer(&mut self, now: Now, answer: &MatchAnswer) {
         let answerable = self.answerable();
         let Work::Follower(following) = &mut self.work else { return };
@@ -309,13 +323,16 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// Nothing is cut for a generation that went on without it: a person decides.
+    /// Reports that this node refuses to truncate for a newer generation. An operator has to decide.
     pub(super) fn keep_log(&mut self, at: Predecessor, bound: Position) {
         let (position, sequence) = (at.position, at.sequence);
         self.event(CoreEvent::KeepsLog { position, sequence, bound });
     }
 
-    /// The leader's stream may have come before its call, and this node have kept its log for what it is sure of now.
+    /// Records that the designated primary has every committed entry.
+    ///
+    /// Its stream may arrive before its announcement, so this node may already have refused to
+    /// truncate. If less of the log is protected now, the search is repeated.
     pub(super) fn on_covered(&mut self, by: Leadership, now: Now) {
         let before = self.answerable();
         self.covered = by;
@@ -326,7 +343,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// The log ends at the match point: from here on the leader's bytes are verified against it.
+    /// Starts to accept the leader's stream. The log must end at the match point.
     pub(super) fn enter_stream(&mut self, now: Now) {
         let Work::Follower(following) = &mut self.work else { return };
         let tail = self.log.tail().position;
@@ -336,7 +353,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.tell(CoreToControl::Entered { leadership, leads: false, tail: Tail(tail) });
     }
 
-    /// What is needed left the leader's memory. The catch-up lane has it.
+    /// Leaves the stream for a catch-up, because the hot log no longer has what this node needs.
     fn fall_behind(&mut self, lowest: Position, now: Now) {
         let Work::Follower(following) = &mut self.work else { return };
         following.entering.give_up();
@@ -377,7 +394,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         following.heard(now.at, header);
         following.probed |= header.flags & FLAG_MTU_PROBE != 0;
-        following.status_due = now.at; // the echo is what tells the leader that it is heard
+        following.status_due = now.at; // the echo tells the leader that this node hears it
         if following.is_matched() {
             if header.flags & FLAG_WHOLE != 0 {
                 following.whole_end = following.whole_end.max(header.position());
@@ -386,13 +403,15 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
+    /// Verifies received frames against the checksum chain, which advances the tail. Returns their
+    /// number.
     #[inline(never)]
     fn verify(&mut self, now: Now) -> usize {
         let Work::Follower(following) = &mut self.work else { return 0 };
         let (term, whole_end) = (following.leadership.term, following.whole_end);
         let (mut all, mut bad) = (0, None);
         while all < VERIFY_FRAMES_MAX && bad.is_none() {
-            // An entry whose stages are kept is the last of its turn.
+            // End the batch at an entry whose latency is sampled.
             let most = self.stages.until_next(self.log.tail().sequence);
             let most = most.min(VERIFY_FRAMES_MAX - all);
             let (receiver, log) = (&self.receiver, &mut self.log);
@@ -414,7 +433,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         all
     }
 
-    /// It is asked for again, a bounded number of times.
+    /// Requests a frame that failed verification again, up to `BAD_FRAMES_MAX` times in a row.
     fn bad_frame(&mut self, now: Now, bad: BadFrame) {
         self.counters.bad_frames += 1;
         let Work::Follower(following) = &mut self.work else { return };
@@ -429,6 +448,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
+    /// Adopts the leader's commit position, as far as this node has verified the leader's log.
     fn advance_follower_commit(&mut self) {
         let Work::Follower(following) = &self.work else { return };
         let (told, end) = (following.leader_commit, self.log.named_end());
@@ -443,7 +463,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if !following.is_matched() {
             return;
         }
-        // On multicast the others hear it too and wait for the same repair: one datagram either way.
+        // With multicast, the other followers hear the NAK too and wait for the same retransmission.
+        // It costs one datagram either way.
         let to = if self.settings.multicast && following.leader_flags & FLAG_NAK_UNICAST == 0 {
             Destination::Members
         } else {
@@ -464,7 +485,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// Another follower asked: what is missing here too comes with its repair.
+    /// Handles another follower's NAK. Its retransmission will reach this node too.
     pub(super) fn overhear_nak(&mut self, now: Now, ranges: &[NakRange]) {
         let Work::Follower(following) = &self.work else { return };
         if following.is_matched() {
@@ -472,7 +493,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// Says how far this node is: at once when that changed, and with every heartbeat.
+    /// Sends the acknowledgement: as soon as the verified or acknowledged position changes, and in
+    /// answer to every heartbeat.
     pub(super) fn send_status(&mut self, now: Now) {
         let mut verified = self.log.tail().position;
         let mut promised = self.promised(self.durability.follower);
@@ -487,7 +509,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             promised = verified;
         }
         if !following.entering.acknowledges(mutants) {
-            // Nothing here is known to be of the leader's log: it is heard, and that is all.
+            // The log is not known to match the leader's. Echo the timestamp, but acknowledge nothing.
             flags = STATUS_ENTERING;
             let nothing = Position(0);
             (verified, promised, durable) = (nothing, nothing, nothing);
@@ -497,7 +519,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return;
         }
         following.told = Some((verified, promised));
-        // Each heartbeat is answered. This is for a leader that speaks and is not heard.
+        // Every heartbeat is answered. This fallback is for a leader whose heartbeats do not arrive.
         following.status_due = now.at.plus(2 * self.settings.resting_heartbeat_ns());
         if self.provisional {
             flags |= STATUS_PROVISIONAL;
@@ -529,12 +551,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.reached(Stage::Acknowledged, promised);
     }
 
-    /// Control looks here before it gives a leader up.
+    /// Publishes when the leader was last heard. Control checks this before it times the leader out.
     fn publish_heard(&self, at: Nanos) {
         self.shared.words().leader_heard.store(at.0, core::sync::atomic::Ordering::Relaxed);
     }
 
-    /// Who leads, as far as this node knows.
+    /// The current leader, as far as this node knows.
     pub(super) fn leader(&self) -> Option<NodeId> {
         match &self.work {
             Work::Leader(leading) if leading.over => None,
@@ -544,6 +566,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
+    /// Reports a truncation at `at` and starts it; see `cut.rs`. The caller has applied the
+    /// truncation rule.
     pub(super) fn start_cut(&mut self, at: Predecessor) {
         let (from, end) = (at, self.log.tail());
         let promised_bytes =

@@ -1,9 +1,14 @@
-//! A follower passes datagrams on between its leader and clients that do not reach the leader themselves, unchanged but for
-//! the flag that asked for it. Sessions, order and repair are between the client and the leader, which sees the client at this
-//! node's address; nothing is kept here but the way back.
+//! A follower relays datagrams between its leader and clients that cannot reach the leader.
 //!
-//! It goes one hop, and within one leadership: what comes from another member is passed to a client only if it is of the
-//! leadership that this node obeys, and the routes end with it.
+//! It changes nothing except to clear the flag that asks for forwarding. Sessions, ordering and
+//! retransmission stay between the client and the leader, which sees the client at this node's
+//! address. The follower keeps only the return route.
+//!
+//! # Invariants
+//!
+//! * Forwarding is one hop: a datagram from another member is never forwarded to the leader.
+//! * A member's datagram reaches a client only if it is from the current leader and leadership.
+//! * The routes are dropped when the role ends.
 
 use core::net::SocketAddr;
 
@@ -19,16 +24,16 @@ use crate::stream::datagram::{
 use crate::stream::network::{Destination, Network};
 use crate::stream::routes::Routes;
 
-/// Clients that one node passes on, at most: more are shown to the leader only.
+/// Maximum clients that one node forwards for. Further clients are redirected to the leader.
 pub(super) const ROUTES_MAX: usize = 1024;
-/// Bytes of one datagram behind its header, at most.
+/// Maximum size of a datagram's body, bytes.
 const BODY_BYTES_MAX: usize = 64 * 1024;
 
-/// The clients, and the datagram that is passed on.
+/// The return routes, and the datagram that is being forwarded.
 #[derive(Debug)]
 pub(super) struct Forwarding {
     routes: Routes,
-    /// The body of the datagram in hand, copied out of the network's ring.
+    /// The body of that datagram, copied out of the receive ring.
     body: Box<[u8]>,
     length: usize,
 }
@@ -42,13 +47,13 @@ impl Forwarding {
         }
     }
 
-    /// Takes the body of a datagram out of the network's ring.
+    /// Copies a datagram's body out of the receive ring.
     pub(super) fn take(&mut self, body: &[u8]) {
         self.length = body.len().min(BODY_BYTES_MAX);
         self.body[..self.length].copy_from_slice(&body[..self.length]);
     }
 
-    /// The leadership of the routes is over.
+    /// Drops all routes when the role ends.
     pub(super) fn clear(&mut self) {
         if self.routes.count() > 0 {
             self.routes.clear();
@@ -61,7 +66,7 @@ impl Forwarding {
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    /// The address of the leader, if this node follows one and has heard it lately.
+    /// The leader's address, if this node is a follower and has heard it within the leader timeout.
     fn leader_heard(&self, now: Now) -> Option<SocketAddr> {
         let Work::Follower(following) = &self.work else { return None };
         let index = self.settings.index_of(self.leader()?)?;
@@ -73,7 +78,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.settings.peers.iter().any(|peer| peer.address == address)
     }
 
-    /// A client says hello, perhaps because it does not reach the leader.
+    /// Forwards a client's hello if it asks for that and forwarding is possible, or else handles it here.
     pub(super) fn hear_hello(
         &mut self,
         now: Now,
@@ -88,7 +93,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// Whether this hello is passed on to the leader.
+    /// Forwards a hello to the leader. Returns false if it cannot.
     fn forward_hello(
         &mut self,
         now: Now,
@@ -109,7 +114,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         true
     }
 
-    /// The leader answers a hello that was passed on, with this datagram of the batch.
+    /// Relays the leader's answer to a forwarded hello. It is datagram `index` of the current batch.
     pub(super) fn answer_forwarded(&mut self, index: usize, now: Now) {
         let (from, bytes) = self.network.datagram(index);
         let Ok((header, kind, body)) = parse(bytes, self.settings.group) else { return };
@@ -135,8 +140,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// A datagram of a lane, its body in hand, came to a node that does not lead: it is passed on, or its client is told where
-    /// to go.
+    /// Forwards a client-channel datagram that reached a follower, or redirects or refuses its client.
+    /// The caller has copied the body with `Forwarding::take`.
     pub(super) fn pass_on(&mut self, now: Now, from: SocketAddr, header: &DatagramHeader) {
         if !matches!(self.work, Work::Follower(_)) {
             return;
@@ -158,7 +163,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         } else if let Some(leader) = leader {
             leader
         } else {
-            // As for a hello: nobody leads, as far as this node knows.
+            // As for a hello: this node knows no live leader.
             return self.refuse_lane(now, from, lane, RefuseReason::NoQuorum);
         };
         if !self.forwarding.routes.is_new(&lane, header) {
@@ -166,7 +171,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return;
         }
         self.counters.forwarded += 1;
-        // Should the datagrams of this node be smaller than those of the sender, each part is one of the lane.
+        // If this node's datagrams are smaller than the sender's, each part needs the channel header.
         let (prefix, rest) = self.forwarding.bytes().split_at(size_of::<LaneHeader>());
         self.network.send(Destination::Address(to), header, prefix, rest);
     }

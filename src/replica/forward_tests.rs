@@ -1,4 +1,4 @@
-//! Clients that reach a follower and not the leader, on the virtual wire.
+//! Forwarding for clients that can reach a follower but not the leader, on the simulated network.
 
 use std::rc::Rc;
 
@@ -14,10 +14,10 @@ use crate::stream::datagram::{
 use crate::stream::network::{Destination, Network};
 use crate::types::{Leadership, Nanos, NodeId};
 
-/// Clients are here and behind.
+/// The first address number for clients.
 const CLIENTS: u16 = 1000;
 
-/// A client that sends numbered commands, one behind the other, and keeps what it was told.
+/// A client that sends numbered commands in order, and records the answers.
 struct User {
     client: Client<TestNetwork>,
     sent: u64,
@@ -49,7 +49,7 @@ impl User {
             self.sent += 1;
         }
     }
-    /// Each command was applied, in its order, and answered with itself.
+    /// Asserts that every command was applied in order, and echoed.
     fn assert_told(&self) {
         assert_eq!(self.answers.len() as u64, self.sent);
         for (number, (_, outcome, reply)) in (0_u64..).zip(&self.answers) {
@@ -65,7 +65,7 @@ fn network(world: &World, number: u16) -> TestNetwork {
     TestNetwork { own, members, wire: Rc::clone(&world.wire), batch: vec![] }
 }
 
-/// A client no longer reaches these nodes.
+/// Partitions a client from these nodes.
 fn part(world: &World, client: u16, nodes: &[u16]) {
     let mut wire = world.wire.borrow_mut();
     wire.parted.extend(nodes.iter().map(|node| [address(CLIENTS + client), address(*node)]));
@@ -75,12 +75,12 @@ fn forwarded(world: &World, node: usize) -> u64 {
     world.nodes[node].core.counters.forwarded
 }
 
-/// What every node's service has been given.
+/// How much each node's service has applied.
 fn applied(world: &World) -> Vec<u64> {
     world.nodes.iter().map(|node| node.core.state.service().seen().count).collect()
 }
 
-/// Each client sends so many commands more; whether all were answered in the time.
+/// Has each client send `commands` more commands. Returns whether all were answered within `steps`.
 fn turn(world: &mut World, users: &mut [User], steps: usize, commands: u64) -> bool {
     let mut left: Vec<_> = users.iter().map(|_| commands).collect();
     world.run(steps, |world| {
@@ -104,7 +104,7 @@ fn a_client_that_reaches_one_follower_alone_is_served_through_it() {
     let mut user = User::new(&world, 0);
     assert!(world.run(50_000, |world| user.poll(world.now) == ClientState::Open));
     assert_eq!((user.client.node(), user.client.counters().forwarded), (Some(address(2)), 1));
-    // More than a window, in many datagrams, so that room must be told of through the follower too.
+    // Send more than one window, so that flow control updates must pass through the follower too.
     let bytes = 8000;
     while user.sent * bytes < 3 * LANE_WINDOW_BYTES_DEFAULT {
         user.send(bytes as usize);
@@ -122,7 +122,7 @@ fn a_client_that_reaches_one_follower_alone_is_served_through_it() {
 }
 
 #[test]
-fn who_reaches_the_leader_is_shown_there_and_who_does_not_want_it_is_not_passed_on() {
+fn client_is_redirected_unless_it_needs_and_wants_forwarding() {
     let mut world = World::new(3, Faults::default(), 2);
     world.lead(1);
     let mut direct = User::new(&world, 0);
@@ -135,23 +135,23 @@ fn who_reaches_the_leader_is_shown_there_and_who_does_not_want_it_is_not_passed_
 }
 
 #[test]
-fn a_client_behind_a_follower_outlives_leaders_and_whoever_passes_it_on() {
+fn forwarded_client_survives_failures_of_leaders_and_forwarders() {
     for seed in 0..4 {
         let faults = Faults { loss: 3, duplicate: 3, reorder_ns: 100_000 };
         let mut world = World::new(3, faults, seed);
         world.wire.borrow_mut().keyed = seed % 2 == 1;
         world.lead(1);
-        // Two clients behind the same node: to the leader they are at one address.
+        // Two clients use the same follower, so the leader sees them at one address.
         let mut users = [User::new(&world, 0), User::new(&world, 1)];
         for number in [0, 1] {
             part(&world, number, &[0]);
         }
         assert!(turn(&mut world, &mut users, 50_000, 50));
-        // The next leader is one that they do not reach either, or do, as it comes.
+        // The clients can reach some of the following leaders, and not others.
         for (leader, term) in [(1, 2), (0, 3), (2, 4), (0, 5)] {
-            // What is under way when the leader goes is decided once.
+            // Commands in flight during the leader change are applied once.
             turn(&mut world, &mut users, 40, 50);
-            // As an election would have it: whoever leads next has all that is committed.
+            // As after a real election, the next leader must have every committed entry.
             assert!(world.run(50_000, |world| {
                 let committed = world.nodes.iter().map(|node| node.core.commit.0).max();
                 Some(world.nodes[usize::from(leader)].core.log.tail().position) >= committed
@@ -160,7 +160,7 @@ fn a_client_behind_a_follower_outlives_leaders_and_whoever_passes_it_on() {
             assert!(turn(&mut world, &mut users, 100_000, 50), "seed {seed}, term {term}");
             assert!(world.run(50_000, |world| world.all_at(leader)), "seed {seed}, term {term}");
         }
-        // Whoever passes them on falls silent, twice: with less than what is kept in memory for it.
+        // The forwarding node goes silent twice, and misses less than the leader's hot log holds.
         for _ in 0..2 {
             let door = users[0].client.node().expect("it has a lane");
             assert_ne!(door, address(0));
@@ -185,7 +185,7 @@ fn a_client_behind_a_follower_outlives_leaders_and_whoever_passes_it_on() {
 }
 
 #[test]
-fn what_a_leader_says_whose_term_is_over_is_not_passed_on() {
+fn datagrams_of_a_deposed_leader_are_not_forwarded() {
     let mut world = World::new(3, Faults::default(), 5);
     world.lead(1);
     part(&world, 0, &[0, 1]);
@@ -205,7 +205,7 @@ fn what_a_leader_says_whose_term_is_over_is_not_passed_on() {
         header.flags = FLAG_LANE;
         header.position = (1_u64 << 40).into();
         network.send(Destination::Address(address(2)), &header, lane.as_bytes(), &[7; 32]);
-        // The client is not polled: nobody else says anything on its lane, but for heartbeats.
+        // The client is not polled, so its channel carries only heartbeats.
         let stale = world.nodes[2].core.counters.dropped_stale;
         world.run(2, |_| false);
         (forwarded(world, 2) > before, world.nodes[2].core.counters.dropped_stale > stale)
@@ -220,7 +220,7 @@ fn what_a_leader_says_whose_term_is_over_is_not_passed_on() {
     assert!(!say(&mut world, 2, 0).0, "and so are the routes of it");
 }
 
-/// A new client says hello to a node: what that answers within three steps.
+/// Sends a new client's hello to a node, and returns the answer that arrives within three steps.
 fn hello(
     world: &mut World,
     client: &mut TestNetwork,
@@ -242,7 +242,7 @@ fn hello(
         for index in 0..client.poll() {
             let (from, bytes) = client.datagram(index);
             let (_, kind, _) = parse(bytes, GROUP).expect("a node's");
-            // What was passed on for others may be answered at the same time.
+            // Answers to other clients' forwarded hellos may arrive at the same time.
             if from == address(to) && answer != Some(DatagramKind::Redirect) {
                 answer = Some(kind);
             }
@@ -253,7 +253,7 @@ fn hello(
 }
 
 #[test]
-fn a_node_passes_on_so_many_clients_and_shows_the_others_to_the_leader() {
+fn clients_beyond_the_route_limit_are_redirected() {
     let mut world = World::new(3, Faults::default(), 6);
     world.lead(1);
     world.run(1000, |world| world.all_applied());
@@ -272,7 +272,7 @@ fn a_node_passes_on_so_many_clients_and_shows_the_others_to_the_leader() {
 }
 
 #[test]
-fn who_begins_at_a_follower_is_answered_at_once_also_while_the_leader_is_silent() {
+fn follower_answers_a_hello_at_once_while_the_leader_is_silent() {
     let mut world = World::new(3, Faults::default(), 6);
     world.lead(1);
     world.run(1000, |world| world.all_applied());

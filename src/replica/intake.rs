@@ -1,4 +1,4 @@
-//! Holds the leader's log to the rate in the shared word `intake_limit`, so that snapshots can keep up.
+//! Limits the growth of the leader's log to the shared `intake_limit`, so that snapshots can keep up.
 //!
 //! Commands over the limit wait in their client channels. None is refused.
 

@@ -1,7 +1,8 @@
-//! Hellos that are of now.
+//! Replay protection for client hellos.
 //!
-//! A hello that somebody has captured would open a session, or take a lane, whenever it is sent again. So where datagrams have
-//! tags a leader answers a hello with an invitation first: a number that lets in one hello, once.
+//! A captured hello could open a session, or take over a channel, whenever it is resent. So if a hello
+//! has a MAC or a credential proof, the leader first answers with an *invitation*: a single-use
+//! challenge number that the next hello must carry.
 
 use core::net::SocketAddr;
 
@@ -16,7 +17,7 @@ use crate::stream::network::{Destination, Network};
 use crate::stream::proof::HelloProof;
 use crate::stream::replay::NodeWindow;
 
-/// The invitations of one life of a node. As many are good at once as fit in a window.
+/// The invitations of one process instance. The replay window limits how many are valid at once.
 #[derive(Debug)]
 pub(super) struct Invitations {
     first: u64,
@@ -25,7 +26,7 @@ pub(super) struct Invitations {
 }
 
 impl Invitations {
-    /// `seed` keeps them apart from those of other nodes, and of other lives of this one.
+    /// `seed` separates the numbers from those of other nodes and of earlier process instances.
     pub(super) fn new(seed: u64) -> Self {
         let first = (seed >> 1).max(1);
         Self { first, next: first, taken: NodeWindow::default() }
@@ -42,8 +43,8 @@ impl Invitations {
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    /// Whether a hello may be answered here: only a leader gives out what is worth a fraud. If not, its client is invited to say
-    /// it again.
+    /// Whether a hello is fresh enough to be handled. If not, sends its client an invitation. Only a
+    /// leader checks, because other nodes grant nothing.
     pub(super) fn is_of_now(
         &mut self,
         now: Now,
@@ -58,7 +59,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if (plain && proof.is_none()) || !leads || self.clients.invitations.take(invitation) {
             return true;
         }
-        // The first one of a client comes without.
+        // A client's first hello has no invitation, and is not a replay.
         self.counters.replayed += u64::from(invitation != 0);
         let reason = U32::new(RefuseReason::SayAgain as u32);
         let body = RefuseBody { nonce: U64::new(hello.nonce()), reason, reserved: U32::new(0) };
@@ -74,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_invitation_lets_in_one_hello_once_and_only_where_it_was_given() {
+    fn invitation_is_valid_once_and_only_on_the_issuing_node() {
         let [mut one, mut two] = [77, 1 << 40].map(Invitations::new);
         let given = [one.draw(), one.draw(), one.draw()];
         assert!(!one.take(0) && !one.take(given[2] + 1), "not given");

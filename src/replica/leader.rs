@@ -1,4 +1,16 @@
-//! Leading one term: append, send, count promises, commit.
+//! The leader role: opens the term, streams the log, collects acknowledgements and commits (Raft §5.3).
+//!
+//! `quorum.rs` has the commit rule, and `requests.rs` appends client commands. This file also has
+//! check-quorum, the readmission of provisional nodes, and the core's part in leadership transfer.
+//!
+//! # Invariants
+//!
+//! * The core leads only in the leadership at which it is fenced.
+//! * Peer progress starts at zero in each term, so earlier acknowledgements never count.
+//! * Nothing commits before the term start entry, Raft's no-op entry (§5.4.2, §8).
+//! * A leader without fresh echoes from a majority stops serving for the rest of the term.
+//! * A provisional node is readmitted only after it has synced the log as of its return, and an entry
+//!   appended after its return has committed.
 
 use zerocopy::IntoBytes;
 use zerocopy::little_endian::{U16, U32, U64};
@@ -26,50 +38,56 @@ use crate::stream::network::{Destination, Network};
 use crate::stream::{Report, Sender, SenderSettings, Transmit};
 use crate::types::{Commit, Incarnation, Leadership, Nanos, NodeId, Position, Tail, Timestamp};
 
-/// Bytes handed to the network in one piece: as many datagrams as segmentation offload takes at once.
+/// Maximum bytes in one send: as many datagrams as segmentation offload takes at once.
 const SEND_BYTES_MAX: usize = 60 * 1024;
-/// Pieces sent in one duty cycle, at most: fresh bytes never starve what comes in.
+/// Maximum sends in one duty cycle, so that sending never starves receiving.
 const SENDS_MAX: usize = 16;
 
 /// State of a leader within one term.
 #[derive(Debug)]
-#[allow(clippy::struct_excessive_bools)] // each is a fact of its own
+#[allow(clippy::struct_excessive_bools)] // the flags are independent
 pub(super) struct Leading {
     leadership: Leadership,
+    /// Replication progress by peer index. This node's own slot never counts.
     pub(super) others: [Progress; PEERS_MAX],
     /// The number of voters in the member list, this node included.
     pub(super) voters: usize,
-    /// End of the entry that opened the term; only when it is applied are new sessions and queries served.
+    /// End of the term start entry (in a new log, of the settings entry after it), or `u64::MAX` until
+    /// that is appended. New sessions and queries are served only once it is applied.
     pub(super) term_opened: Position,
-    /// The term's own entry is committed and applied. Before that, clients whose sessions are known may send commands.
+    /// The term is *open*: its term start is committed and applied. Before that, only clients with
+    /// a known session may send commands.
     pub(super) opened: bool,
-    /// When the term opened. The silence of sessions counts from here.
+    /// When the term opened. The grace period before sessions expire starts here.
     pub(super) opened_at: Nanos,
-    /// A quorum echoed a fresh stamp.
+    /// A majority has echoed a timestamp within the leader timeout.
     pub(super) quorum: bool,
-    /// The quorum was lost, or never there in time: this node leads no more, and waits for control to say so. It accepts,
-    /// sends and commits nothing, and tells its clients.
+    /// The leadership has ended: the quorum was lost or not reached in time, or control gave it up.
+    /// Until the next fence, the core appends, replicates and commits nothing, and refuses clients.
     pub(super) over: bool,
-    /// Clients with a lane below this one were told so.
+    /// Client channels below this index have been notified that the leadership has ended.
     pub(super) lanes_told: LaneIndex,
-    /// The lead is being handed to this peer: no commands are taken.
+    /// The peer to which leadership is being transferred. No commands are accepted meanwhile.
     pub(super) handing: Option<usize>,
+    /// Control has been notified that the transfer target has the whole log.
     handed: bool,
-    /// The whole group is to stop behind the last entry: no commands are taken.
+    /// Set while the whole cluster is stopping. No commands are accepted meanwhile.
     pub(super) closing: Option<Closing>,
-    /// By control: another value stands in the log up to here, and is not applied yet.
+    /// By cluster setting: the end and value of a change that is appended but not yet applied.
     pub(super) coming: [Option<(Position, u64)>; GroupControl::COUNT],
-    /// What is counted by while that is so of durability.
+    /// The durability policy that the commit rule uses while a change of that policy is pending.
     pub(super) strictest: Durability,
-    /// By peer: those who may have forgotten what they promised.
+    /// By peer: the readmission of a provisional node.
     pub(super) rejoins: [Option<Rejoin>; PEERS_MAX],
     /// An element of `rejoins` has been set in this term.
     any_rejoined: bool,
-    /// By peer: observers that are to vote, and so must have forgotten nothing.
+    /// By peer: an observer that is about to be promoted, and must be readmitted if it is provisional.
     pub(super) wanted: [bool; PEERS_MAX],
     pub(super) intake: Intake,
     quorum_check_at: Nanos,
+    /// When this node became leader.
     since: Nanos,
+    /// How long after `since` commands are accepted without a confirmed quorum, ns.
     young_ns: u64,
     /// When to send a heartbeat with the commit position, unless data carries it first.
     commit_due: Option<Nanos>,
@@ -77,44 +95,48 @@ pub(super) struct Leading {
     subscribed_until: Nanos,
 }
 
-/// The way back of a node that may have forgotten what it promised.
+/// The progress of a provisional node towards readmission.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rejoin {
     incarnation: Incarnation,
-    /// End of the log when it was first heard of.
+    /// End of the leader's log when this incarnation was first heard. The node must sync up to here.
     needed: Position,
-    /// End of an entry that was appended after that.
+    /// End of an entry appended after that. Its commit proves that this leader had not been replaced.
     proof: Option<Position>,
+    /// `Readmit` has been sent to control.
     told: bool,
 }
 
-/// A commit position that no other datagram carries is told after this, ns.
+/// A new commit position that no other datagram has carried is sent in a heartbeat after this, ns.
 const COMMIT_QUIET_NS: u64 = Nanos::MILLISECOND;
 
 impl Leading {
-    /// What is known of the other nodes.
+    /// The progress of the first `peers` peers.
     pub(super) fn others(&self, peers: usize) -> &[Progress] {
         &self.others[..peers]
     }
 
-    /// It takes no commands for a while: the lead is being handed over, or the group stops.
+    /// Whether commands are paused for a leadership transfer or a cluster stop.
     pub(super) fn pauses(&self) -> bool {
         self.handing.is_some() || self.closing.is_some()
     }
 
-    /// It has a quorum, or has not led for long enough to know that it has none.
+    /// Whether the leader has a quorum, or is still within its first leader timeout.
     pub(super) fn accepts(&self, now: Nanos) -> bool {
         !self.over && (self.quorum || now.since(self.since) < self.young_ns)
     }
 
-    /// Where everything ends that anybody was told of until now. Until the term is open, what was committed before it is not
-    /// known; but a commit position may be far beyond what is applied here, and followers are told it at once.
+    /// The read index (Raft §8): a position that covers everything reported as committed so far.
+    ///
+    /// Until the term is open, the commits of earlier leaders are unknown, so the end of the term
+    /// start is the lower bound. `commit` can be higher even then: it may be far ahead of the applied
+    /// position, and followers learn it at once.
     pub(super) fn vouches_for(&self, commit: Commit) -> Position {
         if self.opened { commit.0 } else { commit.0.max(self.term_opened) }
     }
 }
 
-/// The sender of a leader, made once.
+/// Creates the sender of the replication stream. It is reused in every term.
 pub(super) fn sender(settings: &CoreSettings, start: Position) -> Sender {
     let others = settings.peers.len() - 1;
     let mut sender = Sender::new(
@@ -136,10 +158,10 @@ pub(super) fn sender(settings: &CoreSettings, start: Position) -> Sender {
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    /// Takes the lead: opens the term with an entry of its own.
+    /// Becomes leader and appends the term start entry.
     pub(super) fn start_leading(&mut self, leadership: Leadership, now: Now) {
         if leadership != self.fence || matches!(self.work, Work::Leader(_)) {
-            return; // control fences first; an order that a newer fence overtook is void
+            return; // a newer fence has superseded the request, or this node already leads
         }
         self.log.forget_above_tail();
         let tail = self.log.tail();
@@ -179,7 +201,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.open_term(now);
     }
 
-    /// Appends the term start (and, in a new log, the group's settings); waits for a segment if none is ready.
+    /// Appends the term start and, in a new log, the durability setting. Returns false if no segment
+    /// is ready; `lead` then tries again.
     #[cold]
     fn open_term(&mut self, now: Now) -> bool {
         let first = self.log.tail().sequence.0 == 0;
@@ -223,7 +246,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.state.time().max(now.time)
     }
 
-    /// Appends an entry of the engine's own; whether there was room.
+    /// Appends an entry that is not a client command. Returns false if the log has no room.
     pub(super) fn append_entry(&mut self, now: Now, kind: Kind, parts: &[&[u8]]) -> bool {
         let term = self.fence.term;
         let time = self.cluster_time(now);
@@ -236,7 +259,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         appended
     }
 
-    /// Bytes were appended: they may be sent, synced and, alone in a group, committed.
+    /// Publishes the new tail to the stream sender and the sync thread.
     pub(super) fn appended(&mut self) {
         self.sender.set_tail(self.log.tail().position);
         self.share_positions();
@@ -268,7 +291,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return Deadlines { sharp: Some(self.clients.deadline()), soft: None };
         }
         let stream = self.sender.deadline();
-        // Once those who set the pace have everything, the rest is heartbeats (to a node that is down, say).
+        // Once the followers that set the pace have everything, only heartbeats remain, for example
+        // to a node that is down. Those are not urgent.
         let settled = self.sender.acknowledged() >= self.sender.tail();
         let clients = self.clients.deadline();
         let (sharp, soft) = if settled { (clients, stream) } else { (clients.min(stream), stream) };
@@ -279,7 +303,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         Deadlines { sharp: Some(sooner(sharp, due.sharp)), soft: Some(sooner(soft, due.soft)) }
     }
 
-    /// Sends what the stream machine wants sent, straight from the map.
+    /// Sends the new data, retransmissions and heartbeats that are due, straight from the hot log.
     fn transmit(&mut self, now: Now) -> usize {
         let mut sent = 0;
         while sent < SENDS_MAX {
@@ -339,7 +363,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// Sends `from..to` of the log; below what is held in memory, says so instead.
+    /// Sends `from..end` of the log, skipping any part that is no longer in the hot log.
     #[inline(never)]
     fn send_range(
         &mut self,
@@ -361,6 +385,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
+    /// Records a follower's acknowledgement. The caller has checked that it is of this leadership.
     pub(super) fn on_status(
         &mut self,
         now: Now,
@@ -388,7 +413,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if leading.over {
             return;
         }
-        // Nobody holds more of this leadership's log than the leader made, nor echoes a stamp from the future.
+        // Reject an impossible status: no follower has more log than its leader, acknowledges more
+        // than it has verified, or echoes a future timestamp.
         if progress.verified > tail
             || progress.promised > progress.verified
             || progress.durable > progress.verified
@@ -408,7 +434,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.on_path_status(now, peer, status);
         let Work::Leader(leading) = &mut self.work else { return };
         leading.rejoins[peer] = match leading.rejoins[peer] {
-            // An observer has no vote to come back to, unless it is to have one.
+            // An observer has no vote to regain, unless it is about to be promoted.
             _ if !progress.provisional || !(progress.voter || leading.wanted[peer]) => None,
             Some(known) if known.incarnation == progress.incarnation => Some(known),
             _ => Some(Rejoin {
@@ -424,7 +450,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         self.peer_settles(peer, progress.durable, header.commit());
         let other = self.settings.other_index(peer);
-        // Who caught up from this node's files may have more than was sent so far.
+        // A follower that caught up from this node's files may be ahead of the stream.
         self.sender.skip_to(progress.verified);
         if !self.sender.on_status(now.at, other, &Report::from(status)) {
             self.counters.dropped_garbage += 1;
@@ -454,6 +480,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
+    /// Applies the commit rule, and schedules sending the new commit position. Returns 1 if it rose.
     fn advance_commit(&mut self, now: Now) -> usize {
         let durability = self.counted_durability();
         let mut promised = self.promised(durability.leader);
@@ -479,8 +506,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         1
     }
 
-    /// Without fresh echoes from a quorum this leadership is over: clients are told, control too, and the others hear nothing
-    /// more of it.
+    /// Check-quorum (Raft thesis §6.2): ends the leadership unless a majority has echoed a timestamp
+    /// within the leader timeout. Control and clients are notified, and heartbeats stop.
     pub(super) fn check_quorum(&mut self, now: Now) {
         let timeout = self.settings.leader_timeout_ns;
         let Work::Leader(leading) = &mut self.work else { return };
@@ -493,7 +520,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let oldest = Nanos(now.at.0.saturating_sub(timeout));
         let mut heard = quorum::quorum_heard(&leading.others, leading.voters, oldest.max(Nanos(1)));
         heard |= self.settings.mutants.has(Mutant::NoCheckQuorum) && leading.quorum;
-        // One that was never there is missed as one that was lost.
+        // A new leader has one timeout to reach a quorum. After that, it counts as lost.
         let in_time = now.at.since(leading.since) < timeout;
         if (heard && leading.quorum) || (!heard && in_time) {
             return;
@@ -508,8 +535,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// Those who may have forgotten what they promised: each needs an entry appended after it came back, and when that is
-    /// committed and everything before is on its disk, control makes it a voter again.
+    /// Advances the readmission of provisional nodes. Appends one entry after each node's return. Once
+    /// that is committed and the node has synced the log as of its return, asks control to readmit it.
     #[cold]
     fn see_rejoins(&mut self, now: Now) {
         for peer in 0..self.settings.peers.len() {
@@ -541,7 +568,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// Control wants the lead handed over: no more commands are taken, and it is told when the other holds everything.
+    /// Starts a leadership transfer (Raft thesis §3.10): pauses commands until `to` has the whole log.
+    /// If `to` is more than one stream window behind, reports its lag instead and does not pause.
     pub(super) fn hand_over(&mut self, to: NodeId) {
         let tail = self.log.tail().position;
         let window = self.settings.window_bytes;
@@ -555,14 +583,14 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         (leading.handing, leading.handed) = (Some(peer), false);
     }
 
-    /// The hand-over came to nothing.
+    /// Cancels a leadership transfer or a cluster stop, and accepts commands again.
     pub(super) fn keep_lead(&mut self) {
         if let Work::Leader(leading) = &mut self.work {
             (leading.handing, leading.closing) = (None, None);
         }
     }
 
-    /// Control ends this leadership: nothing more is accepted, sent or committed, and clients are told.
+    /// Ends this leadership at control's request, with the same effect as a lost quorum.
     pub(super) fn give_up(&mut self) {
         let Work::Leader(leading) = &mut self.work else { return };
         (leading.over, leading.quorum) = (true, false);

@@ -14,12 +14,13 @@ use crate::types::Leadership;
 pub(super) struct Levels {
     /// The level to record in the first entry of an empty log.
     pub(super) founding: u64,
-    /// The leadership in which this node has appended the switch.
+    /// The leadership in which this node has appended the entry that raises the level.
     appended_in: Option<Leadership>,
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    /// Appends the switch. Without room or a quorum nothing happens, and control asks again.
+    /// Appends the entry that raises the level. Without room or a quorum nothing happens, and control
+    /// asks again.
     pub(super) fn raise_level(&mut self, level: u64, now: Now) {
         let ready = match &self.work {
             Work::Leader(leading) => leading.opened && !leading.pauses() && leading.accepts(now.at),

@@ -1,10 +1,19 @@
-//! Local queries: clients ask this node by itself, whatever its role, and its answer states how old the state may be.
+//! Local reads: any node answers a query from its own state, and reports that state's maximum staleness.
 //!
-//! How old that is no node can tell from what it was sent: a datagram may have been under way for any time. So it *asks*. A
-//! follower sends its leader a question and notes when; the leader answers with its commit position once a quorum has echoed
-//! a stamp that it took after the question came, as for a linearizable query. Then everything that anybody in the group was
-//! told before that note is at or below this position, whatever clocks and networks do, and also if that leader was followed
-//! by another since. A leader asks itself. What nobody answers for only gets older.
+//! A node cannot infer staleness from the stream, because a datagram may have been delayed for any
+//! time. It uses Raft's `ReadIndex` method instead (Raft thesis §6.4). It notes the time, and asks the
+//! leader for its commit position. The leader answers once a majority has echoed a timestamp taken
+//! after the request arrived, as for a linearizable query. A leader asks itself in the same way.
+//!
+//! Everything reported as committed before the noted time is at or below that read index. This holds
+//! whatever clocks and networks do, even if the leader has been replaced since. Without new answers,
+//! the reported staleness keeps growing.
+//!
+//! # Invariants
+//!
+//! * A read index bounds staleness only once the state has applied it.
+//! * An answer counts only for the open request, and in the leadership in which that was sent.
+//! * A new generation discards the known bound.
 
 use core::net::SocketAddr;
 
@@ -29,41 +38,42 @@ use crate::stream::network::{Destination, Network, Recipients};
 use crate::stream::path_mtu::DATAGRAM_BYTES_SAFE;
 use crate::types::{Generation, Leadership, Nanos, Position, Sequence, Term};
 
-/// Longest that a question waits here, ns, whatever its client says.
+/// Longest time that a query waits on this node, ns, whatever its client asks for.
 const WAIT_NS_MAX: u64 = 10 * Nanos::SECOND;
-/// Questions answered in one duty cycle, at most.
+/// Maximum queries answered in one duty cycle.
 const ANSWERS_MAX: usize = 16;
-/// A question to the leader is repeated after this, doubling up to the heartbeat, ns.
+/// First retry delay of a read index request, ns. It doubles up to the heartbeat interval.
 const RETRY_NS: u64 = 2 * Nanos::MILLISECOND;
 
-/// Questions that wait, and what is known of the age of the state.
+/// Pending local queries, and the known bound on the state's staleness.
 #[derive(Debug)]
 pub(super) struct Locals {
     waiting: Vec<Waiting>,
-    /// One of them came in the duty cycle before this one.
+    /// A query has arrived since the last `cycle_begins`.
     came: bool,
-    /// Places of questions that are free.
+    /// Free slots in `questions`.
     free: Vec<usize>,
     questions: Box<[u8]>,
     reply: Box<[u8]>,
-    /// The newest that was found out, and is applied.
+    /// The newest read index that has been applied.
     known: Option<Known>,
     asking: Asking,
-    /// Number of the last question to a leader. Each life of the process begins elsewhere.
+    /// Number of the last read index request. Each process instance starts from a different value.
     number: u64,
-    /// Somebody asked without a bound: the age that is stated the next time should be a young one.
+    /// A query without a staleness bound has arrived. Refresh `known` if it is old, so that the next
+    /// answer reports a small staleness.
     curious: bool,
-    /// As a leader, by peer: those who asked, this node among them.
+    /// On a leader, by peer: the pending read index requests, including this node's own.
     askers: [Option<Asker>; PEERS_MAX],
-    /// How many there are.
+    /// The number of entries in `askers`.
     askers_count: usize,
-    /// In which leadership they did.
+    /// The leadership in which those requests arrived.
     asked_in: Leadership,
     /// Term of the last entry applied.
     pub(super) applied_term: Term,
 }
 
-/// A question that is not answered yet.
+/// A local query that has not been answered yet.
 #[derive(Clone, Copy, Debug)]
 struct Waiting {
     from: SocketAddr,
@@ -71,14 +81,14 @@ struct Waiting {
     number: U64,
     within_ns: u64,
     at_least: Sequence,
-    /// A moment after it came. None in the duty cycle that took it.
+    /// A time after its arrival. `None` during the duty cycle that received it.
     since: Option<Nanos>,
     until: Nanos,
     place: usize,
     length: usize,
 }
 
-/// Everything that anybody was told before `since` ends at or below `commit`.
+/// A read index: everything reported as committed before `since` ends at or below `commit`.
 #[derive(Clone, Copy, Debug)]
 struct Known {
     since: Nanos,
@@ -86,17 +96,17 @@ struct Known {
     generation: Generation,
 }
 
-/// How far this node is with finding that out.
+/// The state of this node's read index request.
 #[derive(Clone, Copy, Debug)]
 enum Asking {
     No,
-    /// The leader is asked, which may be this node: then a quorum is waited for.
+    /// Waiting for the leader's answer or, if this node leads, for a majority's echo.
     Leader(Asked),
-    /// It was answered in this leadership, and the state is not there yet.
+    /// Answered in this leadership, but the state has not applied the read index yet.
     Answered(Known, Leadership),
 }
 
-/// A question to the leader.
+/// An open read index request.
 #[derive(Clone, Copy, Debug)]
 struct Asked {
     number: u64,
@@ -106,7 +116,7 @@ struct Asked {
     retry_ns: u64,
 }
 
-/// A node that wants to know what is committed.
+/// A read index request that the leader answers once a majority has echoed `since`.
 #[derive(Clone, Copy, Debug)]
 struct Asker {
     number: u64,
@@ -114,16 +124,15 @@ struct Asker {
     commit: Position,
 }
 
-/// What becomes of a question that came.
+/// What happens to a query on arrival.
 enum Taken {
     Waits,
     Garbage,
-    /// It is refused at once.
     Refused(LocalQueryBody, LocalOutcome),
 }
 
 impl Waiting {
-    /// Whether an answer with this knowledge is as fresh as was asked.
+    /// Whether `known` meets the staleness bound of this query, which arrived before `since`.
     fn is_satisfied(&self, since: Nanos, known: Option<Known>) -> bool {
         let oldest = Nanos(since.0.saturating_sub(self.within_ns));
         self.within_ns == ANY_AGE_NS || known.is_some_and(|known| known.since >= oldest)
@@ -131,7 +140,7 @@ impl Waiting {
 }
 
 impl Locals {
-    /// The peers have changed: peer `n` was peer `from[n]`.
+    /// Moves per-peer state after a change of the member list. Peer `n` had index `from[n]`.
     pub(super) fn relist(&mut self, from: &[Option<usize>]) {
         moved(&mut self.askers, from, None);
         self.askers_count = self.askers.iter().flatten().count();
@@ -142,7 +151,7 @@ impl Locals {
         log: &HotLog<M>,
         applied: Position,
     ) -> Self {
-        // The table of terms may begin above it, where the log does not reach back to its birth.
+        // The term index may start above `applied` if the oldest segments have been deleted.
         let below = log.terms().iter().take_while(|start| start.base < applied);
         let last = below.last().map(|start| start.leadership.term);
         let hot = log.predecessor_at(applied).map(|before| before.term);
@@ -163,7 +172,7 @@ impl Locals {
         }
     }
 
-    /// Takes a question out of the network's ring.
+    /// Copies a query out of the receive ring and queues it.
     fn take(&mut self, now: Nanos, from: SocketAddr, bytes: &[u8]) -> Taken {
         let Ok((body, question)) = LocalQueryBody::read_from_prefix(bytes) else {
             return Taken::Garbage;
@@ -177,7 +186,7 @@ impl Locals {
             known.from == from && known.nonce == nonce && known.number == number
         };
         if let Some(known) = self.waiting.iter_mut().find(same) {
-            // It came again, and waits still; but not for longer than one may.
+            // A resent query extends its wait, up to `WAIT_NS_MAX` in total.
             known.until = known.since.map_or(until, |since| until.min(since.plus(WAIT_NS_MAX)));
             return Taken::Waits;
         }
@@ -204,8 +213,10 @@ impl Locals {
         Taken::Waits
     }
 
-    /// A duty cycle begins. What the one before took has come by now; its own reading of the clock was taken before it looked
-    /// at the network, and whoever stood still in between would state too small an age.
+    /// Sets the arrival time of the queries that the previous duty cycle received.
+    ///
+    /// That cycle read its clock before it polled the network. If the thread stalled in between, using
+    /// that reading would understate the staleness.
     pub(super) fn cycle_begins(&mut self, now: Nanos) {
         if core::mem::take(&mut self.came) {
             for waiting in self.waiting.iter_mut().filter(|waiting| waiting.since.is_none()) {
@@ -214,23 +225,23 @@ impl Locals {
         }
     }
 
-    /// When something is due: a question to the leader again, the end of a client's patience.
+    /// The next retry of the read index request, or the next query timeout.
     pub(super) fn deadline(&self) -> Option<Nanos> {
         let retry = match self.asking {
             Asking::Leader(asked) => asked.retry_at,
             Asking::No | Asking::Answered(..) => None,
         };
-        // What has just come is looked at in the next cycle.
+        // A query that has just arrived is due in the next cycle.
         let due = |waiting: &Waiting| waiting.since.map_or(Nanos(0), |_| waiting.until);
         self.waiting.iter().map(due).chain(retry).min()
     }
 
-    /// Nobody asks, and nothing is to be found out.
+    /// Whether there is no pending query, refresh or read index request.
     fn is_quiet(&self) -> bool {
         self.waiting.is_empty() && !self.curious && matches!(self.asking, Asking::No)
     }
 
-    /// Whether a question waits for more than is known.
+    /// Whether a query needs a newer read index than the known one.
     fn wants_to_know(&self, now: Nanos, young_ns: u64) -> bool {
         let old = self.known.is_none_or(|known| now.since(known.since) >= young_ns);
         (self.curious && old)
@@ -241,7 +252,7 @@ impl Locals {
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    /// A client asks this node, with this datagram of the batch.
+    /// Handles the local query in datagram `index` of the current batch.
     pub(super) fn hear_local(&mut self, index: usize, now: Now) {
         let (from, bytes) = self.network.datagram(index);
         let Ok((_, _, body)) = parse(bytes, self.settings.group) else { return };
@@ -252,7 +263,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// The body of a datagram of the batch, if it is a whole one.
+    /// Parses the body of datagram `index` of the current batch. Counts it as garbage if it is too short.
     fn body_of<B: FromBytes>(&mut self, index: usize) -> Option<B> {
         let (_, bytes) = self.network.datagram(index);
         let parsed = parse(bytes, self.settings.group).ok();
@@ -261,7 +272,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         body.map(|(body, _)| body)
     }
 
-    /// A question came that is not taken.
+    /// Refuses a query on arrival.
     fn refuse_local(
         &mut self,
         now: Now,
@@ -271,12 +282,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     ) {
         self.counters.local_refusals += 1;
         let mut answer = self.local_answer(now, body.nonce, body.number, why);
-        answer.lag = U64::new(ANY_AGE_NS); // it came after this cycle's time, nobody knows how long
+        answer.lag = U64::new(ANY_AGE_NS); // unknown: it arrived after `now` was read
         let header = self.header(DatagramKind::LocalAnswer, now);
         self.send(Destination::Address(from), &header, answer.as_bytes());
     }
 
-    /// One duty cycle: finds out what is asked for, and answers what can be. Returns how many.
+    /// Advances read index requests, and answers the queries that are ready. Returns the amount of work.
     #[inline(always)]
     pub(super) fn serve_locals(&mut self, now: Now) -> usize {
         if self.locals.askers_count == 0 && self.locals.is_quiet() {
@@ -292,7 +303,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if self.locals.is_quiet() {
             return 0;
         }
-        // Alone in its group a leader has its answer in the next cycle: that is not to wait for.
+        // A new request counts as work: a single voter has its answer in the next cycle, so the thread
+        // must not idle.
         let asked = self.find_out(now);
         let (mut at, mut done) = (0, 0);
         while done < ANSWERS_MAX
@@ -310,7 +322,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         done + usize::from(asked)
     }
 
-    /// What can be said to a question now. None: it waits.
+    /// The outcome of a query, or `None` if it must keep waiting.
     fn local_outcome(&self, now: Now, waiting: &Waiting) -> Option<LocalOutcome> {
         let since = waiting.since?;
         if matches!(self.work, Work::Halted) {
@@ -358,7 +370,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.network.send_on_path(path, &header, answer.as_bytes(), &self.locals.reply[..length]);
     }
 
-    /// An answer without a reply: where the state is, and how old it may be.
+    /// The fixed part of an answer: the applied position and the maximum staleness.
     fn local_answer(
         &self,
         now: Now,
@@ -388,15 +400,16 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// Asks, asks again, and takes note of what was answered once the state is there. Whether something new was asked.
+    /// Sends or resends the read index request, and adopts the answer once the state has applied it.
+    /// Returns whether a new request was started.
     fn find_out(&mut self, now: Now) -> bool {
         let generation = self.fence.generation;
         if self.locals.known.is_some_and(|known| known.generation != generation) {
-            // A person began another history: what was certain of the one before says nothing of it.
+            // A new generation is another history, in which the old read index means nothing.
             self.locals.known = None;
         }
         match self.locals.asking {
-            // First of all: what is applied says nothing of a position in another history.
+            // Check this first: positions of different generations cannot be compared.
             Asking::Answered(known, _) if known.generation != generation => {
                 self.locals.asking = Asking::No;
             }
@@ -406,12 +419,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                     self.locals.known = Some(known);
                     self.locals.asking = Asking::No;
                 } else if leadership != self.fence {
-                    // The log of whoever leads now may end below it, and stay there.
+                    // The new leader's log may end below that read index, and never reach it.
                     self.locals.asking = Asking::No;
                 }
             }
             Asking::Leader(asked) if asked.leadership != self.fence || self.leader().is_none() => {
-                self.locals.asking = Asking::No; // nobody answers any more
+                self.locals.asking = Asking::No; // that leader will not answer
             }
             Asking::Leader(asked) if asked.retry_at.is_some_and(|at| now.at >= at) => {
                 self.ask_leader(now, asked);
@@ -440,7 +453,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.locals.known = Some(Known { since, commit: self.applied.0, generation });
     }
 
-    /// Begins to find out, if there is somebody to ask.
+    /// Starts a read index request, if there is a leader.
     fn ask(&mut self, now: Now) {
         self.locals.number += 1;
         let (number, leadership) = (self.locals.number, self.fence);
@@ -456,7 +469,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// Sends the question; the same one again, until it is answered.
+    /// Sends the request to the leader, and schedules its retry.
     fn ask_leader(&mut self, now: Now, mut asked: Asked) {
         let Some(leader) = self.leader() else { return };
         asked.retry_at = Some(now.at.plus(asked.retry_ns));
@@ -467,22 +480,23 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.send(Destination::Node(leader), &header, question.as_bytes());
     }
 
-    /// A follower wants to know what is committed.
+    /// Handles a follower's read index request.
     pub(super) fn on_commit_question(&mut self, index: usize, now: Now, peer: usize) {
         if let Some(question) = self.body_of::<CommitQuestion>(index) {
             self.note_asker(now, peer, question.number.get());
         }
     }
 
-    /// Somebody wants to know: told when a quorum has echoed a stamp taken from now on. Whether that may come.
+    /// Records a read index request, to be answered once a majority has echoed a timestamp taken from
+    /// now on. Returns false if this node cannot answer it.
     fn note_asker(&mut self, now: Now, peer: usize, number: u64) -> bool {
         let Work::Leader(leading) = &self.work else { return false };
         if leading.over || leading.term_opened == Position(u64::MAX) {
-            return false; // whoever asked asks again
+            return false; // the requester retries
         }
         let commit = leading.vouches_for(self.commit);
         if self.locals.asked_in != self.fence {
-            // What was committed when somebody asked in another leadership says nothing of this one.
+            // A read index from an earlier leadership is not valid in this one.
             self.locals.askers = [None; PEERS_MAX];
             self.locals.askers_count = 0;
             self.locals.asked_in = self.fence;
@@ -496,7 +510,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         true
     }
 
-    /// Tells those whose quorum has echoed.
+    /// Answers the read index requests for which a majority has confirmed this leader.
     fn confirm(&mut self, now: Now) {
         if self.locals.askers_count == 0 || self.locals.asked_in != self.fence {
             return;
@@ -526,7 +540,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// The leader answers.
+    /// Handles the leader's answer to a read index request.
     pub(super) fn on_commit_answer(&mut self, index: usize, peer: usize) {
         let Some(answer) = self.body_of::<CommitAnswer>(index) else { return };
         if Some(self.settings.peers[peer].node) == self.leader() {
@@ -534,7 +548,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// What was asked for is known, if this is the answer to it.
+    /// Records the read index `commit`, if `to` is the number of the open request.
     fn answered(&mut self, to: u64, commit: Position) {
         let Asking::Leader(asked) = self.locals.asking else { return };
         if asked.number == to && asked.leadership == self.fence {

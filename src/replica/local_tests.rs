@@ -1,4 +1,4 @@
-//! Local queries on the virtual wire: what a node says of its own state, and what it does not claim.
+//! Local reads on the simulated network: a node must never understate the staleness of its state.
 
 use core::net::SocketAddr;
 use std::rc::Rc;
@@ -18,7 +18,7 @@ use crate::types::{Commit, Leadership, Nanos, NodeId, Position, Sequence};
 
 const MS: u64 = Nanos::MILLISECOND;
 
-/// A datagram on the virtual wire.
+/// A datagram in flight on the simulated network.
 type Flying = (Nanos, u64, SocketAddr, SocketAddr, Vec<u8>);
 
 fn network(world: &World, port: u16) -> TestNetwork {
@@ -30,7 +30,7 @@ pub(super) fn reader(world: &World) -> Reader<TestNetwork> {
     Reader::new(GROUP, 5, network(world, 1000))
 }
 
-/// Asks, and lets time pass until the answer is here.
+/// Sends a query, and advances time until the answer arrives.
 pub(super) fn ask(
     world: &mut World,
     reader: &mut Reader<TestNetwork>,
@@ -62,13 +62,13 @@ fn whole(seed: u64) -> World {
     world
 }
 
-/// Everything that the leader has committed, at this moment.
+/// The leader's current commit position.
 fn committed(world: &World) -> Position {
     world.commit()
 }
 
 #[test]
-fn any_node_answers_from_its_own_state_and_says_how_far_that_is() {
+fn any_node_answers_locally_and_reports_its_applied_position() {
     let mut world = whole(1);
     world.append(20, 100);
     assert!(world.run(5000, |world| world.all_applied()));
@@ -82,7 +82,7 @@ fn any_node_answers_from_its_own_state_and_says_how_far_that_is() {
         assert_eq!((lag.commit, lag.term.0), (core.commit.0, 1));
         assert!(lag.heard_ns.expect("it hears its leader") < 20 * MS);
         assert_eq!(core.counters.local_answers, 1);
-        // Whoever was asked once has found out since.
+        // The first query made each node fetch a read index.
         world.run(50, |_| false);
         let (_, lag, _) = ask(&mut world, &mut reader, node, Demand::default());
         assert!(lag.lag_ns.expect("it knows") < 20 * MS, "{lag:?}");
@@ -90,7 +90,7 @@ fn any_node_answers_from_its_own_state_and_says_how_far_that_is() {
 }
 
 #[test]
-fn a_fresh_answer_of_a_follower_holds_all_that_was_committed_before_it_was_asked_for() {
+fn fresh_follower_read_includes_every_earlier_commit() {
     for seed in 0..4 {
         let faults = Faults { loss: 10, duplicate: 5, reorder_ns: 300_000 };
         let mut world = World::new(3, faults, seed);
@@ -112,11 +112,11 @@ fn a_fresh_answer_of_a_follower_holds_all_that_was_committed_before_it_was_asked
 }
 
 #[test]
-fn a_bound_is_kept_by_what_was_found_out_before_it_was_asked() {
+fn earlier_read_index_serves_queries_within_their_staleness_bound() {
     let mut world = whole(3);
     let mut reader = reader(&world);
     assert_eq!(ask(&mut world, &mut reader, 1, fresh(0)).0, ReadOutcome::Answered);
-    // The leader cannot be asked any more; what it said is good for as long as the bound allows.
+    // The leader is unreachable. Its last read index serves for as long as the staleness bound allows.
     world.wire.borrow_mut().cut_off = vec![address(0)];
     let (outcome, lag, _) = ask(&mut world, &mut reader, 1, fresh(20 * MS));
     assert_eq!(outcome, ReadOutcome::Answered);
@@ -126,14 +126,14 @@ fn a_bound_is_kept_by_what_was_found_out_before_it_was_asked() {
     assert_eq!((outcome, reply.len()), (ReadOutcome::TooStale, 0));
     assert!(lag.lag_ns.expect("it knows, from before") > 70 * MS, "{lag:?}");
     assert_eq!(world.nodes[1].core.counters.local_refusals, 1);
-    // However old: that is always to be had, and it says so.
+    // A query without a bound is always answered, and the answer reports the staleness.
     let (outcome, lag, _) = ask(&mut world, &mut reader, 1, Demand::default());
     assert_eq!(outcome, ReadOutcome::Answered);
     assert!(lag.lag_ns > Some(70 * MS) && lag.heard_ns > Some(70 * MS), "{lag:?}");
 }
 
 #[test]
-fn a_node_that_has_heard_no_leader_claims_nothing() {
+fn node_that_has_heard_no_leader_reports_no_staleness_bound() {
     let mut world = whole(4);
     world.nodes[2].order(ControlToCore::Fence(leadership(2)));
     world.run(5, |_| false);
@@ -142,7 +142,7 @@ fn a_node_that_has_heard_no_leader_claims_nothing() {
     assert_eq!((outcome, lag.lag_ns, lag.heard_ns), (ReadOutcome::TooStale, None, None));
     let (outcome, lag, _) = ask(&mut world, &mut reader, 2, Demand::default());
     assert_eq!((outcome, lag.lag_ns, lag.heard_ns), (ReadOutcome::Answered, None, None));
-    // Following somebody who says nothing is no better.
+    // Following a silent leader gives no bound either.
     let order = ControlToCore::Follow { leadership: leadership(2), leader: NodeId(1) };
     world.nodes[2].order(order);
     let (outcome, lag, _) = ask(&mut world, &mut reader, 2, fresh(u64::MAX - 1));
@@ -154,7 +154,7 @@ fn a_node_that_has_heard_no_leader_claims_nothing() {
 }
 
 #[test]
-fn a_leader_that_no_quorum_hears_vouches_for_nothing_neither_to_clients_nor_to_followers() {
+fn leader_without_a_quorum_confirms_no_read_index() {
     let plant = |planted: bool| {
         let mut world = World::new(5, Faults::default(), 5);
         if planted {
@@ -162,7 +162,7 @@ fn a_leader_that_no_quorum_hears_vouches_for_nothing_neither_to_clients_nor_to_f
         }
         world.lead(1);
         assert!(world.run(2000, |world| world.all_applied() && world.commit().0 > 0));
-        // Leader and one follower are parted from the others, who go on without them.
+        // Partition the leader and one follower from the others, which continue without them.
         let parted = (0..2).flat_map(|a| (2..5).map(move |b| [address(a), address(b)]));
         world.wire.borrow_mut().parted = parted.collect();
         world.run((5 * MS / STEP_NS) as usize, |_| false);
@@ -174,7 +174,7 @@ fn a_leader_that_no_quorum_hears_vouches_for_nothing_neither_to_clients_nor_to_f
 }
 
 #[test]
-fn what_lay_in_a_socket_is_old_though_it_was_heard_now() {
+fn delayed_datagram_does_not_make_the_state_fresh() {
     let late = |mutants: Mutants| {
         let mut world = World::new(3, Faults::default(), 6);
         world.nodes[2].core.settings.mutants = mutants;
@@ -182,7 +182,7 @@ fn what_lay_in_a_socket_is_old_though_it_was_heard_now() {
         assert!(world.run(2000, |world| world.all_applied() && world.commit().0 > 0));
         let mut reader = reader(&world);
         assert_eq!(ask(&mut world, &mut reader, 2, fresh(u64::MAX - 1)).0, ReadOutcome::Answered);
-        // What the leader says to node 2 is under way for long.
+        // Delay the leader's datagrams to node 2 for a long time.
         let mut held = Vec::new();
         let begun = world.now;
         world.run((100 * MS / STEP_NS) as usize, |world| {
@@ -191,7 +191,7 @@ fn what_lay_in_a_socket_is_old_though_it_was_heard_now() {
             false
         });
         assert!(held.len() > 1);
-        // The first of it comes now, and nothing else.
+        // Deliver only the first of them now.
         let now = world.now;
         held.truncate(1);
         held[0].0 = now;
@@ -210,7 +210,7 @@ fn what_lay_in_a_socket_is_old_though_it_was_heard_now() {
 }
 
 #[test]
-fn a_client_reads_what_it_wrote_at_any_node_or_is_told_that_it_is_not_there_yet() {
+fn client_reads_its_own_writes_on_any_node_or_is_refused() {
     let mut world = whole(7);
     let members = (0..3).map(address).collect();
     let settings = ClientSettings::new(GROUP, members, 7);
@@ -228,7 +228,7 @@ fn a_client_reads_what_it_wrote_at_any_node_or_is_told_that_it_is_not_there_yet(
             wrote.is_some()
         }));
         let at_least = wrote.expect("it was answered");
-        // The followers have not heard yet that it is committed.
+        // The followers do not know yet that the command is committed.
         let node = 1 + round % 2;
         assert!(world.nodes[node as usize].core.state.sequence() < at_least);
         let at_once = Demand { at_least, ..Demand::default() };
@@ -240,7 +240,7 @@ fn a_client_reads_what_it_wrote_at_any_node_or_is_told_that_it_is_not_there_yet(
         assert!(lag.sequence >= at_least);
         assert_eq!(reply[..8], u64::from(round).to_le_bytes(), "commands that took effect");
     }
-    // What nobody has written does not come.
+    // A sequence that was never written is never reached.
     let at_least = Sequence(1 << 40);
     let demand = Demand { at_least, wait_ns: 5 * MS, ..Demand::default() };
     let before = world.now;
@@ -253,11 +253,11 @@ fn a_client_reads_what_it_wrote_at_any_node_or_is_told_that_it_is_not_there_yet(
 }
 
 #[test]
-fn a_state_is_as_fresh_as_what_is_applied_to_it() {
+fn read_index_counts_only_once_it_is_applied() {
     let held_up = |mutants: Mutants| {
         let mut world = whole(8);
         world.nodes[2].core.settings.mutants = mutants;
-        // Node 2 hears what is committed, and not the entries.
+        // Node 2 receives the commit position, but not the entries.
         let data =
             |flying: &mut Flying| is_of(flying, DatagramKind::Data) && flying.3 == address(2);
         world.append(10, 100);
@@ -283,7 +283,7 @@ fn a_state_is_as_fresh_as_what_is_applied_to_it() {
 }
 
 #[test]
-fn what_was_certain_before_a_change_of_leader_still_is() {
+fn staleness_bound_survives_a_leader_change() {
     let mut world = whole(9);
     let mut reader = reader(&world);
     assert_eq!(ask(&mut world, &mut reader, 2, fresh(0)).0, ReadOutcome::Answered);
@@ -291,14 +291,14 @@ fn what_was_certain_before_a_change_of_leader_still_is() {
     world.wire.borrow_mut().cut_off = vec![address(0), address(1)];
     let (outcome, lag, _) = ask(&mut world, &mut reader, 2, fresh(20 * MS));
     assert_eq!((outcome, lag.leadership), (ReadOutcome::Answered, leadership(2)));
-    // With the next leader it goes on, and a word of the last one is nothing to it.
+    // Fresh reads continue on every node under the next leader.
     world.wire.borrow_mut().cut_off.clear();
     assert!(world.run(5000, |world| world.all_at(1)));
     for node in 0..3 {
         let (outcome, lag, _) = ask(&mut world, &mut reader, node, fresh(0));
         assert_eq!((outcome, lag.term.0), (ReadOutcome::Answered, 2));
     }
-    // Another history, begun by a person: what was certain says nothing of it.
+    // A forced recovery opens a new generation, in which the old read index means nothing.
     let mut other = leadership(3);
     other.generation.counter += 1;
     world.nodes[2].order(ControlToCore::Fence(other));
@@ -308,7 +308,7 @@ fn what_was_certain_before_a_change_of_leader_still_is() {
 }
 
 #[test]
-fn a_leader_whose_term_is_not_open_yet_vouches_for_what_it_has_committed_beyond_it() {
+fn read_index_covers_commits_beyond_an_unapplied_term_start() {
     let mut world = whole(11);
     world.append(20, 100);
     assert!(world.run(5000, |world| world.all_applied()));
@@ -323,7 +323,7 @@ fn a_leader_whose_term_is_not_open_yet_vouches_for_what_it_has_committed_beyond_
         }
         said
     };
-    // What is applied lies behind by more than one duty cycle's share.
+    // The applied position lags by more than one duty cycle can apply.
     let opened = Position(64);
     reader.ask(world.now, address(1), b"", fresh(0)).expect("room");
     let mut said = Vec::new();
@@ -344,10 +344,10 @@ fn is_of(flying: &Flying, kind: DatagramKind) -> bool {
 }
 
 #[test]
-fn an_answer_of_a_leader_whose_log_was_longer_than_the_next_ones_is_asked_for_anew() {
+fn read_index_beyond_the_next_leaders_log_is_requested_again() {
     let mut world = whole(12);
     let mut reader = reader(&world);
-    // Node 0 opens term 2 above entries that nobody else has or gets.
+    // Node 0 starts term 2 after entries that no other node receives.
     let nobody_gets = |world: &mut World| {
         let data = |flying: &mut Flying| is_of(flying, DatagramKind::Data);
         drop(world.wire.borrow_mut().flying.extract_if(.., data).collect::<Vec<_>>());
@@ -368,7 +368,7 @@ fn an_answer_of_a_leader_whose_log_was_longer_than_the_next_ones_is_asked_for_an
         nobody_gets(world);
         false
     });
-    // It dies; the next one has a shorter log, and there is nothing to do.
+    // Node 0 dies. The next leader has a shorter log, and appends nothing more.
     let longer = world.nodes[0].core.log.tail().position;
     world.wire.borrow_mut().cut_off = vec![address(0)];
     world.led_by(1, 3);
@@ -382,13 +382,13 @@ fn an_answer_of_a_leader_whose_log_was_longer_than_the_next_ones_is_asked_for_an
 }
 
 #[test]
-fn a_process_that_stood_still_between_its_clock_and_its_socket_states_an_age_that_counts_it() {
+fn staleness_includes_a_stall_between_clock_read_and_receive() {
     let mut world = whole(13);
     let mut reader = reader(&world);
     assert_eq!(ask(&mut world, &mut reader, 1, fresh(0)).0, ReadOutcome::Answered);
     world.wire.borrow_mut().parted = vec![[address(0), address(1)]];
     for within_ns in [20 * MS, u64::MAX] {
-        // The question is sent when the cycle that takes it has begun 50 ms ago by its clock.
+        // The query is sent 50 ms after the receiving duty cycle read its clock.
         let demand = Demand { within_ns, wait_ns: 0, ..Demand::default() };
         let taken = world.nodes[1].core.counters.local_answers;
         reader.ask(world.now, address(1), b"", demand).expect("room");
@@ -411,10 +411,10 @@ fn a_process_that_stood_still_between_its_clock_and_its_socket_states_an_age_tha
 }
 
 #[test]
-fn what_was_answered_of_one_history_is_void_in_the_next_though_the_state_gets_as_far() {
+fn read_index_is_discarded_in_a_new_generation() {
     let mut world = whole(14);
     let mut reader = reader(&world);
-    // Node 2 gets no entries until it was told what is committed.
+    // Node 2 receives no entries until it has received the read index.
     let data = |flying: &mut Flying| is_of(flying, DatagramKind::Data) && flying.3 == address(2);
     world.append(10, 100);
     let end_of_log = world.nodes[0].core.log.tail().position;
@@ -451,7 +451,7 @@ fn what_was_answered_of_one_history_is_void_in_the_next_though_the_state_gets_as
 }
 
 #[test]
-fn a_question_that_comes_again_and_again_does_not_wait_for_ever() {
+fn resending_a_query_does_not_extend_its_wait_forever() {
     let mut world = whole(15);
     let mut stranger = network(&world, 1000);
     let begun = world.now;
@@ -478,7 +478,7 @@ fn a_question_that_comes_again_and_again_does_not_wait_for_ever() {
 }
 
 #[test]
-fn so_many_questions_wait_and_one_that_comes_again_waits_once() {
+fn pending_queries_are_bounded_and_deduplicated() {
     let mut world = whole(10);
     let mut stranger = network(&world, 1000);
     let say = |stranger: &mut TestNetwork, number: u64, bytes: usize| {

@@ -1,7 +1,7 @@
-//! Locations, systems and modules: entries of the log change them, and control is told what became of each.
+//! Appends changes to the edge locations, systems and modules, and reports applied changes to control.
 //!
-//! Whether a change may be is decided when its entry is applied, on every node alike. A leader looks before, so that what cannot
-//! be hardly ever gets into the log.
+//! Every node decides in the same way whether a change is valid, when it applies the entry. The leader
+//! also checks before it appends, so that invalid changes rarely reach the log.
 
 use super::core::{Core, Now, Work};
 use crate::frame::Kind;
@@ -13,19 +13,20 @@ use crate::session::State;
 use crate::stream::network::Network;
 use crate::types::{Leadership, Position, Sequence};
 
-/// What a core remembers of them besides its state.
+/// The core's bookkeeping for locations, apart from the replicated table.
 #[derive(Debug)]
 pub(super) struct Placed {
-    /// Control knows of every change up to this entry.
+    /// Every change up to this entry has been sent to control.
     told: Sequence,
-    /// End of the last change that this node appended: one at a time, for the next one is judged by what it made.
+    /// End of the last change that this node appended. Only one is pending at a time, because the next
+    /// is checked against its result.
     ordered: Position,
-    /// Control knows that this term is open, and all that was before it.
+    /// The last leadership for which `CoreToControl::Opened` was sent.
     opened: Leadership,
 }
 
 impl Placed {
-    /// Control begins with the same state.
+    /// Control starts from the same state, so no change is outstanding.
     pub(super) fn new<S: Service>(state: &State<S>) -> Self {
         let (ordered, opened) = (Position(0), Leadership::default());
         Self { told: state.locations().newest(), ordered, opened }
@@ -33,13 +34,14 @@ impl Placed {
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    /// Control wants a record in the log. Where that cannot be now nothing changes: who asked sees that, and asks again.
+    /// Appends a record for control. If that is not possible now, nothing changes, and the requester
+    /// tries again.
     pub(super) fn order_record(&mut self, record: &Record, now: Now) {
         let ready = match &self.work {
             Work::Leader(leading) => leading.opened && !leading.pauses() && leading.accepts(now.at),
             _ => false,
         };
-        // What was cut since is not waited for.
+        // Do not wait for a change that has been truncated since.
         let under_way = self.applied.0..self.log.tail().position;
         let waits = self.placed.ordered > under_way.start && self.placed.ordered <= under_way.end;
         if ready
@@ -51,12 +53,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// Whether control lacks some changes.
+    /// Whether some applied changes have not been sent to control yet.
     pub(super) fn has_more_locations(&self) -> bool {
         self.state.locations().newest() > self.placed.told
     }
 
-    /// Tells control what changed, as far as its mailbox has room: of a record that changed twice the last.
+    /// Sends applied changes to control, as far as the channel has room. A record that changed twice is
+    /// sent once, with its latest value.
     pub(super) fn tell_locations(&mut self) {
         while self.has_more_locations()
             && let Some((place, kept)) = self.state.locations().changed_after(self.placed.told)
@@ -65,7 +68,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             self.placed.told = kept.newest();
             self.wake_control = true;
         }
-        // Who has no locations has nothing to decide about them.
+        // Control needs `Opened` only if the cluster has locations.
         if let Work::Leader(leading) = &self.work
             && leading.opened
             && self.placed.told > Sequence(0)

@@ -1,7 +1,21 @@
-//! Where do two logs part? A follower that enters a leadership asks its leader, going down term by term.
+//! The divergence search: finds the *match point*, the end of the prefix that two logs share.
 //!
-//! Two logs that both hold frames of one leadership hold the same frames of it, up to where the shorter stops: so the
-//! match point is the lower of the two ends of the latest leadership that both have. The chain at that point confirms it.
+//! It runs when a follower enters a leadership, and before a log transfer. Together with the checksum
+//! chain, it replaces the `prevLogIndex` and `prevLogTerm` check of `AppendEntries` (Raft §5.3).
+//!
+//! Two logs that both have entries of one leadership are identical up to the point where the shorter
+//! run of those entries ends. So the asker names its newest leadership and the end of that run. If
+//! the other log has that leadership too, the match point is the lower of the two ends. Otherwise
+//! the answer names that log's next older leadership, and the asker repeats at or below that one.
+//!
+//! `question`, `answer` and `judge` are the UDP form between follower and leader, and use only the
+//! hot log. `lane_question`, `reply` and `judge_reply` are the form for log transfers, in which the
+//! segment files can be consulted too.
+//!
+//! # Invariants
+//!
+//! * A match requires that both logs have the same checksum chain at the match point.
+//! * A leadership that has dropped out of the in-memory term index is never treated as absent.
 
 use zerocopy::little_endian::{U32, U64};
 
@@ -13,14 +27,14 @@ use crate::link::{MatchQuestion, MatchReply, Purpose};
 use crate::stream::datagram::{MatchAnswer, MatchRequest};
 use crate::types::{Chain, Generation, Leadership, Position, Term};
 
-/// [`MatchAnswer::agreed`]: ask again, below the leadership in the answer.
+/// [`MatchAnswer::agreed`]: ask again, at or below the leadership in the answer.
 pub const ASK_LOWER: u8 = 0;
 /// [`MatchAnswer::agreed`]: the logs are equal up to the position.
 pub const AGREED: u8 = 1;
-/// [`MatchAnswer::agreed`]: the match point is below what the leader holds in memory, from `position` on.
+/// [`MatchAnswer::agreed`]: the leader cannot answer from its hot log, which starts at `position`.
 pub const GONE: u8 = 2;
 
-/// The latest frames of this log at or below `limit`: what a request or an answer speaks of.
+/// The newest leadership at or below `limit` that has entries in this log, and where they end.
 fn span_below<M: SegmentMemory>(log: &HotLog<M>, limit: Leadership) -> Span {
     match log.latest_at_or_below(limit) {
         Some(TermSpan { leadership, end, .. }) => Span { leadership, end },
@@ -28,7 +42,8 @@ fn span_below<M: SegmentMemory>(log: &HotLog<M>, limit: Leadership) -> Span {
     }
 }
 
-/// Whether this log may have frames at or below `limit` whose leaderships it does not remember; then: from where on it does.
+/// If the log may have entries at or below `limit` that its term index no longer covers, returns the
+/// position from which the index is complete.
 fn forgotten<M: SegmentMemory>(log: &HotLog<M>, limit: Leadership) -> Option<Position> {
     log.forgot_terms_below().filter(|_| log.latest_at_or_below(limit).is_none())
 }
@@ -40,14 +55,14 @@ struct Span {
 }
 
 impl Span {
-    /// No frame is so old.
+    /// The log has no entry at or below the limit.
     const NONE: Self = Self {
         leadership: Leadership { generation: Generation { counter: 0, random: 0 }, term: Term(0) },
         end: Position(0),
     };
 }
 
-/// A follower's question: its latest frames at or below `limit`.
+/// Builds a follower's request: its newest leadership at or below `limit`, and where that ends.
 #[must_use]
 pub fn question<M: SegmentMemory>(
     log: &HotLog<M>,
@@ -70,7 +85,7 @@ pub fn question<M: SegmentMemory>(
 pub fn answer<M: SegmentMemory>(log: &HotLog<M>, question: &MatchRequest) -> MatchAnswer {
     let asked = leadership(question.generation, question.term);
     if let Some(below) = forgotten(log, asked) {
-        // The lane has what is in files; this log is matched with what it remembers.
+        // The follower must continue by catch-up, which can search the segment files.
         return answered(question, Span::NONE, (GONE, log.hot_base().max(below), Chain(0)));
     }
     let span = span_below(log, asked);
@@ -78,7 +93,7 @@ pub fn answer<M: SegmentMemory>(log: &HotLog<M>, question: &MatchRequest) -> Mat
     let position = if same { span.end.min(Position(question.end.get())) } else { span.end };
     let told = match log.predecessor_at(position) {
         Some(at) => (if same { AGREED } else { ASK_LOWER }, position, at.chain),
-        // Not held any more, or no end of a frame here although the term is the same: both mean the hot log cannot tell.
+        // The position has left the hot log, or is not a frame boundary. The hot log cannot decide.
         None => (GONE, log.hot_base(), Chain(0)),
     };
     answered(question, span, told)
@@ -97,7 +112,7 @@ fn answered(question: &MatchRequest, span: Span, told: (u8, Position, Chain)) ->
     }
 }
 
-/// [`question`], as it goes from control to control.
+/// The form of [`question`] for a log transfer, which the control threads carry between the nodes.
 #[must_use]
 pub fn lane_question<M: SegmentMemory>(
     log: &HotLog<M>,
@@ -110,13 +125,13 @@ pub fn lane_question<M: SegmentMemory>(
     MatchQuestion { number, purpose, leadership, end, next }
 }
 
-/// The oldest leadership above that one of which this log remembers to have frames.
+/// The oldest leadership after `leadership` in this log's term index.
 #[must_use]
 pub fn next_after<M: SegmentMemory>(log: &HotLog<M>, leadership: Leadership) -> Option<Leadership> {
     log.terms().iter().map(|start| start.leadership).find(|next| *next > leadership)
 }
 
-/// The answer to a question that came from control to control.
+/// The source's answer to a question of a log transfer.
 #[must_use]
 pub fn reply<M: SegmentMemory>(log: &HotLog<M>, question: &MatchQuestion) -> MatchReply {
     if let Some(next) = question.next.filter(|next| span_below(log, *next).leadership == *next) {
@@ -142,27 +157,27 @@ fn leadership(generation: U64, term: U32) -> Leadership {
     Leadership { generation: Generation::from_u64(generation.get()), term: Term(term.get()) }
 }
 
-/// What a follower makes of an answer.
+/// The asker's conclusion from one answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
     /// Ask again, with this limit.
     AskBelow(Leadership),
-    /// Ask again, of these frames, which are in this node's files alone: they end there.
+    /// Ask again about this leadership and its end, which only this node's segment files record.
     AskFiled(Leadership, Predecessor),
-    /// The logs are equal up to here; cut what lies above.
+    /// The logs are equal up to here. `rejoin::judge` decides whether the rest may be truncated.
     Match(Predecessor),
-    /// The leader's memory starts here, above the match point.
+    /// The hot logs cannot settle the search, so the follower needs a catch-up. The position is the
+    /// start of the leader's hot log, or this node's tail if its own hot log is too short.
     Gone(Position),
-    /// Same leadership and position, but another chain: one of the two logs is not what it claims.
+    /// The logs have the same leadership at this position but different checksums: one is corrupt.
     Contradiction {
-        /// Where.
         position: Position,
-        /// This log's chain there.
+        /// This log's checksum chain at `position`.
         own: Chain,
-        /// The leader's.
+        /// The other log's checksum chain at `position`.
         leaders: Chain,
     },
-    /// An answer that fits no question.
+    /// The answer is invalid, or cannot be checked against this log.
     Nonsense,
 }
 
@@ -172,7 +187,7 @@ pub fn judge<M: SegmentMemory>(log: &HotLog<M>, answer: &MatchAnswer) -> Verdict
     let position = Position(answer.position.get());
     let leaders = Chain(answer.chain.get());
     match answer.agreed {
-        // Files tell what stands there: the lane asks again.
+        // Only the segment files have the checksum at that position, so the catch-up searches again.
         AGREED if position < log.hot_base() => Verdict::Gone(log.tail().position),
         AGREED => agreed(log, position, leaders),
         ASK_LOWER => match below(log, leadership(answer.generation, answer.term)) {
@@ -184,7 +199,7 @@ pub fn judge<M: SegmentMemory>(log: &HotLog<M>, answer: &MatchAnswer) -> Verdict
     }
 }
 
-/// Judges what another node's log said against this node's own.
+/// Judges a log transfer source's reply against this node's log.
 #[must_use]
 pub fn judge_reply<M: SegmentMemory>(log: &HotLog<M>, reply: MatchReply) -> Verdict {
     match reply {
@@ -202,7 +217,8 @@ pub fn judge_reply<M: SegmentMemory>(log: &HotLog<M>, reply: MatchReply) -> Verd
     }
 }
 
-/// A node asks for nothing below what it remembers of its own log: nothing is cut there, as if it had nothing so old.
+/// Continues the search at `limit`, unless the term index no longer reaches back that far. The next
+/// question would then claim that the log has no such entries, and cause a wrong truncation.
 fn below<M: SegmentMemory>(log: &HotLog<M>, limit: Leadership) -> Verdict {
     forgotten(log, limit).map_or(Verdict::AskBelow(limit), |_| Verdict::Nonsense)
 }

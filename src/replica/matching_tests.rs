@@ -1,11 +1,11 @@
-//! Where logs part, when one of the two cores has forgotten its older leaderships.
+//! The divergence search when one core's term index has dropped its older leaderships.
 
 use super::matching::{self, AGREED, GONE, Verdict};
 use super::tests::{Faults, World, leadership};
 use crate::link::{MatchReply, Purpose};
 use crate::types::{Position, Term};
 
-/// Nodes 0 and 1 have had six terms, of which node 0 remembers two; node 2 has had the first of them.
+/// Nodes 0 and 1 have entries of six terms, but node 0's index holds only two. Node 2 has only the first.
 fn forgetful() -> World {
     let mut world = World::new(3, Faults::default(), 40);
     for term in 1..=6 {
@@ -25,7 +25,7 @@ fn forgetful() -> World {
 }
 
 #[test]
-fn a_leader_that_forgot_leads_to_the_files_and_not_to_the_beginning() {
+fn leader_with_an_incomplete_term_index_refers_to_its_files() {
     let world = forgetful();
     let (log, behind) = (&world.nodes[0].core.log, &world.nodes[2].core.log);
     let below = log.forgot_terms_below().expect("it remembers two");
@@ -38,7 +38,7 @@ fn a_leader_that_forgot_leads_to_the_files_and_not_to_the_beginning() {
     let end = behind.tail().position;
     let older = MatchReply::Older { leadership: leadership(1), end, next: None, below };
     assert_eq!(matching::reply(log, &question), older);
-    // Whoever remembers says it at once.
+    // A node with a complete index answers directly.
     let whole = &world.nodes[1].core.log;
     let question = matching::question(behind, 7, leadership(6));
     let answer = matching::answer(whole, &question);
@@ -46,33 +46,33 @@ fn a_leader_that_forgot_leads_to_the_files_and_not_to_the_beginning() {
 }
 
 #[test]
-fn a_follower_that_forgot_asks_for_nothing_below_and_cuts_nothing() {
+fn follower_neither_searches_nor_truncates_below_its_term_index() {
     let world = forgetful();
     let log = &world.nodes[0].core.log;
     let reply = MatchReply::AskBelow(leadership(1));
     assert_eq!(matching::judge_reply(log, reply), Verdict::Nonsense);
-    // Its files may know: then these frames are asked of, unless the core remembers them itself.
+    // If the segment files have the term, the next question uses them, unless the index has it too.
     let own = world.nodes[2].core.log.tail();
     let filed = |limit| MatchReply::AskFiled { limit, last: leadership(1), own };
     let told = matching::judge_reply(log, filed(leadership(2)));
     assert_eq!(told, Verdict::AskFiled(leadership(1), own));
     let told = matching::judge_reply(log, filed(leadership(6)));
     assert_eq!(told, Verdict::AskBelow(leadership(6)));
-    // The other has frames of the first term alone.
+    // The other node has entries of only the first term.
     let limit = world.nodes[2].core.log.last_leadership();
     let question = matching::question(log, 8, leadership(6));
     let answer = matching::answer(&world.nodes[2].core.log, &question);
     assert_eq!(answer.agreed, matching::ASK_LOWER);
     assert_eq!(limit, leadership(1));
     assert_eq!(matching::judge(log, &answer), Verdict::Gone(log.tail().position));
-    // One that remembers asks on.
+    // A node with a complete index continues the search.
     let whole = &world.nodes[1].core.log;
     assert_eq!(matching::judge_reply(whole, reply), Verdict::AskBelow(leadership(1)));
 }
 
-/// The source is itself behind, and gets what the asker has between two questions.
+/// The source is itself lagging, and receives the asker's entries between two questions.
 #[test]
-fn logs_do_not_part_where_the_source_has_the_next_leadership_too() {
+fn no_divergence_is_found_where_the_source_has_the_next_leadership() {
     let world = forgetful();
     let (asker, source) = (&world.nodes[1].core.log, &world.nodes[2].core.log);
     let ask = |limit| matching::lane_question(asker, 7, Purpose::LeaderSync, limit);
@@ -82,6 +82,6 @@ fn logs_do_not_part_where_the_source_has_the_next_leadership_too() {
     let question = ask(leadership(1));
     assert_eq!(question.next, Some(leadership(2)));
     assert!(matches!(matching::reply(source, &question), MatchReply::Agreed { .. }));
-    // Had it meanwhile what node 1 has, it would not agree that the first term was the last that both have.
+    // Once the source has node 1's entries, it no longer accepts the first term as the last shared one.
     assert_eq!(matching::reply(asker, &question), MatchReply::AskBelow(leadership(2)));
 }

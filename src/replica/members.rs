@@ -1,8 +1,15 @@
-//! The member list while it changes: the newest one in this node's log holds, from when it joins the log until it is cut,
-//! whether it is committed or not. Where the log has none the configuration's does.
+//! The core's part in membership changes: tracks the member list in force, and appends new lists.
 //!
-//! Control decides what the list becomes; the core appends it, as a leader, and only in the place of the list that control
-//! knew. Everything that the core keeps by peer moves with them.
+//! This follows Raft's single-server changes (Raft thesis §4.1). Control decides on the new list and
+//! the leader's core appends it. When the list changes, all per-peer state moves to the new indexes.
+//!
+//! # Invariants
+//!
+//! * The newest list in the log is in force, committed or not, until it is truncated. If the log has
+//!   no list, the configured one is in force.
+//! * A leader appends a list only after its term start and the previous list are committed, and only
+//!   if that previous list is the one on which control based the change.
+//! * A node is always among its own peers: after its removal, as a non-voter.
 
 use core::mem;
 use core::net::SocketAddr;
@@ -23,21 +30,21 @@ use crate::stream::datagram::{DatagramHeader, DatagramKind};
 use crate::stream::network::Network;
 use crate::types::{NodeId, Position};
 
-/// The list that holds here.
+/// The member list in force, and what the core needs to replace it without allocating.
 #[derive(Debug)]
 pub(super) struct Listed {
-    /// What the configuration says.
+    /// The members in the configuration file.
     configured: Vec<Peer>,
     now: ListInForce,
-    /// Control has it.
+    /// The list in force has been sent to control.
     told: bool,
-    /// The peers of the list before, while they change.
+    /// The peers of the previous list, used to move per-peer state.
     before: Vec<Peer>,
     /// By node id: addresses that override the listed ones.
     located: [Option<SocketAddr>; NODES_MAX],
 }
 
-/// The peers that a list says, in its order.
+/// The peers of `list`, in list order.
 fn peers(list: &MemberList) -> impl Iterator<Item = Peer> + '_ {
     list.members().map(|member| Peer {
         node: member.node(),
@@ -46,7 +53,7 @@ fn peers(list: &MemberList) -> impl Iterator<Item = Peer> + '_ {
     })
 }
 
-/// The newest list in `log`, of which `state` was given what lies below `applied`.
+/// The newest member list in `log`, or else the one in `state`, which has applied up to `applied`.
 #[must_use]
 pub fn in_force<M: SegmentMemory, S: Service>(
     log: &HotLog<M>,
@@ -64,7 +71,7 @@ pub fn in_force<M: SegmentMemory, S: Service>(
     })
 }
 
-/// What is kept by peer, when peer `n` was peer `from(n)` until now.
+/// Reorders per-peer state: slot `n` gets the old slot `from[n]`, or `fresh` for a new peer.
 pub(super) fn moved<T: Copy>(kept: &mut [T; PEERS_MAX], from: &[Option<usize>], fresh: T) {
     let before = mem::replace(kept, [fresh; PEERS_MAX]);
     for (slot, from) in kept.iter_mut().zip(from) {
@@ -73,9 +80,9 @@ pub(super) fn moved<T: Copy>(kept: &mut [T; PEERS_MAX], from: &[Option<usize>], 
 }
 
 impl Listed {
-    /// Before the core has looked into its log.
+    /// Starts with the configured members. `Core::find_list` then consults the log.
     pub(super) fn new(settings: &mut CoreSettings) -> Self {
-        // Room for every list: nothing is allocated when it changes.
+        // Reserve the maximum, so that a change of the list allocates nothing.
         let room = |peers: &[Peer]| {
             let mut all = Vec::with_capacity(PEERS_MAX);
             all.extend_from_slice(peers);
@@ -101,20 +108,21 @@ impl Listed {
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    /// The list that holds here.
+    /// The member list in force on this node.
     #[must_use]
     pub fn list(&self) -> &ListInForce {
         &self.listed.now
     }
 
-    /// Looks into the log: at the start, and after a cut.
+    /// Searches the log for the list in force. Called at start and after a truncation.
     pub(super) fn find_list(&mut self) {
         let found = in_force(&self.log, &self.state, self.applied.0);
         self.log.take_list();
         self.relist(&found);
     }
 
-    /// Takes a list that joined the log. Returns whether control has the newest: it is to know it before any other fact.
+    /// Adopts a list that has joined the log, and sends it to control. Returns whether the newest list
+    /// has been sent. Until then the core handles no `ControlToCore` request.
     pub(super) fn see_list(&mut self) -> bool {
         if let Some(at) = self.log.take_list()
             && let Some((at, header, payload)) =
@@ -131,7 +139,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.listed.told
     }
 
-    /// Another list holds.
+    /// Puts `found` in force.
     fn relist(&mut self, found: &ListInForce) {
         if found.sequence == self.listed.now.sequence {
             self.listed.now.end = found.end;
@@ -148,7 +156,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             now.extend(peers(&found.list));
         }
         if now.iter().all(|peer| peer.node != before[own].node) {
-            // It has left, and still is somebody to itself.
+            // This node has been removed, but the core still needs an index for itself.
             now.push(Peer { voter: false, ..before[own] });
         }
         let mut from = [None; PEERS_MAX];
@@ -169,7 +177,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.network.set_members(&mut peers.map(|peer| (peer.node, peer.address)));
     }
 
-    /// Whatever is kept by peer moves: peer `n` was peer `from[n]`, and this node peer `own_before`.
+    /// Moves all per-peer state. Peer `n` had index `from[n]`, and this node had index `own_before`.
     fn move_peers(&mut self, own_before: usize, from: &[Option<usize>]) {
         let peers = self.settings.peers.iter();
         self.network.set_members(&mut peers.map(|peer| (peer.node, peer.address)));
@@ -179,8 +187,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.relist_paths();
     }
 
-    /// Control follows a leader that stands on no list here: its log has a newer one. Until that comes it is where its
-    /// datagrams come from. The one by which it is found goes unread: others follow.
+    /// Adds the current leader as a non-voting peer if it is missing from this node's outdated list.
+    ///
+    /// Until the newer list arrives, the leader's address is the source of this datagram. The datagram
+    /// itself is dropped.
     pub(super) fn meet_leader(
         &mut self,
         kind: DatagramKind,
@@ -210,7 +220,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.listed.told && !self.log.has_new_list()
     }
 
-    /// The stream's receivers are the others, in order.
+    /// Updates the stream sender, whose receivers are the other peers in list order.
     fn relist_receivers(&mut self, own_before: usize, from: &[Option<usize>]) {
         let own = self.settings.own_index();
         let others = from.iter().enumerate().filter(|(peer, _)| *peer != own);
@@ -237,7 +247,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         leading.handing = handing.and_then(|to| from.iter().position(|from| *from == Some(to)));
     }
 
-    /// Control wants another list in the log. Where that cannot be now nothing changes: who asked sees that, and asks again.
+    /// Appends a new member list for control. If that is not possible now, nothing changes, and the
+    /// requester tries again.
     pub(super) fn order_list(&mut self, order: &ListOrder, now: Now) {
         let ready = match &self.work {
             Work::Leader(leading) => {
@@ -252,7 +263,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// Control wants to know what may be known of a node.
+    /// Reports the progress of `node` to control, before a membership change. `to_vote` marks an
+    /// observer that is about to be promoted.
     pub(super) fn weigh(&mut self, node: NodeId, to_vote: bool) {
         let peer = self.settings.index_of(node);
         let Work::Leader(leading) = &mut self.work else { return };
@@ -275,7 +287,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 }
 
-/// A leader goes as fast as its quorum does.
+/// The stream is paced by the fastest followers that form a majority with the leader.
 pub(super) fn pace(settings: &CoreSettings) -> Pace {
     let others = settings.peers.len() - 1;
     Pace::Fastest((majority(settings.voters()) - 1).min(others))

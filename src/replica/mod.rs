@@ -1,9 +1,92 @@
-//! Leader and follower of one term, over journal and stream: sequencing, acknowledgements, commit, apply, replies.
+//! Log replication within one term: append, acknowledge, commit, apply and reply (Raft §5.3, §5.4).
 //!
-//! [`Core`] is what the core thread runs: `step(now)` does a bounded amount of each kind of work and returns how much. A
-//! term and a role are *given* to it by control; it obeys and reports facts back. It does no I/O of its own: datagrams
-//! come and go through [`crate::stream::network::Network`], memory through [`crate::journal::SegmentMemory`], everything
-//! else through the mailboxes of [`crate::link`].
+//! [`Core`] is the state machine that the core thread runs. Each `step(now)` is one duty cycle with
+//! a bounded amount of work. Elections are in `control`: the control thread gives the core its
+//! *leadership* (a generation and a term) and its role. The core does no I/O of its own. It uses
+//! [`crate::stream::network::Network`] for datagrams, [`crate::journal::SegmentMemory`] for the
+//! in-memory (*hot*) log, and the channels of [`crate::link`] for everything else.
+//!
+//! A *position* is a byte offset in the log. The leader streams log bytes instead of sending
+//! `AppendEntries`, and a follower acknowledges them with *status* datagrams. Every datagram enters
+//! at `Core::on_datagram`, and every message from another thread at `Core::take_mail` (`core.rs`).
+//!
+//! # The path of a command
+//!
+//! | Step | Node | File | Function |
+//! |---|---|---|---|
+//! | Receive it on the client's channel | leader | `clients.rs` | `Clients::on_lane` |
+//! | Check its session and number, and append it | leader | `requests.rs` | `admit`, `append_run` |
+//! | Stream the new log bytes | leader | `leader.rs` | `transmit` |
+//! | Store the bytes at their position | follower | `follower.rs` | `Following::on_data` |
+//! | Check the checksum chain, and advance the tail | follower | `follower.rs` | `verify` |
+//! | Acknowledge and commit it | both | | see the next table |
+//! | Apply it to the service | both | `apply.rs` | `apply_committed` |
+//! | Queue the reply | leader | `clients.rs` | `Clients::reply` |
+//! | Send the reply | leader | `stages.rs` | `transmit_lanes` |
+//!
+//! # The path of an acknowledgement
+//!
+//! | Step | Node | File | Function |
+//! |---|---|---|---|
+//! | Learn what the sync thread has made durable | both | `core.rs` | `on_sync` |
+//! | Choose the position to acknowledge | both | `core.rs` | `promised` |
+//! | Send it in a status | follower | `follower.rs` | `send_status` |
+//! | Drop a status of another leadership | leader | `core.rs` | `on_datagram` |
+//! | Validate the status and record it | leader | `leader.rs` | `on_status` |
+//! | Advance the commit position | leader | `leader.rs` | `advance_commit` |
+//! | Adopt the commit position from a leader's header | follower | `follower.rs` | `advance_follower_commit` |
+//!
+//! **An entry commits** when the leader and enough other voters for a majority have acknowledged,
+//! in the current leadership, both the entry and the leader's term start entry. A node acknowledges
+//! an entry once it holds it at its durability level, `memory` or `disk`. `quorum.rs` has the rule.
+//!
+//! # The path of a truncation
+//!
+//! | Step | Node | File | Function |
+//! |---|---|---|---|
+//! | Enter a leadership, acknowledging nothing | follower | `follower.rs` | `start_following` |
+//! | Search for the divergence point | both | `matching.rs` | `question`, `answer`, `judge` |
+//! | Accept the answer to the open request, once | follower | `entering.rs` | `Entering::on_answer` |
+//! | Decide: follow, truncate or refuse | follower | `rejoin.rs` | `judge` |
+//! | Report the truncation and freeze the log | follower | `follower.rs` | `start_cut` |
+//! | Have the sync thread quarantine the suffix and truncate the files | follower | `cut.rs` | `continue_cut` |
+//! | Truncate the hot log | follower | `cut.rs` | `cut_done` |
+//! | Accept the stream and start to acknowledge | follower | `follower.rs` | `enter_stream` |
+//!
+//! **A follower truncates** only at the end of a divergence search, and only if its log extends
+//! beyond the *match point*, the end of the prefix that both logs share. It searches when it enters
+//! a leadership, and again after a catch-up. It refuses to truncate below its commit position or,
+//! for a newer generation, below anything that it may have reported as committed. A node that
+//! copies another node's log over TCP (`pull.rs`, `take_over.rs`) uses the same search, decision
+//! and truncation, under further conditions.
+//!
+//! # Invariants
+//!
+//! * The core accepts and acknowledges nothing from a leadership older than its *fence*. Control
+//!   raises the fence before the node votes (`core.rs`).
+//! * The commit position never decreases. Neither it nor the durable position passes the tail.
+//! * Only committed entries are applied, in log order and once each.
+//! * A follower acknowledges only a prefix of its current leader's log.
+//! * A leader never truncates its log, and no node truncates below its commit position.
+//!
+//! # Names in the code
+//!
+//! | Name | Standard term |
+//! |---|---|
+//! | `promised` | acknowledged position |
+//! | `Rung` | durability level |
+//! | `cut` | truncation |
+//! | `lane` | a client's channel; in `LaneFact` and `from_lane`, the TCP catch-up transport |
+//! | `TakeOver`, `Puller` | log transfer: a follower's catch-up, or a log sync before a campaign |
+//! | `hand_over` | leadership transfer |
+//! | `controls` | replicated cluster settings |
+//! | `tell`, `fact` | send a notification to the control thread |
+//!
+//! # Other files
+//!
+//! * Reads: `clients.rs` (linearizable) and `local.rs` (bounded staleness).
+//! * Replicated configuration: `members.rs`, `controls.rs`, `levels.rs` and `versions.rs`.
+//! * Outside the core thread: `replay.rs`, `snapshotter.rs`, `retainer.rs` and `recorder.rs`.
 
 pub mod alone;
 mod apply;

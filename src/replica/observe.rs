@@ -1,4 +1,4 @@
-//! What a core shows to those who check it from outside: positions and role, and its log and state to read.
+//! A read-only view of a core, for tests and the simulator's invariant checks.
 
 use super::core::{Core, Work};
 use crate::frame::Predecessor;
@@ -10,56 +10,54 @@ use crate::session::State;
 use crate::stream::network::Network;
 use crate::types::{Applied, Commit, CutEpoch, Durable, Leadership, Position};
 
-/// A core at one moment.
+/// A core's role and positions at one moment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Observation {
-    /// Nothing of an older leadership is accepted or acknowledged. While a role is held: its leadership.
+    /// Nothing from an older leadership is accepted or acknowledged. Any role is held in this leadership.
     pub fence: Leadership,
-    /// What it does.
+    /// The core's role.
     pub doing: Doing,
-    /// End of its log.
+    /// End of the log.
     pub tail: Predecessor,
-    /// Commit position it knows.
+    /// The known commit position.
     pub commit: Commit,
-    /// End of what the service was given.
+    /// End of the last applied entry.
     pub applied: Applied,
-    /// End of what sync has reported.
+    /// End of the log that the sync thread has reported as durable.
     pub durable: Durable,
-    /// Cuts so far.
+    /// Number of truncations so far.
     pub cut_epoch: CutEpoch,
-    /// Where the cut under way ends the log.
+    /// Where the truncation in progress will end the log.
     pub cutting_at: Option<Position>,
-    /// It may have forgotten what it promised.
+    /// The node may have lost entries that it acknowledged.
     pub provisional: bool,
-    /// What is in memory only may be promised.
+    /// Unsynced entries may be acknowledged.
     pub may_ack_memory: bool,
-    /// Durability in force here.
+    /// The durability policy that this node has applied.
     pub durability: Durability,
 }
 
-/// What a core does.
+/// A core's role.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub enum Doing {
-    /// It has no role.
+    /// No role. This includes a log sync.
     Idle,
-    /// It leads.
     Leads {
-        /// A quorum is heard.
+        /// A majority has echoed a timestamp within the leader timeout.
         quorum: bool,
-        /// Clients are served.
+        /// The term start is applied, so new sessions and queries are served.
         open: bool,
     },
-    /// It follows.
     Follows {
-        /// Its log is known to be the leader's: what comes is placed, acknowledged and applied.
+        /// The log is known to be a prefix of the leader's, so the stream is accepted and acknowledged.
         matched: bool,
     },
-    /// It has stopped for good.
+    /// The core has stopped because of a failure or a shutdown.
     Halted,
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    /// What it is and how far it has come.
+    /// The core's current role and positions.
     #[must_use]
     pub fn observe(&self) -> Observation {
         let doing = match &self.work {
@@ -83,13 +81,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// Its log.
+    /// The hot log.
     #[must_use]
     pub fn log(&self) -> &HotLog<M> {
         &self.log
     }
 
-    /// Its state.
+    /// The replicated state.
     #[must_use]
     pub fn state(&self) -> &State<S> {
         &self.state

@@ -1,5 +1,5 @@
 //! The core's part in skipping an entry: it stops applying before the entry, searches the committed
-//! log behind it for a [`Resolution`], and as leader appends one.
+//! log after it for a [`Resolution`], and as leader appends one.
 
 use super::core::{Core, Now, Work};
 use crate::frame::Kind;
@@ -14,7 +14,7 @@ use crate::types::Position;
 
 /// The most frames that one duty cycle looks at.
 const FRAMES_MAX: usize = 256;
-/// The search waits while control has more unread facts than this, so that none of its own is lost.
+/// The search waits while control has more unread notifications than this, so that its own are not lost.
 const BACKLOG_MAX: usize = 8;
 
 /// Applying stops before an entry.

@@ -1,11 +1,18 @@
-//! Taking over another node's log: control carries questions and bytes, the core decides what becomes of them.
+//! The core's part in a log transfer (`TakeOver`): copying another node's log over TCP.
 //!
-//! Only the core moves the tail. It finds out where the logs part as a follower does, cuts what lies above in the one cut
-//! protocol, never below what it knows as committed, and then takes whole frames that chain. A fence ends it: what comes
-//! later is dropped.
+//! Control carries the questions and the bytes, and `take_over.rs` makes the decisions. The core
+//! searches for the match point as a follower does, truncates if necessary, and then appends the
+//! frames that continue its checksum chain. Raft has neither of the two kinds of transfer:
 //!
-//! A leader sync is done without a role. A follower that catches up stays one: it hears its leader, says so, and counts for
-//! nothing until it has found its place in the leader's stream again.
+//! * In a *catch-up*, the node stays a follower. It echoes its leader's heartbeats, but acknowledges
+//!   nothing until it has repeated the divergence search with the leader.
+//! * In a *log sync* (`Purpose::LeaderSync`), a would-be candidate copies a newer log. It has no role.
+//!
+//! # Invariants
+//!
+//! * Control never changes the log itself: only the core moves the tail.
+//! * A newer fence ends the transfer. Replies and chunks that arrive later are dropped.
+//! * For a catch-up, a source offers only committed entries, unless it is the asker's leader.
 
 use super::core::{Core, Now, Work};
 use super::matching;
@@ -19,7 +26,7 @@ use crate::stream::network::Network;
 use crate::types::{Commit, Leadership, NodeId, Position};
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    /// The take-over under way, with or without a role.
+    /// The log transfer in progress, for either purpose.
     fn taking(work: &mut Work) -> Option<&mut TakeOver> {
         match work {
             Work::Puller(taking) => Some(taking),
@@ -28,7 +35,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// Begins to take over a log whose frames are of `last` at the newest: for a leader sync the role is given up.
+    /// Starts a log transfer from a log with no entry newer than `last`. A log sync ends the current
+    /// role.
     pub(super) fn take_over(&mut self, number: u64, last: Leadership, purpose: Purpose) {
         let may = match (&self.work, purpose) {
             (Work::Follower(following), Purpose::CatchUp(_)) => following.is_behind(),
@@ -59,13 +67,14 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// Another node takes over this one's log. Up to where it may is said with the same view of the log as the rest.
+    /// Answers a node that wants to copy this node's log. The reply and the position up to which it
+    /// may copy come from the same view of the log.
     pub(super) fn on_match_question(&mut self, asker: NodeId, question: &MatchQuestion) {
         let mut reply = matching::reply(&self.log, question);
         if let Purpose::CatchUp(leadership) = question.purpose
             && self.log.last_leadership().generation != leadership.generation
         {
-            // What is committed here may have been given up when the asker's generation was opened.
+            // The asker's generation may have discarded entries that are committed in this log.
             reply = MatchReply::Unknown;
         }
         let all = match question.purpose {
@@ -79,7 +88,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.lane(LaneFact::Answers { asker, number: question.number, reply, end });
     }
 
-    /// The other node's core has answered; it answers for its log up to `end`.
+    /// Acts on the source's reply in the divergence search. The source offers its log up to `end`.
     pub(super) fn on_match_reply(&mut self, number: u64, reply: MatchReply, end: Position) {
         let answerable = self.answerable();
         let Some(taking) = Self::taking(&mut self.work) else { return };
@@ -100,14 +109,14 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// What a take-over wanted cut is cut.
+    /// Continues the transfer after the truncation that it requested.
     pub(super) fn cut_for_take_over(&mut self) {
         if Self::taking(&mut self.work).is_some_and(|taking| taking.on_cut_done(&self.log)) {
             self.start_taking();
         }
     }
 
-    /// The log ends at the match point: bytes are taken from here on.
+    /// Asks control for the bytes after the tail, which is now the match point.
     fn start_taking(&mut self) {
         let tail = self.log.tail().position;
         if let Some(taking) = Self::taking(&mut self.work) {
@@ -116,7 +125,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// Takes the bytes of a chunk that come next. Control holds them too: nothing is freed here.
+    /// Appends the new bytes of a chunk. Control keeps a reference, so the core frees no memory.
     pub(super) fn take_chunk(&mut self, chunk: LogChunk) {
         let LogChunk { number, from, bytes, committed } = chunk;
         let Some(taking) = Self::taking(&mut self.work) else { return };
@@ -130,7 +139,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return self.refuse_log(number);
         }
         let tail = self.log.tail().position;
-        // What the source knows as committed is the same here, below the tail: so it is applied, and leaves memory again.
+        // This log is a prefix of the source's, so the source's commit position holds here too.
+        // Committing lets the entries be applied, and their segments leave the hot log.
         let known = committed.0.min(self.log.named_end());
         if known > self.commit.0 {
             self.set_commit(Commit(known));
@@ -138,7 +148,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.lane(LaneFact::Stands { number, tail, received });
     }
 
-    /// All that could be had was taken: the rest comes with the leader's stream, if it still holds it.
+    /// Ends a catch-up and repeats the divergence search with the leader. The stream delivers the
+    /// rest, if the leader's hot log still has it.
     pub(super) fn rejoin(&mut self, number: u64, now: Now) {
         let follows = matches!(self.work, Work::Follower(_));
         if follows && Self::taking(&mut self.work).is_some_and(|taking| taking.number() == number) {

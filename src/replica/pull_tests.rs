@@ -1,4 +1,4 @@
-//! Cores that take over each other's logs. What control carries, in short: the lane of `control` is not seen from here.
+//! Log transfers between cores. The tests carry the messages themselves, in place of `control::lane`.
 
 use std::sync::Arc;
 
@@ -11,11 +11,11 @@ use crate::link::{
 use crate::types::{Commit, NodeId, Position};
 
 const NUMBER: u64 = 7;
-/// Bytes carried at once: frames straddle two pieces.
+/// Bytes per chunk, chosen so that frames straddle chunks.
 const PIECE: u64 = 3000;
 
 impl World {
-    /// Whether `node` is at the end of the log of `source`, which it was told to take over.
+    /// Has `node` copy the log of `source`. Returns whether it reached the end of that log.
     fn take_over(&mut self, node: usize, source: usize) -> bool {
         let last = self.nodes[source].core.log().last_leadership();
         self.nodes[node].order(ControlToCore::TakeOver {
@@ -26,7 +26,8 @@ impl World {
         self.carry(node, source, |_| {})
     }
 
-    /// Carries questions, answers and bytes, which `change` may change, until the core refuses or has all.
+    /// Relays questions, answers and chunks until the core refuses or has the whole log. `change` may
+    /// corrupt the chunks.
     fn carry(&mut self, node: usize, source: usize, mut change: impl FnMut(&mut Vec<u8>)) -> bool {
         for _ in 0..10_000 {
             self.run(1, |_| true);
@@ -100,17 +101,17 @@ pub(super) fn behind() -> World {
 }
 
 #[test]
-fn a_node_that_is_behind_takes_over_what_a_more_recent_one_has() {
+fn lagging_node_copies_a_newer_log() {
     let mut world = behind();
     assert!(world.take_over(1, 2));
     assert_eq!(world.tail(1), world.tail(2));
     assert_eq!(world.cuts(1), 0);
-    // Once more: there is nothing left to take.
+    // A second transfer finds nothing to copy.
     assert!(world.take_over(1, 2));
 }
 
 #[test]
-fn what_a_deposed_leader_has_alone_is_cut_before_it_takes_a_log_over() {
+fn deposed_leader_truncates_its_suffix_before_a_log_sync() {
     let mut world = behind();
     world.append_at(0, 3, 100);
     assert_eq!(world.elect(2, &[1, 2]), 2);
@@ -122,7 +123,7 @@ fn what_a_deposed_leader_has_alone_is_cut_before_it_takes_a_log_over() {
 }
 
 #[test]
-fn what_was_acknowledged_since_the_canvass_is_not_cut_for_a_log_that_lacks_it() {
+fn log_sync_keeps_entries_acknowledged_since_the_canvass() {
     let mut world = World::new(3, Faults { loss: 0, duplicate: 0, reorder_ns: 0 }, 1);
     assert_eq!(world.elect(1, &[0, 1, 2]), 0);
     assert!(world.run(20_000, |w| w.tail(1) == w.tail(0) && w.tail(2) == w.tail(0)));
@@ -132,7 +133,8 @@ fn what_was_acknowledged_since_the_canvass_is_not_cut_for_a_log_that_lacks_it() 
     let before = world.tail(1);
     world.append_at(0, 1, 500);
     assert!(world.run(20_000, |w| w.tail(2) != before));
-    // Node 2 has acknowledged it, and does not know that it is committed. Control saw node 1 ahead, before it came.
+    // Node 2 has acknowledged the entry, but does not know that it is committed. Before the entry arrived,
+    // control saw node 1 as ahead.
     world.cut_off(&[0]);
     let tail = world.tail(2);
     assert!(world.nodes[2].core.observe().commit.0 < tail.position);
@@ -216,13 +218,13 @@ fn bytes_that_do_not_chain_are_refused_and_whole_frames_before_them_stay() {
     let tail = world.tail(1);
     assert!(tail.position > before.position);
     assert_eq!(world.nodes[2].core.log().predecessor_at(tail.position), Some(tail));
-    // What was taken stays: another one goes on from there.
+    // The copied frames stay, and the next transfer continues from there.
     assert!(world.take_over(1, 2));
     assert_eq!(world.tail(1), world.tail(2));
 }
 
 #[test]
-fn nothing_that_is_known_to_be_committed_is_cut_for_a_log_that_lacks_it() {
+fn log_sync_never_truncates_committed_entries() {
     let mut world = behind();
     let tail = world.tail(1);
     world.nodes[1].order(ControlToCore::TakeOver {

@@ -1,33 +1,44 @@
-//! The commit rule: an entry commits once a majority of voters, the leader included, has acknowledged it and the
-//! leader's term start.
+//! The commit rule: an entry commits once a majority of voters, the leader included, has
+//! acknowledged both the entry and the leader's term start.
+//!
+//! This follows Raft §5.3 and §5.4.2, but is stricter: the leader must be part of the majority.
+//! With the leader at the `disk` level, every committed entry is therefore on at least one disk.
+//!
+//! # Invariants
+//!
+//! * The commit position only rises, and never passes the leader's own acknowledged position.
+//! * Entries of earlier terms commit only together with the term start entry.
+//! * Observers and stateless nodes never count. A provisional node counts only with synced entries.
+//! * Only acknowledgements from the newest known incarnation of a node count.
 
 use crate::link::Rung;
 use crate::stream::flow::nth_highest;
 use crate::types::{Commit, Incarnation, Nanos, Position};
 
-/// What a leader knows of one other node, from its statuses of this leadership.
+/// The leader's record of one peer, built from the peer's statuses in the current leadership.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Progress {
-    /// Voter, or only a copy.
+    /// Whether the peer is a voter. False for observers, and in the leader's own slot.
     pub voter: bool,
-    /// Newest incarnation heard of; acknowledgements of older ones are discarded.
+    /// The peer's newest known incarnation. Statuses of older incarnations are discarded.
     pub incarnation: Incarnation,
-    /// End of its last verified frame.
+    /// End of the peer's last verified frame.
     pub verified: Position,
-    /// End of what is on its disk.
+    /// End of the peer's synced log.
     pub durable: Position,
-    /// What it promised to keep.
+    /// The position that the peer has acknowledged (Raft's `matchIndex`).
     pub promised: Position,
-    /// It may have forgotten promises of an earlier life: counts with what is durable only.
+    /// The peer may have lost entries that it acknowledged, so only its synced log counts.
     pub provisional: bool,
-    /// It has no state of an earlier life: does not count at all.
+    /// The peer has lost its term and vote as well, so it does not count at all.
     pub stateless: bool,
-    /// Newest of the leader's send stamps that it echoed.
+    /// The newest of the leader's send timestamps that the peer has echoed.
     pub echo: Nanos,
 }
 
 impl Progress {
-    /// Takes a status. Returns whether it was of the current incarnation, or opened a newer one.
+    /// Merges a status. A newer incarnation resets the record first. Returns false, and changes
+    /// nothing, if the status is from an older incarnation.
     pub fn update(&mut self, status: Self) -> bool {
         if status.incarnation < self.incarnation {
             return false;
@@ -37,7 +48,8 @@ impl Progress {
         }
         self.provisional = status.provisional;
         self.stateless = status.stateless;
-        // Datagrams overtake each other; within one incarnation and leadership nothing promised is ever taken back.
+        // Datagrams can be reordered. Within one incarnation and leadership, an acknowledgement is
+        // never withdrawn.
         self.verified = self.verified.max(status.verified);
         self.durable = self.durable.max(status.durable);
         self.promised = self.promised.max(status.promised);
@@ -45,8 +57,10 @@ impl Progress {
         true
     }
 
-    /// What counts for commit: nothing from a node without state, only its disk from a provisional one, and where the policy
-    /// says so: a promise may have been given before that was heard of.
+    /// The position with which this peer counts towards commit when followers are at level `rung`.
+    ///
+    /// At the `disk` level it is capped at the synced position: the peer may still acknowledge from
+    /// memory because it has not yet applied a change of the level.
     fn counts(&self, rung: Rung) -> Position {
         match (self.voter && !self.stateless, self.provisional) {
             (true, false) if rung == Rung::Disk => self.promised.min(self.durable),
@@ -57,26 +71,27 @@ impl Progress {
     }
 }
 
-/// Voters that must hold an entry, of `voters`.
+/// The size of a majority of `voters`.
 #[must_use]
 pub const fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-/// The leader's own side of the rule.
+/// The leader's own inputs to the commit rule.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LeaderSide {
-    /// The leader is a voter (a leader always is, but for a group that is being taken over).
+    /// The position that the leader itself has acknowledged, at the leader's durability level.
     pub promised: Position,
-    /// End of the entry that opened this term: nothing below it is committed by counting.
+    /// End of the term start entry. Counting replicas never commits a lower position (Raft §5.4.2).
     pub term_opened: Position,
-    /// How far an entry must have come on a follower.
+    /// The durability level that followers must reach.
     pub followers: Rung,
 }
 
-/// The commit position that follows from what the voters promised, if it is above `before`.
+/// The highest position that the leader and enough voters for a majority have acknowledged.
 ///
-/// `others` are all nodes but the leader; `voters` counts the leader too.
+/// Returns `None` if that position is not above `before`, or does not include the term start.
+/// The leader must not appear as a voter in `others`. `voters` counts the leader too.
 #[must_use]
 #[inline]
 pub fn commit_position(
@@ -98,8 +113,10 @@ pub fn commit_position(
     (position >= leader.term_opened && position > before.0).then_some(Commit(position))
 }
 
-/// Whether a quorum of voters (the leader included) echoed a stamp not older than `oldest`. A node without state is no
-/// witness: it may have helped another leader, and forgotten that.
+/// Whether a majority of voters, the leader included, has echoed a timestamp of `oldest` or later.
+///
+/// Check-quorum and linearizable reads use this. A stateless node does not count: it may have voted
+/// for a newer leader and lost the record of that vote.
 #[must_use]
 #[inline]
 pub fn quorum_heard(others: &[Progress], voters: usize, oldest: Nanos) -> bool {
@@ -133,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn commit_never_passes_the_leaders_own_promise() {
+    fn commit_never_passes_the_leaders_acknowledged_position() {
         assert_eq!(committed(50, 0, &[voter(100), voter(100)]), Some(50));
     }
 
@@ -152,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn where_the_policy_says_disk_a_promise_from_memory_does_not_count() {
+    fn unsynced_acknowledgements_do_not_count_at_the_disk_level() {
         let on_disk = |durable| Progress { durable: Position(durable), ..voter(100) };
         let followers = Rung::Disk;
         let side = LeaderSide { promised: Position(100), term_opened: Position(0), followers };
@@ -174,7 +191,7 @@ mod tests {
 
     #[test]
     fn the_largest_group_has_a_quorum_too() {
-        // As the leader has them: its own place is among them, and is no voter.
+        // As on a real leader, the slice includes the leader's own slot, which is not a voter.
         let mut others = [voter(64); NODES_MAX];
         others[3] = Progress::default();
         let side = LeaderSide {

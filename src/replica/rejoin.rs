@@ -1,31 +1,39 @@
-//! A node meets a group whose log is not its own: does it follow, cut and follow, or refuse?
+//! The truncation rule: given the match point, a node follows, truncates and follows, or refuses.
 //!
-//! Within one generation a leader holds everything committed, so what lies above a node's known commit may be cut. Across
-//! generations nothing says so: a generation is opened by a person, who may not have known what others had committed. Then a
-//! node gives up nothing that it may have been the one to commit: it refuses, naming both sides, until a person decides.
+//! Within one generation a leader has every committed entry (Raft §5.4), so a node may truncate
+//! anything above its commit position. Raft has no generations. A forced recovery opens a new one,
+//! whose log may lack entries that the old generation committed. A node then keeps everything that it
+//! may have reported as committed: it refuses to follow, and waits for the operator.
 //!
 //! These rules are model-checked (`docs/internals/model-checking.md`).
+//!
+//! # Invariants
+//!
+//! * A node never follows a generation older than that of its own log.
+//! * A node never truncates below its commit position.
+//! * For a newer generation, a node never truncates below `Answerable::bound`.
 
 use crate::mutants::{Mutant, Mutants};
 use crate::types::{Commit, Generation, Position};
 
-/// What a node may have told clients is committed.
+/// How much of its log a node may have reported to clients as committed.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct Answerable {
-    /// Known as committed.
+    /// The commit position that the node knows.
     pub commit: Commit,
-    /// Where its log ended at the last start that no orderly stop went before: it does not know how far that was committed.
+    /// The end of the log at the last start after an unclean stop. The node does not know how much of
+    /// that log had been committed.
     pub unsure_to: Position,
 }
 
 impl Answerable {
-    /// Of a node that is sure of what it knows as committed.
+    /// For a node that has reported nothing beyond `commit` as committed.
     #[must_use]
     pub const fn sure(commit: Commit) -> Self {
         Self { commit, unsure_to: Position(0) }
     }
 
-    /// Below this nothing is given up to another generation.
+    /// The position below which the node truncates nothing in favour of another generation.
     #[must_use]
     pub fn bound(&self, mutants: Mutants) -> Position {
         let unsure_to =
@@ -34,33 +42,34 @@ impl Answerable {
     }
 }
 
-/// The two logs.
+/// This node's log compared with the log that it is asked to adopt.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Meeting {
-    /// Generation of this node's log.
+    /// Generation of this node's last entry.
     pub own: Generation,
-    /// End of its log.
+    /// End of this node's log.
     pub tail: Position,
-    /// Generation of the group.
+    /// Generation of the leader, or of the source of a log transfer.
     pub theirs: Generation,
-    /// Where the two logs part.
+    /// The match point: the end of the prefix that both logs share.
     pub common: Position,
 }
 
-/// What comes of it.
+/// What the node does with its log.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub enum Verdict {
-    /// The own generation is the newer one: nothing is taken of the other.
+    /// The other generation is older. The node takes nothing from it.
     Older,
-    /// Everything here is in the group's log too.
+    /// This log is a prefix of the other log. Nothing is truncated.
     Follow,
-    /// What lies above the point where the logs part is cut, quarantined and listed; then it follows.
+    /// The node truncates at the match point, quarantines the suffix, and then follows.
     Cut,
-    /// A person decides: up to here this node gives nothing up.
+    /// The node must keep its log up to this position, which is above the match point. An operator
+    /// has to decide.
     Refuse(Position),
 }
 
-/// Judges a meeting.
+/// Applies the truncation rule.
 #[must_use]
 pub fn judge(meeting: Meeting, answerable: Answerable, mutants: Mutants) -> Verdict {
     let Meeting { own, tail, theirs, common } = meeting;
@@ -93,19 +102,19 @@ mod tests {
     }
 
     #[test]
-    fn behind_is_no_question() {
+    fn log_that_is_a_prefix_follows_without_truncation() {
         let told = judge(meeting(NEW, 128), answerable(128, 112), Mutants::NONE);
         assert_eq!(told, Verdict::Follow);
     }
 
     #[test]
-    fn above_its_own_bound_it_cuts() {
+    fn suffix_above_the_protected_bound_is_truncated() {
         let told = judge(meeting(NEW, 96), answerable(96, 0), Mutants::NONE);
         assert_eq!(told, Verdict::Cut);
     }
 
     #[test]
-    fn below_it_it_refuses_and_names_its_bound() {
+    fn truncation_below_the_protected_bound_is_refused() {
         let told = judge(meeting(NEW, 64), answerable(96, 0), Mutants::NONE);
         assert_eq!(told, Verdict::Refuse(Position(96)));
         let told = judge(meeting(NEW, 96), answerable(64, 112), Mutants::NONE);

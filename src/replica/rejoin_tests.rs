@@ -1,4 +1,4 @@
-//! Cores that are told to follow in a generation which went on from an older log than theirs.
+//! Cores that must follow a newer generation, which started from a shorter log than theirs.
 
 use super::local_tests::{ask, reader};
 use super::pull_tests::behind;
@@ -10,14 +10,14 @@ use crate::link::{ControlToCore, CoreEvent, CoreToControl, MatchReply, Purpose};
 use crate::service::Rejection;
 use crate::types::{Chain, Generation, Leadership, NodeId, Position, Term, Timestamp};
 
-/// First leadership of a generation that a person opened.
+/// The first leadership of a generation that a forced recovery opened.
 fn newer() -> Leadership {
     let Generation { counter, random } = leadership(1).generation;
     Leadership { generation: Generation { counter: counter + 1, random }, term: Term(9) }
 }
 
 impl World {
-    /// Node 1 goes on in a generation of its own; node 0 is to follow.
+    /// Node 1 opens a new generation, and node 0 is told to follow it.
     fn open_generation(&mut self) {
         let leadership = newer();
         self.cut_off(&[2]);
@@ -49,7 +49,7 @@ fn alone() -> World {
 }
 
 #[test]
-fn what_is_known_as_committed_is_not_cut_for_a_newer_generation() {
+fn committed_entries_are_not_truncated_for_a_newer_generation() {
     let mut world = behind();
     let (tail, common) = (world.tail(0), world.tail(1));
     let committed = world.nodes[0].core.commit.0;
@@ -63,7 +63,7 @@ fn what_is_known_as_committed_is_not_cut_for_a_newer_generation() {
 }
 
 #[test]
-fn what_was_never_committed_is_cut_for_a_newer_generation() {
+fn uncommitted_entries_are_truncated_for_a_newer_generation() {
     let mut world = alone();
     world.open_generation();
     assert!(world.run(20_000, |world| world.tail(0) == world.tail(1)));
@@ -71,10 +71,10 @@ fn what_was_never_committed_is_cut_for_a_newer_generation() {
 }
 
 #[test]
-fn a_node_that_does_not_know_what_was_committed_gives_nothing_up() {
+fn node_with_an_unknown_commit_position_keeps_its_whole_log() {
     let mut world = alone();
     let tail = world.tail(0);
-    // As if it had been killed, and started again.
+    // As after a crash and restart.
     world.nodes[0].core.unsure_to = tail.position;
     world.open_generation();
     assert!(world.run(20_000, |world| world.keeps(0).is_some()));
@@ -108,10 +108,10 @@ fn log_is_matched_again_when_the_solo_announcement_arrives_after_the_stream() {
     assert_eq!(world.cuts(0), 1);
 }
 
-/// Node 0 takes over a log of a newer generation, which parts from its own where only its files reach.
+/// Node 0 syncs from a log of a newer generation, which diverges from its own below the hot log.
 fn parts_below_memory(chain: impl Fn(Chain) -> Chain) -> World {
     let mut world = behind();
-    let own = world.tail(1); // node 0 has more, and knows that as committed
+    let own = world.tail(1); // node 0 has more, and knows that it is committed
     let (number, last, purpose) = (3, newer(), Purpose::LeaderSync);
     world.nodes[0].order(ControlToCore::Fence(last));
     world.nodes[0].order(ControlToCore::TakeOver { number, last, purpose });
@@ -122,7 +122,7 @@ fn parts_below_memory(chain: impl Fn(Chain) -> Chain) -> World {
 }
 
 #[test]
-fn logs_that_part_below_memory_are_kept_too() {
+fn log_that_diverges_below_the_hot_log_is_kept() {
     let world = parts_below_memory(|chain| chain);
     let (at, bound) = (world.tail(1), world.nodes[0].core.commit.0);
     let (position, sequence) = (at.position, at.sequence);

@@ -1,5 +1,12 @@
-//! Bringing the state up to what is known to be committed, before the threads start: the newest snapshot that is good and
-//! of this log, then the log from there on. Without one, the log from its start: the log is the state.
+//! Rebuilds the state from the disk: restores the newest usable snapshot, then applies the log after it.
+//!
+//! Without a snapshot, replay starts at the beginning of the log. A node does this at start, up to its
+//! known commit position, and the snapshotter does it for each snapshot (Raft §7).
+//!
+//! # Invariants
+//!
+//! * A snapshot is used only if this log has its last entry at the same position.
+//! * A restored state must have the sequence and state hash that the snapshot records.
 
 use std::io;
 
@@ -15,23 +22,23 @@ use crate::service::Service;
 use crate::session::State;
 use crate::types::{Commit, Generation, GroupId, Position};
 
-/// What the state was made of.
+/// The result of a start-up replay.
 #[derive(Debug)]
 pub struct Replayed {
-    /// End of what was applied.
+    /// End of the last applied entry.
     pub at: Place,
-    /// The snapshot that it began with.
+    /// The snapshot that was restored, if any.
     pub snapshot: Option<Stamp>,
     /// Snapshots that could not be used, newest first.
     pub refused: Vec<(Position, SnapshotError)>,
 }
 
-/// A place in the log, between two entries.
+/// A boundary between two log entries.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Place {
-    /// What stands before it.
+    /// The entry that ends here.
     pub before: Predecessor,
-    /// Generation of that.
+    /// That entry's generation.
     pub generation: Generation,
 }
 
@@ -49,24 +56,25 @@ impl Place {
     }
 }
 
-/// The log that a state is made of.
+/// The log and snapshots in a data directory, as a source for replay.
 #[derive(Clone, Copy, Debug)]
 pub struct ReplayLog<'a, D> {
     /// The node's data directory.
     pub disk: &'a D,
-    /// Whose log.
+    /// The cluster that the log belongs to.
     pub group: GroupId,
     /// Payload bytes of a segment.
     pub segment_bytes: u64,
 }
 
 impl<D: Disk> ReplayLog<'_, D> {
-    /// Brings a state that has applied nothing yet up to `commit`, or to the newest snapshot below `tail` if that is
-    /// further: it was taken of what was committed. One above `tail` is of a log that was given up: it is refused, too.
+    /// Brings an initial state up to `commit`, or to the newest snapshot at or below `tail` if that is
+    /// further: a snapshot holds only committed entries. A snapshot beyond `tail` belongs to a
+    /// discarded log, and is refused.
     ///
     /// # Errors
-    /// Where the durable log could not be read or must not be applied by this build, and why. Snapshots that cannot be
-    /// used are no error, unless their service version is the reason: see [`Replayed::refused`].
+    /// The log could not be read, or this build must not apply it. An unusable snapshot is not an
+    /// error, unless its service version is the reason: see [`Replayed::refused`].
     pub fn replay<S: Service>(
         &self,
         commit: Commit,
@@ -87,10 +95,11 @@ impl<D: Disk> ReplayLog<'_, D> {
         Ok(Replayed { at, snapshot, refused })
     }
 
-    /// Applies entries from `from` on that end at or below `limit`: about `bytes` of them. Returns where it went to.
+    /// Applies about `bytes` of entries, starting at `from` and ending at or below `limit`. Returns
+    /// where it stopped.
     ///
     /// # Errors
-    /// Where the log could not be read, and why; or where the state [stopped](State::stopped).
+    /// The log could not be read, or the state has [stopped](State::stopped).
     pub fn apply<S: Service>(
         &self,
         from: Place,
@@ -142,7 +151,7 @@ impl<D: Disk> ReplayLog<'_, D> {
     /// Adds the entries that the skip records between `from` and `limit` name.
     ///
     /// # Errors
-    /// Where the log could not be read, and why.
+    /// The log could not be read.
     pub fn find_skipped(
         &self,
         from: Place,
@@ -173,7 +182,7 @@ impl<D: Disk> ReplayLog<'_, D> {
         is_entry.then(|| found.position.plus(found.header.span()))
     }
 
-    /// Nothing is there because it has left: says so.
+    /// Changes the cause to `Gone` if the entry is missing because retention has deleted it.
     fn gone(&self, trouble: Trouble) -> Trouble {
         match gone_below(self.disk, trouble.position) {
             Ok(Some(first)) if trouble.may_be_end() => {
@@ -183,7 +192,8 @@ impl<D: Disk> ReplayLog<'_, D> {
         }
     }
 
-    /// Restores the newest snapshot at or below `limit` that can be used; without one the state is as it was.
+    /// Restores the newest usable snapshot at or below `limit`. Without one, the state is unchanged.
+    /// Also returns the snapshots that were refused.
     pub fn restore<S: Service>(
         &self,
         limit: Position,
@@ -208,7 +218,8 @@ impl<D: Disk> ReplayLog<'_, D> {
         (stamp, refused)
     }
 
-    /// As [`ReplayLog::restore`], of these snapshots. Where all were refused, the state is whatever they left in it.
+    /// As [`ReplayLog::restore`], but only among `positions`. If all are refused, the state may be left
+    /// partly overwritten.
     pub(super) fn restore_among<S: Service>(
         &self,
         positions: &[Position],
@@ -248,7 +259,7 @@ impl<D: Disk> ReplayLog<'_, D> {
         Ok(stamp)
     }
 
-    /// Why a snapshot above the end of the log is none of it.
+    /// The error for a snapshot beyond the end of the log.
     fn is_above(&self, position: Position) -> SnapshotError {
         match SnapshotReader::open(self.disk, self.group, position) {
             Ok(reader) => SnapshotError::OtherLog { stamped: reader.stamp().before, log: None },
@@ -256,7 +267,7 @@ impl<D: Disk> ReplayLog<'_, D> {
         }
     }
 
-    /// The log has this entry at this place.
+    /// Checks that the log has the snapshot's last entry at the snapshot's position.
     fn confirm(&self, stamp: &Stamp) -> Result<(), SnapshotError> {
         let stamped = stamp.before;
         let log = LogFiles::new(self.disk, self.segment_bytes);
@@ -281,7 +292,7 @@ pub(crate) fn stop_in(trouble: &Trouble) -> Option<ApplyStop> {
     error.get_ref()?.downcast_ref().copied()
 }
 
-/// What a restore ended with: what the host could not read says nothing about the snapshot.
+/// Classifies a failed restore. An operating system error does not show that the snapshot is corrupt.
 fn unreadable(error: io::Error) -> SnapshotError {
     match error.raw_os_error() {
         Some(_) => SnapshotError::Host(error),

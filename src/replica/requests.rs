@@ -1,8 +1,13 @@
-//! The leader takes requests from the clients' lanes and appends their commands to the log.
+//! The leader takes requests from the client channels (*lanes*) and appends their commands to the log.
 //!
-//! A lane's consecutive commands form a run. The session, the quorum and the space are checked once
-//! for the run, the log publishes it with one store, and the lane's window moves once. A single
+//! A channel's consecutive commands form a run. The session, the quorum and the space are checked once
+//! for the run, the log publishes it with one store, and the channel's window moves once. A single
 //! command is a run of one.
+//!
+//! # Invariants
+//!
+//! * A session's commands are appended in the order of their numbers, without gaps.
+//! * A resent command that is already in the log is not appended again (Raft §8).
 
 use zerocopy::IntoBytes;
 use zerocopy::little_endian::U64;
@@ -25,7 +30,7 @@ const REQUESTS_MAX: usize = 1024;
 const BYTES_MAX: u64 = 256 * 1024;
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    /// Takes requests from the ready lanes in turn. Returns their number.
+    /// Takes requests from the ready channels in turn. Returns their number.
     pub(super) fn take_requests(&mut self, now: Now) -> usize {
         let (mut requests, start) = (0, self.log.tail().position);
         for _ in 0..RUNS_MAX {
@@ -49,7 +54,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         requests
     }
 
-    /// Takes the request at the front of a lane, and the rest of its run. Returns the number of
+    /// Takes the request at the front of a channel, and the rest of its run. Returns the number of
     /// requests, or `None` if there is no room for the request or its answer now.
     #[inline(never)]
     fn take_front(&mut self, now: Now, lane: LaneIndex) -> Option<usize> {
@@ -124,7 +129,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             && (mutants.has(Mutant::ApplyTwice) || mutants.has(Mutant::LogTwice));
         ingress.answered.get_or_insert(ClientSequence(command.0.saturating_sub(1)));
         if command <= appended && !again {
-            // If it is not applied yet, it is answered when it is.
+            // An applied command gets its stored reply now. Otherwise the reply follows when it is applied.
             if command <= info.last {
                 self.clients.settle(lane, &self.state);
             }

@@ -1,8 +1,13 @@
-//! Lets segments of the durable log leave, on the replay worker's thread: one at a time, the oldest first, each removal
-//! durable before the next, so that a crash anywhere leaves one run of segments.
+//! Retention: deletes old log segments that snapshots cover (log compaction, Raft §7).
 //!
-//! Before the first one leaves, every snapshot that is kept is read to its end: what is removed can be had from nowhere else.
-//! With an archive, a segment is there, durably, before it is gone here.
+//! It runs on the snapshot thread. `journal/retention.rs` decides whether a segment may be deleted.
+//!
+//! # Invariants
+//!
+//! * Segments are deleted one at a time, oldest first, and each deletion is synced before the next.
+//!   A crash therefore never leaves a gap in the log.
+//! * Every kept snapshot has been read and verified before a segment is deleted.
+//! * With an archive, a segment is durably copied there before it is deleted.
 
 #[cfg(test)]
 mod tests;
@@ -25,93 +30,89 @@ use crate::link::Shared;
 use crate::mutants::{Mutant, Mutants};
 use crate::types::{GroupId, Nanos, NodeId, Position, Timestamp};
 
-/// How often it is looked whether something may leave, ns.
+/// How often retention checks for segments to delete, ns.
 const LOOK_NS: u64 = 500 * Nanos::MILLISECOND;
-/// After a failure it is not tried again for so long, ns.
+/// Delay before a retry after a failure, ns.
 const RETRY_NS: u64 = 5 * Nanos::SECOND;
 
-/// Copies the file of this name, durably, to where it stays when it has left.
+/// Durably copies the named segment file to the archive.
 pub type Archive<D> = Box<dyn FnMut(&D, &str, Paced<'_>) -> io::Result<()> + Send>;
-/// Is told of the bytes of each piece that is read or written: it may wait, and its error ends the work.
+/// A rate limiter, called with the size of each piece read or written. It may sleep, and an error from
+/// it aborts the work.
 pub type Paced<'a> = &'a mut dyn FnMut(usize) -> io::Result<()>;
 
-/// How the log is kept.
+/// Settings of a `Retainer`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RetainerSettings {
-    /// Whose log.
+    /// The cluster that the log belongs to.
     pub group: GroupId,
     /// Payload bytes of a segment.
     pub segment_bytes: u64,
-    /// How much stays.
+    /// How much log to keep.
     pub limits: RetentionLimits,
-    /// Rules taken out, to prove that this is noticed.
+    /// Planted bugs, which prove that the tests detect them.
     pub mutants: Mutants,
 }
 
-/// What an operator may want to know.
+/// What retention reports to the operator.
 #[derive(Debug)]
 pub enum RetentionEvent {
-    /// Segments have left.
+    /// Segments were deleted.
     Left {
-        /// How many.
+        /// The number of segments.
         segments: u64,
         /// Where the log begins now.
         first: Position,
     },
-    /// A segment could not be archived: it stays, and is tried again. Said once until one can.
+    /// A segment could not be archived, so it stays and is retried. Reported once until a deletion
+    /// succeeds.
     NotArchived {
-        /// The segment.
+        /// The segment's base position.
         base: Position,
-        /// Why.
         error: io::Error,
     },
-    /// A segment that may leave could not be removed: it is tried again. Said once until one can.
-    NotRemoved {
-        /// Why.
-        error: io::Error,
-    },
-    /// A snapshot that the log was to begin with is damaged, and was moved there.
+    /// An I/O error prevented a deletion, which is retried. Reported once until a deletion succeeds.
+    NotRemoved { error: io::Error },
+    /// A snapshot failed the verification before a deletion, and was set aside.
     Damaged {
-        /// Its position.
         position: Position,
-        /// What is wrong with it.
         error: SnapshotError,
-        /// Its new name; none: it could not be moved.
+        /// Its new path, or `None` if it could not be moved.
         kept_at: Option<String>,
     },
 }
 
-/// What is kept, for people.
+/// The state of retention, for status output.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct RetentionView {
     /// Where the log begins.
     pub first: Position,
     /// Snapshots, oldest first.
     pub snapshots: Vec<Position>,
-    /// Why the oldest segment stays. None: it is about to leave.
+    /// Why the oldest segment is kept. `None` if it is about to be deleted.
     pub pin: Option<Pin>,
     /// Why it could not be archived or removed.
     pub failure: Option<String>,
 }
 
-/// The machine.
+/// The retention state machine.
 pub struct Retainer<D> {
     disk: D,
     shared: Shared,
     settings: RetainerSettings,
     archive: Option<Archive<D>>,
-    /// Snapshots that were read to their end and found good, oldest first.
+    /// Snapshots that have been read and verified, oldest first.
     verified: Vec<Position>,
     output: OutputFloor,
     look_at: Nanos,
-    /// Segments that have left since it was last told.
+    /// Segments deleted since the last `Left` event.
     left: u64,
     view: RetentionView,
     events: VecDeque<RetentionEvent>,
 }
 
 impl<D: Disk> Retainer<D> {
-    /// Over the node's data directory.
+    /// Creates a retainer for the node's data directory.
     pub fn new(
         disk: D,
         shared: Shared,
@@ -137,19 +138,19 @@ impl<D: Disk> Retainer<D> {
         self.output = output;
     }
 
-    /// Takes the oldest event that was not taken yet.
+    /// Takes the oldest pending event.
     pub fn poll_event(&mut self) -> Option<RetentionEvent> {
         self.events.pop_front()
     }
 
-    /// What is kept, as it was seen last.
+    /// The state of retention at the last check.
     #[must_use]
     pub fn view(&self) -> &RetentionView {
         &self.view
     }
 
-    /// Looks whether something may leave, if it is time to, and lets one segment go; returns how much that was: 0 means that
-    /// nothing is to be done now. `pace` is told of what is read: it may wait, and its error ends the reading.
+    /// If a check is due, verifies the snapshots or deletes one segment. Returns 1 if it did either,
+    /// and otherwise 0. `members` has the position that each member has reported as synced.
     pub fn step(
         &mut self,
         now: Nanos,
@@ -181,7 +182,7 @@ impl<D: Disk> Retainer<D> {
         }
     }
 
-    /// Whether something was done, and there may be more.
+    /// Runs one check. Returns whether it made progress, so that another should follow at once.
     fn look(
         &mut self,
         time: Timestamp,
@@ -213,7 +214,7 @@ impl<D: Disk> Retainer<D> {
         self.let_go(base, pace)
     }
 
-    /// Time of the first entry behind the segment; now, if there is none yet.
+    /// The timestamp of the first entry after the segment, or `now` if there is none yet.
     fn closed(&self, base: Position, now: Timestamp) -> io::Result<Timestamp> {
         let segment_bytes = self.settings.segment_bytes;
         let mut bytes = [0; FRAME_HEADER_BYTES];

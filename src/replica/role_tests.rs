@@ -1,4 +1,4 @@
-//! Cores that change roles: who led follows, who followed leads, over a network that loses and a log that must not.
+//! Role changes over a lossy network: committed entries must survive every change of leader.
 
 use zerocopy::little_endian::U64;
 use zerocopy::{FromZeros, IntoBytes};
@@ -13,8 +13,8 @@ use crate::stream::prng::Prng;
 use crate::types::{Nanos, NodeId, Position, Term, Timestamp};
 
 impl World {
-    /// Fences these nodes, and lets the most recent of them lead; the others of them follow. What control does, in short.
-    /// Returns who leads.
+    /// A minimal election: fences `electors`, makes the one with the newest log leader, and has the
+    /// others follow it. Returns the leader.
     pub(super) fn elect(&mut self, term: u32, electors: &[usize]) -> usize {
         for &node in electors {
             self.nodes[node].facts.clear();
@@ -65,7 +65,7 @@ impl World {
         self.nodes[node].core.commit.0
     }
 
-    /// These nodes have the same log, all of it applied.
+    /// Whether these nodes have the same log, and have applied all of it.
     fn agree(&self, nodes: &[usize]) -> bool {
         let tail = self.tail(nodes[0]);
         let same = |&node: &usize| {
@@ -98,7 +98,7 @@ fn faults() -> Faults {
 }
 
 #[test]
-fn the_lead_goes_round_and_every_log_stays_the_same() {
+fn logs_stay_identical_as_leadership_rotates() {
     for seed in 0..4 {
         let mut world = World::new(3, faults(), seed);
         for term in 1..=12 {
@@ -112,7 +112,7 @@ fn the_lead_goes_round_and_every_log_stays_the_same() {
 }
 
 #[test]
-fn a_deposed_leader_cuts_what_only_it_has_lists_it_and_follows() {
+fn deposed_leader_truncates_and_reports_its_unreplicated_suffix() {
     let mut world = World::new(3, Faults::default(), 20);
     assert_eq!(world.elect(1, &[0, 1, 2]), 0);
     assert!(world.run(5000, |world| world.agree(&[0, 1, 2])));
@@ -136,17 +136,17 @@ fn a_deposed_leader_cuts_what_only_it_has_lists_it_and_follows() {
 }
 
 #[test]
-fn old_bytes_over_the_same_positions_count_for_nothing() {
+fn old_term_entries_at_the_same_positions_do_not_count_towards_commit() {
     let mut world = World::new(5, Faults::default(), 21);
     assert_eq!(world.elect(1, &[0, 1, 2, 3, 4]), 0);
     let all = [0, 1, 2, 3, 4];
     assert!(world.run(5000, |world| world.agree(&all)));
-    // Bytes of node 0 that reach only node 1.
+    // Node 0 appends entries that reach only node 1.
     world.cut_off(&[2, 3, 4]);
     world.append_at(0, 20, 300);
     assert!(world.run(2000, |world| world.tail(1) == world.tail(0)));
     let old = world.tail(1);
-    // Node 2 leads the rest, and appends less over the same positions, before node 1 enters its term.
+    // Node 2 leads the rest, and appends a shorter run at the same positions before node 1 enters its term.
     world.cut_off(&[0, 1]);
     assert_eq!(world.elect(2, &[2, 3, 4]), 2);
     assert!(world.run(5000, |w| w.agree(&[2, 3, 4]) && w.tail(2).term == Term(2)));
@@ -155,7 +155,8 @@ fn old_bytes_over_the_same_positions_count_for_nothing() {
     let (before, end) = (world.commit_of(2), world.tail(2).position);
     assert!(end < old.position);
     world.follow(1, 2, 2);
-    // Its statuses of term 2 begin with nothing; only what it verified of node 2's log counts. Two of five is no quorum.
+    // Node 1 starts term 2 by acknowledging nothing, and then only what it has verified of node 2's log.
+    // Two of five are not a majority.
     world.run(3000, |world| {
         assert!(world.commit_of(1) <= end && world.commit_of(2) == before);
         world.tail(1) == world.tail(2)
@@ -169,8 +170,8 @@ fn old_bytes_over_the_same_positions_count_for_nothing() {
     world.assert_equal_logs();
 }
 
-/// Node 1 says that it holds all of node 0's log, in a datagram of `term`, while nothing else of it arrives. Returns what that
-/// made node 0 commit, and where its log ends.
+/// Delivers a status of `term` in which node 1 acknowledges node 0's whole log, and nothing else from
+/// node 1. Returns node 0's commit position before and after, and its tail.
 fn acknowledged_in(term: u32, mutants: Mutants) -> (Position, Position, Position) {
     let mut world = World::new(3, Faults::default(), 25);
     world.nodes[0].core.settings.mutants = mutants;
@@ -194,24 +195,24 @@ fn acknowledged_in(term: u32, mutants: Mutants) -> (Position, Position, Position
 }
 
 #[test]
-fn what_a_member_said_in_an_older_term_commits_nothing() {
+fn acknowledgement_from_an_older_term_commits_nothing() {
     let (before, commit, end) = acknowledged_in(1, Mutants::NONE);
     assert!(before < end);
     assert_eq!(commit, before);
-    // The same words count in the term that they are of: it is the term that decides.
+    // The same status does count in the current term, so the term is what decides.
     let (_, commit, end) = acknowledged_in(2, Mutants::NONE);
     assert_eq!(commit, end);
 }
 
 #[test]
-fn without_its_rule_what_was_said_in_an_older_term_commits() {
+fn planted_bug_commits_on_an_acknowledgement_from_an_older_term() {
     let (_, commit, end) = acknowledged_in(1, Mutants::NONE.with(Mutant::CountOldAcks));
     assert_eq!(commit, end);
 }
 
-/// Whom to believe where a leader stands that no list names: not a client, who can make a `Welcome` in anybody's name.
+/// A client can forge a `Welcome` with any node id, so that must not set an unlisted leader's address.
 #[test]
-fn a_leader_that_is_on_no_list_is_found_by_what_only_leaders_send() {
+fn unlisted_leader_is_located_only_by_leader_datagrams() {
     let mut world = World::new(3, Faults::default(), 26);
     world.follow(1, 1, 7);
     world.run(10, |_| false);
@@ -236,7 +237,7 @@ fn an_entry_on_three_of_five_outlives_two_leaders() {
     world.append_at(0, 1, 100);
     let entry = world.tail(0);
     assert!(world.run(3000, |world| world.commit_of(0) == entry.position));
-    // Its leader dies; the next one dies before the others found their match point.
+    // The leader dies, and the next one dies before the others have found their match point.
     world.cut_off(&[0]);
     assert_eq!(world.elect(2, &[1, 2, 3, 4]), 1);
     world.cut_off(&[0, 1]);
@@ -261,7 +262,7 @@ fn a_gap_shorter_than_the_leader_timeout_heals_without_an_election() {
 }
 
 #[test]
-fn a_leader_without_its_quorum_is_over_for_good() {
+fn leader_that_loses_its_quorum_stops_for_the_rest_of_the_term() {
     let mut world = World::new(3, Faults::default(), 24);
     world.elect(1, &[0, 1, 2]);
     assert!(world.run(5000, |world| world.agree(&[0, 1, 2])));
@@ -280,13 +281,13 @@ fn a_leader_without_its_quorum_is_over_for_good() {
     assert!(world.commit_of(0) > before, "its log is the most recent: nothing was lost");
 }
 
-/// Whom it was elected by was gone before it heard this leader: it led for ever in its own eyes, and no other was looked for.
+/// The voters may disappear before they hear the new leader. It must step down, or no election follows.
 #[test]
-fn a_leader_that_never_hears_its_quorum_is_over_too() {
+fn leader_that_never_reaches_a_quorum_steps_down() {
     let mut world = World::new(3, Faults::default(), 24);
     world.cut_off(&[1, 2]);
     world.elect(1, &[0, 1, 2]);
-    world.run(5000, |_| false); // 100 ms: it may still come
+    world.run(5000, |_| false); // 100 ms: still within the timeout
     assert!(!world.nodes[0].has_quorum_fact(false));
     world.run(5000, |_| false);
     assert!(world.nodes[0].has_quorum_fact(false));
@@ -301,7 +302,7 @@ fn a_leader_that_slept_accepts_and_commits_nothing_when_it_wakes() {
     world.elect(1, &[0, 1, 2]);
     assert!(world.run(5000, |world| world.agree(&[0, 1, 2])));
     world.append_at(0, 5, 100);
-    // Its bytes and their acknowledgements are under way; it sleeps before it reads them.
+    // The leader stalls while its entries and their acknowledgements are in flight.
     world.run(3, |_| false);
     let before = world.commit_of(0);
     world.now = world.now.plus(400 * Nanos::MILLISECOND);
@@ -315,7 +316,7 @@ fn a_leader_that_slept_accepts_and_commits_nothing_when_it_wakes() {
 }
 
 #[test]
-fn a_follower_that_cuts_answers_its_leader_meanwhile() {
+fn follower_answers_heartbeats_during_a_truncation() {
     let mut world = World::new(3, Faults::default(), 26);
     world.elect(1, &[0, 1, 2]);
     assert!(world.run(5000, |world| world.agree(&[0, 1, 2])));
@@ -324,7 +325,7 @@ fn a_follower_that_cuts_answers_its_leader_meanwhile() {
     world.run(100, |_| false);
     world.elect(2, &[1, 2]);
     assert!(world.run(5000, |world| world.agree(&[1, 2])));
-    // Node 2 is gone; node 0, whose disk is slow to save what it cuts, is all that node 1 hears.
+    // Node 2 is down. Node 1 hears only node 0, whose disk is slow to quarantine the truncated suffix.
     world.cut_off(&[2]);
     world.nodes[0].stalled = true;
     world.follow(0, 2, 1);
@@ -360,7 +361,7 @@ fn a_provisional_node_is_readmitted_by_an_entry_appended_after_it_came_back() {
 }
 
 #[test]
-fn a_leader_that_hands_over_takes_no_commands_until_it_is_told_to_keep_the_lead() {
+fn leadership_transfer_pauses_commands_until_it_is_cancelled() {
     let mut world = World::new(3, Faults::default(), 28);
     world.elect(1, &[0, 1, 2]);
     assert!(world.run(5000, |world| world.agree(&[0, 1, 2])));
@@ -384,12 +385,12 @@ fn a_leader_that_hands_over_takes_no_commands_until_it_is_told_to_keep_the_lead(
 }
 
 #[test]
-fn an_order_of_an_older_fence_is_void_and_older_datagrams_are_dropped() {
+fn requests_and_datagrams_below_the_fence_are_ignored() {
     let mut world = World::new(3, Faults::default(), 29);
     world.elect(1, &[0, 1, 2]);
     assert!(world.run(5000, |world| world.agree(&[0, 1, 2])));
     let before = world.tail(1);
-    // Fenced, it neither takes nor acknowledges the old leader's bytes.
+    // Once fenced, the node neither accepts nor acknowledges the old leader's entries.
     world.nodes[1].order(ControlToCore::Fence(leadership(5)));
     world.nodes[1].order(ControlToCore::Follow { leadership: leadership(4), leader: NodeId(2) });
     world.nodes[1].order(ControlToCore::Lead(leadership(4)));
@@ -400,7 +401,7 @@ fn an_order_of_an_older_fence_is_void_and_older_datagrams_are_dropped() {
     assert!(world.nodes[1].core.counters.dropped_stale > 0);
 }
 
-/// Elections of any majority, at any moment, over a bad network: what was committed once stays, in every later leader's log.
+/// Leader completeness (Raft §5.4), with elections by random majorities at random times on a faulty network.
 #[test]
 fn whatever_was_committed_is_in_every_later_leaders_log() {
     for seed in 0..8 {

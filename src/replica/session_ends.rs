@@ -1,4 +1,4 @@
-//! Sessions end through the log, so that they end on every node.
+//! Closes sessions through log entries, so that every node closes them at the same position.
 
 use zerocopy::IntoBytes;
 use zerocopy::little_endian::U64;
@@ -11,11 +11,11 @@ use crate::service::{CloseReason, Service};
 use crate::stream::network::Network;
 use crate::types::SessionId;
 
-/// A new leader gives every client so many leader timeouts to find it.
+/// A new leader expires no session for this many leader timeouts, so that clients can find it.
 const GRACE_TIMEOUTS: u64 = 10;
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    /// Whether there was room for the entry.
+    /// Appends a session-close entry. Returns whether the log had room.
     pub(super) fn append_close(&mut self, now: Now, session: SessionId, why: CloseReason) -> bool {
         let close =
             SessionClose { session: U64::new(session.0), reason: why as u8, reserved: [0; 7] };
@@ -29,7 +29,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if let Some(session) = self.state.sessions_mut().silent(now.at, not_before)
             && !self.append_close(now, session, CloseReason::Silent)
         {
-            self.state.sessions_mut().hear(session, now.at); // tried again when it falls silent again
+            self.state.sessions_mut().hear(session, now.at); // retry after another timeout
         }
     }
 }

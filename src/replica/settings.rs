@@ -1,4 +1,4 @@
-//! What a core is told once, before it starts.
+//! The settings that a core gets at start.
 
 use core::net::SocketAddr;
 
@@ -8,28 +8,27 @@ use crate::mutants::Mutants;
 use crate::session::StateLimits;
 use crate::types::{GroupId, NodeId};
 
-/// Peers of a core, itself among them: it may have left a group that is full.
+/// Maximum peers of a core, itself included. A node that was removed from a full cluster is one extra.
 pub(super) const PEERS_MAX: usize = NODES_MAX + 1;
 /// See [`CoreSettings::resting_heartbeat_ns`].
 const RESTING_BEATS: u64 = 6;
 
-/// One node of the group, as the core needs to know it.
+/// A cluster member, as the core sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Peer {
-    /// Its id.
     pub node: NodeId,
-    /// Where its datagrams come from and go to.
+    /// Its data address: the source and destination of its datagrams.
     pub address: SocketAddr,
-    /// Counts for the quorum.
+    /// Whether it counts towards a majority.
     pub voter: bool,
 }
 
 /// Settings of a core; checked by [`CoreSettings::assert_valid`].
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CoreSettings {
-    /// Group.
+    /// The cluster's id.
     pub group: GroupId,
-    /// Which node this is, and what it may have forgotten.
+    /// This node's id, incarnation and voter status.
     pub identity: Identity,
     /// All nodes, this one included, in the order of the member list.
     pub peers: Vec<Peer>,
@@ -39,29 +38,30 @@ pub struct CoreSettings {
     pub window_bytes: u64,
     /// Largest command, bytes.
     pub command_bytes_max: usize,
-    /// Durability ladder.
+    /// The durability policy until a log entry sets one.
     pub durability: Durability,
-    /// Silence after which a leader says that it is there, ns.
+    /// Silence after which a leader sends a heartbeat, ns.
     pub heartbeat_ns: u64,
-    /// Age of the newest echo after which a leader no longer counts a voter as hearing it, ns.
+    /// A voter whose newest echo is older than this no longer counts for check-quorum, ns.
     pub leader_timeout_ns: u64,
-    /// Replication goes by multicast: NAKs wait a little, so that one of them serves all.
+    /// Always replicate by multicast. Followers delay NAKs briefly, so that one NAK serves all.
     pub multicast: bool,
-    /// State hashes are compared every so many entries.
+    /// Number of entries between two state hashes.
     pub hash_interval: u64,
-    /// Unanswered commands per session.
+    /// Maximum unanswered commands per session.
     pub in_flight_max: u64,
-    /// Shortest and longest silence a client may ask for before its session is closed, ns.
+    /// Shortest and longest session timeout that a client may request, ns.
     pub session_timeout_ns: (u64, u64),
     /// Bytes for client traffic in flight, both directions, all sessions together.
     pub lane_pool_bytes: usize,
-    /// Bounds of sessions and replies: constants of the group.
+    /// Limits on sessions and replies. They are the same on every node.
     pub limits: StateLimits,
-    /// Sessions that may have a lane here at once.
+    /// Maximum client channels that are open at once.
     pub lanes_max: usize,
-    /// Seed of the small random delays of the stream machines.
+    /// Seeds the stream's random delays, and the numbering of requests and invitations. It must differ
+    /// between process instances.
     pub seed: u64,
-    /// Rules taken out, to prove that this is noticed.
+    /// Planted bugs, which prove that the tests detect them.
     pub mutants: Mutants,
 }
 
@@ -69,7 +69,7 @@ impl CoreSettings {
     /// Index of this node among [`CoreSettings::peers`].
     ///
     /// # Panics
-    /// When the node is not on its own list: the configuration is validated before.
+    /// If the node is not in `peers`. Configuration validation rules that out.
     #[must_use]
     pub fn own_index(&self) -> usize {
         self.index_of(self.identity.node).expect("a node is on its own member list")
@@ -81,7 +81,7 @@ impl CoreSettings {
         self.peers.iter().position(|peer| peer.node == node)
     }
 
-    /// Place of a node among the *other* nodes: how the stream machines name their receivers.
+    /// Converts a peer index to an index among the *other* nodes, which the stream sender uses.
     #[must_use]
     pub fn other_index(&self, index: usize) -> usize {
         let own = self.own_index();
@@ -95,21 +95,23 @@ impl CoreSettings {
         &self.peers[other + usize::from(other >= self.own_index())]
     }
 
-    /// Voters of the group.
+    /// The number of voters.
     #[must_use]
     pub fn voters(&self) -> usize {
         self.peers.iter().filter(|peer| peer.voter).count()
     }
 
-    /// Silence after which a leader says that it is there while everybody has everything, ns: each word wakes all nodes. Three
-    /// times as seldom as otherwise, but at least six come within the leader timeout.
+    /// The heartbeat interval while every follower is up to date, ns.
+    ///
+    /// Each heartbeat wakes all nodes, so this is up to three times the normal interval. It is shortened,
+    /// down to the normal interval, so that six heartbeats fit in the leader timeout.
     #[must_use]
     pub fn resting_heartbeat_ns(&self) -> u64 {
         let seldom = (self.leader_timeout_ns / RESTING_BEATS).min(3 * self.heartbeat_ns);
         seldom.max(self.heartbeat_ns)
     }
 
-    /// Asserts what the core relies on; the configuration gives clear errors long before.
+    /// Asserts the core's preconditions. Configuration validation reports them as errors much earlier.
     pub fn assert_valid(&self) {
         assert!(!self.peers.is_empty() && self.peers.len() <= NODES_MAX, "1 to {NODES_MAX} nodes");
         assert!(self.segment_bytes.is_power_of_two(), "segments are powers of two");

@@ -1,8 +1,15 @@
-//! The replay worker: takes snapshots off the core, from a state of its own that follows the committed log on the disk.
+//! Takes snapshots outside the core thread, by replaying the log into a second instance of the service.
 //!
-//! It works when the log has grown by the interval, or when it is asked to: the newest snapshot is restored, the log from
-//! there on is applied, and the state is written. So every snapshot but the first was read back before the next one stood
-//! on it, and between two of them its service is in its first state. The core, its service and its files are not touched.
+//! As in Raft §7, each node takes its own snapshots. One is taken when the log has grown by the
+//! interval, or on request. The worker restores the newest snapshot, applies the log from there, and
+//! writes the state. Each snapshot is thus restored once before the next builds on it. Between
+//! snapshots the second instance is reset to its initial state. The core's service is never touched.
+//!
+//! # Invariants
+//!
+//! * A snapshot covers only entries that are committed, and synced on this node.
+//! * A new snapshot is read back and verified before older ones are deleted.
+//! * An old snapshot stays while a restart would need it to rebuild unsynced outputs.
 
 mod first_state;
 #[cfg(test)]
@@ -30,76 +37,74 @@ use crate::types::{GroupId, Nanos, Position};
 
 /// Bytes of the log applied in one step.
 const STEP_BYTES: u64 = 1024 * 1024;
-/// After a failure it is not tried again for so long, ns.
+/// Delay before a failed snapshot is retried, ns.
 const RETRY_NS: u64 = 10 * Nanos::SECOND;
 
 /// How snapshots are taken.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SnapshotSettings {
-    /// Whose log.
+    /// The cluster that the log belongs to.
     pub group: GroupId,
     /// Payload bytes of a segment.
     pub segment_bytes: u64,
-    /// Bounds of the state.
+    /// Limits of the replicated state.
     pub limits: StateLimits,
-    /// Bytes by which the log grows between two snapshots; 0: only when asked.
+    /// Log growth between two snapshots, bytes. 0 takes snapshots only on request.
     pub interval_bytes: u64,
-    /// Snapshots that are kept; at least 1.
+    /// Number of snapshots to keep; at least 1.
     pub kept: usize,
 }
 
-/// What an operator may want to know.
+/// What the snapshotter reports to the operator.
 #[derive(Debug)]
 pub enum SnapshotEvent {
-    /// One was taken.
+    /// A snapshot was written and verified.
     Taken {
-        /// Which.
+        /// The snapshot's metadata.
         stamp: Stamp,
         /// The newest request that it answers.
         answers: u64,
     },
-    /// One was asked for, and nothing is new since the last.
+    /// No snapshot was taken, because the newest one is up to date.
     Current {
-        /// Position of the last, 0 for none.
+        /// Position of the newest snapshot, 0 for none.
         position: Position,
         /// The newest request that this answers.
         answers: u64,
     },
-    /// One could not be used, and was moved there.
+    /// A snapshot could not be used, and was set aside.
     Damaged {
-        /// Its position.
         position: Position,
-        /// What is wrong with it.
         error: SnapshotError,
-        /// Its new name; none: it could not be moved.
+        /// Its new path, or `None` if it was not moved.
         kept_at: Option<String>,
     },
-    /// None could be taken; it is tried again later.
+    /// The snapshot failed, and will be retried.
     Failed {
-        /// Why.
         error: io::Error,
         /// The newest request that this answers.
         answers: u64,
     },
 }
 
-/// The machine.
+/// The snapshot worker's state machine.
 pub struct Snapshotter<D, S> {
     disk: D,
     shared: Shared,
     settings: SnapshotSettings,
-    /// None while it is at work.
+    /// The second service instance. `None` while `work` owns it.
     service: Option<S>,
-    /// Taken before it first goes to work.
+    /// The service's initial state, saved before the first snapshot.
     first: Option<FirstState>,
-    /// It is not in its first state.
+    /// The service is no longer in its initial state.
     used: bool,
     /// Position of the newest snapshot, 0 for none.
     newest: Position,
-    /// Number of the newest request, and of the newest that is being answered.
+    /// Numbers of the newest request, and of the newest one on which work has begun.
     asked: u64,
     answers: u64,
-    /// The newest was lost: another one takes its place.
+    /// Take a snapshot as soon as there are new entries, whatever the interval: the newest one was
+    /// corrupt, or came from a peer.
     lost: bool,
     not_before: Nanos,
     work: Option<Work<S>>,
@@ -113,7 +118,7 @@ pub struct Snapshotter<D, S> {
     output: OutputFloor,
 }
 
-/// A state on its way.
+/// A snapshot in progress: `state` is being replayed from `at` to `goal`.
 struct Work<S> {
     state: Box<State<S>>,
     at: Place,
@@ -121,10 +126,10 @@ struct Work<S> {
 }
 
 impl<D: Disk, S: Service> Snapshotter<D, S> {
-    /// A worker over the node's data directory; `service` is in its first state.
+    /// Creates a worker for the node's data directory. `service` must be in its initial state.
     ///
     /// # Errors
-    /// The host's, of looking at the directory.
+    /// The directory could not be listed, or an unfinished snapshot could not be removed.
     pub fn new(
         disk: D,
         shared: Shared,
@@ -192,14 +197,15 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
         self.output = output;
     }
 
-    /// One is to be taken of what is committed now, whatever the interval: request `number`, counted from 1.
+    /// Requests a snapshot of what is committed now, whatever the interval. `number` counts from 1.
     pub fn ask(&mut self, number: u64) {
         if number > self.asked {
             (self.asked, self.not_before) = (number, Nanos(0));
         }
     }
 
-    /// The snapshot at `position` has been found damaged: it is kept aside, and another one is taken in its place.
+    /// Checks a snapshot that was reported as corrupt, and sets it aside if it is. If it was the
+    /// newest, schedules a replacement.
     pub fn lose(&mut self, position: Position) {
         match SnapshotReader::open(&self.disk, self.settings.group, position)
             .and_then(SnapshotReader::check)
@@ -216,13 +222,15 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
         }
     }
 
-    /// Takes the oldest event that was not taken yet.
+    /// Takes the oldest pending event.
     pub fn poll_event(&mut self) -> Option<SnapshotEvent> {
         self.events.pop_front()
     }
 
-    /// Does a bounded amount; returns the bytes it was: 0 means that nothing is to be done. `pace` is called with the
-    /// bytes of each piece that is written, and with 0 for one that stays in memory: it may wait, and its error ends the work.
+    /// Does a bounded amount of work. Returns the bytes replayed, 1 for other work, or 0 if idle.
+    ///
+    /// `pace` is called with the size of each piece written, or with 0 for a piece that stays in memory.
+    /// It may sleep, and an error from it aborts the snapshot.
     pub fn step(&mut self, now: Nanos, pace: &mut dyn FnMut(usize) -> io::Result<()>) -> u64 {
         let done = match self.work.take() {
             None => self.begin(now, pace),
@@ -235,7 +243,8 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
         })
     }
 
-    /// What is committed, and on this disk: a snapshot never is of more than the log that stands beside it.
+    /// The highest position that a snapshot may cover. It is committed, and synced so that a snapshot
+    /// is never ahead of the log on disk.
     fn reach(&self) -> Position {
         let words = self.shared.words();
         let limit = if self.skipped.is_some() { &words.applied } else { &words.commit };
@@ -275,7 +284,7 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
         Ok(1)
     }
 
-    /// The state before the first entry, which takes the service along.
+    /// Moves the service into a new `State` that has applied no entry.
     fn first_state(&mut self, pace: Pace<'_>) -> io::Result<Box<State<S>>> {
         self.reset(pace)?;
         self.used = true;
@@ -283,10 +292,10 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
         Ok(Box::new(State::new(service, self.settings.limits)))
     }
 
-    /// Leaves the service in its first state, and that one known.
+    /// Resets the service to its initial state. The first call saves that state instead.
     fn reset(&mut self, pace: Pace<'_>) -> io::Result<()> {
         let service = self.service.as_mut().expect("it is not at work");
-        // The first state is saved and restored in the build's newest version.
+        // The initial state is saved and restored in the build's newest version.
         service.set_version(service.version());
         match &self.first {
             None => self.first = Some(FirstState::of(service, pace)?),
@@ -304,7 +313,7 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
             self.work = Some(work);
         } else {
             self.service = Some(work.state.into_service());
-            // So that it can give memory back. A failure is met again, and told, when the next one begins.
+            // Reset now to release memory. A failure recurs, and is reported, at the next snapshot.
             let _ = self.reset(pace);
         }
         done
@@ -319,7 +328,7 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
         })?;
         let done = work.at.before.position.since(from);
         if done == 0 {
-            work.goal = from; // the goal lies within an entry: what ends below it is all there is
+            work.goal = from; // the goal is inside an entry; stop before that entry
         }
         Ok(done.max(1))
     }
@@ -343,10 +352,10 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
             state_bytes: 0,
             blocks_crc: 0,
         })?;
-        // Others leave because of it: so it is read back first.
+        // Verify it first, because it lets older snapshots and segments be deleted.
         match verify(&self.disk, self.settings.group, position, pace) {
             Ok(_) => {}
-            Err(SnapshotError::Host(error)) => return Err(error), // it may be good
+            Err(SnapshotError::Host(error)) => return Err(error), // the file may be intact
             Err(error) => {
                 let _ = set_aside(&self.disk, position);
                 return Err(io::Error::new(io::ErrorKind::InvalidData, error));
@@ -358,20 +367,20 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
         Ok(1)
     }
 
-    /// Somebody else has moved snapshots away, or brought one.
+    /// Rescans the directory after another component has added or removed snapshots.
     ///
     /// # Errors
-    /// The host's.
+    /// The directory could not be listed.
     pub fn look_again(&mut self) -> io::Result<()> {
         self.newest = snapshots(&self.disk)?.pop().unwrap_or_default();
         Ok(())
     }
 
-    /// One has been brought that lies above what could not be read. Another one is taken as soon as there is more to be
-    /// taken: alone it has no other behind it.
+    /// Notes that a peer's snapshot has superseded an unreadable part of the log. It has no older
+    /// snapshot to fall back on, so another one is taken as soon as there are new entries.
     ///
     /// # Errors
-    /// The host's.
+    /// The directory could not be listed.
     pub fn brought(&mut self) -> io::Result<()> {
         (self.lost, self.not_before) = (true, Nanos(0));
         self.look_again()
@@ -392,8 +401,8 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
         Ok(())
     }
 
-    /// One that cannot be used is in nobody's way any more. One that may be used later is not spoken of: what is in its way is
-    /// met again by what is done instead.
+    /// Sets an unusable snapshot aside and reports it. An unconfirmed one may become usable, so it is
+    /// left unreported: the replay that replaces it meets the same damage in the log.
     fn refuse(&mut self, position: Position, error: SnapshotError) {
         if matches!(error, SnapshotError::Unconfirmed { .. }) {
             return;

@@ -1,5 +1,7 @@
-//! When entries reached the stages of their way through this node: of every so many-th, for those who look at the shared words.
-//! Nothing is decided by it. The clock is read for these entries alone.
+//! Latency sampling: records in the shared page when one entry in N reaches each stage on this node.
+//!
+//! No decision depends on the samples, and the clock is read only for sampled entries. This file also
+//! sends the client channels' datagrams, because that is the last stage.
 
 use core::mem;
 use core::sync::atomic::Ordering::Relaxed;
@@ -17,27 +19,27 @@ use crate::stream::endpoint::LaneEnd;
 use crate::stream::network::Network;
 use crate::types::{Nanos, Position, Sequence, SessionId};
 
-/// Replies that are looked after until they are sent, at most; of older ones it is not told.
+/// Maximum sampled replies that are tracked until they are sent. Older ones get no timestamp.
 const REPLIES_MAX: usize = 64;
-/// Where an entry ends that there is not.
+/// The end position that stands for "no entry".
 const NEVER: Position = Position(u64::MAX);
 
-/// What is known of the chosen entries that are still on their way.
+/// The sampled entries that have not reached every stage yet.
 #[derive(Debug)]
 pub(super) struct Stages {
-    /// Chosen is who has none of these bits in its number. All of them: nobody.
+    /// An entry is sampled if its sequence has none of these bits set. All ones disables sampling.
     mask: u64,
     clock: fn() -> Nanos,
-    /// How many were chosen: each has the row of its number among them.
+    /// The number of samples so far. A sample's number selects its row in the shared page.
     chosen: u64,
-    /// The last one.
+    /// Sequence of the last sampled entry.
     last: Sequence,
-    /// By stage: the first one that has not reached it, and where it ends.
+    /// By stage: the number and end position of the first sample that has not reached it.
     waiting: [(u64, Position); Stage::COUNT],
     replies: VecDeque<Reply>,
 }
 
-/// The reply to a chosen entry, in the lane of its client.
+/// The reply to a sampled entry, queued in its client's channel.
 #[derive(Clone, Copy, Debug)]
 struct Reply {
     number: u64,
@@ -46,7 +48,7 @@ struct Reply {
 }
 
 impl Stages {
-    /// Chooses every so many-th entry, a power of two; 0: none.
+    /// Samples one entry in `every`, which is a power of two. 0 disables sampling.
     pub(super) fn every(every: u64, clock: fn() -> Nanos) -> Self {
         Self {
             mask: every.wrapping_sub(1),
@@ -58,12 +60,12 @@ impl Stages {
         }
     }
 
-    /// So many entries may join behind `last` until the next one is chosen: that one is the last of them.
+    /// The number of entries after `last`, up to and including the next sampled one.
     pub(super) fn until_next(&self, last: Sequence) -> usize {
         (self.mask - (last.0 & self.mask)).saturating_add(1) as usize
     }
 
-    /// The log ends with this entry now, in a duty cycle that began at `received`.
+    /// Notes that `entry` has joined the log, in a duty cycle that began at `received`.
     #[inline]
     pub(super) fn joined(&mut self, entry: Predecessor, received: Nanos, shared: &Shared) {
         if entry.sequence.0 & self.mask == 0 {
@@ -74,7 +76,7 @@ impl Stages {
     #[cold]
     fn begin(&mut self, entry: Predecessor, received: Nanos, words: &SharedWords) {
         if mem::replace(&mut self.last, entry.sequence) == entry.sequence {
-            return; // padding behind it has its number, too
+            return; // padding after an entry has the same sequence
         }
         let (number, now) = (self.chosen, (self.clock)());
         self.chosen += 1;
@@ -86,14 +88,14 @@ impl Stages {
             if *end == NEVER {
                 (*first, *end) = (number, entry.position);
             } else if number - *first == STAGE_ROWS as u64 {
-                // It has lost its row to this one.
+                // The new sample has taken over the row of the oldest waiting one.
                 *first += 1;
                 *end = Position(words.stage_row(*first).end.load(Relaxed));
             }
         }
     }
 
-    /// All that ends at or below `through` has reached this stage just now; whether a chosen one is among that.
+    /// Notes that the log up to `through` has reached `stage`. Returns whether that includes a sample.
     #[inline]
     pub(super) fn reached(&mut self, stage: Stage, through: Position, shared: &Shared) -> bool {
         let one = through >= self.waiting[stage as usize].1;
@@ -115,7 +117,7 @@ impl Stages {
         }
     }
 
-    /// The reply to the chosen entry that was applied last is the last one in this lane.
+    /// Notes that the last message in `lane` is the reply to the sample that was applied last.
     pub(super) fn replies_in(&mut self, lane: &LaneEnd) {
         if self.replies.len() == REPLIES_MAX {
             self.replies.pop_front();
@@ -125,7 +127,7 @@ impl Stages {
         self.replies.push_back(Reply { number, lane, end });
     }
 
-    /// This lane has sent what it could.
+    /// Timestamps the sampled replies that `lane` has just sent.
     #[inline]
     fn sent(&mut self, lane: &LaneEnd, shared: &Shared) {
         if !self.replies.is_empty() {
@@ -149,7 +151,7 @@ impl Stages {
         self.replies.retain(|reply| !is_out(reply));
     }
 
-    /// The role is over: what only a leader, or only a follower, does with an entry is not done to those there are.
+    /// Stops waiting for the stages that belong to the role that has ended.
     pub(super) fn leave_role(&mut self) {
         for stage in [Stage::Sent, Stage::Acknowledged] {
             self.waiting[stage as usize].1 = NEVER;
@@ -157,7 +159,7 @@ impl Stages {
         self.replies.clear();
     }
 
-    /// The end of the log was cut: of entries that were on their way nothing more is told.
+    /// Abandons all pending samples after a truncation.
     pub(super) fn cut(&mut self) {
         self.last = Sequence(0);
         self.waiting = [(0, NEVER); Stage::COUNT];
@@ -165,8 +167,9 @@ impl Stages {
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    /// Shows in the shared words when every so many-th entry reached its stages; 0: of none. It is rounded up to a power of two,
-    /// so that nodes that were told different numbers choose some in common. Nothing but that reads `clock`.
+    /// Samples the stage times of one entry in `every`; 0 disables sampling. `every` is rounded up to a
+    /// power of two, so that nodes with different settings share some samples. Only sampling reads
+    /// `clock`.
     pub fn keep_stages(&mut self, every: u64, clock: fn() -> Nanos) {
         let every = if every == 0 { 0 } else { every.next_power_of_two() };
         self.stages = Stages::every(every, clock);
@@ -185,7 +188,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.stages.reached(stage, through, &self.shared);
     }
 
-    /// Sends answers and acknowledgements. Returns for how many lanes.
+    /// Sends the due replies and acknowledgements to clients. Returns the number of channels that sent.
     pub(super) fn transmit_lanes(&mut self, now: Now) -> usize {
         if now.at < self.clients.deadline() {
             return 0;

@@ -1,4 +1,4 @@
-//! When entries reached their stages: on a group of the virtual wire, and row by row.
+//! Latency sampling, in a simulated cluster and on single rows.
 
 use core::cell::Cell;
 use core::sync::atomic::Ordering::Relaxed;
@@ -17,7 +17,7 @@ thread_local! {
     static CLOCK: Cell<u64> = const { Cell::new(0) };
 }
 
-/// A clock that goes on by 1 ns with each look.
+/// A clock that advances by 1 ns with each reading.
 fn clock() -> Nanos {
     CLOCK.set(CLOCK.get() + 1);
     Nanos(CLOCK.get())
@@ -28,7 +28,7 @@ fn shown(words: &SharedWords) -> Vec<EntryStages> {
     EntryStages::all(&layout, &words.values())
 }
 
-/// Runs the world, and the clock with it.
+/// Runs the cluster, and advances the sampling clock with it.
 fn run(world: &mut World, steps: usize, mut done: impl FnMut(&mut World) -> bool) -> bool {
     CLOCK.set(world.now.0 + STEP_NS);
     world.run(steps, |world| {
@@ -84,7 +84,7 @@ fn a_command_is_followed_from_its_arrival_to_its_reply_on_every_node() {
 }
 
 #[test]
-fn all_nodes_choose_the_same_entries_and_behave_as_if_they_chose_none() {
+fn nodes_sample_the_same_entries_without_changing_behaviour() {
     let end = |every: [u64; 3]| {
         let mut world = World::new(3, Faults { loss: 5, duplicate: 5, reorder_ns: 200_000 }, 3);
         for (node, every) in world.nodes.iter_mut().zip(every) {
@@ -110,7 +110,7 @@ fn all_nodes_choose_the_same_entries_and_behave_as_if_they_chose_none() {
     assert_eq!(none, [[]; 3]);
     let (same, kept) = end([5, 8, 16]);
     assert_eq!(plain, same, "no datagram more or less, and none at another time");
-    // Entries of this world are not a client's: the leader looks after those alone.
+    // The test appends these entries directly. A leader samples only client commands.
     assert_eq!(kept[0], []);
     let numbers = |node: usize| kept[node].iter().map(|entry| entry.sequence.0).collect::<Vec<_>>();
     let chosen =
@@ -127,13 +127,13 @@ fn entry(sequence: u64, chain: u32) -> Predecessor {
 }
 
 #[test]
-fn what_waits_longer_than_there_are_rows_is_told_no_further() {
+fn sample_whose_row_is_reused_gets_no_more_timestamps() {
     let shared: Shared = Arc::new(SharedWords::default());
     let mut stages = Stages::every(1, clock);
     let rows = STAGE_ROWS as u64;
     for number in 1..=rows + 10 {
         stages.joined(entry(number, 1), Nanos(number), &shared);
-        stages.joined(entry(number, 2), Nanos(number), &shared); // padding has the number of what it stands behind
+        stages.joined(entry(number, 2), Nanos(number), &shared); // padding repeats the previous sequence
     }
     assert!(
         !stages.reached(Stage::Quorum, Position(10 * 64), &shared),
@@ -151,7 +151,7 @@ fn what_waits_longer_than_there_are_rows_is_told_no_further() {
 }
 
 #[test]
-fn an_entry_that_takes_the_place_of_one_that_was_cut_has_a_life_of_its_own() {
+fn replacement_of_a_truncated_entry_is_sampled_separately() {
     let shared: Shared = Arc::new(SharedWords::default());
     let mut stages = Stages::every(4, clock);
     stages.joined(entry(4, 1), Nanos(1), &shared);

@@ -1,4 +1,15 @@
-//! What a core decides when it takes over another node's log: the decisions alone, over the log.
+//! The state machine of a log transfer (catch-up or log sync): search, truncate, then append.
+//!
+//! It uses only the log; `pull.rs` connects it to control. In Raft, entries flow only from the leader.
+//! Here the source may be any node, so truncation has more conditions than it has for a follower.
+//!
+//! # Invariants
+//!
+//! * Each round of the search asks about an older leadership, so the search ends.
+//! * The log is truncated only if `rejoin::judge` allows it, the source offers entries after the match
+//!   point, and the match point is within the hot log and its term index.
+//! * A log sync truncates only in favour of a log with a newer last leadership (Raft §5.4.1).
+//! * Only frames that continue the checksum chain join the log.
 
 use super::matching::{self, Verdict};
 use super::rejoin::{self, Answerable, Meeting};
@@ -9,71 +20,74 @@ use crate::link::{LaneRefusal, MatchQuestion, MatchReply, Purpose};
 use crate::mutants::Mutants;
 use crate::types::{Chain, Leadership, Position, Received};
 
-/// A take-over under way.
+/// A log transfer in progress, on the receiving node.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct TakeOver {
     number: u64,
     purpose: Purpose,
-    /// No newer frame belongs to the log that is taken.
+    /// The newest leadership that the copied entries may have.
     last: Leadership,
     phase: Phase,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Phase {
-    /// Asking where the logs part, at or below this. An answer is used once.
+    /// Searching for the match point at or below this leadership.
     Asking(Leadership),
-    /// The match point is known; what lies above it is being cut.
+    /// Truncating the suffix after the match point.
     Cutting,
-    /// Bytes are taken, and all up to here are in memory: at the tail there may be a part of a frame.
+    /// Receiving bytes, which are in memory up to this position. The last frame may be incomplete.
     Taking(Position),
 }
 
-/// What a reply came to.
+/// What the core must do after a reply from the source.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Reply {
-    /// Nothing: it fits no open question.
+    /// Nothing: the reply matches no open question.
     Ignored,
-    /// Ask this.
+    /// Send this question.
     AskAgain(MatchQuestion),
-    /// Cut what lies above; then bytes are taken.
+    /// Truncate the log here, then receive bytes.
     Cut(Predecessor),
-    /// Bytes are taken from the tail on.
+    /// Receive bytes from the tail on.
     Take,
-    /// That log is not taken over.
+    /// Abandon the transfer.
     Refuse,
-    /// Nor is this one: one of the two is not what it claims, or it lacks what is committed here.
+    /// Abandon the transfer and report divergence: the checksums conflict, or the source lacks an
+    /// entry that is committed here.
     Diverged {
-        /// Where.
+        /// The match point, or where the checksums conflict.
         position: Position,
-        /// This log's chain there, or where it is known as committed.
+        /// This log's checksum chain at `position`, or at its commit position.
         own: Chain,
-        /// The other's.
+        /// The source's checksum chain at `position`.
         leaders: Chain,
     },
-    /// Nor is this one: it is of a newer generation, which went on without what this node may have told is committed.
+    /// Abandon the transfer: the source's newer generation lacks entries that this node may have
+    /// reported as committed.
     Keeps {
-        /// The logs part behind it.
+        /// The match point.
         at: Predecessor,
-        /// Up to here this node gives nothing up.
+        /// The node truncates nothing below this position.
         bound: Position,
     },
 }
 
-/// What was made of a piece.
+/// The result of storing one chunk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Placed {
-    /// Of the whole frames in it.
+    /// The result of verifying the complete frames.
     pub verification: Verification,
-    /// All up to here are in memory.
+    /// End of the bytes that are now in memory.
     pub received: Position,
 }
 
 impl TakeOver {
-    /// Begins to take over a log whose frames are of `last` at the newest.
+    /// Starts a transfer from a log with no entry newer than `last`.
     ///
     /// # Errors
-    /// Why not: a newer leadership is not promised here, or the log is of another generation.
+    /// `Void` if the request does not fit the fence, or is for a repair. `Log` if this node's log is
+    /// of a newer generation than `last`.
     pub fn begin<M: SegmentMemory>(
         log: &HotLog<M>,
         fence: Leadership,
@@ -84,7 +98,7 @@ impl TakeOver {
         let may = match purpose {
             Purpose::CatchUp(leadership) => leadership == fence && last == fence,
             Purpose::LeaderSync => last <= fence,
-            Purpose::Repair => false, // of files, which is not the core's
+            Purpose::Repair => false, // repairs change files, not the hot log
         };
         if !may {
             return Err(LaneRefusal::Void);
@@ -97,21 +111,21 @@ impl TakeOver {
         Ok(Self { number, purpose, last, phase: Phase::Asking(own) })
     }
 
-    /// Which take-over it is.
+    /// The number that control gave this transfer.
     #[must_use]
     pub fn number(&self) -> u64 {
         self.number
     }
 
-    /// What to ask the other core, while nothing is known of where the logs part.
+    /// The current question for the source, or `None` once the match point is known.
     #[must_use]
     pub fn question<M: SegmentMemory>(&self, log: &HotLog<M>) -> Option<MatchQuestion> {
         let Phase::Asking(limit) = self.phase else { return None };
         Some(matching::lane_question(log, self.number, self.purpose, limit))
     }
 
-    /// Judges the other core's reply, which answers for its log up to `end`: never is anything cut that is known as
-    /// committed here.
+    /// Judges a reply from the source, which offers its log up to `end`. Never asks to truncate an
+    /// entry that this node knows to be committed.
     pub fn on_reply<M: SegmentMemory>(
         &mut self,
         log: &HotLog<M>,
@@ -125,7 +139,7 @@ impl TakeOver {
             return Reply::Ignored;
         }
         match matching::judge_reply(log, reply) {
-            // Downwards only: it comes to an end.
+            // The limit must decrease, so that the search ends.
             Verdict::AskBelow(below) if below < limit => {
                 self.phase = Phase::Asking(below);
                 self.question(log).map_or(Reply::Refuse, Reply::AskAgain)
@@ -154,7 +168,8 @@ impl TakeOver {
         end: Position,
     ) -> Reply {
         let (own, theirs) = (log.last_leadership().generation, self.last.generation);
-        // Below, only files tell, and not of what is newest: nothing is cut by them.
+        // Below this position only the segment files describe the log, and they may be out of date.
+        // They never justify a truncation.
         let remembered = log.forgot_terms_below().unwrap_or_default().max(log.hot_base());
         let meeting = Meeting { own, tail: log.tail().position, theirs, common: at.position };
         match rejoin::judge(meeting, answerable, Mutants::NONE) {
@@ -162,8 +177,8 @@ impl TakeOver {
                 self.phase = Phase::Taking(at.position);
                 Reply::Take
             }
-            // What the source has above the match point and answers for takes the place of what is cut here. If it has
-            // nothing, it may only be behind: what this node acknowledged is not cut for that.
+            // Truncate only if the source offers entries to replace the suffix. Otherwise it may just
+            // be lagging, and the suffix may hold entries that this node has acknowledged.
             rejoin::Verdict::Cut
                 if end > at.position && self.is_newer(log) && at.position >= remembered =>
             {
@@ -172,24 +187,27 @@ impl TakeOver {
             }
             rejoin::Verdict::Cut | rejoin::Verdict::Older => Reply::Refuse,
             rejoin::Verdict::Refuse(bound) if own != theirs => Reply::Keeps { at, bound },
-            // What has left memory is everybody's: a log of the same generation that ends there is only behind.
+            // Entries that have left the hot log are committed. A source of the same generation whose
+            // log ends there is lagging, not diverged.
             rejoin::Verdict::Refuse(_) if at.position < log.hot_base() => Reply::Refuse,
             rejoin::Verdict::Refuse(_) => {
-                // A log that lacks what is committed is not taken over: nobody's bytes are cut for it.
+                // The source lacks a committed entry. Truncate nothing.
                 let own = log.predecessor_at(answerable.commit.0).map_or(at.chain, |p| p.chain);
                 Reply::Diverged { position: at.position, own, leaders: at.chain }
             }
         }
     }
 
-    /// Whether the log that is taken is still the more recent one. Control chose it for what it knew of this log before the
-    /// role was given up: until then the core went on, and may have acknowledged what of the same leadership the source
-    /// lacks.
+    /// For a log sync, whether the source's last leadership is still newer than this log's.
+    ///
+    /// Control chose the source while the core still had its role. Since then the core may have
+    /// acknowledged entries of the source's last leadership that the source lacks.
     fn is_newer<M: SegmentMemory>(&self, log: &HotLog<M>) -> bool {
         self.purpose != Purpose::LeaderSync || log.last_leadership() < self.last
     }
 
-    /// A cut has ended. Whether it was the one that this take-over asked for: then bytes are taken from the tail on.
+    /// Handles the end of a truncation. Returns whether this transfer requested it, and is now
+    /// receiving bytes from the tail on.
     #[must_use]
     pub fn on_cut_done<M: SegmentMemory>(&mut self, log: &HotLog<M>) -> bool {
         let own = self.phase == Phase::Cutting;
@@ -199,8 +217,8 @@ impl TakeOver {
         own
     }
 
-    /// Takes the bytes that come next, as far as there is room, and the whole frames among them, if they chain. `None`: they
-    /// are not taken.
+    /// Stores the new bytes of a chunk, as far as there is room, and verifies the complete frames.
+    /// Returns `None` if the chunk is of another transfer, or this one is not receiving bytes.
     pub fn place<M: SegmentMemory>(
         &mut self,
         log: &mut HotLog<M>,
@@ -212,7 +230,8 @@ impl TakeOver {
         if self.number != number {
             return None;
         }
-        // Of several pieces under way there may have been no room for all of one before this: then nothing of it is taken.
+        // An earlier chunk may not have fitted completely. A chunk that starts after such a gap is
+        // skipped.
         let known = before.0.saturating_sub(from.0).min(bytes.len() as u64);
         let fresh = if from > before { &[] } else { &bytes[known as usize..] };
         let room = log.end_of_room().0.saturating_sub(before.0);
@@ -220,7 +239,7 @@ impl TakeOver {
         log.place(before, fresh);
         let end = before.plus(fresh.len() as u64);
         let verification = log.verify(Received(end), usize::MAX, self.last.term);
-        let received = end.max(log.tail().position); // the body of padding need not have come
+        let received = end.max(log.tail().position); // a padding frame's body may not have arrived
         self.phase = Phase::Taking(received);
         Some(Placed { verification, received })
     }

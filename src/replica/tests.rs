@@ -1,4 +1,5 @@
-//! Whole groups of cores on one thread, over a network that loses, doubles and reorders, with a clock moved by hand.
+//! Whole clusters of cores on one thread, with a manual clock and a network that loses, duplicates and
+//! reorders datagrams.
 
 use core::net::{Ipv4Addr, SocketAddr};
 use std::cell::RefCell;
@@ -36,7 +37,7 @@ const WINDOW_BYTES: u64 = 32 * 1024;
 const BODY_BYTES: usize = 1024;
 pub(crate) const STEP_NS: u64 = 20 * Nanos::MICROSECOND;
 
-/// What the network does to datagrams, in percent and nanoseconds.
+/// Network faults: probabilities in percent, and delays in nanoseconds.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Faults {
     pub(crate) loss: u64,
@@ -44,21 +45,21 @@ pub(crate) struct Faults {
     pub(crate) reorder_ns: u64,
 }
 
-/// One wire for all, multicast and unicast.
+/// The simulated network that all nodes share, for multicast and unicast.
 pub(crate) struct Wire {
     pub(crate) flying: Vec<(Nanos, u64, SocketAddr, SocketAddr, Vec<u8>)>,
     random: Prng,
     faults: Faults,
     now: Nanos,
     pub(crate) sent: u64,
-    /// Data sent to the members: position, address of the bytes, and how many.
+    /// Each data send to the members: log position, memory address and length.
     pub(crate) sends: Vec<(Position, usize, usize)>,
     pub(crate) cut_off: Vec<SocketAddr>,
-    /// Pairs that do not hear each other.
+    /// Pairs of addresses that are partitioned from each other.
     pub(crate) parted: Vec<[SocketAddr; 2]>,
-    /// Datagrams that each address sent, whatever became of them.
+    /// The source of every datagram sent, delivered or not.
     sent_from: Vec<SocketAddr>,
-    /// Headers look as if datagrams had tags.
+    /// Mark headers as if datagrams had a MAC.
     pub(crate) keyed: bool,
 }
 
@@ -152,7 +153,7 @@ impl Network for TestNetwork {
     }
 }
 
-/// One node: its core, and the other threads played by the test.
+/// One node: a real core, with the test standing in for the other threads.
 pub(crate) struct Node {
     pub(crate) core: Core<TestNetwork, HeapMemory, Echo>,
     pub(crate) control: ControlLink,
@@ -162,13 +163,13 @@ pub(crate) struct Node {
     tier: HeapHotTier,
     next_segment: Position,
     pub(crate) facts: Vec<CoreToControl>,
-    /// Sync does nothing.
+    /// The sync thread makes no progress.
     pub(crate) stalled: bool,
     /// How far its wall clock is ahead of the monotonic clock.
     pub(crate) wall_ahead_ns: u64,
 }
 
-/// A group.
+/// A simulated cluster.
 pub(crate) struct World {
     pub(crate) nodes: Vec<Node>,
     pub(crate) wire: Rc<RefCell<Wire>>,
@@ -231,7 +232,7 @@ impl World {
         Self::of((0..nodes).map(|node| settings(node, nodes)).collect(), faults, seed)
     }
 
-    /// Of cores with these settings: their group is [`GROUP`], and each node is at its [`address`].
+    /// Builds a cluster from these settings, which must use [`GROUP`] and each node's [`address`].
     pub(crate) fn of(nodes: Vec<CoreSettings>, faults: Faults, seed: u64) -> Self {
         let wire = Rc::new(RefCell::new(Wire {
             flying: Vec::new(),
@@ -249,7 +250,7 @@ impl World {
         Self { nodes, wire, now: Nanos(1) }
     }
 
-    /// Lets virtual time pass in small steps, until `done` or for `steps`; returns whether it was done.
+    /// Advances virtual time until `done` holds, for at most `steps` steps. Returns whether it held.
     pub(crate) fn run(&mut self, steps: usize, mut done: impl FnMut(&mut Self) -> bool) -> bool {
         for _ in 0..steps {
             self.now = self.now.plus(STEP_NS);
@@ -313,7 +314,7 @@ impl World {
         self.all_at(0)
     }
 
-    /// All have applied all that `leader` has.
+    /// Whether every node has applied the whole log of `leader`.
     pub(crate) fn all_at(&self, leader: u16) -> bool {
         let tail = self.nodes[usize::from(leader)].core.log.tail().position;
         self.nodes.iter().all(|node| node.core.applied.0 == tail)
@@ -442,12 +443,11 @@ fn the_leader_commits_nothing_that_is_not_on_its_disk() {
 }
 
 #[test]
-fn a_follower_with_a_tail_of_its_own_cuts_it_and_follows() {
+fn follower_truncates_a_conflicting_suffix_and_follows() {
     let mut world = World::new(3, Faults::default(), 5);
     world.lead(1);
     assert!(world.run(1000, |world| world.all_applied() && world.nodes[0].core.commit.0.0 > 0));
-    // Nodes 1 and 2 hear nothing more; the old leader appends what nobody else gets, and node 0 stays the newest only
-    // in its own eyes: node 2 takes a tail of another term, which nobody commits.
+    // Disconnect node 2 and give it a suffix of another term, which is never committed.
     world.wire.borrow_mut().cut_off = vec![address(2)];
     world.nodes[2].order(ControlToCore::Fence(leadership(2)));
     world.nodes[2].order(ControlToCore::Lead(leadership(2)));
@@ -468,7 +468,7 @@ fn a_follower_with_a_tail_of_its_own_cuts_it_and_follows() {
 }
 
 #[test]
-fn a_late_report_after_a_cut_makes_nothing_durable() {
+fn durability_report_from_before_a_truncation_is_ignored() {
     let mut world = World::new(3, Faults::default(), 6);
     world.lead(1);
     assert!(world.run(1000, |world| world.all_applied() && world.nodes[0].core.commit.0.0 > 0));
@@ -499,9 +499,9 @@ fn stale_and_foreign_datagrams_change_nothing() {
     };
     send(GROUP, 0, 1, address(0), 0); // an older term
     send(GroupId(9), 0, 2, address(0), 0); // another group
-    send(GROUP, 0, 2, address(2), 0); // a node under another's number
+    send(GROUP, 0, 2, address(2), 0); // a node using another node's id
     send(GROUP, 2, 2, address(2), before.position.0); // a member that does not lead
-    send(GROUP, 0, 2, address(0), 0); // the leader's own, over bytes that are verified
+    send(GROUP, 0, 2, address(0), 0); // the leader, over already verified bytes
     world.run(500, |_| false);
     let core = &world.nodes[1].core;
     assert_eq!(core.log.tail(), before);
@@ -518,7 +518,7 @@ fn a_frame_that_was_corrupted_on_the_way_is_asked_for_again() {
     world.lead(1);
     assert!(world.run(1000, |world| world.all_applied() && world.nodes[0].core.commit.0.0 > 0));
     world.append(3, 2000);
-    // Turn a bit in everything that flies to node 1 once.
+    // Flip a bit in every datagram that is now in flight to node 1.
     world.run(1, |_| false);
     for (.., to, bytes) in &mut world.wire.borrow_mut().flying {
         if *to == address(1) && bytes.len() > 500 {
@@ -531,7 +531,7 @@ fn a_frame_that_was_corrupted_on_the_way_is_asked_for_again() {
     assert!(world.nodes[1].core.counters.bad_frames > 0);
 }
 
-/// Every follower of five misses the same datagram, again and again: NAKs that all of them sent together.
+/// Makes every follower in a cluster of five miss the same datagram, repeatedly, and counts their NAKs.
 fn naks_for_common_losses(rounds: u64) -> (u64, u64) {
     let mut world = World::new(5, Faults { reorder_ns: 20_000, ..Faults::default() }, 13);
     world.lead(1);
@@ -551,7 +551,7 @@ fn naks_for_common_losses(rounds: u64) -> (u64, u64) {
 }
 
 #[test]
-fn on_multicast_a_followers_question_spares_the_others_theirs() {
+fn multicast_nak_suppresses_the_naks_of_other_followers() {
     let rounds = 60;
     let (naks, repairs) = naks_for_common_losses(rounds);
     assert!(naks >= rounds, "each loss was asked for");
@@ -560,12 +560,12 @@ fn on_multicast_a_followers_question_spares_the_others_theirs() {
 }
 
 #[test]
-fn the_first_guess_at_the_round_trip_is_the_match_answers() {
+fn match_answer_gives_the_first_round_trip_estimate() {
     let mut world = World::new(3, Faults::default(), 14);
     world.lead(1);
     assert!(world.run(1000, |world| world.all_applied() && world.nodes[0].core.commit.0.0 > 0));
     for node in &world.nodes[1..] {
-        // Two ways of 10 us, each rounded up to a step of 20 us.
+        // A round trip is twice 10 us, each rounded up to a step of 20 us.
         let guess = node.core.receiver.round_trip();
         assert!(!guess.is_measured());
         assert!((20_000..=80_000).contains(&guess.smoothed_ns()), "{}", guess.smoothed_ns());
@@ -573,7 +573,7 @@ fn the_first_guess_at_the_round_trip_is_the_match_answers() {
 }
 
 #[test]
-fn every_node_tells_the_hash_of_the_same_entries() {
+fn every_node_reports_state_hashes_for_the_same_entries() {
     let mut world = World::new(3, Faults::default(), 9);
     world.lead(1);
     assert!(world.run(1000, |world| world.all_applied() && world.nodes[0].core.commit.0.0 > 0));
@@ -597,7 +597,7 @@ fn every_node_tells_the_hash_of_the_same_entries() {
 }
 
 #[test]
-fn a_single_node_is_a_group_of_its_own() {
+fn single_node_commits_alone() {
     let mut world = World::new(1, Faults::default(), 10);
     world.lead(1);
     world.append(10, 10);
@@ -606,7 +606,7 @@ fn a_single_node_is_a_group_of_its_own() {
 }
 
 #[test]
-fn one_send_serves_all_members_and_its_bytes_lie_in_the_log() {
+fn one_zero_copy_send_serves_all_members() {
     let sends = |nodes| {
         let mut world = World::new(nodes, Faults::default(), 11);
         world.lead(1);

@@ -1,4 +1,4 @@
-//! Text on the core thread, which does not allocate.
+//! Formats text on the core thread without allocating.
 
 use core::net::SocketAddr;
 
@@ -16,13 +16,11 @@ impl Default for Text {
 }
 
 impl Text {
-    /// Writes an address.
     pub(super) fn address(&mut self, address: SocketAddr) {
         use core::fmt::Write;
         // An IPv6 address with zone and port takes 58 bytes at most.
         let _ = write!(self, "{address}");
     }
-    /// What was written.
     pub(super) fn bytes(&self) -> &[u8] {
         &self.bytes[..self.length]
     }

@@ -49,7 +49,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// Appends the switch. Without room or a quorum nothing happens, and the operator asks again.
+    /// Appends the version switch. Without room or a quorum nothing happens, and the operator asks again.
     pub(super) fn raise_version(&mut self, version: u32, by: Who, now: Now) {
         let ready = match &self.work {
             Work::Leader(leading) => leading.opened && !leading.pauses() && leading.accepts(now.at),

@@ -32,7 +32,7 @@ fn end_below(rig: &Rig, position: u64) -> Predecessor {
     *rig.ends.range(..=Position(position)).next_back().unwrap().1
 }
 
-/// A snapshot there, of no matter what.
+/// Writes a snapshot with arbitrary content at the last entry boundary at or below `position`.
 fn snapshot(rig: &Rig, position: u64) -> Position {
     write_snapshot(&rig.disk, end_below(rig, position))
 }
@@ -44,7 +44,7 @@ fn retainer(rig: &mut Rig, archive: Option<Archive<MemoryDisk>>) -> Retainer<Mem
     Retainer::new(rig.disk.clone(), rig.node().shared.clone(), settings, archive)
 }
 
-/// Lets it work until it has nothing to do.
+/// Steps the retainer until it is idle.
 fn run(retainer: &mut Retainer<MemoryDisk>, members: &[(NodeId, Option<Position>)]) {
     for _ in 0..100 {
         if retainer.step(retainer.look_at, Timestamp(7), members, &mut |_| Ok(())) == 0 {
@@ -59,7 +59,7 @@ fn first(rig: &Rig) -> u64 {
 }
 
 #[test]
-fn segments_leave_when_two_snapshots_cover_them_and_the_node_starts_again() {
+fn segments_covered_by_two_snapshots_are_deleted_and_the_node_restarts() {
     let mut rig = long(6);
     let mut keeper = retainer(&mut rig, None);
     run(&mut keeper, &[]);
@@ -97,7 +97,7 @@ fn segments_leave_when_two_snapshots_cover_them_and_the_node_starts_again() {
 }
 
 #[test]
-fn the_lower_end_of_a_log_whose_beginning_has_left_is_known() {
+fn start_of_a_compacted_log_is_known() {
     let mut rig = long(4);
     snapshot(&rig, 2 * SEGMENT + 2000);
     snapshot(&rig, 3 * SEGMENT + 2000);
@@ -131,7 +131,7 @@ fn a_log_without_its_beginning_is_refused_unless_a_snapshot_covers_it() {
     rig.disk.remove(&snapshot_name(covered)).unwrap();
     let refused = rig.start().unwrap_err();
     assert!(matches!(refused, RecoveryError::Damage { .. }), "{refused}");
-    // Nor when nothing says any more what was promised.
+    // It is also refused when the sync markers in the segment headers are erased.
     for base in 2..6 {
         rig.disk.rot(&segment_name(Position(base * SEGMENT)), 1024, |bytes| bytes[..1024].fill(0));
     }
@@ -149,7 +149,7 @@ fn a_hole_in_the_log_is_damage_whatever_covers_it() {
 }
 
 #[test]
-fn a_damaged_snapshot_keeps_what_the_older_one_stands_on() {
+fn corrupt_snapshot_keeps_the_segments_that_the_older_one_needs() {
     let mut rig = long(6);
     snapshot(&rig, 2 * SEGMENT + 2000);
     let damaged = snapshot(&rig, 5 * SEGMENT + 2000);
@@ -165,7 +165,7 @@ fn a_damaged_snapshot_keeps_what_the_older_one_stands_on() {
 }
 
 #[test]
-fn what_is_not_archived_stays() {
+fn segment_that_cannot_be_archived_is_kept() {
     let mut rig = long(5);
     snapshot(&rig, 3 * SEGMENT + 2000);
     snapshot(&rig, 5 * SEGMENT);

@@ -1,13 +1,13 @@
-//! The first state of a service, as its snapshot: what the worker's one instance is brought back to.
+//! A service's initial state as an in-memory snapshot, used to reset the snapshot worker's instance.
 //!
-//! A `clone` for each snapshot would do too, but a service has all of its memory from the start, and neither copying that nor
-//! freeing it can be done in pieces.
+//! Cloning the service for each snapshot would also work. But a service allocates all its memory at
+//! the start, and neither copying nor freeing that can be split into short steps.
 
 use std::io::{self, Read, Write};
 
 use crate::service::Service;
 
-/// So much is copied between two calls of `pace`: a page, since to touch a new one takes microseconds.
+/// Bytes copied between two calls of `pace`: one page, because touching a new page takes microseconds.
 const PIECE_BYTES: usize = 4 * 1024;
 
 /// See [`super::Snapshotter::step`].
@@ -38,10 +38,10 @@ impl FirstState {
     }
 }
 
-/// Memory that is read or written. No disk has anything to do for it, so `pace` is told of 0 bytes.
+/// Reads or writes memory in pieces. That involves no disk, so `pace` is called with 0 bytes.
 struct InPieces<'a, B> {
     bytes: B,
-    /// Of this piece.
+    /// Bytes left in the current piece.
     left: usize,
     pace: Pace<'a>,
 }
@@ -49,7 +49,7 @@ struct InPieces<'a, B> {
 impl<B> InPieces<'_, B> {
     fn allow(&mut self, wanted: usize) -> io::Result<usize> {
         if self.left == 0 {
-            // Of the kind `Interrupted` it would be tried again for ever.
+            // Wrap the error: callers would retry one of kind `Interrupted` forever.
             (self.pace)(0).map_err(io::Error::other)?;
             self.left = PIECE_BYTES;
         }

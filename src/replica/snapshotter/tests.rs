@@ -41,7 +41,7 @@ impl World {
         self.commit();
     }
 
-    /// The client's last one.
+    /// The payload of the client's last command.
     fn command(&self) -> Vec<u8> {
         let number = self.commands;
         let prefix = CommandPrefix {
@@ -60,7 +60,7 @@ impl World {
         }
     }
 
-    /// All of the log is committed, and on the disk.
+    /// Marks the whole log as committed and synced.
     fn commit(&mut self) {
         self.rig.keep();
         self.rig.sync_all();
@@ -89,7 +89,7 @@ impl World {
         Snapshotter::new(disk, shared, settings, service).unwrap()
     }
 
-    /// A snapshot is asked for and taken; its position.
+    /// Requests and takes a snapshot. Returns its position.
     fn snapshot(&mut self) -> Position {
         let mut worker = self.worker(0, 9);
         worker.ask(1);
@@ -103,7 +103,7 @@ impl World {
         ReplayLog { disk: &self.rig.disk, group: GROUP, segment_bytes: SEGMENT }
     }
 
-    /// The state at the end of the log as a start makes it, and how.
+    /// Replays to the end of the log as a start does. Returns the state and the replay's result.
     fn start(&mut self) -> (State<Echo>, super::super::Replayed) {
         let tail = self.rig.tail().position;
         let mut state = State::new(Echo::new(), limits());
@@ -112,7 +112,7 @@ impl World {
         (state, replayed)
     }
 
-    /// Its hash, made from the log alone.
+    /// The state hash from a replay of the log without snapshots.
     fn hash_of_the_log(&mut self) -> u64 {
         let tail = self.rig.tail().position;
         let mut state = State::new(Echo::new(), limits());
@@ -131,7 +131,7 @@ fn limits() -> StateLimits {
     StateLimits { sessions, reply_bytes_max: 4096, ..StateLimits::default() }
 }
 
-/// Steps until there is nothing to do; what it said.
+/// Steps the worker until it is idle, and returns its events.
 fn run(worker: &mut Snapshotter<MemoryDisk, impl Service>) -> Vec<SnapshotEvent> {
     for _ in 0..1000 {
         if worker.step(Nanos(0), &mut |_| Ok(())) == 0 {
@@ -159,7 +159,7 @@ fn a_snapshot_carries_its_position_and_a_start_from_it_reports_it() {
 }
 
 #[test]
-fn a_command_that_comes_again_after_a_restore_has_its_stored_reply() {
+fn resent_command_gets_its_stored_reply_after_a_restore() {
     let mut world = World::new();
     let at = world.snapshot();
     let (mut state, _) = world.start();
@@ -190,7 +190,7 @@ fn a_damaged_snapshot_falls_back_to_the_older_one_and_the_log() {
     let newer = world.snapshot();
     let right = world.hash_of_the_log();
     assert_eq!(world.start().1.snapshot.unwrap().before.position, newer);
-    // Every part of it: stamp, front of a block, state.
+    // Corrupt each part in turn: the stamp, a block header and the state.
     for offset in [3, 40, 4096 + 1, 4096 + 90] {
         world.rig.disk.rot(&snapshot_name(newer), offset, |bytes| bytes[0] ^= 1);
         let (state, replayed) = world.start();
@@ -199,14 +199,14 @@ fn a_damaged_snapshot_falls_back_to_the_older_one_and_the_log() {
         assert_eq!(state.state_hash(), right);
         world.rig.disk.rot(&snapshot_name(newer), offset, |bytes| bytes[0] ^= 1);
     }
-    // Both: the log alone.
+    // With both snapshots corrupt, the start replays the whole log.
     for at in [older, newer] {
         world.rig.disk.rot(&snapshot_name(at), 4096 + 90, |bytes| bytes[0] ^= 1);
     }
     let (state, replayed) = world.start();
     assert_eq!((replayed.snapshot.is_none(), refused(&replayed)), (true, vec![newer, older]));
     assert_eq!(state.state_hash(), right);
-    // The worker goes on from the log, and moves them out of the way.
+    // The worker replays the log, and sets the corrupt snapshots aside.
     world.commands(1);
     let mut worker = world.worker(0, 9);
     worker.ask(1);
@@ -234,7 +234,7 @@ fn a_snapshot_outlasts_damage_to_the_log_below_it() {
     let rot = |world: &World, offset| {
         world.rig.disk.rot(&segment_name(Position(SEGMENT)), offset, |bytes| bytes[0] ^= 1);
     };
-    // In an entry below it: nothing says any more that it is of this log, and nothing can be taken in its place.
+    // Corrupt an entry below the snapshot. The snapshot can no longer be confirmed, nor replaced.
     rot(&world, 4096 + 300);
     let mut worker = world.worker(0, 9);
     worker.ask(1);
@@ -242,18 +242,18 @@ fn a_snapshot_outlasts_damage_to_the_log_below_it() {
     assert!(matches!(events.as_slice(), [SnapshotEvent::Failed { .. }]), "{events:?}");
     assert_eq!(snapshots(&world.rig.disk).unwrap(), [at], "it is as good as before");
     rot(&world, 4096 + 300);
-    // In the header page of its segment: the log can be read from its birth.
+    // Corrupt the segment's header page. The log can still be read from its start.
     rot(&world, 20);
     let second = world.snapshot();
     rot(&world, 20);
-    // Repaired: the next one stands on it.
+    // After the repair, the next snapshot builds on it.
     world.commands(3);
     let third = world.snapshot();
     assert_eq!(snapshots(&world.rig.disk).unwrap(), [at, second, third]);
 }
 
 #[test]
-fn a_snapshot_of_another_log_is_not_believed() {
+fn snapshot_of_another_log_is_refused() {
     let mut world = World::new();
     let at = world.snapshot();
     let stolen = world.rig.disk.bytes(&snapshot_name(at)).unwrap();
@@ -270,7 +270,7 @@ fn a_snapshot_of_another_log_is_not_believed() {
     let [(_, SnapshotError::OtherLog { log: Some(_), .. })] = replayed.refused.as_slice() else {
         panic!("{:?}", replayed.refused)
     };
-    // And where no entry ends at that place.
+    // And a history in which no entry ends at that position.
     let mut other = World { rig: Rig::started(), session: 0, commands: 0 };
     other.rig.append_kind(Kind::Command, 1, &vec![9; 2000]);
     other.commit();
@@ -283,12 +283,12 @@ fn a_snapshot_of_another_log_is_not_believed() {
 }
 
 #[test]
-fn a_snapshot_of_a_log_that_was_given_up_is_none_of_the_next_one() {
+fn snapshot_of_a_discarded_log_is_refused_by_its_successor() {
     let mut world = World::new();
     let kept = world.rig.tail();
     world.fill_to(SEGMENT / 2);
     let dead = world.snapshot();
-    // All above `kept` is given up: what was committed there, too, which only a person may decide.
+    // Discard everything after `kept`, including committed entries, as only an operator may.
     world.rig.ask_cut(kept);
     world.rig.sync_all();
     world.rig.crash_process();
@@ -297,7 +297,7 @@ fn a_snapshot_of_a_log_that_was_given_up_is_none_of_the_next_one() {
     let (state, replayed) = world.start();
     assert!(replayed.snapshot.is_none() && refused(&replayed) == [dead]);
     assert_eq!(state.state_hash(), world.hash_of_the_log());
-    // Another history grows beyond it, with an entry that ends just there.
+    // Another history grows past the snapshot, with an entry that ends exactly at its position.
     let open = SessionOpen { nonce: 6.into(), timeout: 1_000_000.into() };
     world.rig.append_kind(Kind::SessionOpen, 2, open.as_bytes());
     (world.session, world.commands) = (world.rig.tail().sequence.0, 0);
@@ -314,7 +314,7 @@ fn a_snapshot_of_a_log_that_was_given_up_is_none_of_the_next_one() {
 }
 
 #[test]
-fn it_takes_one_per_interval_and_keeps_so_many() {
+fn one_snapshot_is_taken_per_interval_and_old_ones_are_deleted() {
     let mut world = World::new();
     let mut worker = world.worker(SEGMENT, 2);
     assert!(run(&mut worker).is_empty(), "the log has not grown by the interval");
@@ -331,7 +331,7 @@ fn it_takes_one_per_interval_and_keeps_so_many() {
         assert!(run(&mut worker).is_empty(), "once");
     }
     assert_eq!(snapshots(&world.rig.disk).unwrap(), taken[2..]);
-    // Asked for, with nothing new.
+    // A request when nothing is new.
     worker.ask(1);
     let events = run(&mut worker);
     let current = SnapshotEvent::Current { position: taken[3], answers: 1 };
@@ -349,7 +349,7 @@ fn nothing_uncommitted_and_nothing_that_is_not_on_the_disk_gets_into_a_snapshot(
     for (commit, durable, expected) in [
         (committed.0, tail.0, committed),
         (tail.0, committed.0, committed),
-        // Within an entry: what ends below it.
+        // A limit inside an entry: the snapshot ends before that entry.
         (committed.0 + 40, tail.0, committed),
     ] {
         let shared = world.rig.node().shared.clone();
@@ -384,7 +384,7 @@ fn a_power_loss_at_every_change_leaves_a_start_with_the_same_state() {
 }
 
 #[test]
-fn a_full_disk_is_told_and_tried_again_later() {
+fn full_disk_is_reported_and_the_snapshot_is_retried() {
     let mut world = World::new();
     let mut worker = world.worker(0, 2);
     worker.ask(1);
@@ -406,7 +406,7 @@ fn a_snapshot_that_could_not_be_read_back_stays_where_it_is() {
     let mut worker = world.worker(0, 2);
     worker.ask(1);
     let disk = world.rig.disk.clone();
-    // The node ends while it is read back.
+    // The node stops while the snapshot is being verified.
     let mut pace = |_| match snapshots(&disk).unwrap().len() {
         0 => Ok(()),
         _ => Err(io::Error::from(io::ErrorKind::Interrupted)),
@@ -424,7 +424,7 @@ fn a_snapshot_that_could_not_be_read_back_stays_where_it_is() {
     assert!(matches!(run(&mut worker).as_slice(), [SnapshotEvent::Taken { answers: 2, .. }]));
 }
 
-/// Counts commands, and has a large first state. `restore` is what it does with a count that it has read.
+/// A service that counts commands and has a large initial state. `restore` handles a count that it has read.
 struct Heavy {
     count: u64,
     restore: fn(&mut u64, u64) -> io::Result<()>,
@@ -461,7 +461,7 @@ impl Service for Heavy {
     }
 }
 
-/// It takes what it has read, and then refuses all but its first state.
+/// Stores the count that it has read, and then refuses any state but the initial one.
 const CHOOSY: Heavy = Heavy {
     count: 0,
     restore: |count, read| {
@@ -498,8 +498,8 @@ fn a_service_whose_restore_replaces_nothing_is_named() {
 }
 
 #[test]
-fn a_node_may_end_anywhere_in_a_large_snapshot() {
-    // Within each of: the first state is taken, the file written, read back, the first state restored.
+fn node_can_stop_in_any_phase_of_a_large_snapshot() {
+    // Stop in each phase: saving the initial state, writing the file, verifying it, and resetting.
     for ends_at in [30, 70, 90, 130] {
         let mut worker = World::new().worker_of(CHOOSY, 1, 2);
         let mut calls = 0;
