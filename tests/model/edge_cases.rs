@@ -1,18 +1,14 @@
 //! Who is in charge of a location: a bounded search of schedules, which may stop before it is complete.
 
-use std::time::Duration;
-
 use super::edge::{Bounds, DOUBLE, Flaw, Location};
-use super::explore::{Found, explore};
+use super::explore::{Found, explore, long};
 use crate::edge::{MasterRules, Profile, Side};
 
 const REFUSED: &str = "an edge that is in charge is refused";
 
-const TIME: Duration = Duration::from_secs(120);
-
-/// With `QUORATE_MODEL_LONG` set nearly all is explored to its end: minutes, with optimisation.
+/// The states that a search must check unless it finishes first. Nearly all long searches finish.
 fn states_max() -> usize {
-    if std::env::var_os("QUORATE_MODEL_LONG").is_some() { 20_000_000 } else { 40_000 }
+    if long() { 20_000_000 } else { 40_000 }
 }
 
 const NONE: Bounds =
@@ -23,9 +19,9 @@ const RULES: MasterRules =
 const SEED: Location =
     Location { rules: RULES, guarded: true, flaw: None, bounds: Bounds { breaks: 2, ..NONE } };
 
-/// Every state keeps every rule, as far as the bounds go.
+/// No rule breaks in the first `states_max()` states, or in any state if there are fewer.
 fn holds(name: &str, location: &Location) {
-    match explore(location, states_max(), TIME) {
+    match explore(location, states_max()) {
         found @ Found::Broken { .. } => panic!("{name}: {found:#?}"),
         found => println!("{name}: {found:?}"),
     }
@@ -33,7 +29,7 @@ fn holds(name: &str, location: &Location) {
 
 /// What the machines rely on is not so, and that is missed.
 fn breaks(flaw: Flaw, location: &Location, expected: &[&str]) {
-    match explore(&Location { flaw: Some(flaw), ..*location }, states_max(), TIME) {
+    match explore(&Location { flaw: Some(flaw), ..*location }, states_max()) {
         Found::Broken { rule, schedule, states } => {
             println!("{flaw:?}: {rule}, in {} steps, {states} states", schedule.len());
             assert!(expected.contains(&rule), "{rule}: {schedule:#?}");

@@ -8,6 +8,16 @@ use std::ops::{Deref, DerefMut};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+/// Stops a search that hangs. It is far above what a busy machine needs, because reaching it fails the test.
+fn time_limit() -> Duration {
+    Duration::from_secs(if long() { 6 * 3600 } else { 1800 })
+}
+
+/// Whether `QUORATE_MODEL_LONG` is set, which selects the larger bounds.
+pub(crate) fn long() -> bool {
+    std::env::var_os("QUORATE_MODEL_LONG").is_some()
+}
+
 /// What is explored.
 pub(crate) trait Model {
     type State: Clone + Hash;
@@ -24,7 +34,7 @@ pub(crate) trait Model {
 pub(crate) enum Found<S> {
     /// Every state was seen.
     Holds { states: usize, depth: usize },
-    /// The bounds were not reached.
+    /// The search stopped at its limit on states, and none of them broke a rule.
     NotComplete { states: usize, depth: usize },
     /// The shortest schedule.
     Broken { rule: &'static str, schedule: Vec<S>, states: usize },
@@ -37,8 +47,10 @@ pub(crate) fn fingerprint(state: &impl Hash) -> u64 {
     hasher.finish()
 }
 
-pub(crate) fn explore<M: Model>(model: &M, states_max: usize, time: Duration) -> Found<M::Step> {
-    let begin = Instant::now();
+/// Searches until a rule breaks, no state is left, or `states_max` states were checked. The result does not depend on the
+/// speed of the machine: a search that runs out of time panics.
+pub(crate) fn explore<M: Model>(model: &M, states_max: usize) -> Found<M::Step> {
+    let deadline = Instant::now() + time_limit();
     let first = model.begin();
     let mut seen = HashSet::from([fingerprint(&first)]);
     let mut came: Vec<(usize, Option<M::Step>)> = vec![(0, None)];
@@ -59,9 +71,14 @@ pub(crate) fn explore<M: Model>(model: &M, states_max: usize, time: Duration) ->
                 }
                 next.push((at, after));
             }
-            if seen.len() >= states_max || begin.elapsed() > time {
+            if seen.len() >= states_max {
                 return Found::NotComplete { states: seen.len(), depth };
             }
+            assert!(
+                Instant::now() < deadline,
+                "the search timed out after {} of {states_max} states, at depth {depth}",
+                seen.len()
+            );
         }
         level = next;
         depth += 1;

@@ -1,5 +1,5 @@
 //! The shipped election type, with the shipped node state and commit rule, model-checked within small bounds.
-//! `holds` requires a complete search, and `holds_so_far` accepts a partial one. Disabling a rule must produce a violation.
+//! `holds` requires a complete search, and `holds_so_far` a fixed number of states. Disabling a rule must produce a violation.
 //!
 //! The library includes this module in its unit tests. `cargo test-sim model:: -- --nocapture` prints what was explored.
 
@@ -15,10 +15,10 @@ mod solo;
 mod sync;
 mod verified;
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use crate::control::election::{Mutant, Mutants};
-use explore::{Found, Model, explore};
+use explore::{Found, Model, explore, long};
 use generations::Histories;
 use group::{CoreRules, Group};
 use node_state::Writes;
@@ -26,14 +26,8 @@ use solo::Pair;
 use sync::{Before, Sync};
 use verified::Verified;
 
-/// Bounds of a case that is not explored to its end, and of the search for a broken rule.
+/// A complete search must finish, and a disabled rule must cause a violation, within this many states.
 const STATES_MAX: usize = 2_000_000;
-const TIME: Duration = Duration::from_secs(60);
-
-/// With `QUORATE_MODEL_LONG` set the larger bounds are explored too: minutes, with optimisation.
-fn long() -> bool {
-    std::env::var_os("QUORATE_MODEL_LONG").is_some()
-}
 
 fn either<T>(short: T, larger: T) -> T {
     if long() { larger } else { short }
@@ -42,7 +36,7 @@ fn either<T>(short: T, larger: T) -> T {
 /// Every state within the bounds keeps every invariant.
 fn holds<M: Model>(name: &str, group: &M) {
     let begin = Instant::now();
-    match explore(group, either(STATES_MAX, 40_000_000), 10 * TIME) {
+    match explore(group, either(STATES_MAX, 40_000_000)) {
         Found::Holds { states, depth } => {
             println!(
                 "{name}: holds (complete search), {states} states, depth {depth}, {:?}",
@@ -53,10 +47,10 @@ fn holds<M: Model>(name: &str, group: &M) {
     }
 }
 
-/// As far as the bounds on states and time go, every state keeps every invariant.
+/// No invariant breaks in a fixed number of states, or in any state if there are fewer.
 fn holds_so_far<M: Model>(name: &str, group: &M) {
     let begin = Instant::now();
-    match explore(group, either(30_000, 10_000_000), either(TIME / 4, 5 * TIME)) {
+    match explore(group, either(30_000, 10_000_000)) {
         Found::Holds { states, depth } => {
             println!(
                 "{name}: holds (complete search), {states} states, depth {depth}, {:?}",
@@ -74,7 +68,7 @@ fn holds_so_far<M: Model>(name: &str, group: &M) {
 /// The rule that was taken out is missed.
 fn breaks<M: Model>(name: &str, group: &M, expected: &[&str]) {
     let begin = Instant::now();
-    match explore(group, STATES_MAX, 4 * TIME) {
+    match explore(group, STATES_MAX) {
         Found::Broken { rule, schedule, states } => {
             let steps = schedule.len();
             println!("{name}: broken in {steps} steps, {states} states, {:?}", begin.elapsed());
