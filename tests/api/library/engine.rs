@@ -10,9 +10,11 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use quorate::Engine;
+use quorate::admin::MemberChange;
 use quorate::client::{Outcome, Refusal};
 use quorate::conformance;
 use quorate::control::event::Event;
+use quorate::environment::{Environment, InMemory, InProcess};
 use quorate::io::hot_tier::told_tier;
 use quorate::io::log_reader::{LogReader, ReadOptions};
 use quorate::link::ThreadOf;
@@ -20,7 +22,7 @@ use quorate::runtime::config::{Founding, FoundingMember, Layers, TransportKind};
 use quorate::runtime::{Ended, EngineBuilder, EngineError, ExecuteError, HostClient, ask};
 use quorate::service::hash::Fingerprint;
 use quorate::service::{CloseReason, Context, Rejection, Reply, Role, Service};
-use quorate::types::{GroupId, Nanos};
+use quorate::types::{GroupId, Nanos, NodeId};
 
 /// Long enough for a machine that does much else.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -134,7 +136,7 @@ fn small(builder: EngineBuilder) -> EngineBuilder {
         .set("group.segment_bytes", "1 MiB")
 }
 
-fn add(engine: &Engine, amount: u64) -> Result<u64, ExecuteError> {
+fn add<E: Environment>(engine: &Engine<E>, amount: u64) -> Result<u64, ExecuteError> {
     engine.execute(&amount.to_le_bytes(), PATIENCE).map(|done| word(&done.reply))
 }
 
@@ -475,7 +477,7 @@ fn three_engines_are_a_group() {
         [&second, &third].iter().all(|engine| applied(engine) == applied(&leader))
     });
     assert_eq!(second.status().role, Some(Role::Follower));
-    assert_eq!(second.status().leader, Some(quorate::types::NodeId(0)));
+    assert_eq!(second.status().leader, Some(NodeId(0)));
     assert_eq!(second.status().leadership, leader.status().leadership);
     drop(second);
     assert_eq!(add(&leader, 1).unwrap(), 8, "two of three are a quorum");
@@ -484,4 +486,50 @@ fn three_engines_are_a_group() {
     let fits = matches!(error, ExecuteError::Unknown | ExecuteError::Refused(Refusal::NoQuorum));
     assert!(fits, "one of three is none: {error}");
     let _ = leader.stop();
+}
+
+/// A designated primary continues alone by restarting. After `open`, it would end with `Ended::Alone` instead.
+#[test]
+fn open_restarting_restarts_the_node_on_a_custom_environment() {
+    let (folder, network) = (Folder::new(), InProcess::new());
+    let member = |_| FoundingMember { data: network.address(), control: network.address() };
+    let founding = Founding {
+        group: GroupId(0x00C0_FFEF),
+        transport: TransportKind::Unicast,
+        multicast_port: 0,
+        members: (0..2).map(member).collect(),
+        settings: Vec::new(),
+    };
+    let open = |node: usize| {
+        let file = folder.0.path().join(Founding::file_name(node));
+        let text = founding.file(folder.0.path(), node).unwrap();
+        let hot = folder.0.path().join(format!("hot-{node}"));
+        small(Engine::node_of(Layers::new().text(&file, &text)))
+            .set("node.hot_dir", &hot.to_string_lossy())
+            // The primary waits at least four leader timeouts before it continues alone.
+            .set("timing.leader_timeout_ms", "1500")
+            .set("timing.session_timeout_min_ms", "6000")
+            .environment((network.clone(), InMemory::new()))
+            .open_restarting(Sum::default())
+            .unwrap()
+    };
+    let [primary, other] = [0, 1].map(open);
+    assert_eq!(add(&primary, 5).unwrap(), 5);
+    // Only the leader accepts the change, and on a busy host either node may lead.
+    let solo = MemberChange::Solo(NodeId(0), Some(1));
+    wait("node 0 is the designated primary", || {
+        [&primary, &other].iter().any(|engine| engine.change_member(&solo, PATIENCE).is_ok())
+    });
+    let last = primary.execute(&7_u64.to_le_bytes(), PATIENCE).unwrap().sequence;
+    wait("node 0 has applied the change", || primary.status().applied_sequence >= last);
+    let generation = primary.status().leadership.generation;
+
+    assert_eq!(other.stop(), Ended::Orderly);
+    wait("node 0 leads a new generation", || {
+        assert!(!primary.is_ended(), "node 0 did not restart: {:?}", primary.wait());
+        let status = primary.status();
+        status.quorum && status.leadership.generation > generation
+    });
+    assert_eq!(add(&primary, 1).unwrap(), 13, "the restarted node replays the same storage");
+    assert_eq!(primary.stop(), Ended::Orderly);
 }
