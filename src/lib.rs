@@ -1,6 +1,6 @@
 //! Quorate is a replicated state machine engine for low-latency trading systems.
 //!
-//! A group (cluster) of nodes keeps one ordered log. The leader appends each client command and
+//! A cluster (*group*) of nodes keeps one ordered log. The leader appends each client command and
 //! replicates it by UDP multicast or unicast. Once a majority has stored the command, every node
 //! applies it to its copy of your [`Service`].
 //!
@@ -28,7 +28,8 @@
 //! |---|---|---|
 //! | `io` | yes | The engine, the UDP clients and the log reader. Embedding needs only this. |
 //! | `typed` | yes | The typed service layer alone; `io` includes it. |
-//! | `cli` | yes | `quorate::main`, and the programs `quorate`, `quorate-log` and `quorate-bench`. |
+//! | `http` | yes | `io`, and a node's HTTP server: metrics, health probes, remote administration and the web console. |
+//! | `cli` | yes | `http`, `quorate::main`, and the programs `quorate`, `quorate-log` and `quorate-bench`. |
 //! | `tracing` | no | Sends every event of a node to the `tracing` crate. |
 //! | `sim` | no | The deterministic simulator and `quorate simulate`. |
 //!
