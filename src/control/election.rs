@@ -848,7 +848,8 @@ impl Election {
         // Stateless nodes may have logs, for example from a backup. Other nodes may have continued the
         // generation of those logs, so bootstrap opens a higher one. Terms never decrease within a log.
         let log = self.glance.recency.last;
-        let term = Term(base.term.0.max(log.term.0).saturating_add(1)); // decoding rejects `u32::MAX`
+        // Decoding rejects a term of `u32::MAX`, so no message can saturate this.
+        let term = Term(base.term.0.max(log.term.0).saturating_add(1));
         if base.generation.counter == 0 || (!self.is_founded() && base.generation <= log.generation)
         {
             let random = self.settings.generation_random;

@@ -62,7 +62,7 @@ fn a_founder_with_an_empty_log_that_voted_for_itself_has_not_won_the_founding() 
 /// Node 2 votes at bootstrap, follows, and stores committed entries. It is then wiped, and all bootstrap messages
 /// are delivered again, including the one that names it a founder. It must not vote as a clean node.
 #[test]
-fn what_an_earlier_life_was_asked_at_the_founding_makes_no_founder_of_a_wiped_node() {
+fn replayed_bootstrap_does_not_make_a_wiped_node_a_founder() {
     let mut rig = Rig::blank(&[1, 1, 1]);
     assert_eq!(rig.settle(), 0);
     let to_it = rig.sent.iter().filter(|(to, envelope)| {
@@ -88,7 +88,7 @@ fn what_an_earlier_life_was_asked_at_the_founding_makes_no_founder_of_a_wiped_no
 
 /// The winner reports its win after each restart, until it enters a newer term.
 #[test]
-fn who_won_the_founding_knows_it_after_a_start_until_it_promises_a_newer_leadership() {
+fn bootstrap_winner_remembers_its_win_until_a_newer_term() {
     let mut rig = Rig::blank(&[1, 1, 1]);
     assert!(rig.until(8000, |rig| !rig.leaders.is_empty()).is_some());
     rig.kill(0);

@@ -81,7 +81,7 @@ fn node_that_has_or_may_get_a_leader_keeps_its_generation() {
 }
 
 #[test]
-fn a_generation_that_was_opened_apart_is_not_followed() {
+fn independent_generation_with_the_same_counter_is_not_followed() {
     let mut machine = Election::new(member(0, &[1, 1, 1], 3));
     machine.handle(BEGIN, Input::Tick);
     let own = leadership(3);
@@ -141,7 +141,7 @@ fn only_the_designated_primary_continues_alone_after_the_wait() {
 
 /// A sole voter by its own list must not lead in another node's generation, beside that node.
 #[test]
-fn who_went_over_to_a_newer_generation_stands_for_nobody_before_it_is_admitted_there() {
+fn node_does_not_campaign_in_a_newer_generation_before_admission() {
     let stands = |left| {
         let (standing, start_wait_ns) = (Standing::Provisional, 0);
         let settings = ElectionSettings { standing, left, start_wait_ns, ..member(0, &[1], 3) };

@@ -9,7 +9,7 @@ use crate::types::{Incarnation, Nanos, NodeId};
 /// The first node's older log ends with a list without the second node. The second's newer log ends with a list
 /// in which the third has no vote. Each needs another node's vote, and only the second can get it.
 #[test]
-fn who_is_on_no_list_of_the_voter_that_it_needs_is_told_what_that_one_would_do() {
+fn candidate_is_answered_by_a_needed_voter_that_does_not_list_it() {
     let mut nodes = [0, 1, 2].map(|node| member(node, &[1, 2, 0], 3));
     nodes[0].members.retain(|member| member.node != NodeId(1));
     nodes[1].members[2].voter = false;

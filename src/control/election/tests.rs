@@ -21,7 +21,7 @@ fn assert_one_leader_per_term(rig: &Rig) {
 }
 
 #[test]
-fn a_blank_group_is_founded_by_all_and_led_by_the_first() {
+fn stateless_nodes_bootstrap_unanimously_and_the_first_leads() {
     let mut rig = Rig::blank(&[1, 1, 1]);
     assert_eq!(rig.settle(), 0);
     rig.run(200);
@@ -61,7 +61,7 @@ fn a_group_whose_nodes_have_logs_and_no_state_opens_a_generation_above_the_logs(
 }
 
 #[test]
-fn blank_nodes_found_nothing_while_one_is_missing_and_do_when_it_comes() {
+fn bootstrap_waits_for_a_missing_voter() {
     let mut rig = Rig::blank(&[1, 1, 1]);
     rig.kill(1);
     rig.run(20_000);
@@ -214,7 +214,7 @@ fn a_wiped_voter_and_a_lagging_one_elect_nobody() {
 }
 
 #[test]
-fn a_founder_that_restarts_before_it_is_called_is_a_founder_still() {
+fn founder_that_restarts_before_the_announcement_stays_a_founder() {
     let mut rig = Rig::blank(&[1, 1]);
     // Node 1 votes, and dies before the leader's announcement.
     rig.until(2000, |rig| {
@@ -228,7 +228,7 @@ fn a_founder_that_restarts_before_it_is_called_is_a_founder_still() {
 }
 
 #[test]
-fn a_founding_whose_winner_ends_before_it_calls_is_completed_when_it_returns() {
+fn bootstrap_completes_when_its_crashed_winner_returns() {
     let mut rig = Rig::blank(&[1, 1, 1]);
     assert!(rig.until(2000, |rig| !rig.leaders.is_empty()).is_some());
     rig.kill(0);
@@ -378,7 +378,7 @@ fn leader_campaigns_above_a_newer_term_of_a_peer() {
 }
 
 #[test]
-fn a_leader_that_a_quorum_has_left_does_not_stand_above_the_next_one() {
+fn leader_without_a_quorum_does_not_campaign_above_its_successor() {
     let mut rig = Rig::lived(&[1, 1, 1]);
     assert_eq!(rig.settle(), 0);
     rig.run(600);
@@ -409,7 +409,7 @@ fn a_leader_that_a_quorum_has_left_does_not_stand_above_the_next_one() {
 }
 
 #[test]
-fn a_follower_that_was_restarted_is_called_again_in_the_same_term() {
+fn restarted_follower_follows_again_in_the_same_term() {
     let mut rig = Rig::lived(&[1, 1, 1]);
     assert_eq!(rig.settle(), 0);
     rig.run(1000);
@@ -508,7 +508,7 @@ fn what_a_node_without_state_heard_of_another_generation_is_void_when_it_is_a_vo
 }
 
 #[test]
-fn the_log_of_a_node_that_never_leads_is_taken_over_first() {
+fn newer_log_of_an_unelectable_node_is_copied_first() {
     let mut rig = Rig::lived(&[1, 1, 0]);
     rig.nodes[2].recency = recency(1, 128);
     assert_eq!(rig.settle(), 0);
@@ -566,7 +566,7 @@ fn a_group_is_founded_by_its_voters_alone_and_nobody_waits_for_its_observers() {
 }
 
 #[test]
-fn an_observer_that_was_called_once_listens_to_no_other_generation() {
+fn observer_that_has_followed_ignores_other_generations() {
     let mut settings = settings(3, &[1, 1, 1, 1]);
     settings.members[3].voter = false;
     settings.promised = leadership(2);
@@ -620,7 +620,7 @@ fn a_transfer_goes_to_the_chosen_node_and_wrong_targets_are_refused_by_name() {
 }
 
 #[test]
-fn a_transfer_to_a_node_that_does_not_stand_ends_and_the_leader_leads_on() {
+fn transfer_fails_if_the_target_does_not_campaign() {
     let mut rig = Rig::lived(&[1, 1, 1]);
     assert_eq!(rig.settle(), 0);
     rig.run(600);
@@ -720,7 +720,7 @@ fn opinions_of_another_round_are_not_counted() {
 }
 
 #[test]
-fn another_member_list_holds_at_once() {
+fn new_member_list_takes_effect_at_once() {
     let mut rig = Rig::lived(&[1, 1, 1]);
     rig.settle();
     let mut smaller = rig.nodes[0].settings.members.clone();

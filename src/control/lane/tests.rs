@@ -349,7 +349,7 @@ fn unfit_leftover_snapshot_is_discarded_without_failing_the_source() {
 }
 
 #[test]
-fn a_leader_sync_that_gets_no_snapshot_ends_by_name_and_asks_for_an_older_one_next() {
+fn failed_snapshot_fetch_ends_a_log_sync_and_the_next_asks_for_an_older_one() {
     let failed = |why| LaneOutput::Event(Event::CatchUpFailed { from: SOURCE, why });
     for (what, why) in [
         (Fetched::Nothing, CatchUpFailure::NothingMore),

@@ -177,7 +177,7 @@ fn snapshots_that_do_not_cover_it_or_do_not_fit_are_refused_one_node_after_the_o
 }
 
 #[test]
-fn a_snapshot_that_was_taken_and_covers_nothing_is_not_taken_for_ever() {
+fn useless_snapshot_is_not_fetched_again_and_again() {
     let mut repairs = asking();
     all_gone(&mut repairs);
     let _ = outputs(&mut repairs);
@@ -192,7 +192,7 @@ fn a_snapshot_that_was_taken_and_covers_nothing_is_not_taken_for_ever() {
 }
 
 #[test]
-fn a_first_file_whose_page_is_damaged_needs_no_bytes_but_cover() {
+fn first_segment_with_a_corrupt_header_needs_a_snapshot() {
     let mut repairs = asking();
     let _ = outputs(&mut repairs);
     repairs.handle(Nanos(3), RepairReport::Unjoined(BASE));
