@@ -6,7 +6,9 @@
 mod group;
 
 mod api;
+mod examples;
 #[path = "f03a5c2/guide.rs"]
 #[allow(deprecated, clippy::all, clippy::pedantic)] // frozen, so it cannot follow new lints
 mod guide;
+mod interfaces;
 mod stored;

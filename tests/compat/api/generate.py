@@ -1,17 +1,19 @@
 #!/usr/bin/env python3
 """Prints Rust code that compiles only while a release's public API is intact.
 
-Usage: generate.py DEFAULT.json SIM.json > COMMIT.rs.in
+Usage: generate.py DEFAULT.json SIM.json [EARLIER.rs.in ...] > COMMIT.rs.in
 
 The inputs are the rustdoc JSON of the release (Rust 1.95), without and with the `sim` feature:
 
     RUSTC_BOOTSTRAP=1 cargo rustdoc --lib [--features sim] -- -Zunstable-options --output-format json --document-hidden-items
 
 Each output line is one check: a path, a signature, a field, a variant, a trait's required items or a type's traits.
+Checks that the files of earlier releases already have are left out.
 """
 
 import collections
 import json
+import re
 import sys
 
 # What programs call or implement. Types that these take or return, directly or in public fields, are closed:
@@ -19,13 +21,19 @@ import sys
 ROOTS = """runtime::Engine runtime::EngineBuilder runtime::HostClient runtime::HostReader runtime::NodeOptions
            client::Client service::Service service::Context service::Reply runtime::config::Layers
            runtime::config::Founding io::LogReader frame::Kind runtime::environment::Environment
-           runtime::environment::Transport runtime::environment::Storage""".split()
-ROOT_MODULE = "quorate::conformance::"
+           runtime::environment::Transport runtime::environment::Storage
+           Client main client::ClientConfig client::Credential client::Pending service::OutputRecorder
+           service::TextForm""".split()
+ROOT_MODULES = tuple(
+    f"quorate::{module}::" for module in "admin config conformance environment events locations log subscribe typed".split()
+)
 # What the threads of a node say to each other may grow in place.
 INTERNAL_MODULE = "quorate::link::"
 DERIVED = set("Clone Copy Debug Default Display Eq Error Hash Ord PartialEq PartialOrd".split())
 # Rustdoc names the module that defines an item, which may be private.
 FOREIGN = {"Receiver": "crossbeam_channel::Receiver", "Sender": "crossbeam_channel::Sender"}
+FOREIGN |= {"DeserializeOwned": "serde::de::DeserializeOwned"}
+FACADES = {"clap_builder": "clap", "serde_core": "serde"}
 STD_MODULES = {"core::sync::atomic", "std::sync::mpsc", "std::os::fd", "std::os::unix::net"}
 
 
@@ -42,7 +50,8 @@ def angled(parts):
 
 
 class Api:
-    def __init__(self, file):
+    def __init__(self, file, earlier_paths):
+        self.earlier_paths = earlier_paths
         with open(file, encoding="utf-8") as text:
             crate = json.load(text)
         self.items = {int(id): item for id, item in crate["index"].items()}
@@ -99,7 +108,7 @@ class Api:
                 yield from mentioned(part)
 
         def is_root(id):
-            return any(p.removeprefix("quorate::") in ROOTS or p.startswith(ROOT_MODULE) for p in self.paths[id])
+            return any(p.removeprefix("quorate::") in ROOTS or p.startswith(ROOT_MODULES) for p in self.paths[id])
 
         known = {path for paths in self.paths.values() for path in paths}
         assert all(f"quorate::{root}" in known for root in ROOTS)
@@ -124,16 +133,20 @@ class Api:
             left += mentioned([part["inner"] for part in parts])
         return seen
 
+    def public_name(self, id):
+        if id not in self.paths:
+            raise Unnameable
+        # An earlier release's path comes first, so that an unchanged check is the same line.
+        return min(self.paths[id], key=lambda path: (path not in self.earlier_paths, len(path), path))
+
     def name(self, id):
-        if id in self.paths:
-            return min(self.paths[id], key=lambda path: (len(path), path))
         path = self.summaries.get(id, {"path": ["quorate"]})["path"]
         if path[0] == "quorate":
-            raise Unnameable
+            return self.public_name(id)
         if path[0] == "zerocopy" and "little_endian" in path:
             return f"zerocopy::little_endian::{path[-1]}"
         if path[0] not in ("std", "core", "alloc"):
-            return FOREIGN.get(path[-1], f"{path[0]}::{path[-1]}")
+            return FOREIGN.get(path[-1], f"{FACADES.get(path[0], path[0])}::{path[-1]}")
         module = next((m for m in STD_MODULES if "::".join(path).startswith(m)), "::".join(path[:2]))
         return f"std::{module.split('::', 1)[1]}::{path[-1]}"
 
@@ -241,9 +254,9 @@ class Api:
         self.elided = None
         header = function["header"]
         turbofish = "::" + angled(self.names(own[1])) if own[1] else ""
-        body = f"{callee}{turbofish}({', '.join(f'a{n}' for n in range(len(types)))})"
+        body = f"{callee}{turbofish}({', '.join(f'a{n}' for n in range(len(types)))})" + ".await" * header["is_async"]
         return (
-            f"{'const ' * header['is_const']}fn f{angled(lifetimes + others + list(extra))}"
+            f"{'const ' * header['is_const']}{'async ' * header['is_async']}fn f{angled(lifetimes + others + list(extra))}"
             f"({', '.join(f'a{n}: {type}' for n, type in enumerate(types))}){returned}"
             f"{' where ' * bool(predicates)}{', '.join(predicates)} "
             + (f"{{ unsafe {{ {body} }} }}" if header["is_unsafe"] else f"{{ {body} }}")
@@ -281,8 +294,11 @@ class Api:
     def literal(self, path, shape):
         return f"{path} {{ {', '.join(field['name'] + ': any()' for field in self.fields(shape)[0])} }}"
 
-    def pattern(self, path, shape):
-        return self.literal(path, shape).replace("any()", "_")
+    def pattern(self, name, variant):
+        path = f"{name}::{variant['name']}"
+        if "non_exhaustive" in variant["attrs"]:
+            return f"{path} {{ .. }}"
+        return self.literal(path, variant["inner"]["variant"]["kind"]).replace("any()", "_")
 
     def data_type(self, id):
         item, name = self.items[id], self.name(id)
@@ -298,7 +314,7 @@ class Api:
             variants = [self.items[variant] for variant in inner["variants"]]
             for variant in variants:
                 yield lambda: self.on_value(id, lambda: self.variant(id, variant))
-            arms = [self.pattern(f"{name}::{v['name']}", v["inner"]["variant"]["kind"]) for v in variants]
+            arms = [self.pattern(name, variant) for variant in variants]
             if closed and arms:
                 yield lambda: self.on_value(id, lambda: f"match v {{ {' | '.join(arms)} => {{}} }}")
         for impl, member in self.members(item):
@@ -352,7 +368,7 @@ class Api:
                 yield lambda: method(member)
 
     def checks(self, id):
-        what, inner = kind(self.items[id]) if id in self.items else (None, None)
+        what, inner = kind(self.items[id]) if id in self.items and self.items[id]["crate_id"] == 0 else (None, None)
         if what in ("struct", "enum"):
             yield from self.data_type(id)
         elif what == "trait":
@@ -363,7 +379,7 @@ class Api:
             yield lambda: f"const C: {self.type(inner['type'])} = {self.name(id)};"
 
     def lines(self):
-        for id in sorted(self.paths, key=self.name):
+        for id in sorted(self.paths, key=self.public_name):
             for path in sorted(self.paths[id]):
                 yield f"const _: () = {{ use {path}; }};"
             for check in self.checks(id):
@@ -375,11 +391,16 @@ class Api:
 
 
 def main():
-    default, sim = (list(Api(file).lines()) for file in sys.argv[1:])
+    earlier = set()
+    for file in sys.argv[3:]:
+        with open(file, encoding="utf-8") as text:
+            earlier.update(text.read().splitlines())
+    earlier_paths = {path for line in earlier for path in re.findall(r"\{ use (\S+); \}", line)}
+    default, sim = (dict.fromkeys(Api(file, earlier_paths).lines()) for file in sys.argv[1:3])
+    lines = [line if line in sim else f'#[cfg(not(feature = "sim"))] {line}' for line in default if line not in earlier]
+    lines += [f'#[cfg(feature = "sim")] {line}' for line in sim if line not in default and line not in earlier]
     print("// Written by generate.py. Never edit this file: if it does not compile, restore the API.")
-    print("\n".join(default))
-    known = set(default)
-    print("\n".join(f'#[cfg(feature = "sim")] {line}' for line in sim if line not in known))
+    print("\n".join(line for line in lines if line not in earlier))
 
 
 if __name__ == "__main__":

@@ -9,3 +9,4 @@ fn any<T>() -> T {
 }
 
 include!("f03a5c2.rs.in");
+include!("64d6fc3b.rs.in");
