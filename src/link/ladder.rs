@@ -1,6 +1,6 @@
 //! Durability levels: where a node must hold an entry before it acknowledges it.
 //!
-//! Raft always syncs an entry first, which is the `disk` level. `replica/quorum.rs` has the commit rule.
+//! Raft always syncs an entry first, which is the `disk` level. `replica/leader/quorum.rs` has the commit rule.
 
 /// A durability level: where a node holds an entry before its copy counts towards commit.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

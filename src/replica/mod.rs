@@ -14,14 +14,14 @@
 //!
 //! | Step | Node | File | Function |
 //! |---|---|---|---|
-//! | Receive it on the client's channel | leader | `clients.rs` | `Clients::on_lane` |
-//! | Check its session and number, and append it | leader | `requests.rs` | `admit`, `append_run` |
-//! | Stream the new log bytes | leader | `leader.rs` | `transmit` |
-//! | Store the bytes at their position | follower | `follower.rs` | `Following::on_data` |
-//! | Check the checksum chain, and advance the tail | follower | `follower.rs` | `verify` |
+//! | Receive it on the client's channel | leader | `clients/mod.rs` | `Clients::on_lane` |
+//! | Check its session and number, and append it | leader | `leader/requests.rs` | `admit`, `append_run` |
+//! | Stream the new log bytes | leader | `leader/mod.rs` | `transmit` |
+//! | Store the bytes at their position | follower | `follower/mod.rs` | `Following::on_data` |
+//! | Check the checksum chain, and advance the tail | follower | `follower/mod.rs` | `verify` |
 //! | Acknowledge and commit it | both | | see the next table |
-//! | Apply it to the service | both | `apply.rs` | `apply_committed` |
-//! | Queue the reply | leader | `clients.rs` | `Clients::reply` |
+//! | Apply it to the service | both | `apply/mod.rs` | `apply_committed` |
+//! | Queue the reply | leader | `clients/mod.rs` | `Clients::reply` |
 //! | Send the reply | leader | `stages.rs` | `transmit_lanes` |
 //!
 //! # The path of an acknowledgement
@@ -30,34 +30,34 @@
 //! |---|---|---|---|
 //! | Learn what the sync thread has made durable | both | `core.rs` | `on_sync` |
 //! | Choose the position to acknowledge | both | `core.rs` | `promised` |
-//! | Send it in a status | follower | `follower.rs` | `send_status` |
+//! | Send it in a status | follower | `follower/mod.rs` | `send_status` |
 //! | Drop a status of another leadership | leader | `core.rs` | `on_datagram` |
-//! | Validate the status and record it | leader | `leader.rs` | `on_status` |
-//! | Advance the commit position | leader | `leader.rs` | `advance_commit` |
-//! | Adopt the commit position from a leader's header | follower | `follower.rs` | `advance_follower_commit` |
+//! | Validate the status and record it | leader | `leader/mod.rs` | `on_status` |
+//! | Advance the commit position | leader | `leader/mod.rs` | `advance_commit` |
+//! | Adopt the commit position from a leader's header | follower | `follower/mod.rs` | `advance_follower_commit` |
 //!
 //! **An entry commits** when the leader and enough other voters for a majority have acknowledged,
 //! in the current leadership, both the entry and the leader's term start entry. A node acknowledges
-//! an entry once it holds it at its durability level, `memory` or `disk`. `quorum.rs` has the rule.
+//! an entry once it holds it at its durability level, `memory` or `disk`. `leader/quorum.rs` has the rule.
 //!
 //! # The path of a truncation
 //!
 //! | Step | Node | File | Function |
 //! |---|---|---|---|
-//! | Enter a leadership, acknowledging nothing | follower | `follower.rs` | `start_following` |
-//! | Search for the divergence point | both | `matching.rs` | `question`, `answer`, `judge` |
-//! | Accept the answer to the open request, once | follower | `entering.rs` | `Entering::on_answer` |
-//! | Decide: follow, truncate or refuse | follower | `rejoin.rs` | `judge` |
-//! | Report the truncation and freeze the log | follower | `follower.rs` | `start_cut` |
-//! | Have the sync thread quarantine the suffix and truncate the files | follower | `cut.rs` | `continue_cut` |
-//! | Truncate the hot log | follower | `cut.rs` | `cut_done` |
-//! | Accept the stream and start to acknowledge | follower | `follower.rs` | `enter_stream` |
+//! | Enter a leadership, acknowledging nothing | follower | `follower/mod.rs` | `start_following` |
+//! | Search for the divergence point | both | `follower/matching.rs` | `question`, `answer`, `judge` |
+//! | Accept the answer to the open request, once | follower | `follower/entering.rs` | `Entering::on_answer` |
+//! | Decide: follow, truncate or refuse | follower | `follower/truncation_rule.rs` | `judge` |
+//! | Report the truncation and freeze the log | follower | `follower/mod.rs` | `start_cut` |
+//! | Have the sync thread quarantine the suffix and truncate the files | follower | `follower/truncation.rs` | `continue_cut` |
+//! | Truncate the hot log | follower | `follower/truncation.rs` | `cut_done` |
+//! | Accept the stream and start to acknowledge | follower | `follower/mod.rs` | `enter_stream` |
 //!
 //! **A follower truncates** only at the end of a divergence search, and only if its log extends
 //! beyond the *match point*, the end of the prefix that both logs share. It searches when it enters
 //! a leadership, and again after a catch-up. It refuses to truncate below its commit position or,
 //! for a newer generation, below anything that it may have reported as committed. A node that
-//! copies another node's log over TCP (`pull.rs`, `take_over.rs`) uses the same search, decision
+//! copies another node's log over TCP (`follower/transfer.rs`, `follower/transfer_state.rs`) uses the same search, decision
 //! and truncation, under further conditions.
 //!
 //! # Invariants
@@ -82,81 +82,40 @@
 //! | `controls` | replicated cluster settings |
 //! | `tell`, `fact` | send a notification to the control thread |
 //!
-//! # Other files
+//! # Folders
 //!
-//! * Reads: `clients.rs` (linearizable) and `local.rs` (bounded staleness).
-//! * Replicated configuration: `members.rs`, `controls.rs`, `levels.rs` and `versions.rs`.
-//! * Outside the core thread: `replay.rs`, `snapshotter.rs`, `retainer.rs` and `recorder.rs`.
+//! | Folder | Job |
+//! |---|---|
+//! | `leader/` | Append commands, stream the log, count acknowledgements and commit |
+//! | `follower/` | Find the match point, truncate, receive and acknowledge; copy another node's log |
+//! | `clients/` | Client channels, sessions, identities, replies, reads and forwarding |
+//! | `apply/` | Apply committed entries; output, state hashes and service versions |
+//! | `cluster/` | Replicated configuration: members, settings, feature level and locations |
+//! | `maintenance/` | Outside the core thread: replay, snapshots, retention and checkpoints |
+//! | `tests/` | Clusters of cores on a simulated network |
 
-pub mod alone;
-mod apply;
-#[cfg(test)]
-mod client_tests;
-mod clients;
-mod closing;
-pub mod controls;
+pub(crate) mod apply;
+pub(crate) mod clients;
+mod cluster;
+mod compat;
 mod core;
 mod counters;
-pub(crate) mod current_entry;
-mod cut;
-mod early;
-mod effects;
-pub mod entering;
-mod event_pacer;
 mod follower;
-mod forward;
-#[cfg(test)]
-mod forward_tests;
-mod hash_reports;
-pub(crate) mod identities;
-mod intake;
-mod invitations;
 mod leader;
-mod levels;
-mod local;
-#[cfg(test)]
-mod local_tests;
-mod locations;
-pub mod matching;
-#[cfg(test)]
-mod matching_tests;
-pub mod members;
+pub(crate) mod maintenance;
 mod observe;
-pub(crate) mod output;
-#[cfg(any(test, feature = "io", feature = "sim"))]
-pub(crate) mod output_start;
-mod paths;
-mod pause;
-mod pull;
-#[cfg(test)]
-mod pull_tests;
-pub mod quorum;
-#[cfg(any(test, feature = "io", feature = "sim"))]
-pub(crate) mod recorder;
-pub mod rejoin;
-#[cfg(test)]
-mod rejoin_tests;
-mod replay;
-mod requests;
-pub mod retainer;
-#[cfg(test)]
-mod role_tests;
-mod session_ends;
 mod settings;
-pub mod snapshotter;
 mod stages;
 #[cfg(test)]
-mod stages_tests;
-pub mod take_over;
-#[cfg(test)]
 pub(crate) mod tests;
-mod text;
-mod unapplied;
-mod versions;
 
+#[doc(hidden)]
+pub use self::compat::{
+    alone, controls, entering, matching, members, quorum, rejoin, retainer, snapshotter, take_over,
+};
 pub use self::core::{Core, Deadlines, Now, Start};
-pub use self::observe::{Doing, Observation};
 #[cfg(any(test, feature = "io", feature = "sim"))]
-pub(crate) use self::replay::stop_in;
-pub use self::replay::{Place, ReplayLog, Replayed};
+pub(crate) use self::maintenance::replay::stop_in;
+pub use self::maintenance::replay::{Place, ReplayLog, Replayed};
+pub use self::observe::{Doing, Observation};
 pub use self::settings::{CoreSettings, Peer};

@@ -74,7 +74,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             applied: self.applied,
             durable: self.durable,
             cut_epoch: self.cut_epoch,
-            cutting_at: self.cutting.as_ref().map(super::cut::Cutting::position),
+            cutting_at: self.cutting.as_ref().map(super::follower::truncation::Cutting::position),
             provisional: self.provisional,
             may_ack_memory: self.may_ack_memory,
             durability: self.durability,

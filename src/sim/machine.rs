@@ -49,8 +49,8 @@ use crate::link::{
 };
 use crate::replica::alone::agreed;
 use crate::replica::controls::in_force;
-use crate::replica::output_start::StartedOutput;
-use crate::replica::recorder::{Recorder, Records};
+use crate::replica::maintenance::output_start::StartedOutput;
+use crate::replica::maintenance::recorder::{Recorder, Records};
 use crate::replica::stop_in;
 use crate::replica::{Core, CoreSettings, Peer, ReplayLog, Replayed, Start};
 use crate::session::{Locations, SessionLimits, State, StateLimits};

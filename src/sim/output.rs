@@ -17,7 +17,7 @@ use crate::journal::output::{
 use crate::journal::recovery::RecoveryError;
 use crate::link::NoWake;
 use crate::mutants::Mutant;
-use crate::replica::output_start::OutputStart;
+use crate::replica::maintenance::output_start::OutputStart;
 use crate::replica::{Place, ReplayLog};
 use crate::session::State;
 use crate::types::{Nanos, Position, Timestamp};

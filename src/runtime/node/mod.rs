@@ -58,7 +58,7 @@ use crate::journal::parting::Parting;
 use crate::journal::service_name;
 use crate::journal::snapshot::{SnapshotError, set_aside_for};
 use crate::link::{Outlet, Shared, SharedWords};
-use crate::replica::recorder::Records;
+use crate::replica::maintenance::recorder::Records;
 use crate::replica::snapshotter::Snapshotter;
 use crate::replica::{ReplayLog, Replayed, stop_in};
 use crate::runtime::edge::supervisor::OwnModules;

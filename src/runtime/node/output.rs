@@ -16,7 +16,7 @@ use crate::journal::output::{
     OutputEvent, OutputKeeper, OutputSettings, OutputStore, OutputWriter, QueueWakers, StallWatch,
 };
 use crate::link::Wake;
-use crate::replica::output_start::{OutputReport, OutputStart, StartedOutput};
+use crate::replica::maintenance::output_start::{OutputReport, OutputStart, StartedOutput};
 use crate::replica::{Place, ReplayLog};
 use crate::runtime::config::Settings;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};

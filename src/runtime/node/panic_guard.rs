@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::skip_files::Unapplied;
 use crate::link::{Shared, SharedWords};
-use crate::replica::current_entry;
+use crate::replica::apply::current_entry;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 
 /// The longest panic message in an event, in characters.

@@ -12,7 +12,7 @@ use crate::frame::output::{IdentityName, OUTPUT_LEVEL};
 use crate::io::random::random_u64;
 use crate::limits::{GRANTS_MAX, IDENTITIES_MAX};
 use crate::link::ControlToCore;
-use crate::replica::identities::IdentityLink;
+use crate::replica::clients::identities::IdentityLink;
 use crate::runtime::admin::commands::{ALL_STREAMS, NOT_LEADER, invalid, refused};
 use crate::runtime::security::credential::{Credential, hmac_sha256, soup_user};
 use crate::runtime::security::directory::{Contents, Directory};

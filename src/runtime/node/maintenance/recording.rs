@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::control::event::Event;
 use crate::journal::Disk;
-use crate::replica::recorder::{HASHES_NAME, Recorder, Records};
+use crate::replica::maintenance::recorder::{HASHES_NAME, Recorder, Records};
 use crate::replica::snapshotter::Snapshotter;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};
 use crate::service::Service;

@@ -1,0 +1,147 @@
+//! Copies the messages of applied entries into the output store's queue.
+
+use crate::journal::output::{Mark, Producer};
+use crate::service::Service;
+use crate::session::State;
+use crate::types::{Chain, Generation, Position};
+
+/// The core's connection to the output store. Without a store it discards the messages.
+#[derive(Debug, Default)]
+pub(crate) struct OutputTap {
+    producer: Option<Producer>,
+    /// The last entry that was appended.
+    mark: Mark,
+    uncommitted: bool,
+    /// The queue's consumers have not been woken since the last commit.
+    unannounced: bool,
+    full: bool,
+}
+
+impl OutputTap {
+    /// A tap for a store whose last entry is of `generation`.
+    #[cfg(any(test, feature = "io", feature = "sim"))]
+    pub(in crate::replica) fn new(producer: Producer, generation: Generation) -> Self {
+        let mark = Mark { generation, ..Mark::default() };
+        Self { producer: Some(producer), mark, ..Self::default() }
+    }
+
+    /// Appends the messages of the entry that was applied last, which ends at `end`. Returns whether
+    /// the next entry may be applied.
+    #[inline(never)]
+    pub(in crate::replica) fn append<S: Service>(
+        &mut self,
+        state: &State<S>,
+        end: Position,
+        chain: Chain,
+    ) -> bool {
+        self.note_generation(state, end, chain);
+        let (Some(producer), output) = (&mut self.producer, state.output()) else { return true };
+        for message in output.messages() {
+            if message.number == 1 {
+                producer.new_stream(message.stream);
+            }
+            producer.message(message.index, message.bytes);
+        }
+        self.close_entry(state, end, chain, output.generation())
+    }
+
+    /// Records a change of generation. Returns whether the next entry may be applied.
+    #[inline]
+    pub(in crate::replica) fn note_generation<S: Service>(
+        &mut self,
+        state: &State<S>,
+        end: Position,
+        chain: Chain,
+    ) -> bool {
+        let output = state.output();
+        let changed = output.generation() != self.mark.generation;
+        let Some(producer) = self.producer.as_mut().filter(|_| changed) else { return true };
+        if let Some(cut) = output.cuts().last() {
+            producer.generation_ended(cut.generation, cut.last_entry);
+        }
+        self.close_entry(state, end, chain, output.generation())
+    }
+
+    #[inline]
+    fn close_entry<S: Service>(
+        &mut self,
+        state: &State<S>,
+        position: Position,
+        chain: Chain,
+        generation: Generation,
+    ) -> bool {
+        self.mark = Mark { position, chain, generation, time: state.time() };
+        self.uncommitted = true;
+        !self.look_for_room()
+    }
+
+    /// Returns whether the queue is full.
+    #[inline]
+    fn look_for_room(&mut self) -> bool {
+        self.full = self.producer.as_mut().is_some_and(|producer| !producer.has_room());
+        self.full
+    }
+
+    /// Whether applying must wait for the store's disk.
+    #[inline(always)]
+    pub(in crate::replica) fn is_full(&mut self) -> bool {
+        self.full && self.look_for_room()
+    }
+
+    /// Whether a full queue has room again.
+    pub(in crate::replica) fn is_unblocked(&self) -> bool {
+        self.full && self.producer.as_ref().is_some_and(Producer::is_unblocked)
+    }
+
+    #[inline]
+    pub(in crate::replica) fn has_subscribers(&self) -> bool {
+        self.producer.as_ref().is_some_and(Producer::has_subscribers)
+    }
+
+    /// Makes the appended messages readable.
+    #[inline(always)]
+    pub(in crate::replica) fn commit(&mut self) {
+        if self.uncommitted
+            && let Some(producer) = &mut self.producer
+        {
+            producer.commit(&self.mark);
+            (self.uncommitted, self.unannounced) = (false, true);
+        }
+    }
+
+    /// Wakes the store's threads. It may cost a system call, so it follows the replies.
+    #[inline(always)]
+    pub(in crate::replica) fn announce(&mut self) {
+        if self.unannounced
+            && let Some(producer) = &self.producer
+        {
+            self.unannounced = false;
+            producer.wake();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::journal::output::rig::Rig;
+    use crate::replica::tests::{Faults, STEP_NS, World};
+    use crate::types::Nanos;
+
+    #[test]
+    fn followers_learn_of_a_commit_at_once_only_while_one_has_subscribers() {
+        let (mut world, rig) = (World::new(3, Faults::default(), 1), Rig::new());
+        let reader = rig.reader();
+        world.nodes[1].core.set_output(OutputTap::new(rig.producer, Generation::default()));
+        world.lead(1);
+        let steps_per_ms = (Nanos::MILLISECOND / STEP_NS) as usize;
+        for live in [false, true, false] {
+            reader.set_live(live);
+            world.run(200 * steps_per_ms, |_| false);
+            // Data postpones the next periodic heartbeat, which would also carry the commit position.
+            world.append(1, 32);
+            assert_eq!(world.run(steps_per_ms / 2, |world| world.all_applied()), live);
+            assert!(world.run(2 * steps_per_ms, |world| world.all_applied()));
+        }
+    }
+}

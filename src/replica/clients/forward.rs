@@ -1,0 +1,183 @@
+//! A follower relays datagrams between its leader and clients that cannot reach the leader.
+//!
+//! It changes nothing except to clear the flag that asks for forwarding. Sessions, ordering and
+//! retransmission stay between the client and the leader, which sees the client at this node's
+//! address. The follower keeps only the return route.
+//!
+//! # Invariants
+//!
+//! * Forwarding is one hop: a datagram from another member is never forwarded to the leader.
+//! * A member's datagram reaches a client only if it is from the current leader and leadership.
+//! * The routes are dropped when the role ends.
+
+use core::net::SocketAddr;
+
+use zerocopy::FromBytes;
+
+use crate::journal::SegmentMemory;
+use crate::replica::core::{Core, HelloBytes, Now, Work};
+use crate::service::Service;
+use crate::stream::datagram::{
+    DatagramHeader, DatagramKind, FLAG_FORWARD, HelloBody, LaneHeader, RefuseBody, RefuseReason,
+    WelcomeBody, parse,
+};
+use crate::stream::network::{Destination, Network};
+use crate::stream::routes::Routes;
+
+/// Maximum clients that one node forwards for. Further clients are redirected to the leader.
+pub(in crate::replica) const ROUTES_MAX: usize = 1024;
+/// Maximum size of a datagram's body, bytes.
+const BODY_BYTES_MAX: usize = 64 * 1024;
+
+/// The return routes, and the datagram that is being forwarded.
+#[derive(Debug)]
+pub(in crate::replica) struct Forwarding {
+    routes: Routes,
+    /// The body of that datagram, copied out of the receive ring.
+    body: Box<[u8]>,
+    length: usize,
+}
+
+impl Forwarding {
+    pub(in crate::replica) fn new() -> Self {
+        Self {
+            routes: Routes::new(ROUTES_MAX),
+            body: vec![0; BODY_BYTES_MAX].into_boxed_slice(),
+            length: 0,
+        }
+    }
+
+    /// Copies a datagram's body out of the receive ring.
+    pub(in crate::replica) fn take(&mut self, body: &[u8]) {
+        self.length = body.len().min(BODY_BYTES_MAX);
+        self.body[..self.length].copy_from_slice(&body[..self.length]);
+    }
+
+    /// Drops all routes when the role ends.
+    pub(in crate::replica) fn clear(&mut self) {
+        if self.routes.count() > 0 {
+            self.routes.clear();
+        }
+    }
+
+    fn bytes(&self) -> &[u8] {
+        &self.body[..self.length]
+    }
+}
+
+impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    /// The leader's address, if this node is a follower and has heard it within the leader timeout.
+    fn leader_heard(&self, now: Now) -> Option<SocketAddr> {
+        let Work::Follower(following) = &self.work else { return None };
+        let index = self.settings.index_of(self.leader()?)?;
+        let heard = following.hears(now.at, self.settings.leader_timeout_ns);
+        heard.then(|| self.settings.peers[index].address)
+    }
+
+    fn is_member(&self, address: SocketAddr) -> bool {
+        self.settings.peers.iter().any(|peer| peer.address == address)
+    }
+
+    /// Forwards a client's hello if it asks for that and forwarding is possible, or else handles it here.
+    pub(in crate::replica) fn hear_hello(
+        &mut self,
+        now: Now,
+        from: SocketAddr,
+        header: &DatagramHeader,
+        hello: &HelloBytes,
+    ) {
+        let asks = header.flags & FLAG_FORWARD != 0;
+        let passed_on = asks && self.forward_hello(now, from, header, hello);
+        if !passed_on && self.is_of_now(now, from, header, hello) {
+            self.on_hello(now, from, hello);
+        }
+    }
+
+    /// Forwards a hello to the leader. Returns false if it cannot.
+    fn forward_hello(
+        &mut self,
+        now: Now,
+        from: SocketAddr,
+        header: &DatagramHeader,
+        hello: &HelloBytes,
+    ) -> bool {
+        let Ok((body, _)) = HelloBody::read_from_prefix(hello.bytes()) else { return false };
+        let Some(leader) = self.leader_heard(now) else { return false };
+        let (nonce, epoch) = (body.nonce.get(), body.epoch.get());
+        if self.is_member(from) || !self.forwarding.routes.on_hello(now.at, from, nonce, epoch) {
+            return false;
+        }
+        let mut header = *header;
+        header.flags &= !FLAG_FORWARD;
+        self.counters.forwarded += 1;
+        self.send(Destination::Address(leader), &header, hello.bytes());
+        true
+    }
+
+    /// Relays the leader's answer to a forwarded hello. It is datagram `index` of the current batch.
+    pub(in crate::replica) fn answer_forwarded(&mut self, index: usize, now: Now) {
+        let (from, bytes) = self.network.datagram(index);
+        let Ok((header, kind, body)) = parse(bytes, self.settings.group) else { return };
+        let header = *header;
+        self.forwarding.take(body);
+        let Forwarding { routes, .. } = &mut self.forwarding;
+        let client = if kind == DatagramKind::Welcome {
+            WelcomeBody::read_from_prefix(body).ok().and_then(|(welcome, _)| {
+                let (nonce, session) = (welcome.nonce.get(), welcome.session.get());
+                routes.on_welcome(nonce, session, welcome.epoch.get())
+            })
+        } else {
+            let refused = RefuseBody::read_from_prefix(body).ok();
+            refused.and_then(|(refuse, _)| routes.asker(refuse.nonce.get()))
+        };
+        match client {
+            Some(client) if self.leader_heard(now) == Some(from) => {
+                self.counters.forwarded += 1;
+                let to = Destination::Address(client);
+                self.network.send(to, &header, &[], self.forwarding.bytes());
+            }
+            _ => self.counters.dropped_garbage += 1,
+        }
+    }
+
+    /// Forwards a client-channel datagram that reached a follower, or redirects or refuses its client.
+    /// The caller has copied the body with `Forwarding::take`.
+    pub(in crate::replica) fn pass_on(
+        &mut self,
+        now: Now,
+        from: SocketAddr,
+        header: &DatagramHeader,
+    ) {
+        if !matches!(self.work, Work::Follower(_)) {
+            return;
+        }
+        let Ok((lane, _)) = LaneHeader::read_from_prefix(self.forwarding.bytes()) else {
+            self.counters.dropped_garbage += 1;
+            return;
+        };
+        let leader = self.leader_heard(now);
+        let to = if self.is_member(from) {
+            let ours = leader == Some(from) && header.leadership() == self.fence;
+            let Some(client) = self.forwarding.routes.client(&lane).filter(|_| ours) else {
+                self.counters.dropped_stale += 1;
+                return;
+            };
+            client
+        } else if !self.forwarding.routes.on_client(now.at, from, &lane) {
+            return self.redirect(now, from, Some(lane));
+        } else if let Some(leader) = leader {
+            leader
+        } else {
+            // As for a hello: this node knows no live leader.
+            return self.refuse_lane(now, from, lane, RefuseReason::NoQuorum);
+        };
+        if !self.forwarding.routes.is_new(&lane, header) {
+            self.counters.replayed += 1;
+            return;
+        }
+        self.counters.forwarded += 1;
+        // If this node's datagrams are smaller than the sender's, each part needs the channel header.
+        let (prefix, rest) = self.forwarding.bytes().split_at(size_of::<LaneHeader>());
+        self.network.send(Destination::Address(to), header, prefix, rest);
+    }
+}

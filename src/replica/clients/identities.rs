@@ -1,0 +1,180 @@
+//! The core's part in client identities: verifying hellos, appending changes, ending the sessions of
+//! revoked credentials, and copying the registry for the control thread.
+
+use core::net::SocketAddr;
+
+use crossbeam_channel::{Receiver, Sender};
+use zerocopy::IntoBytes;
+
+use crate::frame::Kind;
+use crate::frame::controls::Who;
+use crate::frame::identities::{Change, SessionCredential};
+use crate::frame::output::{IdentityName, OUTPUT_LEVEL};
+use crate::journal::SegmentMemory;
+use crate::link::mail;
+use crate::replica::core::{Core, HelloBytes, Now, Work};
+use crate::service::identities::Registry;
+use crate::service::{CloseReason, Service};
+use crate::stream::channel_mac::ChannelMac;
+use crate::stream::datagram::{
+    DatagramKind, HelloBody, REFUSE_BAD_CREDENTIAL, REFUSE_NO_IDENTITY_KEY, RefuseBody,
+    RefuseReason,
+};
+use crate::stream::network::{Destination, Network};
+use crate::stream::proof::{HelloProof, Issuers};
+use crate::types::{Leadership, Sequence, SessionId};
+
+/// The core's channels to the control thread's identity handler. After it has sent something, the
+/// handler sends [`ControlToCore::Identities`](crate::link::ControlToCore::Identities).
+#[derive(Debug)]
+pub(crate) struct IdentityLink {
+    pub(crate) changes: Receiver<(Change, Who)>,
+    pub(crate) keys: Receiver<Issuers>,
+    /// One registry travels back and forth, so that the core neither allocates nor locks.
+    pub(crate) spare: Receiver<Registry>,
+    pub(crate) copies: Sender<Registry>,
+}
+
+/// What the core keeps besides the replicated table.
+#[derive(Debug, Default)]
+pub(in crate::replica) struct IdentityState {
+    link: Option<IdentityLink>,
+    keys: Issuers,
+    /// The last change that the control thread has received.
+    copied: Sequence,
+    /// In this term, the log closes all sessions that were revoked up to this change.
+    closed: (Leadership, Sequence),
+}
+
+/// Who sent a hello.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::replica) enum Caller {
+    Anonymous,
+    Authenticated { name: IdentityName, id: u64, mac: ChannelMac },
+}
+
+impl Caller {
+    /// The name and the id of the credential.
+    pub(super) fn credential(&self) -> Option<(IdentityName, u64)> {
+        match *self {
+            Self::Anonymous => None,
+            Self::Authenticated { name, id, .. } => Some((name, id)),
+        }
+    }
+}
+
+impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    #[cfg(feature = "io")]
+    pub(crate) fn link_identities(&mut self, link: IdentityLink) {
+        self.identities.link = Some(link);
+        self.take_identity_keys();
+    }
+
+    /// Verifies the proof in a hello, whose bytes after `body` are `rest`. Returns `None` if the hello
+    /// was refused or postponed.
+    pub(super) fn authenticate(
+        &mut self,
+        now: Now,
+        from: SocketAddr,
+        hello: &HelloBytes,
+        (body, rest): (&HelloBody, &[u8]),
+    ) -> Option<Caller> {
+        let Some((proof, name, id)) = HelloProof::read(rest) else {
+            return Some(Caller::Anonymous);
+        };
+        if !matches!(&self.work, Work::Leader(leading) if leading.opened) {
+            // A committed revocation may not be applied yet.
+            self.clients.early.keep(from, hello);
+            return None;
+        }
+        let issued = self.state.identities().registry().current(name, id).copied();
+        let session = SessionId(body.session.get());
+        let reason = match issued.map(|issued| self.identities.keys.find(issued.key)) {
+            None if session.0 != 0 => RefuseReason::UnknownSession as u32,
+            None => REFUSE_BAD_CREDENTIAL,
+            Some(None) => REFUSE_NO_IDENTITY_KEY,
+            Some(Some((_, key))) => {
+                match proof.verify(body, &key.session_secret(self.settings.group, name, id)) {
+                    Some(mac) => return Some(Caller::Authenticated { name, id, mac }),
+                    None => REFUSE_BAD_CREDENTIAL,
+                }
+            }
+        };
+        let refusal = RefuseBody { nonce: body.nonce, reason: reason.into(), reserved: 0.into() };
+        let header = self.header(DatagramKind::Refuse, now);
+        self.send(Destination::Address(from), &header, refusal.as_bytes());
+        None
+    }
+
+    /// The part of `rest`, the bytes after a hello's body, that goes into the session-open entry. An
+    /// anonymous client that calls itself by an issued name is logged without a name.
+    pub(super) fn logged_name<'a>(&self, caller: &Caller, rest: &'a [u8], max: usize) -> &'a [u8] {
+        if caller.credential().is_some() {
+            return &rest[..size_of::<SessionCredential>()];
+        }
+        let name = &rest[..rest.len().min(max)];
+        let identities = self.state.identities();
+        let issued =
+            IdentityName::parse(name).ok().and_then(|name| identities.registry().find(name));
+        if issued.is_some() { &[] } else { name }
+    }
+
+    /// Takes what the identity handler has sent. A change that cannot be appended is dropped, and the
+    /// operator's command sends it again.
+    pub(in crate::replica) fn on_identity_mail(&mut self, now: Now) {
+        self.take_identity_keys();
+        while let Some((change, by)) =
+            self.identities.link.as_ref().and_then(|to| mail(&to.changes))
+        {
+            if self.may_append(now) && self.state.feature_level() >= OUTPUT_LEVEL {
+                let record = change.record();
+                self.append_entry(now, Kind::GroupSetting, &[record.as_bytes(), by.bytes()]);
+            }
+        }
+        self.follow_identities(now);
+    }
+
+    fn take_identity_keys(&mut self) {
+        if let Some(keys) = self.identities.link.as_ref().and_then(|link| mail(&link.keys)) {
+            self.identities.keys = keys;
+        }
+    }
+
+    fn may_append(&self, now: Now) -> bool {
+        matches!(&self.work, Work::Leader(leading)
+            if leading.opened && !leading.pauses() && leading.accepts(now.at))
+    }
+
+    /// Acts on applied changes. A leader must call it before it takes another command.
+    pub(in crate::replica) fn follow_identities(&mut self, now: Now) {
+        let changed = self.state.identities().registry().changed();
+        if changed != self.identities.copied
+            && let Some(link) = &self.identities.link
+            && let Some(mut copy) = mail(&link.spare)
+        {
+            copy.copy_from(self.state.identities().registry());
+            // The channel has room for the only registry. It fails only after control has ended.
+            let _ = link.copies.try_send(copy);
+            (self.identities.copied, self.wake_control) = (changed, true);
+        }
+        if matches!(self.work, Work::Leader(_))
+            && self.identities.closed != (self.fence, changed)
+            && self.close_revoked(now)
+        {
+            self.identities.closed = (self.fence, changed);
+        }
+    }
+
+    /// Returns whether there was room to close all revoked sessions. The others lose their channel.
+    fn close_revoked(&mut self, now: Now) -> bool {
+        let (mut session, mut all) = (SessionId(0), self.may_append(now));
+        loop {
+            let Some(next) = self.state.identities().next_revoked(session) else { return all };
+            session = next;
+            all = all && self.append_close(now, session, CloseReason::Operator);
+            if !all && let Some(lane) = self.clients.lanes.find(session) {
+                self.clients.lanes.close(lane);
+            }
+        }
+    }
+}

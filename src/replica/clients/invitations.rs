@@ -1,0 +1,88 @@
+//! Replay protection for client hellos.
+//!
+//! A captured hello could open a session, or take over a channel, whenever it is resent. So if a hello
+//! has a MAC or a credential proof, the leader first answers with an *invitation*: a single-use
+//! challenge number that the next hello must carry.
+
+use core::net::SocketAddr;
+
+use zerocopy::IntoBytes;
+use zerocopy::little_endian::{U32, U64};
+
+use crate::journal::SegmentMemory;
+use crate::replica::core::{Core, HelloBytes, Now, Work};
+use crate::service::Service;
+use crate::stream::datagram::{DatagramHeader, DatagramKind, HelloBody, RefuseBody, RefuseReason};
+use crate::stream::network::{Destination, Network};
+use crate::stream::proof::HelloProof;
+use crate::stream::replay::NodeWindow;
+
+/// The invitations of one process instance. The replay window limits how many are valid at once.
+#[derive(Debug)]
+pub(in crate::replica) struct Invitations {
+    first: u64,
+    next: u64,
+    taken: NodeWindow,
+}
+
+impl Invitations {
+    /// `seed` separates the numbers from those of other nodes and of earlier process instances.
+    pub(in crate::replica) fn new(seed: u64) -> Self {
+        let first = (seed >> 1).max(1);
+        Self { first, next: first, taken: NodeWindow::default() }
+    }
+
+    fn draw(&mut self) -> u64 {
+        self.next += 1;
+        self.next - 1
+    }
+
+    fn take(&mut self, number: u64) -> bool {
+        (self.first..self.next).contains(&number) && self.taken.take(number)
+    }
+}
+
+impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    /// Whether a hello is fresh enough to be handled. If not, sends its client an invitation. Only a
+    /// leader checks, because other nodes grant nothing.
+    pub(super) fn is_of_now(
+        &mut self,
+        now: Now,
+        from: SocketAddr,
+        header: &DatagramHeader,
+        hello: &HelloBytes,
+    ) -> bool {
+        // A proof covers its own copy of the invitation, but not the header.
+        let proof = hello.bytes().get(size_of::<HelloBody>()..).and_then(HelloProof::read);
+        let invitation = proof.map_or(header.stamp.get(), |(proof, ..)| proof.invitation());
+        let (leads, plain) = (matches!(self.work, Work::Leader(_)), header.key_id == 0);
+        if (plain && proof.is_none()) || !leads || self.clients.invitations.take(invitation) {
+            return true;
+        }
+        // A client's first hello has no invitation, and is not a replay.
+        self.counters.replayed += u64::from(invitation != 0);
+        let reason = U32::new(RefuseReason::SayAgain as u32);
+        let body = RefuseBody { nonce: U64::new(hello.nonce()), reason, reserved: U32::new(0) };
+        let mut header = self.header(DatagramKind::Refuse, now);
+        header.stamp = self.clients.invitations.draw().into();
+        self.send(Destination::Address(from), &header, body.as_bytes());
+        false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn invitation_is_valid_once_and_only_on_the_issuing_node() {
+        let [mut one, mut two] = [77, 1 << 40].map(Invitations::new);
+        let given = [one.draw(), one.draw(), one.draw()];
+        assert!(!one.take(0) && !one.take(given[2] + 1), "not given");
+        for number in [given[1], given[0]] {
+            assert!(!two.take(number) && one.take(number) && !one.take(number));
+        }
+        two.draw();
+        assert!(!two.take(given[2]) && one.take(given[2]));
+    }
+}

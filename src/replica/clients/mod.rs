@@ -1,0 +1,723 @@
+//! The leader's clients: their channels (*lanes*), sessions, replies and linearizable queries (Raft §8).
+//!
+//! The state here belongs to one leader and is dropped with its role. What must survive a failover is
+//! in the replicated session table: each session's last applied command, and its stored replies.
+//! `leader/requests.rs` appends the commands.
+//!
+//! # Invariants
+//!
+//! * The replies to a channel's applied commands are written in command order.
+//! * A query is answered only after its read index is applied, and a majority has echoed a timestamp
+//!   that was sent after the query arrived (`ReadIndex`, Raft thesis §6.4).
+//! * A session is resumed only with its nonce, and with the credential that opened it.
+
+mod early;
+pub(super) mod forward;
+pub(crate) mod identities;
+mod invitations;
+pub(super) mod local_reads;
+mod text;
+
+use core::net::SocketAddr;
+use core::sync::atomic::Ordering;
+use std::collections::VecDeque;
+
+use zerocopy::little_endian::{U32, U64};
+use zerocopy::{FromBytes, IntoBytes};
+
+use self::early::EarlyHellos;
+use self::identities::Caller;
+use self::invitations::Invitations;
+use self::text::Text;
+use super::core::{Core, HelloBytes, Now, Work};
+use super::counters::Counters;
+use super::leader::quorum;
+use super::leader::unapplied;
+use super::settings::CoreSettings;
+use crate::frame::Kind;
+use crate::frame::payload::SessionOpen;
+use crate::journal::SegmentMemory;
+use crate::limits::{LANE_WINDOW_BYTES_DEFAULT, REPLY_BYTES_MAX, REPLY_CHUNK_BYTES};
+use crate::mutants::Mutant;
+use crate::service::{CloseReason, Reply, Service};
+use crate::session::{Answer, Outcome, SessionInfo, State, Verdict};
+use crate::stream::datagram::{
+    DatagramHeader, DatagramKind, FLAG_LANE, HelloBody, LaneHeader, RefuseBody, RefuseReason,
+    WelcomeBody,
+};
+use crate::stream::endpoint::{EndSettings, LaneError};
+use crate::stream::lanes::{LaneIndex, LanesSettings, NodeLanes};
+use crate::stream::message::{ANSWER_TO_QUERY, AnswerHeader, AnswerKind};
+use crate::stream::network::{Destination, Network};
+use crate::stream::proof::WelcomeProof;
+use crate::types::{ClientSequence, Nanos, Position, Sequence, SessionId};
+
+/// Maximum hellos that wait for their session to commit. Further ones are refused with back-pressure.
+const HELLOS_MAX: usize = 1024;
+/// Maximum client messages refused in one duty cycle.
+const MESSAGES_MAX: usize = 64;
+/// Maximum channels that send in one duty cycle.
+pub(super) const LANES_MAX: usize = 64;
+/// How long a channel delays its acknowledgement of a command, so that the reply can carry it, ns.
+const ACKNOWLEDGE_NS: u64 = 300 * Nanos::MICROSECOND;
+/// How often sessions are checked for expiry, ns.
+const EXPIRY_INTERVAL_NS: u64 = Nanos::MILLISECOND;
+/// Longest name of a client, bytes.
+const NAME_BYTES_MAX: usize = 64;
+
+/// The leader's per-client state.
+#[derive(Debug)]
+pub(super) struct Clients {
+    pub(super) lanes: NodeLanes,
+    /// Indexed by channel.
+    pub(super) ingress: Box<[Ingress]>,
+    /// Hellos that arrived before the term opened.
+    pub(super) early: EarlyHellos,
+    invitations: Invitations,
+    hellos: VecDeque<PendingHello>,
+    /// Queries that wait for a majority to confirm that this node still leads.
+    queries: VecDeque<PendingQuery>,
+    /// Channels with replies that did not fit in the send buffer.
+    owing: VecDeque<LaneIndex>,
+    scratch: Box<[u8]>,
+    expiry_at: Nanos,
+    /// Below this position the log may hold commands that no channel accounts for: those of earlier
+    /// terms and of closed channels.
+    pub(super) untracked_end: Position,
+}
+
+/// The leader's record of one channel's commands.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Ingress {
+    pub(super) session: SessionId,
+    /// The last command that is in the log.
+    pub(super) appended: ClientSequence,
+    /// The last command whose reply was written to the channel, or that needs none. `None` until the
+    /// channel's first command shows where replies must start. Replying before that could put the
+    /// replies to resent commands after those to later commands.
+    pub(super) answered: Option<ClientSequence>,
+    /// The channel is in `Clients::owing`.
+    owes: bool,
+    /// The message at the front of the channel is a pending query.
+    queries: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct PendingHello {
+    nonce: u64,
+    epoch: u64,
+    from: SocketAddr,
+    caller: Caller,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct PendingQuery {
+    lane: LaneIndex,
+    session: SessionId,
+    since: Nanos,
+    commit: Position,
+}
+
+impl Clients {
+    pub(super) fn new(settings: &CoreSettings) -> Self {
+        let end = EndSettings { status_delay_ns: ACKNOWLEDGE_NS, ..EndSettings::default() };
+        let lanes = NodeLanes::new(&LanesSettings {
+            lanes: settings.lanes_max,
+            pool_bytes: settings.lane_pool_bytes,
+            buffer_bytes: 4 * LANE_WINDOW_BYTES_DEFAULT,
+            end,
+            seed: settings.seed,
+            ..LanesSettings::default()
+        });
+        // The scratch buffer holds a stored reply, or a query and its reply.
+        let longest = settings.limits.reply_bytes_max.max(settings.command_bytes_max);
+        let scratch_bytes = settings.limits.sessions.session_reply_bytes.max(2 * longest);
+        Self {
+            lanes,
+            ingress: vec![Ingress::default(); settings.lanes_max].into_boxed_slice(),
+            early: EarlyHellos::new(),
+            invitations: Invitations::new(settings.seed),
+            hellos: VecDeque::with_capacity(HELLOS_MAX),
+            queries: VecDeque::with_capacity(settings.lanes_max),
+            owing: VecDeque::with_capacity(settings.lanes_max),
+            scratch: vec![0; scratch_bytes.min(REPLY_BYTES_MAX)].into_boxed_slice(),
+            expiry_at: Nanos(0),
+            untracked_end: Position(0),
+        }
+    }
+
+    /// Total size of the buffer pools for client traffic.
+    #[cfg(test)]
+    #[cfg(feature = "io")]
+    pub(super) fn pool_bytes(&self) -> usize {
+        self.lanes.pools().iter().map(|pool| pool.chunk_count() * pool.chunk_bytes()).sum()
+    }
+
+    /// Drops all client state when the role ends. Clients find the next leader themselves.
+    pub(super) fn close(&mut self) {
+        self.lanes.close_all();
+        self.early.clear();
+        self.hellos.clear();
+        self.queries.clear();
+        self.owing.clear();
+    }
+
+    #[inline]
+    pub(super) fn deadline(&self) -> Nanos {
+        self.lanes.deadline().unwrap_or(Nanos(u64::MAX))
+    }
+
+    /// Handles a datagram of a client channel, and returns its session. The error has the channel's
+    /// header if the session has no channel here.
+    pub(super) fn on_lane(
+        &mut self,
+        now: Nanos,
+        from: SocketAddr,
+        header: &DatagramHeader,
+        kind: DatagramKind,
+        body: &[u8],
+        counters: &mut Counters,
+    ) -> Result<SessionId, Option<LaneHeader>> {
+        match self.lanes.on_datagram(now, from, header, kind, body) {
+            Ok(lane) => Ok(self.ingress[lane.0 as usize].session),
+            Err(LaneError::UnknownSession { .. }) => {
+                counters.dropped_stale += 1;
+                Err(LaneHeader::read_from_prefix(body).ok().map(|(lane, _)| lane))
+            }
+            Err(LaneError::StaleEpoch | LaneError::ForeignAddress | LaneError::Future) => {
+                counters.dropped_stale += 1;
+                Err(None)
+            }
+            Err(LaneError::Replayed) => {
+                counters.replayed += 1;
+                Err(None)
+            }
+            Err(LaneError::NoRoom | LaneError::PoolEmpty) => {
+                counters.dropped_window += 1;
+                Err(None)
+            }
+            Err(LaneError::Kind | LaneError::Body) => {
+                counters.dropped_garbage += 1;
+                Err(None)
+            }
+        }
+    }
+
+    /// Answers the client of an applied entry that was not a new command.
+    pub(super) fn answer<S: Service>(&mut self, state: &State<S>, outcome: &Outcome) {
+        match *outcome {
+            Outcome::Repeated { session, .. } => {
+                if let Some(lane) = self.lanes.find(session) {
+                    self.settle(lane, state);
+                }
+            }
+            Outcome::Refused { session, client_sequence, why } => {
+                if let Some(lane) = self.lanes.find(session) {
+                    let kind = refusal(why);
+                    let header = AnswerHeader::new(kind, client_sequence, state.sequence());
+                    // If the channel is full, the client gets the refusal when it resends.
+                    let _ = self.lanes.answer(lane, header, &[]);
+                }
+            }
+            Outcome::SessionClosed { id, .. } => {
+                if let Some(lane) = self.lanes.find(id) {
+                    self.lanes.close_after_last_word(lane);
+                }
+            }
+            Outcome::None
+            | Outcome::Replied { .. }
+            | Outcome::SessionOpened { .. }
+            | Outcome::SessionsFull { .. }
+            | Outcome::TimerFired
+            | Outcome::Malformed => {}
+        }
+    }
+
+    /// Sends the reply of the command that was just applied, straight from the service's buffer.
+    /// Returns the channel if the reply is now its last message.
+    #[inline(always)]
+    pub(super) fn reply<S: Service>(
+        &mut self,
+        state: &State<S>,
+        session: SessionId,
+        command: ClientSequence,
+        answer: Answer,
+    ) -> Option<LaneIndex> {
+        let lane = self.lanes.find_again(session)?;
+        let answered = &mut self.ingress[lane.0 as usize].answered;
+        let header = answer_header(answer, command, state.sequence());
+        if *answered == Some(ClientSequence(command.0 - 1))
+            && self.lanes.answer(lane, header, &[state.last_reply()]).is_ok()
+        {
+            *answered = Some(command);
+            return Some(lane);
+        }
+        // Earlier replies are outstanding, or the channel is full. Send the stored replies in order.
+        self.settle(lane, state);
+        (self.ingress[lane.0 as usize].answered == Some(command)).then_some(lane)
+    }
+
+    /// Writes a channel's outstanding replies in order, as far as there is room.
+    #[inline(never)]
+    pub(super) fn settle<S: Service>(&mut self, lane: LaneIndex, state: &State<S>) {
+        let ingress = self.ingress[lane.0 as usize];
+        let Some(info) = state.sessions().info(ingress.session) else { return };
+        let Some(mut answered) = ingress.answered else { return };
+        while answered < info.last {
+            let next = ClientSequence(answered.0 + 1);
+            if !self.write_stored(lane, state, next) {
+                break;
+            }
+            answered = next;
+        }
+        let slot = &mut self.ingress[lane.0 as usize];
+        slot.answered = Some(answered);
+        let owes = answered < info.last;
+        if owes && !core::mem::replace(&mut slot.owes, owes) {
+            self.owing.push_back(lane);
+        }
+        slot.owes = owes;
+    }
+
+    /// Writes the stored reply to a command. Returns whether there was room.
+    fn write_stored<S: Service>(
+        &mut self,
+        lane: LaneIndex,
+        state: &State<S>,
+        command: ClientSequence,
+    ) -> bool {
+        let session = self.ingress[lane.0 as usize].session;
+        let Some(mut reply) = state.sessions().reply(session, command) else {
+            let header = AnswerHeader::new(AnswerKind::Forgotten, command, Sequence(0));
+            return self.lanes.answer(lane, header, &[]).is_ok();
+        };
+        let header = answer_header(reply.answer, command, reply.sequence);
+        let bytes = if reply.length <= REPLY_CHUNK_BYTES {
+            reply.chunks.next().unwrap_or(&[])
+        } else {
+            let length =
+                reply.copy_to(&mut self.scratch).expect("no reply is longer than any may be");
+            &self.scratch[..length]
+        };
+        self.lanes.answer(lane, header, &[bytes]).is_ok()
+    }
+
+    /// Opens a channel for a session whose commands through `appended` are in the log.
+    fn begin(
+        &mut self,
+        now: Nanos,
+        session: SessionId,
+        appended: ClientSequence,
+        hello: PendingHello,
+    ) -> Option<LaneIndex> {
+        let opened = self.lanes.open(now, session, hello.epoch, hello.from).ok()?;
+        if let crate::stream::lanes::Opened::New(lane) = opened {
+            if let Caller::Authenticated { mac, .. } = hello.caller {
+                self.lanes.protect(lane, mac);
+            }
+            // Drop the queries of this slot's previous channel. Its client will send them again.
+            self.queries.retain(|query| query.lane != lane);
+            self.ingress[lane.0 as usize] = Ingress { session, appended, ..Ingress::default() };
+        }
+        Some(opened.lane())
+    }
+}
+
+#[inline(always)]
+fn answer_header(answer: Answer, command: ClientSequence, sequence: Sequence) -> AnswerHeader {
+    let (kind, code) = match answer {
+        Answer::Applied => (AnswerKind::Applied, 0),
+        Answer::Rejected(rejection) => (AnswerKind::Rejected, rejection.0),
+    };
+    AnswerHeader { code: code.into(), ..AnswerHeader::new(kind, command, sequence) }
+}
+
+/// The answer to a command that consumed nothing.
+fn refusal(why: Verdict) -> AnswerKind {
+    match why {
+        Verdict::Gap { .. } => AnswerKind::Gap,
+        Verdict::Forgotten => AnswerKind::Forgotten,
+        Verdict::UnknownSession => AnswerKind::UnknownSession,
+        Verdict::Apply | Verdict::Stored => unreachable!("these are not refusals"),
+    }
+}
+
+impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    /// The number of open client channels.
+    #[cfg(test)]
+    pub(super) fn open_lanes(&self) -> usize {
+        self.clients.lanes.open_count()
+    }
+
+    /// The epoch of the session's channel.
+    #[cfg(test)]
+    pub(super) fn lane_of(&self, session: SessionId) -> Option<u64> {
+        let lane = self.clients.lanes.find(session)?;
+        Some(self.clients.lanes.end(lane).epoch())
+    }
+
+    /// Handles a client's hello: opens or resumes its session, redirects it, or refuses it.
+    pub(super) fn on_hello(&mut self, now: Now, from: SocketAddr, hello: &HelloBytes) {
+        let Ok((body, name)) = HelloBody::read_from_prefix(hello.bytes()) else {
+            self.counters.dropped_garbage += 1;
+            return;
+        };
+        let opened = match &self.work {
+            Work::Leader(leading) if leading.pauses() => return, // brief; the client retries
+            Work::Leader(leading) if leading.accepts(now.at) => leading.opened,
+            Work::Follower(following)
+                if following.hears(now.at, self.settings.leader_timeout_ns) =>
+            {
+                return self.redirect(now, from, None);
+            }
+            Work::Halted => return self.refuse(now, from, body.nonce, RefuseReason::Stopping),
+            // This node knows no leader, or its leader has gone silent.
+            Work::Leader(_) | Work::Follower(_) | Work::Idle | Work::Puller(_) => {
+                return self.refuse(now, from, body.nonce, RefuseReason::NoQuorum);
+            }
+        };
+        let Some(caller) = self.authenticate(now, from, hello, (&body, name)) else { return };
+        let pending =
+            PendingHello { nonce: body.nonce.get(), epoch: body.epoch.get(), from, caller };
+        let session = SessionId(body.session.get());
+        let known = self.state.sessions().info(session);
+        if known.is_some_and(|info| info.nonce == pending.nonce) {
+            // Resume even before the term is open, so that the commands share the term start's sync.
+            if !self.welcome(now, session, pending) && !opened {
+                self.clients.early.keep(from, hello);
+            }
+            return;
+        }
+        if !opened {
+            return self.clients.early.keep(from, hello); // its session may be unapplied
+        }
+        if session.0 != 0 {
+            return self.refuse(now, from, body.nonce, RefuseReason::UnknownSession);
+        }
+        if let Some(session) = self.state.sessions().find_nonce(pending.nonce) {
+            self.welcome(now, session, pending);
+            return;
+        }
+        let waiting = self.clients.hellos.iter_mut().find(|known| known.nonce == pending.nonce);
+        if let Some(known) = waiting {
+            *known = pending;
+            return;
+        }
+        let sessions = self.state.sessions();
+        if sessions.count() + self.clients.hellos.len() >= sessions.limits().sessions_max {
+            return self.refuse(now, from, body.nonce, RefuseReason::SessionsFull);
+        }
+        let timeout = body
+            .timeout
+            .get()
+            .clamp(self.settings.session_timeout_ns.0, self.settings.session_timeout_ns.1);
+        let open = SessionOpen { nonce: body.nonce, timeout: U64::new(timeout) };
+        let name = self.logged_name(&caller, name, NAME_BYTES_MAX);
+        let full = self.clients.hellos.len() == HELLOS_MAX;
+        if full || !self.append_entry(now, Kind::SessionOpen, &[open.as_bytes(), name]) {
+            let reason = if self.lacks_space(!full) {
+                RefuseReason::NoSpace
+            } else {
+                RefuseReason::BackPressure
+            };
+            return self.refuse(now, from, body.nonce, reason);
+        }
+        self.clients.hellos.push_back(pending);
+    }
+
+    /// Answers the waiting hello once its session-open entry is applied, successfully or not.
+    pub(super) fn on_session_outcome(&mut self, now: Now, outcome: &Outcome) {
+        let (nonce, session) = match *outcome {
+            Outcome::SessionOpened { id, nonce } => (nonce, Some(id)),
+            Outcome::SessionsFull { nonce } => (nonce, None),
+            _ => return,
+        };
+        if let Some(session) = session {
+            self.state.sessions_mut().hear(session, now.at); // even if it gets no channel
+        }
+        let Some(at) = self.clients.hellos.iter().position(|hello| hello.nonce == nonce) else {
+            return;
+        };
+        let Some(hello) = self.clients.hellos.remove(at) else { return };
+        match session {
+            Some(session) => _ = self.welcome(now, session, hello),
+            None => self.refuse(now, hello.from, U64::new(nonce), RefuseReason::SessionsFull),
+        }
+    }
+
+    /// Answers a hello for an open session. Returns false, with nothing sent, while too many entries
+    /// are unapplied to tell which commands of the session are in the log.
+    fn welcome(&mut self, now: Now, session: SessionId, hello: PendingHello) -> bool {
+        let Some(SessionInfo { last, .. }) = self.state.sessions().info(session) else {
+            return false;
+        };
+        // Anyone who sees the traffic knows the nonce, so it does not prove who opened the session.
+        if self.state.identities().of_session(session) != hello.caller.credential() {
+            self.refuse(now, hello.from, U64::new(hello.nonce), RefuseReason::UnknownSession);
+            return true;
+        }
+        let appended = if let Some(old) = self.clients.lanes.find(session) {
+            Some(self.clients.ingress[old.0 as usize].appended.max(last))
+        } else {
+            let frames = self.log.frames(self.applied.0, self.clients.untracked_end);
+            unapplied::last_command(frames, session, last)
+        };
+        let Some(appended) = appended else { return false };
+        let Some(lane) = self.clients.begin(now.at, session, appended, hello) else {
+            self.refuse(now, hello.from, U64::new(hello.nonce), RefuseReason::BackPressure);
+            return true;
+        };
+        self.state.sessions_mut().hear(session, now.at);
+        let body = WelcomeBody {
+            nonce: U64::new(hello.nonce),
+            session: U64::new(session.0),
+            epoch: U64::new(hello.epoch),
+            last_client_sequence: U64::new(last.0),
+            command_bytes_max: U32::new(self.settings.command_bytes_max as u32),
+            in_flight_max: U32::new(self.settings.in_flight_max as u32),
+        };
+        let mut header = self.header(DatagramKind::Welcome, now);
+        header.position = U64::new(self.settings.leader_timeout_ns);
+        let proof = self.clients.lanes.end(lane).mac().map(|mac| WelcomeProof::new(mac, &body));
+        let proof = proof.as_ref().map_or(&[][..], IntoBytes::as_bytes);
+        self.network.send(Destination::Address(hello.from), &header, body.as_bytes(), proof);
+        true
+    }
+
+    fn refuse(&mut self, now: Now, to: SocketAddr, nonce: U64, reason: RefuseReason) {
+        self.counters.refused(reason);
+        let absent = self.shared.words().absent_voters.load(Ordering::Relaxed);
+        let reserved = U32::new(if reason == RefuseReason::NoQuorum { absent as u32 } else { 0 });
+        let body = RefuseBody { nonce, reason: U32::new(reason as u32), reserved };
+        let header = self.header(DatagramKind::Refuse, now);
+        self.send(Destination::Address(to), &header, body.as_bytes());
+    }
+
+    /// Sends a client the leader's address as text. The text is empty if the leader is unknown.
+    pub(super) fn redirect(&mut self, now: Now, to: SocketAddr, lane: Option<LaneHeader>) {
+        let leader = self.leader().and_then(|node| self.settings.index_of(node));
+        let mut text = Text::default();
+        if let Some(index) = leader {
+            text.address(self.settings.peers[index].address);
+        }
+        let mut header = self.header(DatagramKind::Redirect, now);
+        let to = Destination::Address(to);
+        if let Some(lane) = lane {
+            header.flags |= FLAG_LANE;
+            self.network.send(to, &header, lane.as_bytes(), text.bytes());
+        } else {
+            self.send(to, &header, text.bytes());
+        }
+    }
+
+    /// Acts on the result of `Clients::on_lane`: keeps the session alive, or refuses the channel.
+    pub(super) fn after_lane(
+        &mut self,
+        now: Now,
+        from: SocketAddr,
+        taken: Result<SessionId, Option<LaneHeader>>,
+    ) {
+        match taken {
+            Ok(session) => self.state.sessions_mut().hear(session, now.at),
+            Err(Some(lane)) => {
+                // The channel is of another leader or an earlier term. The client must send a new hello.
+                self.refuse_lane(now, from, lane, RefuseReason::UnknownSession);
+            }
+            Err(None) => {}
+        }
+    }
+
+    fn refuse_lane(&mut self, now: Now, to: SocketAddr, lane: LaneHeader, reason: RefuseReason) {
+        self.counters.refused(reason);
+        let reason = U32::new(reason as u32);
+        let body = RefuseBody { nonce: U64::new(0), reason, reserved: U32::new(0) };
+        let mut header = self.header(DatagramKind::Refuse, now);
+        header.flags |= FLAG_LANE;
+        let to = Destination::Address(to);
+        self.network.send(to, &header, lane.as_bytes(), body.as_bytes());
+    }
+
+    /// Notifies all clients, including idle ones, that the quorum is lost: `LANES_MAX` per duty cycle.
+    /// A client that misses this is refused when it next sends a request.
+    fn tell_lanes_of_no_quorum(&mut self, now: Now) -> usize {
+        let mut told = 0;
+        while told < LANES_MAX {
+            let Work::Leader(leading) = &mut self.work else { break };
+            let Some(lane) = self.clients.lanes.open_from(leading.lanes_told) else { break };
+            leading.lanes_told = LaneIndex(lane.0 + 1);
+            told += 1;
+            let end = self.clients.lanes.end(lane);
+            let (session, epoch) = (U64::new(end.session().0), U64::new(end.epoch()));
+            let (peer, header) = (end.peer(), LaneHeader { session, epoch });
+            self.refuse_lane(now, peer, header, RefuseReason::NoQuorum);
+        }
+        told
+    }
+
+    /// Notifies all clients that this node is stopping, so that they need not wait for a timeout. The
+    /// next leader knows whether their unanswered commands are in the log.
+    pub(super) fn tell_lanes_of_the_end(&mut self, now: Now) {
+        let mut from = LaneIndex(0);
+        while let Some(lane) = self.clients.lanes.open_from(from) {
+            from = LaneIndex(lane.0 + 1);
+            let end = self.clients.lanes.end(lane);
+            let (session, epoch) = (U64::new(end.session().0), U64::new(end.epoch()));
+            let (peer, header) = (end.peer(), LaneHeader { session, epoch });
+            self.refuse_lane(now, peer, header, RefuseReason::Stopping);
+        }
+    }
+
+    /// Takes client requests, writes outstanding answers and expires sessions. Returns the number of
+    /// requests taken.
+    pub(super) fn serve_clients(&mut self, now: Now) -> usize {
+        let handing = matches!(&self.work, Work::Leader(leading) if leading.pauses());
+        let work = if self.holds_intake(now) || handing { 0 } else { self.take_requests(now) };
+        if !self.clients.queries.is_empty() {
+            self.answer_queries(now);
+        }
+        if !self.clients.owing.is_empty() {
+            self.settle_owed();
+        }
+        let opened = matches!(&self.work, Work::Leader(leading) if leading.opened);
+        if now.at >= self.clients.expiry_at && opened && !handing {
+            self.clients.expiry_at = now.at.plus(EXPIRY_INTERVAL_NS);
+            self.expire_session(now);
+        }
+        work
+    }
+
+    /// After the leadership has ended, answers every request with `NoQuorum`.
+    #[cold]
+    pub(super) fn turn_clients_away(&mut self, now: Now) -> usize {
+        let mut work = self.tell_lanes_of_no_quorum(now);
+        while work < MESSAGES_MAX {
+            let Some(lane) = self.clients.lanes.next_ready() else { break };
+            let Ok(Some(message)) = self.clients.lanes.message(lane) else { continue };
+            let number = message.request().client_sequence();
+            if !self.tell_client(lane, AnswerKind::NoQuorum, number) {
+                self.clients.lanes.put_back(lane);
+                break;
+            }
+            work += 1;
+            self.clients.lanes.consume(now.at, lane);
+        }
+        work
+    }
+
+    #[inline(never)]
+    fn settle_owed(&mut self) {
+        for _ in 0..self.clients.owing.len() {
+            let Some(lane) = self.clients.owing.pop_front() else { return };
+            let slot = &mut self.clients.ingress[lane.0 as usize];
+            if core::mem::take(&mut slot.owes)
+                && self.clients.lanes.find(slot.session) == Some(lane)
+            {
+                self.clients.settle(lane, &self.state);
+            }
+        }
+    }
+
+    /// Whether a lack of room in the log is because segment allocation fails, and not because the
+    /// next segment is still being prepared. Counts the refusal if so.
+    pub(super) fn lacks_space(&mut self, no_room: bool) -> bool {
+        let blocked = self.shared.words().segments_blocked.load(Ordering::Relaxed) != 0;
+        self.counters.no_space_refusals += u64::from(no_room && blocked);
+        no_room && blocked
+    }
+
+    pub(super) fn tell_client(
+        &mut self,
+        lane: LaneIndex,
+        kind: AnswerKind,
+        command: ClientSequence,
+    ) -> bool {
+        let header = AnswerHeader::new(kind, command, Sequence(0));
+        let told = self.clients.lanes.answer(lane, header, &[]).is_ok();
+        if told {
+            self.counters.answered(kind);
+        }
+        told
+    }
+
+    /// Records a query's read index and triggers a heartbeat. The query stays at the front of its
+    /// channel until `answer_queries` answers it. Returns false if the queue is full.
+    pub(super) fn take_query(&mut self, now: Now, lane: LaneIndex) -> bool {
+        if self.clients.queries.len() == self.clients.ingress.len() {
+            return false; // the queue holds one query per channel
+        }
+        let ingress = &mut self.clients.ingress[lane.0 as usize];
+        if core::mem::replace(&mut ingress.queries, true) {
+            return true; // already queued
+        }
+        let session = ingress.session;
+        let commit = match &self.work {
+            Work::Leader(leading) => leading.vouches_for(self.commit),
+            _ => self.commit.0,
+        };
+        self.clients.queries.push_back(PendingQuery { lane, session, since: now.at, commit });
+        self.sender.speak_now();
+        true
+    }
+
+    #[inline(never)]
+    fn answer_queries(&mut self, now: Now) {
+        while let Some(&query) = self.clients.queries.front() {
+            let Work::Leader(leading) = &self.work else { return };
+            let others = leading.others(self.settings.peers.len());
+            if self.applied.0 < query.commit
+                || !(quorum::quorum_heard(others, self.settings.voters(), query.since)
+                    || self.settings.mutants.has(Mutant::AnswerWithoutQuorum))
+            {
+                return;
+            }
+            if self.clients.lanes.find(query.session) != Some(query.lane) {
+                self.clients.queries.pop_front();
+                continue;
+            }
+            if !self.answer_query(query.lane) {
+                return; // no room for the answer now
+            }
+            self.clients.queries.pop_front();
+            self.clients.ingress[query.lane.0 as usize].queries = false;
+            self.clients.lanes.consume(now.at, query.lane);
+        }
+    }
+
+    fn answer_query(&mut self, lane: LaneIndex) -> bool {
+        let Clients { lanes, scratch, .. } = &mut self.clients;
+        let Ok(Some(message)) = lanes.message(lane) else { return true };
+        let number = message.request().client_sequence();
+        let half = scratch.len() / 2;
+        let (question, space) = scratch.split_at_mut(message.payload.len().min(half));
+        if question.len() < message.payload.len() {
+            return self.tell_client(lane, AnswerKind::TooLong, number);
+        }
+        message.payload.copy_to(question);
+        let mut reply = Reply::new(space);
+        let answered = self.state.query(question, &mut reply);
+        let (kind, code) = match answered {
+            Ok(()) => (AnswerKind::Applied, 0),
+            Err(rejection) => (AnswerKind::Rejected, rejection.0),
+        };
+        let mut header = AnswerHeader::new(kind, number, self.state.sequence());
+        header.flags = ANSWER_TO_QUERY;
+        header.code = code.into();
+        lanes.answer(lane, header, &[reply.written()]).is_ok()
+    }
+
+    /// Appends a session-close entry. The channel closes when that is applied, or at once after a
+    /// protocol error or discarded commands. Returns false if the log has no room.
+    pub(super) fn close_session(&mut self, now: Now, lane: LaneIndex, why: CloseReason) -> bool {
+        let session = self.clients.ingress[lane.0 as usize].session;
+        if !self.append_close(now, session, why) {
+            return false;
+        }
+        if matches!(why, CloseReason::Protocol | CloseReason::GivenUp) {
+            self.clients.lanes.close(lane); // no later request on it can be valid
+            self.clients.untracked_end = self.log.tail().position;
+        } else {
+            self.clients.lanes.consume(now.at, lane);
+        }
+        true
+    }
+}

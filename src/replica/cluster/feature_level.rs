@@ -1,0 +1,36 @@
+//! The leader's part in raising the cluster feature level.
+
+use zerocopy::IntoBytes;
+
+use crate::frame::Kind;
+use crate::frame::output::LevelRecord;
+use crate::journal::SegmentMemory;
+use crate::replica::core::{Core, Now, Work};
+use crate::service::Service;
+use crate::stream::network::Network;
+use crate::types::Leadership;
+
+#[derive(Debug, Default)]
+pub(in crate::replica) struct Levels {
+    /// The level to record in the first entry of an empty log.
+    pub(in crate::replica) founding: u64,
+    /// The leadership in which this node has appended the entry that raises the level.
+    appended_in: Option<Leadership>,
+}
+
+impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    /// Appends the entry that raises the level. Without room or a quorum nothing happens, and control
+    /// asks again.
+    pub(in crate::replica) fn raise_level(&mut self, level: u64, now: Now) {
+        let ready = match &self.work {
+            Work::Leader(leading) => leading.opened && !leading.pauses() && leading.accepts(now.at),
+            _ => false,
+        };
+        let needed =
+            level > self.state.feature_level() && self.levels.appended_in != Some(self.fence);
+        let record = LevelRecord::new(level, self.fence.generation);
+        if ready && needed && self.append_entry(now, Kind::GroupSetting, &[record.as_bytes()]) {
+            self.levels.appended_in = Some(self.fence);
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! Appends changes to the edge locations, systems and modules, and reports applied changes to control.
+//!
+//! Every node decides in the same way whether a change is valid, when it applies the entry. The leader
+//! also checks before it appends, so that invalid changes rarely reach the log.
+
+use crate::frame::Kind;
+use crate::frame::locations::Record;
+use crate::journal::SegmentMemory;
+use crate::link::CoreToControl;
+use crate::replica::core::{Core, Now, Work};
+use crate::service::Service;
+use crate::session::State;
+use crate::stream::network::Network;
+use crate::types::{Leadership, Position, Sequence};
+
+/// The core's bookkeeping for locations, apart from the replicated table.
+#[derive(Debug)]
+pub(in crate::replica) struct Placed {
+    /// Every change up to this entry has been sent to control.
+    told: Sequence,
+    /// End of the last change that this node appended. Only one is pending at a time, because the next
+    /// is checked against its result.
+    ordered: Position,
+    /// The last leadership for which `CoreToControl::Opened` was sent.
+    opened: Leadership,
+}
+
+impl Placed {
+    /// Control starts from the same state, so no change is outstanding.
+    pub(in crate::replica) fn new<S: Service>(state: &State<S>) -> Self {
+        let (ordered, opened) = (Position(0), Leadership::default());
+        Self { told: state.locations().newest(), ordered, opened }
+    }
+}
+
+impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    /// Appends a record for control. If that is not possible now, nothing changes, and the requester
+    /// tries again.
+    pub(in crate::replica) fn order_record(&mut self, record: &Record, now: Now) {
+        let ready = match &self.work {
+            Work::Leader(leading) => leading.opened && !leading.pauses() && leading.accepts(now.at),
+            _ => false,
+        };
+        // Do not wait for a change that has been truncated since.
+        let under_way = self.applied.0..self.log.tail().position;
+        let waits = self.placed.ordered > under_way.start && self.placed.ordered <= under_way.end;
+        if ready
+            && !waits
+            && self.state.locations().judge(record).is_ok()
+            && self.append_entry(now, Kind::Location, &[record.payload()])
+        {
+            self.placed.ordered = self.log.tail().position;
+        }
+    }
+
+    /// Whether some applied changes have not been sent to control yet.
+    pub(in crate::replica) fn has_more_locations(&self) -> bool {
+        self.state.locations().newest() > self.placed.told
+    }
+
+    /// Sends applied changes to control, as far as the channel has room. A record that changed twice is
+    /// sent once, with its latest value.
+    pub(in crate::replica) fn tell_locations(&mut self) {
+        while self.has_more_locations()
+            && let Some((place, kept)) = self.state.locations().changed_after(self.placed.told)
+            && self.link.to_locations.try_send((place, *kept)).is_ok()
+        {
+            self.placed.told = kept.newest();
+            self.wake_control = true;
+        }
+        // Control needs `Opened` only if the cluster has locations.
+        if let Work::Leader(leading) = &self.work
+            && leading.opened
+            && self.placed.told > Sequence(0)
+            && self.placed.opened != self.fence
+            && !self.has_more_locations()
+        {
+            self.placed.opened = self.fence;
+            self.tell(CoreToControl::Opened(self.fence));
+        }
+    }
+}

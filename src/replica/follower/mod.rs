@@ -1,0 +1,593 @@
+//! The follower role: finds the match point, truncates a conflicting suffix, then receives, verifies
+//! and acknowledges the leader's stream.
+//!
+//! This is the receiving side of `AppendEntries` (Raft §5.3). `entering.rs` makes the decisions; this
+//! file adds datagrams, retries and notifications to control.
+//!
+//! # Invariants
+//!
+//! * The core follows only in the leadership at which it is fenced.
+//! * Stream data and heartbeats are accepted only from the leader that control named.
+//! * Unless the log is known to be a prefix of the leader's, a status acknowledges position 0.
+//! * The stream raises the commit position at most to the leader's, and never beyond verified entries.
+
+pub mod entering;
+pub mod matching;
+mod transfer;
+pub mod transfer_state;
+pub(super) mod truncation;
+pub mod truncation_rule;
+
+use zerocopy::IntoBytes;
+use zerocopy::little_endian::{U32, U64};
+
+use self::entering::{Arrived, Entering, Step};
+use self::matching;
+use self::transfer_state::TakeOver;
+use self::truncation::Cutting;
+use super::core::{Core, Deadlines, Now, Work};
+use super::counters::Counters;
+use super::settings::CoreSettings;
+use crate::frame::Predecessor;
+use crate::journal::SegmentMemory;
+use crate::journal::hot::{BadFrame, HotLog};
+use crate::link::{CoreEvent, CoreToControl, LaneFact, Stage};
+use crate::mutants::Mutant;
+use crate::service::{Role, Service};
+use crate::stream::datagram::{
+    DatagramHeader, DatagramKind, FLAG_MTU_PROBE, FLAG_MULTICAST, FLAG_NAK_UNICAST, FLAG_PADS,
+    FLAG_REPAIR, FLAG_WHOLE, MatchAnswer, NakRange, STATUS_ENTERING, STATUS_MTU_PROBED,
+    STATUS_PROVISIONAL, STATUS_STATELESS, STATUS_SUBSCRIBED, StatusBody,
+};
+use crate::stream::network::{Destination, Network};
+use crate::stream::{Medium, Receiver, ReceiverOutput, ReceiverSettings};
+use crate::types::{Commit, Leadership, Nanos, NodeId, Position, Tail};
+
+/// First retry delay of a match request, ns. It doubles up to the heartbeat interval.
+const MATCH_RETRY_NS: u64 = 2 * Nanos::MILLISECOND;
+/// Maximum frames verified in one duty cycle. This bounds the cycle's length, not the throughput.
+const VERIFY_FRAMES_MAX: usize = 1024;
+/// How often in a row a frame that fails verification is requested again before the follower
+/// abandons the stream.
+const BAD_FRAMES_MAX: u32 = 16;
+
+/// State of a follower within one leadership.
+#[derive(Debug)]
+pub(super) struct Following {
+    leadership: Leadership,
+    leader: NodeId,
+    entering: Entering,
+    asking: Asking,
+    /// Set while the follower needs a catch-up, because the hot log no longer has what it lacks.
+    behind: Option<Behind>,
+    /// The highest commit position that the leader has sent. It may be beyond this node's tail.
+    leader_commit: Position,
+    /// The leader's newest send timestamp, and the local time at which it arrived.
+    echo: (Nanos, Nanos),
+    /// The verified and acknowledged positions in the last status.
+    told: Option<(Position, Position)>,
+    status_due: Nanos,
+    bad_frames: u32,
+    /// The highest log end that the leader has announced. It is always a frame boundary.
+    whole_end: Position,
+    /// Datagrams that arrived from the leader by multicast; wraps.
+    multicasts: u32,
+    /// Flags of the leader's last datagram.
+    leader_flags: u8,
+    /// An MTU probe arrived and has not been confirmed yet.
+    probed: bool,
+}
+
+/// Retry state of the current match request.
+#[derive(Debug)]
+struct Asking {
+    retry_at: Nanos,
+    retry_ns: u64,
+    /// The send time, if the request was sent only once. The answer then measures the round trip.
+    once_at: Option<Nanos>,
+}
+
+impl Asking {
+    fn at(now: Nanos) -> Self {
+        Self { retry_at: now, retry_ns: MATCH_RETRY_NS, once_at: None }
+    }
+}
+
+/// Catch-up state: the missing log is copied from the segment files of any node.
+#[derive(Debug)]
+struct Behind {
+    /// The position from the `Gone` verdict or datagram, normally the start of the leader's hot log.
+    lowest: Position,
+    /// When to notify control again, unless a transfer is in progress.
+    tell_at: Nanos,
+    taking: Option<TakeOver>,
+}
+
+/// How often a follower asks control for a catch-up until one starts, ns.
+const BEHIND_AGAIN_NS: u64 = Nanos::SECOND;
+
+/// Creates the receiver of the replication stream. It is reused in every term.
+pub(super) fn receiver(settings: &CoreSettings, start: Position) -> Receiver {
+    Receiver::new(
+        ReceiverSettings {
+            window_bytes: settings.window_bytes,
+            medium: if settings.multicast {
+                Medium::Multicast { receivers: settings.peers.len() as u16 - 1 }
+            } else {
+                Medium::Unicast
+            },
+            seed: settings.seed,
+            ..ReceiverSettings::default()
+        },
+        start,
+    )
+}
+
+impl Following {
+    /// Whether the log is known to be a prefix of the leader's.
+    pub(super) fn is_matched(&self) -> bool {
+        self.entering.is_matched()
+    }
+
+    /// Whether the leader was heard, or this node began to follow it, within `timeout_ns`.
+    pub(super) fn hears(&self, now: Nanos, timeout_ns: u64) -> bool {
+        now.since(self.echo.1) < timeout_ns
+    }
+
+    /// Time since the leader was last heard, ns. `None` before its first datagram.
+    pub(super) fn heard_ago(&self, now: Nanos) -> Option<u64> {
+        (self.echo.0 > Nanos(0)).then(|| now.since(self.echo.1))
+    }
+
+    /// The highest commit position that the leader has sent.
+    pub(super) fn leader_commit(&self) -> Position {
+        self.leader_commit
+    }
+
+    /// Whether the follower needs a catch-up.
+    fn is_behind(&self) -> bool {
+        self.behind.is_some()
+    }
+
+    /// The catch-up transfer in progress, if any.
+    fn taking(&mut self) -> Option<&mut TakeOver> {
+        self.behind.as_mut().and_then(|behind| behind.taking.as_mut())
+    }
+
+    pub(super) fn take_over(&mut self, begun: TakeOver) {
+        if let Some(behind) = &mut self.behind {
+            behind.taking = Some(begun);
+        }
+    }
+
+    fn stop_taking(&mut self) {
+        if let Some(behind) = &mut self.behind {
+            behind.taking = None;
+        }
+    }
+
+    /// Copies the log bytes of a data datagram into the hot log. `Core::verify` checks them later.
+    pub(super) fn on_data<M: SegmentMemory>(
+        &mut self,
+        now: Nanos,
+        header: &DatagramHeader,
+        body: &[u8],
+        receiver: &mut Receiver,
+        log: &mut HotLog<M>,
+        counters: &mut Counters,
+    ) {
+        if header.node() != Some(self.leader) {
+            counters.dropped_stale += 1;
+            return;
+        }
+        self.heard(now, header);
+        let arrived = Arrived {
+            from: header.position(),
+            bytes: body,
+            pads: header.flags & FLAG_PADS != 0,
+            repair: header.flags & FLAG_REPAIR != 0,
+        };
+        match self.entering.place(now, arrived, receiver, log) {
+            Some(outcome) => counters.count(outcome),
+            None => counters.dropped_window += 1,
+        }
+    }
+
+    fn heard(&mut self, now: Nanos, header: &DatagramHeader) {
+        if header.stamp() >= self.echo.0 {
+            self.echo = (header.stamp(), now);
+        }
+        self.leader_commit = self.leader_commit.max(header.commit());
+        self.leader_flags = header.flags;
+        let multicast = header.flags & FLAG_MULTICAST != 0;
+        self.multicasts = self.multicasts.wrapping_add(u32::from(multicast));
+    }
+
+    /// Datagrams that arrived from the leader by multicast in this term; wraps.
+    pub(super) fn multicasts(&self) -> u32 {
+        self.multicasts
+    }
+}
+
+impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    /// Becomes a follower of `leadership` and starts the divergence search. Nothing is acknowledged
+    /// until the search ends.
+    pub(super) fn start_following(&mut self, leadership: Leadership, leader: NodeId, now: Now) {
+        if leadership != self.fence || leader == self.settings.identity.node {
+            return; // a newer fence has superseded the request, or it names this node as leader
+        }
+        if matches!(&self.work, Work::Follower(following) if following.leadership == leadership) {
+            return;
+        }
+        self.leave_role();
+        self.match_requests += 1;
+        let (request, mutants) = (self.match_requests, self.settings.mutants);
+        self.work = Work::Follower(Following {
+            leadership,
+            leader,
+            entering: Entering::begin(&mut self.log, leadership, request, mutants),
+            asking: Asking::at(now.at),
+            behind: None,
+            leader_commit: Position(0),
+            echo: (Nanos(0), now.at),
+            told: None,
+            status_due: now.at,
+            bad_frames: 0,
+            whole_end: Position(0),
+            multicasts: 0,
+            leader_flags: 0,
+            probed: false,
+        });
+        self.state.role_changed(Role::Follower);
+        self.publish_role();
+        self.publish_heard(now.at);
+        if self.planted(Mutant::ForgetAtEntering)
+            && self.commit.0 < self.log.tail().position
+            && let Some(at) = self.log.predecessor_at(self.commit.0)
+        {
+            self.start_cut(at);
+        }
+    }
+
+    /// Restarts the divergence search with the current leader.
+    fn start_matching(&mut self, now: Now) {
+        let Work::Follower(following) = &mut self.work else { return };
+        self.match_requests += 1;
+        let (leadership, request) = (following.leadership, self.match_requests);
+        following.entering =
+            Entering::begin(&mut self.log, leadership, request, self.settings.mutants);
+        following.asking = Asking::at(now.at);
+        following.behind = None;
+    }
+
+    /// One duty cycle of a follower.
+    pub(super) fn follow(&mut self, now: Now) -> usize {
+        self.ask_for_match(now);
+        self.tell_behind(now);
+        if let Work::Follower(Following { echo: (_, heard), .. }) = self.work {
+            self.publish_heard(heard);
+        }
+        let arrived = self.receiver.received().0 > self.log.tail().position;
+        let work = if arrived { self.verify(now) } else { 0 };
+        self.advance_follower_commit();
+        self.send_naks(now);
+        self.send_status(now);
+        work
+    }
+
+    pub(super) fn follower_deadlines(&self) -> Deadlines {
+        let Work::Follower(following) = &self.work else { return Deadlines::default() };
+        let sharp = match following.entering {
+            Entering::Matching { .. } => Some(following.asking.retry_at),
+            Entering::Streaming => self.receiver.deadline(),
+            Entering::Cutting | Entering::Stuck => None,
+        };
+        Deadlines { sharp, soft: Some(following.status_due) }
+    }
+
+    fn ask_for_match(&mut self, now: Now) {
+        let Work::Follower(following) = &mut self.work else { return };
+        let leader = following.leader;
+        let Entering::Matching { request, limit } = following.entering else { return };
+        let asking = &mut following.asking;
+        if now.at < asking.retry_at {
+            return;
+        }
+        asking.once_at = (asking.retry_ns == MATCH_RETRY_NS).then_some(now.at);
+        asking.retry_at = now.at.plus(asking.retry_ns);
+        asking.retry_ns = (asking.retry_ns * 2).min(self.settings.heartbeat_ns.max(MATCH_RETRY_NS));
+        let question = matching::question(&self.log, request, limit);
+        let header = self.header(DatagramKind::MatchRequest, now);
+        self.send(Destination::Node(leader), &header, question.as_bytes());
+    }
+
+    /// Acts on the leader's answer in the divergence search. A follower's truncation starts here.
+    pub(super) fn on_match_answer(&mut self, now: Now, answer: &MatchAnswer) {
+        let answerable = self.answerable();
+        let Work::Follower(following) = &mut self.work else { return };
+        let (next, mutants) = (self.match_requests + 1, self.settings.mutants);
+        let own = (following.leadership.generation, answerable);
+        let step = following.entering.on_answer(&self.log, own, answer, next, mutants);
+        if step != Step::Ignored
+            && let Some(asked_at) = following.asking.once_at
+        {
+            self.receiver.guess_round_trip(now.at.since(asked_at));
+        }
+        match step {
+            Step::Ignored => {}
+            Step::AskAgain => {
+                self.match_requests = next;
+                following.asking = Asking::at(now.at);
+            }
+            Step::Cut(at) => self.start_cut(at),
+            Step::Stream => self.enter_stream(now),
+            Step::Gone(lowest) => self.fall_behind(lowest, now),
+            Step::Diverged { position, own, leaders } => {
+                self.event(CoreEvent::Diverged { position, own, leaders });
+            }
+            Step::Keeps { at, bound } => self.keep_log(at, bound),
+            Step::Nonsense => self.counters.dropped_garbage += 1,
+        }
+    }
+
+    /// Reports that this node refuses to truncate for a newer generation. An operator has to decide.
+    fn keep_log(&mut self, at: Predecessor, bound: Position) {
+        let (position, sequence) = (at.position, at.sequence);
+        self.event(CoreEvent::KeepsLog { position, sequence, bound });
+    }
+
+    /// Records that the designated primary has every committed entry.
+    ///
+    /// Its stream may arrive before its announcement, so this node may already have refused to
+    /// truncate. If less of the log is protected now, the search is repeated.
+    pub(super) fn on_covered(&mut self, by: Leadership, now: Now) {
+        let before = self.answerable();
+        self.covered = by;
+        if let Work::Follower(Following { entering: Entering::Stuck, behind: None, .. }) = self.work
+            && self.answerable().unsure_to < before.unsure_to
+        {
+            self.start_matching(now);
+        }
+    }
+
+    /// Starts to accept the leader's stream. The log must end at the match point.
+    fn enter_stream(&mut self, now: Now) {
+        let Work::Follower(following) = &mut self.work else { return };
+        let tail = self.log.tail().position;
+        following.entering.stream(&self.log, &mut self.receiver, self.settings.mutants);
+        following.status_due = now.at;
+        let leadership = following.leadership;
+        self.tell(CoreToControl::Entered { leadership, leads: false, tail: Tail(tail) });
+    }
+
+    /// Leaves the stream for a catch-up, because the hot log no longer has what this node needs.
+    fn fall_behind(&mut self, lowest: Position, now: Now) {
+        let Work::Follower(following) = &mut self.work else { return };
+        following.entering.give_up();
+        following.behind = Some(Behind { lowest, tell_at: now.at, taking: None });
+        let needed = self.log.tail().position;
+        self.event(CoreEvent::RangeGone { needed, lowest });
+    }
+
+    fn tell_behind(&mut self, now: Now) {
+        let tail = self.log.tail().position;
+        let Work::Follower(following) = &mut self.work else { return };
+        let (leadership, leader) = (following.leadership, following.leader);
+        if let Some(Behind { lowest, tell_at, taking: None }) = &mut following.behind
+            && now.at >= *tell_at
+        {
+            *tell_at = now.at.plus(BEHIND_AGAIN_NS);
+            let lowest = *lowest;
+            self.lane(LaneFact::Behind { leadership, leader, lowest, tail });
+        }
+    }
+
+    pub(super) fn on_gone(&mut self, header: &DatagramHeader, now: Now) {
+        let Work::Follower(following) = &self.work else { return };
+        let needed = self.receiver.received().0;
+        if following.is_matched()
+            && header.node() == Some(following.leader)
+            && header.position() > needed
+        {
+            self.fall_behind(header.position(), now);
+        }
+    }
+
+    pub(super) fn on_heartbeat(&mut self, now: Now, header: &DatagramHeader) {
+        let Work::Follower(following) = &mut self.work else { return };
+        if header.node() != Some(following.leader) {
+            self.counters.dropped_stale += 1;
+            return;
+        }
+        following.heard(now.at, header);
+        following.probed |= header.flags & FLAG_MTU_PROBE != 0;
+        following.status_due = now.at; // the echo tells the leader that this node hears it
+        if following.is_matched() {
+            if header.flags & FLAG_WHOLE != 0 {
+                following.whole_end = following.whole_end.max(header.position());
+            }
+            self.receiver.on_tail(now.at, header.position());
+        }
+    }
+
+    /// Verifies received frames against the checksum chain, which advances the tail. Returns their
+    /// number.
+    #[inline(never)]
+    fn verify(&mut self, now: Now) -> usize {
+        let Work::Follower(following) = &mut self.work else { return 0 };
+        let (term, whole_end) = (following.leadership.term, following.whole_end);
+        let (mut all, mut bad) = (0, None);
+        while all < VERIFY_FRAMES_MAX && bad.is_none() {
+            // End the batch at an entry whose latency is sampled.
+            let most = self.stages.until_next(self.log.tail().sequence);
+            let most = most.min(VERIFY_FRAMES_MAX - all);
+            let (receiver, log) = (&self.receiver, &mut self.log);
+            let turn = following.entering.verify(receiver, log, most, term, whole_end);
+            bad = turn.bad;
+            all += turn.frames;
+            if turn.frames < most {
+                break;
+            }
+            self.stages.joined(self.log.tail(), now.at, &self.shared);
+        }
+        if all > 0 {
+            following.bad_frames = 0;
+            self.share_positions();
+        }
+        if let Some(bad) = bad {
+            self.bad_frame(now, bad);
+        }
+        all
+    }
+
+    /// Requests a frame that failed verification again, up to `BAD_FRAMES_MAX` times in a row.
+    fn bad_frame(&mut self, now: Now, bad: BadFrame) {
+        self.counters.bad_frames += 1;
+        let Work::Follower(following) = &mut self.work else { return };
+        following.bad_frames += 1;
+        let give_up = following.bad_frames > BAD_FRAMES_MAX
+            || !self.receiver.reopen(now.at, bad.position, bad.reopened_to);
+        if give_up {
+            following.entering.give_up();
+        }
+        if give_up || self.counters.bad_frames == 1 {
+            self.event(CoreEvent::BadFrame { position: bad.position });
+        }
+    }
+
+    /// Adopts the leader's commit position, as far as this node has verified the leader's log.
+    fn advance_follower_commit(&mut self) {
+        let Work::Follower(following) = &self.work else { return };
+        let (told, end) = (following.leader_commit, self.log.named_end());
+        let known = following.entering.commits(told, end, self.settings.mutants);
+        if known > self.commit.0 {
+            self.set_commit(Commit(known));
+        }
+    }
+
+    fn send_naks(&mut self, now: Now) {
+        let Work::Follower(following) = &self.work else { return };
+        if !following.is_matched() {
+            return;
+        }
+        // With multicast, the other followers hear the NAK too and wait for the same retransmission.
+        // It costs one datagram either way.
+        let to = if self.settings.multicast && following.leader_flags & FLAG_NAK_UNICAST == 0 {
+            Destination::Members
+        } else {
+            Destination::Node(following.leader)
+        };
+        while let Some(ReceiverOutput::Nak(ranges)) = self.receiver.poll(now.at) {
+            let identity = &self.settings.identity;
+            let mut header = DatagramHeader::new(
+                DatagramKind::Nak,
+                self.settings.group,
+                Some(identity.node),
+                self.fence,
+            );
+            header.incarnation = U32::new(identity.incarnation.0);
+            header.stamp = U64::new(now.at.0);
+            self.counters.naks_sent += 1;
+            self.network.send(to, &header, &[], ranges.as_bytes());
+        }
+    }
+
+    /// Handles another follower's NAK. Its retransmission will reach this node too.
+    pub(super) fn overhear_nak(&mut self, now: Now, ranges: &[NakRange]) {
+        let Work::Follower(following) = &self.work else { return };
+        if following.is_matched() {
+            self.receiver.on_overheard_nak(now.at, ranges);
+        }
+    }
+
+    /// Sends the acknowledgement: as soon as the verified or acknowledged position changes, and in
+    /// answer to every heartbeat.
+    pub(super) fn send_status(&mut self, now: Now) {
+        let mut verified = self.log.tail().position;
+        let mut promised = self.promised(self.durability.follower);
+        let mut durable = self.durable.0;
+        let mut window_end = self.receiver.window_end().min(self.log.end_of_room());
+        let mut received = self.receiver.received().0;
+        let mutants = self.settings.mutants;
+        let Work::Follower(following) = &mut self.work else { return };
+        let mut flags = 0;
+        if following.is_matched() && mutants.has(Mutant::AcknowledgeAhead) {
+            verified = verified.max(following.whole_end);
+            promised = verified;
+        }
+        if !following.entering.acknowledges(mutants) {
+            // The log is not known to match the leader's. Echo the timestamp, but acknowledge nothing.
+            flags = STATUS_ENTERING;
+            let nothing = Position(0);
+            (verified, promised, durable) = (nothing, nothing, nothing);
+            (window_end, received) = (nothing, nothing);
+        }
+        if following.told == Some((verified, promised)) && now.at < following.status_due {
+            return;
+        }
+        following.told = Some((verified, promised));
+        // Every heartbeat is answered. This fallback is for a leader whose heartbeats do not arrive.
+        following.status_due = now.at.plus(2 * self.settings.resting_heartbeat_ns());
+        if self.provisional {
+            flags |= STATUS_PROVISIONAL;
+        }
+        if self.provisional && self.settings.identity.stateless {
+            flags |= STATUS_STATELESS;
+        }
+        if following.probed {
+            following.probed = false;
+            flags |= STATUS_MTU_PROBED;
+        }
+        if self.output.has_subscribers() {
+            flags |= STATUS_SUBSCRIBED;
+        }
+        let status = StatusBody {
+            received: U64::new(received.0),
+            verified: U64::new(verified.0),
+            durable: U64::new(durable.0),
+            promised: U64::new(promised.0),
+            window_end: U64::new(window_end.0),
+            echo: U64::new(following.echo.0.0),
+            held: U64::new(now.at.since(following.echo.1)),
+            flags: U32::new(flags),
+            reserved: U32::new(following.multicasts),
+        };
+        let leader = following.leader;
+        let header = self.header(DatagramKind::Status, now);
+        self.send(Destination::Node(leader), &header, status.as_bytes());
+        self.reached(Stage::Acknowledged, promised);
+    }
+
+    /// Publishes when the leader was last heard. Control checks this before it times the leader out.
+    fn publish_heard(&self, at: Nanos) {
+        self.shared.words().leader_heard.store(at.0, core::sync::atomic::Ordering::Relaxed);
+    }
+
+    /// The current leader, as far as this node knows.
+    pub(super) fn leader(&self) -> Option<NodeId> {
+        match &self.work {
+            Work::Leader(leading) if leading.over => None,
+            Work::Leader(_) => Some(self.settings.identity.node),
+            Work::Follower(following) => Some(following.leader),
+            Work::Idle | Work::Puller(_) | Work::Halted => None,
+        }
+    }
+
+    /// Reports a truncation at `at` and starts it; see `truncation.rs`. The caller has applied the
+    /// truncation rule.
+    fn start_cut(&mut self, at: Predecessor) {
+        let (from, end) = (at, self.log.tail());
+        let promised_bytes =
+            self.promised(self.durability.follower).0.saturating_sub(at.position.0);
+        if !self.planted(Mutant::CutUntold) {
+            self.event(CoreEvent::Cut {
+                from: from.position,
+                to: end.position,
+                entries: end.sequence.0 - from.sequence.0,
+                promised_bytes,
+            });
+        }
+        self.cutting = Some(Cutting::new(at, end.position));
+        self.continue_cut();
+    }
+}

@@ -1,0 +1,95 @@
+//! The core's half of log truncation (a *cut*), which removes a conflicting suffix (Raft §5.3).
+//!
+//! `entering.rs` and `transfer_state.rs` decide whether to truncate. This file carries it out:
+//!
+//! 1. The core freezes the log, raises the cut epoch and sends `CoreToSync::Cut`.
+//! 2. The sync thread saves the suffix in `quarantine/`, records the truncation and truncates the
+//!    segment files (`journal/syncer.rs`).
+//! 3. On `SyncToCore::CutDone` the core truncates the hot log, and resumes the stream or transfer.
+//!
+//! # Invariants
+//!
+//! * Applied entries are never truncated.
+//! * At most one truncation is in progress. Meanwhile the core does not append, verify or apply
+//!   entries, and requests from control wait (`Core::step`, `Core::take_mail`).
+//! * The files are truncated before the hot log, from which the sync thread reads the suffix.
+//! * A durability report from an earlier cut epoch is ignored (`Core::on_sync`).
+
+use core::sync::atomic::Ordering::Release;
+
+use crate::frame::Predecessor;
+use crate::journal::SegmentMemory;
+use crate::link::CoreToSync;
+use crate::replica::core::{Core, Now, Work};
+use crate::service::Service;
+use crate::stream::network::Network;
+use crate::types::{CutEpoch, Durable, Position};
+
+/// A truncation in progress.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::replica) struct Cutting {
+    /// The new end of the log.
+    at: Predecessor,
+    /// The end of the log before the truncation.
+    end: Position,
+    /// The request has been sent to the sync thread.
+    asked: bool,
+}
+
+impl Cutting {
+    pub(in crate::replica) fn new(at: Predecessor, end: Position) -> Self {
+        Self { at, end, asked: false }
+    }
+
+    /// Where the log will end after the truncation.
+    pub(in crate::replica) fn position(&self) -> Position {
+        self.at.position
+    }
+}
+
+impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    /// Sends the truncation request to the sync thread. Called every duty cycle until the channel
+    /// has room for it.
+    pub(in crate::replica) fn continue_cut(&mut self) {
+        let Some(cutting) = &mut self.cutting else { return };
+        if cutting.asked {
+            return;
+        }
+        if self.link.to_sync.is_full() {
+            return;
+        }
+        assert!(self.applied.0 <= cutting.at.position, "what was applied is never cut here");
+        cutting.asked = true;
+        self.cut_epoch = CutEpoch(self.cut_epoch.0 + 1);
+        // Store the epoch before the lowered tail. The sync thread uses `verified` only while the
+        // shared epoch equals its own.
+        let words = self.shared.words();
+        words.cut_epoch.store(u64::from(self.cut_epoch.0), Release);
+        words.verified.store(cutting.at.position.0, Release);
+        let request = CoreToSync::Cut { at: cutting.at, end: cutting.end, epoch: self.cut_epoch };
+        assert!(
+            self.link.to_sync.try_send(request).is_ok(),
+            "only the core sends, and there was room"
+        );
+        self.wake_sync = true;
+    }
+
+    /// Truncates the hot log, now that the sync thread has saved the suffix and truncated the files.
+    pub(in crate::replica) fn cut_done(&mut self, epoch: CutEpoch, now: Now) {
+        let Some(cutting) = self.cutting.take_if(|cutting| cutting.asked) else { return };
+        assert_eq!(epoch, self.cut_epoch, "one cut at a time");
+        self.log.cut(cutting.at).expect("the match point is a frame's end in the hot log");
+        self.stages.cut();
+        self.durable = Durable(self.durable.0.min(cutting.at.position));
+        self.unsure_to = self.unsure_to.min(cutting.at.position);
+        self.share_positions();
+        // The suffix may have held the newest member list.
+        self.find_list();
+        match self.work {
+            Work::Follower(ref following) if following.is_behind() => self.cut_for_take_over(),
+            Work::Follower(_) => self.enter_stream(now),
+            Work::Puller(_) => self.cut_for_take_over(),
+            Work::Leader(_) | Work::Idle | Work::Halted => {}
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Stops the whole cluster at one log position.
+//!
+//! The leader stops accepting commands and appends a stop entry. It is done when every member has
+//! synced the log up to that entry and knows that it is committed.
+
+use zerocopy::{FromBytes, IntoBytes};
+
+use crate::frame::Kind;
+use crate::frame::controls::Who;
+use crate::frame::payload::{GroupSetting, SETTING_GROUP_STOPS};
+use crate::journal::SegmentMemory;
+use crate::limits::NODES_MAX;
+use crate::link::CoreToControl;
+use crate::replica::core::{Core, Now, Work};
+use crate::service::Service;
+use crate::stream::network::Network;
+use crate::types::{Position, Sequence, Term};
+
+/// The leader's state during a cluster stop.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::replica) struct Closing {
+    /// End of the stop entry.
+    end: Position,
+    /// By peer: the lower of its durable and commit positions.
+    settled: [Position; NODES_MAX],
+    told: bool,
+}
+
+/// Whether this `GroupSetting` payload is a stop entry.
+pub(in crate::replica) fn stops_group(payload: &[u8]) -> bool {
+    let setting = GroupSetting::ref_from_prefix(payload);
+    setting.is_ok_and(|(setting, _)| setting.key.get() == SETTING_GROUP_STOPS)
+}
+
+impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    /// Appends the stop entry. If that is not possible now, the request is dropped without an answer,
+    /// and control does not repeat it.
+    pub(in crate::replica) fn stop_group(&mut self, by: Who, now: Now) {
+        let ready = match &self.work {
+            Work::Leader(leading) => leading.opened && !leading.pauses() && leading.accepts(now.at),
+            _ => false,
+        };
+        let entry =
+            GroupSetting { key: SETTING_GROUP_STOPS.into(), reserved: 0.into(), value: 0.into() };
+        if ready && self.append_entry(now, Kind::GroupSetting, &[entry.as_bytes(), by.bytes()]) {
+            let end = self.log.tail().position;
+            if let Work::Leader(leading) = &mut self.work {
+                let settled = [Position(0); NODES_MAX];
+                leading.closing = Some(Closing { end, settled, told: false });
+            }
+        }
+    }
+
+    /// Records the durable and commit positions from a peer's status.
+    pub(super) fn peer_settles(&mut self, peer: usize, durable: Position, commit: Position) {
+        if let Work::Leader(leading) = &mut self.work
+            && let Some(closing) = &mut leading.closing
+        {
+            closing.settled[peer] = closing.settled[peer].max(durable.min(commit));
+        }
+    }
+
+    /// Notifies control once every member has synced and committed the stop entry.
+    pub(super) fn see_group_stop(&mut self) {
+        let Work::Leader(leading) = &mut self.work else { return };
+        let Some(closing) = &mut leading.closing else { return };
+        let own = self.settings.own_index();
+        let here = self.durable.0.min(self.commit.0).min(self.applied.0);
+        let sequence = self.log.tail().sequence;
+        let peers = self.settings.peers.len();
+        closing.settled[own] = here;
+        let all = closing.settled[..peers].iter().all(|settled| *settled >= closing.end);
+        if all && !core::mem::replace(&mut closing.told, true) {
+            let position = closing.end;
+            self.tell(CoreToControl::GroupStops { position, sequence, leads: true });
+        }
+    }
+
+    /// Handles an applied stop entry. It counts only on a follower of the term that wrote it, and only
+    /// while it is the last entry of the log.
+    pub(in crate::replica) fn last_entry_applied(
+        &mut self,
+        end: Position,
+        sequence: Sequence,
+        term: Term,
+    ) {
+        let follows = matches!(self.work, Work::Follower(_)) && term == self.fence.term;
+        if follows && end == self.log.tail().position {
+            self.tell(CoreToControl::GroupStops { position: end, sequence, leads: false });
+        }
+    }
+}

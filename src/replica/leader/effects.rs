@@ -1,0 +1,192 @@
+//! The leader's work for service timers and service events.
+//!
+//! It appends an entry for each due timer, delivers events to the consumer, and records the consumer's
+//! acknowledgement (the *cursor*) in the log.
+
+use zerocopy::IntoBytes;
+use zerocopy::little_endian::U64;
+
+use super::event_pacer::{EventLoad, EventPacer};
+use crate::frame::Kind;
+use crate::frame::payload::{EventCursor, TimerFired};
+use crate::journal::SegmentMemory;
+use crate::link::Outlet;
+use crate::mutants::Mutant;
+use crate::replica::core::{Core, Deadlines, Now, Work};
+use crate::service::Service;
+use crate::service::timers::{DUE_MAX, Timer};
+use crate::stream::network::Network;
+use crate::types::{Nanos, Position, Timestamp};
+
+/// The cursor is recorded at most this often, ns, unless an eighth of the queue is acknowledged.
+const CURSOR_INTERVAL_NS: u64 = Nanos::MILLISECOND;
+/// How often an idle leader checks for the acknowledgement of delivered events, ns.
+const CURSOR_LOOK_NS: u64 = 10 * Nanos::MILLISECOND;
+/// Retry delay for a timer entry that found no room in the log, ns.
+const NO_ROOM_NS: u64 = Nanos::MILLISECOND;
+/// Maximum events delivered in one duty cycle.
+const EVENTS_OUT_MAX: usize = 1024;
+/// While intake waits for the consumer, the leader checks its acknowledgement this often, ns.
+const HELD_LOOK_NS: u64 = 200 * Nanos::MICROSECOND;
+
+/// The leader's state for timers and events. Each term resets all but the outlet and the pacing.
+#[derive(Debug, Default)]
+pub(in crate::replica) struct Outgoing {
+    outlet: Option<Outlet>,
+    /// Number of the last event delivered.
+    handed: u64,
+    /// Ends of the last timer entry and the last cursor entry. No further entry of the same kind is
+    /// appended until that one is applied.
+    timers_end: Position,
+    cursor_end: Position,
+    cursor_at: Nanos,
+    /// The value of the last cursor entry.
+    cursor: u64,
+    pacer: EventPacer,
+    /// The last sequence number that a request may get, so that its events find room.
+    intake_end: Option<u64>,
+    /// When timers or events next need attention.
+    pub(in crate::replica) due: Deadlines,
+}
+
+impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    /// Sets the channel for service events. Without one, events stay queued for another leader.
+    pub fn set_outlet(&mut self, outlet: Option<Outlet>) {
+        self.outgoing.outlet = outlet;
+    }
+
+    /// Resumes timers and event delivery from the replicated state when the term opens.
+    pub(in crate::replica) fn open_outgoing(&mut self) {
+        let handed = self.state.effects().outbox.cursor();
+        let outlet = self.outgoing.outlet.take();
+        let (pacer, intake_end) =
+            (core::mem::take(&mut self.outgoing.pacer), self.outgoing.intake_end);
+        self.outgoing = Outgoing { outlet, handed, pacer, intake_end, ..Outgoing::default() };
+    }
+
+    /// How many requests may enter the log before the event queue could overflow.
+    #[inline(always)]
+    pub(super) fn event_room(&self) -> u64 {
+        self.outgoing
+            .intake_end
+            .map_or(u64::MAX, |end| end.saturating_sub(self.log.tail().sequence.0))
+    }
+
+    /// Updates [`Core::event_room`]. Returns 1 if that lets waiting requests continue.
+    #[inline(never)]
+    fn pace_intake(&mut self, now: Now, opened: bool) -> usize {
+        let Some(taken) = self.outgoing.outlet.as_ref().map(Outlet::taken) else { return 0 };
+        let (was_held, burst) = (self.event_room() == 0, self.state.take_event_burst());
+        let effects = self.state.effects();
+        // A cursor entry of an earlier term may have been truncated.
+        let cursor = effects.outbox.cursor().max(if opened { self.outgoing.cursor } else { 0 });
+        let (capacity, last) = (effects.outbox.capacity(), effects.outbox.last());
+        let (applied, appended) = (self.state.sequence().0, self.log.tail().sequence.0);
+        let has_consumer = self.outgoing.outlet.as_ref().is_some_and(Outlet::has_consumer);
+        let load =
+            EventLoad { capacity, last, cursor, taken, has_consumer, burst, applied, appended };
+        let budget = self.outgoing.pacer.budget(now.at, &load);
+        self.outgoing.intake_end = appended.checked_add(budget);
+        if budget == 0 {
+            let (due, look_at) = (&mut self.outgoing.due, now.at.plus(HELD_LOOK_NS));
+            due.sharp = Some(due.sharp.map_or(look_at, |at| at.min(look_at)));
+        }
+        usize::from(was_held && budget > 0)
+    }
+
+    /// Fires timers, delivers events and paces intake for one duty cycle. Returns the amount of work.
+    pub(in crate::replica) fn serve_outgoing(&mut self, now: Now) -> usize {
+        let Work::Leader(leading) = &self.work else { return 0 };
+        self.outgoing.due = Deadlines::default();
+        if leading.over || leading.pauses() {
+            return 0;
+        }
+        let opened = leading.opened;
+        let mut work = if opened { self.fire_timers(now) } else { 0 };
+        if self.outgoing.outlet.is_some() {
+            if opened {
+                work += self.hand_out_events() + self.record_cursor(now);
+            }
+            work += self.pace_intake(now, opened);
+        }
+        work
+    }
+
+    /// Appends an entry for each timer that is due by cluster time, earliest first. A timer stays
+    /// pending until its entry is applied, so the next batch waits for that.
+    fn fire_timers(&mut self, now: Now) -> usize {
+        if self.applied.0 < self.outgoing.timers_end {
+            return 0;
+        }
+        let time = self.cluster_time(now);
+        let Some(first) = self.state.effects().timers.first() else { return 0 };
+        let forgotten =
+            self.planted(Mutant::ForgetTimers) && first.due <= self.state.term_started();
+        let early = self.planted(Mutant::FireEarly);
+        if forgotten || (first.due > time && !early) {
+            let wait = first.due.0.saturating_sub(time.0).max(NO_ROOM_NS * u64::from(forgotten));
+            self.outgoing.due.sharp = Some(now.at.plus(wait));
+            return 0;
+        }
+        let through = if early { Timestamp(u64::MAX) } else { time };
+        let mut due = [Timer::default(); DUE_MAX];
+        let count = self.state.effects().timers.due(through, &mut due);
+        for (index, timer) in due[..count].iter().enumerate() {
+            let fired = TimerFired { id: U64::new(timer.id), schedule: U64::new(timer.schedule) };
+            if !self.append_entry(now, Kind::Timer, &[fired.as_bytes()]) {
+                self.outgoing.due.sharp = Some(now.at.plus(NO_ROOM_NS));
+                return index;
+            }
+            self.outgoing.timers_end = self.log.tail().position;
+        }
+        count
+    }
+
+    fn hand_out_events(&mut self) -> usize {
+        let Some(outlet) = &self.outgoing.outlet else { return 0 };
+        let effects = self.state.effects();
+        let outbox = &effects.outbox;
+        // The replicated cursor may have passed what this node has delivered.
+        let mut handed = self.outgoing.handed.max(outbox.cursor());
+        let mut count = 0;
+        while count < EVENTS_OUT_MAX
+            && let Some(event) = outbox.event(handed + 1)
+            && outlet.hand_out(handed + 1, event)
+        {
+            handed += 1;
+            count += 1;
+        }
+        self.outgoing.handed = handed;
+        count
+    }
+
+    fn record_cursor(&mut self, now: Now) -> usize {
+        let Some(outlet) = &self.outgoing.outlet else { return 0 };
+        let (cursor, last, capacity) = {
+            let effects = self.state.effects();
+            (effects.outbox.cursor(), effects.outbox.last(), effects.outbox.capacity())
+        };
+        if cursor == last {
+            return 0;
+        }
+        // Record only what the consumer has acknowledged. Events in the channel are lost in a crash.
+        let mut through = outlet.taken().min(last);
+        if self.planted(Mutant::CursorAhead) {
+            through = last;
+        }
+        let recorded = self.applied.0 >= self.outgoing.cursor_end;
+        let look_at = self.outgoing.cursor_at.max(now.at.plus(CURSOR_LOOK_NS));
+        self.outgoing.due.soft = Some(look_at);
+        let is_due = now.at >= self.outgoing.cursor_at || through >= cursor + capacity / 8;
+        if through <= cursor || !recorded || !is_due {
+            return 0;
+        }
+        let entry = EventCursor { through: U64::new(through) };
+        if !self.append_entry(now, Kind::EventCursor, &[entry.as_bytes()]) {
+            return 0;
+        }
+        (self.outgoing.cursor, self.outgoing.cursor_end) = (through, self.log.tail().position);
+        self.outgoing.cursor_at = now.at.plus(CURSOR_INTERVAL_NS);
+        1
+    }
+}

@@ -1,0 +1,265 @@
+//! How the leader reaches each member: by multicast or unicast, and in datagrams of which size.
+//!
+//! The decisions are made by [`MulticastTrust`] and [`PathMtu`]. This module feeds them, sends
+//! their probes, and turns their results into a plan for sending one batch to all members.
+
+use core::sync::atomic::Ordering::Relaxed;
+
+use crate::journal::SegmentMemory;
+use crate::limits::{DATAGRAM_BYTES_MAX, NODES_MAX};
+use crate::replica::core::{Core, Now, Work};
+use crate::replica::settings::CoreSettings;
+use crate::service::Service;
+use crate::stream::datagram::{
+    DatagramHeader, FLAG_MTU_PROBE, FLAG_MULTICAST, FLAG_NAK_UNICAST, NakRange, STATUS_MTU_PROBED,
+    StatusBody,
+};
+use crate::stream::multicast_trust::MulticastTrust;
+use crate::stream::network::{Destination, Network, PathOptions, Recipients};
+use crate::stream::path_mtu::PathMtu;
+use crate::types::{Nanos, NodeId, Position};
+
+/// How often a path with a reduced datagram size is probed at the full size, in nanoseconds.
+const MTU_PROBE_NS: u64 = Nanos::SECOND;
+/// The body of an MTU probe.
+static PADDING: [u8; DATAGRAM_BYTES_MAX] = [0; DATAGRAM_BYTES_MAX];
+
+#[derive(Clone, Copy, Debug)]
+struct Path {
+    multicast: MulticastTrust,
+    mtu: PathMtu,
+    /// The newest send time that the member has echoed.
+    echo: Nanos,
+    /// The position in its last status. It goes back when the member has lost its log.
+    received: Position,
+    /// The member has been silent for a leader timeout. It gets only heartbeats by unicast, so
+    /// that a dead member does not double the work of a leader that multicasts.
+    silent: bool,
+}
+
+/// Who gets a batch, and how.
+#[derive(Clone, Copy, Debug)]
+struct Plan {
+    /// Datagram size for the multicast copy, if there is one.
+    group: Option<usize>,
+    /// Members that get unicast copies: first `full` at the full size, then up to `count` at their
+    /// own.
+    unicast: [NodeId; NODES_MAX],
+    full: usize,
+    count: usize,
+}
+
+/// The paths from this node to the members, by node id.
+#[derive(Debug)]
+pub(in crate::replica) struct Paths {
+    options: Option<PathOptions>,
+    interval_ns: u64,
+    members: [Path; NODES_MAX],
+    /// `None`: [`Destination::Members`] at the full size will do.
+    plan: Option<Plan>,
+    probe_at: Nanos,
+    mtu_probe_at: Nanos,
+}
+
+impl Paths {
+    pub(in crate::replica) fn new(settings: &CoreSettings, options: Option<PathOptions>) -> Self {
+        let mtu = PathMtu::new(options.map_or(usize::MAX, |options| options.datagram_bytes));
+        let path = Path {
+            multicast: MulticastTrust::default(),
+            mtu,
+            echo: Nanos(0),
+            received: Position(0),
+            silent: false,
+        };
+        let (interval_ns, never) = (settings.resting_heartbeat_ns(), Nanos(u64::MAX));
+        let members = [path; NODES_MAX];
+        Self { options, interval_ns, members, plan: None, probe_at: never, mtu_probe_at: Nanos(0) }
+    }
+
+    /// When [`Core::probe_paths`] has work.
+    pub(in crate::replica) const fn deadline(&self) -> Nanos {
+        self.probe_at
+    }
+
+    fn path(&mut self, node: NodeId) -> &mut Path {
+        &mut self.members[usize::from(node.0) % NODES_MAX]
+    }
+}
+
+impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    /// Starts a term with unicast to every member. Datagram sizes are kept.
+    pub(super) fn restart_paths(&mut self, now: Now) {
+        for path in &mut self.paths.members {
+            (path.multicast, path.echo, path.silent) = (MulticastTrust::default(), now.at, false);
+            path.mtu.restart();
+        }
+        self.paths.probe_at = self.paths.options.map_or(Nanos(u64::MAX), |_| now.at);
+        self.plan_paths();
+    }
+
+    /// Follows a change of the member list.
+    pub(in crate::replica) fn relist_paths(&mut self) {
+        if matches!(self.work, Work::Leader(_)) {
+            self.publish_role();
+            self.plan_paths();
+        }
+    }
+
+    /// Recomputes the plan, and publishes each member's transport.
+    fn plan_paths(&mut self) {
+        let Some(options) = self.paths.options else { return };
+        let (words, own) = (self.shared.words(), self.settings.identity.node);
+        let mut plan = Plan { group: None, unicast: [own; NODES_MAX], full: 0, count: 0 };
+        let mut reduced = false;
+        let rows = words.followers.iter().zip(&self.settings.peers);
+        for (row, peer) in rows.filter(|(_, peer)| peer.node != own) {
+            let path = self.paths.path(peer.node);
+            let bytes = path.mtu.datagram_bytes();
+            let multicast = self.settings.multicast || path.multicast.is_trusted();
+            row.multicast.store(u64::from(multicast), Relaxed);
+            row.datagram_bytes.store(bytes as u64, Relaxed);
+            reduced |= bytes < options.datagram_bytes;
+            if multicast {
+                plan.group = Some(plan.group.map_or(bytes, |least| least.min(bytes)));
+            } else if !path.silent {
+                plan.unicast[plan.count] = peer.node;
+                if bytes == options.datagram_bytes {
+                    plan.unicast.swap(plan.full, plan.count);
+                    plan.full += 1;
+                }
+                plan.count += 1;
+            }
+        }
+        self.paths.plan = (reduced || options.optional_multicast).then_some(plan);
+    }
+
+    /// A data or heartbeat header's flags that depend on the transport.
+    pub(super) const fn transport_flags(&self) -> u8 {
+        if self.settings.multicast { 0 } else { FLAG_NAK_UNICAST }
+    }
+
+    /// Sends the probes that are due, and notices silent members.
+    #[cold]
+    pub(super) fn probe_paths(&mut self, now: Now) {
+        let Some(options) = self.paths.options else { return };
+        let (own, interval_ns) = (self.settings.identity.node, self.paths.interval_ns);
+        let probes_mtu = now.at >= self.paths.mtu_probe_at;
+        if probes_mtu {
+            self.paths.mtu_probe_at = now.at.plus(MTU_PROBE_NS);
+        }
+        let header = self.heartbeat(now, self.sender.next());
+        let (mut probed, mut count, mut wait_ns) = ([own; NODES_MAX], 0, interval_ns);
+        let others = self.settings.peers.iter().map(|peer| peer.node).filter(|node| *node != own);
+        for node in others.take(NODES_MAX) {
+            let path = self.paths.path(node);
+            let quiet_ns = now.at.since(path.echo);
+            path.silent = options.optional_multicast && quiet_ns > self.settings.leader_timeout_ns;
+            // Under load there are no other heartbeats, and all of the data may be too large.
+            let starved = quiet_ns > 2 * interval_ns;
+            if (options.optional_multicast && path.multicast.needs_probe(now.at, interval_ns))
+                || starved
+            {
+                probed[count] = node;
+                count += 1;
+                if path.multicast.is_trusted() && !path.silent {
+                    wait_ns = self.settings.heartbeat_ns;
+                }
+            }
+            if probes_mtu && path.mtu.datagram_bytes() < options.datagram_bytes {
+                let probe = DatagramHeader { flags: header.flags | FLAG_MTU_PROBE, ..header };
+                let padding = &PADDING[..self.network.body_bytes(0).min(PADDING.len())];
+                self.network.send(Destination::Node(node), &probe, &[], padding);
+            }
+        }
+        self.paths.probe_at = now.at.plus(wait_ns);
+        let full = options.datagram_bytes;
+        if count > 0 && options.optional_multicast {
+            let probe = DatagramHeader { flags: header.flags | FLAG_MULTICAST, ..header };
+            self.network.send_on_path((Recipients::Group, full), &probe, &[], &[]);
+        }
+        if count > 0 {
+            // With forced multicast, a unicast heartbeat would hide that the log does not arrive.
+            let to = if self.settings.multicast {
+                Recipients::Group
+            } else {
+                Recipients::Nodes(&probed[..count])
+            };
+            self.network.send_on_path((to, full), &header, &[], &[]);
+        }
+        self.plan_paths();
+    }
+
+    /// Takes what a member's status says about the path to it.
+    pub(super) fn on_path_status(&mut self, now: Now, peer: usize, status: &StatusBody) {
+        let Some(options) = self.paths.options else { return };
+        let (echo, interval_ns) = (Nanos(status.echo.get()), self.paths.interval_ns);
+        let path = self.paths.path(self.settings.peers[peer].node);
+        let returns = path.silent && echo > path.echo;
+        path.echo = path.echo.max(echo);
+        path.silent &= !returns;
+        path.received = Position(status.received.get());
+        let mut changed = returns | path.mtu.on_status(path.received, echo);
+        if options.optional_multicast {
+            changed |= path.multicast.on_status(now.at, (status.reserved.get(), echo), interval_ns);
+        }
+        if status.flags.get() & STATUS_MTU_PROBED != 0 {
+            path.mtu = PathMtu::new(options.datagram_bytes);
+            changed = true;
+        }
+        if changed {
+            self.plan_paths();
+        }
+    }
+
+    /// Takes what a member's NAK says about the path to it.
+    pub(super) fn on_path_nak(&mut self, now: Now, peer: usize, ranges: &[NakRange]) {
+        let path = self.paths.path(self.settings.peers[peer].node);
+        path.mtu.on_nak(now.at, path.received, ranges);
+    }
+}
+
+impl Paths {
+    /// Sends bytes of the log, or a heartbeat, on the paths that reach `to`.
+    #[inline]
+    pub(in crate::replica) fn send(
+        &mut self,
+        network: &mut impl Network,
+        to: Destination,
+        header: &DatagramHeader,
+        bytes: &[u8],
+    ) {
+        if self.plan.is_none() {
+            return network.send(to, header, &[], bytes);
+        }
+        self.send_by_plan(network, to, header, bytes);
+    }
+
+    fn send_by_plan(
+        &mut self,
+        network: &mut impl Network,
+        to: Destination,
+        header: &DatagramHeader,
+        bytes: &[u8],
+    ) {
+        let (Some(plan), Some(options)) = (self.plan, self.options) else { return };
+        let individually = match &to {
+            Destination::Node(node) => core::slice::from_ref(node),
+            Destination::Address(_) => return network.send(to, header, &[], bytes),
+            Destination::Members => {
+                if let Some(size) = plan.group {
+                    let header = DatagramHeader { flags: header.flags | FLAG_MULTICAST, ..*header };
+                    network.send_on_path((Recipients::Group, size), &header, &[], bytes);
+                }
+                if plan.full > 0 {
+                    let to = Recipients::Nodes(&plan.unicast[..plan.full]);
+                    network.send_on_path((to, options.datagram_bytes), header, &[], bytes);
+                }
+                &plan.unicast[plan.full..plan.count]
+            }
+        };
+        for node in individually {
+            let to = Recipients::Destination(Destination::Node(*node));
+            network.send_on_path((to, self.path(*node).mtu.datagram_bytes()), header, &[], bytes);
+        }
+    }
+}

@@ -1,0 +1,232 @@
+//! The leader takes requests from the client channels (*lanes*) and appends their commands to the log.
+//!
+//! A channel's consecutive commands form a run. The session, the quorum and the space are checked once
+//! for the run, the log publishes it with one store, and the channel's window moves once. A single
+//! command is a run of one.
+//!
+//! # Invariants
+//!
+//! * A session's commands are appended in the order of their numbers, without gaps.
+//! * A resent command that is already in the log is not appended again (Raft §8).
+
+use zerocopy::IntoBytes;
+use zerocopy::little_endian::U64;
+
+use crate::frame::Kind;
+use crate::frame::payload::CommandPrefix;
+use crate::journal::SegmentMemory;
+use crate::limits::COMMAND_PREFIX_BYTES;
+use crate::mutants::Mutant;
+use crate::replica::core::{Core, Now, Work};
+use crate::service::{CloseReason, Service};
+use crate::stream::lanes::LaneIndex;
+use crate::stream::message::{AnswerKind, RequestHeader, RequestKind};
+use crate::stream::network::Network;
+use crate::types::ClientSequence;
+
+/// A duty cycle starts no further run after this many runs, requests or bytes of log.
+const RUNS_MAX: usize = 64;
+const REQUESTS_MAX: usize = 1024;
+const BYTES_MAX: u64 = 256 * 1024;
+
+impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    /// Takes requests from the ready channels in turn. Returns their number.
+    pub(in crate::replica) fn take_requests(&mut self, now: Now) -> usize {
+        let (mut requests, start) = (0, self.log.tail().position);
+        for _ in 0..RUNS_MAX {
+            if self.event_room() == 0 {
+                break;
+            }
+            let Some(lane) = self.clients.lanes.next_ready() else { break };
+            let Some(taken) = self.take_front(now, lane) else {
+                self.clients.lanes.put_back(lane);
+                requests += 1;
+                break;
+            };
+            requests += taken;
+            if requests >= REQUESTS_MAX || self.log.tail().position.since(start) >= BYTES_MAX {
+                break;
+            }
+        }
+        if requests > 0 {
+            self.appended();
+        }
+        requests
+    }
+
+    /// Takes the request at the front of a channel, and the rest of its run. Returns the number of
+    /// requests, or `None` if there is no room for the request or its answer now.
+    #[inline(never)]
+    fn take_front(&mut self, now: Now, lane: LaneIndex) -> Option<usize> {
+        let Some(request) = self.clients.lanes.messages(lane).next().map(|first| first.request())
+        else {
+            let malformed = self.clients.lanes.message(lane).is_err();
+            return (!malformed || self.close_session(now, lane, CloseReason::Protocol))
+                .then_some(1);
+        };
+        let taken = match request.kind() {
+            Some(RequestKind::Command | RequestKind::Batch)
+                if self.has_given_up(lane, request.received_through.get()) =>
+            {
+                self.close_session(now, lane, CloseReason::GivenUp)
+            }
+            Some(RequestKind::Command | RequestKind::Batch) => {
+                return self.take_commands(now, lane, &request);
+            }
+            Some(RequestKind::Query) => self.take_query(now, lane),
+            Some(RequestKind::Close) => self.close_session(now, lane, CloseReason::Asked),
+            Some(RequestKind::KeepAlive) => {
+                self.clients.lanes.consume(now.at, lane);
+                true
+            }
+            None => self.close_session(now, lane, CloseReason::Protocol),
+        };
+        taken.then_some(1)
+    }
+
+    /// Whether the client has replies to commands that this leader lacks although its term is open.
+    /// A forced recovery has discarded them, so the session cannot continue.
+    fn has_given_up(&self, lane: LaneIndex, received_through: u64) -> bool {
+        let ingress = &self.clients.ingress[lane.0 as usize];
+        if received_through <= ingress.appended.0 {
+            return false;
+        }
+        let known = self.state.sessions().info(ingress.session);
+        let opened = matches!(&self.work, Work::Leader(leading) if leading.opened);
+        opened && known.is_some_and(|info| received_through > ingress.appended.max(info.last).0)
+    }
+
+    /// Appends the run that starts with `first`, or drops or refuses that one command.
+    fn take_commands(&mut self, now: Now, lane: LaneIndex, first: &RequestHeader) -> Option<usize> {
+        let appended =
+            self.admit(now, lane, first).and_then(|room| self.append_run(now, lane, first, room));
+        match appended {
+            Ok(commands) => return Some(commands),
+            Err(NotAppended::Duplicate) => self.counters.duplicates += 1,
+            Err(NotAppended::Refused(why)) => {
+                self.tell_client(lane, why, first.client_sequence()).then_some(())?;
+            }
+        }
+        self.clients.lanes.consume(now.at, lane);
+        Some(1)
+    }
+
+    /// Decides whether a run may start with `first`. Returns how many commands it may have.
+    fn admit(
+        &mut self,
+        now: Now,
+        lane: LaneIndex,
+        first: &RequestHeader,
+    ) -> Result<u64, NotAppended> {
+        let ingress = &mut self.clients.ingress[lane.0 as usize];
+        let command = first.client_sequence();
+        let Some(info) = self.state.sessions().info(ingress.session) else {
+            return Err(NotAppended::Refused(AnswerKind::UnknownSession));
+        };
+        let appended = ingress.appended.max(info.last);
+        let mutants = self.settings.mutants;
+        let again = command <= appended
+            && (mutants.has(Mutant::ApplyTwice) || mutants.has(Mutant::LogTwice));
+        ingress.answered.get_or_insert(ClientSequence(command.0.saturating_sub(1)));
+        if command <= appended && !again {
+            // An applied command gets its stored reply now. Otherwise the reply follows when it is applied.
+            if command <= info.last {
+                self.clients.settle(lane, &self.state);
+            }
+            return Err(NotAppended::Duplicate);
+        }
+        if command.0 != appended.0 + 1 && !again {
+            self.counters.gaps_refused += 1;
+            return Err(NotAppended::Refused(AnswerKind::Gap));
+        }
+        if payload_bytes(first) > self.settings.command_bytes_max {
+            return Err(NotAppended::Refused(AnswerKind::TooLong));
+        }
+        if !matches!(&self.work, Work::Leader(leading) if leading.accepts(now.at)) {
+            return Err(NotAppended::Refused(AnswerKind::NoQuorum));
+        }
+        match self.settings.in_flight_max.saturating_sub(appended.0 - info.last.0) {
+            0 => {
+                self.counters.back_pressure += 1;
+                Err(NotAppended::Refused(AnswerKind::BackPressure))
+            }
+            room => Ok(room),
+        }
+    }
+
+    /// Appends the admitted command `first`, and the following ones that need no decision of their
+    /// own, up to `room` in all. Returns their number.
+    #[inline(never)]
+    fn append_run(
+        &mut self,
+        now: Now,
+        lane: LaneIndex,
+        first: &RequestHeader,
+        room: u64,
+    ) -> Result<usize, NotAppended> {
+        let room = room.min(self.event_room());
+        // An entry whose latency is sampled ends its run.
+        let room = room.min(self.stages.until_next(self.log.tail().sequence) as u64);
+        let session = U64::new(self.clients.ingress[lane.0 as usize].session.0);
+        let (start, longest) = (first.client_sequence.get(), self.settings.command_bytes_max);
+        let (mut next, end, mut bytes) = (start, start + room, 0);
+        let stamp = (self.fence.term, self.cluster_time(now));
+        let messages = self.clients.lanes.messages(lane);
+        let first_bytes = COMMAND_PREFIX_BYTES + payload_bytes(first);
+        let appended = self.log.append_run(stamp, first_bytes, |run| {
+            for message in messages {
+                let (span, length) = (message.span(), message.payload.len());
+                let RequestHeader { kind, client_sequence, received_through, .. } =
+                    message.request();
+                let kind = match RequestKind::from_u8(kind) {
+                    Some(RequestKind::Command) => Kind::Command,
+                    Some(RequestKind::Batch) => Kind::CommandBatch,
+                    _ => break,
+                };
+                let follows = client_sequence.get() == next
+                    && received_through.get() < next
+                    && length <= longest;
+                let prefix = CommandPrefix { session, client_sequence, received_through };
+                let write = |payload: &mut [u8]| {
+                    let (front, command) = payload.split_at_mut(COMMAND_PREFIX_BYTES);
+                    front.copy_from_slice(prefix.as_bytes());
+                    message.payload.copy_to(command);
+                };
+                if !(follows || next == start)
+                    || !run.push(kind, COMMAND_PREFIX_BYTES + length, write)
+                {
+                    break;
+                }
+                (next, bytes) = (next + 1, bytes + span);
+                if next == end {
+                    break;
+                }
+            }
+        });
+        if appended.is_err() {
+            self.out_of_segments();
+            if self.lacks_space(true) {
+                return Err(NotAppended::Refused(AnswerKind::NoSpace));
+            }
+            self.counters.back_pressure += 1;
+            return Err(NotAppended::Refused(AnswerKind::BackPressure));
+        }
+        self.joined(now);
+        self.clients.ingress[lane.0 as usize].appended = ClientSequence(next - 1);
+        self.clients.lanes.consume_run(now.at, lane, bytes);
+        Ok((next - start) as usize)
+    }
+}
+
+/// Why a command is not appended.
+enum NotAppended {
+    /// It is in the log already.
+    Duplicate,
+    /// The answer for the client.
+    Refused(AnswerKind),
+}
+
+/// The payload size of a request whose length has been validated.
+fn payload_bytes(request: &RequestHeader) -> usize {
+    request.length.get() as usize - size_of::<RequestHeader>()
+}

@@ -1,0 +1,40 @@
+//! Closes sessions through log entries, so that every node closes them at the same position.
+
+use zerocopy::IntoBytes;
+use zerocopy::little_endian::U64;
+
+use crate::frame::Kind;
+use crate::frame::payload::SessionClose;
+use crate::journal::SegmentMemory;
+use crate::replica::core::{Core, Now, Work};
+use crate::service::{CloseReason, Service};
+use crate::stream::network::Network;
+use crate::types::SessionId;
+
+/// A new leader expires no session for this many leader timeouts, so that clients can find it.
+const GRACE_TIMEOUTS: u64 = 10;
+
+impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    /// Appends a session-close entry. Returns whether the log had room.
+    pub(in crate::replica) fn append_close(
+        &mut self,
+        now: Now,
+        session: SessionId,
+        why: CloseReason,
+    ) -> bool {
+        let close =
+            SessionClose { session: U64::new(session.0), reason: why as u8, reserved: [0; 7] };
+        self.append_entry(now, Kind::SessionClose, &[close.as_bytes()])
+    }
+
+    /// Closes one session whose client has been silent for too long.
+    pub(in crate::replica) fn expire_session(&mut self, now: Now) {
+        let Work::Leader(leading) = &self.work else { return };
+        let not_before = leading.opened_at.plus(GRACE_TIMEOUTS * self.settings.leader_timeout_ns);
+        if let Some(session) = self.state.sessions_mut().silent(now.at, not_before)
+            && !self.append_close(now, session, CloseReason::Silent)
+        {
+            self.state.sessions_mut().hear(session, now.at); // retry after another timeout
+        }
+    }
+}

@@ -1,0 +1,193 @@
+use core::sync::atomic::Ordering::Release;
+
+use zerocopy::IntoBytes;
+
+use super::*;
+use crate::frame::Kind;
+use crate::frame::output::{LevelRecord, OUTPUT_LEVEL, StreamName};
+use crate::frame::payload::{CommandPrefix, SessionOpen};
+use crate::journal::files::first_segment;
+use crate::journal::memory_disk::MemoryDisk;
+use crate::journal::output::rig::{settings, wakers};
+use crate::journal::output::{Cursor, OUTPUT_FOLDER, OutputFloor};
+use crate::journal::retention::RetentionLimits;
+use crate::journal::rig::{GENERATION, GROUP, Rig, SEGMENT};
+use crate::journal::snapshot::snapshots;
+use crate::mutants::Mutants;
+use crate::replica::maintenance::retainer::{Retainer, RetainerSettings};
+use crate::replica::maintenance::snapshotter::{SnapshotSettings, Snapshotter};
+use crate::service::Sequencer;
+use crate::session::{SessionLimits, StateLimits};
+use crate::types::{Commit, Timestamp};
+
+const COMMANDS: StreamName = StreamName::public("commands");
+
+/// The committed log of a sequencer, which publishes every command.
+struct Log {
+    rig: Rig,
+    session: u64,
+    commands: u64,
+}
+
+fn limits() -> StateLimits {
+    let sessions = SessionLimits {
+        sessions_max: 4,
+        in_flight_max: 8,
+        reply_bytes_total: 64 * 1024,
+        session_reply_bytes: 32 * 1024,
+    };
+    StateLimits { sessions, reply_bytes_max: 4096, ..StateLimits::default() }
+}
+
+fn fresh() -> State<Sequencer> {
+    State::new(Sequencer::new(), limits())
+}
+
+fn command(number: u64) -> Vec<u8> {
+    vec![number as u8; 1000]
+}
+
+impl Log {
+    fn new() -> Self {
+        let mut rig = Rig::started();
+        let level = LevelRecord::new(OUTPUT_LEVEL, GENERATION);
+        rig.append_kind(Kind::GroupSetting, 1, level.as_bytes());
+        let open = SessionOpen { nonce: 5.into(), timeout: 1_000_000.into() };
+        rig.append_kind(Kind::SessionOpen, 1, open.as_bytes());
+        Self { session: rig.tail().sequence.0, rig, commands: 0 }
+    }
+
+    fn grow(&mut self, count: u64) {
+        for number in self.commands + 1..=self.commands + count {
+            let prefix = CommandPrefix {
+                session: self.session.into(),
+                client_sequence: number.into(),
+                received_through: (number - 1).into(),
+            };
+            self.rig.append_kind(Kind::Command, 1, &[prefix.as_bytes(), &command(number)].concat());
+            self.rig.keep();
+            self.rig.sync_all();
+        }
+        self.commands += count;
+        let tail = self.rig.tail().position;
+        self.rig.node().shared.commit.store(tail.0, Release);
+    }
+
+    /// Takes a snapshot, and trims snapshots and the log as far as `output` allows.
+    fn snapshot(&mut self, output: &OutputFloor) {
+        let (disk, shared) = (self.rig.disk.clone(), self.rig.node().shared.clone());
+        let (group, segment_bytes) = (GROUP, SEGMENT);
+        let settings =
+            SnapshotSettings { group, segment_bytes, limits: limits(), interval_bytes: 1, kept: 2 };
+        let mut worker =
+            Snapshotter::new(disk.clone(), shared.clone(), settings, Sequencer::new()).unwrap();
+        worker.wait_for(output.clone());
+        while worker.step(Nanos(0), &mut |_| Ok(())) > 0 {}
+        let limits = RetentionLimits { size_bytes: 1, age_ns: 0, member_bytes: 0 };
+        let settings = RetainerSettings { group, segment_bytes, limits, mutants: Mutants::NONE };
+        let mut retainer = Retainer::new(disk, shared, settings, None);
+        retainer.wait_for(output.clone());
+        while retainer.step(Nanos(0), Timestamp(0), &[], &mut |_| Ok(())) > 0 {}
+    }
+
+    fn start(&mut self) -> StartedOutput<MemoryDisk> {
+        let (tail, mut state) = (self.rig.tail().position, fresh());
+        let log = ReplayLog { disk: &self.rig.disk, group: GROUP, segment_bytes: SEGMENT };
+        let at = log.replay(Commit::default(), tail, &mut state).unwrap().at;
+        let mut start = OutputStart::open(&log, settings(), wakers(), tail).unwrap();
+        start.reach(&log, (&state, at), &Skipped::default(), &fresh).unwrap();
+        let at =
+            log.apply_with(at, tail, u64::MAX, &mut state, |state, end| start.entry(state, end));
+        start.finish(&state, at.unwrap()).unwrap()
+    }
+
+    fn lose_outputs(&self) {
+        let disk = &self.rig.disk;
+        for name in disk.list().unwrap().iter().filter(|name| name.starts_with(OUTPUT_FOLDER)) {
+            disk.remove(name).unwrap();
+        }
+    }
+
+    /// Checks every message from the oldest on, and returns the oldest number.
+    fn check(&self, output: &StartedOutput<MemoryDisk>) -> u64 {
+        let mut reader = output.store.reader();
+        let (oldest, next) = reader.bounds(COMMANDS).unwrap();
+        let mut cursor = Cursor::new(COMMANDS, oldest);
+        let check = |number, bytes: &[u8]| assert!(bytes.ends_with(&command(number)), "{number}");
+        while reader.read(&mut cursor, usize::MAX, check).unwrap() > 0 {}
+        assert_eq!([next, cursor.next_number()], [self.commands + 1; 2]);
+        oldest
+    }
+
+    fn start_of_log(&self) -> Position {
+        first_segment(&self.rig.disk).unwrap().unwrap()
+    }
+}
+
+fn sync(output: &mut StartedOutput<MemoryDisk>) {
+    output.store.writer.flush(Nanos(Nanos::SECOND));
+    output.store.keeper.step(Nanos(10 * Nanos::SECOND), Timestamp(0));
+}
+
+#[test]
+fn a_restart_stores_no_message_twice() {
+    let mut log = Log::new();
+    for _ in 0..3 {
+        log.grow(20);
+        let mut output = log.start();
+        assert_eq!((log.check(&output), output.report), (1, OutputReport::default()));
+        sync(&mut output);
+    }
+}
+
+#[test]
+fn a_tail_that_was_lost_below_the_newest_snapshot_is_rebuilt_from_an_older_one() {
+    let mut log = Log::new();
+    log.grow(100);
+    log.snapshot(&OutputFloor::default());
+    log.grow(10);
+    sync(&mut log.start());
+    log.grow(50);
+    log.snapshot(&OutputFloor::default());
+    log.grow(5);
+    assert!(log.start_of_log() > Position(0));
+    let output = log.start();
+    assert_eq!((log.check(&output), output.report.rebuilt, output.report.missing.0), (1, 50, 0));
+}
+
+#[test]
+fn deleted_outputs_are_rebuilt_as_far_back_as_the_log_goes() {
+    let mut log = Log::new();
+    log.grow(100);
+    log.snapshot(&OutputFloor::default());
+    let output = log.start();
+    assert_eq!((log.check(&output), output.report.rebuilt), (1, 100));
+    log.grow(50);
+    log.snapshot(&OutputFloor::default());
+    log.lose_outputs();
+    let mut output = log.start();
+    assert_eq!(
+        (log.check(&output), output.report.rebuilt, output.report.missing.0),
+        (101, 50, 100)
+    );
+    sync(&mut output);
+    let output = log.start();
+    assert_eq!((log.check(&output), output.report), (101, OutputReport::default()));
+}
+
+#[test]
+fn snapshots_and_the_log_stay_until_their_outputs_are_synced() {
+    let mut log = Log::new();
+    log.grow(1);
+    let mut output = log.start();
+    for _ in 0..3 {
+        log.grow(70);
+        log.snapshot(&output.store.floor());
+    }
+    assert_eq!((log.start_of_log(), snapshots(&log.rig.disk).unwrap().len()), (Position(0), 3));
+    sync(&mut output);
+    log.grow(1);
+    log.snapshot(&output.store.floor());
+    assert!(log.start_of_log() > Position(0));
+    assert_eq!(snapshots(&log.rig.disk).unwrap().len(), 2);
+}

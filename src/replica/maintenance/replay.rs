@@ -1,0 +1,301 @@
+//! Rebuilds the state from the disk: restores the newest usable snapshot, then applies the log after it.
+//!
+//! Without a snapshot, replay starts at the beginning of the log. A node does this at start, up to its
+//! known commit position, and the snapshotter does it for each snapshot (Raft §7).
+//!
+//! # Invariants
+//!
+//! * A snapshot is used only if this log has its last entry at the same position.
+//! * A restored state must have the sequence and state hash that the snapshot records.
+
+use std::io;
+
+use crate::frame::Predecessor;
+use crate::frame::skip::Skipped;
+use crate::frame::versions::ApplyStop;
+use crate::journal::Disk;
+use crate::journal::files::{LogFiles, Standing, gone_below};
+use crate::journal::reader::{Cause, Trouble, Walker};
+use crate::journal::snapshot::{SnapshotError, SnapshotReader, Stamp, snapshots};
+use crate::replica::apply::current_entry;
+use crate::service::Service;
+use crate::session::State;
+use crate::types::{Commit, Generation, GroupId, Position};
+
+/// The result of a start-up replay.
+#[derive(Debug)]
+pub struct Replayed {
+    /// End of the last applied entry.
+    pub at: Place,
+    /// The snapshot that was restored, if any.
+    pub snapshot: Option<Stamp>,
+    /// Snapshots that could not be used, newest first.
+    pub refused: Vec<(Position, SnapshotError)>,
+}
+
+/// A boundary between two log entries.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Place {
+    /// The entry that ends here.
+    pub before: Predecessor,
+    /// That entry's generation.
+    pub generation: Generation,
+}
+
+impl Place {
+    /// Before the first entry of a group's log.
+    #[must_use]
+    pub fn genesis(group: GroupId) -> Self {
+        Self { before: Predecessor::genesis(group), generation: Generation::default() }
+    }
+
+    /// Where a snapshot was taken.
+    #[must_use]
+    pub fn of(stamp: &Stamp) -> Self {
+        Self { before: stamp.before, generation: stamp.generation }
+    }
+}
+
+/// The log and snapshots in a data directory, as a source for replay.
+#[derive(Clone, Copy, Debug)]
+pub struct ReplayLog<'a, D> {
+    /// The node's data directory.
+    pub disk: &'a D,
+    /// The cluster that the log belongs to.
+    pub group: GroupId,
+    /// Payload bytes of a segment.
+    pub segment_bytes: u64,
+}
+
+impl<D: Disk> ReplayLog<'_, D> {
+    /// Brings an initial state up to `commit`, or to the newest snapshot at or below `tail` if that is
+    /// further: a snapshot holds only committed entries. A snapshot beyond `tail` belongs to a
+    /// discarded log, and is refused.
+    ///
+    /// # Errors
+    /// The log could not be read, or this build must not apply it. An unusable snapshot is not an
+    /// error, unless its service version is the reason: see [`Replayed::refused`].
+    pub fn replay<S: Service>(
+        &self,
+        commit: Commit,
+        tail: Position,
+        state: &mut State<S>,
+    ) -> Result<Replayed, Trouble> {
+        let newest_first = snapshots(self.disk).unwrap_or_default().into_iter().rev();
+        let above = newest_first.take_while(|&position| position > tail);
+        let mut refused: Vec<_> =
+            above.map(|position| (position, self.is_above(position))).collect();
+        let (snapshot, others) = self.restore(tail, state);
+        if let Some((position, SnapshotError::ServiceVersion(why))) = others.last() {
+            return Err(stopped(*position, *why));
+        }
+        refused.extend(others);
+        let from = snapshot.as_ref().map_or_else(|| Place::genesis(self.group), Place::of);
+        let at = self.apply(from, commit.position(), u64::MAX, state)?;
+        Ok(Replayed { at, snapshot, refused })
+    }
+
+    /// Applies about `bytes` of entries, starting at `from` and ending at or below `limit`. Returns
+    /// where it stopped.
+    ///
+    /// # Errors
+    /// The log could not be read, or the state has [stopped](State::stopped).
+    pub fn apply<S: Service>(
+        &self,
+        from: Place,
+        limit: Position,
+        bytes: u64,
+        state: &mut State<S>,
+    ) -> Result<Place, Trouble> {
+        self.apply_with(from, limit, bytes, state, |_, _| {})
+    }
+
+    /// As [`ReplayLog::apply`], and calls `applied` with the end of each entry.
+    pub(crate) fn apply_with<S: Service>(
+        &self,
+        from: Place,
+        limit: Position,
+        bytes: u64,
+        state: &mut State<S>,
+        mut applied: impl FnMut(&mut State<S>, Predecessor),
+    ) -> Result<Place, Trouble> {
+        let log = LogFiles::new(self.disk, self.segment_bytes);
+        let mut walker = Walker::new(log, self.segment_bytes, from.before);
+        let mut generation = from.generation;
+        let enough = Position(from.before.position.0.saturating_add(bytes));
+        loop {
+            let Predecessor { position, chain, .. } = walker.before();
+            state.verify(position, chain);
+            if let Some(why) = state.stopped() {
+                return Err(stopped(position, why));
+            }
+            if position >= enough {
+                break;
+            }
+            let found = match walker.next_frame(limit) {
+                Ok(Some(found)) => found,
+                Ok(None) => break,
+                Err(trouble) => return Err(self.gone(trouble)),
+            };
+            generation =
+                found.leadership(generation).map_or(generation, |opened| opened.generation);
+            let kind = found.header.kind().expect("the walk lets only known kinds pass");
+            current_entry::during(found.position, &found.header, || {
+                state.apply_frame(kind, &found.header, found.payload)
+            });
+            applied(state, walker.before());
+        }
+        Ok(Place { before: walker.before(), generation })
+    }
+
+    /// Adds the entries that the skip records between `from` and `limit` name.
+    ///
+    /// # Errors
+    /// The log could not be read.
+    pub fn find_skipped(
+        &self,
+        from: Place,
+        limit: Position,
+        skipped: &mut Skipped,
+    ) -> Result<(), Trouble> {
+        let log = LogFiles::new(self.disk, self.segment_bytes);
+        let mut walker = Walker::new(log, self.segment_bytes, from.before);
+        while let Some(found) = walker.next_frame(limit).map_err(|trouble| self.gone(trouble))? {
+            skipped.note(&found.header, found.payload);
+        }
+        Ok(())
+    }
+
+    /// Where `entry` ends, if the log has it between `from` and `limit`.
+    #[cfg(feature = "io")]
+    pub(crate) fn end_of(
+        &self,
+        from: Place,
+        entry: crate::frame::entry_id::EntryId,
+        limit: Position,
+    ) -> Option<Position> {
+        let log = LogFiles::new(self.disk, self.segment_bytes);
+        let mut walker = Walker::new(log, self.segment_bytes, from.before);
+        walker.seek(limit, |position, _| position >= entry.position).ok()?;
+        let found = walker.next_frame(limit).ok()??;
+        let is_entry = (found.position, found.header.chain()) == (entry.position, entry.checksum);
+        is_entry.then(|| found.position.plus(found.header.span()))
+    }
+
+    /// Changes the cause to `Gone` if the entry is missing because retention has deleted it.
+    fn gone(&self, trouble: Trouble) -> Trouble {
+        match gone_below(self.disk, trouble.position) {
+            Ok(Some(first)) if trouble.may_be_end() => {
+                Trouble { cause: Cause::Gone(first), ..trouble }
+            }
+            _ => trouble,
+        }
+    }
+
+    /// Restores the newest usable snapshot at or below `limit`. Without one, the state is unchanged.
+    /// Also returns the snapshots that were refused.
+    pub fn restore<S: Service>(
+        &self,
+        limit: Position,
+        state: &mut State<S>,
+    ) -> (Option<Stamp>, Vec<(Position, SnapshotError)>) {
+        let positions = match snapshots(self.disk) {
+            Ok(positions) => positions,
+            Err(error) => return (None, vec![(Position(0), SnapshotError::Host(error))]),
+        };
+        let Some(&newest) = positions.iter().rfind(|&&at| at <= limit) else {
+            return (None, Vec::new());
+        };
+        let mut before = Vec::new();
+        if let Err(error) = state.snapshot(&mut before) {
+            return (None, vec![(newest, SnapshotError::State(error))]);
+        }
+        let (stamp, refused) = self.restore_among(&positions, limit, state);
+        if stamp.is_none() {
+            let again = state.restore(&mut before.as_slice());
+            again.expect("a service restores what it wrote itself");
+        }
+        (stamp, refused)
+    }
+
+    /// As [`ReplayLog::restore`], but only among `positions`. If all are refused, the state may be left
+    /// partly overwritten.
+    pub(super) fn restore_among<S: Service>(
+        &self,
+        positions: &[Position],
+        limit: Position,
+        state: &mut State<S>,
+    ) -> (Option<Stamp>, Vec<(Position, SnapshotError)>) {
+        let mut refused = Vec::new();
+        for &position in positions.iter().rev().filter(|&&at| at <= limit) {
+            match self.restore_one(position, state) {
+                Ok(stamp) => return (Some(stamp), refused),
+                Err(error) => refused.push((position, error)),
+            }
+            // An older snapshot would only lead to the same version.
+            if matches!(refused.last(), Some((_, SnapshotError::ServiceVersion(_)))) {
+                break;
+            }
+        }
+        (None, refused)
+    }
+
+    fn restore_one<S: Service>(
+        &self,
+        position: Position,
+        state: &mut State<S>,
+    ) -> Result<Stamp, SnapshotError> {
+        let mut reader = SnapshotReader::open(self.disk, self.group, position)?;
+        let stamp = reader.stamp().clone();
+        self.confirm(&stamp)?;
+        let runnable = state.check_version(stamp.service_version, stamp.before.sequence);
+        runnable.map_err(SnapshotError::ServiceVersion)?;
+        state.restore(&mut reader).map_err(unreadable)?;
+        reader.finish().map_err(SnapshotError::State)?;
+        let stamped = (stamp.before.sequence, stamp.state_hash);
+        if (state.sequence(), state.state_hash()) != stamped {
+            return Err(SnapshotError::Field { field: "state_hash", value: stamp.state_hash });
+        }
+        Ok(stamp)
+    }
+
+    /// The error for a snapshot beyond the end of the log.
+    fn is_above(&self, position: Position) -> SnapshotError {
+        match SnapshotReader::open(self.disk, self.group, position) {
+            Ok(reader) => SnapshotError::OtherLog { stamped: reader.stamp().before, log: None },
+            Err(error) => error,
+        }
+    }
+
+    /// Checks that the log has the snapshot's last entry at the snapshot's position.
+    fn confirm(&self, stamp: &Stamp) -> Result<(), SnapshotError> {
+        let stamped = stamp.before;
+        let log = LogFiles::new(self.disk, self.segment_bytes);
+        let found = log.look_at(self.group, stamped.position);
+        match found.map_err(SnapshotError::Host)? {
+            Standing::Entry(found) if found == stamped => Ok(()),
+            Standing::Entry(found) => Err(SnapshotError::OtherLog { stamped, log: Some(found) }),
+            Standing::Nothing => Err(SnapshotError::OtherLog { stamped, log: None }),
+            Standing::Unknown => Err(SnapshotError::Unconfirmed { stamped }),
+        }
+    }
+}
+
+fn stopped(position: Position, why: ApplyStop) -> Trouble {
+    Trouble { position, cause: Cause::Host(io::Error::other(why)) }
+}
+
+/// The reason, if a replay ended because this build must not go on.
+#[cfg(any(test, feature = "io", feature = "sim"))]
+pub(crate) fn stop_in(trouble: &Trouble) -> Option<ApplyStop> {
+    let Cause::Host(error) = &trouble.cause else { return None };
+    error.get_ref()?.downcast_ref().copied()
+}
+
+/// Classifies a failed restore. An operating system error does not show that the snapshot is corrupt.
+fn unreadable(error: io::Error) -> SnapshotError {
+    match error.raw_os_error() {
+        Some(_) => SnapshotError::Host(error),
+        None => SnapshotError::State(error),
+    }
+}
