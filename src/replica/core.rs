@@ -18,47 +18,34 @@ use core::net::SocketAddr;
 
 use zerocopy::{FromBytes, IntoBytes};
 
-use super::apply::hash_reports::HashReports;
+use super::apply::Applier;
+#[cfg(any(test, feature = "io", feature = "sim"))]
 use super::apply::output::OutputTap;
-use super::apply::pause::Pause;
-use super::apply::versions::Checkpoints;
-use super::clients::Clients;
-use super::clients::forward::Forwarding;
-use super::clients::identities::IdentityState;
-use super::clients::local_reads::Locals;
-use super::cluster::feature_level::Levels;
-use super::cluster::locations::Placed;
-use super::cluster::members::Listed;
-use super::cluster::settings::{Values, in_force};
+use super::clients::{Clients, Serving};
+use super::cluster::ClusterConfig;
 use super::counters::Counters;
-use super::follower::Following;
 use super::follower::transfer_state::TakeOver;
-use super::follower::truncation::Cutting;
-use super::follower::truncation_rule::Answerable;
-use super::leader::Leading;
-use super::leader::effects::Outgoing;
-use super::leader::paths::Paths;
+use super::follower::{FollowerPart, Following};
+use super::leader::{LeaderPart, Leading};
+use super::notify::Notifier;
 use super::settings::CoreSettings;
 use super::stages::Stages;
 use crate::frame::Predecessor;
-use crate::frame::controls::GroupControl;
 use crate::journal::SegmentMemory;
 use crate::journal::hot::HotLog;
-use crate::limits::{MAILBOX_DEPTH, NAK_RANGES_MAX};
+use crate::limits::NAK_RANGES_MAX;
 use crate::link::{
-    ControlToCore, CoreEvent, CoreLink, CoreToControl, CoreWakers, Durability, LaneFact, Recency,
-    Rung, SegmentRetired, Shared, Stage, SyncToCore, mail,
+    ControlToCore, CoreEvent, CoreLink, CoreToControl, CoreWakers, Recency, Rung, SegmentRetired,
+    Shared, Stage, SyncToCore, mail,
 };
 use crate::mutants::Mutant;
 use crate::service::{Role, Service};
 use crate::session::State;
 use crate::stream::datagram::{
-    DATAGRAM_VERSION, DatagramError, DatagramHeader, DatagramKind, FLAG_LANE, MatchAnswer,
-    MatchRequest, NakRange, StatusBody, parse,
+    DatagramHeader, DatagramKind, FLAG_LANE, MatchAnswer, MatchRequest, NakRange, StatusBody, parse,
 };
 use crate::stream::network::{Destination, Network};
 use crate::stream::proof::HelloProof;
-use crate::stream::{Receiver, Sender};
 use crate::types::{Applied, Commit, CutEpoch, Durable, Leadership, Nanos, Position, Timestamp};
 
 /// The clock readings for one duty cycle, taken once at its start.
@@ -95,8 +82,10 @@ pub(super) enum Work {
 }
 
 /// The replication state machine of one node, run by the core thread.
+///
+/// It holds the resources and positions that all roles share. Each folder of this module keeps its
+/// own state in one further field.
 #[derive(Debug)]
-#[allow(clippy::struct_excessive_bools)] // the flags are independent
 pub struct Core<N, M, S> {
     pub(super) settings: CoreSettings,
     pub(super) network: N,
@@ -105,15 +94,7 @@ pub struct Core<N, M, S> {
     pub(super) link: CoreLink<M>,
     pub(super) shared: Shared,
     pub(super) counters: Counters,
-    pub(super) sender: Sender,
-    pub(super) receiver: Receiver,
-    pub(super) paths: Paths,
     pub(super) clients: Clients,
-    pub(super) outgoing: Outgoing,
-    pub(super) output: OutputTap,
-    pub(super) levels: Levels,
-    pub(super) forwarding: Forwarding,
-    pub(super) locals: Locals,
     pub(super) stages: Stages,
     pub(super) work: Work,
     /// The current leadership. Nothing from an older one is accepted or acknowledged.
@@ -121,52 +102,21 @@ pub struct Core<N, M, S> {
     pub(super) commit: Commit,
     pub(super) applied: Applied,
     pub(super) durable: Durable,
-    /// See [`Start::unsure_to`].
-    pub(super) unsure_to: Position,
-    /// See [`ControlToCore::Covered`].
-    pub(super) covered: Leadership,
-    /// The number of truncations so far. It identifies durability reports that predate a truncation.
-    pub(super) cut_epoch: CutEpoch,
-    pub(super) cutting: Option<Cutting>,
     /// See `ControlToCore::MayAckMemory`.
     pub(super) may_ack_memory: bool,
     /// This node may have lost entries that it acknowledged, and has not been readmitted yet.
     pub(super) provisional: bool,
-    /// The log conflicts with the cluster's, and the node has not entered a term since that was found.
-    pub(super) diverged: bool,
-    /// The cluster settings as of the last applied entry.
-    pub(super) controls: Values,
-    /// The durability setting from `controls`, decoded.
-    pub(super) durability: Durability,
-    pub(super) listed: Listed,
-    pub(super) placed: Placed,
-    pub(super) identities: IdentityState,
-    pub(super) pause: Option<Pause>,
-    pub(super) checkpoints: Option<Checkpoints>,
-    pub(super) hash_reports: HashReports,
-    wakers: CoreWakers,
-    /// Control has a new notification, or the sync thread has new bytes, and has not been woken yet.
-    pub(super) wake_control: bool,
-    pub(super) wake_sync: bool,
-    wake_control_at: Nanos,
-    /// Number of the last match request. Each process instance starts from a different value. An
-    /// answer meant for an earlier instance describes a shorter log of the same leadership, and would
-    /// truncate entries that have been acknowledged since.
-    pub(super) match_requests: u64,
-    out_of_segments: bool,
-    /// The last leadership that was reported to control with `LeadershipSeen`.
-    leadership_told: Leadership,
-    foreign_version_told: bool,
-    foreign_group_told: bool,
+    pub(super) as_leader: LeaderPart,
+    pub(super) as_follower: FollowerPart,
+    pub(super) serving: Serving,
+    pub(super) applier: Applier,
+    pub(super) cluster: ClusterConfig,
+    pub(super) notifier: Notifier,
     counters_due: Nanos,
 }
 
 /// How often the counters are copied to the shared page, ns.
 const COUNTERS_INTERVAL_NS: u64 = 5 * Nanos::MILLISECOND;
-/// Minimum time between two wake-ups of control, ns. A suppressed wake-up follows when it ends.
-const WAKE_INTERVAL_NS: u64 = 500 * Nanos::MICROSECOND;
-/// Slots of the channel to control that are reserved for essential messages; see `Core::tell`.
-const ANSWERS_RESERVED: usize = 32;
 /// Datagram batches handled in one duty cycle.
 const RECEIVE_BATCHES_MAX: usize = 4;
 
@@ -188,19 +138,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let tail = log.tail().position;
         assert!(start.applied.0 <= tail && start.durable.0 <= tail, "nothing is ahead of the log");
         let own = settings.own_index();
-        let sender = super::leader::sender(&settings, tail);
-        let receiver = super::follower::receiver(&settings, tail);
-        let paths = Paths::new(&settings, network.path_options());
+        let as_leader = LeaderPart::new(&settings, tail, &network);
+        let as_follower = FollowerPart::new(&settings, tail, &start);
         let clients = Clients::new(&settings);
-        let locals = Locals::new(&settings, &log, start.applied.0);
+        let serving = Serving::new(&settings, &log, start.applied.0);
         assert!(own < settings.peers.len());
         let provisional = settings.identity.provisional;
-        let match_requests = settings.seed >> 1;
-        let listed = Listed::new(&mut settings);
-        let controls = in_force(&state, settings.durability);
-        let placed = Placed::new(&state);
-        let durability = controls[GroupControl::Durability.index()];
-        let durability = Durability::of_value(durability).unwrap_or(settings.durability);
+        let cluster = ClusterConfig::new(&mut settings, &state);
         let mut core = Self {
             settings,
             network,
@@ -209,45 +153,21 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             link,
             shared,
             counters: Counters::default(),
-            sender,
-            receiver,
-            paths,
             clients,
-            outgoing: Outgoing::default(),
-            output: OutputTap::default(),
-            levels: Levels::default(),
-            forwarding: Forwarding::new(),
-            locals,
             stages: Stages::every(0, || Nanos(0)),
             work: Work::Idle,
             fence: start.fence,
             commit: start.commit,
             applied: start.applied,
             durable: start.durable,
-            unsure_to: start.unsure_to,
-            covered: Leadership::default(),
-            cut_epoch: start.cut_epoch,
-            cutting: None,
             may_ack_memory: false,
             provisional,
-            diverged: false,
-            controls,
-            durability,
-            listed,
-            placed,
-            identities: IdentityState::default(),
-            pause: None,
-            checkpoints: None,
-            hash_reports: HashReports::default(),
-            wakers,
-            wake_control: false,
-            wake_sync: false,
-            wake_control_at: Nanos(0),
-            match_requests,
-            out_of_segments: false,
-            leadership_told: Leadership::default(),
-            foreign_version_told: false,
-            foreign_group_told: false,
+            as_leader,
+            as_follower,
+            serving,
+            applier: Applier::default(),
+            cluster,
+            notifier: Notifier::new(wakers),
             counters_due: Nanos(0),
         };
         core.share_positions();
@@ -262,17 +182,17 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Runs one duty cycle. Returns the amount of work done; after 0 the thread may idle until
     /// [`Core::deadlines`].
     pub fn step(&mut self, now: Now) -> usize {
-        self.locals.cycle_begins(now.at);
-        let quiet = self.cutting.is_none() && self.list_is_told() && !self.has_mail();
+        self.serving.locals.cycle_begins(now.at);
+        let quiet = !self.as_follower.is_truncating() && self.list_is_told() && !self.has_mail();
         let mut work = if quiet { 0 } else { self.take_mail(now) };
-        if self.cutting.is_none() {
-            work += self.work(now);
-        } else {
+        if self.as_follower.is_truncating() {
             // The log must not change until the sync thread has finished the truncation. Statuses
             // continue, so that the leader still hears this node.
             work += self.receive(now);
             work += self.serve_locals(now);
             self.send_status(now);
+        } else {
+            work += self.work(now);
         }
         self.wake_others(now);
         work
@@ -310,20 +230,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.follow_identities(now);
     }
 
-    /// Wakes the output store, control (at most every `WAKE_INTERVAL_NS`) and the sync thread, if
-    /// they have new work.
-    fn wake_others(&mut self, now: Now) {
-        self.output.announce();
-        if self.wake_control && now.at >= self.wake_control_at {
-            self.wake_control = false;
-            self.wake_control_at = now.at.plus(WAKE_INTERVAL_NS);
-            self.wakers.control.wake();
-        }
-        if mem::take(&mut self.wake_sync) {
-            self.wakers.sync.wake();
-        }
-    }
-
     /// When the next duty cycle has something to do even if nothing arrives.
     #[must_use]
     pub fn deadlines(&self) -> Deadlines {
@@ -332,12 +238,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             Work::Follower(_) => self.follower_deadlines(),
             Work::Idle | Work::Puller(_) | Work::Halted => Deadlines::default(),
         };
-        let wake = self.wake_control.then_some(self.wake_control_at);
+        let wake = self.notifier.pending_wake();
         let counters = Some(self.counters_due.plus(COUNTERS_SOFT_NS));
-        let placed =
-            self.has_more_locations().then_some(self.wake_control_at.plus(WAKE_INTERVAL_NS));
+        let placed = self.has_more_locations().then_some(self.notifier.next_wake());
         let soft = [role.soft, wake, placed, counters].into_iter().flatten().min();
-        let sharp = [role.sharp, self.locals.deadline()].into_iter().flatten().min();
+        let sharp = [role.sharp, self.serving.locals.deadline()].into_iter().flatten().min();
         Deadlines { sharp, soft }
     }
 
@@ -351,14 +256,14 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             || !self.link.from_lists.is_empty()
             || !self.link.from_locations.is_empty()
             || !self.link.from_keeper.is_empty()
-            || self.output.is_unblocked()
+            || self.applier.output.is_unblocked()
             || !self.link.from_sync.is_empty()
     }
 
     /// Connects the core to the output store, which must match the state.
     #[cfg(any(test, feature = "io", feature = "sim"))]
     pub(crate) fn set_output(&mut self, output: OutputTap) {
-        self.output = output;
+        self.applier.output = output;
     }
 
     /// The network, for the idle strategy to wait on.
@@ -380,9 +285,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 self.log.add_segment(segment.base, segment.memory).is_ok(),
                 "the keeper prepares segments in order"
             );
-            if mem::take(&mut self.out_of_segments) {
-                self.event(CoreEvent::SegmentsBack);
-            }
+            self.segment_available();
         }
         while let Some(message) = mail(&self.link.from_sync) {
             work += 1;
@@ -390,26 +293,26 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         // Requests wait during a truncation: control must base its decisions on the truncated log,
         // and on the member list in that log.
-        while self.cutting.is_none()
+        while !self.as_follower.is_truncating()
             && self.see_list()
             && let Some(message) = mail(&self.link.from_control)
         {
             work += 1;
             self.on_control(message, now);
         }
-        if self.cutting.is_none()
+        if !self.as_follower.is_truncating()
             && let Some(order) = mail(&self.link.from_lists)
         {
             work += 1;
             self.order_list(&order, now);
         }
-        if self.cutting.is_none()
+        if !self.as_follower.is_truncating()
             && let Some(record) = mail(&self.link.from_locations)
         {
             work += 1;
             self.order_record(&record, now);
         }
-        while self.cutting.is_none()
+        while !self.as_follower.is_truncating()
             && let Some(chunk) = mail(&self.link.from_lane)
         {
             work += 1;
@@ -423,7 +326,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         match message {
             SyncToCore::Durable { epoch, durable } => {
                 // A report from before a truncation may cover bytes that have been replaced since.
-                if epoch == self.cut_epoch {
+                if epoch == self.as_follower.cut_epoch {
                     self.durable = self.durable.max(durable);
                     assert!(self.durable.0 <= self.log.tail().position, "durable beyond the log");
                     self.reached(Stage::Durable, self.durable.0);
@@ -473,7 +376,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             ControlToCore::Weigh { node, to_vote } => self.weigh(node, to_vote),
             ControlToCore::Set { control, value, by } => self.set_control(control, value, by, now),
             ControlToCore::RaiseVersion { version, by } => self.raise_version(version, by, now),
-            ControlToCore::FoundingLevel(level) => self.levels.founding = level,
+            ControlToCore::FoundingLevel(level) => self.cluster.levels.founding = level,
             ControlToCore::RaiseLevel(level) => self.raise_level(level, now),
             ControlToCore::TakeOver { number, last, purpose } => {
                 self.take_over(number, last, purpose);
@@ -507,7 +410,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             self.clients.close();
             self.shared.words().quorum.store(0, core::sync::atomic::Ordering::Relaxed);
         }
-        self.forwarding.clear();
+        self.serving.forwarding.clear();
         self.stages.leave_role();
         self.work = Work::Idle;
         self.publish_role();
@@ -545,7 +448,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         };
         if header.flags & FLAG_LANE != 0 {
             if !matches!(self.work, Work::Leader(_)) {
-                self.forwarding.take(body);
+                self.serving.forwarding.take(body);
                 return self.pass_on(now, from, &header);
             }
             let counters = &mut self.counters;
@@ -574,9 +477,16 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         match kind {
             DatagramKind::Data => {
                 // Split the borrow, so that the bytes go straight from the receive ring into the hot log.
-                let Self { work, receiver, log, counters, .. } = self;
+                let Self { work, as_follower, log, counters, .. } = self;
                 if let Work::Follower(following) = work {
-                    following.on_data(now.at, &header, body, receiver, log, counters);
+                    following.on_data(
+                        now.at,
+                        &header,
+                        body,
+                        &mut as_follower.receiver,
+                        log,
+                        counters,
+                    );
                 }
             }
             DatagramKind::Heartbeat => self.on_heartbeat(now, &header),
@@ -614,48 +524,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    fn refuse_datagram(&mut self, error: DatagramError) {
-        match error {
-            DatagramError::Version { version } => {
-                self.counters.dropped_version += 1;
-                if !mem::replace(&mut self.foreign_version_told, true) {
-                    let spoken = DATAGRAM_VERSION;
-                    self.event(CoreEvent::ForeignVersion { version, spoken });
-                }
-            }
-            DatagramError::Group { group } => {
-                self.counters.dropped_group += 1;
-                if !mem::replace(&mut self.foreign_group_told, true) {
-                    self.event(CoreEvent::ForeignGroup { group: group.0 });
-                }
-            }
-            _ => self.counters.dropped_garbage += 1,
-        }
-    }
-
     /// Index of the sending node, if it is another member and sends from its own address.
     fn peer(&self, header: &DatagramHeader, from: SocketAddr) -> Option<usize> {
         let node = header.node()?;
         let index = self.settings.index_of(node)?;
         let known = self.settings.peers[index].address == from;
         (known && node != self.settings.identity.node).then_some(index)
-    }
-
-    /// Drops a datagram of a leadership above the fence. If a leader sent it, notifies control,
-    /// which decides whether to follow.
-    fn newer_leadership(
-        &mut self,
-        leadership: Leadership,
-        kind: DatagramKind,
-        header: &DatagramHeader,
-    ) {
-        self.counters.dropped_stale += 1;
-        if let Some(node) = header.node().filter(|_| kind.is_of_leader()) {
-            // Once is enough: the leader also announces itself to control until this node follows.
-            if mem::replace(&mut self.leadership_told, leadership) != leadership {
-                self.tell(CoreToControl::LeadershipSeen { leadership, node });
-            }
-        }
     }
 
     fn counts_old_acks(&self, kind: DatagramKind) -> bool {
@@ -665,38 +539,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Whether this planted bug is enabled. Only tests and the simulator enable any.
     pub(super) fn planted(&self, mutant: Mutant) -> bool {
         self.settings.mutants.has(mutant)
-    }
-
-    /// Sends a notification to control without blocking. Answers and state changes may use the
-    /// reserved slots. A notification that finds no room is dropped and counted in `facts_lost`.
-    pub(super) fn tell(&mut self, fact: CoreToControl) {
-        self.diverged = fact.diverged().unwrap_or(self.diverged);
-        let answer = matches!(
-            fact,
-            CoreToControl::Fenced { .. }
-                | CoreToControl::Lane(
-                    LaneFact::Asks(_) | LaneFact::Stands { .. } | LaneFact::Refuses { .. }
-                )
-                | CoreToControl::Entered { .. }
-                | CoreToControl::Opened(_)
-                | CoreToControl::HandOver { .. }
-                | CoreToControl::Readmit { .. }
-                | CoreToControl::Weighed(_)
-                | CoreToControl::Control { .. }
-                | CoreToControl::GroupStops { .. }
-                | CoreToControl::ServiceVersion { .. }
-                | CoreToControl::ApplyStopped(_)
-                | CoreToControl::Stopped { .. }
-        );
-        let room = answer || self.link.to_control.len() < MAILBOX_DEPTH - ANSWERS_RESERVED;
-        if !room || self.link.to_control.try_send(fact).is_err() {
-            self.counters.facts_lost += 1;
-        }
-        self.wake_control = true;
-    }
-
-    pub(super) fn event(&mut self, event: CoreEvent) {
-        self.tell(CoreToControl::Event(event));
     }
 
     /// The highest position that this node may acknowledge at durability level `rung`.
@@ -710,20 +552,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// How much of the log this node may have reported as committed. This limits truncation.
-    pub(super) fn answerable(&self) -> Answerable {
-        let pact = self.list().list.pact();
-        // A designated primary that continued alone has every committed entry, so `unsure_to` need
-        // not be protected from it. The agreement says nothing about any other leader, such as one
-        // from a forced recovery.
-        let agreed = pact.is_some_and(|pact| self.leader() == Some(pact.alone));
-        let sure = agreed && self.covered == self.fence;
-        Answerable {
-            commit: self.commit,
-            unsure_to: if sure { Position(0) } else { self.unsure_to },
-        }
-    }
-
     /// Advances the commit position and publishes it. External log readers may read up to it.
     pub(super) fn set_commit(&mut self, commit: Commit) {
         assert!(commit >= self.commit, "commit never goes back");
@@ -731,13 +559,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.commit = commit;
         self.reached(Stage::Quorum, commit.0);
         self.share_positions();
-    }
-
-    pub(super) fn out_of_segments(&mut self) {
-        if !mem::replace(&mut self.out_of_segments, true) {
-            let position = self.log.tail().position;
-            self.event(CoreEvent::OutOfSegments { position });
-        }
     }
 
     /// Returns hot segments that are completely durable and applied to the segment allocator.
@@ -754,7 +575,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         if matches!(self.work, Work::Leader(_)) {
             // A NAK for a retired range must get a `Gone` answer, or the follower repeats it forever.
-            self.sender.set_lowest(self.log.hot_base());
+            self.as_leader.sender.set_lowest(self.log.hot_base());
         }
     }
 

@@ -81,14 +81,14 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub(super) fn share_positions(&mut self) {
         let words = self.shared.words();
         let tail = self.log.tail();
-        words.cut_epoch.store(u64::from(self.cut_epoch.0), Release);
+        words.cut_epoch.store(u64::from(self.as_follower.cut_epoch.0), Release);
         words.tail_sequence.store(tail.sequence.0, Relaxed);
         let last = self.log.last_leadership();
         words.last_generation.store(last.generation.to_u64(), Relaxed);
         words.last_term.store(u64::from(last.term.0), Relaxed);
         words.verified.store(tail.position.0, Release);
         words.commit.store(self.commit.0.0, Release);
-        self.wake_sync = true;
+        self.notifier.wake_sync = true;
     }
 
     /// Publishes the applied position and the feature level. Also called at start.
@@ -115,7 +115,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         words.naks_sent.store(counters.naks_sent, Relaxed);
         words.naks_received.store(counters.naks_received, Relaxed);
         words.repairs_sent.store(counters.repairs_sent, Relaxed);
-        words.bytes_duplicate.store(self.receiver.counters().duplicate_bytes, Relaxed);
+        words.bytes_duplicate.store(self.as_follower.receiver.counters().duplicate_bytes, Relaxed);
         words.dropped_garbage.store(counters.dropped_garbage, Relaxed);
         words.dropped_version.store(counters.dropped_version, Relaxed);
         words.dropped_group.store(counters.dropped_group, Relaxed);

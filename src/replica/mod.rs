@@ -48,7 +48,7 @@
 //! | Search for the divergence point | both | `follower/matching.rs` | `question`, `answer`, `judge` |
 //! | Accept the answer to the open request, once | follower | `follower/entering.rs` | `Entering::on_answer` |
 //! | Decide: follow, truncate or refuse | follower | `follower/truncation_rule.rs` | `judge` |
-//! | Report the truncation and freeze the log | follower | `follower/mod.rs` | `start_cut` |
+//! | Report the truncation and freeze the log | follower | `follower/truncation.rs` | `start_cut` |
 //! | Have the sync thread quarantine the suffix and truncate the files | follower | `follower/truncation.rs` | `continue_cut` |
 //! | Truncate the hot log | follower | `follower/truncation.rs` | `cut_done` |
 //! | Accept the stream and start to acknowledge | follower | `follower/mod.rs` | `enter_stream` |
@@ -84,15 +84,15 @@
 //!
 //! # Folders
 //!
-//! | Folder | Job |
-//! |---|---|
-//! | `leader/` | Append commands, stream the log, count acknowledgements and commit |
-//! | `follower/` | Find the match point, truncate, receive and acknowledge; copy another node's log |
-//! | `clients/` | Client channels, sessions, identities, replies, reads and forwarding |
-//! | `apply/` | Apply committed entries; output, state hashes and service versions |
-//! | `cluster/` | Replicated configuration: members, settings, feature level and locations |
-//! | `maintenance/` | Outside the core thread: replay, snapshots, retention and checkpoints |
-//! | `tests/` | Clusters of cores on a simulated network |
+//! | Folder | Job | State in `Core` |
+//! |---|---|---|
+//! | `leader/` | Append commands, stream the log, count acknowledgements and commit | `LeaderPart`, `Leading` |
+//! | `follower/` | Find the match point, truncate, receive and acknowledge; copy another node's log | `FollowerPart`, `Following` |
+//! | `clients/` | Client channels, sessions, identities, replies, reads and forwarding | `Clients`, `Serving` |
+//! | `apply/` | Apply committed entries; output, state hashes and service versions | `Applier` |
+//! | `cluster/` | Replicated configuration: members, settings, feature level and locations | `ClusterConfig` |
+//! | `maintenance/` | Outside the core thread: replay, snapshots, retention and checkpoints | none |
+//! | `tests/` | Clusters of cores on a simulated network | none |
 
 pub(crate) mod apply;
 pub(crate) mod clients;
@@ -103,6 +103,7 @@ mod counters;
 mod follower;
 mod leader;
 pub(crate) mod maintenance;
+mod notify;
 mod observe;
 mod settings;
 mod stages;

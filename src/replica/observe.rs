@@ -73,11 +73,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             commit: self.commit,
             applied: self.applied,
             durable: self.durable,
-            cut_epoch: self.cut_epoch,
-            cutting_at: self.cutting.as_ref().map(super::follower::truncation::Cutting::position),
+            cut_epoch: self.as_follower.cut_epoch,
+            cutting_at: self.as_follower.truncating_at(),
             provisional: self.provisional,
             may_ack_memory: self.may_ack_memory,
-            durability: self.durability,
+            durability: self.cluster.durability,
         }
     }
 

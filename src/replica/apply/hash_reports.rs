@@ -46,7 +46,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let words = self.shared.words();
         words.state_hash.store(hash, Relaxed);
         words.hash_sequence.store(sequence.0, Relaxed);
-        let reports = &mut self.hash_reports;
+        let reports = &mut self.applier.hash_reports;
         let first = mem::take(&mut reports.first);
         (reports.held, reports.paused) = ((!first).then_some((sequence, hash)), false);
         if first {
@@ -56,8 +56,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Called every few milliseconds. Reports the held hash if it was already held at the last call.
     pub(in crate::replica) fn report_held_hash(&mut self) {
-        if mem::replace(&mut self.hash_reports.paused, true)
-            && let Some((sequence, hash)) = self.hash_reports.held.take()
+        if mem::replace(&mut self.applier.hash_reports.paused, true)
+            && let Some((sequence, hash)) = self.applier.hash_reports.held.take()
         {
             self.tell(CoreToControl::StateHash { sequence, hash });
         }

@@ -6,12 +6,16 @@
 //! * A leader's term opens only when its term start entry is applied.
 
 pub(crate) mod current_entry;
-pub(super) mod hash_reports;
+mod hash_reports;
 pub(crate) mod output;
-pub(super) mod pause;
-pub(super) mod versions;
+mod pause;
+mod versions;
 
 use self::current_entry;
+use self::hash_reports::HashReports;
+use self::output::OutputTap;
+use self::pause::Pause;
+use self::versions::Checkpoints;
 use super::core::{Core, Now, Work};
 use super::leader::cluster_stop::stops_group;
 use crate::frame::Kind;
@@ -25,15 +29,25 @@ use crate::types::{Applied, Chain, Position, Sequence};
 /// Maximum entries applied in one duty cycle. This bounds the cycle's length, not the throughput.
 const APPLY_ENTRIES_MAX: usize = 256;
 
+/// The consumers of applied entries, and the pause that holds applying back.
+#[derive(Debug, Default)]
+pub(super) struct Applier {
+    pub(super) output: OutputTap,
+    pause: Option<Pause>,
+    checkpoints: Option<Checkpoints>,
+    hash_reports: HashReports,
+}
+
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Applies the next committed entries. Returns their number.
     #[inline(always)]
     pub(super) fn apply_committed(&mut self, now: Now) -> usize {
         let mut end = self.commit.0.min(self.log.tail().position);
-        if self.output.is_full() || self.applied.0 >= end || self.state.stopped().is_some() {
+        if self.applier.output.is_full() || self.applied.0 >= end || self.state.stopped().is_some()
+        {
             return 0;
         }
-        if let Some(pause) = self.pause {
+        if let Some(pause) = self.applier.pause {
             end = self.paused_end(pause, end);
             if self.applied.0 >= end {
                 return 0;
@@ -50,7 +64,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let mut hash = None;
         let mut session_outcome = None;
         let (mut set, mut last) = (false, None);
-        let mut term = self.locals.applied_term;
+        let mut term = self.serving.locals.applied_term;
         let (version, mut chain) = (self.state.service_version(), Chain::default());
         let mut pause_at = self.state.next_checkpoint();
         let interval = self.settings.hash_interval;
@@ -68,7 +82,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 || self.state.apply_entry(kind, &header, payload, &mut outcome),
             );
             let sequence = self.state.sequence();
-            if self.state.has_published() && !self.output.append(&self.state, at, chain) {
+            if self.state.has_published() && !self.applier.output.append(&self.state, at, chain) {
                 pause_at = at;
             }
             let chosen = self.stages.reached(Stage::Applied, at, &self.shared);
@@ -92,7 +106,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                     _ => {}
                 }
                 if matches!(kind, Kind::GroupSetting | Kind::TermStart)
-                    && (!self.output.note_generation(&self.state, at, chain)
+                    && (!self.applier.output.note_generation(&self.state, at, chain)
                         || self.state.service_version() != version
                         || self.state.stopped().is_some())
                 {
@@ -113,7 +127,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 hash_at.0 += interval;
                 self.state.sessions_mut().update_digests();
                 hash = Some((sequence, self.state.state_hash()));
-                if self.hash_reports.starts_period(sequence, self.state.time()) {
+                if self.applier.hash_reports.starts_period(sequence, self.state.time()) {
                     break;
                 }
             }
@@ -131,9 +145,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if self.state.service_version() != version {
             self.version_changed(version);
         }
-        self.output.commit();
+        self.applier.output.commit();
         self.applied = Applied(at);
-        self.locals.applied_term = term;
+        self.serving.locals.applied_term = term;
         self.share_applied();
         if let Some((sequence, hash)) = hash {
             self.share_hash(sequence, hash);

@@ -33,7 +33,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Sets the entry and the start of the pause, before the first duty cycle.
     #[cfg(feature = "io")]
     pub(crate) fn pause_before(&mut self, pause: Option<(EntryId, Position)>) {
-        self.pause =
+        self.applier.pause =
             pause.map(|(entry, since)| Pause { entry, since, searched: None, resolved: false });
     }
 
@@ -67,7 +67,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             searched = position.plus(header.span());
         }
         (pause.searched, pause.resolved) = (Some(searched), found.is_some());
-        self.pause = Some(pause);
+        self.applier.pause = Some(pause);
         let skippable = header.kind().is_some_and(is_skippable);
         self.tell(
             found.map_or(CoreToControl::Paused { searched, skippable }, CoreToControl::Resolved),
@@ -80,7 +80,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if skip {
             self.state.skipped_mut().insert(entry);
         }
-        self.pause.take_if(|pause| pause.entry == entry);
+        self.applier.pause.take_if(|pause| pause.entry == entry);
     }
 
     /// Appends the record, unless the log has grown beyond `tail`. The term need not be open: a paused leader cannot open it.

@@ -32,12 +32,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub(crate) fn set_recorder(&mut self, recorder: Sender<Checkpoint>) {
         // Start-up replay may have applied entries for the first time, so none counts as recorded.
         let (due, nothing) = Default::default();
-        self.checkpoints = Some(Checkpoints { recorder, due, recorded: nothing });
+        self.applier.checkpoints = Some(Checkpoints { recorder, due, recorded: nothing });
     }
 
     /// Records the results so far, if the interval has passed or `last` is set.
     pub(in crate::replica) fn record_checkpoint(&mut self, now: Now, last: bool) {
-        if let Some(checkpoints) = &mut self.checkpoints
+        if let Some(checkpoints) = &mut self.applier.checkpoints
             && checkpoints.recorded != self.applied
             && (last || now.at >= checkpoints.due)
             && let Some(checkpoint) = self.state.checkpoint()

@@ -104,7 +104,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let Ok((body, _)) = HelloBody::read_from_prefix(hello.bytes()) else { return false };
         let Some(leader) = self.leader_heard(now) else { return false };
         let (nonce, epoch) = (body.nonce.get(), body.epoch.get());
-        if self.is_member(from) || !self.forwarding.routes.on_hello(now.at, from, nonce, epoch) {
+        if self.is_member(from)
+            || !self.serving.forwarding.routes.on_hello(now.at, from, nonce, epoch)
+        {
             return false;
         }
         let mut header = *header;
@@ -119,8 +121,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let (from, bytes) = self.network.datagram(index);
         let Ok((header, kind, body)) = parse(bytes, self.settings.group) else { return };
         let header = *header;
-        self.forwarding.take(body);
-        let Forwarding { routes, .. } = &mut self.forwarding;
+        self.serving.forwarding.take(body);
+        let Forwarding { routes, .. } = &mut self.serving.forwarding;
         let client = if kind == DatagramKind::Welcome {
             WelcomeBody::read_from_prefix(body).ok().and_then(|(welcome, _)| {
                 let (nonce, session) = (welcome.nonce.get(), welcome.session.get());
@@ -134,7 +136,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             Some(client) if self.leader_heard(now) == Some(from) => {
                 self.counters.forwarded += 1;
                 let to = Destination::Address(client);
-                self.network.send(to, &header, &[], self.forwarding.bytes());
+                self.network.send(to, &header, &[], self.serving.forwarding.bytes());
             }
             _ => self.counters.dropped_garbage += 1,
         }
@@ -151,19 +153,19 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if !matches!(self.work, Work::Follower(_)) {
             return;
         }
-        let Ok((lane, _)) = LaneHeader::read_from_prefix(self.forwarding.bytes()) else {
+        let Ok((lane, _)) = LaneHeader::read_from_prefix(self.serving.forwarding.bytes()) else {
             self.counters.dropped_garbage += 1;
             return;
         };
         let leader = self.leader_heard(now);
         let to = if self.is_member(from) {
             let ours = leader == Some(from) && header.leadership() == self.fence;
-            let Some(client) = self.forwarding.routes.client(&lane).filter(|_| ours) else {
+            let Some(client) = self.serving.forwarding.routes.client(&lane).filter(|_| ours) else {
                 self.counters.dropped_stale += 1;
                 return;
             };
             client
-        } else if !self.forwarding.routes.on_client(now.at, from, &lane) {
+        } else if !self.serving.forwarding.routes.on_client(now.at, from, &lane) {
             return self.redirect(now, from, Some(lane));
         } else if let Some(leader) = leader {
             leader
@@ -171,13 +173,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             // As for a hello: this node knows no live leader.
             return self.refuse_lane(now, from, lane, RefuseReason::NoQuorum);
         };
-        if !self.forwarding.routes.is_new(&lane, header) {
+        if !self.serving.forwarding.routes.is_new(&lane, header) {
             self.counters.replayed += 1;
             return;
         }
         self.counters.forwarded += 1;
         // If this node's datagrams are smaller than the sender's, each part needs the channel header.
-        let (prefix, rest) = self.forwarding.bytes().split_at(size_of::<LaneHeader>());
+        let (prefix, rest) = self.serving.forwarding.bytes().split_at(size_of::<LaneHeader>());
         self.network.send(Destination::Address(to), header, prefix, rest);
     }
 }

@@ -66,7 +66,7 @@ impl Caller {
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     #[cfg(feature = "io")]
     pub(crate) fn link_identities(&mut self, link: IdentityLink) {
-        self.identities.link = Some(link);
+        self.serving.identities.link = Some(link);
         self.take_identity_keys();
     }
 
@@ -89,7 +89,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         let issued = self.state.identities().registry().current(name, id).copied();
         let session = SessionId(body.session.get());
-        let reason = match issued.map(|issued| self.identities.keys.find(issued.key)) {
+        let reason = match issued.map(|issued| self.serving.identities.keys.find(issued.key)) {
             None if session.0 != 0 => RefuseReason::UnknownSession as u32,
             None => REFUSE_BAD_CREDENTIAL,
             Some(None) => REFUSE_NO_IDENTITY_KEY,
@@ -124,7 +124,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub(in crate::replica) fn on_identity_mail(&mut self, now: Now) {
         self.take_identity_keys();
         while let Some((change, by)) =
-            self.identities.link.as_ref().and_then(|to| mail(&to.changes))
+            self.serving.identities.link.as_ref().and_then(|to| mail(&to.changes))
         {
             if self.may_append(now) && self.state.feature_level() >= OUTPUT_LEVEL {
                 let record = change.record();
@@ -135,8 +135,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     fn take_identity_keys(&mut self) {
-        if let Some(keys) = self.identities.link.as_ref().and_then(|link| mail(&link.keys)) {
-            self.identities.keys = keys;
+        if let Some(keys) = self.serving.identities.link.as_ref().and_then(|link| mail(&link.keys))
+        {
+            self.serving.identities.keys = keys;
         }
     }
 
@@ -148,20 +149,20 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Acts on applied changes. A leader must call it before it takes another command.
     pub(in crate::replica) fn follow_identities(&mut self, now: Now) {
         let changed = self.state.identities().registry().changed();
-        if changed != self.identities.copied
-            && let Some(link) = &self.identities.link
+        if changed != self.serving.identities.copied
+            && let Some(link) = &self.serving.identities.link
             && let Some(mut copy) = mail(&link.spare)
         {
             copy.copy_from(self.state.identities().registry());
             // The channel has room for the only registry. It fails only after control has ended.
             let _ = link.copies.try_send(copy);
-            (self.identities.copied, self.wake_control) = (changed, true);
+            (self.serving.identities.copied, self.notifier.wake_control) = (changed, true);
         }
         if matches!(self.work, Work::Leader(_))
-            && self.identities.closed != (self.fence, changed)
+            && self.serving.identities.closed != (self.fence, changed)
             && self.close_revoked(now)
         {
-            self.identities.closed = (self.fence, changed);
+            self.serving.identities.closed = (self.fence, changed);
         }
     }
 

@@ -256,7 +256,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub(in crate::replica) fn hear_local(&mut self, index: usize, now: Now) {
         let (from, bytes) = self.network.datagram(index);
         let Ok((_, _, body)) = parse(bytes, self.settings.group) else { return };
-        match self.locals.take(now.at, from, body) {
+        match self.serving.locals.take(now.at, from, body) {
             Taken::Waits => {}
             Taken::Garbage => self.counters.dropped_garbage += 1,
             Taken::Refused(body, why) => self.refuse_local(now, from, &body, why),
@@ -290,7 +290,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Advances read index requests, and answers the queries that are ready. Returns the amount of work.
     #[inline(always)]
     pub(in crate::replica) fn serve_locals(&mut self, now: Now) -> usize {
-        if self.locals.askers_count == 0 && self.locals.is_quiet() {
+        if self.serving.locals.askers_count == 0 && self.serving.locals.is_quiet() {
             0
         } else {
             self.serve_waiting(now)
@@ -300,7 +300,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     #[inline(never)]
     fn serve_waiting(&mut self, now: Now) -> usize {
         self.confirm(now);
-        if self.locals.is_quiet() {
+        if self.serving.locals.is_quiet() {
             return 0;
         }
         // A new request counts as work: a single voter has its answer in the next cycle, so the thread
@@ -308,14 +308,14 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let asked = self.find_out(now);
         let (mut at, mut done) = (0, 0);
         while done < ANSWERS_MAX
-            && let Some(&waiting) = self.locals.waiting.get(at)
+            && let Some(&waiting) = self.serving.locals.waiting.get(at)
         {
             let Some(outcome) = self.local_outcome(now, &waiting) else {
                 at += 1;
                 continue;
             };
-            self.locals.waiting.remove(at);
-            self.locals.free.push(waiting.place);
+            self.serving.locals.waiting.remove(at);
+            self.serving.locals.free.push(waiting.place);
             self.answer_local(now, &waiting, outcome);
             done += 1;
         }
@@ -328,11 +328,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if matches!(self.work, Work::Halted) {
             return Some(LocalOutcome::Stopping);
         }
-        if self.diverged {
+        if self.notifier.diverged {
             return Some(LocalOutcome::Rejected);
         }
         let there = self.state.sequence() >= waiting.at_least || self.planted(Mutant::IgnoreDemand);
-        if there && waiting.is_satisfied(since, self.locals.known) {
+        if there && waiting.is_satisfied(since, self.serving.locals.known) {
             return Some(LocalOutcome::Answered);
         }
         let why = if there { LocalOutcome::TooStale } else { LocalOutcome::Behind };
@@ -341,7 +341,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     fn answer_local(&mut self, now: Now, waiting: &Waiting, outcome: LocalOutcome) {
         let start = waiting.place * LOCAL_QUESTION_BYTES_MAX;
-        let Locals { questions, reply, .. } = &mut self.locals;
+        let Locals { questions, reply, .. } = &mut self.serving.locals;
         let question = &questions[start..start + waiting.length];
         let mut reply = Reply::new(reply);
         let (mut outcome, mut code) = (outcome, 0);
@@ -367,7 +367,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let to = Destination::Address(waiting.from);
         // A local read has no session in which a small path MTU could be detected.
         let path = (Recipients::Destination(to), DATAGRAM_BYTES_SAFE);
-        self.network.send_on_path(path, &header, answer.as_bytes(), &self.locals.reply[..length]);
+        self.network.send_on_path(
+            path,
+            &header,
+            answer.as_bytes(),
+            &self.serving.locals.reply[..length],
+        );
     }
 
     /// The fixed part of an answer: the applied position and the maximum staleness.
@@ -383,7 +388,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             Work::Follower(following) => following.heard_ago(now.at),
             _ => None,
         };
-        let lag = self.locals.known.map_or(ANY_AGE_NS, |known| now.at.since(known.since));
+        let lag = self.serving.locals.known.map_or(ANY_AGE_NS, |known| now.at.since(known.since));
         LocalAnswerBody {
             nonce,
             number,
@@ -391,7 +396,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             reserved: ANSWERS_DIAGNOSTICS,
             code: U16::new(0),
             length: U32::new(0),
-            term: U32::new(self.locals.applied_term.0),
+            term: U32::new(self.serving.locals.applied_term.0),
             reserved_term: U32::new(0),
             applied: U64::new(self.applied.0.0),
             sequence: U64::new(self.state.sequence().0),
@@ -404,27 +409,27 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Returns whether a new request was started.
     fn find_out(&mut self, now: Now) -> bool {
         let generation = self.fence.generation;
-        if self.locals.known.is_some_and(|known| known.generation != generation) {
+        if self.serving.locals.known.is_some_and(|known| known.generation != generation) {
             // A new generation is another history, in which the old read index means nothing.
-            self.locals.known = None;
+            self.serving.locals.known = None;
         }
-        match self.locals.asking {
+        match self.serving.locals.asking {
             // Check this first: positions of different generations cannot be compared.
             Asking::Answered(known, _) if known.generation != generation => {
-                self.locals.asking = Asking::No;
+                self.serving.locals.asking = Asking::No;
             }
             Asking::Answered(known, leadership) => {
                 let applied = self.applied.0 >= known.commit;
                 if applied || self.planted(Mutant::FreshUnapplied) {
-                    self.locals.known = Some(known);
-                    self.locals.asking = Asking::No;
+                    self.serving.locals.known = Some(known);
+                    self.serving.locals.asking = Asking::No;
                 } else if leadership != self.fence {
                     // The new leader's log may end below that read index, and never reach it.
-                    self.locals.asking = Asking::No;
+                    self.serving.locals.asking = Asking::No;
                 }
             }
             Asking::Leader(asked) if asked.leadership != self.fence || self.leader().is_none() => {
-                self.locals.asking = Asking::No; // that leader will not answer
+                self.serving.locals.asking = Asking::No; // that leader will not answer
             }
             Asking::Leader(asked) if asked.retry_at.is_some_and(|at| now.at >= at) => {
                 self.ask_leader(now, asked);
@@ -434,15 +439,15 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if self.planted(Mutant::FreshOnHearing) {
             self.believe_what_is_heard(now);
         }
-        if !matches!(self.locals.asking, Asking::No) {
+        if !matches!(self.serving.locals.asking, Asking::No) {
             return false;
         }
-        let wants = self.locals.wants_to_know(now.at, self.settings.heartbeat_ns);
-        self.locals.curious = false;
+        let wants = self.serving.locals.wants_to_know(now.at, self.settings.heartbeat_ns);
+        self.serving.locals.curious = false;
         if wants {
             self.ask(now);
         }
-        wants && matches!(self.locals.asking, Asking::Leader(_))
+        wants && matches!(self.serving.locals.asking, Asking::Leader(_))
     }
 
     fn believe_what_is_heard(&mut self, now: Now) {
@@ -450,18 +455,18 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let Some(heard_ns) = following.heard_ago(now.at) else { return };
         let since = Nanos(now.at.0 - heard_ns);
         let generation = self.fence.generation;
-        self.locals.known = Some(Known { since, commit: self.applied.0, generation });
+        self.serving.locals.known = Some(Known { since, commit: self.applied.0, generation });
     }
 
     /// Starts a read index request, if there is a leader.
     fn ask(&mut self, now: Now) {
-        self.locals.number += 1;
-        let (number, leadership) = (self.locals.number, self.fence);
+        self.serving.locals.number += 1;
+        let (number, leadership) = (self.serving.locals.number, self.fence);
         let asked = Asked { number, leadership, since: now.at, retry_at: None, retry_ns: RETRY_NS };
         match &self.work {
             Work::Leader(_) => {
                 if self.note_asker(now, self.settings.own_index(), number) {
-                    self.locals.asking = Asking::Leader(asked);
+                    self.serving.locals.asking = Asking::Leader(asked);
                 }
             }
             Work::Follower(_) => self.ask_leader(now, asked),
@@ -474,7 +479,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let Some(leader) = self.leader() else { return };
         asked.retry_at = Some(now.at.plus(asked.retry_ns));
         asked.retry_ns = (asked.retry_ns * 2).min(self.settings.heartbeat_ns.max(RETRY_NS));
-        self.locals.asking = Asking::Leader(asked);
+        self.serving.locals.asking = Asking::Leader(asked);
         let question = CommitQuestion { number: U64::new(asked.number) };
         let header = self.header(DatagramKind::CommitQuestion, now);
         self.send(Destination::Node(leader), &header, question.as_bytes());
@@ -495,29 +500,29 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return false; // the requester retries
         }
         let commit = leading.vouches_for(self.commit);
-        if self.locals.asked_in != self.fence {
+        if self.serving.locals.asked_in != self.fence {
             // A read index from an earlier leadership is not valid in this one.
-            self.locals.askers = [None; PEERS_MAX];
-            self.locals.askers_count = 0;
-            self.locals.asked_in = self.fence;
+            self.serving.locals.askers = [None; PEERS_MAX];
+            self.serving.locals.askers_count = 0;
+            self.serving.locals.asked_in = self.fence;
         }
-        let slot = &mut self.locals.askers[peer];
+        let slot = &mut self.serving.locals.askers[peer];
         if slot.is_none_or(|asker| asker.number != number) {
-            self.locals.askers_count += usize::from(slot.is_none());
+            self.serving.locals.askers_count += usize::from(slot.is_none());
             *slot = Some(Asker { number, since: now.at, commit });
-            self.sender.speak_now();
+            self.as_leader.sender.speak_now();
         }
         true
     }
 
     /// Answers the read index requests for which a majority has confirmed this leader.
     fn confirm(&mut self, now: Now) {
-        if self.locals.askers_count == 0 || self.locals.asked_in != self.fence {
+        if self.serving.locals.askers_count == 0 || self.serving.locals.asked_in != self.fence {
             return;
         }
         let (own, nodes) = (self.settings.own_index(), self.settings.peers.len());
         for peer in 0..nodes {
-            let Some(asker) = self.locals.askers[peer] else { continue };
+            let Some(asker) = self.serving.locals.askers[peer] else { continue };
             let Work::Leader(leading) = &self.work else { return };
             if leading.over {
                 return;
@@ -527,8 +532,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             if !heard && !self.planted(Mutant::ConfirmWithoutQuorum) {
                 continue;
             }
-            self.locals.askers[peer] = None;
-            self.locals.askers_count -= 1;
+            self.serving.locals.askers[peer] = None;
+            self.serving.locals.askers_count -= 1;
             if peer == own {
                 self.answered(asker.number, asker.commit);
             } else {
@@ -550,11 +555,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Records the read index `commit`, if `to` is the number of the open request.
     fn answered(&mut self, to: u64, commit: Position) {
-        let Asking::Leader(asked) = self.locals.asking else { return };
+        let Asking::Leader(asked) = self.serving.locals.asking else { return };
         if asked.number == to && asked.leadership == self.fence {
             let (since, generation) = (asked.since, self.fence.generation);
             let known = Known { since, commit, generation };
-            self.locals.asking = Asking::Answered(known, asked.leadership);
+            self.serving.locals.asking = Asking::Answered(known, asked.leadership);
         }
     }
 }

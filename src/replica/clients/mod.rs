@@ -15,7 +15,7 @@ mod early;
 pub(super) mod forward;
 pub(crate) mod identities;
 mod invitations;
-pub(super) mod local_reads;
+mod local_reads;
 mod text;
 
 use core::net::SocketAddr;
@@ -26,8 +26,11 @@ use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, IntoBytes};
 
 use self::early::EarlyHellos;
+use self::forward::Forwarding;
 use self::identities::Caller;
+use self::identities::IdentityState;
 use self::invitations::Invitations;
+use self::local_reads::Locals;
 use self::text::Text;
 use super::core::{Core, HelloBytes, Now, Work};
 use super::counters::Counters;
@@ -37,6 +40,7 @@ use super::settings::CoreSettings;
 use crate::frame::Kind;
 use crate::frame::payload::SessionOpen;
 use crate::journal::SegmentMemory;
+use crate::journal::hot::HotLog;
 use crate::limits::{LANE_WINDOW_BYTES_DEFAULT, REPLY_BYTES_MAX, REPLY_CHUNK_BYTES};
 use crate::mutants::Mutant;
 use crate::service::{CloseReason, Reply, Service};
@@ -64,6 +68,28 @@ const ACKNOWLEDGE_NS: u64 = 300 * Nanos::MICROSECOND;
 const EXPIRY_INTERVAL_NS: u64 = Nanos::MILLISECOND;
 /// Longest name of a client, bytes.
 const NAME_BYTES_MAX: usize = 64;
+
+/// What a node keeps for clients in any role. [`Clients`] has what only a leader needs.
+#[derive(Debug)]
+pub(super) struct Serving {
+    pub(super) forwarding: Forwarding,
+    pub(super) locals: Locals,
+    identities: IdentityState,
+}
+
+impl Serving {
+    pub(super) fn new<M: SegmentMemory>(
+        settings: &CoreSettings,
+        log: &HotLog<M>,
+        applied: Position,
+    ) -> Self {
+        Self {
+            locals: Locals::new(settings, log, applied),
+            forwarding: Forwarding::new(),
+            identities: IdentityState::default(),
+        }
+    }
+}
 
 /// The leader's per-client state.
 #[derive(Debug)]
@@ -655,7 +681,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             _ => self.commit.0,
         };
         self.clients.queries.push_back(PendingQuery { lane, session, since: now.at, commit });
-        self.sender.speak_now();
+        self.as_leader.sender.speak_now();
         true
     }
 

@@ -26,11 +26,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             Work::Leader(leading) => leading.opened && !leading.pauses() && leading.accepts(now.at),
             _ => false,
         };
-        let needed =
-            level > self.state.feature_level() && self.levels.appended_in != Some(self.fence);
+        let needed = level > self.state.feature_level()
+            && self.cluster.levels.appended_in != Some(self.fence);
         let record = LevelRecord::new(level, self.fence.generation);
         if ready && needed && self.append_entry(now, Kind::GroupSetting, &[record.as_bytes()]) {
-            self.levels.appended_in = Some(self.fence);
+            self.cluster.levels.appended_in = Some(self.fence);
         }
     }
 }

@@ -43,39 +43,41 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         };
         // Do not wait for a change that has been truncated since.
         let under_way = self.applied.0..self.log.tail().position;
-        let waits = self.placed.ordered > under_way.start && self.placed.ordered <= under_way.end;
+        let waits = self.cluster.placed.ordered > under_way.start
+            && self.cluster.placed.ordered <= under_way.end;
         if ready
             && !waits
             && self.state.locations().judge(record).is_ok()
             && self.append_entry(now, Kind::Location, &[record.payload()])
         {
-            self.placed.ordered = self.log.tail().position;
+            self.cluster.placed.ordered = self.log.tail().position;
         }
     }
 
     /// Whether some applied changes have not been sent to control yet.
     pub(in crate::replica) fn has_more_locations(&self) -> bool {
-        self.state.locations().newest() > self.placed.told
+        self.state.locations().newest() > self.cluster.placed.told
     }
 
     /// Sends applied changes to control, as far as the channel has room. A record that changed twice is
     /// sent once, with its latest value.
     pub(in crate::replica) fn tell_locations(&mut self) {
         while self.has_more_locations()
-            && let Some((place, kept)) = self.state.locations().changed_after(self.placed.told)
+            && let Some((place, kept)) =
+                self.state.locations().changed_after(self.cluster.placed.told)
             && self.link.to_locations.try_send((place, *kept)).is_ok()
         {
-            self.placed.told = kept.newest();
-            self.wake_control = true;
+            self.cluster.placed.told = kept.newest();
+            self.notifier.wake_control = true;
         }
         // Control needs `Opened` only if the cluster has locations.
         if let Work::Leader(leading) = &self.work
             && leading.opened
-            && self.placed.told > Sequence(0)
-            && self.placed.opened != self.fence
+            && self.cluster.placed.told > Sequence(0)
+            && self.cluster.placed.opened != self.fence
             && !self.has_more_locations()
         {
-            self.placed.opened = self.fence;
+            self.cluster.placed.opened = self.fence;
             self.tell(CoreToControl::Opened(self.fence));
         }
     }

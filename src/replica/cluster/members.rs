@@ -115,7 +115,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// The member list in force on this node.
     #[must_use]
     pub fn list(&self) -> &ListInForce {
-        &self.listed.now
+        &self.cluster.listed.now
     }
 
     /// Searches the log for the list in force. Called at start and after a truncation.
@@ -136,26 +136,27 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             let end = at.plus(header.span());
             self.relist(&ListInForce { sequence: header.sequence(), end, list });
         }
-        if !self.listed.told && self.link.to_lists.try_send(self.listed.now).is_ok() {
-            self.listed.told = true;
-            self.wake_control = true;
+        if !self.cluster.listed.told && self.link.to_lists.try_send(self.cluster.listed.now).is_ok()
+        {
+            self.cluster.listed.told = true;
+            self.notifier.wake_control = true;
         }
-        self.listed.told
+        self.cluster.listed.told
     }
 
     /// Puts `found` in force.
     fn relist(&mut self, found: &ListInForce) {
-        if found.sequence == self.listed.now.sequence {
-            self.listed.now.end = found.end;
+        if found.sequence == self.cluster.listed.now.sequence {
+            self.cluster.listed.now.end = found.end;
             return;
         }
-        (self.listed.now, self.listed.told) = (*found, false);
+        (self.cluster.listed.now, self.cluster.listed.told) = (*found, false);
         let own = self.settings.own_index();
-        mem::swap(&mut self.settings.peers, &mut self.listed.before);
-        let (now, before) = (&mut self.settings.peers, &self.listed.before);
+        mem::swap(&mut self.settings.peers, &mut self.cluster.listed.before);
+        let (now, before) = (&mut self.settings.peers, &self.cluster.listed.before);
         now.clear();
         if found.list.is_empty() {
-            now.extend_from_slice(&self.listed.configured);
+            now.extend_from_slice(&self.cluster.listed.configured);
         } else {
             now.extend(peers(&found.list));
         }
@@ -168,15 +169,17 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             *from = before.iter().position(|known| known.node == peer.node);
         }
         let peers = now.len();
-        self.listed.set_addresses(&mut self.settings.peers);
+        self.cluster.listed.set_addresses(&mut self.settings.peers);
         self.move_peers(own, &from[..peers]);
     }
 
     /// Overrides the listed address of a member, or ends the override.
     pub(in crate::replica) fn locate(&mut self, node: NodeId, address: Option<SocketAddr>) {
-        let Some(located) = self.listed.located.get_mut(usize::from(node.0)) else { return };
+        let Some(located) = self.cluster.listed.located.get_mut(usize::from(node.0)) else {
+            return;
+        };
         *located = address;
-        self.listed.set_addresses(&mut self.settings.peers);
+        self.cluster.listed.set_addresses(&mut self.settings.peers);
         let peers = self.settings.peers.iter();
         self.network.set_members(&mut peers.map(|peer| (peer.node, peer.address)));
     }
@@ -185,7 +188,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     fn move_peers(&mut self, own_before: usize, from: &[Option<usize>]) {
         let peers = self.settings.peers.iter();
         self.network.set_members(&mut peers.map(|peer| (peer.node, peer.address)));
-        self.locals.relist(from);
+        self.serving.locals.relist(from);
         self.relist_receivers(own_before, from);
         self.relist_leading(from);
         self.relist_paths();
@@ -221,7 +224,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Whether [`Core::see_list`] has nothing to do.
     #[inline(always)]
     pub(in crate::replica) fn list_is_told(&self) -> bool {
-        self.listed.told && !self.log.has_new_list()
+        self.cluster.listed.told && !self.log.has_new_list()
     }
 
     /// Updates the stream sender, whose receivers are the other peers in list order.
@@ -230,11 +233,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let others = from.iter().enumerate().filter(|(peer, _)| *peer != own);
         let receivers =
             others.map(|(_, from)| from.map(|peer| peer - usize::from(peer > own_before)));
-        self.sender.relist(receivers);
+        self.as_leader.sender.relist(receivers);
         for other in 0..self.settings.peers.len() - 1 {
-            self.sender.set_paces(other, self.settings.other(other).voter);
+            self.as_leader.sender.set_paces(other, self.settings.other(other).voter);
         }
-        self.sender.set_pace(pace(&self.settings));
+        self.as_leader.sender.set_pace(pace(&self.settings));
     }
 
     fn relist_leading(&mut self, from: &[Option<usize>]) {
@@ -260,7 +263,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             }
             _ => false,
         };
-        let ListInForce { sequence, end, .. } = self.listed.now;
+        let ListInForce { sequence, end, .. } = self.cluster.listed.now;
         if ready && order.after == sequence && end <= self.commit.0 {
             self.append_entry(now, Kind::Membership, &[order.list.payload()]);
             self.see_list();

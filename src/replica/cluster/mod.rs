@@ -2,7 +2,40 @@
 //! the feature level and the edge locations.
 
 pub mod designated_primary;
-pub(super) mod feature_level;
-pub(super) mod locations;
+mod feature_level;
+mod locations;
 pub mod members;
 pub mod settings;
+
+use self::feature_level::Levels;
+use self::locations::Placed;
+use self::members::Listed;
+use self::settings::{Values, in_force};
+use super::settings::CoreSettings;
+use crate::frame::controls::GroupControl;
+use crate::link::Durability;
+use crate::service::Service;
+use crate::session::State;
+
+/// The replicated configuration as this core knows it.
+#[derive(Debug)]
+pub(super) struct ClusterConfig {
+    /// The cluster settings as of the last applied entry.
+    controls: Values,
+    /// The durability setting from `controls`, decoded.
+    pub(super) durability: Durability,
+    listed: Listed,
+    placed: Placed,
+    pub(super) levels: Levels,
+}
+
+impl ClusterConfig {
+    pub(super) fn new<S: Service>(settings: &mut CoreSettings, state: &State<S>) -> Self {
+        let listed = Listed::new(settings);
+        let controls = in_force(state, settings.durability);
+        let placed = Placed::new(state);
+        let durability = controls[GroupControl::Durability.index()];
+        let durability = Durability::of_value(durability).unwrap_or(settings.durability);
+        Self { controls, durability, listed, placed, levels: Levels::default() }
+    }
+}

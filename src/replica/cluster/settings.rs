@@ -74,7 +74,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// The value that `control` will have once this leader's pending changes are applied.
     fn coming(&self, control: GroupControl) -> u64 {
-        let in_force = self.controls[control.index()];
+        let in_force = self.cluster.controls[control.index()];
         match &self.work {
             Work::Leader(leading) => {
                 leading.coming[control.index()].map_or(in_force, |(_, coming)| coming)
@@ -94,13 +94,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             Work::Leader(leading) if leading.coming[GroupControl::Durability.index()].is_some() => {
                 leading.strictest
             }
-            _ => self.durability,
+            _ => self.cluster.durability,
         }
     }
 
     /// Whether the applied entries have changed a setting since the last report to control.
     pub(in crate::replica) fn controls_changed(&self) -> bool {
-        in_force(&self.state, self.settings.durability) != self.controls
+        in_force(&self.state, self.settings.durability) != self.cluster.controls
     }
 
     /// Puts the settings that were applied up to `applied` in force, and reports each change.
@@ -111,7 +111,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             }
         }
         let values = in_force(&self.state, self.settings.durability);
-        let before = core::mem::replace(&mut self.controls, values);
+        let before = core::mem::replace(&mut self.cluster.controls, values);
         for control in GroupControl::ALL {
             let before = before[control.index()];
             if let Some(now) = self.state.control(control)
@@ -120,7 +120,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 if let (GroupControl::Durability, Some(durability)) =
                     (control, Durability::of_value(now.value))
                 {
-                    self.durability = durability;
+                    self.cluster.durability = durability;
                     self.share_durability();
                 }
                 self.tell(CoreToControl::Control { control, before, now });
@@ -129,6 +129,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     pub(in crate::replica) fn share_durability(&self) {
-        self.shared.words().durability.store(self.durability.value(), Relaxed);
+        self.shared.words().durability.store(self.cluster.durability.value(), Relaxed);
     }
 }

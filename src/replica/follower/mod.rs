@@ -15,7 +15,7 @@ pub mod entering;
 pub mod matching;
 mod transfer;
 pub mod transfer_state;
-pub(super) mod truncation;
+mod truncation;
 pub mod truncation_rule;
 
 use zerocopy::IntoBytes;
@@ -25,7 +25,8 @@ use self::entering::{Arrived, Entering, Step};
 use self::matching;
 use self::transfer_state::TakeOver;
 use self::truncation::Cutting;
-use super::core::{Core, Deadlines, Now, Work};
+use self::truncation_rule::Answerable;
+use super::core::{Core, Deadlines, Now, Start, Work};
 use super::counters::Counters;
 use super::settings::CoreSettings;
 use crate::frame::Predecessor;
@@ -41,7 +42,7 @@ use crate::stream::datagram::{
 };
 use crate::stream::network::{Destination, Network};
 use crate::stream::{Medium, Receiver, ReceiverOutput, ReceiverSettings};
-use crate::types::{Commit, Leadership, Nanos, NodeId, Position, Tail};
+use crate::types::{Commit, CutEpoch, Leadership, Nanos, NodeId, Position, Tail};
 
 /// First retry delay of a match request, ns. It doubles up to the heartbeat interval.
 const MATCH_RETRY_NS: u64 = 2 * Nanos::MILLISECOND;
@@ -50,6 +51,47 @@ const VERIFY_FRAMES_MAX: usize = 1024;
 /// How often in a row a frame that fails verification is requested again before the follower
 /// abandons the stream.
 const BAD_FRAMES_MAX: u32 = 16;
+
+/// The state for receiving and truncating the log that outlives a leadership.
+#[derive(Debug)]
+pub(super) struct FollowerPart {
+    pub(super) receiver: Receiver,
+    /// Number of the last match request. Each process instance starts from a different value. An
+    /// answer meant for an earlier instance describes a shorter log of the same leadership, and would
+    /// truncate entries that have been acknowledged since.
+    match_requests: u64,
+    /// See `ControlToCore::Covered`.
+    covered: Leadership,
+    /// See [`Start::unsure_to`].
+    pub(super) unsure_to: Position,
+    /// The number of truncations so far. It identifies durability reports that predate a truncation.
+    pub(super) cut_epoch: CutEpoch,
+    cutting: Option<Cutting>,
+}
+
+impl FollowerPart {
+    pub(super) fn new(settings: &CoreSettings, tail: Position, start: &Start) -> Self {
+        Self {
+            receiver: receiver(settings, tail),
+            match_requests: settings.seed >> 1,
+            covered: Leadership::default(),
+            unsure_to: start.unsure_to,
+            cut_epoch: start.cut_epoch,
+            cutting: None,
+        }
+    }
+
+    /// Whether a truncation is in progress. The log must not change until it ends.
+    #[inline]
+    pub(super) fn is_truncating(&self) -> bool {
+        self.cutting.is_some()
+    }
+
+    /// Where the truncation in progress will end the log.
+    pub(super) fn truncating_at(&self) -> Option<Position> {
+        self.cutting.as_ref().map(Cutting::position)
+    }
+}
 
 /// State of a follower within one leadership.
 #[derive(Debug)]
@@ -107,7 +149,7 @@ struct Behind {
 const BEHIND_AGAIN_NS: u64 = Nanos::SECOND;
 
 /// Creates the receiver of the replication stream. It is reused in every term.
-pub(super) fn receiver(settings: &CoreSettings, start: Position) -> Receiver {
+fn receiver(settings: &CoreSettings, start: Position) -> Receiver {
     Receiver::new(
         ReceiverSettings {
             window_bytes: settings.window_bytes,
@@ -220,8 +262,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return;
         }
         self.leave_role();
-        self.match_requests += 1;
-        let (request, mutants) = (self.match_requests, self.settings.mutants);
+        self.as_follower.match_requests += 1;
+        let (request, mutants) = (self.as_follower.match_requests, self.settings.mutants);
         self.work = Work::Follower(Following {
             leadership,
             leader,
@@ -252,8 +294,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Restarts the divergence search with the current leader.
     fn start_matching(&mut self, now: Now) {
         let Work::Follower(following) = &mut self.work else { return };
-        self.match_requests += 1;
-        let (leadership, request) = (following.leadership, self.match_requests);
+        self.as_follower.match_requests += 1;
+        let (leadership, request) = (following.leadership, self.as_follower.match_requests);
         following.entering =
             Entering::begin(&mut self.log, leadership, request, self.settings.mutants);
         following.asking = Asking::at(now.at);
@@ -267,7 +309,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if let Work::Follower(Following { echo: (_, heard), .. }) = self.work {
             self.publish_heard(heard);
         }
-        let arrived = self.receiver.received().0 > self.log.tail().position;
+        let arrived = self.as_follower.receiver.received().0 > self.log.tail().position;
         let work = if arrived { self.verify(now) } else { 0 };
         self.advance_follower_commit();
         self.send_naks(now);
@@ -279,7 +321,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let Work::Follower(following) = &self.work else { return Deadlines::default() };
         let sharp = match following.entering {
             Entering::Matching { .. } => Some(following.asking.retry_at),
-            Entering::Streaming => self.receiver.deadline(),
+            Entering::Streaming => self.as_follower.receiver.deadline(),
             Entering::Cutting | Entering::Stuck => None,
         };
         Deadlines { sharp, soft: Some(following.status_due) }
@@ -305,18 +347,18 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub(super) fn on_match_answer(&mut self, now: Now, answer: &MatchAnswer) {
         let answerable = self.answerable();
         let Work::Follower(following) = &mut self.work else { return };
-        let (next, mutants) = (self.match_requests + 1, self.settings.mutants);
+        let (next, mutants) = (self.as_follower.match_requests + 1, self.settings.mutants);
         let own = (following.leadership.generation, answerable);
         let step = following.entering.on_answer(&self.log, own, answer, next, mutants);
         if step != Step::Ignored
             && let Some(asked_at) = following.asking.once_at
         {
-            self.receiver.guess_round_trip(now.at.since(asked_at));
+            self.as_follower.receiver.guess_round_trip(now.at.since(asked_at));
         }
         match step {
             Step::Ignored => {}
             Step::AskAgain => {
-                self.match_requests = next;
+                self.as_follower.match_requests = next;
                 following.asking = Asking::at(now.at);
             }
             Step::Cut(at) => self.start_cut(at),
@@ -327,6 +369,20 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             }
             Step::Keeps { at, bound } => self.keep_log(at, bound),
             Step::Nonsense => self.counters.dropped_garbage += 1,
+        }
+    }
+
+    /// How much of the log this node may have reported as committed. This limits truncation.
+    fn answerable(&self) -> Answerable {
+        let pact = self.list().list.pact();
+        // A designated primary that continued alone has every committed entry, so `unsure_to` need
+        // not be protected from it. The agreement says nothing about any other leader, such as one
+        // from a forced recovery.
+        let agreed = pact.is_some_and(|pact| self.leader() == Some(pact.alone));
+        let sure = agreed && self.as_follower.covered == self.fence;
+        Answerable {
+            commit: self.commit,
+            unsure_to: if sure { Position(0) } else { self.as_follower.unsure_to },
         }
     }
 
@@ -342,7 +398,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// truncate. If less of the log is protected now, the search is repeated.
     pub(super) fn on_covered(&mut self, by: Leadership, now: Now) {
         let before = self.answerable();
-        self.covered = by;
+        self.as_follower.covered = by;
         if let Work::Follower(Following { entering: Entering::Stuck, behind: None, .. }) = self.work
             && self.answerable().unsure_to < before.unsure_to
         {
@@ -354,7 +410,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     fn enter_stream(&mut self, now: Now) {
         let Work::Follower(following) = &mut self.work else { return };
         let tail = self.log.tail().position;
-        following.entering.stream(&self.log, &mut self.receiver, self.settings.mutants);
+        following.entering.stream(&self.log, &mut self.as_follower.receiver, self.settings.mutants);
         following.status_due = now.at;
         let leadership = following.leadership;
         self.tell(CoreToControl::Entered { leadership, leads: false, tail: Tail(tail) });
@@ -384,7 +440,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     pub(super) fn on_gone(&mut self, header: &DatagramHeader, now: Now) {
         let Work::Follower(following) = &self.work else { return };
-        let needed = self.receiver.received().0;
+        let needed = self.as_follower.receiver.received().0;
         if following.is_matched()
             && header.node() == Some(following.leader)
             && header.position() > needed
@@ -406,7 +462,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             if header.flags & FLAG_WHOLE != 0 {
                 following.whole_end = following.whole_end.max(header.position());
             }
-            self.receiver.on_tail(now.at, header.position());
+            self.as_follower.receiver.on_tail(now.at, header.position());
         }
     }
 
@@ -421,7 +477,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             // End the batch at an entry whose latency is sampled.
             let most = self.stages.until_next(self.log.tail().sequence);
             let most = most.min(VERIFY_FRAMES_MAX - all);
-            let (receiver, log) = (&self.receiver, &mut self.log);
+            let (receiver, log) = (&self.as_follower.receiver, &mut self.log);
             let turn = following.entering.verify(receiver, log, most, term, whole_end);
             bad = turn.bad;
             all += turn.frames;
@@ -446,7 +502,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let Work::Follower(following) = &mut self.work else { return };
         following.bad_frames += 1;
         let give_up = following.bad_frames > BAD_FRAMES_MAX
-            || !self.receiver.reopen(now.at, bad.position, bad.reopened_to);
+            || !self.as_follower.receiver.reopen(now.at, bad.position, bad.reopened_to);
         if give_up {
             following.entering.give_up();
         }
@@ -477,7 +533,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         } else {
             Destination::Node(following.leader)
         };
-        while let Some(ReceiverOutput::Nak(ranges)) = self.receiver.poll(now.at) {
+        while let Some(ReceiverOutput::Nak(ranges)) = self.as_follower.receiver.poll(now.at) {
             let identity = &self.settings.identity;
             let mut header = DatagramHeader::new(
                 DatagramKind::Nak,
@@ -496,7 +552,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub(super) fn overhear_nak(&mut self, now: Now, ranges: &[NakRange]) {
         let Work::Follower(following) = &self.work else { return };
         if following.is_matched() {
-            self.receiver.on_overheard_nak(now.at, ranges);
+            self.as_follower.receiver.on_overheard_nak(now.at, ranges);
         }
     }
 
@@ -504,10 +560,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// answer to every heartbeat.
     pub(super) fn send_status(&mut self, now: Now) {
         let mut verified = self.log.tail().position;
-        let mut promised = self.promised(self.durability.follower);
+        let mut promised = self.promised(self.cluster.durability.follower);
         let mut durable = self.durable.0;
-        let mut window_end = self.receiver.window_end().min(self.log.end_of_room());
-        let mut received = self.receiver.received().0;
+        let mut window_end = self.as_follower.receiver.window_end().min(self.log.end_of_room());
+        let mut received = self.as_follower.receiver.received().0;
         let mutants = self.settings.mutants;
         let Work::Follower(following) = &mut self.work else { return };
         let mut flags = 0;
@@ -538,7 +594,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             following.probed = false;
             flags |= STATUS_MTU_PROBED;
         }
-        if self.output.has_subscribers() {
+        if self.applier.output.has_subscribers() {
             flags |= STATUS_SUBSCRIBED;
         }
         let status = StatusBody {
@@ -571,23 +627,5 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             Work::Follower(following) => Some(following.leader),
             Work::Idle | Work::Puller(_) | Work::Halted => None,
         }
-    }
-
-    /// Reports a truncation at `at` and starts it; see `truncation.rs`. The caller has applied the
-    /// truncation rule.
-    fn start_cut(&mut self, at: Predecessor) {
-        let (from, end) = (at, self.log.tail());
-        let promised_bytes =
-            self.promised(self.durability.follower).0.saturating_sub(at.position.0);
-        if !self.planted(Mutant::CutUntold) {
-            self.event(CoreEvent::Cut {
-                from: from.position,
-                to: end.position,
-                entries: end.sequence.0 - from.sequence.0,
-                promised_bytes,
-            });
-        }
-        self.cutting = Some(Cutting::new(at, end.position));
-        self.continue_cut();
     }
 }

@@ -19,7 +19,8 @@ use core::sync::atomic::Ordering::Release;
 
 use crate::frame::Predecessor;
 use crate::journal::SegmentMemory;
-use crate::link::CoreToSync;
+use crate::link::{CoreEvent, CoreToSync};
+use crate::mutants::Mutant;
 use crate::replica::core::{Core, Now, Work};
 use crate::service::Service;
 use crate::stream::network::Network;
@@ -48,10 +49,28 @@ impl Cutting {
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    /// Reports a truncation at `at` and starts it. The caller has applied the
+    /// truncation rule.
+    pub(super) fn start_cut(&mut self, at: Predecessor) {
+        let (from, end) = (at, self.log.tail());
+        let promised_bytes =
+            self.promised(self.cluster.durability.follower).0.saturating_sub(at.position.0);
+        if !self.planted(Mutant::CutUntold) {
+            self.event(CoreEvent::Cut {
+                from: from.position,
+                to: end.position,
+                entries: end.sequence.0 - from.sequence.0,
+                promised_bytes,
+            });
+        }
+        self.as_follower.cutting = Some(Cutting::new(at, end.position));
+        self.continue_cut();
+    }
+
     /// Sends the truncation request to the sync thread. Called every duty cycle until the channel
     /// has room for it.
     pub(in crate::replica) fn continue_cut(&mut self) {
-        let Some(cutting) = &mut self.cutting else { return };
+        let Some(cutting) = &mut self.as_follower.cutting else { return };
         if cutting.asked {
             return;
         }
@@ -60,28 +79,31 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         assert!(self.applied.0 <= cutting.at.position, "what was applied is never cut here");
         cutting.asked = true;
-        self.cut_epoch = CutEpoch(self.cut_epoch.0 + 1);
+        self.as_follower.cut_epoch = CutEpoch(self.as_follower.cut_epoch.0 + 1);
         // Store the epoch before the lowered tail. The sync thread uses `verified` only while the
         // shared epoch equals its own.
         let words = self.shared.words();
-        words.cut_epoch.store(u64::from(self.cut_epoch.0), Release);
+        words.cut_epoch.store(u64::from(self.as_follower.cut_epoch.0), Release);
         words.verified.store(cutting.at.position.0, Release);
-        let request = CoreToSync::Cut { at: cutting.at, end: cutting.end, epoch: self.cut_epoch };
+        let request =
+            CoreToSync::Cut { at: cutting.at, end: cutting.end, epoch: self.as_follower.cut_epoch };
         assert!(
             self.link.to_sync.try_send(request).is_ok(),
             "only the core sends, and there was room"
         );
-        self.wake_sync = true;
+        self.notifier.wake_sync = true;
     }
 
     /// Truncates the hot log, now that the sync thread has saved the suffix and truncated the files.
     pub(in crate::replica) fn cut_done(&mut self, epoch: CutEpoch, now: Now) {
-        let Some(cutting) = self.cutting.take_if(|cutting| cutting.asked) else { return };
-        assert_eq!(epoch, self.cut_epoch, "one cut at a time");
+        let Some(cutting) = self.as_follower.cutting.take_if(|cutting| cutting.asked) else {
+            return;
+        };
+        assert_eq!(epoch, self.as_follower.cut_epoch, "one cut at a time");
         self.log.cut(cutting.at).expect("the match point is a frame's end in the hot log");
         self.stages.cut();
         self.durable = Durable(self.durable.0.min(cutting.at.position));
-        self.unsure_to = self.unsure_to.min(cutting.at.position);
+        self.as_follower.unsure_to = self.as_follower.unsure_to.min(cutting.at.position);
         self.share_positions();
         // The suffix may have held the newest member list.
         self.find_list();

@@ -52,22 +52,26 @@ pub(in crate::replica) struct Outgoing {
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Sets the channel for service events. Without one, events stay queued for another leader.
     pub fn set_outlet(&mut self, outlet: Option<Outlet>) {
-        self.outgoing.outlet = outlet;
+        self.as_leader.outgoing.outlet = outlet;
     }
 
     /// Resumes timers and event delivery from the replicated state when the term opens.
     pub(in crate::replica) fn open_outgoing(&mut self) {
         let handed = self.state.effects().outbox.cursor();
-        let outlet = self.outgoing.outlet.take();
-        let (pacer, intake_end) =
-            (core::mem::take(&mut self.outgoing.pacer), self.outgoing.intake_end);
-        self.outgoing = Outgoing { outlet, handed, pacer, intake_end, ..Outgoing::default() };
+        let outlet = self.as_leader.outgoing.outlet.take();
+        let (pacer, intake_end) = (
+            core::mem::take(&mut self.as_leader.outgoing.pacer),
+            self.as_leader.outgoing.intake_end,
+        );
+        self.as_leader.outgoing =
+            Outgoing { outlet, handed, pacer, intake_end, ..Outgoing::default() };
     }
 
     /// How many requests may enter the log before the event queue could overflow.
     #[inline(always)]
     pub(super) fn event_room(&self) -> u64 {
-        self.outgoing
+        self.as_leader
+            .outgoing
             .intake_end
             .map_or(u64::MAX, |end| end.saturating_sub(self.log.tail().sequence.0))
     }
@@ -75,20 +79,24 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Updates [`Core::event_room`]. Returns 1 if that lets waiting requests continue.
     #[inline(never)]
     fn pace_intake(&mut self, now: Now, opened: bool) -> usize {
-        let Some(taken) = self.outgoing.outlet.as_ref().map(Outlet::taken) else { return 0 };
+        let Some(taken) = self.as_leader.outgoing.outlet.as_ref().map(Outlet::taken) else {
+            return 0;
+        };
         let (was_held, burst) = (self.event_room() == 0, self.state.take_event_burst());
         let effects = self.state.effects();
         // A cursor entry of an earlier term may have been truncated.
-        let cursor = effects.outbox.cursor().max(if opened { self.outgoing.cursor } else { 0 });
+        let cursor =
+            effects.outbox.cursor().max(if opened { self.as_leader.outgoing.cursor } else { 0 });
         let (capacity, last) = (effects.outbox.capacity(), effects.outbox.last());
         let (applied, appended) = (self.state.sequence().0, self.log.tail().sequence.0);
-        let has_consumer = self.outgoing.outlet.as_ref().is_some_and(Outlet::has_consumer);
+        let has_consumer =
+            self.as_leader.outgoing.outlet.as_ref().is_some_and(Outlet::has_consumer);
         let load =
             EventLoad { capacity, last, cursor, taken, has_consumer, burst, applied, appended };
-        let budget = self.outgoing.pacer.budget(now.at, &load);
-        self.outgoing.intake_end = appended.checked_add(budget);
+        let budget = self.as_leader.outgoing.pacer.budget(now.at, &load);
+        self.as_leader.outgoing.intake_end = appended.checked_add(budget);
         if budget == 0 {
-            let (due, look_at) = (&mut self.outgoing.due, now.at.plus(HELD_LOOK_NS));
+            let (due, look_at) = (&mut self.as_leader.outgoing.due, now.at.plus(HELD_LOOK_NS));
             due.sharp = Some(due.sharp.map_or(look_at, |at| at.min(look_at)));
         }
         usize::from(was_held && budget > 0)
@@ -97,13 +105,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Fires timers, delivers events and paces intake for one duty cycle. Returns the amount of work.
     pub(in crate::replica) fn serve_outgoing(&mut self, now: Now) -> usize {
         let Work::Leader(leading) = &self.work else { return 0 };
-        self.outgoing.due = Deadlines::default();
+        self.as_leader.outgoing.due = Deadlines::default();
         if leading.over || leading.pauses() {
             return 0;
         }
         let opened = leading.opened;
         let mut work = if opened { self.fire_timers(now) } else { 0 };
-        if self.outgoing.outlet.is_some() {
+        if self.as_leader.outgoing.outlet.is_some() {
             if opened {
                 work += self.hand_out_events() + self.record_cursor(now);
             }
@@ -115,7 +123,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Appends an entry for each timer that is due by cluster time, earliest first. A timer stays
     /// pending until its entry is applied, so the next batch waits for that.
     fn fire_timers(&mut self, now: Now) -> usize {
-        if self.applied.0 < self.outgoing.timers_end {
+        if self.applied.0 < self.as_leader.outgoing.timers_end {
             return 0;
         }
         let time = self.cluster_time(now);
@@ -125,7 +133,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let early = self.planted(Mutant::FireEarly);
         if forgotten || (first.due > time && !early) {
             let wait = first.due.0.saturating_sub(time.0).max(NO_ROOM_NS * u64::from(forgotten));
-            self.outgoing.due.sharp = Some(now.at.plus(wait));
+            self.as_leader.outgoing.due.sharp = Some(now.at.plus(wait));
             return 0;
         }
         let through = if early { Timestamp(u64::MAX) } else { time };
@@ -134,20 +142,20 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         for (index, timer) in due[..count].iter().enumerate() {
             let fired = TimerFired { id: U64::new(timer.id), schedule: U64::new(timer.schedule) };
             if !self.append_entry(now, Kind::Timer, &[fired.as_bytes()]) {
-                self.outgoing.due.sharp = Some(now.at.plus(NO_ROOM_NS));
+                self.as_leader.outgoing.due.sharp = Some(now.at.plus(NO_ROOM_NS));
                 return index;
             }
-            self.outgoing.timers_end = self.log.tail().position;
+            self.as_leader.outgoing.timers_end = self.log.tail().position;
         }
         count
     }
 
     fn hand_out_events(&mut self) -> usize {
-        let Some(outlet) = &self.outgoing.outlet else { return 0 };
+        let Some(outlet) = &self.as_leader.outgoing.outlet else { return 0 };
         let effects = self.state.effects();
         let outbox = &effects.outbox;
         // The replicated cursor may have passed what this node has delivered.
-        let mut handed = self.outgoing.handed.max(outbox.cursor());
+        let mut handed = self.as_leader.outgoing.handed.max(outbox.cursor());
         let mut count = 0;
         while count < EVENTS_OUT_MAX
             && let Some(event) = outbox.event(handed + 1)
@@ -156,12 +164,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             handed += 1;
             count += 1;
         }
-        self.outgoing.handed = handed;
+        self.as_leader.outgoing.handed = handed;
         count
     }
 
     fn record_cursor(&mut self, now: Now) -> usize {
-        let Some(outlet) = &self.outgoing.outlet else { return 0 };
+        let Some(outlet) = &self.as_leader.outgoing.outlet else { return 0 };
         let (cursor, last, capacity) = {
             let effects = self.state.effects();
             (effects.outbox.cursor(), effects.outbox.last(), effects.outbox.capacity())
@@ -174,10 +182,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if self.planted(Mutant::CursorAhead) {
             through = last;
         }
-        let recorded = self.applied.0 >= self.outgoing.cursor_end;
-        let look_at = self.outgoing.cursor_at.max(now.at.plus(CURSOR_LOOK_NS));
-        self.outgoing.due.soft = Some(look_at);
-        let is_due = now.at >= self.outgoing.cursor_at || through >= cursor + capacity / 8;
+        let recorded = self.applied.0 >= self.as_leader.outgoing.cursor_end;
+        let look_at = self.as_leader.outgoing.cursor_at.max(now.at.plus(CURSOR_LOOK_NS));
+        self.as_leader.outgoing.due.soft = Some(look_at);
+        let is_due =
+            now.at >= self.as_leader.outgoing.cursor_at || through >= cursor + capacity / 8;
         if through <= cursor || !recorded || !is_due {
             return 0;
         }
@@ -185,8 +194,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if !self.append_entry(now, Kind::EventCursor, &[entry.as_bytes()]) {
             return 0;
         }
-        (self.outgoing.cursor, self.outgoing.cursor_end) = (through, self.log.tail().position);
-        self.outgoing.cursor_at = now.at.plus(CURSOR_INTERVAL_NS);
+        (self.as_leader.outgoing.cursor, self.as_leader.outgoing.cursor_end) =
+            (through, self.log.tail().position);
+        self.as_leader.outgoing.cursor_at = now.at.plus(CURSOR_INTERVAL_NS);
         1
     }
 }

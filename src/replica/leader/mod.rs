@@ -13,10 +13,10 @@
 //!   appended after its return has committed.
 
 pub(super) mod cluster_stop;
-pub(super) mod effects;
+mod effects;
 mod event_pacer;
 mod intake;
-pub(super) mod paths;
+mod paths;
 pub mod quorum;
 mod requests;
 mod session_ends;
@@ -26,7 +26,9 @@ use zerocopy::IntoBytes;
 use zerocopy::little_endian::{U16, U32, U64};
 
 use self::cluster_stop::Closing;
+use self::effects::Outgoing;
 use self::intake::Intake;
+use self::paths::Paths;
 use self::quorum::{self, LeaderSide, Progress};
 use super::cluster::members::pace;
 use super::core::{Core, Deadlines, Now, Work};
@@ -52,6 +54,24 @@ use crate::types::{Commit, Incarnation, Leadership, Nanos, NodeId, Position, Tai
 const SEND_BYTES_MAX: usize = 60 * 1024;
 /// Maximum sends in one duty cycle, so that sending never starves receiving.
 const SENDS_MAX: usize = 16;
+
+/// The leader's buffers and tables. They are allocated once and reused in every term.
+#[derive(Debug)]
+pub(super) struct LeaderPart {
+    pub(super) sender: Sender,
+    paths: Paths,
+    outgoing: Outgoing,
+}
+
+impl LeaderPart {
+    pub(super) fn new(settings: &CoreSettings, tail: Position, network: &impl Network) -> Self {
+        Self {
+            sender: sender(settings, tail),
+            paths: Paths::new(settings, network.path_options()),
+            outgoing: Outgoing::default(),
+        }
+    }
+}
 
 /// State of a leader within one term.
 #[derive(Debug)]
@@ -147,7 +167,7 @@ impl Leading {
 }
 
 /// Creates the sender of the replication stream. It is reused in every term.
-pub(super) fn sender(settings: &CoreSettings, start: Position) -> Sender {
+fn sender(settings: &CoreSettings, start: Position) -> Sender {
     let others = settings.peers.len() - 1;
     let mut sender = Sender::new(
         SenderSettings {
@@ -179,7 +199,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         for (other, peer) in others.iter_mut().zip(&self.settings.peers) {
             other.voter = peer.voter && peer.node != self.settings.identity.node;
         }
-        self.sender.restart(self.log.hot_base(), tail.position);
+        self.as_leader.sender.restart(self.log.hot_base(), tail.position);
         self.clients.untracked_end = tail.position;
         self.work = Work::Leader(Leading {
             leadership,
@@ -195,7 +215,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             handed: false,
             closing: None,
             coming: [None; GroupControl::COUNT],
-            strictest: self.durability,
+            strictest: self.cluster.durability,
             rejoins: [None; PEERS_MAX],
             any_rejoined: false,
             wanted: [false; PEERS_MAX],
@@ -221,7 +241,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             base: U64::new(self.log.tail().position.0),
             service_version: U32::new(self.state.version_for_term(first)),
             leader: U16::new(self.settings.identity.node.0),
-            reserved: U16::new(if first { self.levels.founding as u16 } else { 0 }),
+            reserved: U16::new(if first { self.cluster.levels.founding as u16 } else { 0 }),
         };
         let setting = GroupControl::Durability.entry(self.settings.durability.value());
         if !self.log.room_for(size_of::<TermStart>() + size_of::<GroupSetting>() + 128) {
@@ -271,7 +291,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Publishes the new tail to the stream sender and the sync thread.
     pub(super) fn appended(&mut self) {
-        self.sender.set_tail(self.log.tail().position);
+        self.as_leader.sender.set_tail(self.log.tail().position);
         self.share_positions();
     }
 
@@ -300,15 +320,17 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if leading.over {
             return Deadlines { sharp: Some(self.clients.deadline()), soft: None };
         }
-        let stream = self.sender.deadline();
+        let stream = self.as_leader.sender.deadline();
         // Once the followers that set the pace have everything, only heartbeats remain, for example
         // to a node that is down. Those are not urgent.
-        let settled = self.sender.acknowledged() >= self.sender.tail();
+        let settled = self.as_leader.sender.acknowledged() >= self.as_leader.sender.tail();
         let clients = self.clients.deadline();
         let (sharp, soft) = if settled { (clients, stream) } else { (clients.min(stream), stream) };
         let soft = soft.min(leading.quorum_check_at).min(leading.commit_due.unwrap_or(soft));
-        let soft = soft.min(self.paths.deadline()).min(leading.intake.deadline().unwrap_or(soft));
-        let due = self.outgoing.due;
+        let soft = soft
+            .min(self.as_leader.paths.deadline())
+            .min(leading.intake.deadline().unwrap_or(soft));
+        let due = self.as_leader.outgoing.due;
         let sooner = |one: Nanos, other: Option<Nanos>| other.map_or(one, |at| one.min(at));
         Deadlines { sharp: Some(sooner(sharp, due.sharp)), soft: Some(sooner(soft, due.soft)) }
     }
@@ -317,7 +339,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     fn transmit(&mut self, now: Now) -> usize {
         let mut sent = 0;
         while sent < SENDS_MAX {
-            let Some(transmit) = self.sender.poll(now.at) else { break };
+            let Some(transmit) = self.as_leader.sender.poll(now.at) else { break };
             sent += 1;
             match transmit {
                 Transmit::Fresh { from, to } => {
@@ -341,9 +363,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if let Work::Leader(leading) = &self.work
             && leading.commit_due.is_some_and(|due| now.at >= due)
         {
-            self.send_heartbeat(now, self.sender.next());
+            self.send_heartbeat(now, self.as_leader.sender.next());
         }
-        if now.at >= self.paths.deadline() {
+        if now.at >= self.as_leader.paths.deadline() {
             self.probe_paths(now);
         }
         sent
@@ -363,7 +385,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     #[inline(never)]
     fn send_heartbeat(&mut self, now: Now, tail: Position) {
         let header = self.heartbeat(now, tail);
-        self.paths.send(&mut self.network, Destination::Members, &header, &[]);
+        self.as_leader.paths.send(&mut self.network, Destination::Members, &header, &[]);
         self.told_commit();
     }
 
@@ -390,7 +412,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             let Some(chunk) = self.log.chunk(from, end, SEND_BYTES_MAX) else { break };
             header.position = U64::new(from.0);
             header.flags = flags | if chunk.pads { FLAG_PADS } else { 0 };
-            self.paths.send(&mut self.network, to, &header, chunk.bytes);
+            self.as_leader.paths.send(&mut self.network, to, &header, chunk.bytes);
             from = chunk.next;
         }
     }
@@ -461,8 +483,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.peer_settles(peer, progress.durable, header.commit());
         let other = self.settings.other_index(peer);
         // A follower that caught up from this node's files may be ahead of the stream.
-        self.sender.skip_to(progress.verified);
-        if !self.sender.on_status(now.at, other, &Report::from(status)) {
+        self.as_leader.sender.skip_to(progress.verified);
+        if !self.as_leader.sender.on_status(now.at, other, &Report::from(status)) {
             self.counters.dropped_garbage += 1;
         }
     }
@@ -472,7 +494,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             self.counters.naks_received += 1;
             self.on_path_nak(now, peer, ranges);
             let other = self.settings.other_index(peer);
-            let outcome = self.sender.on_nak(now.at, other, ranges);
+            let outcome = self.as_leader.sender.on_nak(now.at, other, ranges);
             if outcome.gone {
                 let mut header = self.header(DatagramKind::Gone, now);
                 header.position = U64::new(self.log.hot_base().0);

@@ -89,11 +89,12 @@ impl Paths {
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Starts a term with unicast to every member. Datagram sizes are kept.
     pub(super) fn restart_paths(&mut self, now: Now) {
-        for path in &mut self.paths.members {
+        for path in &mut self.as_leader.paths.members {
             (path.multicast, path.echo, path.silent) = (MulticastTrust::default(), now.at, false);
             path.mtu.restart();
         }
-        self.paths.probe_at = self.paths.options.map_or(Nanos(u64::MAX), |_| now.at);
+        self.as_leader.paths.probe_at =
+            self.as_leader.paths.options.map_or(Nanos(u64::MAX), |_| now.at);
         self.plan_paths();
     }
 
@@ -107,13 +108,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Recomputes the plan, and publishes each member's transport.
     fn plan_paths(&mut self) {
-        let Some(options) = self.paths.options else { return };
+        let Some(options) = self.as_leader.paths.options else { return };
         let (words, own) = (self.shared.words(), self.settings.identity.node);
         let mut plan = Plan { group: None, unicast: [own; NODES_MAX], full: 0, count: 0 };
         let mut reduced = false;
         let rows = words.followers.iter().zip(&self.settings.peers);
         for (row, peer) in rows.filter(|(_, peer)| peer.node != own) {
-            let path = self.paths.path(peer.node);
+            let path = self.as_leader.paths.path(peer.node);
             let bytes = path.mtu.datagram_bytes();
             let multicast = self.settings.multicast || path.multicast.is_trusted();
             row.multicast.store(u64::from(multicast), Relaxed);
@@ -130,7 +131,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 plan.count += 1;
             }
         }
-        self.paths.plan = (reduced || options.optional_multicast).then_some(plan);
+        self.as_leader.paths.plan = (reduced || options.optional_multicast).then_some(plan);
     }
 
     /// A data or heartbeat header's flags that depend on the transport.
@@ -141,17 +142,17 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Sends the probes that are due, and notices silent members.
     #[cold]
     pub(super) fn probe_paths(&mut self, now: Now) {
-        let Some(options) = self.paths.options else { return };
-        let (own, interval_ns) = (self.settings.identity.node, self.paths.interval_ns);
-        let probes_mtu = now.at >= self.paths.mtu_probe_at;
+        let Some(options) = self.as_leader.paths.options else { return };
+        let (own, interval_ns) = (self.settings.identity.node, self.as_leader.paths.interval_ns);
+        let probes_mtu = now.at >= self.as_leader.paths.mtu_probe_at;
         if probes_mtu {
-            self.paths.mtu_probe_at = now.at.plus(MTU_PROBE_NS);
+            self.as_leader.paths.mtu_probe_at = now.at.plus(MTU_PROBE_NS);
         }
-        let header = self.heartbeat(now, self.sender.next());
+        let header = self.heartbeat(now, self.as_leader.sender.next());
         let (mut probed, mut count, mut wait_ns) = ([own; NODES_MAX], 0, interval_ns);
         let others = self.settings.peers.iter().map(|peer| peer.node).filter(|node| *node != own);
         for node in others.take(NODES_MAX) {
-            let path = self.paths.path(node);
+            let path = self.as_leader.paths.path(node);
             let quiet_ns = now.at.since(path.echo);
             path.silent = options.optional_multicast && quiet_ns > self.settings.leader_timeout_ns;
             // Under load there are no other heartbeats, and all of the data may be too large.
@@ -171,7 +172,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 self.network.send(Destination::Node(node), &probe, &[], padding);
             }
         }
-        self.paths.probe_at = now.at.plus(wait_ns);
+        self.as_leader.paths.probe_at = now.at.plus(wait_ns);
         let full = options.datagram_bytes;
         if count > 0 && options.optional_multicast {
             let probe = DatagramHeader { flags: header.flags | FLAG_MULTICAST, ..header };
@@ -191,9 +192,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Takes what a member's status says about the path to it.
     pub(super) fn on_path_status(&mut self, now: Now, peer: usize, status: &StatusBody) {
-        let Some(options) = self.paths.options else { return };
-        let (echo, interval_ns) = (Nanos(status.echo.get()), self.paths.interval_ns);
-        let path = self.paths.path(self.settings.peers[peer].node);
+        let Some(options) = self.as_leader.paths.options else { return };
+        let (echo, interval_ns) = (Nanos(status.echo.get()), self.as_leader.paths.interval_ns);
+        let path = self.as_leader.paths.path(self.settings.peers[peer].node);
         let returns = path.silent && echo > path.echo;
         path.echo = path.echo.max(echo);
         path.silent &= !returns;
@@ -213,7 +214,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Takes what a member's NAK says about the path to it.
     pub(super) fn on_path_nak(&mut self, now: Now, peer: usize, ranges: &[NakRange]) {
-        let path = self.paths.path(self.settings.peers[peer].node);
+        let path = self.as_leader.paths.path(self.settings.peers[peer].node);
         path.mtu.on_nak(now.at, path.received, ranges);
     }
 }

@@ -75,7 +75,7 @@ fn node_with_an_unknown_commit_position_keeps_its_whole_log() {
     let mut world = alone();
     let tail = world.tail(0);
     // As after a crash and restart.
-    world.nodes[0].core.unsure_to = tail.position;
+    world.nodes[0].core.as_follower.unsure_to = tail.position;
     world.open_generation();
     assert!(world.run(20_000, |world| world.keeps(0).is_some()));
     assert_eq!((world.tail(0), world.cuts(0)), (tail, 0));
@@ -100,7 +100,7 @@ fn log_is_matched_again_when_the_solo_announcement_arrives_after_the_stream() {
     world.cut_off(&[1]);
     world.append_at(0, 3, 100);
     // As after a crash: node 0 does not know how much of its log was committed.
-    world.nodes[0].core.unsure_to = world.tail(0).position;
+    world.nodes[0].core.as_follower.unsure_to = world.tail(0).position;
     world.open_generation();
     assert!(world.run(20_000, |world| world.keeps(0).is_some()));
     world.nodes[0].order(ControlToCore::Covered(newer()));

@@ -482,7 +482,7 @@ fn durability_report_from_before_a_truncation_is_ignored() {
     world.lead(1);
     assert!(world.run(1000, |world| world.all_applied() && world.nodes[0].core.commit.0.0 > 0));
     let node = &mut world.nodes[1];
-    node.core.cut_epoch = CutEpoch(4);
+    node.core.as_follower.cut_epoch = CutEpoch(4);
     let before = node.core.durable;
     let durable = Durable(Position(u64::MAX));
     let late = SyncToCore::Durable { epoch: CutEpoch(3), durable };
@@ -575,7 +575,7 @@ fn match_answer_gives_the_first_round_trip_estimate() {
     assert!(world.run(1000, |world| world.all_applied() && world.nodes[0].core.commit.0.0 > 0));
     for node in &world.nodes[1..] {
         // A round trip is twice 10 us, each rounded up to a step of 20 us.
-        let guess = node.core.receiver.round_trip();
+        let guess = node.core.as_follower.receiver.round_trip();
         assert!(!guess.is_measured());
         assert!((20_000..=80_000).contains(&guess.smoothed_ns()), "{}", guess.smoothed_ns());
     }

@@ -330,7 +330,7 @@ fn follower_answers_heartbeats_during_a_truncation() {
     world.nodes[0].stalled = true;
     world.follow(0, 2, 1);
     world.run(20_000, |_| false); // 400 ms
-    assert!(world.nodes[0].core.cutting.is_some());
+    assert!(world.nodes[0].core.as_follower.is_truncating());
     assert!(!world.nodes[1].has_quorum_fact(false), "{:?}", world.nodes[1].facts);
     world.nodes[0].stalled = false;
     assert!(world.run(20_000, |world| world.agree(&[0, 1])));

@@ -264,7 +264,10 @@ fn leader_believes_a_follower_that_caught_up_beyond_the_stream() {
     world.cut_off(&[1, 2]);
     world.append_at(0, 60, 900);
     assert!(world.take_over(1, 0));
-    assert!(world.nodes[0].core.sender.next() < world.tail(1).position, "the window is full");
+    assert!(
+        world.nodes[0].core.as_leader.sender.next() < world.tail(1).position,
+        "the window is full"
+    );
     world.cut_off(&[2]);
     world.follow(1, 1, 0);
     world.append_at(0, 1, 900);
