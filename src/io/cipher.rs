@@ -1,4 +1,4 @@
-//! Encrypts datagrams with AES-256-GCM (docs/reference/formats.md).
+//! Encrypts datagrams with AES-256-GCM (docs/internals/formats.md).
 //!
 //! ```text
 //! envelope (36 bytes, authenticated) | ciphertext of the whole datagram | GCM tag (16 bytes)

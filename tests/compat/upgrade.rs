@@ -1,7 +1,7 @@
-//! A group of the last release is upgraded to this build node by node, while a client of that release sends commands.
+//! A group of each release is upgraded to this build node by node, while a client of that release sends commands.
 //!
-//! Run it with `cargo test-upgrade`. It builds the release from Git, unless `QUORATE_OLD_PROGRAMS` names a folder with its
-//! `quorate`.
+//! Run it with `cargo test-upgrade`. It builds each release from Git, unless a variable names a folder with that release's
+//! `quorate`: `QUORATE_PROGRAMS_64D6FC3B`, and `QUORATE_PROGRAMS_F03A5C2` or `QUORATE_OLD_PROGRAMS`.
 #![allow(clippy::unwrap_used)] // a test that cannot go on has failed
 
 #[path = "../support/group.rs"]
@@ -9,21 +9,23 @@ mod group;
 #[path = "../support/location.rs"]
 mod location;
 
-use std::fs;
+use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, OnceLock};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use quorate::runtime::config::Layers;
 use serde_json::Value;
 
 use group::{Group, PATIENCE, SMALL, err, quorate, quorate_at};
 use location::Location;
 
-const RELEASE: &str = "f03a5c2";
+/// The feature level that a group of this build reaches.
+const FEATURE_LEVEL: u64 = 3;
 /// Longer than one datagram.
 const COMMAND_BYTES: usize = 2000;
 /// Commands sent while a node is down: more than the leader keeps in memory, so that the node needs the TCP catch-up.
@@ -33,27 +35,81 @@ const PACE: Duration = Duration::from_millis(4);
 /// The same while a node catches up, which an unoptimised build on a busy host does more slowly than the full load grows.
 const SLOW_PACE: Duration = Duration::from_millis(50);
 
-/// The release's `quorate`.
-static OLD: LazyLock<PathBuf> = LazyLock::new(|| {
-    let given = std::env::var_os("QUORATE_OLD_PROGRAMS");
-    let program = given.map_or_else(build_release, PathBuf::from).join("quorate");
-    assert!(program.is_file(), "{} does not exist", program.display());
-    program
-});
+static RELEASE_0_1_0: Release = Release {
+    commit: "f03a5c2",
+    variables: &["QUORATE_PROGRAMS_F03A5C2", "QUORATE_OLD_PROGRAMS"],
+    feature_level: 0,
+    program: OnceLock::new(),
+};
 
-/// Returns the folder with the programs. Later runs reuse the build.
-fn build_release() -> PathBuf {
-    let run = |command: &mut Command| assert!(command.status().unwrap().success(), "{command:?}");
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(RELEASE);
-    fs::create_dir_all(&folder).unwrap();
-    let archive = folder.join("source.tar");
-    let mut git = Command::new("git");
-    git.current_dir(env!("CARGO_MANIFEST_DIR"));
-    run(git.args(["archive", RELEASE, "--output"]).arg(&archive));
-    run(Command::new("tar").current_dir(&folder).arg("-xf").arg(&archive));
-    let build = ["build", "--locked", "--bin", "quorate", "--target-dir", "target"];
-    run(Command::new(env!("CARGO")).current_dir(&folder).args(build));
-    folder.join("target/debug")
+static RELEASE_0_1_1: Release = Release {
+    commit: "64d6fc3b",
+    variables: &["QUORATE_PROGRAMS_64D6FC3B"],
+    feature_level: 3,
+    program: OnceLock::new(),
+};
+
+struct Release {
+    commit: &'static str,
+    /// The first of these that is set names a folder with an existing build.
+    variables: &'static [&'static str],
+    /// The feature level of a group while it has a member of this release.
+    feature_level: u64,
+    program: OnceLock<PathBuf>,
+}
+
+impl Release {
+    /// The release's `quorate`.
+    fn quorate(&self) -> Command {
+        quorate_at(self.program.get_or_init(|| {
+            let given = self.variables.iter().find_map(std::env::var_os);
+            let program = given.map_or_else(|| self.build(), PathBuf::from).join("quorate");
+            assert!(program.is_file(), "{} does not exist", program.display());
+            program
+        }))
+    }
+
+    /// Returns the folder with the program. Later runs reuse the build.
+    fn build(&self) -> PathBuf {
+        let run =
+            |command: &mut Command| assert!(command.status().unwrap().success(), "{command:?}");
+        let releases = Path::new(env!("CARGO_TARGET_TMPDIR")).join("releases");
+        let (folder, target) = (releases.join(self.commit), releases.join("target"));
+        let (source, archive) = (folder.join("source"), folder.join("source.tar"));
+        fs::create_dir_all(&source).unwrap();
+        // The releases share their dependencies in one target directory, where each build overwrites the previous program.
+        let lock = File::create(releases.join("lock")).unwrap();
+        lock.lock().unwrap();
+        if folder.join("quorate").is_file() {
+            return folder;
+        }
+        let mut git = Command::new("git");
+        git.current_dir(env!("CARGO_MANIFEST_DIR"));
+        run(git.args(["archive", self.commit, "--output"]).arg(&archive));
+        // Without --touch the sources have the commit's time, and Cargo can mistake another release's build for theirs.
+        run(Command::new("tar").current_dir(&source).args(["--touch", "-xf"]).arg(&archive));
+        let mut cargo = Command::new(env!("CARGO"));
+        cargo.current_dir(&source).env("QUORATE_COMMIT", self.commit);
+        cargo.env("CARGO_PROFILE_DEV_DEBUG", "false").env("CARGO_INCREMENTAL", "0");
+        run(cargo.args(["build", "--locked", "--bin", "quorate", "--target-dir"]).arg(&target));
+        fs::rename(target.join("debug/quorate"), folder.join("quorate")).unwrap();
+        folder
+    }
+
+    /// Writes a group's configuration with the release's `init`, and starts nothing.
+    fn found(&self, nodes: u16, service: &str, init_flags: &[&str]) -> Group {
+        Group::found_with(nodes, service, SMALL, |init, _| {
+            let mut old = self.quorate();
+            old.args(init.get_args()).args(["--nodes", &nodes.to_string()]).args(init_flags);
+            *init = old;
+            Vec::new()
+        })
+    }
+
+    /// Output streams need feature level 3.
+    fn has_streams(&self) -> bool {
+        self.feature_level >= 3
+    }
 }
 
 #[derive(Default)]
@@ -77,8 +133,8 @@ fn command(number: u64) -> String {
 }
 
 impl Load {
-    fn start(config: &Path) -> Self {
-        let mut program = quorate_at(&OLD);
+    fn start(release: &Release, config: &Path) -> Self {
+        let mut program = release.quorate();
         program.args(["send", "--json", "--timeout", "40", "--config"]).arg(config);
         let mut client = program.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let (mut input, output) = (client.stdin.take().unwrap(), client.stdout.take().unwrap());
@@ -96,11 +152,16 @@ impl Load {
             sent
         });
         let shared = Arc::clone(&progress);
+        let echoes = !release.has_streams();
         let reader = thread::spawn(move || {
             for (number, line) in (0..).zip(BufReader::new(output).lines()) {
                 let answer: Value = serde_json::from_str(&line.unwrap()).unwrap();
                 assert_eq!(answer["outcome"], "applied", "command {number}");
-                assert_eq!(answer["reply"]["text"], command(number));
+                if echoes {
+                    assert_eq!(answer["reply"]["text"], command(number));
+                } else {
+                    assert_eq!(answer["reply"]["sequence"], answer["sequence"], "{answer}");
+                }
                 shared.answered.store(number + 1, Ordering::Release);
             }
         });
@@ -137,6 +198,70 @@ impl Drop for Load {
     }
 }
 
+/// The release's `quorate subscribe`, which follows the sequencer's stream for the whole upgrade.
+struct Subscription {
+    subscriber: Child,
+    received: Arc<AtomicU64>,
+    reader: Option<JoinHandle<()>>,
+}
+
+impl Subscription {
+    fn start(release: &Release, config: &Path) -> Self {
+        let mut program = release.quorate();
+        program.args(["subscribe", "--stream", "commands", "--json", "--timeout", "40"]);
+        program.arg("--config").arg(config);
+        let mut subscriber = program.stdout(Stdio::piped()).spawn().unwrap();
+        let output = subscriber.stdout.take().unwrap();
+        let received = Arc::new(AtomicU64::new(0));
+        let shared = Arc::clone(&received);
+        let reader = thread::spawn(move || {
+            for (number, line) in (1..).zip(BufReader::new(output).lines()) {
+                let message: Value = serde_json::from_str(&line.unwrap()).unwrap();
+                assert_eq!(message["number"], number, "the stream has no gap or repeat");
+                assert_eq!(message["text"], command(number - 1));
+                shared.store(number, Ordering::Release);
+            }
+        });
+        Self { subscriber, received, reader: Some(reader) }
+    }
+
+    /// Waits until the subscriber has printed so many messages.
+    fn wait_for(&self, group: &mut Group, messages: u64) {
+        group.wait_until("the subscriber gets the messages", |_| {
+            assert!(!self.reader.as_ref().unwrap().is_finished(), "the subscription has ended");
+            self.received.load(Ordering::Acquire) >= messages
+        });
+    }
+
+    /// Ends the subscriber, and returns how many messages it printed.
+    fn finish(mut self) -> u64 {
+        self.subscriber.kill().unwrap();
+        self.reader.take().unwrap().join().unwrap();
+        self.received.load(Ordering::Acquire)
+    }
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        let _ = self.subscriber.kill();
+        let _ = self.subscriber.wait();
+    }
+}
+
+/// Gives every member an output address, in every node's file.
+fn open_output_ports(group: &mut Group) {
+    let addresses: Vec<_> = group.nodes.iter().map(|_| group.free_address()).collect();
+    for node in &mut group.nodes {
+        let text = fs::read_to_string(&node.file).unwrap();
+        let mut parts: Vec<_> = text.split("[[members]]\n").map(str::to_owned).collect();
+        for (part, address) in parts[1..].iter_mut().zip(&addresses) {
+            part.insert_str(0, &format!("output = \"{address}\"\n"));
+        }
+        fs::write(&node.file, parts.join("[[members]]\n")).unwrap();
+        node.settings = Layers::new().file(&node.file).check().unwrap();
+    }
+}
+
 /// Waits until all nodes are voters of one leader and have applied what is committed now.
 fn wait_until_current(group: &mut Group) {
     let statuses = group.wait_until("all follow one leader", |statuses| {
@@ -155,11 +280,11 @@ fn wait_until_current(group: &mut Group) {
 }
 
 /// Transfers the leadership with the release's command line, and checks that the new leader serves all nodes.
-fn lead_from(group: &mut Group, node: usize, load: &Load) {
+fn lead_from(release: &Release, group: &mut Group, node: usize, load: &Load) {
     let deadline = Instant::now() + PATIENCE;
     while group.status(node).is_none_or(|status| status["role"] != "leader") {
         // A transfer is refused while its target is behind.
-        let mut transfer = quorate_at(&OLD);
+        let mut transfer = release.quorate();
         transfer.args(["transfer", "--to", &node.to_string(), "--config"]);
         let output = transfer.arg(&group.nodes[node].file).output().unwrap();
         assert!(
@@ -174,16 +299,15 @@ fn lead_from(group: &mut Group, node: usize, load: &Load) {
 }
 
 /// The group table of the last upgraded node has the members of the release too.
-fn assert_group_table(group: &Group, upgraded: usize) {
+fn assert_group_table(release: &Release, group: &Group, upgraded: usize) {
     let deadline = Instant::now() + PATIENCE;
     loop {
         let output = group.run(upgraded, "status", &["--group", "--json"]);
         let table: Value = serde_json::from_slice(&output.stdout).unwrap();
         let is_complete = |node: usize| {
             let row = &table["members"][node];
-            row["reachable"] == true
-                && row["feature_level"] == if node <= upgraded { 3 } else { 0 }
-                && row["version"].is_string()
+            let level = if node <= upgraded { FEATURE_LEVEL } else { release.feature_level };
+            row["reachable"] == true && row["feature_level"] == level && row["version"].is_string()
         };
         if (0..3).all(is_complete) {
             return;
@@ -192,60 +316,106 @@ fn assert_group_table(group: &Group, upgraded: usize) {
     }
 }
 
-fn upgrade(init_flags: &[&str]) {
-    let mut group = Group::found_with(3, "echo", SMALL, |init, _| {
-        let mut old = quorate_at(&OLD);
-        old.args(init.get_args()).args(["--nodes", "3"]).args(init_flags);
-        *init = old;
-        Vec::new()
-    });
+fn upgrade(release: &Release, init_flags: &[&str]) {
+    let service = if release.has_streams() { "sequencer" } else { "echo" };
+    let mut group = release.found(3, service, init_flags);
+    if release.has_streams() {
+        open_output_ports(&mut group);
+    }
     for node in 0..3 {
-        group.start_node_as(node, quorate_at(&OLD), &[]);
+        group.start_node_as(node, release.quorate(), &[]);
     }
     wait_until_current(&mut group);
     let table = group.run(0, "status", &["--group"]);
     assert_eq!(group::out(&table).matches("node-").count(), 3, "{table:?}");
-    let load = Load::start(&group.nodes[0].file);
+    let config = &group.nodes[0].file;
+    let load = Load::start(release, config);
+    // Every node stops once, so the subscriber has to change nodes.
+    let subscription = release.has_streams().then(|| Subscription::start(release, config));
+    let wait_for_subscriber = |group: &mut Group, messages: u64| {
+        if let Some(subscription) = &subscription {
+            subscription.wait_for(group, messages);
+        }
+    };
     for node in 0..3 {
         // Node 0 returns to an old leader with old followers, node 1 to an old leader with a new one, node 2 to a new leader.
-        lead_from(&mut group, (node + 1) % 3, &load);
+        lead_from(release, &mut group, (node + 1) % 3, &load);
         let level = |status: &Value| status["words"]["feature_level"].as_u64();
-        assert!((0..node).all(|new| level(&group.status(new).unwrap()) == Some(0)));
+        assert!(
+            (0..node).all(|new| level(&group.status(new).unwrap()) == Some(release.feature_level))
+        );
+        wait_for_subscriber(&mut group, load.answered());
         group.stop(node);
         load.advance(&mut group, MISSED_COMMANDS);
+        wait_for_subscriber(&mut group, load.answered());
         group.start_node(node);
         wait_until_current(&mut group);
-        lead_from(&mut group, node, &load);
-        assert_group_table(&group, node);
+        lead_from(release, &mut group, node, &load);
+        assert_group_table(release, &group, node);
     }
-    group.wait_until("the cluster has switched to feature level 3", |statuses| {
-        statuses.iter().all(|status| status["words"]["feature_level"] == 3)
+    group.wait_until("the cluster has the feature level of this build", |statuses| {
+        statuses.iter().all(|status| status["words"]["feature_level"] == FEATURE_LEVEL)
     });
     let sent = load.finish();
+    wait_for_subscriber(&mut group, sent);
+    if let Some(subscription) = subscription {
+        assert_eq!(subscription.finish(), sent, "each command is published once");
+    }
     group.settle();
     group.stop_all();
     assert_eq!(group.replay_all().commands.len() as u64, sent, "each command is applied once");
 }
 
 #[test]
-fn group_with_the_default_transport_upgrades_under_load() {
-    upgrade(&[]);
+fn group_of_f03a5c2_with_the_default_transport_upgrades_under_load() {
+    upgrade(&RELEASE_0_1_0, &[]);
 }
 
 #[test]
-fn group_with_unicast_upgrades_under_load() {
-    upgrade(&["--transport", "unicast"]);
+fn group_of_f03a5c2_with_unicast_upgrades_under_load() {
+    upgrade(&RELEASE_0_1_0, &["--transport", "unicast"]);
 }
 
 #[test]
-fn edges_of_either_release_work_with_nodes_of_the_other() {
-    let mut site = Location::of(Group::found_with(2, "echo", SMALL, |init, _| {
-        let mut old = quorate_at(&OLD);
-        old.args(init.get_args()).args(["--nodes", "2"]);
-        *init = old;
-        Vec::new()
-    }));
-    (0..2).for_each(|node| site.start_node(node, quorate_at(&OLD)));
+fn group_of_64d6fc3b_with_the_default_transport_upgrades_under_load() {
+    upgrade(&RELEASE_0_1_1, &[]);
+}
+
+#[test]
+fn group_of_64d6fc3b_with_encrypted_unicast_upgrades_under_load() {
+    upgrade(&RELEASE_0_1_1, &["--transport", "unicast", "--encrypt"]);
+}
+
+#[test]
+fn edges_and_nodes_of_64d6fc3b_work_with_those_of_this_build() {
+    let release = &RELEASE_0_1_1;
+    let mut site = Location::of(release.found(1, "echo", &[]));
+    site.start_node(0, release.quorate());
+    site.wait_for_leader();
+    site.create_london();
+    site.done("module create lamp --system room --driver live");
+    let change_reaches_the_edge = |site: &Location, volume: u32| {
+        site.until("exec lamp where", "on edge");
+        site.until("exec lamp token", "granted");
+        site.done(&format!(r#"module edit lamp --settings {{"volume":{volume}}}"#));
+        site.until("exec lamp updated", &format!(r#""settings":{{"volume":{volume}}}"#));
+    };
+    site.start_edge(quorate());
+    change_reaches_the_edge(&site, 40);
+
+    site.kill_edge();
+    site.group.stop(0);
+    site.start_node(0, quorate());
+    site.wait_for_leader();
+    site.start_edge(release.quorate());
+    change_reaches_the_edge(&site, 55);
+}
+
+#[test]
+fn edges_and_nodes_of_f03a5c2_work_with_those_of_this_build() {
+    let release = &RELEASE_0_1_0;
+    let mut site = Location::of(release.found(2, "echo", &[]));
+    (0..2).for_each(|node| site.start_node(node, release.quorate()));
     site.wait_for_leader();
     site.create_london();
     site.done("module create lamp --system room --driver live");
@@ -271,7 +441,7 @@ fn edges_of_either_release_work_with_nodes_of_the_other() {
     site.until("exec lamp updated", r#""settings":{"volume":40}"#);
 
     // An old edge cannot read the records that the new one saved, and is sent them without settings.
-    site.start_edge(quorate_at(&OLD));
+    site.start_edge(release.quorate());
     site.until("show london", "too old for module settings");
     site.until("module edit lamp --address 10.0.0.9:23", "ignores module settings");
     site.until("exec lamp where", "on edge");

@@ -206,7 +206,7 @@ mod tests {
 
     /// The rows below a heading of the page: offset, bytes and name.
     fn told(heading: &str) -> Vec<(String, usize, usize)> {
-        let page = include_str!("../../docs/reference/formats.md");
+        let page = include_str!("../../docs/internals/formats.md");
         let section = page.split(&format!("\n### `{heading}`\n")).nth(1).unwrap();
         let rows =
             section.split("\n#").next().unwrap().lines().filter(|line| line.starts_with("| "));

@@ -35,7 +35,7 @@ fn envelope(datagram: &[u8]) -> Envelope {
     Envelope::read_from_prefix(datagram).unwrap().0
 }
 
-/// The ciphertext was computed with OpenSSL, following docs/reference/formats.md.
+/// The ciphertext was computed with OpenSSL, following docs/internals/formats.md.
 #[test]
 fn ciphertext_matches_the_documented_construction() {
     let mut sender = node();

@@ -1,4 +1,4 @@
-//! The layout of output segments and their index files; see `docs/reference/formats.md`.
+//! The layout of output segments and their index files; see `docs/internals/formats.md`.
 //!
 //! A segment is a series of blocks. A block holds the messages of whole log entries, grouped into
 //! runs of one stream each, so that a reader of one stream never reads another.

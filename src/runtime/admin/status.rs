@@ -364,7 +364,7 @@ impl Status {
         self.counters.get("words").and_then(|words| words[name].as_u64()).unwrap_or(0)
     }
 
-    fn from_keys(mut keys: Map<String, Value>) -> Result<Self, String> {
+    fn from_keys(mut object: Map<String, Value>) -> Result<Self, String> {
         /// The flattened fields, which share the keys that no other field has taken.
         #[derive(Deserialize)]
         struct Rest {
@@ -379,7 +379,7 @@ impl Status {
         macro_rules! read {
             ($($field:ident)*) => {
                 let Self { identity: _, counters: _, $($field,)* } = &mut status;
-                $(take(&mut keys, stringify!($field), $field)?;)*
+                $(take(&mut object, stringify!($field), $field)?;)*
             };
         }
         read! {
@@ -389,7 +389,7 @@ impl Status {
             controls service_version group_stop scrub keys subscribers member_transports
             send_error elections latency health
         }
-        let rest = Rest::deserialize(Value::Object(keys)).map_err(|error| error.to_string())?;
+        let rest = Rest::deserialize(Value::Object(object)).map_err(|error| error.to_string())?;
         (status.identity, status.counters) = (rest.identity, rest.counters);
         Ok(status)
     }

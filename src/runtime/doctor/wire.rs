@@ -1,4 +1,4 @@
-//! The diagnostic request to a node's control port, and its answer (docs/reference/formats.md).
+//! The diagnostic request to a node's control port, and its answer (docs/internals/formats.md).
 //!
 //! Both have the same size, so a node cannot amplify traffic. A request changes no state and has
 //! no replay counter; the nonce ties an answer to its request. The magic differs from that of every

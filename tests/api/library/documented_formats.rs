@@ -1,4 +1,4 @@
-//! Checks every offset, size and number in docs/reference/formats.md against the code.
+//! Checks every offset, size and number in docs/internals/formats.md against the code.
 
 #![allow(clippy::unwrap_used, clippy::items_after_statements, clippy::format_collect)] // a test that cannot go on has failed
 
@@ -58,7 +58,7 @@ use quorate::types::{
 type Row = (usize, usize, String);
 
 fn page() -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/formats.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/internals/formats.md");
     fs::read_to_string(path).unwrap()
 }
 

@@ -1,4 +1,7 @@
-//! Data directories and a backup written by `f03a5c2` (see `write-fixtures.sh`) open with the state that it reported.
+//! The files that each release wrote (see `write-fixtures.sh`) open with the state that it reported.
+
+mod release_0_1_0;
+mod release_0_1_1;
 
 use std::fs;
 use std::net::TcpListener;
@@ -18,10 +21,10 @@ struct Fixture {
 }
 
 impl Fixture {
-    fn unpack(name: &str, files: &[&str]) -> Self {
+    fn unpack(release: &str, name: &str, files: &[&str]) -> Self {
         let folder = Folder::new();
         let archive =
-            format!("{}/tests/compat/fixtures/f03a5c2/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
+            format!("{}/tests/compat/fixtures/{release}/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
         let mut tar = Command::new("tar");
         tar.args(["--extract", "--no-same-owner", "--file", &archive]).current_dir(folder.path());
         succeeded(&tar.output().unwrap());
@@ -42,18 +45,28 @@ impl Fixture {
         fs::read_to_string(self.group.path().join("expected").join(name)).unwrap()
     }
 
+    /// `quorate-log`, run in the fixture's folder.
+    fn log(&self) -> Command {
+        let mut command = quorate_at(Path::new(env!("CARGO_BIN_EXE_quorate-log")));
+        command.current_dir(self.group.path());
+        command
+    }
+
+    /// Restores the fixture's backup into its only node.
+    fn restore_as_new_group(&self) {
+        let id = format!("{:016x}", self.group.nodes[0].settings.group.id.0);
+        let backup = self.group.path().join("backup");
+        let flags = ["--from", backup.to_str().unwrap(), "--as-new-group", &id];
+        succeeded(&self.group.run(0, "restore", &flags));
+    }
+
     /// Checks that `directory` is undamaged and replays to the recorded state, up to the recorded entry.
     fn assert_replays(&self, directory: &str) {
-        let log = || {
-            let mut command = quorate_at(Path::new(env!("CARGO_BIN_EXE_quorate-log")));
-            command.current_dir(self.group.path());
-            command
-        };
-        succeeded(&log().args(["verify", directory]).output().unwrap());
+        succeeded(&self.log().args(["verify", directory]).output().unwrap());
         let recorded = last_json(&self.expected(&format!("{directory}.json")));
         let entries = format!("..{}", recorded["sequence"].as_u64().unwrap() + 1);
         let node = &self.group.nodes[0];
-        let mut replay = log();
+        let mut replay = self.log();
         replay.args(["replay", directory, "--json", "--sequence", &entries]);
         replay.args(["--service", node.settings.group.service.name(), "--config"]).arg(&node.file);
         let found = last_json(&succeeded(&replay.output().unwrap()));
@@ -125,56 +138,4 @@ fn assert_contains(found: &Value, recorded: &Value, place: &str) {
         }
         _ => assert_eq!(found, recorded, "{place}"),
     }
-}
-
-#[test]
-fn cluster_with_trimmed_log_changed_members_and_a_location_opens() {
-    let fixture = Fixture::unpack("cluster", &["node-0.toml", "node-1.toml", "node-3.toml"]);
-    let directories = ["node-0", "node-1", "node-3"];
-    for directory in directories {
-        fixture.assert_replays(directory);
-    }
-    let mut fixture = fixture.start();
-    fixture.assert_reports("members", &["--json"], "members.json");
-    fixture.assert_reports("location", &["list", "--json"], "locations.json");
-    fixture.assert_reports("set", &["--json"], "settings.json");
-    fixture.commit_and_stop("new buy 5 @ 103 id 9000\n");
-    for directory in directories {
-        fixture.assert_replays(directory);
-    }
-}
-
-fn single_node_opens(name: &str) {
-    let fixture = Fixture::unpack(name, &["node-0.toml"]);
-    fixture.assert_replays("node-0");
-    let mut fixture = fixture.start();
-    fixture.commit_and_stop("one more\n");
-    fixture.assert_replays("node-0");
-}
-
-#[test]
-fn killed_echo_node_opens_without_its_hot_segments() {
-    single_node_opens("echo");
-}
-
-#[test]
-fn stopped_sequencer_node_opens() {
-    single_node_opens("sequencer");
-}
-
-#[test]
-fn backup_restores_as_a_new_group() {
-    let fixture = Fixture::unpack("backup", &["node-0.toml"]);
-    fixture.assert_replays("backup");
-    let group = &fixture.group;
-    let id = format!("{:016x}", group.nodes[0].settings.group.id.0);
-    let backup = group.path().join("backup");
-    succeeded(&group.run(
-        0,
-        "restore",
-        &["--from", backup.to_str().unwrap(), "--as-new-group", &id],
-    ));
-    let mut fixture = fixture.start();
-    fixture.assert_reports("location", &["list", "--json"], "locations.json");
-    fixture.commit_and_stop("new buy 5 @ 103 id 9000\n");
 }
