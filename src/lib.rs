@@ -54,6 +54,7 @@ mod api;
 // As a test program of their own, the models would need a second optimised build of the library.
 #[cfg(all(test, feature = "sim"))]
 #[path = "../tests/model/mod.rs"]
+#[allow(clippy::unwrap_used)] // clippy does not recognise this module as test code
 mod model;
 
 // Internals. They stay public because released programs and the tools import them.

@@ -424,7 +424,7 @@ mod tests {
         assert_eq!((status.identity.node, status.term, status.role), (2, 5, Role::Leader));
         assert_eq!((status.snapshot.answered, status.counter("commits")), (3, 7));
         assert_eq!(status.health, None, "a missing key takes its default");
-        assert_eq!(Vec::from_iter(status.counters.keys()), ["words", "started", "followers"]);
+        assert_eq!(status.counters.keys().collect::<Vec<_>>(), ["words", "started", "followers"]);
         let text = serde_json::to_string(&status).unwrap();
         assert_eq!(serde_json::from_str::<Status>(&text).unwrap(), status);
     }
