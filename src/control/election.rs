@@ -565,7 +565,11 @@ impl Election {
 
     /// Writes the hard state that `intent` needs. `recency` is the core's last log position after the fence.
     fn persist(&mut self, now: Nanos, mut intent: Intent, recency: Recency) {
-        let leadership = intent.leadership();
+        let leadership = match intent {
+            // The source's log may end in a term below the one that this node has reserved.
+            Intent::Pull { .. } => intent.leadership().max(self.promised),
+            _ => intent.leadership(),
+        };
         let durability = self.settings.durability;
         let memory = |rung: Rung| rung == Rung::Memory;
         let clean = self.standing == Standing::Clean;
@@ -699,8 +703,8 @@ impl Election {
         if target.leader == self.settings.node {
             return;
         }
-        if target.leadership < self.current() {
-            // The leader is stale. Report the newer term to it.
+        // A leader of an older term is stale, unless this node has only reserved its vote and still follows it.
+        if target.leadership < self.promised && self.role() != Some(target.leadership) {
             self.announce_to(target.leader);
             return;
         }

@@ -251,3 +251,24 @@ fn leader_that_gives_up_stops_its_core_although_reserved_voters_still_follow() {
     };
     assert!(rig.until(10 * TIMEOUT_MS, leads_again).is_some());
 }
+
+#[test]
+fn leader_of_a_term_below_the_reserved_one_is_not_followed() {
+    let mut rig = led(3);
+    rig.deliver(2, 0, 2, Message::Reserve { term: Term(4), candidate: TO });
+    rig.deliver(2, 1, 3, Message::Lead { founder: None, covers: false });
+    assert_eq!(rig.nodes[2].settings.promised, leadership(4));
+    assert_eq!(rig.nodes[2].role, Role::Follows(leadership(2), NodeId(0)));
+}
+
+#[test]
+fn log_sync_from_a_term_below_the_reserved_one_keeps_the_reservation() {
+    let mut rig = Rig::lived(&[2, 1, 0]);
+    assert_eq!(rig.settle(), 0);
+    rig.run(600);
+    rig.deliver(1, 0, 2, Message::Reserve { term: Term(4), candidate: TO });
+    rig.nodes[2].recency = recency(3, 4096);
+    rig.kill(0);
+    assert!(rig.until(2000, |rig| !rig.nodes[1].pulls.is_empty()).is_some());
+    assert!(rig.nodes[1].settings.promised >= leadership(4));
+}
