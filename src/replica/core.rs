@@ -358,6 +358,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                     durable: self.durable,
                 });
             }
+            // Control may have sent these before it learned of the halt.
+            ControlToCore::Lead(_) | ControlToCore::Follow { .. } if self.is_halted() => {}
             ControlToCore::Lead(leadership) => self.start_leading(leadership, now),
             ControlToCore::Follow { leadership, leader } => {
                 self.start_following(leadership, leader, now);
@@ -412,8 +414,14 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         self.serving.forwarding.clear();
         self.stages.leave_role();
-        self.work = Work::Idle;
+        if !self.is_halted() {
+            self.work = Work::Idle;
+        }
         self.publish_role();
+    }
+
+    fn is_halted(&self) -> bool {
+        matches!(self.work, Work::Halted)
     }
 
     pub(super) fn halt(&mut self) {

@@ -2,7 +2,7 @@
 
 use core::mem;
 
-use super::core::Core;
+use super::core::{Core, Now};
 use crate::journal::SegmentMemory;
 use crate::limits::MAILBOX_DEPTH;
 use crate::link::{CoreEvent, CoreToControl, CoreWakers, LaneFact};

@@ -11,7 +11,6 @@ pub(crate) mod output;
 mod pause;
 mod versions;
 
-use self::current_entry;
 use self::hash_reports::HashReports;
 use self::output::OutputTap;
 use self::pause::Pause;

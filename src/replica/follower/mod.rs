@@ -22,7 +22,6 @@ use zerocopy::IntoBytes;
 use zerocopy::little_endian::{U32, U64};
 
 use self::entering::{Arrived, Entering, Step};
-use self::matching;
 use self::transfer_state::TakeOver;
 use self::truncation::Cutting;
 use self::truncation_rule::Answerable;

@@ -29,7 +29,7 @@ use self::cluster_stop::Closing;
 use self::effects::Outgoing;
 use self::intake::Intake;
 use self::paths::Paths;
-use self::quorum::{self, LeaderSide, Progress};
+use self::quorum::{LeaderSide, Progress};
 use super::cluster::members::pace;
 use super::core::{Core, Deadlines, Now, Work};
 use super::follower::matching;

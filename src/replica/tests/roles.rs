@@ -441,3 +441,21 @@ fn whatever_was_committed_is_in_every_later_leaders_log() {
         assert!(committed.len() > 3, "something was committed");
     }
 }
+
+#[test]
+fn halted_core_takes_no_role_again() {
+    let mut world = World::new(3, Faults::default(), 1);
+    let leader = world.elect(1, &[0, 1, 2]);
+    let halted = (leader + 1) % 3;
+    world.nodes[halted].core.halt();
+    let requests = [
+        ControlToCore::Fence(leadership(2)),
+        ControlToCore::Follow { leadership: leadership(2), leader: NodeId(leader as u16) },
+        ControlToCore::Lead(leadership(2)),
+    ];
+    for request in requests {
+        world.nodes[halted].order(request);
+        world.run(10, |_| false);
+        assert!(matches!(world.nodes[halted].core.work, Work::Halted), "after {request:?}");
+    }
+}
