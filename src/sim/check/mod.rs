@@ -109,6 +109,7 @@ pub const CHECKERS: &[&str] = &[
     "committed_cut",
     "committed_changed",
     "committed_on_a_quorum",
+    "snapshot_committed",
     "own_term_commit",
     "check_quorum",
     "durable_lost",
