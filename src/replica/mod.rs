@@ -87,7 +87,7 @@
 //! | Folder | Job | State in `Core` |
 //! |---|---|---|
 //! | `leader/` | Append commands, stream the log, count acknowledgements and commit | `LeaderPart`, `Leading` |
-//! | `follower/` | Find the match point, truncate, receive and acknowledge; copy another node's log | `FollowerPart`, `Following` |
+//! | `follower/` | Match, truncate, receive and acknowledge; copy another node's log | `FollowerPart`, `Following` |
 //! | `clients/` | Client channels, sessions, identities, replies, reads and forwarding | `Clients`, `Serving` |
 //! | `apply/` | Apply committed entries; output, state hashes and service versions | `Applier` |
 //! | `cluster/` | Replicated configuration: members, settings, feature level and locations | `ClusterConfig` |

@@ -90,6 +90,9 @@ fn a_client_finds_whoever_is_in_charge_and_hears_by_what_right() {
     };
 
     // An edge that never had the location takes nothing by itself. It says so, and where the group is.
+    // Without failover, because the outage and the edge's next redial can together outlast the timeout.
+    let lead = site.leader();
+    site.done(lead, &["edit", "london", "--failover", "false"]);
     site.cut(true);
     site.start_edge();
     let said = format!("the edge is not the owner and has not heard from the cluster at {wired}");
@@ -107,6 +110,7 @@ fn a_client_finds_whoever_is_in_charge_and_hears_by_what_right() {
     // Who is vouched for by another secret is let in nowhere.
     let other = site.group.path().join("paris.secret");
     let lead = site.leader();
+    site.done(lead, &["edit", "london", "--failover", "true"]);
     site.done(lead, &["create", "paris", "--secret-file", other.to_str().unwrap()]);
     let stranger = client(&site, "stranger", (&other, &at, &direct));
     let refused = ask(&stranger, "x", &[]);

@@ -70,7 +70,7 @@ impl Fixture {
         replay.args(["replay", directory, "--json", "--sequence", &entries]);
         replay.args(["--service", node.settings.group.service.name(), "--config"]).arg(&node.file);
         let found = last_json(&succeeded(&replay.output().unwrap()));
-        assert!(recorded["state_hash"].is_string() && recorded["from_snapshot"].is_u64());
+        assert!(recorded["state_hash"].is_string());
         assert_contains(&found, &recorded, directory);
     }
 

@@ -77,11 +77,6 @@ impl Fixture {
         }
     }
 
-    fn assert_identities_and_module_settings(&self) {
-        self.assert_reports("identity", &["list", "--json"], "identities.json");
-        self.assert_reports("location", &["module", "show", "rules", "--json"], "module.json");
-    }
-
     fn open_ledger(&self) -> Result<Engine, EngineError> {
         Engine::node_of(Layers::new().file(&self.group.nodes[0].file)).open(Ledger::default())
     }
@@ -143,7 +138,8 @@ fn cluster_opens_with_its_state_and_streams_and_a_saved_position_resumes() {
 #[test]
 fn client_credential_and_operator_files_work_unless_revoked() {
     let fixture = Fixture::unpack(RELEASE, "cluster", &CLUSTER).start();
-    fixture.assert_identities_and_module_settings();
+    fixture.assert_reports("identity", &["list", "--json"], "identities.json");
+    fixture.assert_reports("location", &["module", "show", "rules", "--json"], "module.json");
 
     // The snapshot has the first name of each pair, and the log after it the second.
     let query = |name: &str| {
@@ -182,7 +178,14 @@ fn backup_restores_with_identities_module_settings_and_its_last_messages() {
     fixture.assert_replays("backup");
     fixture.restore_as_new_group();
     let mut fixture = fixture.start();
-    fixture.assert_identities_and_module_settings();
+    fixture.assert_reports("location", &["module", "show", "rules", "--json"], "module.json");
+    let mut identities = last_json(&fixture.expected("identities.json"));
+    for identity in identities["identities"].as_array_mut().unwrap() {
+        // A backup holds no keys, and the new group has a key file of its own.
+        identity["key"] = Value::Null;
+    }
+    let list = "identity list --json --config node-0.toml";
+    assert_contains(&last_json(&fixture.stdout(list)), &identities, list);
     let mut recorded = json_lines(&fixture.expected("market.jsonl"));
     for message in &mut recorded {
         // A restore starts a new generation.
@@ -300,5 +303,5 @@ fn stored_replay_hashes_are_checked() {
     }
     fs::write(&file, hashes).unwrap();
     let error = fixture.open_ledger().unwrap_err().to_string();
-    assert!(error.contains("Q-1262"), "{error}");
+    assert!(error.contains("gave another state than this node recorded"), "{error}");
 }
