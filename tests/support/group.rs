@@ -416,7 +416,7 @@ impl Group {
             self.wait_stopped(node);
         }
     }
-    fn ask_to_stop(&self, node: usize) {
+    pub(crate) fn ask_to_stop(&self, node: usize) {
         ask(&self.nodes[node].settings.node.admin_socket, "stop").unwrap();
     }
     fn wait_stopped(&mut self, node: usize) {

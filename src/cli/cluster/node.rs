@@ -104,13 +104,16 @@ pub(crate) const OWN_PROGRAM: &str = "/proc/self/exe";
 
 /// Sets `stop` on SIGTERM and SIGINT.
 pub(crate) fn stop_on_signals(stop: &Arc<AtomicBool>) -> Result<(), u8> {
+    // Not `stop` itself: an admin command sets that too, and the signal after it is still the first.
+    let signalled = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {
         // A second signal ends the process at once, as an operator expects of one that hangs.
         signal_hook::flag::register_conditional_shutdown(
             signal,
             i32::from(EXIT_FAILURE),
-            Arc::clone(stop),
+            Arc::clone(&signalled),
         )
+        .and_then(|_| signal_hook::flag::register(signal, Arc::clone(&signalled)))
         .and_then(|_| signal_hook::flag::register(signal, Arc::clone(stop)))
         .map_err(|error| {
             complain(&format!("cannot install signal handlers: {error}"));

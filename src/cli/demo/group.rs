@@ -69,6 +69,12 @@ impl Group {
     fn new(args: &Args, seed: u64) -> Result<Self, DemoError> {
         let name = format!("quorate-demo-{}-{seed:x}", std::process::id());
         let folder = args.keep.clone().unwrap_or_else(|| std::env::temp_dir().join(&name));
+        fs::create_dir_all(&folder).map_err(|error| {
+            DemoError::Usage(format!(
+                "cannot create {}: {error}; name a writable directory with --keep or TMPDIR",
+                escape::path(&folder)
+            ))
+        })?;
         let memory = Path::new(MEMORY_DIRECTORY);
         let hot = if memory.is_dir() { memory.join(&name) } else { folder.join("hot") };
         fs::create_dir_all(&hot).map_err(|error| failed(&hot.display().to_string(), &error))?;
@@ -243,7 +249,8 @@ impl Group {
             return Ok(());
         }
         let stderr = String::from_utf8_lossy(&output.stderr);
-        let lines: Vec<_> = stderr.lines().map(escape::text).collect();
+        let message = stderr.strip_prefix("quorate: ").unwrap_or(&stderr);
+        let lines: Vec<_> = message.lines().map(escape::text).collect();
         Err(DemoError::Usage(lines.join("\n")))
     }
 

@@ -284,3 +284,14 @@ fn the_link_of_an_edge_is_cut_and_the_edge_dies() {
     let wrong = demo(&["--edge", "--kill-leader"]);
     assert_eq!(wrong.status.code(), Some(2), "{}", err(&wrong));
 }
+
+#[test]
+fn unusable_temporary_directory_is_named_with_the_remedy() {
+    let folder = Folder::new();
+    let file = folder.write("file", "");
+    let output = quorate().arg("demo").env("TMPDIR", &file).output().unwrap();
+    let error = err(&output);
+    assert_eq!(output.status.code(), Some(2), "{error}");
+    assert!(error.starts_with(&format!("quorate: cannot create {}", file.display())), "{error}");
+    assert!(error.contains("--keep or TMPDIR"), "{error}");
+}

@@ -124,3 +124,14 @@ fn a_node_that_does_not_belong_is_told_refused_and_harms_nobody() {
     caller.load(20, 64);
     caller.assert_all_applied();
 }
+
+#[test]
+fn first_signal_during_a_stop_does_not_abort_it() {
+    let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
+    for node in 0..3 {
+        group.ask_to_stop(node);
+        group.signal(node, "TERM");
+        let status = group.wait_end(node);
+        assert!(status.success(), "node {node}: {status}");
+    }
+}
