@@ -32,7 +32,7 @@ pub(crate) mod forced;
 pub mod hashes;
 pub mod holdings;
 pub mod lane;
-#[cfg(any(feature = "io", feature = "sim"))]
+#[cfg(any(test, feature = "io", feature = "sim"))]
 pub(crate) mod levels;
 pub mod membership;
 pub mod message;
