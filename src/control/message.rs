@@ -3,8 +3,8 @@
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::constants::GroupConstants;
-use super::disk::DiskState;
+use crate::control::admission::GroupConstants;
+use crate::control::monitor::disk::DiskState;
 #[cfg(any(test, feature = "io", feature = "sim"))]
 use crate::frame::versions::VersionRange;
 use crate::link::Recency;

@@ -5,40 +5,46 @@
 //!
 //! | Module | Decides | Raft |
 //! |---|---|---|
-//! | `election` | votes, leadership and its transfer | §5.2, §5.4.1 |
-//! | `membership`, `changes` | single-server membership changes | thesis §4.1 |
-//! | `lane` | catch-up and snapshot transfer, from any node | §7 |
-//! | `repair` | repair of corrupt segments from peers | none |
-//! | `rejoin`, `forced` | forced recovery after the loss of a quorum | none |
+//! | `election/` | votes, leadership and its transfer | §5.2, §5.4.1 |
+//! | `membership/` | single-server membership changes | thesis §4.1 |
+//! | `catch_up/` | catch-up and snapshot transfer, from any node | §7 |
+//! | `repair/` | repair of corrupt segments from peers | none |
+//! | `forced_recovery/` | a new generation after the loss of a quorum | none |
+//! | `cluster/` | settings, feature level, service version, skipped entries and cluster stop | none |
+//! | `monitor/` | disk health, clocks, state hashes, peer progress and snapshot backlog | none |
+//! | `admission` | whether a peer's messages are accepted | none |
+//!
+//! `message` has the datagrams between control threads, and `event/` the events for operators.
+//!
+//! # The path of a vote
+//!
+//! | Step | Node | File in `election/` | Function |
+//! |---|---|---|---|
+//! | Poll the voters without changing the term | candidate | `pre_vote.rs` | `look`, `consider` |
+//! | Fence the core, persist the own vote and request the others | candidate | `vote.rs` | `stand`, `stands` |
+//! | Check the term and the earlier vote | voter | `rules.rs` | `screen` |
+//! | Fence the core, and compare the logs | voter | `vote.rs`, `rules.rs` | `fence_for_vote`, `is_up_to_date` |
+//! | Grant the vote once it is durable | voter | `vote.rs` | `voted` |
+//! | Count the votes | candidate | `vote.rs`, `rules.rs` | `on_vote`, `outcome` |
+//! | Become leader | candidate | `leader.rs` | `wins` |
 //!
 //! # Invariants
 //!
 //! * A state machine never reads a clock, sends, writes or sleeps. The same inputs give the same outputs.
 
-#[cfg(feature = "io")]
-pub(crate) mod backlog;
-pub mod changes;
-#[cfg(any(test, feature = "io", feature = "sim"))]
-pub(crate) mod clock;
-pub mod closing;
-pub mod constants;
-pub mod controls;
-pub mod disk;
+pub(crate) mod admission;
+pub(crate) mod catch_up;
+pub(crate) mod cluster;
+mod compat;
 pub mod election;
 pub mod event;
-pub mod event_code;
-#[cfg(feature = "io")]
-pub(crate) mod forced;
-pub mod hashes;
-pub mod holdings;
-pub mod lane;
-#[cfg(any(test, feature = "io", feature = "sim"))]
-pub(crate) mod levels;
+pub(crate) mod forced_recovery;
 pub mod membership;
 pub mod message;
-pub mod rejoin;
+pub(crate) mod monitor;
 pub mod repair;
-#[cfg(feature = "io")]
-pub(crate) mod skip;
-#[cfg(any(test, feature = "io", feature = "sim"))]
-pub(crate) mod versions;
+
+#[doc(hidden)]
+pub use self::compat::{
+    changes, closing, constants, controls, disk, event_code, hashes, holdings, lane, rejoin,
+};

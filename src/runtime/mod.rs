@@ -1,6 +1,7 @@
 //! The threads of a node, its configuration, and what wires them together.
 
 pub(crate) mod admin;
+mod catch_up_rate;
 mod client;
 pub mod config;
 pub mod doctor;
@@ -17,7 +18,6 @@ mod security;
 mod subscription;
 mod telemetry;
 pub mod terminal;
-mod transport;
 
 pub use admin::channel::{ask_leader, with_the_leader};
 pub use admin::client::AdminError;

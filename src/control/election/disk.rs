@@ -3,9 +3,9 @@
 use core::cmp::Reverse;
 
 use super::{Election, Member, Output, Phase, Reason};
-use crate::control::disk::DiskState;
 use crate::control::event::{Event, TransferFailure};
 use crate::control::message::Message;
+use crate::control::monitor::disk::DiskState;
 use crate::link::{ControlToCore, Rung};
 use crate::types::Nanos;
 

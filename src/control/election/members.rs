@@ -1,9 +1,9 @@
 //! The election's settings, member list and per-peer state.
 
 use super::{Election, Mutants};
-use crate::control::disk::DiskState;
-use crate::control::hashes::StateHashes;
 use crate::control::message::Standing;
+use crate::control::monitor::disk::DiskState;
+use crate::control::monitor::state_hashes::StateHashes;
 use crate::limits::NODES_MAX;
 use crate::link::Durability;
 use crate::types::{Incarnation, Leadership, Nanos, NodeId, Position};

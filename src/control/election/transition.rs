@@ -110,8 +110,8 @@ impl Election {
 #[cfg(test)]
 mod tests {
     use super::super::Target;
-    use super::super::rig::{leadership, member};
     use super::*;
+    use crate::control::election::tests::rig::{leadership, member};
     use crate::types::{Nanos, NodeId};
 
     const WAITING: Phase = Phase::Waiting { until: Nanos(0) };

@@ -8,7 +8,7 @@ use core::ops::Range;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{RepairOutput, Repairs};
-use crate::control::lane::{LaneInput, Source};
+use crate::control::catch_up::{LaneInput, Source};
 use crate::frame::members::{ListedMember, MemberList};
 use crate::link::{RepairReport, SnapshotTaken};
 use crate::types::{Commit, Nanos, NodeId, Position};
@@ -148,7 +148,7 @@ impl StartupRepair {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::control::lane::RangeRequest;
+    use crate::control::catch_up::RangeRequest;
     use crate::frame::members::MemberRole;
     use crate::link::Purpose;
 

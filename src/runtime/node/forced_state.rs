@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::control::forced::{Conflict, Request};
+use crate::control::forced_recovery::online::{Conflict, Request};
 use crate::runtime::admin::recovery::Progress;
 use crate::types::{Generation, NodeId, Position};
 

@@ -14,8 +14,8 @@ use crate::io::clock::HostClock;
 use crate::journal::files::{LogFiles, Standing, first_segment};
 use crate::journal::{Disk, DurableFile, segment_name};
 use crate::link::{Purpose, Shared};
+use crate::runtime::catch_up_rate::{Pace, read_range};
 use crate::runtime::edge::net::listener::{ListenerCommand, ListenerSender};
-use crate::runtime::transport::{Pace, read_range};
 use crate::types::{GroupId, Position};
 
 /// Questions that wait, at most: each edge has one. What finds no room is asked again.

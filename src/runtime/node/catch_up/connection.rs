@@ -13,9 +13,9 @@ use crate::control::lane::wire::{
 use crate::control::lane::{RangeRequest, SnapshotRequest};
 use crate::io::background;
 use crate::limits::{LANE_ORDER_BYTES_MAX, LANE_PIECES_MAX};
+use crate::runtime::catch_up_rate::Pace;
 use crate::runtime::environment::lane::LaneStream;
 use crate::runtime::environment::tls::{TlsFault, is_tls};
-use crate::runtime::transport::Pace;
 use crate::types::{Nanos, NodeId};
 
 /// A node that dialled says something within this, ns.

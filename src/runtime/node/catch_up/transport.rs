@@ -33,10 +33,10 @@ use crate::journal::files::LogFiles;
 use crate::journal::incoming::{Incoming, IncomingSettings, read_piece};
 use crate::limits::{LANE_PIECE_BYTES, NODES_MAX};
 use crate::link::{Purpose, Shared, Wake};
+use crate::runtime::catch_up_rate::{Pace, read_range};
 use crate::runtime::environment::lane::LaneNet;
 pub(crate) use crate::runtime::environment::tls::TlsFault;
 use crate::runtime::security::certificates::Credentials;
-use crate::runtime::transport::{Pace, read_range};
 use crate::types::{Generation, GroupId, Nanos, NodeId, Position};
 
 const LISTENER: Token = Token(0);

@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use crate::control::clock::{ClockGuard, TOLERANCE_NS};
 use crate::control::election::Member;
+use crate::control::monitor::clock::{ClockGuard, TOLERANCE_NS};
 use crate::io::clock::{Anchor, Anchoring, HostClock, STEP_NS, WallOffset};
 use crate::runtime::admin::status::Clock;
 use crate::runtime::telemetry::event_sink::{EventCode, EventSink};

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::address_book::OUTPUT_MARKER;
 use super::feature_level::ServiceFeatures;
-use crate::control::levels::LevelSwitch;
+use crate::control::cluster::feature_level::LevelSwitch;
 use crate::control::message::FEATURE_LEVEL;
 use crate::frame::output::OUTPUT_LEVEL;
 use crate::link::SharedWords;

@@ -10,7 +10,7 @@ use super::address_book::write_marker;
 use super::cluster_view::ClusterView;
 use crate::control::election::{Election, Member};
 use crate::control::event::{CatchUpFailure, Event};
-use crate::control::forced::{
+use crate::control::forced_recovery::online::{
     Conflict, Encounter, Notice, Reaction, Startup, is_only_voter, startup,
 };
 use crate::control::message::{Envelope, Message, Standing};

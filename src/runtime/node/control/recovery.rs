@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use serde_json::{Value, json};
 
 use crate::control::election::{Election, Glance};
-use crate::control::forced::{Refusal, Request, Survivor, recovery_list};
+use crate::control::forced_recovery::online::{Refusal, Request, Survivor, recovery_list};
 use crate::control::message::{Envelope, Message, Opinion};
 use crate::control::rejoin::{OverrideRefusal, as_survivor};
 use crate::frame::members::{ListedMember, MemberList};

@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 
 use super::core_link::CoreLink;
 use super::feature_level::ServiceFeatures;
+use crate::control::cluster::service_version::VersionReports;
 use crate::control::election::Election;
-use crate::control::versions::VersionReports;
 use crate::frame::controls::Who;
 use crate::frame::members::{ListedMember, MemberList};
 use crate::frame::versions::{ApplyStop, SERVICE_VERSION_NAME, VersionRange};

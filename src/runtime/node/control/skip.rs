@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use serde_json::{Value, json};
 
 use super::core_link::CoreLink;
-use crate::control::skip::{PauseReport, PauseReports, SkipMessage};
+use crate::control::cluster::skip::{PauseReport, PauseReports, SkipMessage};
 use crate::frame::controls::Who;
 use crate::frame::entry_id::EntryId;
 use crate::frame::skip::{Resolution, Skipped};

@@ -1,12 +1,12 @@
 //! Keeps snapshots up with the log. The maintenance thread measures its progress, and the control thread turns that into a
-//! limit on the leader's intake. `control::backlog` has the rules.
+//! limit on the leader's intake. `control::monitor::backlog` has the rules.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde_json::json;
 
-use crate::control::backlog::{BacklogPolicy, IntakeLimits, Speed};
+use crate::control::monitor::backlog::{BacklogPolicy, IntakeLimits, Speed};
 use crate::io::background;
 use crate::io::clock::HostClock;
 use crate::link::Shared;

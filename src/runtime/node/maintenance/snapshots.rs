@@ -12,7 +12,7 @@ use super::backlog::{BacklogHandler, BacklogMeter, backlog};
 use super::recording::Recording;
 use super::retention::RetentionWork;
 use super::scrub::ScrubWorker;
-use crate::control::backlog::BacklogPolicy;
+use crate::control::monitor::backlog::BacklogPolicy;
 use crate::io::background;
 use crate::io::clock::HostClock;
 use crate::io::wake::{Parker, Waker};

@@ -4,7 +4,9 @@ use serde_json::json;
 
 use super::discard::{NeedsAll, discard, measure};
 use super::force_new_cluster::{StoppedNode, SurvivorError, ask_peers};
-use crate::control::forced::{Conflict, Refusal, Request, Survivor, overwrite_list, recovery_list};
+use crate::control::forced_recovery::online::{
+    Conflict, Refusal, Request, Survivor, overwrite_list, recovery_list,
+};
 use crate::frame::members::MemberList;
 use crate::runtime::admin::recovery::Progress;
 use crate::runtime::config::Settings;

@@ -11,7 +11,7 @@ use std::path::Path;
 use super::settings::{core_settings, election_settings, group_constants, syncer_settings};
 use super::threads::group_delay;
 use crate::control::constants::Constant;
-use crate::control::election::rig;
+use crate::control::election::tests::rig;
 use crate::journal::node_state::NodeState;
 use crate::journal::rig::Rig;
 use crate::link::SharedWords;

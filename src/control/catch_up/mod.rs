@@ -1,0 +1,773 @@
+//! Catch-up (the "lane"): a node copies another node's log over TCP, piece by piece.
+//!
+//! The receiver drives the transfer and the source keeps no state for it. Lost pieces are requested again, and
+//! an interrupted transfer resumes at the end of the receiver's log. First the two cores find the divergence
+//! point ([`crate::link::MatchQuestion`]). Then the receiver requests the bytes after it, a few pieces ahead. The
+//! source reads them from its synced files, and the receiver's core accepts those that continue its checksum chain.
+//!
+//! A transfer has one of two purposes:
+//!
+//! * A log sync before an election. It ends at the position that the source reported in the pre-vote.
+//! * The catch-up of a follower that needs entries that its leader no longer holds in memory. Unlike in Raft
+//!   (§5.3, §7), any node can be the source. Followers are tried first, and the next source after a failure.
+//!   The node then returns to the leader's stream.
+//!
+//! # Invariants
+//!
+//! * At most one transfer runs at a time. Answers for another transfer number are ignored.
+//! * A catch-up gets only committed entries, unless its source is the leader that it follows.
+//! * A fence cancels a catch-up for an older leadership.
+
+mod protocol;
+mod snapshot;
+mod sources;
+#[cfg(test)]
+mod tests;
+pub mod wire;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+pub use self::protocol::{
+    LaneAnswer, LaneRequest, MatchAnswer, RangeRequest, SnapshotRequest, Source,
+};
+pub use self::snapshot::Fetched;
+use self::snapshot::{Fetch, GoneSources};
+use self::sources::Sources;
+use crate::control::event::{CatchUpFailure, Event};
+use crate::limits::{LANE_AHEAD_BYTES, LANE_MAILBOX_DEPTH, LANE_PIECE_BYTES, LANE_PIECES_MAX};
+use crate::link::{
+    ControlToCore, LaneFact, LaneRefusal, LogChunk, MatchQuestion, MatchReply, Purpose, Recency,
+};
+use crate::types::{Commit, Leadership, Nanos, NodeId, Position};
+
+/// Delay before a request is repeated after an empty answer or a broken connection, ns.
+const ASK_AGAIN_NS: u64 = 10 * Nanos::MILLISECOND;
+/// Delay before a piece for which the core had no room is offered again, ns.
+const ROOM_AGAIN_NS: u64 = Nanos::MILLISECOND;
+/// The longest log sync, ns. Copied entries stay, and the next attempt continues after them.
+const SYNC_NS: u64 = 5 * Nanos::SECOND;
+
+/// The timeouts of a transfer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[allow(clippy::struct_field_names)] // the suffix is the unit
+struct Patience {
+    /// An unanswered request is repeated after this, ns. The answer may merely be slow.
+    silence_ns: u64,
+    /// The timeout of the divergence search, ns. Until it answers, the source may not be running at all.
+    answer_ns: u64,
+    /// A transfer without progress for this long fails, ns.
+    stall_ns: u64,
+}
+
+/// Short, because the cluster has no leader meanwhile.
+const SYNC_PATIENCE: Patience = Patience {
+    silence_ns: 50 * Nanos::MILLISECOND,
+    answer_ns: 300 * Nanos::MILLISECOND,
+    stall_ns: 300 * Nanos::MILLISECOND,
+};
+/// Long, because the cluster continues without this node and sources limit their rate.
+const CATCH_UP_PATIENCE: Patience = Patience {
+    silence_ns: Nanos::SECOND,
+    answer_ns: 500 * Nanos::MILLISECOND,
+    stall_ns: 3 * Nanos::SECOND,
+};
+
+/// An input to the catch-up state machine.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum LaneInput {
+    /// Time passed.
+    Tick,
+    /// Start a log sync: make this node's log equal to that of `from`.
+    Pull {
+        /// The source.
+        from: NodeId,
+        /// The source's last log position.
+        recency: Recency,
+    },
+    /// A notification from the core thread.
+    Core(LaneFact),
+    /// The core was fenced at this leadership.
+    Fenced(Leadership),
+    /// A peer searches for the divergence point. Requests for bytes go to the file reader instead.
+    Asked {
+        /// The peer.
+        asker: NodeId,
+        /// Its step of the search.
+        question: MatchQuestion,
+    },
+    /// A peer answers a request.
+    Answered {
+        /// The peer.
+        from: NodeId,
+        /// Its answer.
+        answer: LaneAnswer,
+    },
+    /// The connection to this node failed, so its outstanding requests are lost.
+    Broken(NodeId),
+    /// The result of storing a snapshot piece, or of looking for a partial snapshot.
+    Fetched {
+        /// The transfer number.
+        number: u64,
+        /// The result.
+        what: Fetched,
+    },
+    /// The snapshot is not installed, because this node's log already goes further.
+    NotInstalled,
+}
+
+/// An action that the caller must carry out.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum LaneOutput {
+    /// Send a request to the core.
+    ToCore(ControlToCore),
+    /// Pass log bytes to the core. Outstanding chunks always fit its mailbox, so a full one means that the core is gone.
+    Chunk(LogChunk),
+    /// Send a request to a peer. It is repeated if lost.
+    Ask(NodeId, LaneRequest),
+    /// Send an answer to a peer. If it is lost, the peer asks again.
+    Answer(NodeId, MatchAnswer),
+    /// The log sync has ended. True if the log now ends where the source's did.
+    Ended(bool),
+    /// Report any partial snapshot on disk with [`LaneInput::Fetched`], under this transfer number.
+    Resume(u64),
+    /// Delete the received snapshot. If that fails, it is reported and discarded again later.
+    Discard,
+    /// The snapshot at this position is complete: restart from it, or pass in [`LaneInput::NotInstalled`].
+    Install(Position),
+    /// Report an event to the operator.
+    Event(Event),
+}
+
+/// The progress of a transfer, for status output.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Progress {
+    /// The source.
+    pub from: NodeId,
+    /// True for a log sync, false for a follower's catch-up.
+    pub leader_sync: bool,
+    /// The end of the copied log.
+    pub position: Position,
+    /// The expected end. It can rise as the source's log grows.
+    pub goal: Position,
+    /// The position of the snapshot being fetched, if any. `position` and `goal` are then offsets in it.
+    pub snapshot: Option<Position>,
+    /// The mean rate so far.
+    pub bytes_per_second: u64,
+}
+
+/// The catch-up state machine of one node. It runs one transfer at a time and relays peers' divergence searches.
+#[derive(Clone, Debug)]
+pub struct Lane {
+    /// The number of the latest transfer.
+    number: u64,
+    pull: Option<Pull>,
+    /// The core's report that it has fallen behind, until a catch-up resolves it.
+    behind: Option<Behind>,
+    sources: Sources,
+    gone: GoneSources,
+    /// Keeps chunks alive until the core has answered, so that the core thread never frees them.
+    held: VecDeque<Arc<[u8]>>,
+    outputs: VecDeque<LaneOutput>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Behind {
+    leadership: Leadership,
+    leader: NodeId,
+    lowest: Position,
+    retry_at: Nanos,
+}
+
+/// A transfer in progress.
+#[derive(Clone, Debug)]
+struct Pull {
+    from: NodeId,
+    purpose: Purpose,
+    /// The leaderships of the source's last entry and of this node's. `own` is `None` if the log is empty or unreported.
+    last: Leadership,
+    own: Option<Leadership>,
+    patience: Patience,
+    /// The end position: fixed for a log sync, otherwise the latest that the source reported.
+    goal: Position,
+    step: Step,
+    /// When the divergence question is sent or resent.
+    ask_at: Nanos,
+    /// When the transfer last made progress.
+    moved: Nanos,
+    until: Nanos,
+    since: Nanos,
+    /// The position at which copying began.
+    began: Option<Position>,
+    told: bool,
+}
+
+impl Pull {
+    /// When the transfer fails unless it makes progress.
+    fn given_up_at(&self) -> Nanos {
+        let patience_ns = match self.step {
+            Step::Match(_) => self.patience.answer_ns,
+            Step::Core | Step::Taking(_) | Step::Fetching(_) => self.patience.stall_ns,
+        };
+        self.moved.plus(patience_ns).min(self.until)
+    }
+
+    /// Whether the divergence search is still running between logs of different generations.
+    fn meets_another_generation(&self) -> bool {
+        let other = self.own.is_some_and(|own| own.generation != self.last.generation);
+        other && matches!(self.step, Step::Match(_))
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+enum Step {
+    /// Waits for this node's core.
+    Core,
+    /// Asks the source for the divergence point.
+    Match(MatchQuestion),
+    /// Requests log bytes and passes them to the core.
+    Taking(Taking),
+    /// Fetches a snapshot, because the needed log is purged.
+    Fetching(Fetch),
+}
+
+/// The transfer window: the core has the bytes below `received`, those below `next` have arrived, and those
+/// below `asked` are requested.
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct Taking {
+    tail: Position,
+    received: Position,
+    /// Pieces passed to the core, in order.
+    given: VecDeque<Piece>,
+    /// How many of those the core has not answered.
+    unanswered: usize,
+    /// When to offer them again, after the core had no room.
+    again: Option<Nanos>,
+    /// Pieces that have arrived but are not passed to the core yet, in order.
+    waiting: VecDeque<Piece>,
+    next: Position,
+    asked: Position,
+    /// The ends of the outstanding requests, in order.
+    asks: VecDeque<Position>,
+    /// No piece has arrived in order since `forget_asks`. Pieces after a gap answer the old requests and are ignored.
+    recovers: bool,
+    /// No request is sent before this time, after an empty answer or a broken connection.
+    hold_until: Nanos,
+    /// When the outstanding requests count as lost.
+    lost_at: Nanos,
+}
+
+impl Taking {
+    fn new(now: Nanos, tail: Position, received: Position) -> Self {
+        Self {
+            tail,
+            received,
+            given: VecDeque::new(),
+            unanswered: 0,
+            again: None,
+            waiting: VecDeque::new(),
+            next: received,
+            asked: received,
+            asks: VecDeque::new(),
+            recovers: false,
+            hold_until: now,
+            lost_at: now,
+        }
+    }
+
+    /// Treats the outstanding requests as lost, and repeats them from time `at`.
+    fn forget_asks(&mut self, at: Nanos) {
+        self.asked = self.next;
+        self.asks.clear();
+        self.recovers = true;
+        self.hold_until = at;
+    }
+
+    /// The position up to which bytes may be requested now.
+    fn limit(&self, goal: Position) -> Position {
+        goal.min(self.received.plus(LANE_AHEAD_BYTES))
+    }
+
+    /// When the next timer fires.
+    fn deadline(&self, goal: Position) -> Nanos {
+        let never = Nanos(u64::MAX);
+        let again = self.again.unwrap_or(never);
+        let ask = if self.asked < self.limit(goal) { self.hold_until } else { never };
+        let lost = if self.asks.is_empty() { never } else { self.lost_at };
+        again.min(ask).min(lost)
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+struct Piece {
+    from: Position,
+    bytes: Arc<[u8]>,
+    committed: Commit,
+}
+
+impl Piece {
+    fn end(&self) -> Position {
+        self.from.plus(self.bytes.len() as u64)
+    }
+}
+
+impl Lane {
+    /// Creates the state machine of `own` in a cluster of `nodes`. Transfer numbers follow `first`, which must
+    /// differ between process instances.
+    #[must_use]
+    pub fn new(first: u64, own: NodeId, nodes: impl IntoIterator<Item = NodeId>) -> Self {
+        Self {
+            number: first,
+            pull: None,
+            behind: None,
+            sources: Sources::new(own, nodes),
+            gone: GoneSources::default(),
+            held: VecDeque::new(),
+            outputs: VecDeque::new(),
+        }
+    }
+
+    /// Replaces the set of nodes, and forgets their failures.
+    pub fn set_nodes(&mut self, own: NodeId, nodes: impl IntoIterator<Item = NodeId>) {
+        (self.sources, self.gone) = (Sources::new(own, nodes), GoneSources::default());
+    }
+
+    /// Handles one input. Drain [`Lane::poll`] afterwards.
+    pub fn handle(&mut self, now: Nanos, input: LaneInput) {
+        match input {
+            LaneInput::Tick => {}
+            LaneInput::Pull { from, recency } => self.start_sync(now, from, recency),
+            LaneInput::Core(fact) => self.on_core(now, fact),
+            LaneInput::Fenced(leadership) => self.on_fenced(leadership),
+            LaneInput::Asked { asker, question } => {
+                let order = ControlToCore::MatchQuestion { asker, question };
+                self.outputs.push_back(LaneOutput::ToCore(order));
+            }
+            LaneInput::Answered { from, answer } => self.on_answer(now, from, answer),
+            LaneInput::Broken(node) => self.on_broken(now, node),
+            LaneInput::Fetched { number, what } => self.on_fetched(now, number, what),
+            LaneInput::NotInstalled => self.not_installed(now),
+        }
+        self.advance(now);
+    }
+
+    /// The next output, if any.
+    pub fn poll(&mut self) -> Option<LaneOutput> {
+        self.outputs.pop_front()
+    }
+
+    /// When to tick again.
+    #[must_use]
+    pub fn deadline(&self) -> Nanos {
+        let never = Nanos(u64::MAX);
+        let Some(pull) = &self.pull else {
+            return self.behind.map_or(never, |behind| behind.retry_at);
+        };
+        let given_up = pull.given_up_at();
+        let next = match &pull.step {
+            Step::Core => never,
+            Step::Match(_) => pull.ask_at,
+            Step::Taking(taking) => taking.deadline(pull.goal),
+            Step::Fetching(fetch) => fetch.deadline(),
+        };
+        given_up.min(next)
+    }
+
+    /// The progress of the current transfer, once it copies data.
+    #[must_use]
+    pub fn progress(&self, now: Nanos) -> Option<Progress> {
+        let pull = self.pull.as_ref()?;
+        if let Step::Fetching(fetch) = &pull.step {
+            let leader_sync = pull.purpose == Purpose::LeaderSync;
+            let progress = fetch.progress(now, pull.from, pull.since)?;
+            return Some(Progress { leader_sync, ..progress });
+        }
+        let Step::Taking(taking) = &pull.step else { return None };
+        let taken = taking.tail.0.saturating_sub(pull.began?.0);
+        let passed = now.since(pull.since).max(1);
+        Some(Progress {
+            from: pull.from,
+            leader_sync: pull.purpose == Purpose::LeaderSync,
+            position: taking.tail,
+            goal: pull.goal,
+            snapshot: None,
+            bytes_per_second: (u128::from(taken) * u128::from(Nanos::SECOND) / u128::from(passed))
+                as u64,
+        })
+    }
+
+    /// Whether this node needs entries that its leader no longer holds in memory.
+    #[must_use]
+    pub fn is_behind(&self) -> bool {
+        self.behind.is_some()
+    }
+
+    fn start_sync(&mut self, now: Nanos, from: NodeId, recency: Recency) {
+        self.behind = None;
+        let until = now.plus(SYNC_NS);
+        self.start(now, from, Purpose::LeaderSync, recency.last, until);
+        if let Some(pull) = &mut self.pull {
+            pull.goal = recency.tail.0;
+        }
+    }
+
+    fn start(
+        &mut self,
+        now: Nanos,
+        from: NodeId,
+        purpose: Purpose,
+        last: Leadership,
+        until: Nanos,
+    ) {
+        self.number = self.number.wrapping_add(1);
+        let sync = purpose == Purpose::LeaderSync;
+        self.pull = Some(Pull {
+            from,
+            purpose,
+            last,
+            own: None,
+            patience: if sync { SYNC_PATIENCE } else { CATCH_UP_PATIENCE },
+            goal: Position(0),
+            step: Step::Core,
+            ask_at: now,
+            moved: now,
+            until,
+            since: now,
+            began: None,
+            told: false,
+        });
+        let order = ControlToCore::TakeOver { number: self.number, last, purpose };
+        self.outputs.push_back(LaneOutput::ToCore(order));
+    }
+
+    fn on_core(&mut self, now: Nanos, fact: LaneFact) {
+        match fact {
+            LaneFact::Behind { leadership, leader, lowest, .. } => {
+                self.falls_behind(now, leadership, leader, lowest);
+            }
+            LaneFact::Answers { asker, number, reply, end } => {
+                let answer = MatchAnswer { number, reply, end };
+                self.outputs.push_back(LaneOutput::Answer(asker, answer));
+            }
+            LaneFact::Asks(question) if question.number == self.number => {
+                if let Some(pull) = &mut self.pull {
+                    // Only the first question names this log's last leadership. Later ones name older ones.
+                    let own = Some(question.leadership).filter(|_| question.end > Position(0));
+                    pull.own = pull.own.or(own);
+                    (pull.step, pull.ask_at, pull.moved) = (Step::Match(question), now, now);
+                }
+            }
+            LaneFact::Stands { number, tail, received } if number == self.number => {
+                self.stands(now, tail, received);
+            }
+            LaneFact::Refuses { number, why } if number == self.number => {
+                if why == LaneRefusal::Void {
+                    self.behind = None; // the core reports again if it is still behind
+                }
+                self.fail(now, CatchUpFailure::Refused);
+            }
+            LaneFact::Asks(_) | LaneFact::Stands { .. } | LaneFact::Refuses { .. } => {}
+        }
+    }
+
+    fn falls_behind(
+        &mut self,
+        now: Nanos,
+        leadership: Leadership,
+        leader: NodeId,
+        lowest: Position,
+    ) {
+        self.gone.are_of(leadership.generation);
+        let catching_up = self.pull.as_ref().map(|pull| pull.purpose);
+        let known = self.behind.filter(|behind| behind.leadership == leadership);
+        let retry_at = known.map_or(now, |behind| behind.retry_at);
+        self.behind = Some(Behind { leadership, leader, lowest, retry_at });
+        if catching_up != Some(Purpose::CatchUp(leadership)) {
+            self.pull = None; // the core has abandoned that transfer
+        }
+    }
+
+    /// Cancels the work of leaderships older than `fence`.
+    fn on_fenced(&mut self, fence: Leadership) {
+        self.behind = self.behind.filter(|behind| behind.leadership >= fence);
+        let old = |pull: &mut Pull| matches!(pull.purpose, Purpose::CatchUp(of) if of < fence);
+        self.pull.take_if(old);
+        // The core ends a log sync that it takes part in. It takes no part in a snapshot fetch.
+        let snapshot = |pull: &mut Pull| {
+            pull.purpose == Purpose::LeaderSync && matches!(pull.step, Step::Fetching(_))
+        };
+        if self.pull.take_if(snapshot).is_some() {
+            self.outputs.push_back(LaneOutput::Ended(false));
+        }
+    }
+
+    /// The core reports that its log matches the source's up to `tail`, and that it has the bytes up to `received`.
+    fn stands(&mut self, now: Nanos, tail: Position, received: Position) {
+        let Some(pull) = &mut self.pull else { return };
+        if !matches!(pull.step, Step::Taking(_)) {
+            pull.step = Step::Taking(Taking::new(now, tail, received));
+            (pull.since, pull.moved) = (now, now);
+            pull.began = Some(tail);
+        }
+        let Step::Taking(taking) = &mut pull.step else { return };
+        if received > taking.received {
+            pull.moved = now;
+        }
+        (taking.tail, taking.received) = (tail, received);
+        taking.unanswered = taking.unanswered.saturating_sub(1);
+        while taking.given.front().is_some_and(|piece| piece.end() <= received) {
+            taking.given.pop_front();
+        }
+        if taking.unanswered == 0 && !taking.given.is_empty() {
+            taking.again = Some(now.plus(ROOM_AGAIN_NS));
+        }
+        self.go_on(now);
+    }
+
+    /// Ends a complete transfer, or passes the next pieces to the core.
+    fn go_on(&mut self, now: Nanos) {
+        let Some(pull) = &mut self.pull else { return };
+        let Step::Taking(taking) = &mut pull.step else { return };
+        let idle = taking.given.is_empty() && taking.waiting.is_empty();
+        if idle && taking.tail >= pull.goal {
+            let whole = taking.tail == pull.goal;
+            return match pull.purpose {
+                Purpose::LeaderSync => self.end_sync(whole),
+                Purpose::CatchUp(_) | Purpose::Repair => self.caught_up(now),
+            };
+        }
+        while taking.given.len() < LANE_MAILBOX_DEPTH
+            && taking.again.is_none()
+            && let Some(piece) = taking.waiting.pop_front()
+        {
+            self.outputs.push_back(LaneOutput::Chunk(chunk(self.number, &piece)));
+            taking.unanswered += 1;
+            self.held.push_back(Arc::clone(&piece.bytes));
+            taking.given.push_back(piece);
+        }
+        // Release the chunks that the core has answered.
+        let kept = taking.given.len().max(taking.unanswered);
+        while self.held.len() > kept {
+            self.held.pop_front();
+        }
+    }
+
+    /// This node has everything that the source can serve.
+    fn caught_up(&mut self, now: Nanos) {
+        let (Some(pull), Some(behind)) = (&self.pull, self.behind) else { return };
+        let Step::Taking(taking) = &pull.step else { return };
+        if taking.tail < behind.lowest {
+            return self.fail(now, CatchUpFailure::NothingMore);
+        }
+        let bytes = taking.tail.0.saturating_sub(pull.began.map_or(taking.tail.0, |began| began.0));
+        let (from, position) = (pull.from, taking.tail);
+        let passed_ms = now.since(pull.since) / Nanos::MILLISECOND;
+        self.outputs.push_back(LaneOutput::Event(Event::CaughtUp {
+            from,
+            position,
+            bytes,
+            passed_ms,
+        }));
+        let order = ControlToCore::Rejoin { number: self.number };
+        self.outputs.push_back(LaneOutput::ToCore(order));
+        if bytes == 0 {
+            self.sources.failed(from); // if still behind, try another source, the leader last
+        } else {
+            self.sources.served(from);
+        }
+        self.gone = GoneSources::default();
+        (self.pull, self.behind) = (None, None); // the core reports again if it is still behind
+    }
+
+    fn on_answer(&mut self, now: Nanos, from: NodeId, answer: LaneAnswer) {
+        let own = self.number;
+        let Some(pull) = self.pull.as_mut().filter(|pull| pull.from == from) else { return };
+        match answer {
+            LaneAnswer::Match(MatchAnswer { number, reply: MatchReply::Gone(first), .. })
+            | LaneAnswer::Gone { number, first }
+                if number == own =>
+            {
+                self.on_gone(now, from, first);
+            }
+            LaneAnswer::Match(MatchAnswer { number, reply, end }) if number == own => {
+                if !matches!(pull.step, Step::Match(_)) {
+                    return; // a late answer
+                }
+                if reply == MatchReply::BelowOwn && pull.meets_another_generation() {
+                    return self.fail(now, CatchUpFailure::OtherGeneration);
+                }
+                pull.step = Step::Core;
+                pull.moved = now;
+                if pull.purpose != Purpose::LeaderSync {
+                    pull.goal = end;
+                }
+                let order = ControlToCore::MatchReply { number, reply, end };
+                self.outputs.push_back(LaneOutput::ToCore(order));
+            }
+            LaneAnswer::Bytes { number, from, end, committed, bytes } if number == own => {
+                self.on_bytes(now, from, end, committed, bytes);
+            }
+            LaneAnswer::Match(_)
+            | LaneAnswer::Bytes { .. }
+            | LaneAnswer::Gone { .. }
+            | LaneAnswer::Part { .. } => {}
+        }
+    }
+
+    fn on_bytes(
+        &mut self,
+        now: Nanos,
+        from: Position,
+        end: Position,
+        committed: Commit,
+        mut bytes: Arc<[u8]>,
+    ) {
+        let Some(pull) = &mut self.pull else { return };
+        let Step::Taking(taking) = &mut pull.step else { return };
+        if pull.purpose == Purpose::LeaderSync {
+            let wanted = pull.goal.0.saturating_sub(from.0);
+            if wanted < bytes.len() as u64 {
+                bytes = bytes[..wanted as usize].into();
+            }
+        } else {
+            pull.goal = pull.goal.max(end);
+        }
+        let next = from == taking.next;
+        if !next || bytes.is_empty() || taking.waiting.len() >= LANE_PIECES_MAX {
+            // The piece is late, after a gap, or empty. Request the missing bytes again after a delay.
+            if next || (from > taking.next && !taking.recovers) {
+                taking.forget_asks(now.plus(ASK_AGAIN_NS));
+            }
+            return self.go_on(now);
+        }
+        let piece = Piece { from, bytes, committed };
+        (taking.next, taking.recovers) = (piece.end(), false);
+        taking.lost_at = now.plus(pull.patience.silence_ns);
+        if taking.asks.pop_front().is_some_and(|to| to > taking.next) {
+            taking.forget_asks(now.plus(ASK_AGAIN_NS)); // the source sent less than requested
+        }
+        taking.asked = taking.asked.max(taking.next);
+        taking.waiting.push_back(piece);
+        if !core::mem::replace(&mut pull.told, true) && pull.purpose != Purpose::LeaderSync {
+            let (from, position, goal) = (pull.from, taking.tail, pull.goal);
+            let event = Event::CatchUpStarted { from, position, goal };
+            self.outputs.push_back(LaneOutput::Event(event));
+        }
+        self.go_on(now);
+    }
+
+    fn on_broken(&mut self, now: Nanos, node: NodeId) {
+        let Some(pull) = self.pull.as_mut().filter(|pull| pull.from == node) else { return };
+        let at = now.plus(ASK_AGAIN_NS);
+        pull.ask_at = at;
+        match &mut pull.step {
+            Step::Taking(taking) => taking.forget_asks(at),
+            Step::Fetching(fetch) => fetch.forget_asks(at),
+            Step::Core | Step::Match(_) => {}
+        }
+    }
+
+    /// Starts a catch-up, sends due requests, and fails a transfer that has timed out.
+    fn advance(&mut self, now: Nanos) {
+        self.catch_up(now);
+        let number = self.number;
+        let Some(pull) = &mut self.pull else { return };
+        if now >= pull.given_up_at() {
+            let has_come = matches!(&pull.step, Step::Taking(taking) if !taking.given.is_empty());
+            let why = if has_come { CatchUpFailure::NoRoom } else { CatchUpFailure::Silent };
+            return self.fail(now, why);
+        }
+        let (from, silence_ns) = (pull.from, pull.patience.silence_ns);
+        match &mut pull.step {
+            Step::Core => {}
+            Step::Fetching(fetch) => {
+                while let Some(request) = fetch.ask(now, number, silence_ns) {
+                    self.outputs.push_back(LaneOutput::Ask(from, LaneRequest::Snapshot(request)));
+                }
+            }
+            Step::Match(question) => {
+                if now >= pull.ask_at {
+                    pull.ask_at = now.plus(silence_ns);
+                    let request = LaneRequest::Match(*question);
+                    self.outputs.push_back(LaneOutput::Ask(from, request));
+                }
+            }
+            Step::Taking(taking) => {
+                if taking.again.is_some_and(|at| now >= at) {
+                    taking.again = None;
+                    taking.unanswered = taking.given.len();
+                    for piece in &taking.given {
+                        self.outputs.push_back(LaneOutput::Chunk(chunk(number, piece)));
+                    }
+                }
+                if !taking.asks.is_empty() && now >= taking.lost_at {
+                    taking.forget_asks(now);
+                }
+                let limit = taking.limit(pull.goal);
+                while now >= taking.hold_until && taking.asked < limit {
+                    let to = taking.asked.plus(LANE_PIECE_BYTES).min(pull.goal);
+                    let (purpose, first) = (pull.purpose, taking.asked);
+                    let range = RangeRequest { number, purpose, from: first, to };
+                    self.outputs.push_back(LaneOutput::Ask(from, LaneRequest::Range(range)));
+                    if taking.asks.is_empty() {
+                        taking.lost_at = now.plus(silence_ns);
+                    }
+                    taking.asks.push_back(to);
+                    taking.asked = to;
+                }
+            }
+        }
+    }
+
+    /// Starts a transfer from the next source if this node is behind.
+    fn catch_up(&mut self, now: Nanos) {
+        let Some(Behind { leadership, leader, retry_at, .. }) = self.behind else { return };
+        if self.pull.is_some() || now < retry_at {
+            return;
+        }
+        let purpose = Purpose::CatchUp(leadership);
+        if let Some(ceiling) = self.gone.next(&self.sources) {
+            return self.fetch(now, purpose, ceiling);
+        }
+        let Some(from) = self.sources.next(leader) else { return };
+        self.start(now, from, purpose, leadership, Nanos(u64::MAX));
+    }
+
+    fn fail(&mut self, now: Nanos, why: CatchUpFailure) {
+        let Some(pull) = self.pull.take() else { return };
+        if pull.purpose == Purpose::LeaderSync {
+            return self.fail_sync(&pull, why);
+        }
+        let Some(behind) = &mut self.behind else { return };
+        self.gone.failed(pull.from, matches!(pull.step, Step::Fetching(_)), why);
+        behind.retry_at = now.plus(self.sources.failed(pull.from));
+        if self.sources.is_news(pull.from, why) || pull.told {
+            let from = pull.from;
+            self.outputs.push_back(LaneOutput::Event(Event::CatchUpFailed { from, why }));
+        }
+    }
+
+    fn fail_sync(&mut self, pull: &Pull, why: CatchUpFailure) {
+        let other = why == CatchUpFailure::OtherGeneration;
+        if other || matches!(pull.step, Step::Fetching(_)) {
+            if why == CatchUpFailure::NothingMore {
+                self.gone.forget(pull.from);
+            }
+            if self.sources.is_news(pull.from, why) {
+                let from = pull.from;
+                self.outputs.push_back(LaneOutput::Event(Event::CatchUpFailed { from, why }));
+            }
+        }
+        self.outputs.push_back(LaneOutput::Ended(false));
+    }
+
+    fn end_sync(&mut self, whole: bool) {
+        self.pull = None;
+        self.outputs.push_back(LaneOutput::Ended(whole));
+    }
+}
+
+fn chunk(number: u64, piece: &Piece) -> LogChunk {
+    let Piece { from, ref bytes, committed } = *piece;
+    LogChunk { number, from, bytes: Arc::clone(bytes), committed }
+}

@@ -1,0 +1,36 @@
+//! The released paths of public modules that are defined elsewhere in `control`.
+
+#[doc(hidden)]
+pub use super::cluster::settings as controls;
+#[doc(hidden)]
+pub use super::cluster::stop as closing;
+#[doc(hidden)]
+pub use super::forced_recovery::rules as rejoin;
+#[doc(hidden)]
+pub use super::monitor::disk;
+#[doc(hidden)]
+pub use super::monitor::peer_progress as holdings;
+#[doc(hidden)]
+pub use super::monitor::state_hashes as hashes;
+
+// A crate-private module cannot be re-exported, so these re-export its public items.
+
+#[doc(hidden)]
+pub mod changes {
+    pub use crate::control::membership::changes::*;
+}
+
+#[doc(hidden)]
+pub mod constants {
+    pub use crate::control::admission::*;
+}
+
+#[doc(hidden)]
+pub mod event_code {
+    pub use crate::control::event::code::*;
+}
+
+#[doc(hidden)]
+pub mod lane {
+    pub use crate::control::catch_up::*;
+}

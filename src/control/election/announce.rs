@@ -1,0 +1,87 @@
+//! Periodic announcements, peer liveness, and the reaction to state hash comparisons.
+
+use super::{CALL_NS, Election, Mutant, Output, Phase};
+use crate::control::event::Event;
+use crate::control::message::{Announce, Message, Standing};
+use crate::control::monitor::state_hashes::Comparison;
+use crate::types::{Leadership, Nanos, NodeId, Position, Sequence};
+
+/// Interval between announcements of a leader or follower, ns.
+const SIGN_OF_LIFE_NS: u64 = 500 * Nanos::MILLISECOND;
+/// Silence after which a member is reported as unreachable, ns.
+const LEFT_NS: u64 = 3 * Nanos::SECOND;
+
+impl Election {
+    /// Halts the node if its state hash differs from the majority's, or there is no majority.
+    pub(super) fn judge(&mut self, comparison: Comparison, sequence: Sequence) {
+        let event = match comparison {
+            Comparison::Open => return,
+            _ if self.has(Mutant::IgnoreStateHash) => return,
+            Comparison::Minority { own, majority } => {
+                Event::StateHashMismatch { sequence, own, majority }
+            }
+            Comparison::NoMajority => Event::NoMajorityState { sequence },
+        };
+        self.event(event);
+        self.outputs.push_back(Output::Halt);
+    }
+
+    /// Marks silent members as unreachable, and sends the periodic announcement.
+    pub(super) fn speak(&mut self, now: Nanos) {
+        for index in 0..self.known.len() {
+            let known = &mut self.known[index];
+            if known.present && known.heard.is_some_and(|at| now.since(at) > LEFT_NS) {
+                known.present = false;
+                known.following = None;
+                let node = self.settings.members[index].node;
+                self.event(Event::Left { node });
+            }
+        }
+        if now >= self.announce_at {
+            let settled = matches!(self.phase, Phase::Leading(_) | Phase::Following { .. });
+            let interval_ns = if settled { SIGN_OF_LIFE_NS } else { self.wait_ns(CALL_NS) };
+            self.announce_at = now.plus(interval_ns);
+            let announce = self.announcement();
+            self.broadcast(announce);
+        }
+    }
+
+    /// Records a peer's announcement.
+    pub(super) fn on_announce(&mut self, index: usize, leadership: Leadership, announce: Announce) {
+        let current = self.current();
+        let known = &mut self.known[index];
+        known.disk = announce.disk;
+        let before = core::mem::replace(&mut known.instance, announce.instance);
+        // The peer has restarted or is in an older term, so a leader must announce itself again.
+        if before != announce.instance || leadership < current {
+            known.following = None;
+        }
+        if announce.standing == Standing::Clean {
+            known.readmit = None;
+        }
+    }
+
+    pub(super) fn announcement(&self) -> Message {
+        let (standing, instance) = (self.standing, self.settings.instance);
+        Message::Announce(Announce {
+            standing,
+            instance,
+            holds: Position::default(),
+            disk: self.disk,
+        })
+    }
+
+    pub(super) fn announce_to(&mut self, node: NodeId) {
+        let announce = self.announcement();
+        self.send(node, self.current(), announce);
+    }
+
+    pub(super) fn broadcast(&mut self, message: Message) {
+        for index in 0..self.settings.members.len() {
+            let node = self.settings.members[index].node;
+            if index != self.own {
+                self.send(node, self.current(), message);
+            }
+        }
+    }
+}

@@ -1,0 +1,374 @@
+//! The leader's side: announcing itself, readmitting voters, transferring leadership and stepping down.
+
+use super::members::Known;
+use super::transfer::HandOver;
+use super::{CALL_NS, Election, Intent, Mutant, Output, Phase, Reason, Target};
+use crate::control::event::{Event, TransferFailure};
+use crate::control::message::{Message, Standing};
+use crate::link::ControlToCore;
+use crate::types::{Incarnation, Leadership, Nanos, NodeId, Position, Term};
+
+/// After it sees a newer term, a leader waits the leader timeout divided by this before it campaigns
+/// again. If that term has a leader, its announcement arrives by then.
+const RENEW_PARTS: u64 = 3;
+
+/// The state of a leader.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(super) struct Reign {
+    leadership: Leadership,
+    founding: bool,
+    /// When a peer first reported a newer term.
+    newer: Option<Nanos>,
+    pub(super) hand_over: Option<HandOver>,
+}
+
+impl Reign {
+    pub(super) fn leadership(&self) -> Leadership {
+        self.leadership
+    }
+}
+
+/// Why a leadership transfer was refused.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum TransferRefusal {
+    /// This node is not the leader.
+    #[error("this node does not lead")]
+    NotLeading,
+    /// The target is the leader.
+    #[error("node {node} is already the leader")]
+    Itself {
+        /// The target.
+        node: NodeId,
+    },
+    /// The target is not on the member list.
+    #[error("node {node} is not a member")]
+    Unknown {
+        /// The target.
+        node: NodeId,
+    },
+    /// The target is an observer.
+    #[error("node {node} is an observer and cannot become leader; promote it first")]
+    Observer {
+        /// The target.
+        node: NodeId,
+    },
+    /// The target has priority 0.
+    #[error("node {node} has priority 0 and cannot become leader; raise its priority first")]
+    NeverLeads {
+        /// The target.
+        node: NodeId,
+    },
+    /// The target is not following this leader.
+    #[error("node {node} is not following this leader; check that it is running and reachable")]
+    NotFollowing {
+        /// The target.
+        node: NodeId,
+    },
+    /// Another transfer is in progress.
+    #[error("a leadership transfer to node {to} is in progress")]
+    Busy {
+        /// Its target.
+        to: NodeId,
+    },
+    /// No follower can become leader.
+    #[error("no follower can become leader now")]
+    NobodyElse,
+}
+
+impl Election {
+    /// Becomes leader. The election is won and the hard state is durable.
+    pub(super) fn wins(&mut self, now: Nanos, leadership: Leadership, founding: bool) {
+        if founding {
+            let generation = leadership.generation;
+            self.event(Event::Founded { generation });
+            self.founded_in = Some(leadership);
+        }
+        for known in &mut self.known {
+            *known = Known {
+                following: None,
+                readmit: None,
+                reserved: Leadership::default(),
+                founder: known.founder.filter(|_| founding),
+                ..*known
+            };
+        }
+        self.may_ack(self.settings.durability.leader);
+        self.outputs.push_back(Output::ToCore(ControlToCore::Lead(leadership)));
+        let reign = Reign { leadership, founding, newer: None, hand_over: None };
+        self.transition(Phase::Leading(reign), Reason::Elected);
+        self.handing = None;
+        self.announce_at = Nanos(0);
+        self.call_at = now;
+        self.call(now);
+    }
+
+    /// Runs the leader's timers.
+    pub(super) fn reign(&mut self, now: Nanos) {
+        self.give_way(now);
+        let electable = self.is_electable();
+        let relief = self.wants_relief() && now >= self.relieve_at;
+        let wait_ns = self.settings.leader_timeout_ns / RENEW_PARTS;
+        let Phase::Leading(reign) = &mut self.phase else { return };
+        let leadership = reign.leadership;
+        if self.highest > leadership {
+            reign.newer.get_or_insert(now);
+        }
+        let rested = reign.newer.is_some_and(|at| now >= at.plus(wait_ns));
+        match reign.hand_over {
+            Some(hand_over) if now >= hand_over.until => {
+                reign.hand_over = None;
+                self.fail_transfer(TransferFailure::TooSlow);
+                self.outputs.push_back(Output::ToCore(ControlToCore::KeepLead));
+            }
+            Some(_) => self.go_on_handing(now),
+            None if rested && electable && !self.ending => return self.renew(now, leadership),
+            None if relief => self.relieve(now),
+            _ => {}
+        }
+        self.call(now);
+    }
+
+    /// A peer has a newer term and will not follow this one, so the leader campaigns above it. If no quorum
+    /// remains in this term, it steps down instead. Voters that only reserved a vote count as remaining.
+    fn renew(&mut self, now: Nanos, leadership: Leadership) {
+        let left = self.settings.members.iter().zip(&self.known).filter(|(member, known)| {
+            member.voter && (known.promised <= leadership || known.promised == known.reserved)
+        });
+        if left.count() < self.settings.quorum() {
+            // Voters that only reserved a vote may still follow the core. It must stop, or they would never elect again.
+            let next = Leadership { term: Term(leadership.term.0.saturating_add(1)), ..leadership };
+            self.outputs.push_back(Output::ToCore(ControlToCore::Fence(next)));
+            return self.lost_quorum(now);
+        }
+        let next = self.next_leadership();
+        self.stand(next, false);
+    }
+
+    /// Announces this leader to members that do not follow it, and resends readmissions.
+    fn call(&mut self, now: Nanos) {
+        if now < self.call_at {
+            return;
+        }
+        self.call_at = now.plus(self.wait_ns(CALL_NS));
+        let Phase::Leading(Reign { leadership, founding, .. }) = self.phase else { return };
+        for index in 0..self.known.len() {
+            let node = self.settings.members[index].node;
+            if index == self.own {
+                continue;
+            }
+            self.call_one(index, leadership, founding);
+            let known = self.known[index];
+            if let Some((incarnation, needed)) = known.readmit {
+                self.send(node, leadership, Message::Readmit { incarnation, needed });
+            }
+        }
+    }
+
+    fn call_one(&mut self, index: usize, leadership: Leadership, founding: bool) {
+        let known = self.known[index];
+        let node = self.settings.members[index].node;
+        if known.following != Some(leadership) || self.covers(node) {
+            let founder = known.founder.filter(|_| founding);
+            self.send(node, leadership, self.lead_call(node, founder));
+        }
+    }
+
+    /// A vote arrived after the election was won. The voter ignored announcements while it wrote that vote,
+    /// so announce again now. Its clients then need not wait for the next interval.
+    pub(super) fn call_voter(&mut self, voter: usize, of: Leadership) {
+        if let Phase::Leading(Reign { leadership, founding, .. }) = self.phase
+            && of == leadership
+        {
+            self.call_one(voter, leadership, founding);
+        }
+    }
+
+    pub(super) fn reign_deadline(&self, reign: &Reign) -> Nanos {
+        let calls = self.known.iter().enumerate().any(|(index, known)| {
+            index != self.own
+                && (known.following != Some(reign.leadership) || known.readmit.is_some())
+        });
+        let mut next = if calls { self.call_at } else { Nanos(u64::MAX) };
+        if let Some(hand_over) = reign.hand_over {
+            next = next.min(hand_over.deadline());
+        }
+        if let (Some(at), None, false) = (reign.newer, reign.hand_over, self.ending) {
+            next = next.min(at.plus(self.settings.leader_timeout_ns / RENEW_PARTS));
+        }
+        if reign.hand_over.is_none() && self.wants_relief() {
+            next = next.min(self.relieve_at);
+        }
+        if reign.hand_over.is_none() {
+            next = next.min(self.giving_way.due());
+        }
+        next
+    }
+
+    /// The core has lost its quorum and stopped serving. This leadership is over.
+    pub(super) fn lost_quorum(&mut self, now: Nanos) {
+        if !matches!(self.phase, Phase::Leading(_)) {
+            return;
+        }
+        self.fail_transfer(TransferFailure::LostQuorum);
+        // Let the nodes that are still connected campaign first.
+        let half_ns = self.settings.leader_timeout_ns / 2;
+        self.not_before = now.plus(half_ns + self.draw(half_ns));
+        self.look(now, Reason::SteppedDown);
+    }
+
+    pub(super) fn fail_transfer(&mut self, why: TransferFailure) {
+        if let Some(to) = self.handing.take() {
+            self.event(Event::TransferFailed { to, why });
+        }
+    }
+
+    /// The core reports that `node` meets the conditions for readmission.
+    pub(super) fn readmits(&mut self, node: NodeId, incarnation: Incarnation, needed: Position) {
+        if let Phase::Leading(_) = self.phase
+            && let Some(index) = self.settings.index_of(node)
+        {
+            self.known[index].readmit = Some((incarnation, needed));
+            self.call_at = Nanos(0);
+        }
+    }
+
+    /// Handles a readmission. It counts only from the current leader and for this incarnation.
+    pub(super) fn on_readmit(
+        &mut self,
+        now: Nanos,
+        by: Target,
+        incarnation: Incarnation,
+        needed: Position,
+    ) {
+        if self.standing == Standing::Clean {
+            return self.announce_to(by.leader); // the leader resends until it sees the new status
+        }
+        let this_life = incarnation == self.settings.incarnation;
+        let any = self.has(Mutant::ReadmitAnyLife);
+        match self.phase {
+            Phase::Following { target, since } if any || (target == by && this_life) => {
+                let intent = Intent::Readmit { target, since, needed };
+                self.persist(now, intent, self.glance.recency);
+            }
+            _ => {}
+        }
+    }
+
+    /// Sets whether the cluster is being stopped. The leader then does not campaign again, because the other
+    /// voters may have exited.
+    pub fn ends_group(&mut self, ending: bool) {
+        self.ending = ending;
+    }
+
+    /// The leader timeout, ns.
+    #[must_use]
+    pub fn leader_timeout_ns(&self) -> u64 {
+        self.settings.leader_timeout_ns
+    }
+
+    /// The target of the leadership transfer in progress.
+    #[must_use]
+    pub fn handing(&self) -> Option<NodeId> {
+        self.handing
+    }
+
+    /// Starts a leadership transfer to `to`. An event reports the result.
+    ///
+    /// # Errors
+    /// [`TransferRefusal`]: nothing has changed.
+    pub fn transfer(&mut self, now: Nanos, to: NodeId) -> Result<(), TransferRefusal> {
+        let Phase::Leading(reign) = &mut self.phase else {
+            return Err(TransferRefusal::NotLeading);
+        };
+        if let Some(hand_over) = reign.hand_over {
+            return Err(TransferRefusal::Busy { to: hand_over.target(&self.settings) });
+        }
+        let index = self.settings.index_of(to).ok_or(TransferRefusal::Unknown { node: to })?;
+        let member = self.settings.members[index];
+        if index == self.own {
+            return Err(TransferRefusal::Itself { node: to });
+        }
+        if !member.voter {
+            return Err(TransferRefusal::Observer { node: to });
+        }
+        if member.priority == 0 {
+            return Err(TransferRefusal::NeverLeads { node: to });
+        }
+        if self.known[index].following != Some(reign.leadership) || !self.known[index].present {
+            return Err(TransferRefusal::NotFollowing { node: to });
+        }
+        self.handing = Some(to);
+        self.event(Event::TransferRequested { to });
+        self.begin_to_hand(now, index);
+        Ok(())
+    }
+
+    /// Starts a leadership transfer to the best follower, and returns that node.
+    ///
+    /// # Errors
+    /// [`TransferRefusal`]: nothing has changed.
+    pub fn step_down(&mut self, now: Nanos) -> Result<NodeId, TransferRefusal> {
+        if !matches!(self.phase, Phase::Leading(_)) {
+            return Err(TransferRefusal::NotLeading);
+        }
+        let best = self.best_follower(|_| true).ok_or(TransferRefusal::NobodyElse)?;
+        let to = self.settings.members[best].node;
+        self.transfer(now, to).map(|()| to)
+    }
+
+    /// The core's result for a transfer: commands are stopped and `to` has the whole log, or it lags by `behind` bytes.
+    pub(super) fn on_hand_over(&mut self, now: Nanos, to: NodeId, behind: Option<u64>) {
+        let Phase::Leading(reign) = &mut self.phase else { return };
+        let Some(hand_over) = &mut reign.hand_over else { return };
+        if hand_over.target(&self.settings) != to {
+            return;
+        }
+        if let Some(bytes) = behind {
+            reign.hand_over = None;
+            self.fail_transfer(TransferFailure::Behind { bytes });
+        } else {
+            hand_over.is_ready(now);
+        }
+    }
+
+    /// If this node won the bootstrap election, tells all members. Its voters are founders even if its
+    /// announcement as leader never reached them.
+    pub(super) fn tell_founders(&mut self) {
+        let Some(leadership) = self.founded_in else { return };
+        for index in 0..self.settings.members.len() {
+            if index != self.own {
+                self.send(self.settings.members[index].node, leadership, Message::Founded);
+            }
+        }
+    }
+
+    /// The winner of a bootstrap election reports. This node becomes clean if it remembers voting for that
+    /// winner: durably, or in this process before it moved to a newer term. A wiped node remembers neither.
+    pub(super) fn on_founded(&mut self, now: Nanos, by: Target) {
+        let last = self.promised == by.leadership && self.vote == Some(by.leader);
+        let voted = last || self.given.contains(&(by.leadership, by.leader));
+        if !self.is_founded() && voted && !self.is_busy() {
+            let intent = Intent::Found { leadership: self.promised };
+            self.persist(now, intent, self.glance.recency);
+        }
+    }
+
+    /// The member list has changed.
+    pub(super) fn relist(&mut self, now: Nanos) {
+        match &self.phase {
+            // Restart whatever uses member indices. A node that could not campaign may now be able to.
+            Phase::Looking(_) | Phase::Standing(_) | Phase::Waiting { until: Nanos(u64::MAX) } => {
+                self.transition(Phase::Waiting { until: now }, Reason::MembersChanged);
+            }
+            Phase::Leading(Reign { hand_over: Some(_), .. }) => {
+                if let Phase::Leading(reign) = &mut self.phase {
+                    reign.hand_over = None;
+                }
+                self.fail_transfer(TransferFailure::TooSlow);
+                self.outputs.push_back(Output::ToCore(ControlToCore::KeepLead));
+            }
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! Which nodes may claim to have won the bootstrap election.
+
+use super::rig::{Rig, settings};
+use crate::control::election::{ElectionSettings, NodeId, Position, Tail};
+use crate::control::event::Event;
+use crate::control::message::{Message, Standing};
+use crate::link::Recency;
+use crate::types::Incarnation;
+
+/// Founder 1 is cut off before it receives an entry, and 0 and 2 commit. Node 2 is wiped. Node 1 campaigns with
+/// its empty log, gets the wiped node's vote, and restarts. With a vote for itself and an empty log, it resembles
+/// a bootstrap winner. If it named node 2 a founder, the two would lose what 0 and 2 committed.
+#[test]
+fn a_founder_with_an_empty_log_that_voted_for_itself_has_not_won_the_founding() {
+    let mut rig = Rig::blank(&[1, 1, 1]);
+    let called = |rig: &Rig| rig.nodes[1].settings.standing == Standing::Clean;
+    assert!(rig.until(8000, called).is_some());
+    rig.partition(&[1], &[0, 2]);
+    let led = rig.leaders.clone();
+    assert!(rig.until(100, |rig| rig.nodes[2].recency > Recency::default()).is_some());
+    assert_eq!(rig.nodes[2].recency, rig.nodes[0].recency, "both have what is committed");
+    assert_eq!(rig.nodes[1].recency, Recency::default());
+
+    rig.kill(2);
+    let incarnation = Incarnation(5000);
+    rig.nodes[2].settings = ElectionSettings { incarnation, seed: 9, ..settings(2, &[1, 1, 1]) };
+    rig.nodes[2].recency = Recency::default();
+    rig.restart(2);
+    rig.cut.clear();
+    rig.partition(&[0], &[1, 2]);
+    rig.run(500);
+    // Node 0 answers one request of node 1, then disappears.
+    let said = |rig: &Rig, from: usize, is: &dyn Fn(&Message) -> bool, by: u16, to: u16| {
+        rig.sent[from..].iter().any(|(whom, envelope)| {
+            (envelope.from, *whom) == (NodeId(by), NodeId(to)) && is(&envelope.message)
+        })
+    };
+    let before = rig.sent.len();
+    let asked = |message: &Message| matches!(message, Message::Canvass { .. });
+    assert!(rig.until(2000, |rig| said(rig, before, &asked, 1, 0)).is_some());
+    rig.cut.clear();
+    rig.partition(&[0], &[2]);
+    rig.run(3);
+    let answered = |message: &Message| matches!(message, Message::Opinion(_));
+    assert!(said(&rig, before, &answered, 0, 1));
+    rig.kill(0);
+    let voted = |rig: &Rig| [1, 2].iter().all(|&n: &usize| votes(rig, n) == Some(NodeId(1)));
+    assert!(rig.until(2000, voted).is_some());
+    assert!(rig.nodes[1].settings.promised > led[0].0 && rig.leaders == led);
+
+    rig.kill(1);
+    rig.restart(1);
+    rig.run(4000);
+    assert_eq!(rig.nodes[2].settings.standing, Standing::Stateless, "it has forgotten");
+    assert_eq!(rig.leaders, led, "nobody leads without the log of node 0");
+    rig.restart(0);
+    rig.cut.clear();
+    assert_eq!(rig.settle(), 0);
+    assert!(rig.nodes[0].recency.tail > Tail(Position(64)));
+}
+
+/// Node 2 votes at bootstrap, follows, and stores committed entries. It is then wiped, and all bootstrap messages
+/// are delivered again, including the one that names it a founder. It must not vote as a clean node.
+#[test]
+fn replayed_bootstrap_does_not_make_a_wiped_node_a_founder() {
+    let mut rig = Rig::blank(&[1, 1, 1]);
+    assert_eq!(rig.settle(), 0);
+    let to_it = rig.sent.iter().filter(|(to, envelope)| {
+        *to == NodeId(2) && matches!(envelope.message, Message::VoteRequest { .. })
+    });
+    let asked: Vec<_> = to_it.map(|(_, envelope)| *envelope).collect();
+    let won = crate::control::election::Envelope {
+        message: Message::Founded,
+        ..*asked.last().expect("it was asked")
+    };
+
+    rig.kill(2);
+    let incarnation = Incarnation(5000);
+    rig.nodes[2].settings = ElectionSettings { incarnation, seed: 9, ..settings(2, &[1, 1, 1]) };
+    rig.nodes[2].recency = Recency::default();
+    rig.partition(&[2], &[0, 1]);
+    rig.restart(2);
+    for late in asked.into_iter().chain([won]) {
+        rig.nodes[2].machine.handle(rig.now, crate::control::election::Input::Message(late));
+        rig.obey(2);
+        rig.run(20);
+    }
+    assert_eq!(rig.nodes[2].settings.standing, Standing::Stateless, "it has forgotten");
+    assert_eq!(votes(&rig, 2), None);
+}
+
+/// The winner reports its win after each restart, until it enters a newer term.
+#[test]
+fn bootstrap_winner_remembers_its_win_until_a_newer_term() {
+    let mut rig = Rig::blank(&[1, 1, 1]);
+    assert!(rig.until(8000, |rig| !rig.leaders.is_empty()).is_some());
+    rig.kill(0);
+    for _ in 0..2 {
+        let before = rig.sent.len();
+        rig.restart(0);
+        rig.run(5);
+        let says = |(_, envelope): &(_, crate::control::election::Envelope)| {
+            envelope.message == Message::Founded
+        };
+        assert!(rig.sent[before..].iter().any(says));
+        rig.kill(0);
+    }
+    assert!(rig.nodes[0].settings.won_founding && !rig.nodes[1].settings.won_founding);
+    rig.restart(0);
+    rig.settle();
+    rig.partition(&[0], &[1, 2]);
+    rig.until(8000, |rig| rig.leaders.len() > 2);
+    rig.cut.clear();
+    rig.settle();
+    rig.run(500);
+    assert!(rig.nodes.iter().all(|node| node.settings.standing == Standing::Clean));
+    assert!(rig.nodes.iter().all(|node| !node.settings.won_founding), "others have led since");
+}
+
+fn votes(rig: &Rig, node: usize) -> Option<NodeId> {
+    rig.nodes[node].settings.vote
+}
+
+/// The configured list has one voter and one observer. The node cannot know whether voters were added since.
+#[test]
+fn the_only_voter_that_lost_its_disk_founds_no_second_group_beside_an_observer_of_the_first() {
+    let of = |node| {
+        let mut settings = settings(node, &[1, 1]);
+        settings.members[1].voter = false;
+        settings
+    };
+    let mut rig = Rig::new([0, 1].map(of));
+    assert_eq!(rig.settle(), 0);
+    rig.run(600);
+    let led = rig.leaders.clone();
+    rig.kill(0);
+    rig.nodes[0].settings = ElectionSettings { incarnation: Incarnation(5000), seed: 9, ..of(0) };
+    rig.nodes[0].recency = Recency::default();
+    rig.restart(0);
+    rig.run(20_000);
+    assert_eq!(rig.leaders, led);
+    assert!(rig.nodes[0].events.contains(&Event::MayNotLead { stateless: true }), "and says so");
+}

@@ -1,0 +1,65 @@
+//! Elections among nodes with different or outdated member lists.
+
+use super::rig::{Rig, Role, leadership, member, recency, settings};
+use crate::control::election::Input;
+use crate::control::message::{Message, Standing};
+use crate::link::Recency;
+use crate::types::{Incarnation, Nanos, NodeId};
+
+/// The first node's older log ends with a list without the second node. The second's newer log ends with a list
+/// in which the third has no vote. Each needs another node's vote, and only the second can get it.
+#[test]
+fn candidate_is_answered_by_a_needed_voter_that_does_not_list_it() {
+    let mut nodes = [0, 1, 2].map(|node| member(node, &[1, 2, 0], 3));
+    nodes[0].members.retain(|member| member.node != NodeId(1));
+    nodes[1].members[2].voter = false;
+    nodes[2].members[2].voter = false;
+    let mut rig = Rig::new(nodes);
+    for (node, log) in rig.nodes.iter_mut().zip([(2, 96), (3, 128), (3, 128)]) {
+        node.recency = recency(log.0, log.1);
+    }
+    assert!(rig.until(3000, |rig| rig.leader() == Some(1)).is_some(), "{:?}", rig.leaders);
+}
+
+#[test]
+fn canvass_of_an_unlisted_node_is_answered() {
+    let mut rig = Rig::lived(&[1; 3]);
+    let canvass = Message::Canvass { round: 7 };
+    assert!(canvass.is_of_candidate(), "the control thread would drop it");
+    rig.deliver(0, 3, 1, canvass);
+    let mut answers = rig.sent.iter().filter(|(to, _)| *to == NodeId(3));
+    assert!(answers.any(|(_, sent)| matches!(sent.message, Message::Opinion(of) if of.round == 7)));
+}
+
+#[test]
+fn paused_candidate_does_not_win_with_expired_votes() {
+    for (pause_ns, leaders) in [(Nanos::MILLISECOND, 1), (60 * Nanos::SECOND, 0)] {
+        let mut rig = Rig::lived(&[1; 5]);
+        rig.nodes[0].machine.handle(rig.now, Input::Tick);
+        rig.deliver(0, 1, 1, Message::Lead { founder: None, covers: false });
+        rig.deliver(0, 1, 1, Message::Stand);
+        let vote = Message::Vote {
+            granted: true,
+            instance: rig.nodes[0].settings.instance,
+            standing: Standing::Clean,
+            incarnation: Incarnation(1),
+            least: Recency::default(),
+        };
+        rig.deliver(0, 2, 2, vote);
+        rig.now = rig.now.plus(pause_ns);
+        rig.deliver(0, 3, 2, vote);
+        assert_eq!(rig.leaders.len(), leaders);
+    }
+}
+
+#[test]
+fn node_without_state_follows_an_unlisted_leader_but_gives_it_no_vote() {
+    let mut rig = Rig::new([settings(0, &[1; 3])]);
+    rig.nodes[0].machine.handle(rig.now, Input::Tick);
+    let (recency, asked) = (recency(4, 640), rig.nodes[0].settings.instance);
+    rig.deliver(0, 3, 5, Message::VoteRequest { recency, instance: 9, transfer: false, asked });
+    assert_eq!(rig.nodes[0].writes, 0);
+    rig.deliver(0, 3, 5, Message::Lead { founder: Some(Incarnation(100)), covers: false });
+    assert_eq!(rig.nodes[0].role, Role::Follows(leadership(5), NodeId(3)));
+    assert_eq!(rig.nodes[0].machine.standing(), Standing::Stateless, "until it is admitted");
+}

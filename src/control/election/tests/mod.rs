@@ -1,0 +1,10 @@
+//! Tests of the election. `rig` runs a cluster of state machines in one thread.
+
+mod bootstrap;
+mod clusters;
+mod crash_hint;
+mod generations;
+mod leader;
+mod member_lists;
+pub(crate) mod rig;
+mod transfer;

@@ -1,0 +1,255 @@
+//! Decisions about generations that running nodes force: an operator's recovery on a survivor, and
+//! the start-up overwrite of Delta Control.
+
+use zerocopy::FromBytes;
+
+use crate::control::forced_recovery::rules::{OverrideRefusal, alone, is_needed};
+use crate::control::message::{ControlDatagram, Message, Opinion};
+use crate::frame::members::{ListedMember, MemberList, MemberRole};
+use crate::types::{Generation, NodeId};
+
+#[cfg(test)]
+mod tests;
+
+/// What the operator asks of a running survivor.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Request {
+    /// How many voters must answer, including this node. Above 1, all that answer vote again.
+    pub(crate) required: usize,
+    /// Continue even if another member has, or may have, a newer log.
+    pub(crate) overwrite: bool,
+}
+
+/// The node on which the recovery runs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Survivor {
+    pub(crate) node: NodeId,
+    pub(crate) opinion: Opinion,
+    /// An earlier recovery was interrupted here.
+    pub(crate) astray: bool,
+    pub(crate) always_follower: bool,
+    /// The group has reached the feature level of the member list's marks.
+    pub(crate) has_marks: bool,
+}
+
+/// Why a running node is not recovered.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub(crate) enum Refusal {
+    #[error("node {0} is in contact with a leader, so the group has a quorum")]
+    Led(NodeId),
+    #[error("a quorum answers and can elect a leader; wait for the election")]
+    Quorum,
+    #[error("this node runs with DELTACONTROL_ALWAYS_SLAVE=YES; restart it without that first")]
+    AlwaysFollower,
+    #[error(
+        "the required number of nodes is {required}, but only {answering} of the voters answer"
+    )]
+    TooFew { required: usize, answering: usize },
+    #[error(
+        "requiring more than one node needs feature level 3; require 1, then promote the others"
+    )]
+    Level,
+    #[error(transparent)]
+    Other(#[from] OverrideRefusal),
+}
+
+/// The member list of the generation that `survivor` may open. `said` has the other members' answers.
+pub(crate) fn recovery_list(
+    list: &MemberList,
+    survivor: &Survivor,
+    said: &[(NodeId, Opinion)],
+    request: Request,
+) -> Result<MemberList, Refusal> {
+    let Survivor { node, opinion, astray, .. } = *survivor;
+    let answers = |member: NodeId| said.iter().any(|(from, _)| *from == member);
+    if opinion.hears {
+        return Err(Refusal::Led(node));
+    }
+    match is_needed(list, (node, opinion), said, astray) {
+        Err(OverrideRefusal::Led(by)) => return Err(Refusal::Led(by)),
+        Err(OverrideRefusal::Electable | OverrideRefusal::Alone(_)) => return Err(Refusal::Quorum),
+        Err(OverrideRefusal::Agreed(primary)) if answers(primary) => return Err(Refusal::Quorum),
+        Err(OverrideRefusal::Agreed(_) | OverrideRefusal::Behind { .. }) if request.overwrite => {}
+        other => other?,
+    }
+    if survivor.always_follower {
+        return Err(Refusal::AlwaysFollower);
+    }
+    let only_voter = alone(list, node)?;
+    if request.required <= 1 {
+        return Ok(only_voter);
+    }
+    let rejoins = |member: &&ListedMember| member.is_voter() && answers(member.node());
+    let answering = 1 + list.members().filter(rejoins).count();
+    if answering < request.required {
+        return Err(Refusal::TooFew { required: request.required, answering });
+    }
+    if !survivor.has_marks {
+        return Err(Refusal::Level);
+    }
+    Ok(only_voter.map(|member| match list.find(member.node()).filter(rejoins) {
+        Some(before) => rejoining(member, before.priority),
+        None => *member,
+    }))
+}
+
+/// The member list of a start-up overwrite on `own`. Every other member must give up conflicting
+/// entries, and the former voters vote again afterwards. If an earlier recovery has left `own` as
+/// the only voter, the former voters are those of `configured`.
+pub(crate) fn overwrite_list(
+    list: &MemberList,
+    configured: &MemberList,
+    own: NodeId,
+) -> Result<MemberList, OverrideRefusal> {
+    let former = if is_only_voter(list, own) { configured } else { list };
+    Ok(alone(list, own)?.map(|member| {
+        if member.role() != Some(MemberRole::Observer) {
+            return *member;
+        }
+        let voter = former.find(member.node()).filter(|before| before.is_voter());
+        let member = voter.map_or(*member, |before| rejoining(member, before.priority));
+        ListedMember { solo: member.solo | ListedMember::OVERWRITTEN, ..member }
+    }))
+}
+
+pub(crate) fn is_only_voter(list: &MemberList, own: NodeId) -> bool {
+    list.members().all(|member| member.is_voter() == (member.node() == own))
+}
+
+fn rejoining(observer: &ListedMember, priority: u8) -> ListedMember {
+    ListedMember { priority, solo: ListedMember::REJOINS, ..*observer }
+}
+
+/// Flags of announcements, pre-vote responses and leader announcements. Older releases ignore them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct Notice {
+    /// The sender never leads, whatever its priority.
+    pub(crate) never_leads: bool,
+    /// The sender's generation overwrites the receiver's log.
+    pub(crate) overwrites: bool,
+}
+
+impl Notice {
+    // Votes and vote requests use these two bits for other purposes.
+    const OVERWRITES: u16 = 16;
+    const NEVER_LEADS: u16 = 32;
+
+    const fn fits(message: &Message) -> bool {
+        matches!(message, Message::Announce(_) | Message::Opinion(_) | Message::Lead { .. })
+    }
+
+    /// Adds the flags to the encoding of `message`, if that kind of message has them.
+    pub(crate) fn write(self, message: &Message, datagram: &mut ControlDatagram) {
+        if Self::fits(message) {
+            let flags = (u16::from(self.overwrites) * Self::OVERWRITES)
+                | (u16::from(self.never_leads) * Self::NEVER_LEADS);
+            datagram.flags.set(datagram.flags.get() | flags);
+        }
+    }
+
+    /// The flags in `bytes`, which encode `message`.
+    pub(crate) fn read(message: &Message, bytes: &[u8]) -> Option<Self> {
+        let flags = ControlDatagram::ref_from_bytes(bytes).ok()?.flags.get();
+        Self::fits(message).then_some(Self {
+            never_leads: flags & Self::NEVER_LEADS != 0,
+            overwrites: flags & Self::OVERWRITES != 0,
+        })
+    }
+}
+
+/// Why a node does not follow its leader.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Conflict {
+    /// The leader lacks entries that this node may have reported as committed.
+    ExtraEntries,
+    /// Retention has deleted the divergence point. The node may be merely far behind.
+    UnknownPoint,
+}
+
+/// A member's message, and this node's situation when it arrives.
+#[derive(Clone, Copy, Debug)]
+#[allow(clippy::struct_excessive_bools)] // independent facts
+pub(crate) struct Encounter {
+    /// The generation that this node has entered.
+    pub(crate) own: Generation,
+    /// The generation of its last entry.
+    pub(crate) log: Generation,
+    pub(crate) conflict: Option<Conflict>,
+    /// It may use the start-up overwrite.
+    pub(crate) armed: bool,
+    /// Its generation has no other voter, or has long had no leader.
+    pub(crate) isolated: bool,
+    /// The sender's generation.
+    pub(crate) theirs: Generation,
+    /// The message is a leader's announcement.
+    pub(crate) calls: bool,
+    /// This node has accepted the sender as its leader.
+    pub(crate) from_leader: bool,
+    /// See [`Notice::overwrites`].
+    pub(crate) overwrites: bool,
+    /// This node's own generation is an overwrite that applies to the sender.
+    pub(crate) mutual: bool,
+}
+
+/// What a node does about an [`Encounter`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Reaction {
+    /// Enter the sender's generation, even from one that has a leader.
+    Follow,
+    /// Discard the conflicting entries.
+    Discard(Conflict),
+    /// Open a generation that overwrites the others.
+    Overwrite,
+}
+
+impl Encounter {
+    /// Whether another node's overwrite applies to this node, which cancels its own. Of two
+    /// simultaneous overwrites, the one with the higher random number wins. An overwrite does not
+    /// apply to entries of a recovery with the same counter, which may have come later.
+    pub(crate) fn is_overwritten(&self) -> bool {
+        let rival = self.theirs != self.own && self.theirs.counter == self.own.counter;
+        let protected = rival && !self.mutual && self.log == self.own;
+        self.overwrites && self.theirs >= self.own && !protected
+    }
+
+    pub(crate) fn reaction(&self) -> Option<Reaction> {
+        let from_leader = self.from_leader && self.theirs == self.own;
+        if self.is_overwritten() {
+            if self.theirs > self.own {
+                return self.calls.then_some(Reaction::Follow);
+            }
+            // An overwrite is no licence to discard entries of its own generation.
+            let conflict = self.conflict.filter(|_| from_leader && self.log < self.theirs);
+            return conflict.map(Reaction::Discard);
+        }
+        let keeps_log = from_leader && self.conflict == Some(Conflict::ExtraEntries);
+        let never_joins = self.theirs != self.own && self.theirs.counter <= self.own.counter;
+        let refuses = keeps_log || (self.calls && never_joins && self.isolated);
+        (self.armed && refuses).then_some(Reaction::Overwrite)
+    }
+}
+
+/// What a process does with the start-up overwrite when it starts.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Startup {
+    Off,
+    /// Remove the record of the last use.
+    Reset,
+    Armed,
+    Ignored(&'static str),
+}
+
+/// `used`: the data directory records a use. `follower`: the node may not lead.
+pub(crate) const fn startup(requested: bool, used: bool, follower: bool) -> Startup {
+    match (requested, used) {
+        (false, false) => Startup::Off,
+        (false, true) => Startup::Reset,
+        (true, _) if follower => {
+            Startup::Ignored("this node is an observer or has DELTACONTROL_ALWAYS_SLAVE=YES")
+        }
+        (true, true) => Startup::Ignored(
+            "it has been used on this node. Remove it; one start without it allows another use",
+        ),
+        (true, false) => Startup::Armed,
+    }
+}

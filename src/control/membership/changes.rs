@@ -1,0 +1,613 @@
+//! Runs membership change requests. Each is checked against the core's progress and the rules of
+//! [`crate::control::membership`], sent to the core, and tracked until it commits.
+//!
+//! A temporary obstacle, such as a lagging node or an uncommitted earlier change, is waited for. Any other
+//! refuses the request at once.
+//!
+//! # Invariants
+//!
+//! * At most one request is in progress.
+//! * A new list has an electable voter, and a majority of its voters responds.
+//! * A designated primary's permission starts when its entry commits, and ends when a revoking entry is appended.
+
+use core::net::SocketAddr;
+use std::collections::VecDeque;
+
+use crate::control::election::Member;
+use crate::control::membership::{Change, Held, Leader, Membership, Refusal};
+use crate::frame::members::{ListedMember, MemberAddress, MemberList, MemberRole, Pact, Solo};
+use crate::limits::{LISTED_MAX, NODES_MAX};
+use crate::link::{ControlToCore, ListInForce, ListOrder, Weighed};
+use crate::mutants::Mutants;
+use crate::types::{Commit, Nanos, NodeId, Sequence};
+
+/// Interval between checks of an open request, ns.
+const AGAIN_NS: u64 = 10 * Nanos::MILLISECOND;
+/// The timeout of a request that the leader starts by itself, ns.
+const REJOIN_NS: u64 = Nanos::SECOND;
+
+/// A membership change request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Wish {
+    /// Add a node as an observer.
+    Add {
+        /// The new member, with its name and addresses.
+        member: ListedMember,
+        /// Allow the id or name of a removed node.
+        again: bool,
+    },
+    /// Make an observer a voter.
+    Promote {
+        /// The observer.
+        node: NodeId,
+        /// Its priority as a voter.
+        priority: u8,
+    },
+    /// Make a voter an observer.
+    Demote(NodeId),
+    /// Remove a member.
+    Remove(NodeId),
+    /// Change a member's priority.
+    Rank {
+        /// The member.
+        node: NodeId,
+        /// Its new priority.
+        priority: u8,
+    },
+    /// Make one of two voters the designated primary, or revoke that.
+    Solo {
+        /// The voter.
+        node: NodeId,
+        /// Seconds without a leader before it continues alone. `None` revokes the designation.
+        after_s: Option<u16>,
+    },
+    /// Change a member's addresses.
+    Move {
+        /// The member.
+        node: NodeId,
+        /// Its data, control and catch-up addresses.
+        to: [SocketAddr; 3],
+    },
+    /// The leader, which is this node, logs the addresses set by `quorate readdress`.
+    Readdress(NodeId),
+}
+
+/// Why a membership change is refused.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum WishRefusal {
+    /// The change breaks a membership rule.
+    #[error(transparent)]
+    List(Refusal),
+    /// This node is not the leader.
+    #[error("this node does not lead")]
+    NotLeading,
+    /// Another change is in progress.
+    #[error("another membership change is in progress")]
+    Busy,
+    /// A removed node had this id or name.
+    #[error("removed node {0} had this id or name; pass --again to reuse it")]
+    UsedBefore(NodeId),
+    /// Another node has this name.
+    #[error("node {0} has this name")]
+    NameTaken(NodeId),
+    /// Another node has one of these addresses.
+    #[error("node {0} has one of these addresses")]
+    AddressTaken(NodeId),
+    /// Too few of the resulting voters respond.
+    #[error(
+        "the change would lose the quorum: {live} of the new voters respond, and {needed} are needed"
+    )]
+    NoMajority {
+        /// Voters of the new list that respond.
+        live: usize,
+        /// A majority of the new list's voters.
+        needed: usize,
+    },
+    /// No voter could lead.
+    #[error("no voter with a priority above 0 would be left")]
+    NobodyLeads,
+    /// A designated primary requires exactly two voters.
+    #[error("solo needs exactly two voters, and a node whose priority is above 0")]
+    NotTwo,
+    /// This node is the designated primary. With other voters, or without it, the group could split in two.
+    #[error("node {0} is the designated primary; run `quorate member solo {0} off` first")]
+    Solo(NodeId),
+    /// The change timed out.
+    #[error("the change was not committed in time, but may still commit; check `quorate members`")]
+    TooSlow,
+}
+
+impl WishRefusal {
+    /// Whether the refusal is temporary.
+    const fn passes(self) -> bool {
+        matches!(
+            self,
+            Self::List(
+                Refusal::NotOpened
+                    | Refusal::Unsettled { .. }
+                    | Refusal::Provisional(_)
+                    | Refusal::Behind { .. }
+            )
+        )
+    }
+}
+
+/// The status of a change request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Fate {
+    /// In progress, with the obstacle that it waits for, if known.
+    Open(Option<WishRefusal>),
+    /// The change is committed.
+    Done,
+    /// The request was refused or timed out.
+    Refused(WishRefusal),
+}
+
+/// An action that the caller must carry out.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[allow(clippy::large_enum_variant)] // changes are rare
+pub enum ChangeOutput {
+    /// Send a request to the core.
+    ToCore(ControlToCore),
+    /// Ask the core to append this member list.
+    List(ListOrder),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Asked {
+    wish: Wish,
+    until: Nanos,
+    again_at: Nanos,
+    /// The list that the core was asked to append.
+    ordered: Option<MemberList>,
+    /// The leader started this request itself, to promote a returning node or to log addresses.
+    by_itself: bool,
+}
+
+/// The state machine for membership changes.
+#[derive(Clone, Debug)]
+pub struct Changes {
+    own: NodeId,
+    /// The member list to use while the log has none.
+    configured: MemberList,
+    now: ListInForce,
+    /// This node's designation as primary has committed, and no later list revokes it.
+    granted: bool,
+    asked: Option<Asked>,
+    /// DNS name of the node that the open request adds or moves.
+    host: Option<String>,
+    /// Addresses that override the logged ones until the log has them too.
+    readdressed: Option<MemberList>,
+    /// The overriding addresses may be logged now.
+    logs_addresses: bool,
+    /// The last marked observer whose promotion was tried, and when to try the next.
+    rejoining: (Option<NodeId>, Nanos),
+    number: u64,
+    fate: Fate,
+    outputs: VecDeque<ChangeOutput>,
+    /// Planted bugs, which test the checkers.
+    mutants: Mutants,
+}
+
+impl Changes {
+    /// Starts with the configured member list and the newest one in the log, which may be empty.
+    #[must_use]
+    pub fn new(own: NodeId, configured: MemberList, now: ListInForce) -> Self {
+        Self {
+            own,
+            configured,
+            now,
+            granted: false,
+            asked: None,
+            host: None,
+            readdressed: None,
+            logs_addresses: false,
+            rejoining: (None, Nanos(0)),
+            number: 0,
+            fate: Fate::Done,
+            outputs: VecDeque::new(),
+            mutants: Mutants::NONE,
+        }
+    }
+
+    /// Replaces the planted bugs.
+    #[cfg(any(test, feature = "sim"))]
+    pub fn plant(&mut self, mutants: Mutants) {
+        self.mutants = mutants;
+    }
+
+    fn lists(&self) -> Membership {
+        Membership::holding(self.now.end, members(self.list()), self.mutants)
+    }
+
+    /// The next output, if any.
+    pub fn poll(&mut self) -> Option<ChangeOutput> {
+        self.outputs.pop_front()
+    }
+
+    /// When to tick again.
+    #[must_use]
+    pub fn deadline(&self) -> Nanos {
+        self.asked.map_or(Nanos(u64::MAX), |asked| asked.again_at)
+    }
+
+    /// Adopts the member list that the core reports after an append or a truncation.
+    pub fn adopt(&mut self, now: &ListInForce) {
+        self.now = *now;
+        self.granted &= self.list().lets_go_on(self.own);
+    }
+
+    /// Records that the log at start-up designates this node as primary.
+    pub fn grant(&mut self) {
+        self.granted = true;
+    }
+
+    /// This node's id.
+    #[must_use]
+    pub const fn own(&self) -> NodeId {
+        self.own
+    }
+
+    /// The member list in effect.
+    #[must_use]
+    pub fn list(&self) -> &MemberList {
+        if self.now.list.is_empty() { &self.configured } else { &self.now.list }
+    }
+
+    /// The entry that holds the list; 0 if the log has none.
+    #[must_use]
+    pub const fn sequence(&self) -> Sequence {
+        self.now.sequence
+    }
+
+    /// Whether the list comes from the log rather than the configuration.
+    #[must_use]
+    pub fn is_logged(&self) -> bool {
+        !self.now.list.is_empty()
+    }
+
+    /// The designation of a primary, if any. This node's own counts from its commit until a list without it
+    /// is appended.
+    pub fn pact(&mut self, commit: Commit) -> Option<Pact> {
+        self.granted |= self.now.end <= commit.0 && self.list().lets_go_on(self.own);
+        self.list().pact().filter(|pact| pact.alone != self.own || self.granted)
+    }
+
+    /// The current and the configured number of voters, if the current ones are no majority of the configured.
+    /// That is so after a forced recovery, until the other nodes are promoted again.
+    #[must_use]
+    pub fn few_voters(&self) -> Option<(usize, usize)> {
+        let voters = |list| members(list).iter().filter(|member| member.voter).count();
+        let (now, configured) = (voters(self.list()), voters(&self.configured));
+        (now <= configured / 2).then_some((now, configured))
+    }
+
+    /// The number and status of the operator's last request.
+    #[must_use]
+    pub fn fate(&self) -> (u64, Fate) {
+        (self.number, self.fate)
+    }
+
+    /// The member list for the election. A removed node lists itself as an observer.
+    #[must_use]
+    pub fn members(&self) -> Vec<Member> {
+        self.lists().seen_by(self.own)
+    }
+
+    /// Starts a request that times out after `patience_ns`. Returns its number.
+    ///
+    /// # Errors
+    /// [`WishRefusal::Busy`].
+    pub fn ask(&mut self, now: Nanos, wish: Wish, patience_ns: u64) -> Result<u64, WishRefusal> {
+        if self.asked.is_some_and(|asked| !asked.by_itself || asked.ordered.is_some()) {
+            return Err(WishRefusal::Busy);
+        }
+        let until = now.plus(patience_ns);
+        let by_itself = false;
+        self.asked = Some(Asked { wish, until, again_at: now, ordered: None, by_itself });
+        self.host = None;
+        self.number += 1;
+        self.fate = Fate::Open(None);
+        Ok(self.number)
+    }
+
+    /// Sets the DNS name of the node that the request just accepted by `ask` adds or moves.
+    #[cfg(feature = "io")]
+    pub(crate) fn set_host(&mut self, host: Option<String>) {
+        self.host = host;
+    }
+
+    /// Overrides the logged addresses with those of `list`, or ends the override.
+    #[cfg(feature = "io")]
+    pub(crate) fn set_readdressed(&mut self, list: Option<&MemberList>) {
+        (self.readdressed, self.logs_addresses) = (list.copied(), false);
+    }
+
+    /// Makes this node log the overriding addresses whenever it leads, unless they would be the
+    /// log's first DNS names and not all members support those.
+    #[cfg(feature = "io")]
+    pub(crate) fn log_addresses(&mut self, names_supported: bool) {
+        let has_names = |list: &MemberList| list.hosts().next().is_some();
+        self.logs_addresses =
+            names_supported || has_names(self.list()) || !has_names(&self.addressed());
+    }
+
+    /// Whether the override has served its purpose: the member list is committed and has the new
+    /// addresses. A follower needs only its own and the leader's; where the list differs for
+    /// another member, the leader has changed it since or is about to.
+    #[cfg(feature = "io")]
+    pub(crate) fn is_readdressed(&self, commit: Commit, leader: Option<NodeId>) -> bool {
+        let (list, addressed) = (self.list(), self.addressed());
+        let agrees = |node| {
+            list.find(node) == addressed.find(node) && list.host(node) == addressed.host(node)
+        };
+        let follows =
+            leader.is_some_and(|node| node != self.own && agrees(node) && agrees(self.own));
+        self.now.end <= commit.0 && (follows || addressed == *list)
+    }
+
+    /// The member list with the addresses that are in use.
+    pub(crate) fn addressed(&self) -> MemberList {
+        let list = self.list();
+        self.readdressed.as_ref().map_or(*list, |other| list.with_addresses_of(other))
+    }
+
+    /// Advances time. `leads` says whether this node is the leader.
+    pub fn tick(&mut self, now: Nanos, leads: bool) {
+        self.rejoin_two(now, leads);
+        let may_readdress = leads && self.asked.is_none() && self.logs_addresses;
+        if may_readdress && self.addressed() != *self.list() {
+            self.ask_by_itself(now, Wish::Readdress(self.own));
+        }
+        if leads && self.asked.is_none() {
+            self.rejoin_marked(now);
+        }
+        let Some(asked) = &mut self.asked else { return };
+        if !leads {
+            return self.end(Fate::Refused(WishRefusal::NotLeading));
+        }
+        if now >= asked.until {
+            let why = match self.fate {
+                Fate::Open(Some(why)) => why,
+                _ => WishRefusal::TooSlow,
+            };
+            return self.end(Fate::Refused(why));
+        }
+        if now >= asked.again_at {
+            asked.again_at = now.plus(AGAIN_NS);
+            let (node, to_vote) = (asked.wish.node(), matches!(asked.wish, Wish::Promote { .. }));
+            self.outputs.push_back(ChangeOutput::ToCore(ControlToCore::Weigh { node, to_vote }));
+        }
+    }
+
+    /// Decides the open request from the progress that the core reports. `live` says whether a node responds.
+    pub fn weighed(&mut self, known: &Weighed, live: impl Fn(NodeId) -> bool) {
+        let Some(asked) = &mut self.asked else { return };
+        if asked.wish.node() != known.node {
+            return;
+        }
+        if asked.ordered == Some(self.now.list) {
+            if known.commit.0 >= self.now.end {
+                self.end(Fate::Done);
+            }
+            return;
+        }
+        let wish = asked.wish;
+        match self.decide(&wish, known, live) {
+            Ok(list) => {
+                if let Some(asked) = &mut self.asked {
+                    asked.ordered = Some(list);
+                }
+                let order = ListOrder { after: self.now.sequence, list };
+                self.outputs.push_back(ChangeOutput::List(order));
+            }
+            Err(why) if why.passes() => self.tell(Fate::Open(Some(why))),
+            Err(why) => self.end(Fate::Refused(why)),
+        }
+    }
+
+    fn end(&mut self, fate: Fate) {
+        self.tell(fate);
+        self.asked = None;
+    }
+
+    /// Records the status, unless the leader started the request itself.
+    fn tell(&mut self, fate: Fate) {
+        if self.asked.is_some_and(|asked| !asked.by_itself) {
+            self.fate = fate;
+        }
+    }
+
+    /// After the designated primary has continued alone, promotes the other node as soon as it has caught up.
+    fn rejoin_two(&mut self, now: Nanos, leads: bool) {
+        let pact = self.list().pact().filter(|pact| pact.parted && pact.alone == self.own && leads);
+        let Some(pact) = pact.filter(|_| self.asked.is_none()) else { return };
+        let priority = self.list().find(pact.other).map_or(1, |other| other.priority);
+        self.ask_by_itself(now, Wish::Promote { node: pact.other, priority });
+    }
+
+    /// Promotes the observers that a forced generation has marked, in turn, so that a dead one
+    /// does not block the others.
+    fn rejoin_marked(&mut self, now: Nanos) {
+        let (last, at) = self.rejoining;
+        let marked = self.list().members().filter(|member| member.rejoins());
+        let next = marked.min_by_key(|member| (Some(member.node()) <= last, member.node()));
+        if let Some(member) = next.copied().filter(|_| now >= at) {
+            let (node, priority) = (member.node(), member.priority);
+            self.rejoining = (Some(node), now.plus(REJOIN_NS));
+            self.ask_by_itself(now, Wish::Promote { node, priority });
+        }
+    }
+
+    fn ask_by_itself(&mut self, now: Nanos, wish: Wish) {
+        let until = now.plus(REJOIN_NS);
+        self.asked = Some(Asked { wish, until, again_at: now, ordered: None, by_itself: true });
+    }
+
+    fn decide(
+        &self,
+        wish: &Wish,
+        known: &Weighed,
+        live: impl Fn(NodeId) -> bool,
+    ) -> Result<MemberList, WishRefusal> {
+        self.is_free(wish)?;
+        let leader =
+            Leader { node: self.own, term_opened: known.term_opened, commit: known.commit };
+        let held = Held { provisional: known.provisional, promised: known.promised };
+        let after = self.lists().changed(leader, wish.change(), held);
+        let after = after.map_err(WishRefusal::List)?;
+        let voters = || after.iter().filter(|member| member.voter);
+        if !voters().any(Member::is_electable) {
+            return Err(WishRefusal::NobodyLeads);
+        }
+        let live = voters().filter(|member| member.node == self.own || live(member.node)).count();
+        let needed = voters().count() / 2 + 1;
+        if live < needed {
+            return Err(WishRefusal::NoMajority { live, needed });
+        }
+        let list = self.written(wish, &after);
+        self.keeps_the_pact(wish, &list)?;
+        Ok(list)
+    }
+
+    /// Keeps a designation valid: the primary stays one of exactly two voters, and electable.
+    fn keeps_the_pact(&self, wish: &Wish, after: &MemberList) -> Result<(), WishRefusal> {
+        let may = |member: &&ListedMember| member.solo() == Solo::May;
+        if let Wish::Solo { node, after_s } = wish {
+            let able = after.pact().is_some_and(|pact| !pact.parted && pact.alone == *node);
+            let leads = after.find(*node).is_some_and(|member| member.priority > 0);
+            return if after_s.is_none() || (able && leads) {
+                Ok(())
+            } else {
+                Err(WishRefusal::NotTwo)
+            };
+        }
+        let Some(alone) = self.list().members().find(may).map(ListedMember::node) else {
+            return Ok(());
+        };
+        let leads = after.find(alone).is_some_and(|member| member.priority > 0);
+        if after.lets_go_on(alone) && leads { Ok(()) } else { Err(WishRefusal::Solo(alone)) }
+    }
+
+    /// Checks that no other node uses the id, name or addresses.
+    fn is_free(&self, wish: &Wish) -> Result<(), WishRefusal> {
+        let others = || self.list().members().filter(|member| member.node() != wish.node());
+        let (data, control, catch_up) = match wish {
+            Wish::Add { member, again } => {
+                let used = |left: &&ListedMember| {
+                    let same = left.node() == member.node() || left.name() == member.name();
+                    left.role() == Some(MemberRole::Removed) && same
+                };
+                if let Some(left) = self.list().all().find(used).filter(|_| !again) {
+                    return Err(WishRefusal::UsedBefore(left.node()));
+                }
+                if let Some(other) = others().find(|other| other.name() == member.name()) {
+                    return Err(WishRefusal::NameTaken(other.node()));
+                }
+                (member.data, member.control, member.catch_up)
+            }
+            Wish::Move { to: [data, control, catch_up], .. } => {
+                ((*data).into(), (*control).into(), (*catch_up).into())
+            }
+            _ => return Ok(()),
+        };
+        let taken = |other: &&ListedMember| {
+            let same_host = self.list().host(other.node()) == self.host.as_deref();
+            let same = |a: MemberAddress, b: MemberAddress| {
+                a == b && (same_host || !SocketAddr::from(a).ip().is_unspecified())
+            };
+            let udp = [other.data, other.control];
+            udp.iter().any(|at| same(*at, data) || same(*at, control))
+                || same(other.catch_up, catch_up)
+        };
+        others().find(taken).map_or(Ok(()), |other| Err(WishRefusal::AddressTaken(other.node())))
+    }
+
+    /// The list to append: the members `after`, then as many of the most recently removed nodes as fit.
+    fn written(&self, wish: &Wish, after: &[Member]) -> MemberList {
+        let mut all: Vec<ListedMember> = Vec::new();
+        for member in after {
+            let known = self.list().find(member.node).copied();
+            let record = match wish {
+                Wish::Add { member: added, .. } if added.node() == member.node => *added,
+                _ => known.expect("who is not added was on the list"),
+            };
+            let role = if member.voter { MemberRole::Voter } else { MemberRole::Observer };
+            all.push(match wish {
+                Wish::Move { node, to: [data, control, catch_up] } if *node == member.node => {
+                    record.with(role, member.priority).at(*data, *control, *catch_up)
+                }
+                Wish::Solo { node, after_s } => {
+                    let record = record.with(role, member.priority);
+                    match after_s.filter(|_| *node == member.node) {
+                        Some(seconds) => record.may_go_on_after(seconds),
+                        None => record.agreed(Solo::No),
+                    }
+                }
+                Wish::Promote { node, .. } if *node == member.node => {
+                    record.with(role, member.priority).agreed(Solo::No)
+                }
+                _ => record.with(role, member.priority),
+            });
+        }
+        let stays = |left: &&ListedMember| after.iter().all(|member| member.node != left.node());
+        let mut left: Vec<_> = self.list().all().filter(stays).copied().collect();
+        // A node that is removed by this change sorts last, as the most recent.
+        left.sort_by_key(|left| left.role() != Some(MemberRole::Removed));
+        let first = left.len().saturating_sub(LISTED_MAX - NODES_MAX);
+        all.extend(left[first..].iter().map(|left| left.with(MemberRole::Removed, 0)));
+        let list = MemberList::of(all).expect("members and those who have left fit");
+        let relocated = matches!(wish, Wish::Add { .. } | Wish::Move { .. }).then(|| wish.node());
+        let list = list.with_hosts(|node| {
+            if relocated == Some(node) { self.host.as_deref() } else { self.list().host(node) }
+        });
+        match (wish, &self.readdressed) {
+            (Wish::Readdress(_), Some(other)) => list.with_addresses_of(other),
+            _ => list,
+        }
+    }
+}
+
+impl Wish {
+    /// The node that the request concerns.
+    #[must_use]
+    pub const fn node(&self) -> NodeId {
+        match self {
+            Self::Add { member, .. } => member.node(),
+            Self::Promote { node, .. }
+            | Self::Rank { node, .. }
+            | Self::Move { node, .. }
+            | Self::Solo { node, .. }
+            | Self::Readdress(node)
+            | Self::Demote(node)
+            | Self::Remove(node) => *node,
+        }
+    }
+
+    const fn change(&self) -> Change {
+        match *self {
+            Self::Add { ref member, .. } => Change::Add(member.node()),
+            Self::Promote { node, priority } => Change::Promote(node, priority),
+            Self::Demote(node) => Change::Demote(node),
+            Self::Remove(node) => Change::Remove(node),
+            Self::Rank { node, priority } => Change::Rank(node, priority),
+            Self::Move { node, .. } => Change::Move(node),
+            Self::Solo { node, .. } => Change::Solo(node),
+            Self::Readdress(_) => Change::Readdress,
+        }
+    }
+}
+
+/// Converts a logged member list for the election.
+pub(in crate::control) fn members(list: &MemberList) -> Vec<Member> {
+    let member = |member: &ListedMember| Member {
+        node: member.node(),
+        voter: member.role() == Some(MemberRole::Voter),
+        priority: member.priority,
+    };
+    list.members().map(member).collect()
+}
+
+#[cfg(test)]
+mod tests;
