@@ -180,7 +180,7 @@ impl GroupConstants {
 pub struct Door {
     constants: GroupConstants,
     /// Each peer's last rejection, so that it is reported once. All out-of-range ids share the last slot.
-    told: [Option<IntruderReason>; NODES_MAX + 1],
+    reported: [Option<IntruderReason>; NODES_MAX + 1],
 }
 
 /// The rejection of a message.
@@ -194,7 +194,7 @@ impl Door {
     /// Creates the validator of a node with these constants.
     #[must_use]
     pub const fn new(constants: GroupConstants) -> Self {
-        Self { constants, told: [None; NODES_MAX + 1] }
+        Self { constants, reported: [None; NODES_MAX + 1] }
     }
 
     /// The constants of this node.
@@ -224,11 +224,11 @@ impl Door {
             Some(difference) => IntruderReason::Constant(difference),
             None if !listed => IntruderReason::Unknown,
             None => {
-                self.told[place] = None;
+                self.reported[place] = None;
                 return Ok(());
             }
         };
-        let before = self.told[place].replace(why);
+        let before = self.reported[place].replace(why);
         let event = Event::Intruder { node: NodeId(envelope.from.0), why };
         Err(Refused { event: (before != Some(why)).then_some(event) })
     }
@@ -283,19 +283,20 @@ mod tests {
     fn rejection_is_reported_once_until_the_peer_is_accepted() {
         let mut door = Door::new(ours());
         let other = GroupConstants::from_fn(|_| 7);
-        let mut told = |node, theirs, listed| match door.admit(&envelope(node), &theirs, listed) {
+        let mut reported = |node, theirs, listed| match door.admit(&envelope(node), &theirs, listed)
+        {
             Ok(()) => None,
             Err(refused) => Some(refused.event.is_some()),
         };
-        assert_eq!(told(1, other, true), Some(true));
-        assert_eq!(told(1, other, true), Some(false));
-        assert_eq!(told(2, other, true), Some(true), "of each node by itself");
-        assert_eq!(told(1, ours(), false), Some(true), "another reason");
-        assert_eq!(told(1, ours(), true), None);
-        assert_eq!(told(1, other, true), Some(true));
-        assert_eq!(told(99, ours(), false), Some(true));
+        assert_eq!(reported(1, other, true), Some(true));
+        assert_eq!(reported(1, other, true), Some(false));
+        assert_eq!(reported(2, other, true), Some(true), "of each node by itself");
+        assert_eq!(reported(1, ours(), false), Some(true), "another reason");
+        assert_eq!(reported(1, ours(), true), None);
+        assert_eq!(reported(1, other, true), Some(true));
+        assert_eq!(reported(99, ours(), false), Some(true));
         assert_eq!(
-            told(999, ours(), false),
+            reported(999, ours(), false),
             Some(false),
             "numbers that no list holds share a place"
         );

@@ -183,8 +183,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// [`Core::deadlines`].
     pub fn step(&mut self, now: Now) -> usize {
         self.serving.locals.cycle_begins(now.at);
-        let quiet = !self.as_follower.is_truncating() && self.list_is_told() && !self.has_mail();
-        let mut work = if quiet { 0 } else { self.take_mail(now) };
+        let quiet =
+            !self.as_follower.is_truncating() && self.list_is_reported() && !self.has_mail();
+        let mut work = if quiet { 0 } else { self.receive_messages(now) };
         if self.as_follower.is_truncating() {
             // The log must not change until the sync thread has finished the truncation. Statuses
             // continue, so that the leader still hears this node.
@@ -209,10 +210,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             Work::Idle | Work::Puller(_) | Work::Halted => 0,
         };
         work += self.apply_committed(now);
-        self.tell_locations();
+        self.report_locations();
         if matches!(self.work, Work::Leader(_)) {
             work += self.serve_outgoing(now);
-            work += self.transmit_lanes(now);
+            work += self.transmit_channels(now);
         }
         if now.at >= self.counters_due {
             self.housekeeping(now);
@@ -277,7 +278,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     #[inline(never)]
-    fn take_mail(&mut self, now: Now) -> usize {
+    fn receive_messages(&mut self, now: Now) -> usize {
         let mut work = 0;
         while let Some(segment) = mail(&self.link.from_keeper) {
             work += 1;
@@ -294,7 +295,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         // Requests wait during a truncation: control must base its decisions on the truncated log,
         // and on the member list in that log.
         while !self.as_follower.is_truncating()
-            && self.see_list()
+            && self.check_member_list()
             && let Some(message) = mail(&self.link.from_control)
         {
             work += 1;
@@ -304,13 +305,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             && let Some(order) = mail(&self.link.from_lists)
         {
             work += 1;
-            self.order_list(&order, now);
+            self.append_member_list(&order, now);
         }
         if !self.as_follower.is_truncating()
             && let Some(record) = mail(&self.link.from_locations)
         {
             work += 1;
-            self.order_record(&record, now);
+            self.append_location_record(&record, now);
         }
         while !self.as_follower.is_truncating()
             && let Some(chunk) = mail(&self.link.from_lane)
@@ -318,7 +319,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             work += 1;
             self.take_chunk(chunk);
         }
-        self.continue_cut();
+        self.continue_truncation();
         work
     }
 
@@ -332,9 +333,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                     self.reached(Stage::Durable, self.durable.0);
                 }
             }
-            SyncToCore::CutDone { epoch } => self.cut_done(epoch, now),
+            SyncToCore::CutDone { epoch } => self.finish_truncation(epoch, now),
             SyncToCore::Failed => {
-                self.tell_lanes_of_the_end(now);
+                self.notify_clients_of_leadership_end(now);
                 self.halt();
                 self.event(CoreEvent::DiskFailed);
             }
@@ -352,7 +353,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                     self.fence = leadership;
                     self.publish_role();
                 }
-                self.tell(CoreToControl::Fenced {
+                self.notify_control(CoreToControl::Fenced {
                     leadership: self.fence,
                     recency: self.recency(),
                     durable: self.durable,
@@ -368,14 +369,14 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             ControlToCore::MayAckMemory(may) => self.may_ack_memory = may,
             ControlToCore::Locate { node, address } => self.locate(node, address),
             ControlToCore::Admitted => self.provisional = false,
-            ControlToCore::HandOver { to } => self.hand_over(to),
-            ControlToCore::KeepLead => self.keep_lead(),
+            ControlToCore::HandOver { to } => self.start_leadership_transfer(to),
+            ControlToCore::KeepLead => self.resume_leading(),
             ControlToCore::StopGroup(by) => self.stop_group(by, now),
             ControlToCore::Propose { record, tail, by } => self.propose(record, tail, by, now),
             ControlToCore::Resolve(record) => self.resolve(record),
-            ControlToCore::Identities => self.on_identity_mail(now),
+            ControlToCore::Identities => self.on_identity_message(now),
             ControlToCore::GiveUp => self.give_up(),
-            ControlToCore::Weigh { node, to_vote } => self.weigh(node, to_vote),
+            ControlToCore::Weigh { node, to_vote } => self.report_member_progress(node, to_vote),
             ControlToCore::Set { control, value, by } => self.set_control(control, value, by, now),
             ControlToCore::RaiseVersion { version, by } => self.raise_version(version, by, now),
             ControlToCore::FoundingLevel(level) => self.cluster.levels.founding = level,
@@ -393,7 +394,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             ControlToCore::Stop => {
                 self.halt();
                 self.record_checkpoint(now, true);
-                self.tell(CoreToControl::Stopped { tail: self.log.tail(), commit: self.commit });
+                self.notify_control(CoreToControl::Stopped {
+                    tail: self.log.tail(),
+                    commit: self.commit,
+                });
             }
         }
     }
@@ -460,14 +464,15 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 return self.pass_on(now, from, &header);
             }
             let counters = &mut self.counters;
-            let taken = self.clients.on_lane(now.at, from, &header, kind, body, counters);
-            return self.after_lane(now, from, taken);
+            let taken =
+                self.clients.on_channel_datagram(now.at, from, &header, kind, body, counters);
+            return self.after_channel_datagram(now, from, taken);
         }
         if kind == DatagramKind::Hello {
-            return self.hear_hello(now, from, &header, &HelloBytes::copy(body));
+            return self.receive_hello(now, from, &header, &HelloBytes::copy(body));
         }
         if kind == DatagramKind::LocalQuery {
-            return self.hear_local(index, now);
+            return self.on_local_query(index, now);
         }
         // The rest is peer traffic. It must come from the listed address of the node that it names.
         let Some(peer) = self.peer(&header, from) else {
@@ -553,7 +558,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     ///
     /// Unsynced entries count only once `may_ack_memory` is on disk, so that a restart knows that
     /// they may have been lost. A provisional node acknowledges only synced entries.
-    pub(super) fn promised(&self, rung: Rung) -> Position {
+    pub(super) fn acked_position(&self, rung: Rung) -> Position {
         match rung {
             Rung::Memory if self.may_ack_memory && !self.provisional => self.log.tail().position,
             _ => self.durable.0,

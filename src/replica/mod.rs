@@ -8,13 +8,13 @@
 //!
 //! A *position* is a byte offset in the log. The leader streams log bytes instead of sending
 //! `AppendEntries`, and a follower acknowledges them with *status* datagrams. Every datagram enters
-//! at `Core::on_datagram`, and every message from another thread at `Core::take_mail` (`core.rs`).
+//! at `Core::on_datagram`, and every message from another thread at `Core::receive_messages` (`core.rs`).
 //!
 //! # The path of a command
 //!
 //! | Step | Node | File | Function |
 //! |---|---|---|---|
-//! | Receive it on the client's channel | leader | `clients/mod.rs` | `Clients::on_lane` |
+//! | Receive it on the client's channel | leader | `clients/mod.rs` | `Clients::on_channel_datagram` |
 //! | Check its session and number, and append it | leader | `leader/requests.rs` | `admit`, `append_run` |
 //! | Stream the new log bytes | leader | `leader/mod.rs` | `transmit` |
 //! | Store the bytes at their position | follower | `follower/mod.rs` | `Following::on_data` |
@@ -22,14 +22,14 @@
 //! | Acknowledge and commit it | both | | see the next table |
 //! | Apply it to the service | both | `apply/mod.rs` | `apply_committed` |
 //! | Queue the reply | leader | `clients/mod.rs` | `Clients::reply` |
-//! | Send the reply | leader | `stages.rs` | `transmit_lanes` |
+//! | Send the reply | leader | `stages.rs` | `transmit_channels` |
 //!
 //! # The path of an acknowledgement
 //!
 //! | Step | Node | File | Function |
 //! |---|---|---|---|
 //! | Learn what the sync thread has made durable | both | `core.rs` | `on_sync` |
-//! | Choose the position to acknowledge | both | `core.rs` | `promised` |
+//! | Choose the position to acknowledge | both | `core.rs` | `acked_position` |
 //! | Send it in a status | follower | `follower/mod.rs` | `send_status` |
 //! | Drop a status of another leadership | leader | `core.rs` | `on_datagram` |
 //! | Validate the status and record it | leader | `leader/mod.rs` | `on_status` |
@@ -48,9 +48,9 @@
 //! | Search for the divergence point | both | `follower/matching.rs` | `question`, `answer`, `judge` |
 //! | Accept the answer to the open request, once | follower | `follower/entering.rs` | `Entering::on_answer` |
 //! | Decide: follow, truncate or refuse | follower | `follower/truncation_rule.rs` | `judge` |
-//! | Report the truncation and freeze the log | follower | `follower/truncation.rs` | `start_cut` |
-//! | Have the sync thread quarantine the suffix and truncate the files | follower | `follower/truncation.rs` | `continue_cut` |
-//! | Truncate the hot log | follower | `follower/truncation.rs` | `cut_done` |
+//! | Report the truncation and freeze the log | follower | `follower/truncation.rs` | `start_truncation` |
+//! | Have the sync thread quarantine the suffix and truncate the files | follower | `follower/truncation.rs` | `continue_truncation` |
+//! | Truncate the hot log | follower | `follower/truncation.rs` | `finish_truncation` |
 //! | Accept the stream and start to acknowledge | follower | `follower/mod.rs` | `enter_stream` |
 //!
 //! **A follower truncates** only at the end of a divergence search, and only if its log extends
@@ -78,9 +78,9 @@
 //! | `cut` | truncation |
 //! | `lane` | a client's channel; in `LaneFact` and `from_lane`, the TCP catch-up transport |
 //! | `TakeOver`, `Puller` | log transfer: a follower's catch-up, or a log sync before a campaign |
-//! | `hand_over` | leadership transfer |
+//! | `HandOver` | leadership transfer |
 //! | `controls` | replicated cluster settings |
-//! | `tell`, `fact` | send a notification to the control thread |
+//! | `fact` | a notification to the control thread |
 //!
 //! # Folders
 //!

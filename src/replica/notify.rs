@@ -13,7 +13,7 @@ use crate::types::{Leadership, Nanos};
 
 /// Minimum time between two wake-ups of control, ns. A suppressed wake-up follows when it ends.
 const WAKE_INTERVAL_NS: u64 = 500 * Nanos::MICROSECOND;
-/// Slots of the channel to control that are reserved for essential messages; see `Core::tell`.
+/// Slots of the channel to control that are reserved for essential messages; see `Core::notify_control`.
 const ANSWERS_RESERVED: usize = 32;
 
 /// Pending wake-ups, and the conditions that have already been reported to control.
@@ -27,9 +27,9 @@ pub(super) struct Notifier {
     wake_control_at: Nanos,
     out_of_segments: bool,
     /// The last leadership that was reported to control with `LeadershipSeen`.
-    leadership_told: Leadership,
-    foreign_version_told: bool,
-    foreign_group_told: bool,
+    leadership_reported: Leadership,
+    foreign_version_reported: bool,
+    foreign_group_reported: bool,
     /// The log conflicts with the cluster's, and the node has not entered a term since that was found.
     pub(super) diverged: bool,
 }
@@ -42,9 +42,9 @@ impl Notifier {
             wake_sync: false,
             wake_control_at: Nanos(0),
             out_of_segments: false,
-            leadership_told: Leadership::default(),
-            foreign_version_told: false,
-            foreign_group_told: false,
+            leadership_reported: Leadership::default(),
+            foreign_version_reported: false,
+            foreign_group_reported: false,
             diverged: false,
         }
     }
@@ -65,7 +65,7 @@ impl Notifier {
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Sends a notification to control without blocking. Answers and state changes may use the
     /// reserved slots. A notification that finds no room is dropped and counted in `facts_lost`.
-    pub(super) fn tell(&mut self, fact: CoreToControl) {
+    pub(super) fn notify_control(&mut self, fact: CoreToControl) {
         self.notifier.diverged = fact.diverged().unwrap_or(self.notifier.diverged);
         let answer = matches!(
             fact,
@@ -92,7 +92,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     pub(super) fn event(&mut self, event: CoreEvent) {
-        self.tell(CoreToControl::Event(event));
+        self.notify_control(CoreToControl::Event(event));
     }
 
     /// Wakes the output store, control (at most every `WAKE_INTERVAL_NS`) and the sync thread, if
@@ -120,14 +120,14 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         match error {
             DatagramError::Version { version } => {
                 self.counters.dropped_version += 1;
-                if !mem::replace(&mut self.notifier.foreign_version_told, true) {
+                if !mem::replace(&mut self.notifier.foreign_version_reported, true) {
                     let spoken = DATAGRAM_VERSION;
                     self.event(CoreEvent::ForeignVersion { version, spoken });
                 }
             }
             DatagramError::Group { group } => {
                 self.counters.dropped_group += 1;
-                if !mem::replace(&mut self.notifier.foreign_group_told, true) {
+                if !mem::replace(&mut self.notifier.foreign_group_reported, true) {
                     self.event(CoreEvent::ForeignGroup { group: group.0 });
                 }
             }
@@ -146,8 +146,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.counters.dropped_stale += 1;
         if let Some(node) = header.node().filter(|_| kind.is_of_leader()) {
             // Once is enough: the leader also announces itself to control until this node follows.
-            if mem::replace(&mut self.notifier.leadership_told, leadership) != leadership {
-                self.tell(CoreToControl::LeadershipSeen { leadership, node });
+            if mem::replace(&mut self.notifier.leadership_reported, leadership) != leadership {
+                self.notify_control(CoreToControl::LeadershipSeen { leadership, node });
             }
         }
     }

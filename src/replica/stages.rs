@@ -189,15 +189,15 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Sends the due replies and acknowledgements to clients. Returns the number of channels that sent.
-    pub(super) fn transmit_lanes(&mut self, now: Now) -> usize {
+    pub(super) fn transmit_channels(&mut self, now: Now) -> usize {
         if now.at < self.clients.deadline() {
             return 0;
         }
-        self.transmit_due_lanes(now)
+        self.transmit_due_channels(now)
     }
 
     #[inline(never)]
-    fn transmit_due_lanes(&mut self, now: Now) -> usize {
+    fn transmit_due_channels(&mut self, now: Now) -> usize {
         let template = self.header(DatagramKind::Data, now);
         let Self { clients, network, stages, shared, .. } = self;
         let sent = |lane: &LaneEnd| stages.sent(lane, shared);

@@ -9,7 +9,7 @@ use super::members::configured;
 use super::nemesis::Phase;
 use super::world::{Event, World};
 use crate::control::lane::{LaneAnswer, LaneInput, LaneRequest};
-use crate::control::repair::startup::{PATIENCE_NS, Progress, StartupRepair, peers};
+use crate::control::repair::startup::{Progress, StartupRepair, TIMEOUT_NS, peers};
 use crate::control::repair::{RepairOutput, Repairs};
 use crate::frame::Predecessor;
 use crate::frame::members::ListedMember;
@@ -190,7 +190,7 @@ impl World {
 
     /// A node must not give up while a peer that it could reach for long enough has the bytes.
     fn check_gave_up(&self, node: usize, repairing: &Repairing) -> Result<(), Violation> {
-        let calm = self.phase != Phase::Chaos && self.now.0 > self.plan.chaos_ns + PATIENCE_NS / 2;
+        let calm = self.phase != Phase::Chaos && self.now.0 > self.plan.chaos_ns + TIMEOUT_NS / 2;
         let Repairing { first_damaged, certain, .. } = *repairing;
         let has_the_bytes = |peer: &usize| {
             let disk = &self.machines[*peer].disk;

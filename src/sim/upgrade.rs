@@ -111,7 +111,7 @@ impl World {
 
     pub(super) fn send_founding_level(&mut self, node: usize) {
         let process = self.process(node);
-        let order = process.levels.founding_order(process.changes.list());
+        let order = process.levels.bootstrap_request(process.changes.list());
         // If the channel is full, the request to lead fails too and ends the process.
         let _ = process.control_link.to_core.try_send(order);
     }

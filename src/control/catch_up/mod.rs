@@ -42,16 +42,16 @@ use crate::link::{
 use crate::types::{Commit, Leadership, Nanos, NodeId, Position};
 
 /// Delay before a request is repeated after an empty answer or a broken connection, ns.
-const ASK_AGAIN_NS: u64 = 10 * Nanos::MILLISECOND;
+const RESEND_NS: u64 = 10 * Nanos::MILLISECOND;
 /// Delay before a piece for which the core had no room is offered again, ns.
-const ROOM_AGAIN_NS: u64 = Nanos::MILLISECOND;
+const ROOM_RETRY_NS: u64 = Nanos::MILLISECOND;
 /// The longest log sync, ns. Copied entries stay, and the next attempt continues after them.
 const SYNC_NS: u64 = 5 * Nanos::SECOND;
 
 /// The timeouts of a transfer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[allow(clippy::struct_field_names)] // the suffix is the unit
-struct Patience {
+struct Timeouts {
     /// An unanswered request is repeated after this, ns. The answer may merely be slow.
     silence_ns: u64,
     /// The timeout of the divergence search, ns. Until it answers, the source may not be running at all.
@@ -61,13 +61,13 @@ struct Patience {
 }
 
 /// Short, because the cluster has no leader meanwhile.
-const SYNC_PATIENCE: Patience = Patience {
+const SYNC_TIMEOUTS: Timeouts = Timeouts {
     silence_ns: 50 * Nanos::MILLISECOND,
     answer_ns: 300 * Nanos::MILLISECOND,
     stall_ns: 300 * Nanos::MILLISECOND,
 };
 /// Long, because the cluster continues without this node and sources limit their rate.
-const CATCH_UP_PATIENCE: Patience = Patience {
+const CATCH_UP_TIMEOUTS: Timeouts = Timeouts {
     silence_ns: Nanos::SECOND,
     answer_ns: 500 * Nanos::MILLISECOND,
     stall_ns: 3 * Nanos::SECOND,
@@ -161,7 +161,7 @@ pub struct Progress {
 pub struct Lane {
     /// The number of the latest transfer.
     number: u64,
-    pull: Option<Pull>,
+    pull: Option<Transfer>,
     /// The core's report that it has fallen behind, until a catch-up resolves it.
     behind: Option<Behind>,
     sources: Sources,
@@ -181,13 +181,13 @@ struct Behind {
 
 /// A transfer in progress.
 #[derive(Clone, Debug)]
-struct Pull {
+struct Transfer {
     from: NodeId,
     purpose: Purpose,
     /// The leaderships of the source's last entry and of this node's. `own` is `None` if the log is empty or unreported.
     last: Leadership,
     own: Option<Leadership>,
-    patience: Patience,
+    timeouts: Timeouts,
     /// The end position: fixed for a log sync, otherwise the latest that the source reported.
     goal: Position,
     step: Step,
@@ -199,15 +199,15 @@ struct Pull {
     since: Nanos,
     /// The position at which copying began.
     began: Option<Position>,
-    told: bool,
+    reported: bool,
 }
 
-impl Pull {
+impl Transfer {
     /// When the transfer fails unless it makes progress.
-    fn given_up_at(&self) -> Nanos {
+    fn timeout_at(&self) -> Nanos {
         let patience_ns = match self.step {
-            Step::Match(_) => self.patience.answer_ns,
-            Step::Core | Step::Taking(_) | Step::Fetching(_) => self.patience.stall_ns,
+            Step::Match(_) => self.timeouts.answer_ns,
+            Step::Core | Step::Receiving(_) | Step::Fetching(_) => self.timeouts.stall_ns,
         };
         self.moved.plus(patience_ns).min(self.until)
     }
@@ -226,7 +226,7 @@ enum Step {
     /// Asks the source for the divergence point.
     Match(MatchQuestion),
     /// Requests log bytes and passes them to the core.
-    Taking(Taking),
+    Receiving(Receiving),
     /// Fetches a snapshot, because the needed log is purged.
     Fetching(Fetch),
 }
@@ -234,7 +234,7 @@ enum Step {
 /// The transfer window: the core has the bytes below `received`, those below `next` have arrived, and those
 /// below `asked` are requested.
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Taking {
+struct Receiving {
     tail: Position,
     received: Position,
     /// Pieces passed to the core, in order.
@@ -249,7 +249,7 @@ struct Taking {
     asked: Position,
     /// The ends of the outstanding requests, in order.
     asks: VecDeque<Position>,
-    /// No piece has arrived in order since `forget_asks`. Pieces after a gap answer the old requests and are ignored.
+    /// No piece has arrived in order since `clear_requests`. Pieces after a gap answer the old requests and are ignored.
     recovers: bool,
     /// No request is sent before this time, after an empty answer or a broken connection.
     hold_until: Nanos,
@@ -257,7 +257,7 @@ struct Taking {
     lost_at: Nanos,
 }
 
-impl Taking {
+impl Receiving {
     fn new(now: Nanos, tail: Position, received: Position) -> Self {
         Self {
             tail,
@@ -276,7 +276,7 @@ impl Taking {
     }
 
     /// Treats the outstanding requests as lost, and repeats them from time `at`.
-    fn forget_asks(&mut self, at: Nanos) {
+    fn clear_requests(&mut self, at: Nanos) {
         self.asked = self.next;
         self.asks.clear();
         self.recovers = true;
@@ -363,11 +363,11 @@ impl Lane {
         let Some(pull) = &self.pull else {
             return self.behind.map_or(never, |behind| behind.retry_at);
         };
-        let given_up = pull.given_up_at();
+        let given_up = pull.timeout_at();
         let next = match &pull.step {
             Step::Core => never,
             Step::Match(_) => pull.ask_at,
-            Step::Taking(taking) => taking.deadline(pull.goal),
+            Step::Receiving(receiving) => receiving.deadline(pull.goal),
             Step::Fetching(fetch) => fetch.deadline(),
         };
         given_up.min(next)
@@ -382,13 +382,13 @@ impl Lane {
             let progress = fetch.progress(now, pull.from, pull.since)?;
             return Some(Progress { leader_sync, ..progress });
         }
-        let Step::Taking(taking) = &pull.step else { return None };
-        let taken = taking.tail.0.saturating_sub(pull.began?.0);
+        let Step::Receiving(receiving) = &pull.step else { return None };
+        let taken = receiving.tail.0.saturating_sub(pull.began?.0);
         let passed = now.since(pull.since).max(1);
         Some(Progress {
             from: pull.from,
             leader_sync: pull.purpose == Purpose::LeaderSync,
-            position: taking.tail,
+            position: receiving.tail,
             goal: pull.goal,
             snapshot: None,
             bytes_per_second: (u128::from(taken) * u128::from(Nanos::SECOND) / u128::from(passed))
@@ -421,12 +421,12 @@ impl Lane {
     ) {
         self.number = self.number.wrapping_add(1);
         let sync = purpose == Purpose::LeaderSync;
-        self.pull = Some(Pull {
+        self.pull = Some(Transfer {
             from,
             purpose,
             last,
             own: None,
-            patience: if sync { SYNC_PATIENCE } else { CATCH_UP_PATIENCE },
+            timeouts: if sync { SYNC_TIMEOUTS } else { CATCH_UP_TIMEOUTS },
             goal: Position(0),
             step: Step::Core,
             ask_at: now,
@@ -434,7 +434,7 @@ impl Lane {
             until,
             since: now,
             began: None,
-            told: false,
+            reported: false,
         });
         let order = ControlToCore::TakeOver { number: self.number, last, purpose };
         self.outputs.push_back(LaneOutput::ToCore(order));
@@ -443,7 +443,7 @@ impl Lane {
     fn on_core(&mut self, now: Nanos, fact: LaneFact) {
         match fact {
             LaneFact::Behind { leadership, leader, lowest, .. } => {
-                self.falls_behind(now, leadership, leader, lowest);
+                self.on_fell_behind(now, leadership, leader, lowest);
             }
             LaneFact::Answers { asker, number, reply, end } => {
                 let answer = MatchAnswer { number, reply, end };
@@ -458,7 +458,7 @@ impl Lane {
                 }
             }
             LaneFact::Stands { number, tail, received } if number == self.number => {
-                self.stands(now, tail, received);
+                self.on_core_progress(now, tail, received);
             }
             LaneFact::Refuses { number, why } if number == self.number => {
                 if why == LaneRefusal::Void {
@@ -470,7 +470,7 @@ impl Lane {
         }
     }
 
-    fn falls_behind(
+    fn on_fell_behind(
         &mut self,
         now: Nanos,
         leadership: Leadership,
@@ -490,10 +490,10 @@ impl Lane {
     /// Cancels the work of leaderships older than `fence`.
     fn on_fenced(&mut self, fence: Leadership) {
         self.behind = self.behind.filter(|behind| behind.leadership >= fence);
-        let old = |pull: &mut Pull| matches!(pull.purpose, Purpose::CatchUp(of) if of < fence);
+        let old = |pull: &mut Transfer| matches!(pull.purpose, Purpose::CatchUp(of) if of < fence);
         self.pull.take_if(old);
         // The core ends a log sync that it takes part in. It takes no part in a snapshot fetch.
-        let snapshot = |pull: &mut Pull| {
+        let snapshot = |pull: &mut Transfer| {
             pull.purpose == Purpose::LeaderSync && matches!(pull.step, Step::Fetching(_))
         };
         if self.pull.take_if(snapshot).is_some() {
@@ -502,51 +502,51 @@ impl Lane {
     }
 
     /// The core reports that its log matches the source's up to `tail`, and that it has the bytes up to `received`.
-    fn stands(&mut self, now: Nanos, tail: Position, received: Position) {
+    fn on_core_progress(&mut self, now: Nanos, tail: Position, received: Position) {
         let Some(pull) = &mut self.pull else { return };
-        if !matches!(pull.step, Step::Taking(_)) {
-            pull.step = Step::Taking(Taking::new(now, tail, received));
+        if !matches!(pull.step, Step::Receiving(_)) {
+            pull.step = Step::Receiving(Receiving::new(now, tail, received));
             (pull.since, pull.moved) = (now, now);
             pull.began = Some(tail);
         }
-        let Step::Taking(taking) = &mut pull.step else { return };
-        if received > taking.received {
+        let Step::Receiving(receiving) = &mut pull.step else { return };
+        if received > receiving.received {
             pull.moved = now;
         }
-        (taking.tail, taking.received) = (tail, received);
-        taking.unanswered = taking.unanswered.saturating_sub(1);
-        while taking.given.front().is_some_and(|piece| piece.end() <= received) {
-            taking.given.pop_front();
+        (receiving.tail, receiving.received) = (tail, received);
+        receiving.unanswered = receiving.unanswered.saturating_sub(1);
+        while receiving.given.front().is_some_and(|piece| piece.end() <= received) {
+            receiving.given.pop_front();
         }
-        if taking.unanswered == 0 && !taking.given.is_empty() {
-            taking.again = Some(now.plus(ROOM_AGAIN_NS));
+        if receiving.unanswered == 0 && !receiving.given.is_empty() {
+            receiving.again = Some(now.plus(ROOM_RETRY_NS));
         }
-        self.go_on(now);
+        self.continue_transfer(now);
     }
 
     /// Ends a complete transfer, or passes the next pieces to the core.
-    fn go_on(&mut self, now: Nanos) {
+    fn continue_transfer(&mut self, now: Nanos) {
         let Some(pull) = &mut self.pull else { return };
-        let Step::Taking(taking) = &mut pull.step else { return };
-        let idle = taking.given.is_empty() && taking.waiting.is_empty();
-        if idle && taking.tail >= pull.goal {
-            let whole = taking.tail == pull.goal;
+        let Step::Receiving(receiving) = &mut pull.step else { return };
+        let idle = receiving.given.is_empty() && receiving.waiting.is_empty();
+        if idle && receiving.tail >= pull.goal {
+            let whole = receiving.tail == pull.goal;
             return match pull.purpose {
                 Purpose::LeaderSync => self.end_sync(whole),
                 Purpose::CatchUp(_) | Purpose::Repair => self.caught_up(now),
             };
         }
-        while taking.given.len() < LANE_MAILBOX_DEPTH
-            && taking.again.is_none()
-            && let Some(piece) = taking.waiting.pop_front()
+        while receiving.given.len() < LANE_MAILBOX_DEPTH
+            && receiving.again.is_none()
+            && let Some(piece) = receiving.waiting.pop_front()
         {
             self.outputs.push_back(LaneOutput::Chunk(chunk(self.number, &piece)));
-            taking.unanswered += 1;
+            receiving.unanswered += 1;
             self.held.push_back(Arc::clone(&piece.bytes));
-            taking.given.push_back(piece);
+            receiving.given.push_back(piece);
         }
         // Release the chunks that the core has answered.
-        let kept = taking.given.len().max(taking.unanswered);
+        let kept = receiving.given.len().max(receiving.unanswered);
         while self.held.len() > kept {
             self.held.pop_front();
         }
@@ -555,12 +555,13 @@ impl Lane {
     /// This node has everything that the source can serve.
     fn caught_up(&mut self, now: Nanos) {
         let (Some(pull), Some(behind)) = (&self.pull, self.behind) else { return };
-        let Step::Taking(taking) = &pull.step else { return };
-        if taking.tail < behind.lowest {
+        let Step::Receiving(receiving) = &pull.step else { return };
+        if receiving.tail < behind.lowest {
             return self.fail(now, CatchUpFailure::NothingMore);
         }
-        let bytes = taking.tail.0.saturating_sub(pull.began.map_or(taking.tail.0, |began| began.0));
-        let (from, position) = (pull.from, taking.tail);
+        let bytes =
+            receiving.tail.0.saturating_sub(pull.began.map_or(receiving.tail.0, |began| began.0));
+        let (from, position) = (pull.from, receiving.tail);
         let passed_ms = now.since(pull.since) / Nanos::MILLISECOND;
         self.outputs.push_back(LaneOutput::Event(Event::CaughtUp {
             from,
@@ -623,7 +624,7 @@ impl Lane {
         mut bytes: Arc<[u8]>,
     ) {
         let Some(pull) = &mut self.pull else { return };
-        let Step::Taking(taking) = &mut pull.step else { return };
+        let Step::Receiving(receiving) = &mut pull.step else { return };
         if pull.purpose == Purpose::LeaderSync {
             let wanted = pull.goal.0.saturating_sub(from.0);
             if wanted < bytes.len() as u64 {
@@ -632,37 +633,37 @@ impl Lane {
         } else {
             pull.goal = pull.goal.max(end);
         }
-        let next = from == taking.next;
-        if !next || bytes.is_empty() || taking.waiting.len() >= LANE_PIECES_MAX {
+        let next = from == receiving.next;
+        if !next || bytes.is_empty() || receiving.waiting.len() >= LANE_PIECES_MAX {
             // The piece is late, after a gap, or empty. Request the missing bytes again after a delay.
-            if next || (from > taking.next && !taking.recovers) {
-                taking.forget_asks(now.plus(ASK_AGAIN_NS));
+            if next || (from > receiving.next && !receiving.recovers) {
+                receiving.clear_requests(now.plus(RESEND_NS));
             }
-            return self.go_on(now);
+            return self.continue_transfer(now);
         }
         let piece = Piece { from, bytes, committed };
-        (taking.next, taking.recovers) = (piece.end(), false);
-        taking.lost_at = now.plus(pull.patience.silence_ns);
-        if taking.asks.pop_front().is_some_and(|to| to > taking.next) {
-            taking.forget_asks(now.plus(ASK_AGAIN_NS)); // the source sent less than requested
+        (receiving.next, receiving.recovers) = (piece.end(), false);
+        receiving.lost_at = now.plus(pull.timeouts.silence_ns);
+        if receiving.asks.pop_front().is_some_and(|to| to > receiving.next) {
+            receiving.clear_requests(now.plus(RESEND_NS)); // the source sent less than requested
         }
-        taking.asked = taking.asked.max(taking.next);
-        taking.waiting.push_back(piece);
-        if !core::mem::replace(&mut pull.told, true) && pull.purpose != Purpose::LeaderSync {
-            let (from, position, goal) = (pull.from, taking.tail, pull.goal);
+        receiving.asked = receiving.asked.max(receiving.next);
+        receiving.waiting.push_back(piece);
+        if !core::mem::replace(&mut pull.reported, true) && pull.purpose != Purpose::LeaderSync {
+            let (from, position, goal) = (pull.from, receiving.tail, pull.goal);
             let event = Event::CatchUpStarted { from, position, goal };
             self.outputs.push_back(LaneOutput::Event(event));
         }
-        self.go_on(now);
+        self.continue_transfer(now);
     }
 
     fn on_broken(&mut self, now: Nanos, node: NodeId) {
         let Some(pull) = self.pull.as_mut().filter(|pull| pull.from == node) else { return };
-        let at = now.plus(ASK_AGAIN_NS);
+        let at = now.plus(RESEND_NS);
         pull.ask_at = at;
         match &mut pull.step {
-            Step::Taking(taking) => taking.forget_asks(at),
-            Step::Fetching(fetch) => fetch.forget_asks(at),
+            Step::Receiving(receiving) => receiving.clear_requests(at),
+            Step::Fetching(fetch) => fetch.clear_requests(at),
             Step::Core | Step::Match(_) => {}
         }
     }
@@ -672,12 +673,13 @@ impl Lane {
         self.catch_up(now);
         let number = self.number;
         let Some(pull) = &mut self.pull else { return };
-        if now >= pull.given_up_at() {
-            let has_come = matches!(&pull.step, Step::Taking(taking) if !taking.given.is_empty());
+        if now >= pull.timeout_at() {
+            let has_come =
+                matches!(&pull.step, Step::Receiving(receiving) if !receiving.given.is_empty());
             let why = if has_come { CatchUpFailure::NoRoom } else { CatchUpFailure::Silent };
             return self.fail(now, why);
         }
-        let (from, silence_ns) = (pull.from, pull.patience.silence_ns);
+        let (from, silence_ns) = (pull.from, pull.timeouts.silence_ns);
         match &mut pull.step {
             Step::Core => {}
             Step::Fetching(fetch) => {
@@ -692,28 +694,28 @@ impl Lane {
                     self.outputs.push_back(LaneOutput::Ask(from, request));
                 }
             }
-            Step::Taking(taking) => {
-                if taking.again.is_some_and(|at| now >= at) {
-                    taking.again = None;
-                    taking.unanswered = taking.given.len();
-                    for piece in &taking.given {
+            Step::Receiving(receiving) => {
+                if receiving.again.is_some_and(|at| now >= at) {
+                    receiving.again = None;
+                    receiving.unanswered = receiving.given.len();
+                    for piece in &receiving.given {
                         self.outputs.push_back(LaneOutput::Chunk(chunk(number, piece)));
                     }
                 }
-                if !taking.asks.is_empty() && now >= taking.lost_at {
-                    taking.forget_asks(now);
+                if !receiving.asks.is_empty() && now >= receiving.lost_at {
+                    receiving.clear_requests(now);
                 }
-                let limit = taking.limit(pull.goal);
-                while now >= taking.hold_until && taking.asked < limit {
-                    let to = taking.asked.plus(LANE_PIECE_BYTES).min(pull.goal);
-                    let (purpose, first) = (pull.purpose, taking.asked);
+                let limit = receiving.limit(pull.goal);
+                while now >= receiving.hold_until && receiving.asked < limit {
+                    let to = receiving.asked.plus(LANE_PIECE_BYTES).min(pull.goal);
+                    let (purpose, first) = (pull.purpose, receiving.asked);
                     let range = RangeRequest { number, purpose, from: first, to };
                     self.outputs.push_back(LaneOutput::Ask(from, LaneRequest::Range(range)));
-                    if taking.asks.is_empty() {
-                        taking.lost_at = now.plus(silence_ns);
+                    if receiving.asks.is_empty() {
+                        receiving.lost_at = now.plus(silence_ns);
                     }
-                    taking.asks.push_back(to);
-                    taking.asked = to;
+                    receiving.asks.push_back(to);
+                    receiving.asked = to;
                 }
             }
         }
@@ -741,19 +743,19 @@ impl Lane {
         let Some(behind) = &mut self.behind else { return };
         self.gone.failed(pull.from, matches!(pull.step, Step::Fetching(_)), why);
         behind.retry_at = now.plus(self.sources.failed(pull.from));
-        if self.sources.is_news(pull.from, why) || pull.told {
+        if self.sources.is_new_failure(pull.from, why) || pull.reported {
             let from = pull.from;
             self.outputs.push_back(LaneOutput::Event(Event::CatchUpFailed { from, why }));
         }
     }
 
-    fn fail_sync(&mut self, pull: &Pull, why: CatchUpFailure) {
+    fn fail_sync(&mut self, pull: &Transfer, why: CatchUpFailure) {
         let other = why == CatchUpFailure::OtherGeneration;
         if other || matches!(pull.step, Step::Fetching(_)) {
             if why == CatchUpFailure::NothingMore {
                 self.gone.forget(pull.from);
             }
-            if self.sources.is_news(pull.from, why) {
+            if self.sources.is_new_failure(pull.from, why) {
                 let from = pull.from;
                 self.outputs.push_back(LaneOutput::Event(Event::CatchUpFailed { from, why }));
             }

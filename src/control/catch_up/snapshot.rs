@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 
 use super::sources::Sources;
 use super::{
-    ASK_AGAIN_NS, CATCH_UP_PATIENCE, Lane, LaneOutput, Progress, Pull, SnapshotRequest, Step,
+    CATCH_UP_TIMEOUTS, Lane, LaneOutput, Progress, RESEND_NS, SnapshotRequest, Step, Transfer,
 };
 use crate::control::event::{CatchUpFailure, Event};
 use crate::limits::{LANE_PIECE_BYTES, LANE_PIECES_MAX};
@@ -195,7 +195,7 @@ impl Fetch {
     }
 
     /// Treats the outstanding requests as lost, and repeats them from time `at`.
-    pub(super) fn forget_asks(&mut self, at: Nanos) {
+    pub(super) fn clear_requests(&mut self, at: Nanos) {
         self.recover = self.recover.max(self.asks.back().copied());
         self.asked = self.end;
         self.asks.clear();
@@ -232,7 +232,7 @@ impl Fetch {
         silence_ns: u64,
     ) -> Option<SnapshotRequest> {
         if !self.asks.is_empty() && now >= self.lost_at {
-            self.forget_asks(now);
+            self.clear_requests(now);
         }
         if now < self.hold_until || !self.wants_more() {
             return None;
@@ -248,7 +248,7 @@ impl Fetch {
     }
 
     /// Records that the snapshot is stored up to offset `end`. Returns whether that is progress.
-    fn stands(&mut self, now: Nanos, position: Position, total: u64, end: u64) -> bool {
+    fn record_stored(&mut self, now: Nanos, position: Position, total: u64, end: u64) -> bool {
         if !self.fits(position) {
             return false;
         }
@@ -265,10 +265,10 @@ impl Fetch {
         }
         if anew || (!more && Some(end) > self.recover) {
             self.recover = None;
-            self.forget_asks(now);
+            self.clear_requests(now);
         } else if more {
             self.asked = self.asked.max(end);
-            self.lost_at = now.plus(CATCH_UP_PATIENCE.silence_ns);
+            self.lost_at = now.plus(CATCH_UP_TIMEOUTS.silence_ns);
         }
         more
     }
@@ -293,7 +293,7 @@ impl Lane {
     /// A snapshot replaces the whole log, and a newer generation must not silently discard entries. So the transfer
     /// fails if the generations differ and the divergence point is unknown. Once bytes were copied, the logs match.
     pub(super) fn on_gone(&mut self, now: Nanos, from: NodeId, first: Position) {
-        if self.pull.as_ref().is_some_and(Pull::meets_another_generation) {
+        if self.pull.as_ref().is_some_and(Transfer::meets_another_generation) {
             return self.fail(now, CatchUpFailure::OtherGeneration);
         }
         self.gone.note(from, first);
@@ -307,12 +307,12 @@ impl Lane {
     /// Starts a snapshot fetch.
     pub(super) fn fetch(&mut self, now: Nanos, purpose: Purpose, ceiling: Ceiling) {
         self.number = self.number.wrapping_add(1);
-        self.pull = Some(Pull {
+        self.pull = Some(Transfer {
             from: ceiling.node,
             purpose,
             last: Leadership::default(), // unused: the core takes no part
             own: None,
-            patience: CATCH_UP_PATIENCE,
+            timeouts: CATCH_UP_TIMEOUTS,
             goal: Position(0),
             step: Step::Fetching(Fetch::new(now, ceiling)),
             ask_at: now,
@@ -320,7 +320,7 @@ impl Lane {
             until: Nanos(u64::MAX),
             since: now,
             began: None,
-            told: false,
+            reported: false,
         });
         self.outputs.push_back(LaneOutput::Resume(self.number));
     }
@@ -345,17 +345,17 @@ impl Lane {
                 self.fail(now, CatchUpFailure::NothingMore);
             }
             Fetched::Part { position, total, end } => {
-                if fetch.stands(now, position, total, end) {
+                if fetch.record_stored(now, position, total, end) {
                     pull.moved = now;
                     if asked {
-                        self.tell_fetched(from, position);
+                        self.report_fetched(from, position);
                     }
                 }
             }
             Fetched::Whole(position) if fetch.fits(position) => {
                 (fetch.whole, pull.moved) = (true, now);
                 fetch.asks.clear();
-                self.tell_fetched(from, position);
+                self.report_fetched(from, position);
                 self.outputs.push_back(LaneOutput::Install(position));
             }
             Fetched::Whole(position) | Fetched::Damaged(position) => {
@@ -364,7 +364,7 @@ impl Lane {
                 self.fail(now, CatchUpFailure::Damaged);
             }
             Fetched::Nothing => self.on_nothing(now),
-            Fetched::Failed => fetch.forget_asks(now.plus(ASK_AGAIN_NS)),
+            Fetched::Failed => fetch.clear_requests(now.plus(RESEND_NS)),
         }
     }
 
@@ -379,7 +379,7 @@ impl Lane {
         }
         self.discard();
         self.fetch(now, purpose, ceiling);
-        if let Some(Pull { step: Step::Fetching(fetch), .. }) = &mut self.pull {
+        if let Some(Transfer { step: Step::Fetching(fetch), .. }) = &mut self.pull {
             fetch.anew = true;
         }
     }
@@ -390,9 +390,9 @@ impl Lane {
     }
 
     /// Reports the fetch, once per transfer.
-    fn tell_fetched(&mut self, from: NodeId, position: Position) {
+    fn report_fetched(&mut self, from: NodeId, position: Position) {
         let Some(pull) = &mut self.pull else { return };
-        if !core::mem::replace(&mut pull.told, true) {
+        if !core::mem::replace(&mut pull.reported, true) {
             let event = Event::SnapshotFetched { from, position };
             self.outputs.push_back(LaneOutput::Event(event));
         }

@@ -13,23 +13,23 @@ const AROUND_MAX_NS: u64 = 5 * Nanos::SECOND;
 /// The peers in the order in which they are tried, starting with the next higher node id.
 #[derive(Clone, Debug)]
 pub(super) struct Sources {
-    nodes: Vec<Known>,
+    nodes: Vec<SourceState>,
     failures_in_row: u32,
 }
 
 #[derive(Clone, Debug)]
-struct Known {
+struct SourceState {
     node: NodeId,
     failures: u32,
     /// The last reported failure, so that it is reported once.
-    told: Option<CatchUpFailure>,
+    reported: Option<CatchUpFailure>,
 }
 
 impl Sources {
     pub(super) fn new(own: NodeId, nodes: impl IntoIterator<Item = NodeId>) -> Self {
         let (after, before): (Vec<_>, Vec<_>) =
             nodes.into_iter().filter(|node| *node != own).partition(|node| *node > own);
-        let known = |node| Known { node, failures: 0, told: None };
+        let known = |node| SourceState { node, failures: 0, reported: None };
         Self { nodes: after.into_iter().chain(before).map(known).collect(), failures_in_row: 0 }
     }
 
@@ -47,7 +47,7 @@ impl Sources {
     pub(super) fn served(&mut self, node: NodeId) {
         self.failures_in_row = 0;
         for known in self.nodes.iter_mut().filter(|known| known.node == node) {
-            (known.failures, known.told) = (0, None);
+            (known.failures, known.reported) = (0, None);
         }
     }
 
@@ -65,9 +65,9 @@ impl Sources {
     }
 
     /// Records the reason for a failure. Returns whether it differs from this node's previous one.
-    pub(super) fn is_news(&mut self, node: NodeId, why: CatchUpFailure) -> bool {
+    pub(super) fn is_new_failure(&mut self, node: NodeId, why: CatchUpFailure) -> bool {
         let known = self.nodes.iter_mut().find(|known| known.node == node);
-        known.is_some_and(|known| known.told.replace(why) != Some(why))
+        known.is_some_and(|known| known.reported.replace(why) != Some(why))
     }
 }
 
@@ -98,9 +98,9 @@ mod tests {
     #[test]
     fn same_failure_is_reported_once() {
         let mut sources = Sources::new(NodeId(1), (0..3).map(NodeId));
-        assert!(sources.is_news(NodeId(0), CatchUpFailure::Silent));
-        assert!(!sources.is_news(NodeId(0), CatchUpFailure::Silent));
-        assert!(sources.is_news(NodeId(2), CatchUpFailure::Silent));
-        assert!(sources.is_news(NodeId(0), CatchUpFailure::Refused));
+        assert!(sources.is_new_failure(NodeId(0), CatchUpFailure::Silent));
+        assert!(!sources.is_new_failure(NodeId(0), CatchUpFailure::Silent));
+        assert!(sources.is_new_failure(NodeId(2), CatchUpFailure::Silent));
+        assert!(sources.is_new_failure(NodeId(0), CatchUpFailure::Refused));
     }
 }

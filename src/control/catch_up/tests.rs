@@ -65,13 +65,13 @@ fn given(outputs: &[LaneOutput]) -> Vec<(u64, u64)> {
 /// Plays the divergence search. The source can serve its log up to `end`.
 fn match_up(lane: &mut Lane, now: Nanos, purpose: Purpose, tail: u64, end: u64) -> (u64, NodeId) {
     let orders = outputs(lane);
-    let Some(LaneOutput::ToCore(ControlToCore::TakeOver { number, purpose: told, .. })) =
+    let Some(LaneOutput::ToCore(ControlToCore::TakeOver { number, purpose: reported, .. })) =
         orders.first()
     else {
         panic!("the core is told first: {orders:?}")
     };
     let number = *number;
-    assert_eq!(*told, purpose);
+    assert_eq!(*reported, purpose);
     let (leadership, position) = (leadership(2), Position(tail));
     let question = MatchQuestion { number, purpose, leadership, end: position, next: None };
     let asks = core(lane, now, LaneFact::Asks(question));
@@ -83,8 +83,8 @@ fn match_up(lane: &mut Lane, now: Nanos, purpose: Purpose, tail: u64, end: u64) 
         lane.handle(now, LaneInput::Answered { from, answer: LaneAnswer::Match(answer) });
     }
     let end = Position(end);
-    let told = LaneOutput::ToCore(ControlToCore::MatchReply { number, reply, end });
-    assert_eq!(outputs(lane), [told], "once, and only of the source");
+    let reported = LaneOutput::ToCore(ControlToCore::MatchReply { number, reply, end });
+    assert_eq!(outputs(lane), [reported], "once, and only of the source");
     (number, source)
 }
 
@@ -118,13 +118,13 @@ fn a_leader_sync_takes_piece_after_piece_and_nothing_beyond_the_goal() {
     let mut tail = 320;
     while tail < goal {
         let count = PIECE.min(goal - tail);
-        let told = bytes(&mut lane, now, number, (tail, PIECE, goal + 9999));
-        assert_eq!(given(&told), [(tail, count)]);
+        let reported = bytes(&mut lane, now, number, (tail, PIECE, goal + 9999));
+        assert_eq!(given(&reported), [(tail, count)]);
         tail += count;
-        let told = stands(&mut lane, now, number, tail);
-        assert!(asked(&told).iter().all(|(_, to)| *to <= goal));
+        let reported = stands(&mut lane, now, number, tail);
+        assert!(asked(&reported).iter().all(|(_, to)| *to <= goal));
         if tail == goal {
-            assert_eq!(told, [LaneOutput::Ended(true)]);
+            assert_eq!(reported, [LaneOutput::Ended(true)]);
         }
     }
     assert_eq!(lane.deadline(), Nanos(u64::MAX));
@@ -137,20 +137,22 @@ fn pieces_wait_for_the_core_in_order_and_never_more_than_were_asked_for() {
     stands(&mut lane, now, number, 0);
     let depth = LANE_MAILBOX_DEPTH as u64;
     for n in 0..depth + 2 * LANE_PIECES_MAX as u64 {
-        let told = given(&bytes(&mut lane, now, number, (n * PIECE, PIECE, 0)));
-        assert_eq!(told, if n < depth { vec![(n * PIECE, PIECE)] } else { vec![] });
+        let reported = given(&bytes(&mut lane, now, number, (n * PIECE, PIECE, 0)));
+        assert_eq!(reported, if n < depth { vec![(n * PIECE, PIECE)] } else { vec![] });
     }
-    let Some(Pull { step: Step::Taking(taking), .. }) = &lane.pull else { panic!("it takes") };
-    assert!(taking.waiting.len() <= LANE_PIECES_MAX, "{}", taking.waiting.len());
+    let Some(Transfer { step: Step::Receiving(receiving), .. }) = &lane.pull else {
+        panic!("it takes")
+    };
+    assert!(receiving.waiting.len() <= LANE_PIECES_MAX, "{}", receiving.waiting.len());
     assert_eq!(given(&stands(&mut lane, now, number, PIECE)), [(depth * PIECE, PIECE)]);
     // The core has no room. Once it has answered every chunk, the same bytes are offered again after a delay.
     let part = LaneFact::Stands { number, tail: Position(PIECE), received: Position(PIECE + 64) };
     for _ in 0..depth {
-        lane.handle(now.plus(ROOM_AGAIN_NS), LaneInput::Tick);
+        lane.handle(now.plus(ROOM_RETRY_NS), LaneInput::Tick);
         assert_eq!(given(&outputs(&mut lane)), []);
         assert_eq!(given(&core(&mut lane, now, part)), []);
     }
-    lane.handle(now.plus(ROOM_AGAIN_NS), LaneInput::Tick);
+    lane.handle(now.plus(ROOM_RETRY_NS), LaneInput::Tick);
     let again: Vec<_> = (1..=depth).map(|n| (n * PIECE, PIECE)).collect();
     assert_eq!(given(&outputs(&mut lane)), again);
 }
@@ -161,23 +163,23 @@ fn missing_bytes_are_requested_again_from_the_gap() {
     let now = Nanos(MS);
     stands(&mut lane, now, number, 0);
     // Only half a piece is synced. The rest is requested later, and the requests after it are dropped.
-    let told = bytes(&mut lane, now, number, (0, PIECE / 2, 0));
-    assert_eq!((given(&told), asked(&told)), (vec![(0, PIECE / 2)], vec![]));
+    let reported = bytes(&mut lane, now, number, (0, PIECE / 2, 0));
+    assert_eq!((given(&reported), asked(&reported)), (vec![(0, PIECE / 2)], vec![]));
     assert_eq!(bytes(&mut lane, now, number, (PIECE, PIECE, 0)), []);
-    let later = now.plus(ASK_AGAIN_NS);
+    let later = now.plus(RESEND_NS);
     lane.handle(later, LaneInput::Tick);
     assert_eq!(asked(&outputs(&mut lane))[0], (PIECE / 2, PIECE / 2 + PIECE));
     // The connection breaks.
     lane.handle(later, LaneInput::Broken(NodeId(3)));
     lane.handle(later, LaneInput::Broken(SOURCE));
     assert_eq!(outputs(&mut lane), []);
-    let later = later.plus(ASK_AGAIN_NS);
+    let later = later.plus(RESEND_NS);
     lane.handle(later, LaneInput::Tick);
     assert_eq!(asked(&outputs(&mut lane))[0].0, PIECE / 2);
     // No answer arrives. A log sync retries soon.
-    lane.handle(later.plus(SYNC_PATIENCE.silence_ns), LaneInput::Tick);
+    lane.handle(later.plus(SYNC_TIMEOUTS.silence_ns), LaneInput::Tick);
     assert_eq!(asked(&outputs(&mut lane))[0].0, PIECE / 2);
-    lane.handle(later.plus(SYNC_PATIENCE.stall_ns), LaneInput::Tick);
+    lane.handle(later.plus(SYNC_TIMEOUTS.stall_ns), LaneInput::Tick);
     assert_eq!(outputs(&mut lane), [LaneOutput::Ended(false)]);
 }
 
@@ -189,9 +191,9 @@ fn lagging_node_copies_from_a_follower_then_rejoins_the_stream() {
     let (number, source) = match_up(&mut lane, now, CATCH_UP(), 0, 2 * PIECE);
     assert_eq!(source, NodeId(2), "not the leader, node 1");
     assert_eq!(asked(&stands(&mut lane, now, number, 0)).len(), 2, "so much it has");
-    let told = bytes(&mut lane, now, number, (0, PIECE, 4 * PIECE));
-    assert!(matches!(told[0], LaneOutput::Event(Event::CatchUpStarted { .. })), "{told:?}");
-    assert_eq!(asked(&told).len(), 2, "it has more by now");
+    let reported = bytes(&mut lane, now, number, (0, PIECE, 4 * PIECE));
+    assert!(matches!(reported[0], LaneOutput::Event(Event::CatchUpStarted { .. })), "{reported:?}");
+    assert_eq!(asked(&reported).len(), 2, "it has more by now");
     for n in 1..4 {
         bytes(&mut lane, now, number, (n * PIECE, PIECE, 4 * PIECE));
         stands(&mut lane, now, number, n * PIECE);
@@ -199,9 +201,9 @@ fn lagging_node_copies_from_a_follower_then_rejoins_the_stream() {
     let progress = lane.progress(now.plus(1000 * MS)).unwrap();
     assert_eq!((progress.position.0, progress.goal.0), (3 * PIECE, 4 * PIECE));
     assert_eq!(progress.bytes_per_second, 3 * PIECE);
-    let told = stands(&mut lane, now, number, 4 * PIECE);
-    assert!(matches!(told[0], LaneOutput::Event(Event::CaughtUp { .. })), "{told:?}");
-    assert_eq!(told[1..], [LaneOutput::ToCore(ControlToCore::Rejoin { number })]);
+    let reported = stands(&mut lane, now, number, 4 * PIECE);
+    assert!(matches!(reported[0], LaneOutput::Event(Event::CaughtUp { .. })), "{reported:?}");
+    assert_eq!(reported[1..], [LaneOutput::ToCore(ControlToCore::Rejoin { number })]);
     assert!(!lane.is_behind() && lane.deadline() == Nanos(u64::MAX));
 }
 
@@ -214,8 +216,8 @@ fn who_gets_nothing_of_followers_that_have_no_more_asks_the_leader() {
     for _ in 0..3 {
         behind(&mut lane, now, PIECE);
         let (number, source) = match_up(&mut lane, now, CATCH_UP(), PIECE, PIECE);
-        let told = stands(&mut lane, now, number, PIECE);
-        assert_eq!(told.last(), Some(&LaneOutput::ToCore(ControlToCore::Rejoin { number })));
+        let reported = stands(&mut lane, now, number, PIECE);
+        assert_eq!(reported.last(), Some(&LaneOutput::ToCore(ControlToCore::Rejoin { number })));
         sources.push(source.0);
     }
     assert_eq!(sources, [2, 3, 1], "node 1 leads");
@@ -231,14 +233,14 @@ fn exhausted_silent_or_incompatible_source_is_replaced() {
         let end = if why == CatchUpFailure::NothingMore { 0 } else { 9 * PIECE };
         let (number, source) = match_up(&mut lane, now, CATCH_UP(), 0, end);
         seen.push(source.0);
-        let told = match why {
+        let reported = match why {
             CatchUpFailure::Refused => {
                 core(&mut lane, now, LaneFact::Refuses { number, why: LaneRefusal::Log })
             }
             CatchUpFailure::NothingMore => stands(&mut lane, now, number, 0),
             CatchUpFailure::Silent => {
                 stands(&mut lane, now, number, 0);
-                now = now.plus(CATCH_UP_PATIENCE.stall_ns);
+                now = now.plus(CATCH_UP_TIMEOUTS.stall_ns);
                 lane.handle(now, LaneInput::Tick);
                 outputs(&mut lane)
             }
@@ -250,7 +252,7 @@ fn exhausted_silent_or_incompatible_source_is_replaced() {
             }
         };
         let failed = LaneOutput::Event(Event::CatchUpFailed { from: source, why });
-        assert!(told.contains(&failed), "{told:?}");
+        assert!(reported.contains(&failed), "{reported:?}");
         now = now.max(lane.deadline());
         lane.handle(now, LaneInput::Tick);
     }
@@ -302,9 +304,9 @@ fn log_sync_fetches_a_snapshot_if_the_log_is_purged() {
     assert!(whole.contains(&LaneOutput::Install(Position(6000))), "{whole:?}");
     // The node's own log turns out to go further, so the log sync ends.
     lane.handle(Nanos(3 * MS), LaneInput::NotInstalled);
-    let told = outputs(&mut lane);
-    assert!(told.contains(&LaneOutput::Ended(false)));
-    assert_eq!(told[0], LaneOutput::Discard, "a newer one may come next time");
+    let reported = outputs(&mut lane);
+    assert!(reported.contains(&LaneOutput::Ended(false)));
+    assert_eq!(reported[0], LaneOutput::Discard, "a newer one may come next time");
 }
 
 #[test]
@@ -313,8 +315,8 @@ fn snapshot_deleted_during_a_fetch_is_replaced_by_the_newest() {
     let part = Fetched::Part { position: Position(6000), total: 9 * PIECE, end: 200 };
     let asks = fetched(&mut lane, Nanos(0), number, part);
     assert_eq!(asked_at_most(&asks), Some(Position(6000)), "that one");
-    let told = fetched(&mut lane, Nanos(MS), number, Fetched::Nothing);
-    assert_eq!(told, [LaneOutput::Discard, LaneOutput::Resume(number + 1)]);
+    let reported = fetched(&mut lane, Nanos(MS), number, Fetched::Nothing);
+    assert_eq!(reported, [LaneOutput::Discard, LaneOutput::Resume(number + 1)]);
     assert_eq!(fetched(&mut lane, Nanos(MS), number, Fetched::Nothing), [], "about the old one");
     let asks = fetched(&mut lane.clone(), Nanos(MS), number + 1, NOTHING);
     assert_eq!(asked_at_most(&asks), Some(Position(u64::MAX)), "the newest");
@@ -322,8 +324,8 @@ fn snapshot_deleted_during_a_fetch_is_replaced_by_the_newest() {
     for here in [NOTHING, part] {
         let mut lane = lane.clone();
         fetched(&mut lane, Nanos(MS), number + 1, here);
-        let told = fetched(&mut lane, Nanos(2 * MS), number + 1, Fetched::Nothing);
-        assert!(told.contains(&LaneOutput::Ended(false)), "{told:?}");
+        let reported = fetched(&mut lane, Nanos(2 * MS), number + 1, Fetched::Nothing);
+        assert!(reported.contains(&LaneOutput::Ended(false)), "{reported:?}");
     }
 }
 
@@ -333,18 +335,18 @@ fn unfit_leftover_snapshot_is_discarded_without_failing_the_source() {
     let (below, above) = (Position(4999), Position(7000));
     for here in [part(below), Fetched::Whole(below), part(above), Fetched::Whole(above)] {
         let (mut lane, number) = syncing_from_a_short_log();
-        let Some(Pull { step: Step::Fetching(fetch), .. }) = &mut lane.pull else { panic!() };
+        let Some(Transfer { step: Step::Fetching(fetch), .. }) = &mut lane.pull else { panic!() };
         fetch.lower(Position(6999));
-        let told = fetched(&mut lane, Nanos(0), number, here);
-        assert_eq!(told[0], LaneOutput::Discard, "{here:?}");
-        assert_eq!(asked_at_most(&told), Some(Position(6999)), "{here:?}");
+        let reported = fetched(&mut lane, Nanos(0), number, here);
+        assert_eq!(reported[0], LaneOutput::Discard, "{here:?}");
+        assert_eq!(asked_at_most(&reported), Some(Position(6999)), "{here:?}");
         assert_eq!(lane.gone.of(SOURCE).map(snapshot::Ceiling::at_most), Some(Position(u64::MAX)));
     }
     // An unfit snapshot that the source itself sent does count against it.
     let (mut lane, number) = syncing_from_a_short_log();
     fetched(&mut lane, Nanos(0), number, NOTHING);
-    let told = fetched(&mut lane, Nanos(MS), number, Fetched::Whole(below));
-    assert!(told.starts_with(&[LaneOutput::Discard]), "{told:?}");
+    let reported = fetched(&mut lane, Nanos(MS), number, Fetched::Whole(below));
+    assert!(reported.starts_with(&[LaneOutput::Discard]), "{reported:?}");
     assert_eq!(lane.gone.of(SOURCE).map(snapshot::Ceiling::at_most), Some(Position(4998)));
 }
 
@@ -367,7 +369,7 @@ fn failed_snapshot_fetch_ends_a_log_sync_and_the_next_asks_for_an_older_one() {
     // A silent source fails too.
     let (mut lane, number) = syncing_from_a_short_log();
     fetched(&mut lane, Nanos(0), number, NOTHING);
-    lane.handle(Nanos(CATCH_UP_PATIENCE.stall_ns), LaneInput::Tick);
+    lane.handle(Nanos(CATCH_UP_TIMEOUTS.stall_ns), LaneInput::Tick);
     let ended = [failed(CatchUpFailure::Silent), LaneOutput::Ended(false)];
     assert_eq!(outputs(&mut lane), ended);
 }
@@ -377,11 +379,11 @@ fn all_gone(own: Leadership, end: u64) -> Vec<LaneOutput> {
     let mut lane = new();
     let mut now = Nanos(MS);
     behind(&mut lane, now, 3 * PIECE);
-    let mut told = Vec::new();
+    let mut reported = Vec::new();
     for _ in 0..4 {
         let number = lane.number;
-        told.extend(outputs(&mut lane));
-        if told.contains(&LaneOutput::Resume(number)) {
+        reported.extend(outputs(&mut lane));
+        if reported.contains(&LaneOutput::Resume(number)) {
             break; // the core takes no part
         }
         let end = Position(end);
@@ -393,28 +395,29 @@ fn all_gone(own: Leadership, end: u64) -> Vec<LaneOutput> {
         let reply = MatchReply::Gone(Position(5000));
         let answer = LaneAnswer::Match(MatchAnswer { number, reply, end: Position(9000) });
         lane.handle(now, LaneInput::Answered { from, answer });
-        told.extend(outputs(&mut lane));
+        reported.extend(outputs(&mut lane));
         now = now.max(lane.deadline());
         lane.handle(now, LaneInput::Tick);
     }
-    told
+    reported
 }
 
 #[test]
 fn no_snapshot_takes_the_place_of_a_log_of_another_generation() {
     let older = Leadership { generation: Generation { counter: 0, random: 5 }, term: Term(3) };
-    let resumed = |told: &[LaneOutput]| told.iter().any(|o| matches!(o, LaneOutput::Resume(_)));
+    let resumed =
+        |reported: &[LaneOutput]| reported.iter().any(|o| matches!(o, LaneOutput::Resume(_)));
     let why = CatchUpFailure::OtherGeneration;
-    let named = |told: &[LaneOutput]| {
+    let named = |reported: &[LaneOutput]| {
         let of = |o: &LaneOutput| matches!(o, LaneOutput::Event(Event::CatchUpFailed { why: said, .. }) if *said == why);
-        told.iter().filter(|o| of(o)).count()
+        reported.iter().filter(|o| of(o)).count()
     };
-    let told = all_gone(older, 100);
-    assert!(!resumed(&told) && named(&told) == 3, "once of each: {told:?}");
+    let reported = all_gone(older, 100);
+    assert!(!resumed(&reported) && named(&reported) == 3, "once of each: {reported:?}");
     // A log of the same generation, or an empty one, may be replaced.
     for (own, end) in [(leadership(2), 100), (older, 0)] {
-        let told = all_gone(own, end);
-        assert!(resumed(&told) && named(&told) == 0, "{told:?}");
+        let reported = all_gone(own, end);
+        assert!(resumed(&reported) && named(&reported) == 0, "{reported:?}");
     }
     // The same holds for a log sync.
     let mut lane = new();
@@ -501,11 +504,11 @@ fn late_answers_after_a_break_cause_no_third_request() {
     lane.handle(Nanos(0), LaneInput::Broken(SOURCE));
     let mut now = Nanos(0);
     let mut then_asked = |piece: u64| {
-        let mut told = bytes(&mut lane, now, number, (piece * PIECE, PIECE, 0));
-        now = now.plus(ASK_AGAIN_NS);
+        let mut reported = bytes(&mut lane, now, number, (piece * PIECE, PIECE, 0));
+        now = now.plus(RESEND_NS);
         lane.handle(now, LaneInput::Tick);
-        told.extend(outputs(&mut lane));
-        asked(&told).len()
+        reported.extend(outputs(&mut lane));
+        asked(&reported).len()
     };
     assert_eq!([5, 6, 7, 0].map(&mut then_asked), [LANE_PIECES_MAX, 0, 0, 0]);
     assert_eq!(then_asked(2), LANE_PIECES_MAX - 1, "a new gap");
@@ -539,7 +542,7 @@ fn full_local_log_is_not_reported_as_a_silent_source() {
     let (number, from) = match_up(&mut lane, Nanos(0), CATCH_UP(), 0, 9 * PIECE);
     stands(&mut lane, Nanos(0), number, 0);
     bytes(&mut lane, Nanos(0), number, (0, PIECE, 9 * PIECE));
-    lane.handle(Nanos(CATCH_UP_PATIENCE.stall_ns), LaneInput::Tick);
+    lane.handle(Nanos(CATCH_UP_TIMEOUTS.stall_ns), LaneInput::Tick);
     let failed = Event::CatchUpFailed { from, why: CatchUpFailure::NoRoom };
     assert_eq!(outputs(&mut lane), [LaneOutput::Event(failed)]);
 }

@@ -697,8 +697,8 @@ mod tests {
             assert_eq!(decode(&good, end, &nodes(3)), to);
             let generation = Generation { counter: 2, random: 1 };
             let other = LaneNodes { generation, ..nodes(2) };
-            let told = Err(LaneError::Generation(nodes(1).generation));
-            assert_eq!(decode(&good, end, &other), told);
+            let reported = Err(LaneError::Generation(nodes(1).generation));
+            assert_eq!(decode(&good, end, &other), reported);
             let wrong_way = if end == LaneEnd::Source { LaneEnd::Asker } else { LaneEnd::Source };
             assert_eq!(decode(&good, wrong_way, &nodes(2)), Err(LaneError::Garbage));
         }

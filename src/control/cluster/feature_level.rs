@@ -28,7 +28,7 @@ impl LevelSwitch {
     ///
     /// A member that has not started does not delay a new cluster's level, because the messages of
     /// the first commands would be lost. If it starts with an older release, it is excluded.
-    pub(crate) fn founding_order(&self, members: &MemberList) -> ControlToCore {
+    pub(crate) fn bootstrap_request(&self, members: &MemberList) -> ControlToCore {
         let nodes = members.members().map(ListedMember::node);
         ControlToCore::FoundingLevel(self.founding_level(nodes))
     }

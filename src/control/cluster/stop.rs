@@ -4,7 +4,7 @@ use crate::link::CoreToControl;
 use crate::types::{Nanos, Position, Sequence};
 
 /// How long the leader waits for all nodes to sync the log, ns.
-const PATIENCE_NS: u64 = 10 * Nanos::SECOND;
+const TIMEOUT_NS: u64 = 10 * Nanos::SECOND;
 /// A follower that has the last entry stays for at least the leader timeout divided by this. Its core may still
 /// have to acknowledge to a leader that its control thread does not hear. A longer wait would let an election start.
 const STAYS_PARTS: u64 = 3;
@@ -53,7 +53,7 @@ pub struct Closing {
 impl Closing {
     /// Records that this leader has told its core to stop the cluster.
     pub fn asked(&mut self, now: Nanos) {
-        *self = Self { until: Some(now.plus(PATIENCE_NS)), last: None };
+        *self = Self { until: Some(now.plus(TIMEOUT_NS)), last: None };
     }
 
     /// Whether this leader is waiting for the other nodes.
@@ -106,7 +106,7 @@ mod tests {
         let mut closing = Closing::default();
         closing.asked(Nanos(5));
         assert_eq!(closing.decide(Nanos(6), at(640, true, false)), None);
-        let late = Nanos(5 + PATIENCE_NS);
+        let late = Nanos(5 + TIMEOUT_NS);
         assert_eq!(closing.decide(late, at(640, true, false)), Some(Ending::GoesOn));
         assert_eq!(closing.decide(late, at(640, true, false)), None, "it says so once");
         closing.asked(late);

@@ -1,19 +1,19 @@
 //! Periodic announcements, peer liveness, and the reaction to state hash comparisons.
 
-use super::{CALL_NS, Election, Mutant, Output, Phase};
+use super::{Election, LEADER_ANNOUNCE_NS, Mutant, Output, Phase};
 use crate::control::event::Event;
 use crate::control::message::{Announce, Message, Standing};
 use crate::control::monitor::state_hashes::Comparison;
 use crate::types::{Leadership, Nanos, NodeId, Position, Sequence};
 
 /// Interval between announcements of a leader or follower, ns.
-const SIGN_OF_LIFE_NS: u64 = 500 * Nanos::MILLISECOND;
+const LIVENESS_NS: u64 = 500 * Nanos::MILLISECOND;
 /// Silence after which a member is reported as unreachable, ns.
 const LEFT_NS: u64 = 3 * Nanos::SECOND;
 
 impl Election {
     /// Halts the node if its state hash differs from the majority's, or there is no majority.
-    pub(super) fn judge(&mut self, comparison: Comparison, sequence: Sequence) {
+    pub(super) fn on_hash_comparison(&mut self, comparison: Comparison, sequence: Sequence) {
         let event = match comparison {
             Comparison::Open => return,
             _ if self.has(Mutant::IgnoreStateHash) => return,
@@ -27,7 +27,7 @@ impl Election {
     }
 
     /// Marks silent members as unreachable, and sends the periodic announcement.
-    pub(super) fn speak(&mut self, now: Nanos) {
+    pub(super) fn tick_announcements(&mut self, now: Nanos) {
         for index in 0..self.known.len() {
             let known = &mut self.known[index];
             if known.present && known.heard.is_some_and(|at| now.since(at) > LEFT_NS) {
@@ -39,7 +39,7 @@ impl Election {
         }
         if now >= self.announce_at {
             let settled = matches!(self.phase, Phase::Leading(_) | Phase::Following { .. });
-            let interval_ns = if settled { SIGN_OF_LIFE_NS } else { self.wait_ns(CALL_NS) };
+            let interval_ns = if settled { LIVENESS_NS } else { self.wait_ns(LEADER_ANNOUNCE_NS) };
             self.announce_at = now.plus(interval_ns);
             let announce = self.announcement();
             self.broadcast(announce);
@@ -62,7 +62,7 @@ impl Election {
     }
 
     pub(super) fn announcement(&self) -> Message {
-        let (standing, instance) = (self.standing, self.settings.instance);
+        let (standing, instance) = (self.voter_status, self.settings.instance);
         Message::Announce(Announce {
             standing,
             instance,

@@ -55,21 +55,21 @@ impl Election {
     pub(super) fn on_control(&mut self, control: GroupControl, before: u64, now: InForce) {
         self.settings.take(control, now.value);
         self.event(Event::Updated { control, before, now });
-        if let (GroupControl::Durability, Some(rung)) = (control, self.rung()) {
+        if let (GroupControl::Durability, Some(rung)) = (control, self.durability_level()) {
             self.may_ack(rung);
         }
     }
 
     /// Tells the core whether it may acknowledge unsynced entries.
     pub(super) fn may_ack(&mut self, rung: Rung) {
-        let clean = self.standing == Standing::Clean;
+        let clean = self.voter_status == Standing::Clean;
         let recorded = self.may_ack_memory || self.has(Mutant::AckMemoryUnrecorded);
         let may = rung == Rung::Memory && clean && recorded;
         self.outputs.push_back(Output::ToCore(ControlToCore::MayAckMemory(may)));
     }
 
     /// The durability level of this node's role, if it has one.
-    fn rung(&self) -> Option<Rung> {
+    fn durability_level(&self) -> Option<Rung> {
         match self.phase {
             Phase::Leading(_) => Some(self.settings.durability.leader),
             Phase::Following { .. } => Some(self.settings.durability.follower),
@@ -80,8 +80,8 @@ impl Election {
     /// Writes `may_ack_memory` if the current role needs it, as after a policy change from disk to memory.
     /// Until that write is durable, the core acknowledges only synced entries.
     pub(super) fn allow_memory(&mut self) {
-        let wanted = self.rung() == Some(Rung::Memory)
-            && self.standing == Standing::Clean
+        let wanted = self.durability_level() == Some(Rung::Memory)
+            && self.voter_status == Standing::Clean
             && !self.may_ack_memory
             && !self.has(Mutant::AckMemoryUnrecorded);
         if !wanted || self.is_busy() {
@@ -89,20 +89,20 @@ impl Election {
         }
         self.allowing = true;
         self.outputs.push_back(Output::Persist(Promise {
-            leadership: self.promised,
+            leadership: self.current_term,
             vote: self.vote,
             may_ack_memory: true,
             admitted: false,
             founding: false,
             readmitted: None,
-            ahead: Some(self.promised) > self.role(),
+            ahead: Some(self.current_term) > self.role(),
         }));
     }
 
     /// `may_ack_memory` is durable.
     pub(super) fn allowed(&mut self) {
         self.may_ack_memory = true;
-        if let Some(rung) = self.rung() {
+        if let Some(rung) = self.durability_level() {
             self.may_ack(rung);
         }
     }
@@ -146,15 +146,15 @@ mod tests {
             let loose = InForce { value: LOOSE.value(), ..InForce::default() };
             machine
                 .handle(now, Input::Core(CoreToControl::Control { control, before, now: loose }));
-            let told = outputs(machine);
+            let reported = outputs(machine);
             let may =
                 |output: &Output| *output == Output::ToCore(ControlToCore::MayAckMemory(true));
             let written = |output: &Output| {
                 let Output::Persist(promise) = output else { return false };
                 promise.may_ack_memory && !promise.ahead
             };
-            assert!(!told.iter().any(may), "{told:?}");
-            assert_eq!(told.iter().filter(|output| written(output)).count(), 1, "{told:?}");
+            assert!(!reported.iter().any(may), "{reported:?}");
+            assert_eq!(reported.iter().filter(|output| written(output)).count(), 1, "{reported:?}");
             machine.handle(now, Input::Tick);
             assert!(!outputs(machine).iter().any(may), "it is not durable yet");
             machine.handle(now, Input::Persisted);

@@ -18,7 +18,7 @@ const PROBES_PER_HEARTBEAT: u64 = 2;
 
 /// A hint about the leader that this node follows.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Hint {
+pub(super) struct CrashHint {
     target: Target,
     /// When this node began to follow `target`.
     since: Nanos,
@@ -55,7 +55,7 @@ impl Election {
         if starts {
             self.round += 1;
             let (at, probe_at, round) = (now, now, self.round);
-            self.hint = Some(Hint { target, since, at, round, probe_at, confirmed: None });
+            self.hint = Some(CrashHint { target, since, at, round, probe_at, confirmed: None });
         }
         starts
     }
@@ -80,7 +80,7 @@ impl Election {
     pub(crate) fn backs_leader(&self, now: Nanos) -> bool {
         match self.phase {
             Phase::Following { target, since } => {
-                now.since(since.max(self.glance.heard)) < self.settings.leader_timeout_ns
+                now.since(since.max(self.core_status.heard)) < self.settings.leader_timeout_ns
                     && !self.hint.is_some_and(|it| it.target == target && it.confirmed.is_some())
             }
             _ => self.leads(),
@@ -93,19 +93,20 @@ impl Election {
         let Some(mut hint) = self.hint else { return };
         let current = match self.phase {
             Phase::Following { target, .. } => target == hint.target,
-            Phase::Looking(_) => hint.confirmed.is_some(),
+            Phase::PreCandidate(_) => hint.confirmed.is_some(),
             _ => false,
         };
-        let timeout_at = hint.since.max(self.glance.heard).plus(self.settings.leader_timeout_ns);
+        let timeout_at =
+            hint.since.max(self.core_status.heard).plus(self.settings.leader_timeout_ns);
         // The leader of a group that stops exits on purpose.
-        let group_stops = self.group_stops_at == Some(self.glance.recency.tail.0);
+        let group_stops = self.group_stops_at == Some(self.core_status.recency.tail.0);
         if !current || now >= timeout_at || group_stops {
             self.hint = None;
             return;
         }
         // A message that arrives just after the hint may have been sent before the crash.
         let alive = match hint.confirmed {
-            Some(at) => self.glance.heard > at,
+            Some(at) => self.core_status.heard > at,
             None => self.silent_since(&hint) > hint.at.plus(self.heartbeat_ns),
         };
         if alive {
@@ -115,21 +116,25 @@ impl Election {
             return;
         }
         if now >= self.confirms_at(&hint) || self.has(Mutant::TrustCrashHint) {
-            self.hint = Some(Hint { confirmed: Some(now), ..hint });
-            self.heard_until = timeout_at;
+            self.hint = Some(CrashHint { confirmed: Some(now), ..hint });
+            self.hinted_timeout_at = timeout_at;
             if self.is_electable() {
-                self.look(now, Reason::LeaderSilent);
+                self.start_pre_vote(now, Reason::LeaderSilent);
             }
         } else if now >= hint.probe_at {
             hint.probe_at = now.plus(self.heartbeat_ns / PROBES_PER_HEARTBEAT);
             self.hint = Some(hint);
             // Every version answers a canvass.
-            self.send(hint.target.leader, self.promised, Message::Canvass { round: hint.round });
+            self.send(
+                hint.target.leader,
+                self.current_term,
+                Message::Canvass { round: hint.round },
+            );
         }
     }
 
     /// Notes a message from the leader. An answer to a probe or to a later canvass refutes the hint.
-    pub(super) fn weigh_against_hint(&mut self, now: Nanos, from: NodeId, message: Message) {
+    pub(super) fn test_hint_against_message(&mut self, now: Nanos, from: NodeId, message: Message) {
         let hint = self.hint.filter(|hint| hint.target.leader == from);
         if hint.is_some() || self.is_led_by(from) {
             self.leader_message_at = now;
@@ -143,8 +148,8 @@ impl Election {
 
     /// The leader is alive. A canvass fences nothing, so the core still follows that leader.
     fn refute_hint(&mut self) {
-        if let Some(Hint { target, since, .. }) = self.hint.take()
-            && matches!(self.phase, Phase::Looking(_))
+        if let Some(CrashHint { target, since, .. }) = self.hint.take()
+            && matches!(self.phase, Phase::PreCandidate(_))
             && self.fenced == target.leadership
         {
             self.transition(Phase::Following { target, since }, Reason::HintRefuted);
@@ -152,14 +157,14 @@ impl Election {
     }
 
     /// When the leader's last authenticated message arrived, at the core or at this thread.
-    fn silent_since(&self, hint: &Hint) -> Nanos {
-        hint.since.max(self.glance.heard).max(self.leader_message_at)
+    fn silent_since(&self, hint: &CrashHint) -> Nanos {
+        hint.since.max(self.core_status.heard).max(self.leader_message_at)
     }
 
     /// Silence alone proves nothing, because an idle leader skips heartbeats. So the probe always
     /// gets one interval. The silence before the hint counts, because the kernel takes about as long
     /// to free a killed node's memory before it closes the sockets.
-    fn confirms_at(&self, hint: &Hint) -> Nanos {
+    fn confirms_at(&self, hint: &CrashHint) -> Nanos {
         let silent = self.silent_since(hint).plus(SILENT_HEARTBEATS * self.heartbeat_ns);
         silent.max(hint.at.plus(self.heartbeat_ns))
     }

@@ -33,11 +33,12 @@ impl Election {
     }
 
     /// Requests the restart to continue alone, once all conditions hold.
-    pub(super) fn go_on_alone(&mut self, now: Nanos) {
+    pub(super) fn continue_as_primary(&mut self, now: Nanos) {
         let Agreement { pact, wait_ns, asked } = self.solo;
         let may = pact.is_some_and(|pact| pact.alone == self.settings.node && !pact.parted);
         // A node that is not clean may lack committed entries.
-        let able = self.standing == Standing::Clean && self.is_electable() && !self.is_outlived();
+        let able =
+            self.voter_status == Standing::Clean && self.is_electable() && !self.is_outlived();
         let alone = !self.hears(now) && now.since(self.led_at) >= wait_ns;
         if may && able && alone && !asked && !self.is_busy() {
             self.solo.asked = true;
@@ -48,7 +49,7 @@ impl Election {
 
     /// The leader's announcement for `to`. If this node continued alone without `to`, the message vouches
     /// that this node has every committed entry.
-    pub(super) fn lead_call(
+    pub(super) fn leader_announcement(
         &self,
         to: NodeId,
         founder: Option<crate::types::Incarnation>,

@@ -10,20 +10,20 @@ use crate::link::{ControlToCore, Rung};
 use crate::types::Nanos;
 
 /// How often a leader with an unhealthy disk looks for a better follower, ns.
-const RELIEVE_AGAIN_NS: u64 = Nanos::SECOND;
+const DISK_TRANSFER_RETRY_NS: u64 = Nanos::SECOND;
 /// The wait before the first attempt, ns, because the followers may be about to report the same problem.
-/// A stalled disk blocks commands, so it gets the shorter `GIVE_UP_AFTER_NS`.
-const RELIEVE_AFTER_NS: u64 = 300 * Nanos::MILLISECOND;
-const GIVE_UP_AFTER_NS: u64 = 100 * Nanos::MILLISECOND;
+/// A stalled disk blocks commands, so it gets the shorter `STEP_DOWN_AFTER_NS`.
+const DISK_TRANSFER_AFTER_NS: u64 = 300 * Nanos::MILLISECOND;
+const STEP_DOWN_AFTER_NS: u64 = 100 * Nanos::MILLISECOND;
 
 impl Election {
     /// Sets the state of this node's disk. A change is announced at once.
     pub fn set_disk(&mut self, now: Nanos, disk: DiskState) {
         if disk != self.disk {
             let stalled = disk == DiskState::Stalled;
-            let after_ns = if stalled { GIVE_UP_AFTER_NS } else { RELIEVE_AFTER_NS };
+            let after_ns = if stalled { STEP_DOWN_AFTER_NS } else { DISK_TRANSFER_AFTER_NS };
             self.disk = disk;
-            (self.announce_at, self.relieve_at) = (now, now.plus(after_ns));
+            (self.announce_at, self.disk_transfer_at) = (now, now.plus(after_ns));
         }
     }
 
@@ -35,7 +35,7 @@ impl Election {
 
     /// Whether the disk is a reason to change leader. A stall is one only if commits wait for the leader's
     /// disk, or the log is out of segments.
-    pub(super) fn wants_relief(&self) -> bool {
+    pub(super) fn has_disk_problem(&self) -> bool {
         let waits = self.settings.durability.leader == Rung::Disk || self.out_of_segments;
         match self.disk {
             DiskState::Good => false,
@@ -46,13 +46,13 @@ impl Election {
 
     /// The reachable, electable followers of this leader, with their member indices.
     pub(super) fn followers(&self) -> impl Iterator<Item = (usize, &Member)> {
-        let reign = match &self.phase {
-            Phase::Leading(reign) => Some(reign.leadership()),
+        let leader_state = match &self.phase {
+            Phase::Leading(leader_state) => Some(leader_state.leadership()),
             _ => None,
         };
         self.settings.members.iter().enumerate().filter(move |(index, member)| {
             let known = self.known[*index];
-            let follows = reign.is_some() && known.following == reign;
+            let follows = leader_state.is_some() && known.following == leader_state;
             *index != self.own && member.is_electable() && known.present && follows
         })
     }
@@ -67,12 +67,12 @@ impl Election {
     }
 
     /// Moves leadership to a follower with a healthier disk. If there is none, this node remains leader.
-    pub(super) fn relieve(&mut self, now: Nanos) {
-        self.relieve_at = now.plus(RELIEVE_AGAIN_NS);
+    pub(super) fn transfer_for_disk(&mut self, now: Nanos) {
+        self.disk_transfer_at = now.plus(DISK_TRANSFER_RETRY_NS);
         let own = self.disk;
         let Some(to) = self.best_follower(|disk| disk < own) else { return };
         if own == DiskState::Stalled {
-            return self.give_up(now, to);
+            return self.step_down_for_disk(now, to);
         }
         let node = self.settings.members[to].node;
         // An event reports the result. A failed transfer is retried.
@@ -81,7 +81,7 @@ impl Election {
 
     /// Steps down and asks `to` to campaign at once. A normal transfer writes this node's hard state, which
     /// would block on a stalled disk. Clients wait for one election.
-    fn give_up(&mut self, now: Nanos, to: usize) {
+    fn step_down_for_disk(&mut self, now: Nanos, to: usize) {
         let Some(leadership) = self.role() else { return };
         let node = self.settings.members[to].node;
         self.fail_transfer(TransferFailure::LostQuorum);
@@ -90,6 +90,6 @@ impl Election {
         self.send(node, leadership, Message::Stand);
         let timeout_ns = self.settings.leader_timeout_ns;
         self.not_before = now.plus(timeout_ns + self.draw(timeout_ns / 2));
-        self.look(now, Reason::SteppedDown);
+        self.start_pre_vote(now, Reason::SteppedDown);
     }
 }

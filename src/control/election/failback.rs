@@ -16,7 +16,7 @@ const WAIT_MAX_NS: u64 = 256 * Nanos::SECOND;
 
 /// The back-off state of priority failback.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-pub(super) struct GivingWay {
+pub(super) struct Failback {
     /// Since when a preferred node has followed.
     since: Option<Nanos>,
     /// Doublings of the wait so far.
@@ -25,7 +25,7 @@ pub(super) struct GivingWay {
     last: Nanos,
 }
 
-impl GivingWay {
+impl Failback {
     fn wait_ns(self) -> u64 {
         (WAIT_MIN_NS << self.attempts.min(u64::BITS / 2)).min(WAIT_MAX_NS)
     }
@@ -37,7 +37,7 @@ impl GivingWay {
 
 impl Election {
     /// The follower with the highest priority above this node's, among those whose disk is no worse.
-    fn superior(&self) -> Option<usize> {
+    fn preferred_leader(&self) -> Option<usize> {
         let own = self.settings.members[self.own].priority;
         if !self.settings.takeover && own > 0 {
             return None;
@@ -50,22 +50,23 @@ impl Election {
     }
 
     /// Transfers leadership to a preferred node once it has followed for long enough.
-    pub(super) fn give_way(&mut self, now: Nanos) {
-        let Some(to) = self.superior() else {
-            self.giving_way.since = None;
+    pub(super) fn fail_back(&mut self, now: Nanos) {
+        let Some(to) = self.preferred_leader() else {
+            self.failback.since = None;
             return;
         };
-        self.giving_way.since.get_or_insert(now);
+        self.failback.since.get_or_insert(now);
         if !self.is_electable() {
-            self.giving_way.attempts = 0; // the lead cannot come back, so there is no back-off
+            self.failback.attempts = 0; // the lead cannot come back, so there is no back-off
         }
-        let busy = matches!(&self.phase, Phase::Leading(reign) if reign.hand_over.is_some());
-        if busy || now < self.giving_way.due() {
+        let busy =
+            matches!(&self.phase, Phase::Leading(leader_state) if leader_state.hand_over.is_some());
+        if busy || now < self.failback.due() {
             return;
         }
-        let calm = now.since(self.giving_way.last) > 4 * WAIT_MAX_NS;
-        let attempts = if calm { 1 } else { self.giving_way.attempts + 1 };
-        self.giving_way = GivingWay { since: None, attempts, last: now };
+        let calm = now.since(self.failback.last) > 4 * WAIT_MAX_NS;
+        let attempts = if calm { 1 } else { self.failback.attempts + 1 };
+        self.failback = Failback { since: None, attempts, last: now };
         let node = self.settings.members[to].node;
         // An event reports the result. A failed transfer is retried later.
         let _ = self.transfer(now, node);

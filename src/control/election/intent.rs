@@ -16,7 +16,7 @@ pub(super) enum Intent {
         granted: bool,
     },
     /// To campaign.
-    Stand { leadership: Leadership, transfer: bool },
+    Campaign { leadership: Leadership, transfer: bool },
     /// To become clean and lead, after a unanimous election.
     Win { leadership: Leadership, founding: bool },
     /// To become clean, because the winner of the bootstrap election names this node a founder.
@@ -26,18 +26,18 @@ pub(super) enum Intent {
     /// To be readmitted as a clean voter.
     Readmit { target: Target, since: Nanos, needed: Position },
     /// To start a log sync.
-    Pull { from: NodeId, recency: Recency },
+    SyncLog { from: NodeId, recency: Recency },
 }
 
 impl Intent {
     pub(super) fn leadership(&self) -> Leadership {
         match self {
             Self::Vote { leadership, .. }
-            | Self::Stand { leadership, .. }
+            | Self::Campaign { leadership, .. }
             | Self::Found { leadership }
             | Self::Win { leadership, .. } => *leadership,
             Self::Follow { target, .. } | Self::Readmit { target, .. } => target.leadership,
-            Self::Pull { recency, .. } => recency.last,
+            Self::SyncLog { recency, .. } => recency.last,
         }
     }
 }

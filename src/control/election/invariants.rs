@@ -19,12 +19,12 @@ impl Election {
             return;
         }
         match &self.phase {
-            Phase::Standing(candidacy) => {
+            Phase::Candidate(candidacy) => {
                 self.assert_voted(candidacy.leadership(), self.settings.node);
             }
-            Phase::Leading(reign) => {
-                self.assert_voted(reign.leadership(), self.settings.node);
-                assert_eq!(self.standing, Standing::Clean, "a leader is a clean voter");
+            Phase::Leading(leader_state) => {
+                self.assert_voted(leader_state.leadership(), self.settings.node);
+                assert_eq!(self.voter_status, Standing::Clean, "a leader is a clean voter");
             }
             Phase::Following { target: Target { leadership, leader }, .. } => {
                 assert_ne!(*leader, self.settings.node, "a node does not follow itself");
@@ -39,7 +39,11 @@ impl Election {
         if self.has_planted_bug() {
             return;
         }
-        assert_eq!((self.promised, self.vote), (leadership, Some(candidate)), "a vote is durable");
+        assert_eq!(
+            (self.current_term, self.vote),
+            (leadership, Some(candidate)),
+            "a vote is durable"
+        );
         assert!(self.decided, "a reservation is not a vote");
         assert!(self.fenced >= leadership, "the core is fenced before a vote");
     }
@@ -49,8 +53,8 @@ impl Election {
         if self.has_planted_bug() {
             return;
         }
-        assert!(promise.leadership >= self.promised, "a node does not vote in an older term");
-        if promise.leadership == self.promised && self.vote.is_some() {
+        assert!(promise.leadership >= self.current_term, "a node does not vote in an older term");
+        if promise.leadership == self.current_term && self.vote.is_some() {
             assert_eq!(promise.vote, self.vote, "a node votes once in a term");
         }
     }

@@ -1,8 +1,8 @@
 //! The leader's side: announcing itself, readmitting voters, transferring leadership and stepping down.
 
-use super::members::Known;
-use super::transfer::HandOver;
-use super::{CALL_NS, Election, Intent, Mutant, Output, Phase, Reason, Target};
+use super::members::PeerState;
+use super::transfer::Transfer;
+use super::{Election, Intent, LEADER_ANNOUNCE_NS, Mutant, Output, Phase, Reason, Target};
 use crate::control::event::{Event, TransferFailure};
 use crate::control::message::{Message, Standing};
 use crate::link::ControlToCore;
@@ -14,15 +14,15 @@ const RENEW_PARTS: u64 = 3;
 
 /// The state of a leader.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Reign {
+pub(super) struct LeaderState {
     leadership: Leadership,
     founding: bool,
     /// When a peer first reported a newer term.
     newer: Option<Nanos>,
-    pub(super) hand_over: Option<HandOver>,
+    pub(super) hand_over: Option<Transfer>,
 }
 
-impl Reign {
+impl LeaderState {
     pub(super) fn leadership(&self) -> Leadership {
         self.leadership
     }
@@ -78,14 +78,14 @@ pub enum TransferRefusal {
 
 impl Election {
     /// Becomes leader. The election is won and the hard state is durable.
-    pub(super) fn wins(&mut self, now: Nanos, leadership: Leadership, founding: bool) {
+    pub(super) fn become_leader(&mut self, now: Nanos, leadership: Leadership, founding: bool) {
         if founding {
             let generation = leadership.generation;
             self.event(Event::Founded { generation });
-            self.founded_in = Some(leadership);
+            self.bootstrapped_in = Some(leadership);
         }
         for known in &mut self.known {
-            *known = Known {
+            *known = PeerState {
                 following: None,
                 readmit: None,
                 reserved: Leadership::default(),
@@ -95,38 +95,38 @@ impl Election {
         }
         self.may_ack(self.settings.durability.leader);
         self.outputs.push_back(Output::ToCore(ControlToCore::Lead(leadership)));
-        let reign = Reign { leadership, founding, newer: None, hand_over: None };
-        self.transition(Phase::Leading(reign), Reason::Elected);
-        self.handing = None;
+        let leader_state = LeaderState { leadership, founding, newer: None, hand_over: None };
+        self.transition(Phase::Leading(leader_state), Reason::Elected);
+        self.transfer_target = None;
         self.announce_at = Nanos(0);
-        self.call_at = now;
-        self.call(now);
+        self.leader_announce_at = now;
+        self.announce_leader(now);
     }
 
     /// Runs the leader's timers.
-    pub(super) fn reign(&mut self, now: Nanos) {
-        self.give_way(now);
+    pub(super) fn tick_leader(&mut self, now: Nanos) {
+        self.fail_back(now);
         let electable = self.is_electable();
-        let relief = self.wants_relief() && now >= self.relieve_at;
+        let relief = self.has_disk_problem() && now >= self.disk_transfer_at;
         let wait_ns = self.settings.leader_timeout_ns / RENEW_PARTS;
-        let Phase::Leading(reign) = &mut self.phase else { return };
-        let leadership = reign.leadership;
+        let Phase::Leading(leader_state) = &mut self.phase else { return };
+        let leadership = leader_state.leadership;
         if self.highest > leadership {
-            reign.newer.get_or_insert(now);
+            leader_state.newer.get_or_insert(now);
         }
-        let rested = reign.newer.is_some_and(|at| now >= at.plus(wait_ns));
-        match reign.hand_over {
+        let rested = leader_state.newer.is_some_and(|at| now >= at.plus(wait_ns));
+        match leader_state.hand_over {
             Some(hand_over) if now >= hand_over.until => {
-                reign.hand_over = None;
+                leader_state.hand_over = None;
                 self.fail_transfer(TransferFailure::TooSlow);
                 self.outputs.push_back(Output::ToCore(ControlToCore::KeepLead));
             }
-            Some(_) => self.go_on_handing(now),
+            Some(_) => self.advance_transfer(now),
             None if rested && electable && !self.ending => return self.renew(now, leadership),
-            None if relief => self.relieve(now),
+            None if relief => self.transfer_for_disk(now),
             _ => {}
         }
-        self.call(now);
+        self.announce_leader(now);
     }
 
     /// A peer has a newer term and will not follow this one, so the leader campaigns above it. If no quorum
@@ -142,22 +142,22 @@ impl Election {
             return self.lost_quorum(now);
         }
         let next = self.next_leadership();
-        self.stand(next, false);
+        self.start_campaign(next, false);
     }
 
     /// Announces this leader to members that do not follow it, and resends readmissions.
-    fn call(&mut self, now: Nanos) {
-        if now < self.call_at {
+    fn announce_leader(&mut self, now: Nanos) {
+        if now < self.leader_announce_at {
             return;
         }
-        self.call_at = now.plus(self.wait_ns(CALL_NS));
-        let Phase::Leading(Reign { leadership, founding, .. }) = self.phase else { return };
+        self.leader_announce_at = now.plus(self.wait_ns(LEADER_ANNOUNCE_NS));
+        let Phase::Leading(LeaderState { leadership, founding, .. }) = self.phase else { return };
         for index in 0..self.known.len() {
             let node = self.settings.members[index].node;
             if index == self.own {
                 continue;
             }
-            self.call_one(index, leadership, founding);
+            self.announce_leader_to(index, leadership, founding);
             let known = self.known[index];
             if let Some((incarnation, needed)) = known.readmit {
                 self.send(node, leadership, Message::Readmit { incarnation, needed });
@@ -165,42 +165,42 @@ impl Election {
         }
     }
 
-    fn call_one(&mut self, index: usize, leadership: Leadership, founding: bool) {
+    fn announce_leader_to(&mut self, index: usize, leadership: Leadership, founding: bool) {
         let known = self.known[index];
         let node = self.settings.members[index].node;
         if known.following != Some(leadership) || self.covers(node) {
             let founder = known.founder.filter(|_| founding);
-            self.send(node, leadership, self.lead_call(node, founder));
+            self.send(node, leadership, self.leader_announcement(node, founder));
         }
     }
 
     /// A vote arrived after the election was won. The voter ignored announcements while it wrote that vote,
     /// so announce again now. Its clients then need not wait for the next interval.
-    pub(super) fn call_voter(&mut self, voter: usize, of: Leadership) {
-        if let Phase::Leading(Reign { leadership, founding, .. }) = self.phase
+    pub(super) fn announce_leader_to_voter(&mut self, voter: usize, of: Leadership) {
+        if let Phase::Leading(LeaderState { leadership, founding, .. }) = self.phase
             && of == leadership
         {
-            self.call_one(voter, leadership, founding);
+            self.announce_leader_to(voter, leadership, founding);
         }
     }
 
-    pub(super) fn reign_deadline(&self, reign: &Reign) -> Nanos {
+    pub(super) fn leader_deadline(&self, leader_state: &LeaderState) -> Nanos {
         let calls = self.known.iter().enumerate().any(|(index, known)| {
             index != self.own
-                && (known.following != Some(reign.leadership) || known.readmit.is_some())
+                && (known.following != Some(leader_state.leadership) || known.readmit.is_some())
         });
-        let mut next = if calls { self.call_at } else { Nanos(u64::MAX) };
-        if let Some(hand_over) = reign.hand_over {
+        let mut next = if calls { self.leader_announce_at } else { Nanos(u64::MAX) };
+        if let Some(hand_over) = leader_state.hand_over {
             next = next.min(hand_over.deadline());
         }
-        if let (Some(at), None, false) = (reign.newer, reign.hand_over, self.ending) {
+        if let (Some(at), None, false) = (leader_state.newer, leader_state.hand_over, self.ending) {
             next = next.min(at.plus(self.settings.leader_timeout_ns / RENEW_PARTS));
         }
-        if reign.hand_over.is_none() && self.wants_relief() {
-            next = next.min(self.relieve_at);
+        if leader_state.hand_over.is_none() && self.has_disk_problem() {
+            next = next.min(self.disk_transfer_at);
         }
-        if reign.hand_over.is_none() {
-            next = next.min(self.giving_way.due());
+        if leader_state.hand_over.is_none() {
+            next = next.min(self.failback.due());
         }
         next
     }
@@ -214,11 +214,11 @@ impl Election {
         // Let the nodes that are still connected campaign first.
         let half_ns = self.settings.leader_timeout_ns / 2;
         self.not_before = now.plus(half_ns + self.draw(half_ns));
-        self.look(now, Reason::SteppedDown);
+        self.start_pre_vote(now, Reason::SteppedDown);
     }
 
     pub(super) fn fail_transfer(&mut self, why: TransferFailure) {
-        if let Some(to) = self.handing.take() {
+        if let Some(to) = self.transfer_target.take() {
             self.event(Event::TransferFailed { to, why });
         }
     }
@@ -229,7 +229,7 @@ impl Election {
             && let Some(index) = self.settings.index_of(node)
         {
             self.known[index].readmit = Some((incarnation, needed));
-            self.call_at = Nanos(0);
+            self.leader_announce_at = Nanos(0);
         }
     }
 
@@ -241,7 +241,7 @@ impl Election {
         incarnation: Incarnation,
         needed: Position,
     ) {
-        if self.standing == Standing::Clean {
+        if self.voter_status == Standing::Clean {
             return self.announce_to(by.leader); // the leader resends until it sees the new status
         }
         let this_life = incarnation == self.settings.incarnation;
@@ -249,7 +249,7 @@ impl Election {
         match self.phase {
             Phase::Following { target, since } if any || (target == by && this_life) => {
                 let intent = Intent::Readmit { target, since, needed };
-                self.persist(now, intent, self.glance.recency);
+                self.persist(now, intent, self.core_status.recency);
             }
             _ => {}
         }
@@ -270,7 +270,7 @@ impl Election {
     /// The target of the leadership transfer in progress.
     #[must_use]
     pub fn handing(&self) -> Option<NodeId> {
-        self.handing
+        self.transfer_target
     }
 
     /// Starts a leadership transfer to `to`. An event reports the result.
@@ -278,10 +278,10 @@ impl Election {
     /// # Errors
     /// [`TransferRefusal`]: nothing has changed.
     pub fn transfer(&mut self, now: Nanos, to: NodeId) -> Result<(), TransferRefusal> {
-        let Phase::Leading(reign) = &mut self.phase else {
+        let Phase::Leading(leader_state) = &mut self.phase else {
             return Err(TransferRefusal::NotLeading);
         };
-        if let Some(hand_over) = reign.hand_over {
+        if let Some(hand_over) = leader_state.hand_over {
             return Err(TransferRefusal::Busy { to: hand_over.target(&self.settings) });
         }
         let index = self.settings.index_of(to).ok_or(TransferRefusal::Unknown { node: to })?;
@@ -295,12 +295,14 @@ impl Election {
         if member.priority == 0 {
             return Err(TransferRefusal::NeverLeads { node: to });
         }
-        if self.known[index].following != Some(reign.leadership) || !self.known[index].present {
+        if self.known[index].following != Some(leader_state.leadership)
+            || !self.known[index].present
+        {
             return Err(TransferRefusal::NotFollowing { node: to });
         }
-        self.handing = Some(to);
+        self.transfer_target = Some(to);
         self.event(Event::TransferRequested { to });
-        self.begin_to_hand(now, index);
+        self.start_transfer(now, index);
         Ok(())
     }
 
@@ -318,14 +320,14 @@ impl Election {
     }
 
     /// The core's result for a transfer: commands are stopped and `to` has the whole log, or it lags by `behind` bytes.
-    pub(super) fn on_hand_over(&mut self, now: Nanos, to: NodeId, behind: Option<u64>) {
-        let Phase::Leading(reign) = &mut self.phase else { return };
-        let Some(hand_over) = &mut reign.hand_over else { return };
+    pub(super) fn on_transfer_progress(&mut self, now: Nanos, to: NodeId, behind: Option<u64>) {
+        let Phase::Leading(leader_state) = &mut self.phase else { return };
+        let Some(hand_over) = &mut leader_state.hand_over else { return };
         if hand_over.target(&self.settings) != to {
             return;
         }
         if let Some(bytes) = behind {
-            reign.hand_over = None;
+            leader_state.hand_over = None;
             self.fail_transfer(TransferFailure::Behind { bytes });
         } else {
             hand_over.is_ready(now);
@@ -334,8 +336,8 @@ impl Election {
 
     /// If this node won the bootstrap election, tells all members. Its voters are founders even if its
     /// announcement as leader never reached them.
-    pub(super) fn tell_founders(&mut self) {
-        let Some(leadership) = self.founded_in else { return };
+    pub(super) fn notify_bootstrap_voters(&mut self) {
+        let Some(leadership) = self.bootstrapped_in else { return };
         for index in 0..self.settings.members.len() {
             if index != self.own {
                 self.send(self.settings.members[index].node, leadership, Message::Founded);
@@ -346,24 +348,26 @@ impl Election {
     /// The winner of a bootstrap election reports. This node becomes clean if it remembers voting for that
     /// winner: durably, or in this process before it moved to a newer term. A wiped node remembers neither.
     pub(super) fn on_founded(&mut self, now: Nanos, by: Target) {
-        let last = self.promised == by.leadership && self.vote == Some(by.leader);
+        let last = self.current_term == by.leadership && self.vote == Some(by.leader);
         let voted = last || self.given.contains(&(by.leadership, by.leader));
         if !self.is_founded() && voted && !self.is_busy() {
-            let intent = Intent::Found { leadership: self.promised };
-            self.persist(now, intent, self.glance.recency);
+            let intent = Intent::Found { leadership: self.current_term };
+            self.persist(now, intent, self.core_status.recency);
         }
     }
 
     /// The member list has changed.
-    pub(super) fn relist(&mut self, now: Nanos) {
+    pub(super) fn on_members_changed(&mut self, now: Nanos) {
         match &self.phase {
             // Restart whatever uses member indices. A node that could not campaign may now be able to.
-            Phase::Looking(_) | Phase::Standing(_) | Phase::Waiting { until: Nanos(u64::MAX) } => {
+            Phase::PreCandidate(_)
+            | Phase::Candidate(_)
+            | Phase::Waiting { until: Nanos(u64::MAX) } => {
                 self.transition(Phase::Waiting { until: now }, Reason::MembersChanged);
             }
-            Phase::Leading(Reign { hand_over: Some(_), .. }) => {
-                if let Phase::Leading(reign) = &mut self.phase {
-                    reign.hand_over = None;
+            Phase::Leading(LeaderState { hand_over: Some(_), .. }) => {
+                if let Phase::Leading(leader_state) = &mut self.phase {
+                    leader_state.hand_over = None;
                 }
                 self.fail_transfer(TransferFailure::TooSlow);
                 self.outputs.push_back(Output::ToCore(ControlToCore::KeepLead));

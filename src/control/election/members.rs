@@ -95,12 +95,12 @@ impl ElectionSettings {
 
 /// What this node knows about a peer.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-pub(super) struct Known {
+pub(super) struct PeerState {
     pub(super) heard: Option<Nanos>,
     pub(super) present: bool,
     /// The disk state that the peer last reported.
     pub(super) disk: DiskState,
-    pub(super) intruder_told: bool,
+    pub(super) intruder_reported: bool,
     /// The peer's last announced process instance; 0 if unknown.
     pub(super) instance: u64,
     pub(super) following: Option<Leadership>,
@@ -123,13 +123,13 @@ impl Election {
         assert!(members.len() <= NODES_MAX + 1, "{NODES_MAX} nodes, and one that has left");
         let known = |member: &Member| {
             let before = self.settings.index_of(member.node);
-            before.map_or_else(Known::default, |index| self.known[index])
+            before.map_or_else(PeerState::default, |index| self.known[index])
         };
         let known = members.iter().map(known).collect();
         self.known = known;
         self.settings.members = members.to_vec();
         self.own = self.settings.index_of(self.settings.node).expect("it is on its own list");
         self.hashes = self.settings.hashes();
-        self.relist(now);
+        self.on_members_changed(now);
     }
 }

@@ -66,12 +66,12 @@ pub use self::members::{ElectionSettings, Member};
 pub use self::pre_vote::can_elect;
 pub use crate::mutants::{Mutant, Mutants};
 
-use self::crash_hint::Hint;
-use self::failback::GivingWay;
+use self::crash_hint::CrashHint;
+use self::failback::Failback;
 use self::intent::Intent;
-use self::leader::Reign;
-use self::members::Known;
-use self::pre_vote::Looking;
+use self::leader::LeaderState;
+use self::members::PeerState;
+use self::pre_vote::PreCandidate;
 use self::transfer::Reservation;
 use self::transition::Reason;
 use self::vote::Candidacy;
@@ -85,7 +85,7 @@ use crate::link::{ControlToCore, CoreEvent, CoreToControl, Promise, Recency, Run
 use crate::types::{Generation, Leadership, Nanos, NodeId, Position, Tail, Term};
 
 /// Interval between announcements of a leader or of a node without a role, at the default leader timeout.
-const CALL_NS: u64 = 50 * Nanos::MILLISECOND;
+const LEADER_ANNOUNCE_NS: u64 = 50 * Nanos::MILLISECOND;
 /// Heartbeat intervals in a leader timeout, unless the interval is set.
 const HEARTBEATS_PER_TIMEOUT: u64 = 15;
 
@@ -169,19 +169,19 @@ enum Phase {
     /// No role and no pre-vote before `until`: the node has just voted, or may not campaign.
     Waiting { until: Nanos },
     /// Pre-candidate: runs a pre-vote.
-    Looking(Looking),
+    PreCandidate(PreCandidate),
     /// Waits for the core to confirm a fence.
     Fencing(Intent),
     /// Waits for the hard state to become durable.
     Persisting { intent: Intent, promise: Promise, recency: Recency },
     /// Candidate: requests votes.
-    Standing(Candidacy),
+    Candidate(Candidacy),
     /// Copies a newer log (log sync) before it campaigns.
-    Pulling,
+    SyncingLog,
     /// Follower. The core has been told to follow `target`.
     Following { target: Target, since: Nanos },
     /// Leader. The core has been told to lead.
-    Leading(Reign),
+    Leading(LeaderState),
 }
 
 /// The election state machine of one node.
@@ -192,10 +192,10 @@ pub struct Election {
     /// This node's index in the member list.
     own: usize,
     /// Peer state, by member index.
-    known: Vec<Known>,
+    known: Vec<PeerState>,
     phase: Phase,
     /// The durable current term. After a reservation it is newer than the term of the node's role.
-    promised: Leadership,
+    current_term: Leadership,
     /// The durable vote in `promised`.
     vote: Option<NodeId>,
     /// This process decided `vote` after a fence. Otherwise `vote` is only a reservation for that node.
@@ -206,14 +206,14 @@ pub struct Election {
     allowing: bool,
     /// A vote reservation is being written. The node keeps its role and starts no other write.
     reserving: Option<Reservation>,
-    standing: Standing,
+    voter_status: Standing,
     /// Acknowledgements from memory are allowed by the durable node state.
     may_ack_memory: bool,
     /// The newest leadership at which this process's core has confirmed a fence; at first, `promised`.
     fenced: Leadership,
     /// The newest leadership seen in any message. The next term is above it.
     highest: Leadership,
-    glance: Glance,
+    core_status: Glance,
     started: Option<Nanos>,
     /// When this node last had a leader (possibly itself), or else when it started.
     led_at: Nanos,
@@ -224,13 +224,13 @@ pub struct Election {
     /// Consecutive failed elections.
     attempts: u32,
     not_before: Nanos,
-    pull_not_before: Nanos,
+    log_sync_not_before: Nanos,
     /// The bootstrap election that this node won, if any.
-    founded_in: Option<Leadership>,
+    bootstrapped_in: Option<Leadership>,
     /// Votes that this process granted before it joined a cluster. A bootstrap winner may report late.
     given: Vec<(Leadership, NodeId)>,
     /// The target of the leadership transfer in progress.
-    handing: Option<NodeId>,
+    transfer_target: Option<NodeId>,
     /// The whole cluster is being stopped.
     ending: bool,
     random: u64,
@@ -238,21 +238,21 @@ pub struct Election {
     /// The core has no segment left to append to.
     out_of_segments: bool,
     /// When this leader next looks for a follower with a healthier disk.
-    relieve_at: Nanos,
+    disk_transfer_at: Nanos,
     /// Timing of priority failback.
-    giving_way: GivingWay,
+    failback: Failback,
     solo: designated_primary::Agreement,
     hashes: StateHashes,
     outputs: VecDeque<Output>,
     announce_at: Nanos,
-    call_at: Nanos,
-    may_not_lead_told: bool,
+    leader_announce_at: Nanos,
+    may_not_lead_reported: bool,
     heartbeat_ns: u64,
-    hint: Option<Hint>,
+    hint: Option<CrashHint>,
     /// When the last control message of the followed leader arrived.
     leader_message_at: Nanos,
     /// When the timeout of a leader that was given up on a hint ends.
-    heard_until: Nanos,
+    hinted_timeout_at: Nanos,
     /// Until when the previous leader may still serve, if this node wins.
     predecessor_until: Nanos,
     /// The end of the log, if its last entry stops the group.
@@ -265,23 +265,23 @@ impl Election {
     pub fn new(settings: ElectionSettings) -> Self {
         let own = settings.index_of(settings.node).expect("a node is on its own member list");
         let won = settings.won_founding && settings.standing == Standing::Clean;
-        let known = vec![Known::default(); settings.members.len()];
+        let known = vec![PeerState::default(); settings.members.len()];
         let hashes = settings.hashes();
         Self {
             own,
             known,
             phase: Phase::Waiting { until: Nanos(0) },
-            promised: settings.promised,
+            current_term: settings.promised,
             vote: settings.vote.filter(|_| !settings.mutants.has(Mutant::ForgetVote)),
             decided: false,
             granted_to: Recency::default(),
             allowing: false,
             reserving: None,
-            standing: settings.standing,
+            voter_status: settings.standing,
             may_ack_memory: settings.may_ack_memory,
             fenced: settings.promised,
             highest: settings.promised,
-            glance: Glance::default(),
+            core_status: Glance::default(),
             started: None,
             led_at: Nanos(0),
             seen_leader: false,
@@ -290,26 +290,26 @@ impl Election {
             round: settings.instance >> 1,
             attempts: 0,
             not_before: Nanos(0),
-            pull_not_before: Nanos(0),
-            founded_in: won.then_some(settings.promised),
+            log_sync_not_before: Nanos(0),
+            bootstrapped_in: won.then_some(settings.promised),
             given: Vec::new(),
-            handing: None,
+            transfer_target: None,
             ending: false,
             random: settings.seed,
             disk: DiskState::Good,
             out_of_segments: false,
-            relieve_at: Nanos(0),
-            giving_way: GivingWay::default(),
+            disk_transfer_at: Nanos(0),
+            failback: Failback::default(),
             solo: designated_primary::Agreement::default(),
             hashes,
             outputs: VecDeque::new(),
             announce_at: Nanos(0),
-            call_at: Nanos(0),
-            may_not_lead_told: false,
+            leader_announce_at: Nanos(0),
+            may_not_lead_reported: false,
             heartbeat_ns: settings.leader_timeout_ns / HEARTBEATS_PER_TIMEOUT,
             hint: None,
             leader_message_at: Nanos(0),
-            heard_until: Nanos(0),
+            hinted_timeout_at: Nanos(0),
             predecessor_until: Nanos(0),
             group_stops_at: None,
             settings,
@@ -320,23 +320,23 @@ impl Election {
     pub fn handle(&mut self, now: Nanos, input: Input) {
         let begins = self.started.replace(self.started.unwrap_or(now)).is_none();
         if begins {
-            self.tell_founders();
+            self.notify_bootstrap_voters();
         }
         if begins || self.hears(now) {
             self.led_at = now;
         }
         match input {
-            Input::Glance(glance) if !self.keeps_old_positions() => self.glance = glance,
+            Input::Glance(glance) if !self.keeps_old_positions() => self.core_status = glance,
             Input::Glance(_) => {}
             Input::Tick => self.check_hint(now),
             Input::Core(fact) => self.on_core(now, fact),
             Input::Message(envelope) => self.on_message(now, envelope),
             Input::Refused(node) => self.forget(node),
             Input::Persisted => self.on_persisted(now),
-            Input::Pulled(whole) => self.on_pulled(now, whole),
+            Input::Pulled(whole) => self.on_log_synced(now, whole),
         }
         self.advance(now);
-        self.speak(now);
+        self.tick_announcements(now);
     }
 
     /// The next output, if any.
@@ -349,14 +349,14 @@ impl Election {
     pub fn deadline(&self) -> Nanos {
         let phase = match &self.phase {
             Phase::Waiting { until } => *until,
-            Phase::Looking(looking) => self.looking_deadline(looking),
-            Phase::Standing(candidacy) => candidacy.deadline(),
+            Phase::PreCandidate(pre_candidate) => self.pre_vote_deadline(pre_candidate),
+            Phase::Candidate(candidacy) => candidacy.deadline(),
             Phase::Following { since, .. } if self.is_electable() => self.loses_leader_at(*since),
-            Phase::Leading(reign) => self.reign_deadline(reign),
+            Phase::Leading(leader_state) => self.leader_deadline(leader_state),
             Phase::Following { .. }
             | Phase::Fencing(_)
             | Phase::Persisting { .. }
-            | Phase::Pulling => Nanos(u64::MAX),
+            | Phase::SyncingLog => Nanos(u64::MAX),
         };
         phase.min(self.announce_at).min(self.hint_deadline())
     }
@@ -375,13 +375,13 @@ impl Election {
     /// The current term: the newest leadership that this node has made durable.
     #[must_use]
     pub fn promised(&self) -> Leadership {
-        self.promised
+        self.current_term
     }
 
     /// This node's voter status.
     #[must_use]
     pub fn standing(&self) -> Standing {
-        self.standing
+        self.voter_status
     }
 
     /// Whether the core was told to lead, and has not lost its quorum since.
@@ -393,7 +393,7 @@ impl Election {
     /// Whether this node leads, or heard its leader within the leader timeout. Crash hints do not affect the answer.
     #[must_use]
     pub fn hears(&self, now: Nanos) -> bool {
-        self.backs_leader(now) || now < self.heard_until
+        self.backs_leader(now) || now < self.hinted_timeout_at
     }
 
     /// Scales a wait that lasts `default_ns` at the default leader timeout.
@@ -422,7 +422,7 @@ impl Election {
     }
 
     fn is_electable(&self) -> bool {
-        let left = self.settings.left && self.standing != Standing::Clean;
+        let left = self.settings.left && self.voter_status != Standing::Clean;
         !left && self.settings.members[self.own].is_electable()
     }
 
@@ -434,8 +434,8 @@ impl Election {
 
     /// Whether this node belongs to a bootstrapped cluster. An observer is never admitted, so any stored term counts.
     fn is_founded(&self) -> bool {
-        let followed = !self.is_voter() && self.promised != Leadership::default();
-        self.standing != Standing::Stateless || followed
+        let followed = !self.is_voter() && self.current_term != Leadership::default();
+        self.voter_status != Standing::Stateless || followed
     }
 
     /// When a follower's leader times out. A jitter gives each node a different time.
@@ -444,17 +444,17 @@ impl Election {
         let spread = timeout / 8;
         let nodes = self.settings.members.len() as u64;
         let jitter = spread * self.own as u64 / nodes + self.peek_random(spread / nodes);
-        since.max(self.glance.heard).plus(timeout + jitter)
+        since.max(self.core_status.heard).plus(timeout + jitter)
     }
 
     /// Drives the phases that wait for a time or a condition.
     fn advance(&mut self, now: Nanos) {
         self.allow_memory();
-        self.go_on_alone(now);
+        self.continue_as_primary(now);
         match &self.phase {
             Phase::Waiting { until } if now >= *until => {
                 if self.is_electable() {
-                    self.look(now, Reason::WaitEnded);
+                    self.start_pre_vote(now, Reason::WaitEnded);
                 } else {
                     self.transition(
                         Phase::Waiting { until: Nanos(u64::MAX) },
@@ -465,11 +465,11 @@ impl Election {
             Phase::Following { since, .. }
                 if self.is_electable() && now >= self.loses_leader_at(*since) =>
             {
-                self.look(now, Reason::LeaderSilent);
+                self.start_pre_vote(now, Reason::LeaderSilent);
             }
-            Phase::Looking(_) => self.consider(now),
-            Phase::Standing(_) => self.campaign(now),
-            Phase::Leading(_) => self.reign(now),
+            Phase::PreCandidate(_) => self.evaluate_pre_vote(now),
+            Phase::Candidate(_) => self.campaign(now),
+            Phase::Leading(_) => self.tick_leader(now),
             _ => {}
         }
     }
@@ -483,10 +483,10 @@ impl Election {
                 // A stateless node waits for the leader's announcement, which alone says whether it is a founder.
                 // The data stream does not validate its sender, so it counts only from peers known to this thread.
                 let known = self.settings.index_of(node).is_some_and(|n| self.known[n].present);
-                let same = leadership.generation == self.promised.generation;
+                let same = leadership.generation == self.current_term.generation;
                 if known && self.is_founded() && same {
                     self.highest = self.highest.max(leadership);
-                    self.called(now, Target { leadership, leader: node }, None);
+                    self.on_leader_announcement(now, Target { leadership, leader: node }, None);
                 }
             }
             CoreToControl::Entered { leadership, leads, tail } => {
@@ -495,7 +495,7 @@ impl Election {
             CoreToControl::StateHash { sequence, hash } => {
                 self.broadcast(Message::StateHash { sequence, hash });
                 let comparison = self.hashes.hear(self.settings.node, sequence, hash);
-                self.judge(comparison, sequence);
+                self.on_hash_comparison(comparison, sequence);
             }
             CoreToControl::Event(event) => {
                 for event in Event::of_core(event).into_iter().flatten() {
@@ -516,7 +516,7 @@ impl Election {
             CoreToControl::Control { control, before, now } => {
                 self.on_control(control, before, now);
             }
-            CoreToControl::HandOver { to, behind } => self.on_hand_over(now, to, behind),
+            CoreToControl::HandOver { to, behind } => self.on_transfer_progress(now, to, behind),
             CoreToControl::GroupStops { position, .. } => self.group_stops_at = Some(position),
             CoreToControl::Lane(_)
             | CoreToControl::Opened(_)
@@ -553,13 +553,13 @@ impl Election {
     fn persist(&mut self, now: Nanos, mut intent: Intent, recency: Recency) {
         let leadership = match intent {
             // The source's log may end in a term below the one that this node has reserved.
-            Intent::Pull { .. } => intent.leadership().max(self.promised),
+            Intent::SyncLog { .. } => intent.leadership().max(self.current_term),
             _ => intent.leadership(),
         };
         let durability = self.settings.durability;
         let memory = |rung: Rung| rung == Rung::Memory;
-        let clean = self.standing == Standing::Clean;
-        let kept = (leadership == self.promised).then_some(self.vote).flatten();
+        let clean = self.voter_status == Standing::Clean;
+        let kept = (leadership == self.current_term).then_some(self.vote).flatten();
         let mut promise = Promise {
             leadership,
             vote: kept,
@@ -579,7 +579,7 @@ impl Election {
                 }
                 self.assert_single_vote(&promise);
             }
-            Intent::Stand { .. } => {
+            Intent::Campaign { .. } => {
                 promise.vote = Some(self.settings.node);
                 promise.may_ack_memory = clean && memory(durability.leader);
             }
@@ -598,7 +598,7 @@ impl Election {
                 promise.readmitted = Some(*needed);
                 promise.may_ack_memory = memory(durability.follower);
             }
-            Intent::Pull { .. } => {}
+            Intent::SyncLog { .. } => {}
         }
         if self.has(Mutant::AckMemoryUnrecorded) {
             promise.may_ack_memory = false;
@@ -626,23 +626,23 @@ impl Election {
             return;
         }
         self.takes_vote(&intent, &promise);
-        self.promised = promise.leadership;
+        self.current_term = promise.leadership;
         self.may_ack_memory |= promise.may_ack_memory;
         if promise.admitted || promise.readmitted.is_some() {
-            self.standing = Standing::Clean;
+            self.voter_status = Standing::Clean;
             self.outputs.push_back(Output::ToCore(ControlToCore::Admitted));
         }
         // Forget terms of other generations that were seen before this node joined a cluster.
-        if self.is_founded() && self.highest.generation != self.promised.generation {
-            self.highest = self.promised;
+        if self.is_founded() && self.highest.generation != self.current_term.generation {
+            self.highest = self.current_term;
         }
-        self.highest = self.highest.max(self.promised);
+        self.highest = self.highest.max(self.current_term);
         match intent {
-            Intent::Vote { .. } => self.voted(now, &intent),
-            Intent::Stand { leadership, transfer } => {
-                self.stands(now, leadership, transfer, recency);
+            Intent::Vote { .. } => self.on_vote_persisted(now, &intent),
+            Intent::Campaign { leadership, transfer } => {
+                self.become_candidate(now, leadership, transfer, recency);
             }
-            Intent::Win { leadership, founding } => self.wins(now, leadership, founding),
+            Intent::Win { leadership, founding } => self.become_leader(now, leadership, founding),
             Intent::Follow { target, founder } => {
                 if founder {
                     let generation = target.leadership.generation;
@@ -660,8 +660,8 @@ impl Election {
                 self.transition(Phase::Following { target, since }, Reason::Persisted);
                 self.announce_at = Nanos(0);
             }
-            Intent::Pull { from, recency } => {
-                self.transition(Phase::Pulling, Reason::Persisted);
+            Intent::SyncLog { from, recency } => {
+                self.transition(Phase::SyncingLog, Reason::Persisted);
                 self.outputs.push_back(Output::Pull { from, recency });
             }
         }
@@ -674,23 +674,28 @@ impl Election {
         if let Phase::Following { target, .. } = self.phase
             && target.leadership == leadership
         {
-            self.say_following(target);
+            self.send_following(target);
         }
     }
 
-    fn say_following(&mut self, target: Target) {
+    fn send_following(&mut self, target: Target) {
         let instance = self.settings.instance;
         self.send(target.leader, target.leadership, Message::Following { instance });
     }
 
     /// Handles a leader's announcement: fence, persist, follow. A repeated announcement is only confirmed.
     /// `founder` is this node's incarnation at bootstrap, as the leader recorded it.
-    fn called(&mut self, now: Nanos, target: Target, founder: Option<crate::types::Incarnation>) {
+    fn on_leader_announcement(
+        &mut self,
+        now: Nanos,
+        target: Target,
+        founder: Option<crate::types::Incarnation>,
+    ) {
         if target.leader == self.settings.node {
             return;
         }
         // A leader of an older term is stale, unless this node has only reserved its vote and still follows it.
-        if target.leadership < self.promised && self.role() != Some(target.leadership) {
+        if target.leadership < self.current_term && self.role() != Some(target.leadership) {
             self.announce_to(target.leader);
             return;
         }
@@ -698,11 +703,13 @@ impl Election {
             _ if self.is_busy() => return,
             Phase::Following { target: own, .. } if own.leadership == target.leadership => {
                 if own.leader == target.leader {
-                    self.say_following(target);
+                    self.send_following(target);
                 }
                 return;
             }
-            Phase::Leading(reign) if target.leadership == reign.leadership() => return,
+            Phase::Leading(leader_state) if target.leadership == leader_state.leadership() => {
+                return;
+            }
             _ => {}
         }
         let founder = founder == Some(self.settings.incarnation) && !self.is_founded();
@@ -710,9 +717,11 @@ impl Election {
         if self.fenced < target.leadership {
             return self.fence(intent);
         }
-        let clean = self.standing == Standing::Clean;
+        let clean = self.voter_status == Standing::Clean;
         let memory = self.settings.durability.follower == Rung::Memory;
-        if self.promised < target.leadership || founder || (clean && memory && !self.may_ack_memory)
+        if self.current_term < target.leadership
+            || founder
+            || (clean && memory && !self.may_ack_memory)
         {
             return self.persist(now, intent, Recency::default());
         }
@@ -727,7 +736,7 @@ impl Election {
         self.transition(Phase::Following { target, since: now }, Reason::LeaderAccepted);
         self.hint = None;
         self.announce_at = Nanos(0);
-        if let Some(to) = self.handing.take() {
+        if let Some(to) = self.transfer_target.take() {
             self.event(if to == leader {
                 Event::Transferred { to }
             } else {
@@ -738,15 +747,15 @@ impl Election {
 
     fn on_message(&mut self, now: Nanos, envelope: Envelope) {
         let Envelope { from, leadership, message } = envelope;
-        self.weigh_against_hint(now, from, message);
+        self.test_hint_against_message(now, from, message);
         let Some(index) = self.settings.index_of(from) else {
-            return self.on_stranger(now, envelope);
+            return self.on_non_member(now, envelope);
         };
         if index == self.own {
             return; // this node's own message
         }
-        if let Some(why) = self.misfit(leadership, message) {
-            if !core::mem::replace(&mut self.known[index].intruder_told, true) {
+        if let Some(why) = self.generation_mismatch(leadership, message) {
+            if !core::mem::replace(&mut self.known[index].intruder_reported, true) {
                 self.event(Event::Intruder { node: from, why });
             }
             return self.overtaken(now, envelope);
@@ -756,7 +765,7 @@ impl Election {
         if !core::mem::replace(&mut known.present, true) {
             self.event(Event::Joined { node: from });
         }
-        if !self.is_founded() || leadership.generation == self.promised.generation {
+        if !self.is_founded() || leadership.generation == self.current_term.generation {
             self.highest = self.highest.max(leadership);
         }
         if message.is_about_promise() {
@@ -768,7 +777,7 @@ impl Election {
                 if covers {
                     self.covered(leadership);
                 }
-                self.called(now, Target { leadership, leader: from }, founder);
+                self.on_leader_announcement(now, Target { leadership, leader: from }, founder);
             }
             Message::Following { instance } => {
                 // Ignore a message from any instance but the last announced one. The leader announces itself again.
@@ -779,10 +788,10 @@ impl Election {
             }
             Message::StateHash { sequence, hash } => {
                 let comparison = self.hashes.hear(from, sequence, hash);
-                self.judge(comparison, sequence);
+                self.on_hash_comparison(comparison, sequence);
             }
-            Message::Canvass { round } => self.canvassed(now, index, round),
-            Message::Opinion(opinion) => self.on_opinion(index, opinion),
+            Message::Canvass { round } => self.on_pre_vote_request(now, index, round),
+            Message::Opinion(opinion) => self.on_pre_vote_response(index, opinion),
             // A stateless node ignores a request addressed to another process instance. That instance may
             // have voted in the bootstrap election, before the disk was wiped.
             Message::VoteRequest { asked, .. }
@@ -798,7 +807,7 @@ impl Election {
                 self.on_vote(now, index, leadership, instance, (ballot, least));
             }
             Message::Founded => self.on_founded(now, Target { leadership, leader: from }),
-            Message::Stand => self.on_stand(now, from, leadership),
+            Message::Stand => self.on_campaign_request(now, from, leadership),
             Message::Reserve { term, candidate } => {
                 let by = Target { leadership, leader: from };
                 self.on_reserve(by, Leadership { term, ..leadership }, candidate);
@@ -834,10 +843,10 @@ impl Election {
 
     /// A leadership above every one that this node has seen.
     fn next_leadership(&self) -> Leadership {
-        let base = self.highest.max(self.promised);
+        let base = self.highest.max(self.current_term);
         // Stateless nodes may have logs, for example from a backup. Other nodes may have continued the
         // generation of those logs, so bootstrap opens a higher one. Terms never decrease within a log.
-        let log = self.glance.recency.last;
+        let log = self.core_status.recency.last;
         // Decoding rejects a term of `u32::MAX`, so no message can saturate this.
         let term = Term(base.term.0.max(log.term.0).saturating_add(1));
         if base.generation.counter == 0 || (!self.is_founded() && base.generation <= log.generation)

@@ -1,7 +1,7 @@
 //! Hooks for the model checker. They are not part of a release build.
 
-use super::failback::GivingWay;
-use super::members::Known;
+use super::failback::Failback;
+use super::members::PeerState;
 use super::{Election, Intent, Mutants, Phase, Reason};
 use crate::types::{Nanos, NodeId};
 
@@ -12,8 +12,8 @@ impl Election {
         for (known, life) in self.known.iter_mut().zip(lives) {
             known.instance = *life;
         }
-        if !self.is_busy() && self.phase != Phase::Pulling {
-            self.stand(self.next_leadership(), true);
+        if !self.is_busy() && self.phase != Phase::SyncingLog {
+            self.start_campaign(self.next_leadership(), true);
         }
     }
 
@@ -32,7 +32,7 @@ impl Election {
     pub fn look_at_once(&mut self, now: Nanos) {
         let idle = matches!(self.phase, Phase::Waiting { .. } | Phase::Following { .. });
         if idle && self.is_electable() {
-            self.look(now, Reason::Explored);
+            self.start_pre_vote(now, Reason::Explored);
         }
     }
 
@@ -51,34 +51,42 @@ impl Election {
         let never = Nanos(u64::MAX);
         match &mut self.phase {
             Phase::Waiting { until } => *until = never,
-            Phase::Looking(_) => self.transition(Phase::Waiting { until: never }, Reason::Explored),
-            Phase::Standing(candidacy) => candidacy.fold(),
-            Phase::Leading(reign) => {
-                if let Some(hand_over) = &mut reign.hand_over {
+            Phase::PreCandidate(_) => {
+                self.transition(Phase::Waiting { until: never }, Reason::Explored)
+            }
+            Phase::Candidate(candidacy) => candidacy.fold(),
+            Phase::Leading(leader_state) => {
+                if let Some(hand_over) = &mut leader_state.hand_over {
                     hand_over.fold();
                 }
             }
             _ => {}
         }
         (self.round, self.attempts, self.random) = (0, 0, self.settings.seed);
-        (self.announce_at, self.call_at) = (never, never);
-        (self.not_before, self.pull_not_before) = (Nanos(0), Nanos(0));
-        (self.relieve_at, self.led_at) = (Nanos(0), Nanos(0));
+        (self.announce_at, self.leader_announce_at) = (never, never);
+        (self.not_before, self.log_sync_not_before) = (Nanos(0), Nanos(0));
+        (self.disk_transfer_at, self.led_at) = (Nanos(0), Nanos(0));
         (self.predecessor_until, self.leader_message_at) = (Nanos(0), Nanos(0));
-        self.giving_way = GivingWay::default();
-        (self.seen_leader, self.may_not_lead_told) = (true, true);
+        self.failback = Failback::default();
+        (self.seen_leader, self.may_not_lead_reported) = (true, true);
         // Only a candidate needs the peers' instances, for its vote requests.
         let stands = matches!(
             self.phase,
-            Phase::Fencing(Intent::Stand { .. })
-                | Phase::Persisting { intent: Intent::Stand { .. }, .. }
-                | Phase::Standing(_)
+            Phase::Fencing(Intent::Campaign { .. })
+                | Phase::Persisting { intent: Intent::Campaign { .. }, .. }
+                | Phase::Candidate(_)
         );
         for known in &mut self.known {
-            let Known { founder, readmit, reserved, .. } = *known;
+            let PeerState { founder, readmit, reserved, .. } = *known;
             let instance = if stands { known.instance } else { 0 };
-            *known =
-                Known { instance, founder, readmit, reserved, present: true, ..Known::default() };
+            *known = PeerState {
+                instance,
+                founder,
+                readmit,
+                reserved,
+                present: true,
+                ..PeerState::default()
+            };
         }
     }
 }

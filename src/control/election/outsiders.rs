@@ -5,7 +5,7 @@
 //! * A node that belongs to a cluster neither votes nor counts a non-stateless vote across generations.
 //! * A clean voter that enters another generation stops being clean and restarts.
 
-use super::members::Known;
+use super::members::PeerState;
 use super::{Election, Intent, Mutant, Output, Phase, Reason, Target};
 use crate::control::event::{Event, IntruderReason};
 use crate::control::message::{Envelope, Message, Opinion, Standing};
@@ -18,9 +18,9 @@ impl Election {
     /// Handles a message from an unlisted node. Either node's list may be out of date, so a candidate or leader
     /// of this generation is treated as usual (Raft thesis §4.1). Its term alone is ignored, because the node may
     /// have been removed.
-    pub(super) fn on_stranger(&mut self, now: Nanos, envelope: Envelope) {
+    pub(super) fn on_non_member(&mut self, now: Nanos, envelope: Envelope) {
         let Envelope { from, leadership, message } = envelope;
-        let same = leadership.generation == self.promised.generation;
+        let same = leadership.generation == self.current_term.generation;
         if self.has(Mutant::JudgeByList) {
             return;
         }
@@ -28,7 +28,7 @@ impl Election {
             // A node without state knows only the configured members, and the leader may have been
             // added later. The node follows that leader, but answers no unlisted candidate.
             if matches!(message, Message::Lead { .. }) {
-                self.called(now, Target { leadership, leader: from }, None);
+                self.on_leader_announcement(now, Target { leadership, leader: from }, None);
             }
             return;
         }
@@ -36,11 +36,13 @@ impl Election {
             return self.overtaken(now, envelope);
         }
         match message {
-            Message::Lead { .. } => self.called(now, Target { leadership, leader: from }, None),
+            Message::Lead { .. } => {
+                self.on_leader_announcement(now, Target { leadership, leader: from }, None)
+            }
             // By its own member list, the sender may depend on this node's vote.
             Message::Canvass { round } => {
-                let opinion = self.own_opinion(now, round);
-                self.send(from, self.promised, Message::Opinion(opinion));
+                let opinion = self.own_pre_vote_response(now, round);
+                self.send(from, self.current_term, Message::Opinion(opinion));
             }
             Message::VoteRequest { recency, instance, transfer: false, .. } => {
                 let candidate = from;
@@ -57,7 +59,7 @@ impl Election {
     /// from a healthy quorum.
     pub(super) fn overtaken(&mut self, now: Nanos, envelope: Envelope) {
         let Envelope { from, leadership, message } = envelope;
-        let newer = leadership.generation.counter > self.promised.generation.counter;
+        let newer = leadership.generation.counter > self.current_term.generation.counter;
         let calls = matches!(message, Message::Lead { .. });
         let led = calls || matches!(message, Message::Opinion(Opinion { hears: true, .. }));
         if newer && led {
@@ -65,39 +67,45 @@ impl Election {
         }
         let alone = now.since(self.led_at) >= ALONE_TIMEOUTS * self.settings.leader_timeout_ns;
         if newer && calls && alone {
-            self.called(now, Target { leadership, leader: from }, None);
+            self.on_leader_announcement(now, Target { leadership, leader: from }, None);
         }
     }
 
     /// Follows the leader of a generation that overwrites this node's, even if this node has a leader.
     #[cfg(feature = "io")]
     pub(crate) fn follow_overwrite(&mut self, now: Nanos, call: &Envelope) {
-        self.called(now, Target { leadership: call.leadership, leader: call.from }, None);
+        self.on_leader_announcement(
+            now,
+            Target { leadership: call.leadership, leader: call.from },
+            None,
+        );
     }
 
     /// Whether a newer generation has a leader, and this process has seen none in its own. The node then neither
     /// campaigns nor votes, or nodes that return together would form a second cluster. It still follows a leader
     /// of its own generation.
     pub(super) fn is_outlived(&self) -> bool {
-        self.led_elsewhere.counter > self.promised.generation.counter && !self.seen_leader
+        self.led_elsewhere.counter > self.current_term.generation.counter && !self.seen_leader
     }
 
     /// Whether entering `leadership` ends this node's clean status. The voters of another generation are listed
     /// in that generation's log, which this node does not have yet.
     pub(super) fn leaves(&self, leadership: Leadership) -> bool {
-        self.standing == Standing::Clean && leadership.generation != self.promised.generation
+        self.voter_status == Standing::Clean
+            && leadership.generation != self.current_term.generation
     }
 
     /// Handles a change of generation once `leadership` is durable. Returns whether the node must restart.
     pub(super) fn leave(&mut self, leadership: Leadership) -> bool {
-        let (from, to) = (self.promised.generation, leadership.generation);
-        if from != to && self.standing != Standing::Stateless {
+        let (from, to) = (self.current_term.generation, leadership.generation);
+        if from != to && self.voter_status != Standing::Stateless {
             self.event(Event::GenerationLeft { from, to });
             self.settings.left = true;
         }
         let ends = self.leaves(leadership);
         if ends {
-            (self.promised, self.vote, self.standing) = (leadership, None, Standing::Provisional);
+            (self.current_term, self.vote, self.voter_status) =
+                (leadership, None, Standing::Provisional);
             self.transition(Phase::Waiting { until: Nanos(u64::MAX) }, Reason::GenerationLeft);
             self.outputs.push_back(Output::Renew);
         }
@@ -108,12 +116,12 @@ impl Election {
     pub(super) fn forget(&mut self, node: NodeId) {
         if let Some(index) = self.settings.index_of(node) {
             let founder = self.known[index].founder;
-            self.known[index] = Known { founder, ..Known::default() };
+            self.known[index] = PeerState { founder, ..PeerState::default() };
         }
     }
 
     /// The reason to reject a message from another generation, if there is one.
-    pub(super) fn misfit(
+    pub(super) fn generation_mismatch(
         &self,
         leadership: Leadership,
         message: Message,
@@ -126,7 +134,7 @@ impl Election {
             Message::Canvass { .. } => true, // a pre-vote binds no one
             _ => false,
         };
-        let (theirs, ours) = (leadership.generation, self.promised.generation);
+        let (theirs, ours) = (leadership.generation, self.current_term.generation);
         (self.is_founded() && !stateless && theirs != ours && !self.has(Mutant::MixGenerations))
             .then_some(IntruderReason::Generation { theirs, ours })
     }

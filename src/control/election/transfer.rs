@@ -18,13 +18,13 @@ use crate::link::{ControlToCore, Promise, Rung};
 use crate::types::{Leadership, Nanos, NodeId};
 
 /// Interval between resends during a transfer, ns.
-const ASK_AGAIN_NS: u64 = 10 * Nanos::MILLISECOND;
+const RESEND_NS: u64 = 10 * Nanos::MILLISECOND;
 /// The leader waits the leader timeout divided by this for all reservations. After that a quorum suffices.
-const ALL_KEPT_PARTS: u64 = 3;
+const ALL_RESERVED_PARTS: u64 = 3;
 
 /// A leadership transfer in progress.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(super) struct HandOver {
+pub(super) struct Transfer {
     to: usize,
     /// The leadership that the target is to win.
     next: Leadership,
@@ -37,11 +37,11 @@ pub(super) struct HandOver {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Step {
     /// Voters reserve their votes. Until `all_until`, the leader waits for all that follow it.
-    Keeping { all_until: Nanos },
+    Reserving { all_until: Nanos },
     /// The core stops accepting commands, and the target catches up.
     Stopping,
     /// The target has the whole log and is told to campaign.
-    Standing,
+    Campaigning,
 }
 
 /// A vote reservation that is being written.
@@ -52,29 +52,29 @@ pub(super) struct Reservation {
     by: Target,
 }
 
-impl HandOver {
+impl Transfer {
     pub(super) fn target(&self, settings: &ElectionSettings) -> NodeId {
         settings.members[self.to].node
     }
 
     pub(super) fn deadline(&self) -> Nanos {
         match self.step {
-            Step::Keeping { all_until } => self.ask_at.min(all_until).min(self.until),
+            Step::Reserving { all_until } => self.ask_at.min(all_until).min(self.until),
             Step::Stopping => self.until,
-            Step::Standing => self.ask_at.min(self.until),
+            Step::Campaigning => self.ask_at.min(self.until),
         }
     }
 
     /// Moves to the last step: the core has stopped commands, and the target has the whole log.
     pub(super) fn is_ready(&mut self, now: Nanos) {
-        (self.step, self.ask_at) = (Step::Standing, now);
+        (self.step, self.ask_at) = (Step::Campaigning, now);
     }
 
     #[cfg(any(test, feature = "sim"))]
     pub(super) fn fold(&mut self) {
         let never = Nanos(u64::MAX);
         (self.ask_at, self.until) = (never, never);
-        if let Step::Keeping { all_until } = &mut self.step {
+        if let Step::Reserving { all_until } = &mut self.step {
             *all_until = never;
         }
     }
@@ -84,7 +84,7 @@ impl Election {
     /// The leadership in which this node leads or follows. After a reservation it is older than `promised`.
     pub(super) fn role(&self) -> Option<Leadership> {
         match &self.phase {
-            Phase::Leading(reign) => Some(reign.leadership()),
+            Phase::Leading(leader_state) => Some(leader_state.leadership()),
             Phase::Following { target, .. } => Some(target.leadership),
             _ => None,
         }
@@ -92,7 +92,7 @@ impl Election {
 
     /// The leadership of this node's role or, without a role, its current term.
     pub(super) fn current(&self) -> Leadership {
-        self.role().unwrap_or(self.promised)
+        self.role().unwrap_or(self.current_term)
     }
 
     /// Whether a fence or a write of the hard state is in progress. No other may start meanwhile.
@@ -105,7 +105,7 @@ impl Election {
     /// Whether the stored hard state already covers `promise`, as it does after a reservation.
     pub(super) fn is_durable(&self, promise: &Promise) -> bool {
         let Promise { leadership, vote, may_ack_memory, admitted, readmitted, .. } = *promise;
-        (leadership, vote) == (self.promised, self.vote)
+        (leadership, vote) == (self.current_term, self.vote)
             && (self.may_ack_memory || !may_ack_memory)
             && !admitted
             && readmitted.is_none()
@@ -113,10 +113,10 @@ impl Election {
 
     /// Adopts the vote that has become durable.
     pub(super) fn takes_vote(&mut self, intent: &Intent, promise: &Promise) {
-        let same = promise.leadership == self.promised;
+        let same = promise.leadership == self.current_term;
         let decided = match intent {
             Intent::Vote { granted, .. } => *granted,
-            Intent::Stand { .. } => true,
+            Intent::Campaign { .. } => true,
             _ => self.decided && same,
         };
         // The planted bug grants a reserved vote to another node and does not record that.
@@ -127,51 +127,51 @@ impl Election {
     }
 
     /// Starts a transfer to the member at index `to`, by requesting reservations for the next term.
-    pub(super) fn begin_to_hand(&mut self, now: Nanos, to: usize) {
+    pub(super) fn start_transfer(&mut self, now: Nanos, to: usize) {
         let next = self.next_leadership();
         let timeout = self.settings.leader_timeout_ns;
-        let all_until = now.plus(timeout / ALL_KEPT_PARTS);
-        let step = Step::Keeping { all_until };
-        if let Phase::Leading(reign) = &mut self.phase {
+        let all_until = now.plus(timeout / ALL_RESERVED_PARTS);
+        let step = Step::Reserving { all_until };
+        if let Phase::Leading(leader_state) = &mut self.phase {
             let until = now.plus(timeout);
-            reign.hand_over = Some(HandOver { to, next, step, ask_at: now, until });
+            leader_state.hand_over = Some(Transfer { to, next, step, ask_at: now, until });
         }
-        self.go_on_handing(now);
+        self.advance_transfer(now);
     }
 
     /// Resends the current step's request, and moves on when the step is complete.
-    pub(super) fn go_on_handing(&mut self, now: Nanos) {
-        let Phase::Leading(reign) = &mut self.phase else { return };
-        let leadership = reign.leadership();
-        let Some(hand_over) = &mut reign.hand_over else { return };
+    pub(super) fn advance_transfer(&mut self, now: Nanos) {
+        let Phase::Leading(leader_state) = &mut self.phase else { return };
+        let leadership = leader_state.leadership();
+        let Some(hand_over) = &mut leader_state.hand_over else { return };
         let due = now >= hand_over.ask_at;
         if due {
-            hand_over.ask_at = now.plus(ASK_AGAIN_NS);
+            hand_over.ask_at = now.plus(RESEND_NS);
         }
         let hand_over = *hand_over;
         let to = hand_over.target(&self.settings);
         match hand_over.step {
-            Step::Keeping { all_until } => {
+            Step::Reserving { all_until } => {
                 if due {
-                    self.ask_to_keep(leadership, hand_over);
+                    self.request_reservations(leadership, hand_over);
                 }
-                if self.votes_are_kept(hand_over, now >= all_until) {
+                if self.votes_are_reserved(hand_over, now >= all_until) {
                     let until = now.plus(self.settings.leader_timeout_ns);
-                    if let Phase::Leading(reign) = &mut self.phase {
-                        reign.hand_over =
-                            Some(HandOver { step: Step::Stopping, until, ..hand_over });
+                    if let Phase::Leading(leader_state) = &mut self.phase {
+                        leader_state.hand_over =
+                            Some(Transfer { step: Step::Stopping, until, ..hand_over });
                     }
                     self.outputs.push_back(Output::ToCore(ControlToCore::HandOver { to }));
                 }
             }
-            Step::Standing if due => self.send(to, leadership, Message::Stand),
-            Step::Stopping | Step::Standing => {}
+            Step::Campaigning if due => self.send(to, leadership, Message::Stand),
+            Step::Stopping | Step::Campaigning => {}
         }
     }
 
     /// Requests the reservations. The peers come first, because this node's own write blocks its thread.
-    fn ask_to_keep(&mut self, leadership: Leadership, hand_over: HandOver) {
-        let HandOver { next, .. } = hand_over;
+    fn request_reservations(&mut self, leadership: Leadership, hand_over: Transfer) {
+        let Transfer { next, .. } = hand_over;
         let candidate = hand_over.target(&self.settings);
         for index in 0..self.known.len() {
             let member = self.settings.members[index];
@@ -186,11 +186,11 @@ impl Election {
 
     /// Whether the target, this node and a quorum have reserved their votes. Unless `enough` is set, every
     /// voter that follows must have done so too.
-    fn votes_are_kept(&self, hand_over: HandOver, enough: bool) -> bool {
-        let HandOver { to, next, .. } = hand_over;
+    fn votes_are_reserved(&self, hand_over: Transfer, enough: bool) -> bool {
+        let Transfer { to, next, .. } = hand_over;
         let kept = |index: usize| {
             if index == self.own {
-                self.promised >= next
+                self.current_term >= next
             } else {
                 self.known[index].reserved == next
             }
@@ -205,7 +205,7 @@ impl Election {
 
     /// Writes a reservation for `candidate` in `next`. The node keeps its role.
     fn reserve(&mut self, by: Target, next: Leadership, candidate: NodeId) {
-        if self.is_busy() || next <= self.promised {
+        if self.is_busy() || next <= self.current_term {
             return;
         }
         let durability = self.settings.durability;
@@ -230,11 +230,12 @@ impl Election {
         let members = &self.settings.members;
         let leads = |index: usize| members[index].is_electable();
         let may_lead = self.settings.index_of(candidate).is_some_and(leads);
-        if !follows || !may_lead || !members[self.own].voter || self.standing != Standing::Clean {
+        if !follows || !may_lead || !members[self.own].voter || self.voter_status != Standing::Clean
+        {
             return;
         }
         self.highest = self.highest.max(next);
-        if (next, Some(candidate)) == (self.promised, self.vote) {
+        if (next, Some(candidate)) == (self.current_term, self.vote) {
             return self.send(by.leader, by.leadership, Message::Reserved { term: next.term });
         }
         self.reserve(by, next, candidate);
@@ -243,13 +244,13 @@ impl Election {
     /// The reservation is durable.
     pub(super) fn reserved(&mut self, now: Nanos, reservation: &Reservation) {
         let Reservation { promise, by } = *reservation;
-        (self.promised, self.vote, self.decided) = (promise.leadership, promise.vote, false);
+        (self.current_term, self.vote, self.decided) = (promise.leadership, promise.vote, false);
         self.may_ack_memory |= promise.may_ack_memory;
         if self.role() != Some(by.leadership) {
             return; // the role ended meanwhile
         }
         if by.leader == self.settings.node {
-            self.go_on_handing(now);
+            self.advance_transfer(now);
         } else {
             let term = promise.leadership.term;
             self.send(by.leader, by.leadership, Message::Reserved { term });
@@ -266,20 +267,20 @@ impl Election {
     ) {
         if self.role() == Some(of) {
             self.known[from].reserved = self.known[from].reserved.max(next);
-            self.go_on_handing(now);
+            self.advance_transfer(now);
         }
     }
 
     /// The leader asks this node to campaign now. It uses its reserved term, unless it has seen a newer one.
-    pub(super) fn on_stand(&mut self, now: Nanos, from: NodeId, leadership: Leadership) {
+    pub(super) fn on_campaign_request(&mut self, now: Nanos, from: NodeId, leadership: Leadership) {
         let by = Target { leadership, leader: from };
         let follows = matches!(self.phase, Phase::Following { target, .. } if target == by);
-        if follows && self.is_electable() && self.standing == Standing::Clean {
-            let kept = self.promised > leadership
-                && self.promised >= self.highest
+        if follows && self.is_electable() && self.voter_status == Standing::Clean {
+            let kept = self.current_term > leadership
+                && self.current_term >= self.highest
                 && self.vote == Some(self.settings.node);
-            let leadership = if kept { self.promised } else { self.next_leadership() };
-            self.fence(Intent::Stand { leadership, transfer: true });
+            let leadership = if kept { self.current_term } else { self.next_leadership() };
+            self.fence(Intent::Campaign { leadership, transfer: true });
             self.advance(now);
         }
     }

@@ -47,17 +47,19 @@ pub(super) enum Reason {
 
 /// The transition table: whether `reason` may take the election from `from` to `to`.
 fn is_legal(from: &Phase, to: &Phase, reason: Reason) -> bool {
-    use Phase::{Fencing, Following, Leading, Looking, Persisting, Pulling, Standing, Waiting};
+    use Phase::{
+        Candidate, Fencing, Following, Leading, Persisting, PreCandidate, SyncingLog, Waiting,
+    };
 
     // Nothing may interrupt a fence or a write.
     let idle = !matches!(from, Fencing(_) | Persisting { .. });
     match reason {
         Reason::NotElectable => matches!((from, to), (Waiting { .. }, Waiting { .. })),
-        Reason::WaitEnded => matches!((from, to), (Waiting { .. }, Looking(_))),
-        Reason::LeaderSilent => matches!((from, to), (Following { .. }, Looking(_))),
-        Reason::HintRefuted => matches!((from, to), (Looking(_), Following { .. })),
-        Reason::ElectionFailed => matches!((from, to), (Standing(_), Looking(_))),
-        Reason::SteppedDown => matches!((from, to), (Leading(_), Looking(_))),
+        Reason::WaitEnded => matches!((from, to), (Waiting { .. }, PreCandidate(_))),
+        Reason::LeaderSilent => matches!((from, to), (Following { .. }, PreCandidate(_))),
+        Reason::HintRefuted => matches!((from, to), (PreCandidate(_), Following { .. })),
+        Reason::ElectionFailed => matches!((from, to), (Candidate(_), PreCandidate(_))),
+        Reason::SteppedDown => matches!((from, to), (Leading(_), PreCandidate(_))),
         Reason::FenceNeeded => idle && matches!(to, Fencing(_)),
         Reason::WriteNeeded => {
             !matches!(from, Persisting { .. }) && matches!(to, Persisting { .. })
@@ -65,9 +67,9 @@ fn is_legal(from: &Phase, to: &Phase, reason: Reason) -> bool {
         Reason::Persisted => matches!(
             (from, to),
             (Persisting { intent: Intent::Vote { .. } | Intent::Found { .. }, .. }, Waiting { .. })
-                | (Persisting { intent: Intent::Stand { .. }, .. }, Standing(_))
+                | (Persisting { intent: Intent::Campaign { .. }, .. }, Candidate(_))
                 | (Persisting { intent: Intent::Readmit { .. }, .. }, Following { .. })
-                | (Persisting { intent: Intent::Pull { .. }, .. }, Pulling)
+                | (Persisting { intent: Intent::SyncLog { .. }, .. }, SyncingLog)
         ),
         Reason::LeaderAccepted => {
             let written = matches!(from, Persisting { intent: Intent::Follow { .. }, .. });
@@ -75,12 +77,12 @@ fn is_legal(from: &Phase, to: &Phase, reason: Reason) -> bool {
         }
         Reason::Elected => matches!(
             (from, to),
-            (Standing(_) | Persisting { intent: Intent::Win { .. }, .. }, Leading(_))
+            (Candidate(_) | Persisting { intent: Intent::Win { .. }, .. }, Leading(_))
         ),
-        Reason::LogSyncStarted => matches!((from, to), (Looking(_), Pulling)),
-        Reason::LogSyncEnded => matches!((from, to), (Pulling, Looking(_))),
+        Reason::LogSyncStarted => matches!((from, to), (PreCandidate(_), SyncingLog)),
+        Reason::LogSyncEnded => matches!((from, to), (SyncingLog, PreCandidate(_))),
         Reason::MembersChanged => {
-            matches!((from, to), (Waiting { .. } | Looking(_) | Standing(_), Waiting { .. }))
+            matches!((from, to), (Waiting { .. } | PreCandidate(_) | Candidate(_), Waiting { .. }))
         }
         Reason::GenerationLeft => matches!((from, to), (Persisting { .. }, Waiting { .. })),
         Reason::ContinuingAlone => {
@@ -89,7 +91,8 @@ fn is_legal(from: &Phase, to: &Phase, reason: Reason) -> bool {
         #[cfg(any(test, feature = "sim"))]
         Reason::Explored => matches!(
             (from, to),
-            (Waiting { .. } | Following { .. }, Looking(_)) | (Looking(_), Waiting { .. })
+            (Waiting { .. } | Following { .. }, PreCandidate(_))
+                | (PreCandidate(_), Waiting { .. })
         ),
     }
 }
@@ -127,7 +130,7 @@ mod tests {
     }
 
     fn fencing() -> Phase {
-        Phase::Fencing(Intent::Stand { leadership: leadership(2), transfer: false })
+        Phase::Fencing(Intent::Campaign { leadership: leadership(2), transfer: false })
     }
 
     #[test]

@@ -14,15 +14,15 @@ use crate::link::Recency;
 use crate::types::{Incarnation, Leadership, Nanos, NodeId};
 
 /// Interval between requests for missing votes, at the default leader timeout.
-const ASK_AGAIN_NS: u64 = 10 * Nanos::MILLISECOND;
+const RESEND_NS: u64 = 10 * Nanos::MILLISECOND;
 /// The first retry is delayed by a random time of up to the leader timeout divided by this.
-pub(super) const STAND_SPREAD_PARTS: u64 = 8;
+pub(super) const CAMPAIGN_SPREAD_PARTS: u64 = 8;
 /// Failed elections before the election timeout starts to double, at most `DOUBLINGS_MAX` times.
 const QUICK_ATTEMPTS: u32 = 3;
 const DOUBLINGS_MAX: u32 = 4;
 
 /// How many of its latest bootstrap votes a process remembers.
-const FOUNDING_VOTES_MAX: usize = 8;
+const BOOTSTRAP_VOTES_MAX: usize = 8;
 
 /// A granted vote, with the voter's status and incarnation.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -68,12 +68,12 @@ impl Election {
     }
 
     /// Starts to campaign in `leadership`, by fencing the core.
-    pub(super) fn stand(&mut self, leadership: Leadership, transfer: bool) {
-        self.fence(Intent::Stand { leadership, transfer });
+    pub(super) fn start_campaign(&mut self, leadership: Leadership, transfer: bool) {
+        self.fence(Intent::Campaign { leadership, transfer });
     }
 
     /// The vote for itself is durable: becomes a candidate and requests the other votes.
-    pub(super) fn stands(
+    pub(super) fn become_candidate(
         &mut self,
         now: Nanos,
         leadership: Leadership,
@@ -83,20 +83,20 @@ impl Election {
         let mut ballots = vec![None; self.settings.members.len()];
         if self.is_voter() {
             let incarnation = self.settings.incarnation;
-            ballots[self.own] = Some(Ballot { standing: self.standing, incarnation });
+            ballots[self.own] = Some(Ballot { standing: self.voter_status, incarnation });
         }
         let half_ns = self.election_ns() / 2;
         let until = now.plus(half_ns + self.draw(half_ns / 2));
         let candidacy = Candidacy { leadership, recency, transfer, ballots, ask_at: now, until };
-        self.transition(Phase::Standing(candidacy), Reason::Persisted);
+        self.transition(Phase::Candidate(candidacy), Reason::Persisted);
         self.count(now);
         self.campaign(now);
     }
 
     /// Resends requests for missing votes, and ends the candidacy when it times out.
     pub(super) fn campaign(&mut self, now: Nanos) {
-        let ask_again_ns = self.wait_ns(ASK_AGAIN_NS);
-        let Phase::Standing(candidacy) = &mut self.phase else { return };
+        let ask_again_ns = self.wait_ns(RESEND_NS);
+        let Phase::Candidate(candidacy) = &mut self.phase else { return };
         if now >= candidacy.until {
             return self.failed(now);
         }
@@ -129,8 +129,8 @@ impl Election {
         (ballot, least): (Option<Ballot>, Recency),
     ) {
         let count_old_votes = self.has(Mutant::CountOldVotes);
-        let Phase::Standing(candidacy) = &mut self.phase else {
-            return self.call_voter(from, leadership);
+        let Phase::Candidate(candidacy) = &mut self.phase else {
+            return self.announce_leader_to_voter(from, leadership);
         };
         let (leadership, instance, least) = if count_old_votes {
             (candidacy.leadership, self.settings.instance, candidacy.recency)
@@ -153,11 +153,11 @@ impl Election {
 
     /// Becomes leader if the votes so far win the election.
     fn count(&mut self, now: Nanos) {
-        let Phase::Standing(candidacy) = &self.phase else { return };
+        let Phase::Candidate(candidacy) = &self.phase else { return };
         let Candidacy { leadership, recency, .. } = *candidacy;
         let founding = match self.tally(candidacy).outcome() {
             Outcome::Open => return,
-            Outcome::Majority => return self.wins(now, leadership, false),
+            Outcome::Majority => return self.become_leader(now, leadership, false),
             Outcome::Unanimous => false,
             Outcome::Bootstrap => true,
         };
@@ -166,8 +166,8 @@ impl Election {
                 known.founder = ballot.map(|ballot| ballot.incarnation);
             }
         }
-        if self.standing == Standing::Clean {
-            self.wins(now, leadership, false);
+        if self.voter_status == Standing::Clean {
+            self.become_leader(now, leadership, false);
         } else {
             // Winning makes this node clean, which must be durable before it leads.
             self.persist(now, Intent::Win { leadership, founding }, recency);
@@ -185,7 +185,7 @@ impl Election {
         let provisional = with(Standing::Provisional);
         let stateless = with(Standing::Stateless);
         let mut tally = Tally {
-            own: self.standing,
+            own: self.voter_status,
             voters: self.settings.voters(),
             quorum: self.settings.quorum(),
             granted: clean + provisional + stateless,
@@ -213,13 +213,13 @@ impl Election {
     /// candidate to campaign.
     pub(super) fn on_vote_request(&mut self, now: Nanos, intent: Intent, transfer: bool) {
         let Intent::Vote { candidate, leadership, instance, .. } = intent else { return };
-        if self.is_busy() || self.phase == Phase::Pulling {
+        if self.is_busy() || self.phase == Phase::SyncingLog {
             return; // the candidate resends its request
         }
         match self.vote_request(now, candidate, leadership, transfer).screen() {
             Screening::Refuse => self.answer(candidate, false, instance),
             Screening::GrantAgain => self.answer(candidate, true, instance),
-            // Continues in `on_fenced`, `persist` (which compares the logs) and `voted`.
+            // Continues in `on_fenced`, `persist` (which compares the logs) and `on_vote_persisted`.
             Screening::CompareLogs => self.fence_for_vote(now, intent),
         }
     }
@@ -236,7 +236,7 @@ impl Election {
         let mut request = Request {
             candidate,
             leadership,
-            promised: self.promised,
+            promised: self.current_term,
             vote: self.vote,
             decided: self.decided,
             role: self.role(),
@@ -261,7 +261,7 @@ impl Election {
         if self.has(Mutant::VoteForOlderLog) {
             candidate
         } else if self.has(Mutant::VoteOnOldPositions) {
-            self.glance.recency
+            self.core_status.recency
         } else {
             fenced
         }
@@ -270,7 +270,7 @@ impl Election {
     /// Fences the core before the logs are compared. A planted bug reverses that order.
     fn fence_for_vote(&mut self, now: Nanos, intent: Intent) {
         if self.has(Mutant::VoteBeforeFence) {
-            self.persist(now, intent, self.glance.recency);
+            self.persist(now, intent, self.core_status.recency);
             let fence = crate::link::ControlToCore::Fence(intent.leadership());
             self.outputs.push_back(super::Output::ToCore(fence));
         } else {
@@ -280,20 +280,20 @@ impl Election {
 
     fn answer(&mut self, candidate: NodeId, granted: bool, instance: u64) {
         if granted {
-            self.assert_voted(self.promised, candidate);
+            self.assert_voted(self.current_term, candidate);
         }
         let message = Message::Vote {
             granted,
             instance,
-            standing: self.standing,
+            standing: self.voter_status,
             incarnation: self.settings.incarnation,
             least: if granted { self.granted_to } else { Recency::default() },
         };
-        self.send(candidate, self.promised, message);
+        self.send(candidate, self.current_term, message);
     }
 
     /// The decision on a vote is durable: sends it, and waits for a winner.
-    pub(super) fn voted(&mut self, now: Nanos, intent: &Intent) {
+    pub(super) fn on_vote_persisted(&mut self, now: Nanos, intent: &Intent) {
         let Intent::Vote { candidate, recency, granted, instance, .. } = *intent else {
             return;
         };
@@ -301,8 +301,8 @@ impl Election {
             self.granted_to = recency;
         }
         if granted && !self.is_founded() {
-            self.given.push((self.promised, candidate));
-            let old = self.given.len().saturating_sub(FOUNDING_VOTES_MAX);
+            self.given.push((self.current_term, candidate));
+            let old = self.given.len().saturating_sub(BOOTSTRAP_VOTES_MAX);
             self.given.drain(..old);
         }
         self.answer(candidate, granted, instance);

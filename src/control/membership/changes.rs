@@ -155,14 +155,14 @@ pub enum ChangeOutput {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Asked {
+struct PendingChange {
     wish: Wish,
     until: Nanos,
     again_at: Nanos,
     /// The list that the core was asked to append.
-    ordered: Option<MemberList>,
+    proposed: Option<MemberList>,
     /// The leader started this request itself, to promote a returning node or to log addresses.
-    by_itself: bool,
+    automatic: bool,
 }
 
 /// The state machine for membership changes.
@@ -174,7 +174,7 @@ pub struct Changes {
     now: ListInForce,
     /// This node's designation as primary has committed, and no later list revokes it.
     granted: bool,
-    asked: Option<Asked>,
+    asked: Option<PendingChange>,
     /// DNS name of the node that the open request adds or moves.
     host: Option<String>,
     /// Addresses that override the logged ones until the log has them too.
@@ -300,12 +300,12 @@ impl Changes {
     /// # Errors
     /// [`WishRefusal::Busy`].
     pub fn ask(&mut self, now: Nanos, wish: Wish, patience_ns: u64) -> Result<u64, WishRefusal> {
-        if self.asked.is_some_and(|asked| !asked.by_itself || asked.ordered.is_some()) {
+        if self.asked.is_some_and(|asked| !asked.automatic || asked.proposed.is_some()) {
             return Err(WishRefusal::Busy);
         }
         let until = now.plus(patience_ns);
-        let by_itself = false;
-        self.asked = Some(Asked { wish, until, again_at: now, ordered: None, by_itself });
+        let automatic = false;
+        self.asked = Some(PendingChange { wish, until, again_at: now, proposed: None, automatic });
         self.host = None;
         self.number += 1;
         self.fate = Fate::Open(None);
@@ -358,7 +358,7 @@ impl Changes {
         self.rejoin_two(now, leads);
         let may_readdress = leads && self.asked.is_none() && self.logs_addresses;
         if may_readdress && self.addressed() != *self.list() {
-            self.ask_by_itself(now, Wish::Readdress(self.own));
+            self.request_automatically(now, Wish::Readdress(self.own));
         }
         if leads && self.asked.is_none() {
             self.rejoin_marked(now);
@@ -387,7 +387,7 @@ impl Changes {
         if asked.wish.node() != known.node {
             return;
         }
-        if asked.ordered == Some(self.now.list) {
+        if asked.proposed == Some(self.now.list) {
             if known.commit.0 >= self.now.end {
                 self.end(Fate::Done);
             }
@@ -397,24 +397,24 @@ impl Changes {
         match self.decide(&wish, known, live) {
             Ok(list) => {
                 if let Some(asked) = &mut self.asked {
-                    asked.ordered = Some(list);
+                    asked.proposed = Some(list);
                 }
                 let order = ListOrder { after: self.now.sequence, list };
                 self.outputs.push_back(ChangeOutput::List(order));
             }
-            Err(why) if why.passes() => self.tell(Fate::Open(Some(why))),
+            Err(why) if why.passes() => self.record_status(Fate::Open(Some(why))),
             Err(why) => self.end(Fate::Refused(why)),
         }
     }
 
     fn end(&mut self, fate: Fate) {
-        self.tell(fate);
+        self.record_status(fate);
         self.asked = None;
     }
 
     /// Records the status, unless the leader started the request itself.
-    fn tell(&mut self, fate: Fate) {
-        if self.asked.is_some_and(|asked| !asked.by_itself) {
+    fn record_status(&mut self, fate: Fate) {
+        if self.asked.is_some_and(|asked| !asked.automatic) {
             self.fate = fate;
         }
     }
@@ -424,7 +424,7 @@ impl Changes {
         let pact = self.list().pact().filter(|pact| pact.parted && pact.alone == self.own && leads);
         let Some(pact) = pact.filter(|_| self.asked.is_none()) else { return };
         let priority = self.list().find(pact.other).map_or(1, |other| other.priority);
-        self.ask_by_itself(now, Wish::Promote { node: pact.other, priority });
+        self.request_automatically(now, Wish::Promote { node: pact.other, priority });
     }
 
     /// Promotes the observers that a forced generation has marked, in turn, so that a dead one
@@ -436,13 +436,14 @@ impl Changes {
         if let Some(member) = next.copied().filter(|_| now >= at) {
             let (node, priority) = (member.node(), member.priority);
             self.rejoining = (Some(node), now.plus(REJOIN_NS));
-            self.ask_by_itself(now, Wish::Promote { node, priority });
+            self.request_automatically(now, Wish::Promote { node, priority });
         }
     }
 
-    fn ask_by_itself(&mut self, now: Nanos, wish: Wish) {
+    fn request_automatically(&mut self, now: Nanos, wish: Wish) {
         let until = now.plus(REJOIN_NS);
-        self.asked = Some(Asked { wish, until, again_at: now, ordered: None, by_itself: true });
+        self.asked =
+            Some(PendingChange { wish, until, again_at: now, proposed: None, automatic: true });
     }
 
     fn decide(
@@ -467,12 +468,12 @@ impl Changes {
             return Err(WishRefusal::NoMajority { live, needed });
         }
         let list = self.written(wish, &after);
-        self.keeps_the_pact(wish, &list)?;
+        self.keeps_designated_primary(wish, &list)?;
         Ok(list)
     }
 
     /// Keeps a designation valid: the primary stays one of exactly two voters, and electable.
-    fn keeps_the_pact(&self, wish: &Wish, after: &MemberList) -> Result<(), WishRefusal> {
+    fn keeps_designated_primary(&self, wish: &Wish, after: &MemberList) -> Result<(), WishRefusal> {
         let may = |member: &&ListedMember| member.solo() == Solo::May;
         if let Wish::Solo { node, after_s } = wish {
             let able = after.pact().is_some_and(|pact| !pact.parted && pact.alone == *node);

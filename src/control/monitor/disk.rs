@@ -112,8 +112,8 @@ impl DiskWatch {
 
     /// Handles a sample. Drain [`DiskWatch::poll`] afterwards.
     pub fn look(&mut self, now: Nanos, facts: DiskFacts) {
-        self.look_at_room(facts);
-        self.look_at_progress(now, facts);
+        self.check_free_space(facts);
+        self.check_progress(now, facts);
     }
 
     /// The current state.
@@ -127,7 +127,7 @@ impl DiskWatch {
         self.events.pop_front()
     }
 
-    fn look_at_room(&mut self, facts: DiskFacts) {
+    fn check_free_space(&mut self, facts: DiskFacts) {
         let below = |bytes: u64, already: bool| {
             let bytes = if already { bytes.saturating_add(bytes / BACK_PARTS) } else { bytes };
             facts.free_bytes.is_some_and(|free| free < bytes)
@@ -149,7 +149,7 @@ impl DiskWatch {
         }
     }
 
-    fn look_at_progress(&mut self, now: Nanos, facts: DiskFacts) {
+    fn check_progress(&mut self, now: Nanos, facts: DiskFacts) {
         let seen = (facts.durable, facts.syncs);
         let moved = core::mem::replace(&mut self.seen, seen) != seen;
         let waits = facts.durable < facts.verified;

@@ -19,7 +19,7 @@ use core::fmt;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use self::snapshot::Instead;
+use self::snapshot::SnapshotFallback;
 use crate::control::catch_up::{LaneAnswer, LaneInput, LaneRequest, RangeRequest};
 use crate::control::event::code::EventCode;
 use crate::link::{Purpose, RepairOrder, RepairReport};
@@ -133,7 +133,7 @@ struct Case {
     failures: u32,
     /// The corrupt range was not yet synced and committed when it was examined.
     waits: bool,
-    waits_told: bool,
+    wait_reported: bool,
 }
 
 /// The repair in progress.
@@ -151,7 +151,7 @@ struct Current {
     /// A peer did not answer.
     silent: bool,
     /// Set once the repair falls back to a snapshot.
-    instead: Option<Instead>,
+    fallback: Option<SnapshotFallback>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -237,7 +237,7 @@ impl Repairs {
                 }
             }
             RepairReport::Whole(base) if self.is_current(base) => {
-                self.order(RepairOrder::Swap(base));
+                self.send_request(RepairOrder::Swap(base));
             }
             RepairReport::Swapped { base, bytes, kept_at } if self.is_current(base) => {
                 self.swapped(base, bytes, kept_at);
@@ -246,7 +246,7 @@ impl Repairs {
             RepairReport::Swapped { base, bytes, kept_at } if self.adjoins(base) => {
                 self.repaired(base, bytes, kept_at);
             }
-            RepairReport::Waits(base) if self.is_current(base) => self.put_off(now),
+            RepairReport::Waits(base) if self.is_current(base) => self.postpone(now),
             RepairReport::Unjoined(base) if self.is_current(base) => self.unjoined(),
             RepairReport::Uncovered(base) if self.is_current(base) => self.uncovered(now),
             RepairReport::Took { base, node, what } if self.is_current(base) => {
@@ -301,7 +301,7 @@ impl Repairs {
                 if let Some(current) = &mut self.current {
                     current.gone.push(question.node);
                 }
-                self.useless(now, question);
+                self.on_peer_unhelpful(now, question);
             }
             (LaneAnswer::Part { number, piece }, Wanted::Snapshot)
                 if *number == question.number =>
@@ -344,7 +344,7 @@ impl Repairs {
         (self.repaired, self.taken_bytes)
     }
 
-    fn order(&mut self, order: RepairOrder) {
+    fn send_request(&mut self, order: RepairOrder) {
         self.outputs.push_back(RepairOutput::Order(order));
     }
 
@@ -354,7 +354,7 @@ impl Repairs {
 
     fn damaged(&mut self, now: Nanos, base: Position) {
         if self.cases.len() < CASES_MAX {
-            let fresh = Case { not_before: now, failures: 0, waits: false, waits_told: false };
+            let fresh = Case { not_before: now, failures: 0, waits: false, wait_reported: false };
             self.cases.entry(base).or_insert(fresh);
         }
     }
@@ -366,7 +366,7 @@ impl Repairs {
         // Prefer a peer that has already supplied bytes.
         let helper = self.nodes.iter().filter(may).find(|node| current.helped.contains(*node));
         let Some(&node) = helper.or_else(|| self.nodes.iter().find(may)) else {
-            return self.nobody(now, from);
+            return self.on_no_source(now, from);
         };
         let number = self.question(now, node, Wanted::Bytes { from, to });
         let range = RangeRequest { number, purpose: self.purpose(), from, to };
@@ -396,7 +396,7 @@ impl Repairs {
     fn answered(&mut self, now: Nanos, question: Question, from: Position, bytes: &Arc<[u8]>) {
         let Wanted::Bytes { from: wanted, .. } = question.wanted else { return };
         if from != wanted || bytes.is_empty() {
-            return self.useless(now, question);
+            return self.on_peer_unhelpful(now, question);
         }
         let Some(current) = &mut self.current else { return };
         current.question = None;
@@ -404,11 +404,11 @@ impl Repairs {
         self.taken_bytes += bytes.len() as u64;
         let base = current.base;
         let (node, bytes) = (question.node, Arc::clone(bytes));
-        self.order(RepairOrder::Patch { base, node, from, bytes });
+        self.send_request(RepairOrder::Patch { base, node, from, bytes });
     }
 
     /// The peer cannot help, so ask the next one.
-    fn useless(&mut self, now: Nanos, question: Question) {
+    fn on_peer_unhelpful(&mut self, now: Nanos, question: Question) {
         let Some(current) = &mut self.current else { return };
         current.question = None;
         match question.wanted {
@@ -425,7 +425,7 @@ impl Repairs {
         if let Some(current) = &mut self.current {
             current.silent = true;
         }
-        self.useless(now, question);
+        self.on_peer_unhelpful(now, question);
     }
 
     fn adjoins(&self, base: Position) -> bool {
@@ -449,7 +449,7 @@ impl Repairs {
     fn give_up(&mut self, now: Nanos, why: NotRepaired) {
         let Some(current) = self.current.take() else { return };
         let base = current.base;
-        self.order(RepairOrder::Leave);
+        self.send_request(RepairOrder::Leave);
         let Some(case) = self.cases.get_mut(&base) else { return };
         let wait_ns = (AGAIN_NS << case.failures.min(20)).min(AGAIN_MAX_NS);
         case.failures = case.failures.saturating_add(1);
@@ -463,11 +463,11 @@ impl Repairs {
     }
 
     /// Defers the current segment, because its corrupt range may still change.
-    fn put_off(&mut self, now: Nanos) {
+    fn postpone(&mut self, now: Nanos) {
         let Some(current) = self.current.take() else { return };
         let Some(case) = self.cases.get_mut(&current.base) else { return };
         (case.not_before, case.waits) = (now.plus(AGAIN_NS), true);
-        if !core::mem::replace(&mut case.waits_told, true) {
+        if !core::mem::replace(&mut case.wait_reported, true) {
             self.outputs.push_back(RepairOutput::Event(RepairEvent::Waits { base: current.base }));
         }
     }
@@ -494,9 +494,9 @@ impl Repairs {
             helped: BTreeSet::new(),
             gone: Vec::new(),
             silent: false,
-            instead: None,
+            fallback: None,
         });
-        self.order(RepairOrder::Examine(base));
+        self.send_request(RepairOrder::Examine(base));
     }
 }
 

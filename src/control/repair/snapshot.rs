@@ -20,7 +20,7 @@ const SILENT_TRIES: u32 = 3;
 
 /// The state of a snapshot-based repair.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Instead {
+pub(super) struct SnapshotFallback {
     /// The position of the snapshot being fetched. `end` is the number of its bytes that are stored.
     position: Option<Position>,
     end: u64,
@@ -32,7 +32,7 @@ pub(super) struct Instead {
 
 impl Repairs {
     /// No peer supplied the bytes at `from`.
-    pub(super) fn nobody(&mut self, now: Nanos, from: Position) {
+    pub(super) fn on_no_source(&mut self, now: Nanos, from: Position) {
         let Some(current) = &mut self.current else { return };
         let tries = self.cases.get(&current.base).map_or(0, |case| case.failures);
         if current.gone.is_empty() || (current.silent && tries < SILENT_TRIES) {
@@ -52,16 +52,16 @@ impl Repairs {
     fn cover(&mut self) {
         if let Some(current) = &mut self.current {
             let base = current.base;
-            current.instead.get_or_insert_default();
-            self.order(RepairOrder::Cover(base));
+            current.fallback.get_or_insert_default();
+            self.send_request(RepairOrder::Cover(base));
         }
     }
 
     /// No local snapshot covers the segment.
     pub(super) fn uncovered(&mut self, now: Nanos) {
-        let instead = self.current.as_ref().and_then(|current| current.instead.as_ref());
-        match instead {
-            Some(instead) if instead.taken.is_none() => self.fetch(now),
+        let fallback = self.current.as_ref().and_then(|current| current.fallback.as_ref());
+        match fallback {
+            Some(fallback) if fallback.taken.is_none() => self.fetch(now),
             _ => self.give_up(now, NotRepaired::NoSnapshot),
         }
     }
@@ -70,9 +70,9 @@ impl Repairs {
     pub(super) fn fetch(&mut self, now: Nanos) {
         let at_most = self.certain.unwrap_or(self.reach);
         let Some(current) = &mut self.current else { return };
-        let Some(instead) = &mut current.instead else { return };
-        (instead.position, instead.end) = (None, 0);
-        let next = current.gone.iter().find(|node| !instead.refused.contains(*node)).copied();
+        let Some(fallback) = &mut current.fallback else { return };
+        (fallback.position, fallback.end) = (None, 0);
+        let next = current.gone.iter().find(|node| !fallback.refused.contains(*node)).copied();
         let Some(node) = next else { return self.give_up(now, NotRepaired::NoSnapshot) };
         self.ask_snapshot(now, node, at_most, 0);
     }
@@ -85,9 +85,9 @@ impl Repairs {
 
     /// The peer's snapshot is unusable, so ask the next peer.
     pub(super) fn refuse_snapshot(&mut self, now: Nanos, node: NodeId) {
-        let instead = self.current.as_mut().and_then(|current| current.instead.as_mut());
-        if let Some(instead) = instead {
-            instead.refused.insert(node);
+        let fallback = self.current.as_mut().and_then(|current| current.fallback.as_mut());
+        if let Some(fallback) = fallback {
+            fallback.refused.insert(node);
             self.fetch(now);
         }
     }
@@ -96,33 +96,33 @@ impl Repairs {
     pub(super) fn on_piece(&mut self, now: Nanos, node: NodeId, piece: &SnapshotPiece) {
         let (at_most, segment_bytes) = (self.certain.unwrap_or(self.reach), self.segment_bytes);
         let Some(current) = &mut self.current else { return };
-        let Some(instead) = &mut current.instead else { return };
+        let Some(fallback) = &mut current.fallback else { return };
         let base = current.base;
         let covers = piece.position > base.plus(segment_bytes) && piece.position <= at_most;
-        let same = instead.position.is_none_or(|known| known == piece.position);
-        if !covers || !same || piece.from != instead.end || piece.bytes.is_empty() {
+        let same = fallback.position.is_none_or(|known| known == piece.position);
+        if !covers || !same || piece.from != fallback.end || piece.bytes.is_empty() {
             // The peer has no suitable snapshot, or has deleted the one being fetched.
             return self.refuse_snapshot(now, node);
         }
-        instead.position = Some(piece.position);
+        fallback.position = Some(piece.position);
         current.question = None;
         self.taken_bytes += piece.bytes.len() as u64;
         let piece = piece.clone();
-        self.order(RepairOrder::Piece { base, node, piece });
+        self.send_request(RepairOrder::Piece { base, node, piece });
     }
 
     /// Handles the repair worker's result for a snapshot piece.
     pub(super) fn took(&mut self, now: Nanos, node: NodeId, what: SnapshotTaken) {
         let Some(current) = &mut self.current else { return };
-        let Some(instead) = &mut current.instead else { return };
+        let Some(fallback) = &mut current.fallback else { return };
         let base = current.base;
         match what {
             SnapshotTaken::Part { position, end, .. } => {
-                instead.end = end;
+                fallback.end = end;
                 self.ask_snapshot(now, node, position, end);
             }
             SnapshotTaken::Whole(_) => {
-                instead.taken = Some(node);
+                fallback.taken = Some(node);
                 self.cover();
             }
             SnapshotTaken::Damaged(_) => {
@@ -136,7 +136,7 @@ impl Repairs {
     pub(super) fn covered(&mut self, through: Position, by: Position, segments: u64) {
         let Some(current) = self.current.take() else { return };
         self.cases.retain(|base, _| *base > through);
-        let (base, node) = (current.base, current.instead.and_then(|instead| instead.taken));
+        let (base, node) = (current.base, current.fallback.and_then(|fallback| fallback.taken));
         let event = RepairEvent::Covered { base, by, node, segments };
         self.outputs.push_back(RepairOutput::Event(event));
     }

@@ -14,7 +14,7 @@ use crate::link::{RepairReport, SnapshotTaken};
 use crate::types::{Commit, Nanos, NodeId, Position};
 
 /// The node gives up after this long without progress, ns. Peers may be starting too.
-pub(crate) const PATIENCE_NS: u64 = 30 * Nanos::SECOND;
+pub(crate) const TIMEOUT_NS: u64 = 30 * Nanos::SECOND;
 /// How often a transfer may start over and count the same bytes as progress again.
 const RESTARTS_MAX: u32 = 3;
 
@@ -75,7 +75,7 @@ impl StartupRepair {
             repairs.handle(now, RepairReport::Damaged(base));
         }
         let transfers = BTreeMap::new();
-        Self { repairs, damaged, transfers, certain, give_up_at: now.plus(PATIENCE_NS) }
+        Self { repairs, damaged, transfers, certain, give_up_at: now.plus(TIMEOUT_NS) }
     }
 
     /// What this node serves meanwhile, so that nodes with different damage can repair each other.
@@ -99,7 +99,7 @@ impl StartupRepair {
             _ => {}
         }
         if advanced || self.damaged.len() < before {
-            self.give_up_at = now.plus(PATIENCE_NS);
+            self.give_up_at = now.plus(TIMEOUT_NS);
         }
         self.repairs.handle(now, report);
     }
@@ -193,8 +193,8 @@ mod tests {
         let mut repair = repairing(&[(0, 2 * SEGMENT)]);
         repair.handle(Nanos(7), swapped(0));
         repair.handle(Nanos(9), swapped(0));
-        assert_eq!(repair.tick(Nanos(PATIENCE_NS + 6)), Progress::Repairing);
-        assert_eq!(repair.tick(Nanos(PATIENCE_NS + 7)), Progress::GaveUp);
+        assert_eq!(repair.tick(Nanos(TIMEOUT_NS + 6)), Progress::Repairing);
+        assert_eq!(repair.tick(Nanos(TIMEOUT_NS + 7)), Progress::GaveUp);
     }
 
     /// Reports one offset every 10 s. Returns how many were reported before the repair gave up.

@@ -50,7 +50,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let first = mem::take(&mut reports.first);
         (reports.held, reports.paused) = ((!first).then_some((sequence, hash)), false);
         if first {
-            self.tell(CoreToControl::StateHash { sequence, hash });
+            self.notify_control(CoreToControl::StateHash { sequence, hash });
         }
     }
 
@@ -59,7 +59,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if mem::replace(&mut self.applier.hash_reports.paused, true)
             && let Some((sequence, hash)) = self.applier.hash_reports.held.take()
         {
-            self.tell(CoreToControl::StateHash { sequence, hash });
+            self.notify_control(CoreToControl::StateHash { sequence, hash });
         }
     }
 }

@@ -72,12 +72,12 @@ impl OutputTap {
     ) -> bool {
         self.mark = Mark { position, chain, generation, time: state.time() };
         self.uncommitted = true;
-        !self.look_for_room()
+        !self.check_room()
     }
 
     /// Returns whether the queue is full.
     #[inline]
-    fn look_for_room(&mut self) -> bool {
+    fn check_room(&mut self) -> bool {
         self.full = self.producer.as_mut().is_some_and(|producer| !producer.has_room());
         self.full
     }
@@ -85,7 +85,7 @@ impl OutputTap {
     /// Whether applying must wait for the store's disk.
     #[inline(always)]
     pub(in crate::replica) fn is_full(&mut self) -> bool {
-        self.full && self.look_for_room()
+        self.full && self.check_room()
     }
 
     /// Whether a full queue has room again.

@@ -69,7 +69,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         (pause.searched, pause.resolved) = (Some(searched), found.is_some());
         self.applier.pause = Some(pause);
         let skippable = header.kind().is_some_and(is_skippable);
-        self.tell(
+        self.notify_control(
             found.map_or(CoreToControl::Paused { searched, skippable }, CoreToControl::Resolved),
         );
         applied

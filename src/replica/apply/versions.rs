@@ -64,13 +64,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Tells control that the last applied entry has changed the version from `from`.
     pub(super) fn version_changed(&mut self, from: u32) {
         let (to, entry) = (self.state.service_version(), self.state.sequence());
-        self.tell(CoreToControl::ServiceVersion { from, to, entry });
+        self.notify_control(CoreToControl::ServiceVersion { from, to, entry });
     }
 
     #[cold]
     pub(super) fn stop_applying(&mut self, why: ApplyStop, now: Now) {
-        self.tell_lanes_of_the_end(now);
+        self.notify_clients_of_leadership_end(now);
         self.halt();
-        self.tell(CoreToControl::ApplyStopped(why));
+        self.notify_control(CoreToControl::ApplyStopped(why));
     }
 }

@@ -67,7 +67,7 @@ impl Forwarding {
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// The leader's address, if this node is a follower and has heard it within the leader timeout.
-    fn leader_heard(&self, now: Now) -> Option<SocketAddr> {
+    fn live_leader_address(&self, now: Now) -> Option<SocketAddr> {
         let Work::Follower(following) = &self.work else { return None };
         let index = self.settings.index_of(self.leader()?)?;
         let heard = following.hears(now.at, self.settings.leader_timeout_ns);
@@ -79,7 +79,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Forwards a client's hello if it asks for that and forwarding is possible, or else handles it here.
-    pub(in crate::replica) fn hear_hello(
+    pub(in crate::replica) fn receive_hello(
         &mut self,
         now: Now,
         from: SocketAddr,
@@ -102,7 +102,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         hello: &HelloBytes,
     ) -> bool {
         let Ok((body, _)) = HelloBody::read_from_prefix(hello.bytes()) else { return false };
-        let Some(leader) = self.leader_heard(now) else { return false };
+        let Some(leader) = self.live_leader_address(now) else { return false };
         let (nonce, epoch) = (body.nonce.get(), body.epoch.get());
         if self.is_member(from)
             || !self.serving.forwarding.routes.on_hello(now.at, from, nonce, epoch)
@@ -133,7 +133,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             refused.and_then(|(refuse, _)| routes.asker(refuse.nonce.get()))
         };
         match client {
-            Some(client) if self.leader_heard(now) == Some(from) => {
+            Some(client) if self.live_leader_address(now) == Some(from) => {
                 self.counters.forwarded += 1;
                 let to = Destination::Address(client);
                 self.network.send(to, &header, &[], self.serving.forwarding.bytes());
@@ -157,7 +157,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             self.counters.dropped_garbage += 1;
             return;
         };
-        let leader = self.leader_heard(now);
+        let leader = self.live_leader_address(now);
         let to = if self.is_member(from) {
             let ours = leader == Some(from) && header.leadership() == self.fence;
             let Some(client) = self.serving.forwarding.routes.client(&lane).filter(|_| ours) else {
@@ -171,7 +171,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             leader
         } else {
             // As for a hello: this node knows no live leader.
-            return self.refuse_lane(now, from, lane, RefuseReason::NoQuorum);
+            return self.refuse_channel(now, from, lane, RefuseReason::NoQuorum);
         };
         if !self.serving.forwarding.routes.is_new(&lane, header) {
             self.counters.replayed += 1;

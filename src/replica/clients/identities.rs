@@ -121,7 +121,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Takes what the identity handler has sent. A change that cannot be appended is dropped, and the
     /// operator's command sends it again.
-    pub(in crate::replica) fn on_identity_mail(&mut self, now: Now) {
+    pub(in crate::replica) fn on_identity_message(&mut self, now: Now) {
         self.take_identity_keys();
         while let Some((change, by)) =
             self.serving.identities.link.as_ref().and_then(|to| mail(&to.changes))

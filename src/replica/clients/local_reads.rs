@@ -242,7 +242,7 @@ impl Locals {
     }
 
     /// Whether a query needs a newer read index than the known one.
-    fn wants_to_know(&self, now: Nanos, young_ns: u64) -> bool {
+    fn needs_commit_position(&self, now: Nanos, young_ns: u64) -> bool {
         let old = self.known.is_none_or(|known| now.since(known.since) >= young_ns);
         (self.curious && old)
             || self.waiting.iter().any(|waiting| {
@@ -253,7 +253,7 @@ impl Locals {
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Handles the local query in datagram `index` of the current batch.
-    pub(in crate::replica) fn hear_local(&mut self, index: usize, now: Now) {
+    pub(in crate::replica) fn on_local_query(&mut self, index: usize, now: Now) {
         let (from, bytes) = self.network.datagram(index);
         let Ok((_, _, body)) = parse(bytes, self.settings.group) else { return };
         match self.serving.locals.take(now.at, from, body) {
@@ -305,7 +305,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         // A new request counts as work: a single voter has its answer in the next cycle, so the thread
         // must not idle.
-        let asked = self.find_out(now);
+        let asked = self.request_commit_position(now);
         let (mut at, mut done) = (0, 0);
         while done < ANSWERS_MAX
             && let Some(&waiting) = self.serving.locals.waiting.get(at)
@@ -385,7 +385,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     ) -> LocalAnswerBody {
         let heard = match &self.work {
             Work::Leader(leading) if !leading.over => Some(0),
-            Work::Follower(following) => following.heard_ago(now.at),
+            Work::Follower(following) => following.leader_silence_ns(now.at),
             _ => None,
         };
         let lag = self.serving.locals.known.map_or(ANY_AGE_NS, |known| now.at.since(known.since));
@@ -407,7 +407,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Sends or resends the read index request, and adopts the answer once the state has applied it.
     /// Returns whether a new request was started.
-    fn find_out(&mut self, now: Now) -> bool {
+    fn request_commit_position(&mut self, now: Now) -> bool {
         let generation = self.fence.generation;
         if self.serving.locals.known.is_some_and(|known| known.generation != generation) {
             // A new generation is another history, in which the old read index means nothing.
@@ -437,12 +437,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             Asking::Leader(_) | Asking::No => {}
         }
         if self.planted(Mutant::FreshOnHearing) {
-            self.believe_what_is_heard(now);
+            self.adopt_leader_commit(now);
         }
         if !matches!(self.serving.locals.asking, Asking::No) {
             return false;
         }
-        let wants = self.serving.locals.wants_to_know(now.at, self.settings.heartbeat_ns);
+        let wants = self.serving.locals.needs_commit_position(now.at, self.settings.heartbeat_ns);
         self.serving.locals.curious = false;
         if wants {
             self.ask(now);
@@ -450,9 +450,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         wants && matches!(self.serving.locals.asking, Asking::Leader(_))
     }
 
-    fn believe_what_is_heard(&mut self, now: Now) {
+    fn adopt_leader_commit(&mut self, now: Now) {
         let Work::Follower(following) = &self.work else { return };
-        let Some(heard_ns) = following.heard_ago(now.at) else { return };
+        let Some(heard_ns) = following.leader_silence_ns(now.at) else { return };
         let since = Nanos(now.at.0 - heard_ns);
         let generation = self.fence.generation;
         self.serving.locals.known = Some(Known { since, commit: self.applied.0, generation });

@@ -195,7 +195,7 @@ impl Clients {
 
     /// Handles a datagram of a client channel, and returns its session. The error has the channel's
     /// header if the session has no channel here.
-    pub(super) fn on_lane(
+    pub(super) fn on_channel_datagram(
         &mut self,
         now: Nanos,
         from: SocketAddr,
@@ -371,13 +371,13 @@ fn refusal(why: Verdict) -> AnswerKind {
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// The number of open client channels.
     #[cfg(test)]
-    pub(super) fn open_lanes(&self) -> usize {
+    pub(super) fn open_channels(&self) -> usize {
         self.clients.lanes.open_count()
     }
 
     /// The epoch of the session's channel.
     #[cfg(test)]
-    pub(super) fn lane_of(&self, session: SessionId) -> Option<u64> {
+    pub(super) fn channel_of(&self, session: SessionId) -> Option<u64> {
         let lane = self.clients.lanes.find(session)?;
         Some(self.clients.lanes.end(lane).epoch())
     }
@@ -536,8 +536,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    /// Acts on the result of `Clients::on_lane`: keeps the session alive, or refuses the channel.
-    pub(super) fn after_lane(
+    /// Acts on the result of `Clients::on_channel_datagram`: keeps the session alive, or refuses the channel.
+    pub(super) fn after_channel_datagram(
         &mut self,
         now: Now,
         from: SocketAddr,
@@ -547,13 +547,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             Ok(session) => self.state.sessions_mut().hear(session, now.at),
             Err(Some(lane)) => {
                 // The channel is of another leader or an earlier term. The client must send a new hello.
-                self.refuse_lane(now, from, lane, RefuseReason::UnknownSession);
+                self.refuse_channel(now, from, lane, RefuseReason::UnknownSession);
             }
             Err(None) => {}
         }
     }
 
-    fn refuse_lane(&mut self, now: Now, to: SocketAddr, lane: LaneHeader, reason: RefuseReason) {
+    fn refuse_channel(&mut self, now: Now, to: SocketAddr, lane: LaneHeader, reason: RefuseReason) {
         self.counters.refused(reason);
         let reason = U32::new(reason as u32);
         let body = RefuseBody { nonce: U64::new(0), reason, reserved: U32::new(0) };
@@ -565,39 +565,40 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Notifies all clients, including idle ones, that the quorum is lost: `LANES_MAX` per duty cycle.
     /// A client that misses this is refused when it next sends a request.
-    fn tell_lanes_of_no_quorum(&mut self, now: Now) -> usize {
-        let mut told = 0;
-        while told < LANES_MAX {
+    fn notify_clients_of_no_quorum(&mut self, now: Now) -> usize {
+        let mut reported = 0;
+        while reported < LANES_MAX {
             let Work::Leader(leading) = &mut self.work else { break };
-            let Some(lane) = self.clients.lanes.open_from(leading.lanes_told) else { break };
-            leading.lanes_told = LaneIndex(lane.0 + 1);
-            told += 1;
+            let Some(lane) = self.clients.lanes.open_from(leading.channels_notified) else { break };
+            leading.channels_notified = LaneIndex(lane.0 + 1);
+            reported += 1;
             let end = self.clients.lanes.end(lane);
             let (session, epoch) = (U64::new(end.session().0), U64::new(end.epoch()));
             let (peer, header) = (end.peer(), LaneHeader { session, epoch });
-            self.refuse_lane(now, peer, header, RefuseReason::NoQuorum);
+            self.refuse_channel(now, peer, header, RefuseReason::NoQuorum);
         }
-        told
+        reported
     }
 
     /// Notifies all clients that this node is stopping, so that they need not wait for a timeout. The
     /// next leader knows whether their unanswered commands are in the log.
-    pub(super) fn tell_lanes_of_the_end(&mut self, now: Now) {
+    pub(super) fn notify_clients_of_leadership_end(&mut self, now: Now) {
         let mut from = LaneIndex(0);
         while let Some(lane) = self.clients.lanes.open_from(from) {
             from = LaneIndex(lane.0 + 1);
             let end = self.clients.lanes.end(lane);
             let (session, epoch) = (U64::new(end.session().0), U64::new(end.epoch()));
             let (peer, header) = (end.peer(), LaneHeader { session, epoch });
-            self.refuse_lane(now, peer, header, RefuseReason::Stopping);
+            self.refuse_channel(now, peer, header, RefuseReason::Stopping);
         }
     }
 
     /// Takes client requests, writes outstanding answers and expires sessions. Returns the number of
     /// requests taken.
     pub(super) fn serve_clients(&mut self, now: Now) -> usize {
-        let handing = matches!(&self.work, Work::Leader(leading) if leading.pauses());
-        let work = if self.holds_intake(now) || handing { 0 } else { self.take_requests(now) };
+        let transfer_target = matches!(&self.work, Work::Leader(leading) if leading.pauses());
+        let work =
+            if self.holds_intake(now) || transfer_target { 0 } else { self.take_requests(now) };
         if !self.clients.queries.is_empty() {
             self.answer_queries(now);
         }
@@ -605,7 +606,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             self.settle_owed();
         }
         let opened = matches!(&self.work, Work::Leader(leading) if leading.opened);
-        if now.at >= self.clients.expiry_at && opened && !handing {
+        if now.at >= self.clients.expiry_at && opened && !transfer_target {
             self.clients.expiry_at = now.at.plus(EXPIRY_INTERVAL_NS);
             self.expire_session(now);
         }
@@ -614,13 +615,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// After the leadership has ended, answers every request with `NoQuorum`.
     #[cold]
-    pub(super) fn turn_clients_away(&mut self, now: Now) -> usize {
-        let mut work = self.tell_lanes_of_no_quorum(now);
+    pub(super) fn reject_clients(&mut self, now: Now) -> usize {
+        let mut work = self.notify_clients_of_no_quorum(now);
         while work < MESSAGES_MAX {
             let Some(lane) = self.clients.lanes.next_ready() else { break };
             let Ok(Some(message)) = self.clients.lanes.message(lane) else { continue };
             let number = message.request().client_sequence();
-            if !self.tell_client(lane, AnswerKind::NoQuorum, number) {
+            if !self.notify_client(lane, AnswerKind::NoQuorum, number) {
                 self.clients.lanes.put_back(lane);
                 break;
             }
@@ -651,18 +652,18 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         no_room && blocked
     }
 
-    pub(super) fn tell_client(
+    pub(super) fn notify_client(
         &mut self,
         lane: LaneIndex,
         kind: AnswerKind,
         command: ClientSequence,
     ) -> bool {
         let header = AnswerHeader::new(kind, command, Sequence(0));
-        let told = self.clients.lanes.answer(lane, header, &[]).is_ok();
-        if told {
+        let reported = self.clients.lanes.answer(lane, header, &[]).is_ok();
+        if reported {
             self.counters.answered(kind);
         }
-        told
+        reported
     }
 
     /// Records a query's read index and triggers a heartbeat. The query stays at the front of its
@@ -716,7 +717,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let half = scratch.len() / 2;
         let (question, space) = scratch.split_at_mut(message.payload.len().min(half));
         if question.len() < message.payload.len() {
-            return self.tell_client(lane, AnswerKind::TooLong, number);
+            return self.notify_client(lane, AnswerKind::TooLong, number);
         }
         message.payload.copy_to(question);
         let mut reply = Reply::new(space);

@@ -29,8 +29,8 @@ pub fn agreed<M: SegmentMemory, S: Service>(
     applied: Position,
     own: NodeId,
 ) -> Option<MemberList> {
-    let coming = log.frames(applied, log.tail().position);
-    let lists = coming.filter(|(_, header, _)| header.kind() == Some(Kind::Membership));
+    let pending_settings = log.frames(applied, log.tail().position);
+    let lists = pending_settings.filter(|(_, header, _)| header.kind() == Some(Kind::Membership));
     judge(own, state.members().1, lists.map(|(_, _, payload)| MemberList::read(payload)))
 }
 
@@ -39,10 +39,10 @@ pub fn agreed<M: SegmentMemory, S: Service>(
 pub fn judge(
     own: NodeId,
     committed: MemberList,
-    coming: impl IntoIterator<Item = MemberList>,
+    pending_settings: impl IntoIterator<Item = MemberList>,
 ) -> Option<MemberList> {
     let (mut newest, mut allowed) = (committed, committed.lets_go_on(own));
-    for list in coming {
+    for list in pending_settings {
         allowed &= list.lets_go_on(own);
         newest = list;
     }

@@ -37,7 +37,7 @@ pub(in crate::replica) struct Listed {
     configured: Vec<Peer>,
     now: ListInForce,
     /// The list in force has been sent to control.
-    told: bool,
+    reported: bool,
     /// The peers of the previous list, used to move per-peer state.
     before: Vec<Peer>,
     /// By node id: addresses that override the listed ones.
@@ -95,7 +95,7 @@ impl Listed {
         settings.peers = room(&settings.peers);
         let configured = settings.peers.clone();
         let located = [None; NODES_MAX];
-        Self { configured, now: ListInForce::default(), told: true, before: room(&[]), located }
+        Self { configured, now: ListInForce::default(), reported: true, before: room(&[]), located }
     }
 
     /// Gives each of `peers` its override, or else its listed address.
@@ -127,7 +127,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Adopts a list that has joined the log, and sends it to control. Returns whether the newest list
     /// has been sent. Until then the core handles no `ControlToCore` request.
-    pub(in crate::replica) fn see_list(&mut self) -> bool {
+    pub(in crate::replica) fn check_member_list(&mut self) -> bool {
         if let Some(at) = self.log.take_list()
             && let Some((at, header, payload)) =
                 self.log.frames(at, self.log.tail().position).next()
@@ -136,12 +136,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             let end = at.plus(header.span());
             self.relist(&ListInForce { sequence: header.sequence(), end, list });
         }
-        if !self.cluster.listed.told && self.link.to_lists.try_send(self.cluster.listed.now).is_ok()
+        if !self.cluster.listed.reported
+            && self.link.to_lists.try_send(self.cluster.listed.now).is_ok()
         {
-            self.cluster.listed.told = true;
+            self.cluster.listed.reported = true;
             self.notifier.wake_control = true;
         }
-        self.cluster.listed.told
+        self.cluster.listed.reported
     }
 
     /// Puts `found` in force.
@@ -150,7 +151,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             self.cluster.listed.now.end = found.end;
             return;
         }
-        (self.cluster.listed.now, self.cluster.listed.told) = (*found, false);
+        (self.cluster.listed.now, self.cluster.listed.reported) = (*found, false);
         let own = self.settings.own_index();
         mem::swap(&mut self.settings.peers, &mut self.cluster.listed.before);
         let (now, before) = (&mut self.settings.peers, &self.cluster.listed.before);
@@ -221,10 +222,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.move_peers(self.settings.own_index(), &from[..=place]);
     }
 
-    /// Whether [`Core::see_list`] has nothing to do.
+    /// Whether [`Core::check_member_list`] has nothing to do.
     #[inline(always)]
-    pub(in crate::replica) fn list_is_told(&self) -> bool {
-        self.cluster.listed.told && !self.log.has_new_list()
+    pub(in crate::replica) fn list_is_reported(&self) -> bool {
+        self.cluster.listed.reported && !self.log.has_new_list()
     }
 
     /// Updates the stream sender, whose receivers are the other peers in list order.
@@ -250,29 +251,30 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         moved(&mut leading.rejoins, from, None);
         moved(&mut leading.wanted, from, false);
-        let handing = leading.handing.take();
-        leading.handing = handing.and_then(|to| from.iter().position(|from| *from == Some(to)));
+        let transfer_target = leading.transfer_target.take();
+        leading.transfer_target =
+            transfer_target.and_then(|to| from.iter().position(|from| *from == Some(to)));
     }
 
     /// Appends a new member list for control. If that is not possible now, nothing changes, and the
     /// requester tries again.
-    pub(in crate::replica) fn order_list(&mut self, order: &ListOrder, now: Now) {
+    pub(in crate::replica) fn append_member_list(&mut self, order: &ListOrder, now: Now) {
         let ready = match &self.work {
             Work::Leader(leading) => {
-                leading.opened && leading.accepts(now.at) && leading.handing.is_none()
+                leading.opened && leading.accepts(now.at) && leading.transfer_target.is_none()
             }
             _ => false,
         };
         let ListInForce { sequence, end, .. } = self.cluster.listed.now;
         if ready && order.after == sequence && end <= self.commit.0 {
             self.append_entry(now, Kind::Membership, &[order.list.payload()]);
-            self.see_list();
+            self.check_member_list();
         }
     }
 
     /// Reports the progress of `node` to control, before a membership change. `to_vote` marks an
     /// observer that is about to be promoted.
-    pub(in crate::replica) fn weigh(&mut self, node: NodeId, to_vote: bool) {
+    pub(in crate::replica) fn report_member_progress(&mut self, node: NodeId, to_vote: bool) {
         let peer = self.settings.index_of(node);
         let Work::Leader(leading) = &mut self.work else { return };
         if !leading.opened || leading.over {
@@ -290,7 +292,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             provisional: progress.provisional || progress.stateless || !heard,
             promised: progress.promised,
         };
-        self.tell(CoreToControl::Weighed(known));
+        self.notify_control(CoreToControl::Weighed(known));
     }
 }
 

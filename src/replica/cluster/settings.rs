@@ -53,7 +53,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             Work::Leader(leading) => leading.opened && !leading.pauses() && leading.accepts(now.at),
             _ => false,
         };
-        if !ready || self.coming(control) == value {
+        if !ready || self.pending_value(control) == value {
             return;
         }
         let before = self.counted_durability();
@@ -61,7 +61,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if self.append_entry(now, Kind::GroupSetting, &[entry.as_bytes(), by.bytes()]) {
             let end = self.log.tail().position;
             if let Work::Leader(leading) = &mut self.work {
-                leading.coming[control.index()] = Some((end, value));
+                leading.pending_settings[control.index()] = Some((end, value));
                 if let (GroupControl::Durability, Some(wanted)) =
                     (control, Durability::of_value(value))
                 {
@@ -73,25 +73,26 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// The value that `control` will have once this leader's pending changes are applied.
-    fn coming(&self, control: GroupControl) -> u64 {
+    fn pending_value(&self, control: GroupControl) -> u64 {
         let in_force = self.cluster.controls[control.index()];
         match &self.work {
-            Work::Leader(leading) => {
-                leading.coming[control.index()].map_or(in_force, |(_, coming)| coming)
-            }
+            Work::Leader(leading) => leading.pending_settings[control.index()]
+                .map_or(in_force, |(_, pending_settings)| pending_settings),
             _ => in_force,
         }
     }
 
     /// An entry without effect: it repeats the newest durability setting.
-    pub(in crate::replica) fn coming_durability(&self) -> GroupSetting {
-        GroupControl::Durability.entry(self.coming(GroupControl::Durability))
+    pub(in crate::replica) fn pending_durability(&self) -> GroupSetting {
+        GroupControl::Durability.entry(self.pending_value(GroupControl::Durability))
     }
 
     /// The durability policy that the leader's commit rule uses now.
     pub(in crate::replica) fn counted_durability(&self) -> Durability {
         match &self.work {
-            Work::Leader(leading) if leading.coming[GroupControl::Durability.index()].is_some() => {
+            Work::Leader(leading)
+                if leading.pending_settings[GroupControl::Durability.index()].is_some() =>
+            {
                 leading.strictest
             }
             _ => self.cluster.durability,
@@ -106,8 +107,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Puts the settings that were applied up to `applied` in force, and reports each change.
     pub(in crate::replica) fn controls_applied(&mut self, applied: Position) {
         if let Work::Leader(leading) = &mut self.work {
-            for coming in &mut leading.coming {
-                coming.take_if(|(end, _)| *end <= applied);
+            for pending_settings in &mut leading.pending_settings {
+                pending_settings.take_if(|(end, _)| *end <= applied);
             }
         }
         let values = in_force(&self.state, self.settings.durability);
@@ -123,7 +124,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                     self.cluster.durability = durability;
                     self.share_durability();
                 }
-                self.tell(CoreToControl::Control { control, before, now });
+                self.notify_control(CoreToControl::Control { control, before, now });
             }
         }
     }

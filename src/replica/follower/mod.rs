@@ -23,7 +23,7 @@ use zerocopy::little_endian::{U32, U64};
 
 use self::entering::{Arrived, Entering, Step};
 use self::transfer_state::TakeOver;
-use self::truncation::Cutting;
+use self::truncation::Truncation;
 use self::truncation_rule::Answerable;
 use super::core::{Core, Deadlines, Now, Start, Work};
 use super::counters::Counters;
@@ -65,7 +65,7 @@ pub(super) struct FollowerPart {
     pub(super) unsure_to: Position,
     /// The number of truncations so far. It identifies durability reports that predate a truncation.
     pub(super) cut_epoch: CutEpoch,
-    cutting: Option<Cutting>,
+    truncation: Option<Truncation>,
 }
 
 impl FollowerPart {
@@ -76,19 +76,19 @@ impl FollowerPart {
             covered: Leadership::default(),
             unsure_to: start.unsure_to,
             cut_epoch: start.cut_epoch,
-            cutting: None,
+            truncation: None,
         }
     }
 
     /// Whether a truncation is in progress. The log must not change until it ends.
     #[inline]
     pub(super) fn is_truncating(&self) -> bool {
-        self.cutting.is_some()
+        self.truncation.is_some()
     }
 
     /// Where the truncation in progress will end the log.
     pub(super) fn truncating_at(&self) -> Option<Position> {
-        self.cutting.as_ref().map(Cutting::position)
+        self.truncation.as_ref().map(Truncation::position)
     }
 }
 
@@ -106,7 +106,7 @@ pub(super) struct Following {
     /// The leader's newest send timestamp, and the local time at which it arrived.
     echo: (Nanos, Nanos),
     /// The verified and acknowledged positions in the last status.
-    told: Option<(Position, Position)>,
+    reported: Option<(Position, Position)>,
     status_due: Nanos,
     bad_frames: u32,
     /// The highest log end that the leader has announced. It is always a frame boundary.
@@ -140,12 +140,12 @@ struct Behind {
     /// The position from the `Gone` verdict or datagram, normally the start of the leader's hot log.
     lowest: Position,
     /// When to notify control again, unless a transfer is in progress.
-    tell_at: Nanos,
+    report_at: Nanos,
     taking: Option<TakeOver>,
 }
 
 /// How often a follower asks control for a catch-up until one starts, ns.
-const BEHIND_AGAIN_NS: u64 = Nanos::SECOND;
+const BEHIND_REPORT_INTERVAL_NS: u64 = Nanos::SECOND;
 
 /// Creates the receiver of the replication stream. It is reused in every term.
 fn receiver(settings: &CoreSettings, start: Position) -> Receiver {
@@ -176,7 +176,7 @@ impl Following {
     }
 
     /// Time since the leader was last heard, ns. `None` before its first datagram.
-    pub(super) fn heard_ago(&self, now: Nanos) -> Option<u64> {
+    pub(super) fn leader_silence_ns(&self, now: Nanos) -> Option<u64> {
         (self.echo.0 > Nanos(0)).then(|| now.since(self.echo.1))
     }
 
@@ -201,7 +201,7 @@ impl Following {
         }
     }
 
-    fn stop_taking(&mut self) {
+    fn stop_transfer(&mut self) {
         if let Some(behind) = &mut self.behind {
             behind.taking = None;
         }
@@ -271,7 +271,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             behind: None,
             leader_commit: Position(0),
             echo: (Nanos(0), now.at),
-            told: None,
+            reported: None,
             status_due: now.at,
             bad_frames: 0,
             whole_end: Position(0),
@@ -281,12 +281,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         });
         self.state.role_changed(Role::Follower);
         self.publish_role();
-        self.publish_heard(now.at);
+        self.publish_leader_contact(now.at);
         if self.planted(Mutant::ForgetAtEntering)
             && self.commit.0 < self.log.tail().position
             && let Some(at) = self.log.predecessor_at(self.commit.0)
         {
-            self.start_cut(at);
+            self.start_truncation(at);
         }
     }
 
@@ -304,9 +304,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// One duty cycle of a follower.
     pub(super) fn follow(&mut self, now: Now) -> usize {
         self.ask_for_match(now);
-        self.tell_behind(now);
+        self.report_behind(now);
         if let Work::Follower(Following { echo: (_, heard), .. }) = self.work {
-            self.publish_heard(heard);
+            self.publish_leader_contact(heard);
         }
         let arrived = self.as_follower.receiver.received().0 > self.log.tail().position;
         let work = if arrived { self.verify(now) } else { 0 };
@@ -360,13 +360,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 self.as_follower.match_requests = next;
                 following.asking = Asking::at(now.at);
             }
-            Step::Cut(at) => self.start_cut(at),
+            Step::Cut(at) => self.start_truncation(at),
             Step::Stream => self.enter_stream(now),
             Step::Gone(lowest) => self.fall_behind(lowest, now),
             Step::Diverged { position, own, leaders } => {
                 self.event(CoreEvent::Diverged { position, own, leaders });
             }
-            Step::Keeps { at, bound } => self.keep_log(at, bound),
+            Step::Keeps { at, bound } => self.refuse_truncation(at, bound),
             Step::Nonsense => self.counters.dropped_garbage += 1,
         }
     }
@@ -386,7 +386,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Reports that this node refuses to truncate for a newer generation. An operator has to decide.
-    fn keep_log(&mut self, at: Predecessor, bound: Position) {
+    fn refuse_truncation(&mut self, at: Predecessor, bound: Position) {
         let (position, sequence) = (at.position, at.sequence);
         self.event(CoreEvent::KeepsLog { position, sequence, bound });
     }
@@ -412,26 +412,26 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         following.entering.stream(&self.log, &mut self.as_follower.receiver, self.settings.mutants);
         following.status_due = now.at;
         let leadership = following.leadership;
-        self.tell(CoreToControl::Entered { leadership, leads: false, tail: Tail(tail) });
+        self.notify_control(CoreToControl::Entered { leadership, leads: false, tail: Tail(tail) });
     }
 
     /// Leaves the stream for a catch-up, because the hot log no longer has what this node needs.
     fn fall_behind(&mut self, lowest: Position, now: Now) {
         let Work::Follower(following) = &mut self.work else { return };
         following.entering.give_up();
-        following.behind = Some(Behind { lowest, tell_at: now.at, taking: None });
+        following.behind = Some(Behind { lowest, report_at: now.at, taking: None });
         let needed = self.log.tail().position;
         self.event(CoreEvent::RangeGone { needed, lowest });
     }
 
-    fn tell_behind(&mut self, now: Now) {
+    fn report_behind(&mut self, now: Now) {
         let tail = self.log.tail().position;
         let Work::Follower(following) = &mut self.work else { return };
         let (leadership, leader) = (following.leadership, following.leader);
-        if let Some(Behind { lowest, tell_at, taking: None }) = &mut following.behind
-            && now.at >= *tell_at
+        if let Some(Behind { lowest, report_at, taking: None }) = &mut following.behind
+            && now.at >= *report_at
         {
-            *tell_at = now.at.plus(BEHIND_AGAIN_NS);
+            *report_at = now.at.plus(BEHIND_REPORT_INTERVAL_NS);
             let lowest = *lowest;
             self.lane(LaneFact::Behind { leadership, leader, lowest, tail });
         }
@@ -513,8 +513,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Adopts the leader's commit position, as far as this node has verified the leader's log.
     fn advance_follower_commit(&mut self) {
         let Work::Follower(following) = &self.work else { return };
-        let (told, end) = (following.leader_commit, self.log.named_end());
-        let known = following.entering.commits(told, end, self.settings.mutants);
+        let (reported, end) = (following.leader_commit, self.log.named_end());
+        let known = following.entering.commits(reported, end, self.settings.mutants);
         if known > self.commit.0 {
             self.set_commit(Commit(known));
         }
@@ -559,7 +559,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// answer to every heartbeat.
     pub(super) fn send_status(&mut self, now: Now) {
         let mut verified = self.log.tail().position;
-        let mut promised = self.promised(self.cluster.durability.follower);
+        let mut promised = self.acked_position(self.cluster.durability.follower);
         let mut durable = self.durable.0;
         let mut window_end = self.as_follower.receiver.window_end().min(self.log.end_of_room());
         let mut received = self.as_follower.receiver.received().0;
@@ -577,10 +577,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             (verified, promised, durable) = (nothing, nothing, nothing);
             (window_end, received) = (nothing, nothing);
         }
-        if following.told == Some((verified, promised)) && now.at < following.status_due {
+        if following.reported == Some((verified, promised)) && now.at < following.status_due {
             return;
         }
-        following.told = Some((verified, promised));
+        following.reported = Some((verified, promised));
         // Every heartbeat is answered. This fallback is for a leader whose heartbeats do not arrive.
         following.status_due = now.at.plus(2 * self.settings.resting_heartbeat_ns());
         if self.provisional {
@@ -614,7 +614,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Publishes when the leader was last heard. Control checks this before it times the leader out.
-    fn publish_heard(&self, at: Nanos) {
+    fn publish_leader_contact(&self, at: Nanos) {
         self.shared.words().leader_heard.store(at.0, core::sync::atomic::Ordering::Relaxed);
     }
 

@@ -62,10 +62,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             self.work = Work::Puller(begun);
         }
         self.log.forget_above_tail();
-        self.ask_where();
+        self.request_match_point();
     }
 
-    fn ask_where(&mut self) {
+    fn request_match_point(&mut self) {
         let taking = Self::taking(&mut self.work);
         if let Some(question) = taking.and_then(|taking| taking.question(&self.log)) {
             self.lane(LaneFact::Asks(question));
@@ -109,29 +109,29 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         match taking.on_reply(&self.log, answerable, number, reply, end) {
             Reply::Ignored => {}
             Reply::AskAgain(question) => self.lane(LaneFact::Asks(question)),
-            Reply::Cut(at) => self.start_cut(at),
-            Reply::Take => self.start_taking(),
+            Reply::Cut(at) => self.start_truncation(at),
+            Reply::Take => self.start_receiving(),
             Reply::Refuse => self.refuse_log(number),
             Reply::Diverged { position, own, leaders } => {
                 self.event(CoreEvent::Diverged { position, own, leaders });
                 self.refuse_log(number);
             }
             Reply::Keeps { at, bound } => {
-                self.keep_log(at, bound);
+                self.refuse_truncation(at, bound);
                 self.refuse_log(number);
             }
         }
     }
 
     /// Continues the transfer after the truncation that it requested.
-    pub(super) fn cut_for_take_over(&mut self) {
+    pub(super) fn resume_transfer_after_truncation(&mut self) {
         if Self::taking(&mut self.work).is_some_and(|taking| taking.on_cut_done(&self.log)) {
-            self.start_taking();
+            self.start_receiving();
         }
     }
 
     /// Asks control for the bytes after the tail, which is now the match point.
-    fn start_taking(&mut self) {
+    fn start_receiving(&mut self) {
         let tail = self.log.tail().position;
         if let Some(taking) = Self::taking(&mut self.work) {
             let number = taking.number();
@@ -174,13 +174,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     fn refuse_log(&mut self, number: u64) {
         self.log.forget_above_tail();
         match &mut self.work {
-            Work::Follower(following) => following.stop_taking(),
+            Work::Follower(following) => following.stop_transfer(),
             _ => self.work = Work::Idle,
         }
         self.lane(LaneFact::Refuses { number, why: LaneRefusal::Log });
     }
 
     pub(in crate::replica) fn lane(&mut self, fact: LaneFact) {
-        self.tell(CoreToControl::Lane(fact));
+        self.notify_control(CoreToControl::Lane(fact));
     }
 }

@@ -35,7 +35,7 @@ enum Phase {
     /// Searching for the match point at or below this leadership.
     Asking(Leadership),
     /// Truncating the suffix after the match point.
-    Cutting,
+    Truncation,
     /// Receiving bytes, which are in memory up to this position. The last frame may be incomplete.
     Taking(Position),
 }
@@ -182,7 +182,7 @@ impl TakeOver {
             truncation_rule::Verdict::Cut
                 if end > at.position && self.is_newer(log) && at.position >= remembered =>
             {
-                self.phase = Phase::Cutting;
+                self.phase = Phase::Truncation;
                 Reply::Cut(at)
             }
             truncation_rule::Verdict::Cut | truncation_rule::Verdict::Older => Reply::Refuse,
@@ -210,7 +210,7 @@ impl TakeOver {
     /// receiving bytes from the tail on.
     #[must_use]
     pub fn on_cut_done<M: SegmentMemory>(&mut self, log: &HotLog<M>) -> bool {
-        let own = self.phase == Phase::Cutting;
+        let own = self.phase == Phase::Truncation;
         if own {
             self.phase = Phase::Taking(log.tail().position);
         }

@@ -11,7 +11,7 @@
 //!
 //! * Applied entries are never truncated.
 //! * At most one truncation is in progress. Meanwhile the core does not append, verify or apply
-//!   entries, and requests from control wait (`Core::step`, `Core::take_mail`).
+//!   entries, and requests from control wait (`Core::step`, `Core::receive_messages`).
 //! * The files are truncated before the hot log, from which the sync thread reads the suffix.
 //! * A durability report from an earlier cut epoch is ignored (`Core::on_sync`).
 
@@ -28,7 +28,7 @@ use crate::types::{CutEpoch, Durable, Position};
 
 /// A truncation in progress.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::replica) struct Cutting {
+pub(in crate::replica) struct Truncation {
     /// The new end of the log.
     at: Predecessor,
     /// The end of the log before the truncation.
@@ -37,7 +37,7 @@ pub(in crate::replica) struct Cutting {
     asked: bool,
 }
 
-impl Cutting {
+impl Truncation {
     pub(in crate::replica) fn new(at: Predecessor, end: Position) -> Self {
         Self { at, end, asked: false }
     }
@@ -51,10 +51,10 @@ impl Cutting {
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Reports a truncation at `at` and starts it. The caller has applied the
     /// truncation rule.
-    pub(super) fn start_cut(&mut self, at: Predecessor) {
+    pub(super) fn start_truncation(&mut self, at: Predecessor) {
         let (from, end) = (at, self.log.tail());
         let promised_bytes =
-            self.promised(self.cluster.durability.follower).0.saturating_sub(at.position.0);
+            self.acked_position(self.cluster.durability.follower).0.saturating_sub(at.position.0);
         if !self.planted(Mutant::CutUntold) {
             self.event(CoreEvent::Cut {
                 from: from.position,
@@ -63,30 +63,33 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 promised_bytes,
             });
         }
-        self.as_follower.cutting = Some(Cutting::new(at, end.position));
-        self.continue_cut();
+        self.as_follower.truncation = Some(Truncation::new(at, end.position));
+        self.continue_truncation();
     }
 
     /// Sends the truncation request to the sync thread. Called every duty cycle until the channel
     /// has room for it.
-    pub(in crate::replica) fn continue_cut(&mut self) {
-        let Some(cutting) = &mut self.as_follower.cutting else { return };
-        if cutting.asked {
+    pub(in crate::replica) fn continue_truncation(&mut self) {
+        let Some(truncation) = &mut self.as_follower.truncation else { return };
+        if truncation.asked {
             return;
         }
         if self.link.to_sync.is_full() {
             return;
         }
-        assert!(self.applied.0 <= cutting.at.position, "what was applied is never cut here");
-        cutting.asked = true;
+        assert!(self.applied.0 <= truncation.at.position, "what was applied is never cut here");
+        truncation.asked = true;
         self.as_follower.cut_epoch = CutEpoch(self.as_follower.cut_epoch.0 + 1);
         // Store the epoch before the lowered tail. The sync thread uses `verified` only while the
         // shared epoch equals its own.
         let words = self.shared.words();
         words.cut_epoch.store(u64::from(self.as_follower.cut_epoch.0), Release);
-        words.verified.store(cutting.at.position.0, Release);
-        let request =
-            CoreToSync::Cut { at: cutting.at, end: cutting.end, epoch: self.as_follower.cut_epoch };
+        words.verified.store(truncation.at.position.0, Release);
+        let request = CoreToSync::Cut {
+            at: truncation.at,
+            end: truncation.end,
+            epoch: self.as_follower.cut_epoch,
+        };
         assert!(
             self.link.to_sync.try_send(request).is_ok(),
             "only the core sends, and there was room"
@@ -95,22 +98,25 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Truncates the hot log, now that the sync thread has saved the suffix and truncated the files.
-    pub(in crate::replica) fn cut_done(&mut self, epoch: CutEpoch, now: Now) {
-        let Some(cutting) = self.as_follower.cutting.take_if(|cutting| cutting.asked) else {
+    pub(in crate::replica) fn finish_truncation(&mut self, epoch: CutEpoch, now: Now) {
+        let Some(truncation) = self.as_follower.truncation.take_if(|truncation| truncation.asked)
+        else {
             return;
         };
         assert_eq!(epoch, self.as_follower.cut_epoch, "one cut at a time");
-        self.log.cut(cutting.at).expect("the match point is a frame's end in the hot log");
+        self.log.cut(truncation.at).expect("the match point is a frame's end in the hot log");
         self.stages.cut();
-        self.durable = Durable(self.durable.0.min(cutting.at.position));
-        self.as_follower.unsure_to = self.as_follower.unsure_to.min(cutting.at.position);
+        self.durable = Durable(self.durable.0.min(truncation.at.position));
+        self.as_follower.unsure_to = self.as_follower.unsure_to.min(truncation.at.position);
         self.share_positions();
         // The suffix may have held the newest member list.
         self.find_list();
         match self.work {
-            Work::Follower(ref following) if following.is_behind() => self.cut_for_take_over(),
+            Work::Follower(ref following) if following.is_behind() => {
+                self.resume_transfer_after_truncation()
+            }
             Work::Follower(_) => self.enter_stream(now),
-            Work::Puller(_) => self.cut_for_take_over(),
+            Work::Puller(_) => self.resume_transfer_after_truncation(),
             Work::Leader(_) | Work::Idle | Work::Halted => {}
         }
     }

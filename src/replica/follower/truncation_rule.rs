@@ -103,24 +103,24 @@ mod tests {
 
     #[test]
     fn log_that_is_a_prefix_follows_without_truncation() {
-        let told = judge(meeting(NEW, 128), answerable(128, 112), Mutants::NONE);
-        assert_eq!(told, Verdict::Follow);
+        let reported = judge(meeting(NEW, 128), answerable(128, 112), Mutants::NONE);
+        assert_eq!(reported, Verdict::Follow);
     }
 
     #[test]
     fn suffix_above_the_protected_bound_is_truncated() {
-        let told = judge(meeting(NEW, 96), answerable(96, 0), Mutants::NONE);
-        assert_eq!(told, Verdict::Cut);
+        let reported = judge(meeting(NEW, 96), answerable(96, 0), Mutants::NONE);
+        assert_eq!(reported, Verdict::Cut);
     }
 
     #[test]
     fn truncation_below_the_protected_bound_is_refused() {
-        let told = judge(meeting(NEW, 64), answerable(96, 0), Mutants::NONE);
-        assert_eq!(told, Verdict::Refuse(Position(96)));
-        let told = judge(meeting(NEW, 96), answerable(64, 112), Mutants::NONE);
-        assert_eq!(told, Verdict::Refuse(Position(112)), "it does not know what was committed");
-        let told = judge(meeting(OLD, 96), answerable(64, 112), Mutants::NONE);
-        assert_eq!(told, Verdict::Cut, "its own generation's leader knows");
+        let reported = judge(meeting(NEW, 64), answerable(96, 0), Mutants::NONE);
+        assert_eq!(reported, Verdict::Refuse(Position(96)));
+        let reported = judge(meeting(NEW, 96), answerable(64, 112), Mutants::NONE);
+        assert_eq!(reported, Verdict::Refuse(Position(112)), "it does not know what was committed");
+        let reported = judge(meeting(OLD, 96), answerable(64, 112), Mutants::NONE);
+        assert_eq!(reported, Verdict::Cut, "its own generation's leader knows");
     }
 
     #[test]

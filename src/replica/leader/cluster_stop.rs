@@ -23,7 +23,7 @@ pub(in crate::replica) struct Closing {
     end: Position,
     /// By peer: the lower of its durable and commit positions.
     settled: [Position; NODES_MAX],
-    told: bool,
+    reported: bool,
 }
 
 /// Whether this `GroupSetting` payload is a stop entry.
@@ -46,7 +46,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             let end = self.log.tail().position;
             if let Work::Leader(leading) = &mut self.work {
                 let settled = [Position(0); NODES_MAX];
-                leading.closing = Some(Closing { end, settled, told: false });
+                leading.closing = Some(Closing { end, settled, reported: false });
             }
         }
     }
@@ -61,7 +61,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Notifies control once every member has synced and committed the stop entry.
-    pub(super) fn see_group_stop(&mut self) {
+    pub(super) fn check_cluster_stop(&mut self) {
         let Work::Leader(leading) = &mut self.work else { return };
         let Some(closing) = &mut leading.closing else { return };
         let own = self.settings.own_index();
@@ -70,9 +70,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let peers = self.settings.peers.len();
         closing.settled[own] = here;
         let all = closing.settled[..peers].iter().all(|settled| *settled >= closing.end);
-        if all && !core::mem::replace(&mut closing.told, true) {
+        if all && !core::mem::replace(&mut closing.reported, true) {
             let position = closing.end;
-            self.tell(CoreToControl::GroupStops { position, sequence, leads: true });
+            self.notify_control(CoreToControl::GroupStops { position, sequence, leads: true });
         }
     }
 
@@ -86,7 +86,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     ) {
         let follows = matches!(self.work, Work::Follower(_)) && term == self.fence.term;
         if follows && end == self.log.tail().position {
-            self.tell(CoreToControl::GroupStops { position: end, sequence, leads: false });
+            self.notify_control(CoreToControl::GroupStops {
+                position: end,
+                sequence,
+                leads: false,
+            });
         }
     }
 }

@@ -21,20 +21,20 @@ use crate::types::{Nanos, Position, Timestamp};
 /// The cursor is recorded at most this often, ns, unless an eighth of the queue is acknowledged.
 const CURSOR_INTERVAL_NS: u64 = Nanos::MILLISECOND;
 /// How often an idle leader checks for the acknowledgement of delivered events, ns.
-const CURSOR_LOOK_NS: u64 = 10 * Nanos::MILLISECOND;
+const CURSOR_CHECK_NS: u64 = 10 * Nanos::MILLISECOND;
 /// Retry delay for a timer entry that found no room in the log, ns.
 const NO_ROOM_NS: u64 = Nanos::MILLISECOND;
 /// Maximum events delivered in one duty cycle.
 const EVENTS_OUT_MAX: usize = 1024;
 /// While intake waits for the consumer, the leader checks its acknowledgement this often, ns.
-const HELD_LOOK_NS: u64 = 200 * Nanos::MICROSECOND;
+const HELD_CHECK_NS: u64 = 200 * Nanos::MICROSECOND;
 
 /// The leader's state for timers and events. Each term resets all but the outlet and the pacing.
 #[derive(Debug, Default)]
 pub(in crate::replica) struct Outgoing {
     outlet: Option<Outlet>,
     /// Number of the last event delivered.
-    handed: u64,
+    delivered: u64,
     /// Ends of the last timer entry and the last cursor entry. No further entry of the same kind is
     /// appended until that one is applied.
     timers_end: Position,
@@ -57,14 +57,14 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Resumes timers and event delivery from the replicated state when the term opens.
     pub(in crate::replica) fn open_outgoing(&mut self) {
-        let handed = self.state.effects().outbox.cursor();
+        let delivered = self.state.effects().outbox.cursor();
         let outlet = self.as_leader.outgoing.outlet.take();
         let (pacer, intake_end) = (
             core::mem::take(&mut self.as_leader.outgoing.pacer),
             self.as_leader.outgoing.intake_end,
         );
         self.as_leader.outgoing =
-            Outgoing { outlet, handed, pacer, intake_end, ..Outgoing::default() };
+            Outgoing { outlet, delivered, pacer, intake_end, ..Outgoing::default() };
     }
 
     /// How many requests may enter the log before the event queue could overflow.
@@ -96,8 +96,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let budget = self.as_leader.outgoing.pacer.budget(now.at, &load);
         self.as_leader.outgoing.intake_end = appended.checked_add(budget);
         if budget == 0 {
-            let (due, look_at) = (&mut self.as_leader.outgoing.due, now.at.plus(HELD_LOOK_NS));
-            due.sharp = Some(due.sharp.map_or(look_at, |at| at.min(look_at)));
+            let (due, check_at) = (&mut self.as_leader.outgoing.due, now.at.plus(HELD_CHECK_NS));
+            due.sharp = Some(due.sharp.map_or(check_at, |at| at.min(check_at)));
         }
         usize::from(was_held && budget > 0)
     }
@@ -113,7 +113,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let mut work = if opened { self.fire_timers(now) } else { 0 };
         if self.as_leader.outgoing.outlet.is_some() {
             if opened {
-                work += self.hand_out_events() + self.record_cursor(now);
+                work += self.deliver_events() + self.record_cursor(now);
             }
             work += self.pace_intake(now, opened);
         }
@@ -150,21 +150,21 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         count
     }
 
-    fn hand_out_events(&mut self) -> usize {
+    fn deliver_events(&mut self) -> usize {
         let Some(outlet) = &self.as_leader.outgoing.outlet else { return 0 };
         let effects = self.state.effects();
         let outbox = &effects.outbox;
         // The replicated cursor may have passed what this node has delivered.
-        let mut handed = self.as_leader.outgoing.handed.max(outbox.cursor());
+        let mut delivered = self.as_leader.outgoing.delivered.max(outbox.cursor());
         let mut count = 0;
         while count < EVENTS_OUT_MAX
-            && let Some(event) = outbox.event(handed + 1)
-            && outlet.hand_out(handed + 1, event)
+            && let Some(event) = outbox.event(delivered + 1)
+            && outlet.hand_out(delivered + 1, event)
         {
-            handed += 1;
+            delivered += 1;
             count += 1;
         }
-        self.as_leader.outgoing.handed = handed;
+        self.as_leader.outgoing.delivered = delivered;
         count
     }
 
@@ -183,8 +183,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             through = last;
         }
         let recorded = self.applied.0 >= self.as_leader.outgoing.cursor_end;
-        let look_at = self.as_leader.outgoing.cursor_at.max(now.at.plus(CURSOR_LOOK_NS));
-        self.as_leader.outgoing.due.soft = Some(look_at);
+        let check_at = self.as_leader.outgoing.cursor_at.max(now.at.plus(CURSOR_CHECK_NS));
+        self.as_leader.outgoing.due.soft = Some(check_at);
         let is_due =
             now.at >= self.as_leader.outgoing.cursor_at || through >= cursor + capacity / 8;
         if through <= cursor || !recorded || !is_due {

@@ -96,15 +96,15 @@ pub(super) struct Leading {
     /// Until the next fence, the core appends, replicates and commits nothing, and refuses clients.
     pub(super) over: bool,
     /// Client channels below this index have been notified that the leadership has ended.
-    pub(super) lanes_told: LaneIndex,
+    pub(super) channels_notified: LaneIndex,
     /// The peer to which leadership is being transferred. No commands are accepted meanwhile.
-    pub(super) handing: Option<usize>,
+    pub(super) transfer_target: Option<usize>,
     /// Control has been notified that the transfer target has the whole log.
-    handed: bool,
+    transfer_reported: bool,
     /// Set while the whole cluster is stopping. No commands are accepted meanwhile.
     closing: Option<Closing>,
     /// By cluster setting: the end and value of a change that is appended but not yet applied.
-    pub(super) coming: [Option<(Position, u64)>; GroupControl::COUNT],
+    pub(super) pending_settings: [Option<(Position, u64)>; GroupControl::COUNT],
     /// The durability policy that the commit rule uses while a change of that policy is pending.
     pub(super) strictest: Durability,
     /// By peer: the readmission of a provisional node.
@@ -134,7 +134,7 @@ pub(super) struct Rejoin {
     /// End of an entry appended after that. Its commit proves that this leader had not been replaced.
     proof: Option<Position>,
     /// `Readmit` has been sent to control.
-    told: bool,
+    reported: bool,
 }
 
 /// A new commit position that no other datagram has carried is sent in a heartbeat after this, ns.
@@ -148,7 +148,7 @@ impl Leading {
 
     /// Whether commands are paused for a leadership transfer or a cluster stop.
     pub(super) fn pauses(&self) -> bool {
-        self.handing.is_some() || self.closing.is_some()
+        self.transfer_target.is_some() || self.closing.is_some()
     }
 
     /// Whether the leader has a quorum, or is still within its first leader timeout.
@@ -210,11 +210,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             opened_at: now.at,
             quorum: false,
             over: false,
-            lanes_told: LaneIndex(0),
-            handing: None,
-            handed: false,
+            channels_notified: LaneIndex(0),
+            transfer_target: None,
+            transfer_reported: false,
             closing: None,
-            coming: [None; GroupControl::COUNT],
+            pending_settings: [None; GroupControl::COUNT],
             strictest: self.cluster.durability,
             rejoins: [None; PEERS_MAX],
             any_rejoined: false,
@@ -264,7 +264,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         leading.term_opened = end;
         leading.opened = mutants.has(Mutant::OpenEarly);
         let leadership = leading.leadership;
-        self.tell(CoreToControl::Entered { leadership, leads: true, tail: Tail(end) });
+        self.notify_control(CoreToControl::Entered { leadership, leads: true, tail: Tail(end) });
         self.state.role_changed(Role::Leader);
         true
     }
@@ -299,7 +299,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub(super) fn lead(&mut self, now: Now) -> usize {
         let Work::Leader(leading) = &self.work else { return 0 };
         if leading.over {
-            return self.turn_clients_away(now);
+            return self.reject_clients(now);
         }
         if leading.term_opened == Position(u64::MAX) && !self.open_term(now) {
             return 0;
@@ -308,10 +308,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         work += self.transmit(now);
         work += self.advance_commit(now);
         if matches!(&self.work, Work::Leader(leading) if leading.any_rejoined) {
-            self.see_rejoins(now);
+            self.check_rejoins(now);
         }
-        self.see_hand_over();
-        self.see_group_stop();
+        self.check_leadership_transfer();
+        self.check_cluster_stop();
         work
     }
 
@@ -345,7 +345,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 Transmit::Fresh { from, to } => {
                     self.send_range(now, Destination::Members, from, to, 0);
                     self.reached(Stage::Sent, to);
-                    self.told_commit();
+                    self.advertised_commit();
                 }
                 Transmit::Repair { to_receiver, from, to } => {
                     let destination = match to_receiver {
@@ -386,10 +386,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     fn send_heartbeat(&mut self, now: Now, tail: Position) {
         let header = self.heartbeat(now, tail);
         self.as_leader.paths.send(&mut self.network, Destination::Members, &header, &[]);
-        self.told_commit();
+        self.advertised_commit();
     }
 
-    fn told_commit(&mut self) {
+    fn advertised_commit(&mut self) {
         if let Work::Leader(leading) = &mut self.work {
             leading.commit_due = None;
         }
@@ -473,7 +473,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 incarnation: progress.incarnation,
                 needed: tail,
                 proof: None,
-                told: false,
+                reported: false,
             }),
         };
         leading.any_rejoined |= leading.rejoins[peer].is_some();
@@ -515,7 +515,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Applies the commit rule, and schedules sending the new commit position. Returns 1 if it rose.
     fn advance_commit(&mut self, now: Now) -> usize {
         let durability = self.counted_durability();
-        let mut promised = self.promised(durability.leader);
+        let mut promised = self.acked_position(durability.leader);
         if self.planted(Mutant::CommitBeforeDisk) {
             promised = self.log.tail().position;
         }
@@ -570,7 +570,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Advances the readmission of provisional nodes. Appends one entry after each node's return. Once
     /// that is committed and the node has synced the log as of its return, asks control to readmit it.
     #[cold]
-    fn see_rejoins(&mut self, now: Now) {
+    fn check_rejoins(&mut self, now: Now) {
         for peer in 0..self.settings.peers.len() {
             let Work::Leader(leading) = &mut self.work else { return };
             let (progress, pauses) = (leading.others[peer], leading.pauses());
@@ -578,7 +578,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             match rejoin.proof {
                 None if pauses => {}
                 None => {
-                    let setting = self.coming_durability();
+                    let setting = self.pending_durability();
                     let appended =
                         self.append_entry(now, Kind::GroupSetting, &[setting.as_bytes()]);
                     let end = self.log.tail().position;
@@ -590,10 +590,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 }
                 Some(proof) => {
                     let whole = progress.durable >= rejoin.needed && self.commit.0 >= proof;
-                    if whole && !core::mem::replace(&mut rejoin.told, true) {
+                    if whole && !core::mem::replace(&mut rejoin.reported, true) {
                         let Rejoin { incarnation, needed, .. } = *rejoin;
                         let node = self.settings.peers[peer].node;
-                        self.tell(CoreToControl::Readmit { node, incarnation, needed });
+                        self.notify_control(CoreToControl::Readmit { node, incarnation, needed });
                     }
                 }
             }
@@ -602,7 +602,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Starts a leadership transfer (Raft thesis §3.10): pauses commands until `to` has the whole log.
     /// If `to` is more than one stream window behind, reports its lag instead and does not pause.
-    pub(super) fn hand_over(&mut self, to: NodeId) {
+    pub(super) fn start_leadership_transfer(&mut self, to: NodeId) {
         let tail = self.log.tail().position;
         let window = self.settings.window_bytes;
         let peer = self.settings.index_of(to);
@@ -610,15 +610,15 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let Some(peer) = peer.filter(|_| !leading.over) else { return };
         let bytes = tail.0.saturating_sub(leading.others[peer].verified.0);
         if bytes > window {
-            return self.tell(CoreToControl::HandOver { to, behind: Some(bytes) });
+            return self.notify_control(CoreToControl::HandOver { to, behind: Some(bytes) });
         }
-        (leading.handing, leading.handed) = (Some(peer), false);
+        (leading.transfer_target, leading.transfer_reported) = (Some(peer), false);
     }
 
     /// Cancels a leadership transfer or a cluster stop, and accepts commands again.
-    pub(super) fn keep_lead(&mut self) {
+    pub(super) fn resume_leading(&mut self) {
         if let Work::Leader(leading) = &mut self.work {
-            (leading.handing, leading.closing) = (None, None);
+            (leading.transfer_target, leading.closing) = (None, None);
         }
     }
 
@@ -630,13 +630,15 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.publish_role();
     }
 
-    fn see_hand_over(&mut self) {
+    fn check_leadership_transfer(&mut self) {
         let tail = self.log.tail().position;
         let Work::Leader(leading) = &mut self.work else { return };
-        let Some(peer) = leading.handing else { return };
-        if leading.others[peer].verified == tail && !core::mem::replace(&mut leading.handed, true) {
+        let Some(peer) = leading.transfer_target else { return };
+        if leading.others[peer].verified == tail
+            && !core::mem::replace(&mut leading.transfer_reported, true)
+        {
             let to = self.settings.peers[peer].node;
-            self.tell(CoreToControl::HandOver { to, behind: None });
+            self.notify_control(CoreToControl::HandOver { to, behind: None });
         }
     }
 }

@@ -104,7 +104,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             Ok(commands) => return Some(commands),
             Err(NotAppended::Duplicate) => self.counters.duplicates += 1,
             Err(NotAppended::Refused(why)) => {
-                self.tell_client(lane, why, first.client_sequence()).then_some(())?;
+                self.notify_client(lane, why, first.client_sequence()).then_some(())?;
             }
         }
         self.clients.lanes.consume(now.at, lane);

@@ -31,7 +31,7 @@ use crate::mutants::{Mutant, Mutants};
 use crate::types::{GroupId, Nanos, NodeId, Position, Timestamp};
 
 /// How often retention checks for segments to delete, ns.
-const LOOK_NS: u64 = 500 * Nanos::MILLISECOND;
+const CHECK_INTERVAL_NS: u64 = 500 * Nanos::MILLISECOND;
 /// Delay before a retry after a failure, ns.
 const RETRY_NS: u64 = 5 * Nanos::SECOND;
 
@@ -104,7 +104,7 @@ pub struct Retainer<D> {
     /// Snapshots that have been read and verified, oldest first.
     verified: Vec<Position>,
     output: OutputFloor,
-    look_at: Nanos,
+    check_at: Nanos,
     /// Segments deleted since the last `Left` event.
     left: u64,
     view: RetentionView,
@@ -126,7 +126,7 @@ impl<D: Disk> Retainer<D> {
             archive,
             verified: Vec::new(),
             output: OutputFloor::default(),
-            look_at: Nanos(0),
+            check_at: Nanos(0),
             left: 0,
             view: RetentionView::default(),
             events: VecDeque::new(),
@@ -158,22 +158,22 @@ impl<D: Disk> Retainer<D> {
         members: &[(NodeId, Option<Position>)],
         pace: Paced<'_>,
     ) -> u64 {
-        if now < self.look_at {
+        if now < self.check_at {
             return 0;
         }
-        self.look_at = now.plus(LOOK_NS);
-        match self.look(time, members, pace) {
+        self.check_at = now.plus(CHECK_INTERVAL_NS);
+        match self.check(time, members, pace) {
             Ok(true) => {
-                self.look_at = now;
+                self.check_at = now;
                 1
             }
             Ok(false) => {
-                self.tell_left();
+                self.report_purged();
                 0
             }
             Err(error) => {
-                self.look_at = now.plus(RETRY_NS);
-                self.tell_left();
+                self.check_at = now.plus(RETRY_NS);
+                self.report_purged();
                 if self.view.failure.replace(error.to_string()).is_none() {
                     self.events.push_back(RetentionEvent::NotRemoved { error });
                 }
@@ -183,7 +183,7 @@ impl<D: Disk> Retainer<D> {
     }
 
     /// Runs one check. Returns whether it made progress, so that another should follow at once.
-    fn look(
+    fn check(
         &mut self,
         time: Timestamp,
         members: &[(NodeId, Option<Position>)],
@@ -211,7 +211,7 @@ impl<D: Disk> Retainer<D> {
         if self.verified != kept {
             return self.verify(&kept, pace);
         }
-        self.let_go(base, pace)
+        self.purge(base, pace)
     }
 
     /// The timestamp of the first entry after the segment, or `now` if there is none yet.
@@ -241,7 +241,7 @@ impl<D: Disk> Retainer<D> {
         Ok(true)
     }
 
-    fn let_go(&mut self, base: Position, pace: Paced<'_>) -> io::Result<bool> {
+    fn purge(&mut self, base: Position, pace: Paced<'_>) -> io::Result<bool> {
         let name = segment_name(base);
         if let Some(archive) = &mut self.archive
             && let Err(error) = archive(&self.disk, &name, pace)
@@ -260,7 +260,7 @@ impl<D: Disk> Retainer<D> {
         Ok(true)
     }
 
-    fn tell_left(&mut self) {
+    fn report_purged(&mut self) {
         let segments = core::mem::take(&mut self.left);
         if segments > 0 {
             let first = self.view.first;

@@ -234,7 +234,7 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
     pub fn step(&mut self, now: Nanos, pace: &mut dyn FnMut(usize) -> io::Result<()>) -> u64 {
         let done = match self.work.take() {
             None => self.begin(now, pace),
-            Some(work) => self.go_on(work, pace),
+            Some(work) => self.advance(work, pace),
         };
         done.unwrap_or_else(|error| {
             self.not_before = now.plus(RETRY_NS);
@@ -306,7 +306,7 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
         Ok(())
     }
 
-    fn go_on(&mut self, mut work: Work<S>, pace: Pace<'_>) -> io::Result<u64> {
+    fn advance(&mut self, mut work: Work<S>, pace: Pace<'_>) -> io::Result<u64> {
         let behind = work.at.before.position < work.goal;
         let done = if behind { self.follow(&mut work) } else { self.write(&work, pace) };
         if behind && done.is_ok() {

@@ -62,7 +62,7 @@ fn session_close_completes_without_waiting_for_a_timeout() {
         let sent = world.wire.borrow().sent;
         world.run(200, |_| false);
         assert!(world.wire.borrow().sent - sent < 20, "heartbeats only");
-        assert_eq!(world.nodes[0].core.open_lanes(), 0);
+        assert_eq!(world.nodes[0].core.open_channels(), 0);
     }
 }
 
@@ -149,7 +149,7 @@ fn a_client_whose_last_acknowledgement_is_lost_closes_all_the_same() {
     user.client.close(world.now);
     assert!(world.run(5000, |world| {
         user.poll(world.now);
-        world.nodes[0].core.open_lanes() == 0
+        world.nodes[0].core.open_channels() == 0
     }));
     world.wire.borrow_mut().flying.retain(|(_, _, _, to, _)| *to != address(1000));
     let (before, asked) = (world.now, ClientState::Closed(CloseCause::Asked));

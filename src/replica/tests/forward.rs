@@ -192,7 +192,7 @@ fn datagrams_of_a_deposed_leader_are_not_forwarded() {
     let mut user = User::new(&world, 0);
     assert!(world.run(50_000, |world| user.poll(world.now) == ClientState::Open));
     let session = user.client.session().expect("it is open").0;
-    let lane = world.nodes[0].core.lane_of(user.client.session().expect("open"));
+    let lane = world.nodes[0].core.channel_of(user.client.session().expect("open"));
     let lane = LaneHeader { session: session.into(), epoch: lane.expect("it has one").into() };
     world.run(5_000, |_| false);
     let say = |world: &mut World, term: u32, from: u16| {

@@ -428,8 +428,8 @@ fn read_index_is_discarded_in_a_new_generation() {
     let mut end = None;
     world.run(20_000, |world| {
         drop(world.wire.borrow_mut().flying.extract_if(.., data).collect::<Vec<_>>());
-        let told = |flying: &Flying| is_of(flying, DatagramKind::CommitAnswer);
-        steps += usize::from(steps > 0 || world.wire.borrow().flying.iter().any(told));
+        let reported = |flying: &Flying| is_of(flying, DatagramKind::CommitAnswer);
+        steps += usize::from(steps > 0 || world.wire.borrow().flying.iter().any(reported));
         steps > 5
     });
     assert!(world.nodes[2].core.applied.0 < end_of_log);

@@ -369,19 +369,19 @@ fn leadership_transfer_pauses_commands_until_it_is_cancelled() {
     world.append_at(0, 3, 100);
     world.nodes[0].order(ControlToCore::HandOver { to: NodeId(1) });
     world.run(1000, |_| false);
-    let told = |world: &World, behind: Option<u64>| {
+    let reported = |world: &World, behind: Option<u64>| {
         world.nodes[0].facts.contains(&CoreToControl::HandOver { to: NodeId(1), behind })
     };
-    assert!(!told(&world, None), "it lacks something");
+    assert!(!reported(&world, None), "it lacks something");
     world.cut_off(&[]);
-    assert!(world.run(5000, |world| told(world, None)));
+    assert!(world.run(5000, |world| reported(world, None)));
     assert_eq!(world.tail(1), world.tail(0));
     let Work::Leader(leading) = &world.nodes[0].core.work else { panic!("it leads") };
-    assert!(leading.handing.is_some());
+    assert!(leading.transfer_target.is_some());
     world.nodes[0].order(ControlToCore::KeepLead);
     world.run(10, |_| false);
     let Work::Leader(leading) = &world.nodes[0].core.work else { panic!("it leads") };
-    assert!(leading.handing.is_none());
+    assert!(leading.transfer_target.is_none());
 }
 
 #[test]

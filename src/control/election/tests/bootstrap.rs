@@ -82,7 +82,7 @@ fn replayed_bootstrap_does_not_make_a_wiped_node_a_founder() {
     rig.restart(2);
     for late in asked.into_iter().chain([won]) {
         rig.nodes[2].machine.handle(rig.now, crate::control::election::Input::Message(late));
-        rig.obey(2);
+        rig.execute(2);
         rig.run(20);
     }
     assert_eq!(rig.nodes[2].settings.standing, Standing::Stateless, "it has forgotten");

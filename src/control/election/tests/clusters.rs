@@ -28,17 +28,20 @@ fn stateless_nodes_bootstrap_unanimously_and_the_first_leads() {
     for node in &rig.nodes {
         assert_eq!(node.machine.standing(), Standing::Clean);
         assert_eq!(node.settings.standing, Standing::Clean, "durably");
-        assert!(node.told.contains(&ControlToCore::Admitted));
+        assert!(node.reported.contains(&ControlToCore::Admitted));
         let founded = node.events.iter().filter(|e| matches!(e, Event::Founded { .. })).count();
         assert_eq!(founded, 1);
-        let lead = node.told.iter().position(|order| {
+        let lead = node.reported.iter().position(|order| {
             matches!(order, ControlToCore::Lead(_) | ControlToCore::Follow { .. })
         });
-        let fence = node.told.iter().position(|o| matches!(o, ControlToCore::Fence(_)));
+        let fence = node.reported.iter().position(|o| matches!(o, ControlToCore::Fence(_)));
         assert!(fence < lead, "fence first");
     }
-    assert!(rig.nodes[1].told.contains(&ControlToCore::MayAckMemory(true)));
-    assert!(rig.nodes[0].told.contains(&ControlToCore::MayAckMemory(false)), "its rung is disk");
+    assert!(rig.nodes[1].reported.contains(&ControlToCore::MayAckMemory(true)));
+    assert!(
+        rig.nodes[0].reported.contains(&ControlToCore::MayAckMemory(false)),
+        "its rung is disk"
+    );
     assert_eq!(rig.leaders.len(), 1);
 }
 
@@ -205,12 +208,12 @@ fn a_wiped_voter_and_a_lagging_one_elect_nobody() {
     let led = rig.leaders.len();
     rig.run(30_000);
     assert_eq!(rig.leaders.len(), led);
-    let told = |e: &&Event| matches!(e, Event::MayNotLead { stateless: true });
-    assert_eq!(rig.nodes[1].events.iter().filter(told).count(), 1);
+    let reported = |e: &&Event| matches!(e, Event::MayNotLead { stateless: true });
+    assert_eq!(rig.nodes[1].events.iter().filter(reported).count(), 1);
     rig.cut.clear();
     rig.restart(0);
     assert_eq!(rig.settle(), 0);
-    assert!(!rig.nodes[1].told.contains(&ControlToCore::Admitted), "it is no founder");
+    assert!(!rig.nodes[1].reported.contains(&ControlToCore::Admitted), "it is no founder");
 }
 
 #[test]
@@ -303,7 +306,7 @@ fn after_a_power_loss_of_all_the_group_comes_back_when_every_voter_answers_not_b
     let needed = Position(64);
     let fact = CoreToControl::Readmit { node: NodeId(0), incarnation: Incarnation(100), needed };
     rig.nodes[2].machine.handle(rig.now, Input::Core(fact));
-    rig.obey(2);
+    rig.execute(2);
     rig.run(100);
     assert_eq!(rig.nodes[0].settings.standing, Standing::Clean, "readmitted, durably");
     assert!(rig.nodes[0].events.contains(&Event::Readmitted));
@@ -419,7 +422,7 @@ fn restarted_follower_follows_again_in_the_same_term() {
     rig.settle();
     assert_eq!(rig.leaders.len(), 1);
     let follow = ControlToCore::Follow { leadership: leadership(2), leader: NodeId(0) };
-    let follows = |node: usize| rig.nodes[node].told.iter().filter(|o| **o == follow).count();
+    let follows = |node: usize| rig.nodes[node].reported.iter().filter(|o| **o == follow).count();
     assert_eq!((follows(1), follows(2)), (1, 2), "who follows already is left alone");
 }
 
@@ -453,7 +456,7 @@ fn generations_never_mix() {
     }
     let seen = CoreToControl::LeadershipSeen { leadership: other, node: NodeId(2) };
     rig.nodes[1].machine.handle(rig.now, Input::Core(seen));
-    rig.obey(1);
+    rig.execute(1);
     assert_eq!(rig.nodes[1].settings.promised, leadership(2));
     let refused = |event: &&Event| {
         matches!(event, Event::Intruder { why: IntruderReason::Generation { .. }, .. })
@@ -494,12 +497,12 @@ fn what_a_node_without_state_heard_of_another_generation_is_void_when_it_is_a_vo
     let message = Message::Canvass { round: 1 };
     let stranger = Envelope { from: NodeId(1), leadership: other, message };
     rig.nodes[2].machine.handle(rig.now, Input::Message(stranger));
-    rig.obey(2);
+    rig.execute(2);
     rig.run(500);
     let (node, incarnation) = (NodeId(2), rig.nodes[2].settings.incarnation);
     let fact = CoreToControl::Readmit { node, incarnation, needed: Position(64) };
     rig.nodes[leader].machine.handle(rig.now, Input::Core(fact));
-    rig.obey(leader);
+    rig.execute(leader);
     rig.run(100);
     assert_eq!(rig.nodes[2].settings.standing, Standing::Clean);
     rig.kill(leader);
@@ -611,7 +614,7 @@ fn a_transfer_goes_to_the_chosen_node_and_wrong_targets_are_refused_by_name() {
     rig.nodes[0].machine.transfer(now, node(4)).expect("begun");
     let again = rig.nodes[0].machine.transfer(now, node(1));
     assert_eq!(again, Err(TransferRefusal::Busy { to: node(4) }));
-    rig.obey(0);
+    rig.execute(0);
     let passed = rig.until(100, |rig| rig.leader() == Some(4)).expect("handed over");
     assert!(passed < 10, "{passed} ms: no timeout is waited for");
     rig.settle();
@@ -626,11 +629,11 @@ fn transfer_fails_if_the_target_does_not_campaign() {
     rig.run(600);
     rig.nodes[0].machine.transfer(rig.now, NodeId(1)).expect("begun");
     rig.kill(1);
-    rig.obey(0);
+    rig.execute(0);
     rig.run(TIMEOUT_MS + 50);
     assert_eq!(rig.leader(), Some(0));
     assert_eq!(rig.leaders.len(), 1);
-    assert!(rig.nodes[0].told.contains(&ControlToCore::KeepLead));
+    assert!(rig.nodes[0].reported.contains(&ControlToCore::KeepLead));
     let failed = Event::TransferFailed { to: NodeId(1), why: TransferFailure::TooSlow };
     assert!(rig.nodes[0].events.contains(&failed));
     rig.run(4000); // the target is now unreachable
@@ -660,7 +663,7 @@ fn step_down_hands_over_to_the_best_of_the_others() {
     assert_eq!(rig.settle(), 0);
     rig.run(600);
     assert_eq!(rig.nodes[0].machine.step_down(rig.now), Ok(NodeId(2)));
-    rig.obey(0);
+    rig.execute(0);
     assert!(rig.until(50, |rig| rig.leader() == Some(2)).is_some());
     let mut one = Rig::lived(&[1]);
     one.settle();
@@ -713,10 +716,10 @@ fn opinions_of_another_round_are_not_counted() {
     };
     rig.deliver(0, 1, 1, Message::Opinion(opinion));
     rig.run(1000);
-    assert!(!rig.nodes[0].told.iter().any(|order| matches!(order, ControlToCore::Fence(_))));
+    assert!(!rig.nodes[0].reported.iter().any(|order| matches!(order, ControlToCore::Fence(_))));
     rig.deliver(0, 1, 1, Message::Opinion(Opinion { round: 1, ..opinion }));
     rig.run(50);
-    assert!(rig.nodes[0].told.iter().any(|order| matches!(order, ControlToCore::Fence(_))));
+    assert!(rig.nodes[0].reported.iter().any(|order| matches!(order, ControlToCore::Fence(_))));
 }
 
 #[test]
@@ -785,10 +788,10 @@ fn rejected_peer_is_forgotten_and_its_stream_is_not_followed() {
     rig.nodes[refusing].machine.handle(rig.now, Input::Refused(node));
     assert!(rig.nodes[refusing].machine.present().all(|present| present != node));
     let mut fences = |index: usize| {
-        rig.nodes[index].told.clear();
+        rig.nodes[index].reported.clear();
         rig.nodes[index].machine.handle(rig.now, Input::Core(newer));
-        rig.obey(index);
-        rig.nodes[index].told.contains(&ControlToCore::Fence(leadership(99)))
+        rig.execute(index);
+        rig.nodes[index].reported.contains(&ControlToCore::Fence(leadership(99)))
     };
     assert!(!fences(refusing), "only a node that was let in is followed for its data");
     assert!(fences(listening));

@@ -18,7 +18,12 @@ fn newer() -> Leadership {
 }
 
 /// A node's outputs when `from` announces itself as the leader of `leadership`.
-fn called(machine: &mut Election, now: Nanos, from: u16, leadership: Leadership) -> Vec<Output> {
+fn on_leader_announcement(
+    machine: &mut Election,
+    now: Nanos,
+    from: u16,
+    leadership: Leadership,
+) -> Vec<Output> {
     let message = Message::Lead { founder: None, covers: false };
     let call = Envelope { from: NodeId(from), leadership, message };
     machine.handle(now, Input::Message(call));
@@ -41,10 +46,10 @@ fn leaderless_node_joins_a_newer_generation_without_a_vote() {
     for from in [1, 7] {
         let mut machine = Election::new(member(0, &[1, 1, 1], 3));
         machine.handle(BEGIN, Input::Tick);
-        let early = called(&mut machine, BEGIN.plus(ALONE_NS - 1), from, newer());
+        let early = on_leader_announcement(&mut machine, BEGIN.plus(ALONE_NS - 1), from, newer());
         assert!(!fences(&early, newer()), "its own leader may call yet");
         let now = BEGIN.plus(ALONE_NS);
-        assert!(fences(&called(&mut machine, now, from, newer()), newer()));
+        assert!(fences(&on_leader_announcement(&mut machine, now, from, newer()), newer()));
         let wanted = answer(&mut machine, now, newer());
         let promise = wanted.iter().find_map(|output| match output {
             Output::Persist(promise) => Some(*promise),
@@ -66,18 +71,21 @@ fn node_that_has_or_may_get_a_leader_keeps_its_generation() {
     let mut machine = Election::new(member(0, &[1, 1, 1], 3));
     machine.handle(BEGIN, Input::Tick);
     let now = BEGIN.plus(2 * ALONE_NS);
-    assert!(fences(&called(&mut machine, now, 2, leadership(4)), leadership(4)));
+    assert!(fences(&on_leader_announcement(&mut machine, now, 2, leadership(4)), leadership(4)));
     answer(&mut machine, now, leadership(4));
     machine.handle(now, Input::Persisted);
     assert!(machine.is_led_by(NodeId(2)));
     for from in [1, 7] {
-        assert!(!fences(&called(&mut machine, now, from, newer()), newer()));
+        assert!(!fences(&on_leader_announcement(&mut machine, now, from, newer()), newer()));
     }
     assert!(machine.is_led_by(NodeId(2)));
     let now = now.plus(ALONE_NS - 1);
-    assert!(!machine.hears(now) && !fences(&called(&mut machine, now, 1, newer()), newer()));
+    assert!(
+        !machine.hears(now)
+            && !fences(&on_leader_announcement(&mut machine, now, 1, newer()), newer())
+    );
     let now = now.plus(1);
-    assert!(fences(&called(&mut machine, now, 1, newer()), newer()));
+    assert!(fences(&on_leader_announcement(&mut machine, now, 1, newer()), newer()));
 }
 
 #[test]
@@ -88,7 +96,7 @@ fn independent_generation_with_the_same_counter_is_not_followed() {
     let random = own.generation.random + 1;
     let apart = Leadership { generation: Generation { random, ..own.generation }, ..own };
     let now = BEGIN.plus(ALONE_NS);
-    assert!(!fences(&called(&mut machine, now, 1, apart), apart));
+    assert!(!fences(&on_leader_announcement(&mut machine, now, 1, apart), apart));
 }
 
 #[test]

@@ -48,8 +48,8 @@ fn votes_reserved_for_a_failed_transfer_do_not_count_as_a_lost_quorum() {
     let mut rig = led(&[1; 3]);
     let to = NodeId(1);
     rig.nodes[0].machine.transfer(rig.now, to).unwrap();
-    rig.obey(0);
-    let stopped = |rig: &Rig| rig.nodes[0].told.contains(&ControlToCore::HandOver { to });
+    rig.execute(0);
+    let stopped = |rig: &Rig| rig.nodes[0].reported.contains(&ControlToCore::HandOver { to });
     assert!(rig.until(20, stopped).is_some());
     rig.kill(1);
     let failed = Event::TransferFailed { to, why: TransferFailure::TooSlow };
@@ -77,7 +77,8 @@ fn leader_does_not_campaign_while_it_stops_the_group() {
 #[test]
 fn follower_is_told_of_a_solo_agreement_that_the_leader_learns_late() {
     let mut rig = led(&[1; 2]);
-    let covered = |rig: &Rig| rig.nodes[1].told.contains(&ControlToCore::Covered(leadership(2)));
+    let covered =
+        |rig: &Rig| rig.nodes[1].reported.contains(&ControlToCore::Covered(leadership(2)));
     assert!(!covered(&rig));
     let pact = Pact { alone: NodeId(0), other: NodeId(1), parted: true, wait_s: 5 };
     rig.nodes[0].machine.agree(Some(pact), 0);

@@ -30,7 +30,7 @@ pub(crate) struct Node {
     pub(crate) paused: bool,
     pub(crate) role: Role,
     pub(crate) recency: Recency,
-    pub(crate) told: Vec<ControlToCore>,
+    pub(crate) reported: Vec<ControlToCore>,
     pub(crate) events: Vec<Event>,
     pub(crate) pulls: Vec<NodeId>,
     /// The number of hard state writes.
@@ -199,7 +199,7 @@ impl Rig {
                 self.flying.push((now, to, envelope));
             } else if self.passes(envelope.from.0 as usize, to) {
                 self.nodes[to].machine.handle(now, Input::Message(envelope));
-                self.obey(to);
+                self.execute(to);
             }
         }
         for index in 0..self.nodes.len() {
@@ -208,7 +208,7 @@ impl Rig {
                 let glance = Glance { heard: node.heard, recency: node.recency };
                 node.machine.handle(now, Input::Glance(glance));
                 node.machine.handle(now, Input::Tick);
-                self.obey(index);
+                self.execute(index);
             }
         }
     }
@@ -240,20 +240,20 @@ impl Rig {
                 node.role = Role::None;
                 let fact = CoreToControl::Event(CoreEvent::Quorum { present: false });
                 node.machine.handle(self.now, Input::Core(fact));
-                self.obey(leader);
+                self.execute(leader);
             }
         }
     }
 
     /// Carries out a node's outputs.
-    pub(crate) fn obey(&mut self, index: usize) {
+    pub(crate) fn execute(&mut self, index: usize) {
         let now = self.now;
         while let Some(output) = self.nodes[index].machine.poll() {
             let node = &mut self.nodes[index];
             match output {
                 Output::ToCore(order) => {
-                    node.told.push(order);
-                    let led = node.obey(order, now);
+                    node.reported.push(order);
+                    let led = node.execute(order, now);
                     self.leaders.extend(led.map(|leadership| (leadership, node.settings.node)));
                 }
                 Output::Persist(promise) => {
@@ -285,7 +285,7 @@ impl Rig {
     pub(crate) fn deliver(&mut self, to: usize, from: u16, term: u32, message: Message) {
         let envelope = Envelope { from: NodeId(from), leadership: leadership(term), message };
         self.nodes[to].machine.handle(self.now, Input::Message(envelope));
-        self.obey(to);
+        self.execute(to);
     }
 }
 
@@ -297,7 +297,7 @@ impl Node {
             paused: false,
             role: Role::None,
             recency: Recency::default(),
-            told: Vec::new(),
+            reported: Vec::new(),
             events: Vec::new(),
             pulls: Vec::new(),
             writes: 0,
@@ -329,7 +329,7 @@ impl Node {
         }
     }
 
-    fn obey(&mut self, order: ControlToCore, now: Nanos) -> Option<Leadership> {
+    fn execute(&mut self, order: ControlToCore, now: Nanos) -> Option<Leadership> {
         match order {
             ControlToCore::Fence(leadership) => {
                 self.role = Role::None;

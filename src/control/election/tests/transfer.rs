@@ -22,13 +22,13 @@ fn led(nodes: usize) -> Rig {
 fn stopped(nodes: usize) -> Rig {
     let mut rig = led(nodes);
     rig.nodes[0].machine.transfer(rig.now, TO).expect("begun");
-    rig.obey(0);
+    rig.execute(0);
     assert!(rig.until(20, stops).is_some());
     rig
 }
 
 fn stops(rig: &Rig) -> bool {
-    rig.nodes[0].told.contains(&ControlToCore::HandOver { to: TO })
+    rig.nodes[0].reported.contains(&ControlToCore::HandOver { to: TO })
 }
 
 fn writes(rig: &Rig) -> usize {
@@ -50,20 +50,23 @@ fn transfer_writes_no_hard_state_while_commands_are_stopped() {
         let mut rig = led(nodes);
         let before = writes(&rig);
         rig.nodes[0].machine.transfer(rig.now, TO).expect("begun");
-        rig.obey(0);
+        rig.execute(0);
         assert!(rig.until(20, stops).is_some());
         assert_eq!(writes(&rig), before + nodes, "each has kept its vote");
         assert!(
-            rig.nodes.iter().all(|node| !node.told.contains(&ControlToCore::Fence(leadership(3)))),
+            rig.nodes
+                .iter()
+                .all(|node| !node.reported.contains(&ControlToCore::Fence(leadership(3)))),
             "and the old leadership went on"
         );
         assert!(rig.until(50, |rig| rig.leader() == Some(1) && rig.settled()).is_some());
         assert_eq!(writes(&rig), before + nodes, "nobody waited for a disk");
         assert_eq!(rig.nodes[1].role, Role::Leads(leadership(3)));
         for node in &rig.nodes {
-            let told = |order| node.told.iter().position(|told| *told == order);
-            let fenced = told(ControlToCore::Fence(leadership(3))).expect("fenced before the vote");
-            let lead = told(ControlToCore::Lead(leadership(3)));
+            let reported = |order| node.reported.iter().position(|reported| *reported == order);
+            let fenced =
+                reported(ControlToCore::Fence(leadership(3))).expect("fenced before the vote");
+            let lead = reported(ControlToCore::Lead(leadership(3)));
             assert!(lead.is_none_or(|lead| lead > fenced));
         }
         assert!(rig.nodes[0].events.contains(&Event::Transferred { to: TO }));
@@ -75,7 +78,7 @@ fn leader_serves_and_resends_while_a_reservation_is_missing() {
     let mut rig = led(3);
     rig.nodes[1].paused = true;
     rig.nodes[0].machine.transfer(rig.now, TO).expect("begun");
-    rig.obey(0);
+    rig.execute(0);
     rig.run(50);
     assert!(!stops(&rig), "its target has kept nothing yet");
     rig.nodes[1].paused = false;
@@ -87,7 +90,7 @@ fn transfer_waits_only_briefly_for_voters_beyond_a_quorum() {
     let mut rig = led(3);
     rig.nodes[2].paused = true;
     rig.nodes[0].machine.transfer(rig.now, TO).expect("begun");
-    rig.obey(0);
+    rig.execute(0);
     let passed = rig.until(TIMEOUT_MS, |rig| rig.leader() == Some(1)).expect("handed over");
     assert!(passed < TIMEOUT_MS / 2, "{passed} ms");
 }
@@ -110,7 +113,7 @@ fn failed_transfer_leaves_a_working_leader() {
     // The next transfer works as usual.
     rig.run(600);
     rig.nodes[0].machine.transfer(rig.now, TO).expect("begun");
-    rig.obey(0);
+    rig.execute(0);
     assert!(rig.until(50, |rig| rig.leader() == Some(1)).is_some());
 }
 

@@ -47,7 +47,7 @@ fn retainer(rig: &mut Rig, archive: Option<Archive<MemoryDisk>>) -> Retainer<Mem
 /// Steps the retainer until it is idle.
 fn run(retainer: &mut Retainer<MemoryDisk>, members: &[(NodeId, Option<Position>)]) {
     for _ in 0..100 {
-        if retainer.step(retainer.look_at, Timestamp(7), members, &mut |_| Ok(())) == 0 {
+        if retainer.step(retainer.check_at, Timestamp(7), members, &mut |_| Ok(())) == 0 {
             return;
         }
     }
@@ -74,14 +74,14 @@ fn segments_covered_by_two_snapshots_are_deleted_and_the_node_restarts() {
     let there = [(NodeId(1), Some(Position(6 * SEGMENT)))];
     run(&mut keeper, &there);
     assert_eq!(first(&rig), 3 * SEGMENT, "what the older snapshot stands on stays");
-    let mut told = 0;
+    let mut reported = 0;
     while let Some(event) = keeper.poll_event() {
         match event {
-            RetentionEvent::Left { segments, .. } => told += segments,
+            RetentionEvent::Left { segments, .. } => reported += segments,
             other => panic!("{other:?}"),
         }
     }
-    assert_eq!(told, 3);
+    assert_eq!(reported, 3);
     let tail = rig.tail();
     for power in [false, true] {
         if power {
@@ -233,5 +233,5 @@ fn a_failure_is_tried_again_later() {
     assert_eq!(keeper.step(Nanos(0), Timestamp(7), &[], &mut |_| Ok(())), 1, "it verifies");
     assert_eq!(keeper.step(Nanos(0), Timestamp(7), &[], &mut |_| Ok(())), 0);
     assert!(matches!(keeper.poll_event(), Some(RetentionEvent::NotRemoved { .. })));
-    assert_eq!(keeper.look_at, Nanos(RETRY_NS));
+    assert_eq!(keeper.check_at, Nanos(RETRY_NS));
 }

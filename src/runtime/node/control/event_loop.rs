@@ -476,7 +476,7 @@ impl<E: Storage> ControlThread<E> {
                 Output::ToCore(message) => {
                     if let ControlToCore::Lead(_) = message {
                         let members = self.members.changes.list();
-                        self.core.send(self.feature_level.switch.founding_order(members));
+                        self.core.send(self.feature_level.switch.bootstrap_request(members));
                     }
                     self.core.send(message);
                 }
